@@ -22,14 +22,14 @@ fn relationships(input: &[u8]) {
     let text = meaning.to_string();
     assert_eq!(text.parse::<Tuple>().as_ref(), Ok(&meaning), "{text}");
     if let Some(caveat) = &meaning.qualifier.caveat {
-        context::sound(&caveat.context);
+        context::assert_valid(&caveat.context);
     }
 }
 
 fn filters(input: &[u8]) {
     let Some(given) = decoded::<v1::RelationshipFilter>(input) else { return };
     let Some(meaning) = meant("filter", filter("filter", Some(&given))) else { return };
-    crate::filter::sound(&meaning);
+    crate::filter::assert_valid(&meaning);
     // `portcullis.v1` does not accept a resource ID without a type.
     if meaning.resource_key.is_none() || meaning.resource_type.is_some() {
         assert_eq!(relationship_filter(Some(&wire_tuple_filter(&meaning))).as_ref(), Ok(&meaning));
@@ -40,7 +40,7 @@ fn structs(input: &[u8]) {
     let Some(given) = decoded::<Struct>(input) else { return };
     let Some(meaning) = meant("context", context("context", Some(&given))) else { return };
     assert_eq!(context("context", Some(&struct_of(&meaning))).as_ref(), Ok(&meaning));
-    context::sound(&meaning);
+    context::assert_valid(&meaning);
 }
 
 fn consistencies(input: &[u8]) {

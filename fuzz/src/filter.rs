@@ -16,7 +16,7 @@ pub(crate) fn run(input: &[u8]) {
     // The ASCII spellings are printed in the canonical form.
     assert!(printed == text || text.contains(['*', '…']), "{text} is printed as {printed}");
     assert_eq!(filter.simple(), older, "{text}");
-    sound(&filter);
+    assert_valid(&filter);
     if let Ok(relationship) = relationship.parse::<Relationship>() {
         let selected = filter.matches(&relationship);
         assert!(older.is_none_or(|older| older.matches(&relationship) == selected), "{text} of {relationship}");
@@ -24,7 +24,7 @@ pub(crate) fn run(input: &[u8]) {
 }
 
 /// Checks that a filter from any source round-trips through text, unless its text form is ambiguous.
-pub(crate) fn sound(filter: &TupleFilter) {
+pub(crate) fn assert_valid(filter: &TupleFilter) {
     let ids =
         [filter.resource_key.as_ref().map(ObjectKey::as_str), filter.resource_prefix.as_ref().map(Prefix::as_str)];
     let two = ids.iter().flatten().count() == 2;

@@ -18,13 +18,13 @@ fn filters(input: &[u8]) {
     let Some(given) = decoded::<v1::RelationshipFilter>(input) else { return };
     let Some(meaning) = meant("filter.", relationship_filter(Some(&given))) else { return };
     assert_eq!(relationship_filter(Some(&wire_tuple_filter(&meaning))).as_ref(), Ok(&meaning));
-    crate::filter::sound(&meaning);
+    crate::filter::assert_valid(&meaning);
 }
 
 fn grant_filters(input: &[u8]) {
     let Some(given) = decoded::<v1::GrantFilter>(input) else { return };
     let Some(meaning) = meant("filter.", grant_filter(Some(&given))) else { return };
-    let told = v1::GrantFilter {
+    let text = v1::GrantFilter {
         subject: meaning.subject.as_ref().map(ToString::to_string).unwrap_or_default(),
         role: meaning.role.as_ref().map(ToString::to_string).unwrap_or_default(),
         scope: meaning.scope.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -32,7 +32,7 @@ fn grant_filters(input: &[u8]) {
         session: given.session.clone(),
         tag: given.tag.clone(),
     };
-    assert_eq!(told, given, "{meaning:?}");
+    assert_eq!(text, given, "{meaning:?}");
 }
 
 fn consistencies(input: &[u8]) {
@@ -59,16 +59,16 @@ fn options(input: &[u8]) {
         assert_eq!(key.as_str(), given.idempotency_key);
     }
     if let Some(metadata) = meant("options.metadata", metadata(Some(&given))) {
-        context::sound(&metadata);
+        context::assert_valid(&metadata);
     }
 }
 
 fn times(input: &[u8]) {
     let Some(given) = decoded::<Timestamp>(input) else { return };
     let Some(meaning) = meant("time", timestamp("time", &given)) else { return };
-    let told = wire_timestamp(meaning);
-    assert_eq!(timestamp("time", &told), Ok(meaning));
-    assert_eq!((told.seconds, told.nanos), (given.seconds, given.nanos / 1_000_000 * 1_000_000));
+    let rendered = wire_timestamp(meaning);
+    assert_eq!(timestamp("time", &rendered), Ok(meaning));
+    assert_eq!((rendered.seconds, rendered.nanos), (given.seconds, given.nanos / 1_000_000 * 1_000_000));
     let text = meaning.to_string();
     assert_eq!(text.parse(), Ok(meaning), "{text}");
 }

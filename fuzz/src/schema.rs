@@ -5,12 +5,12 @@ use portcullis_schema::{Problems, Schema, compile, diff, limit, lint, print};
 pub(crate) fn run(input: &[u8]) {
     let Ok(text) = str::from_utf8(input) else { return };
     match compile(text) {
-        Ok(schema) => sound(&schema),
+        Ok(schema) => assert_valid(&schema),
         Err(problems) => refused(text, &problems),
     }
 }
 
-fn sound(schema: &Schema) {
+fn assert_valid(schema: &Schema) {
     assert!(diff(schema, schema).is_empty(), "a schema differs from itself");
     for warning in lint(schema) {
         assert!(schema.definition(&warning.object_type).is_some(), "a warning refers to an unknown definition");

@@ -35,7 +35,7 @@ pub struct Checker {
     /// The property that it checks.
     pub what: &'static str,
     /// Runs the check.
-    pub judge: fn(&History) -> Findings,
+    pub analyse: fn(&History) -> Findings,
 }
 
 /// The result of a checker.

@@ -220,16 +220,16 @@ impl Cluster {
             clients.push((id, self.client(id, LOOK_TIMEOUT)?));
         }
         let last = clients.iter().map(|(_, client)| client.state_hash(v1::StateHashRequest { revision: 0 }));
-        let told = join_all(last).await.into_iter().filter_map(Result::ok);
-        let revision = told.map(|last| last.revision).max().unwrap_or_default();
-        let told = clients.iter().map(async |(id, client)| {
+        let reported = join_all(last).await.into_iter().filter_map(Result::ok);
+        let revision = reported.map(|last| last.revision).max().unwrap_or_default();
+        let reported = clients.iter().map(async |(id, client)| {
             let reached = wait::until("a node to reach a revision", PATIENCE, async || {
                 Ok(client.state_hash(v1::StateHashRequest { revision }).await.ok())
             });
             let last = reached.await.ok()?;
             Some(StateHash { node: *id, revision: last.revision, hash: last.hash })
         });
-        Ok(join_all(told).await.into_iter().flatten().collect())
+        Ok(join_all(reported).await.into_iter().flatten().collect())
     }
 
     /// Returns the versions that the nodes report.
@@ -319,7 +319,7 @@ impl Cluster {
         };
         let shows = async |off_s: std::ops::RangeInclusive<i64>| {
             let what = format!("node {id} to report a clock that is {off_s:?} s off");
-            let look = async || Ok(off().await.is_some_and(|told| off_s.contains(&told)));
+            let look = async || Ok(off().await.is_some_and(|reported| off_s.contains(&reported)));
             wait::until_true(&what, CLOCK_PATIENCE, look).await
         };
         shows(-1..=1).await?;

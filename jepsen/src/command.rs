@@ -13,15 +13,15 @@ pub(crate) mod run;
 
 use std::process::ExitCode;
 
-use portcullis_jepsen::verdict::{Judgement, Verdict};
+use portcullis_jepsen::verdict::{Assessment, Verdict};
 
 /// The exit status of a run that neither passed nor failed.
 const UNDECIDED: u8 = 2;
 
 /// Prints a judgement and returns its exit status.
-fn tell(judgement: &Judgement) -> ExitCode {
-    output::line(judgement);
-    exit_status(judgement.verdict)
+fn tell(assessment: &Assessment) -> ExitCode {
+    output::line(assessment);
+    exit_status(assessment.verdict)
 }
 
 /// Returns the exit status for a verdict.

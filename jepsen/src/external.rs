@@ -14,7 +14,7 @@ use crate::recorder::Recorder;
 use crate::run::{HISTORY, conclude};
 use crate::system::System;
 use crate::traffic::{SharedState, Traffic};
-use crate::verdict::Judgement;
+use crate::verdict::Assessment;
 use crate::workload::Workload;
 use crate::workload::revocation::{NAME, Revocation};
 
@@ -38,7 +38,7 @@ pub struct Plan {
 }
 
 /// Executes the run and returns the verdict.
-pub async fn run(plan: &Plan, system: &dyn System) -> anyhow::Result<Judgement> {
+pub async fn run(plan: &Plan, system: &dyn System) -> anyhow::Result<Assessment> {
     let nodes = system.nodes();
     let recorder = Recorder::create(&plan.folder.join(HISTORY), described(plan, nodes.len() as u64))?;
     let desk = SharedState::new(Arc::clone(&recorder), Vec::new(), plan.writes);

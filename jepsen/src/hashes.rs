@@ -57,8 +57,8 @@ async fn compare(clients: &BTreeMap<u64, Client>, place: usize) -> Vec<StateHash
     let Some(client) = clients.values().nth(place) else { return Vec::new() };
     let Ok(last) = client.state_hash(v1::StateHashRequest { revision: 0 }).await else { return Vec::new() };
     let revision = last.revision;
-    let told = join_all(clients.iter().map(|(node, client)| at(*node, client, revision))).await;
-    told.into_iter().flatten().collect()
+    let reported = join_all(clients.iter().map(|(node, client)| at(*node, client, revision))).await;
+    reported.into_iter().flatten().collect()
 }
 
 /// Returns each node's local root at the current size of the node at index `place`, and at one earlier size.
@@ -71,14 +71,14 @@ async fn roots(clients: &BTreeMap<u64, Client>, place: usize, sizes: &mut Vec<u6
         let sizes = earlier.into_iter().chain([last.size]);
         sizes.map(move |size| async move { (*node, root(client, Some(size)).await) })
     });
-    let told = join_all(asked).await;
-    told.into_iter().filter_map(|(node, told)| Some(TreeRoot { node, ..told.ok()? })).collect()
+    let reported = join_all(asked).await;
+    reported.into_iter().filter_map(|(node, reported)| Some(TreeRoot { node, ..reported.ok()? })).collect()
 }
 
 async fn root(client: &Client, tree_size: Option<u64>) -> anyhow::Result<TreeRoot> {
     let own = v1::Consistency { mode: Some(Mode::MinimizeLatency(true)) };
-    let told = client.get_tree_head(v1::GetTreeHeadRequest { tree_size, consistency: Some(own) }).await?;
-    let head = told.head.unwrap_or_default();
+    let response = client.get_tree_head(v1::GetTreeHeadRequest { tree_size, consistency: Some(own) }).await?;
+    let head = response.head.unwrap_or_default();
     // The root is the third line of a checkpoint.
     let root = head.checkpoint.lines().nth(2).unwrap_or_default().to_owned();
     Ok(TreeRoot { node: 0, size: head.tree_size, root })
@@ -87,7 +87,7 @@ async fn root(client: &Client, tree_size: Option<u64>) -> anyhow::Result<TreeRoo
 async fn at(node: u64, client: &Client, revision: u64) -> Option<StateHash> {
     for _ in 0..ATTEMPTS_MAX {
         match client.state_hash(v1::StateHashRequest { revision }).await {
-            Ok(told) => return Some(StateHash { node, revision: told.revision, hash: told.hash }),
+            Ok(response) => return Some(StateHash { node, revision: response.revision, hash: response.hash }),
             Err(_) => tokio::time::sleep(PAUSE).await,
         }
     }

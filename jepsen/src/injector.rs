@@ -162,7 +162,7 @@ impl<'a> Injector<'a> {
         }
         self.cluster.notice_ended()?;
         let situation = self.observer.situation();
-        let mut blow = step.fault.blow(&mut Chooser::new(&situation, step.dice));
+        let mut blow = step.fault.blow(&mut Chooser::new(&situation, step.rng));
         let mut victims = blow.victims.clone();
         blow.act.strike(&mut victims, &mut self.field(step.number))?;
         blow.victims.clone_from(&victims);

@@ -210,12 +210,12 @@ pub trait Kind: Sync {
 
     /// Draws a fault's target. Not called for the first two faults of a schedule, which target the leader and a lease
     /// holder.
-    fn draw_whom(&self, dice: &mut StdRng) -> Target {
-        alone(dice)
+    fn draw_target(&self, rng: &mut StdRng) -> Target {
+        alone(rng)
     }
 
     /// Draws a fault. `simple` is set for the first two of a schedule, which fully affect a single node.
-    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault>;
+    fn draw(&self, target: Target, simple: bool, rng: &mut StdRng) -> Arc<dyn Fault>;
 }
 
 /// A scheduled fault, which targets roles instead of specific nodes.
@@ -290,9 +290,9 @@ pub enum Progress {
 }
 
 /// Draws a single target, favoring the leader.
-fn alone(dice: &mut StdRng) -> Target {
+fn alone(rng: &mut StdRng) -> Target {
     let alone = [Target::Leader, Target::Leader, Target::Holder, Target::Anybody];
-    *alone.choose(dice).expect("INVARIANT: there is a choice")
+    *alone.choose(rng).expect("INVARIANT: there is a choice")
 }
 
 /// Directed links between distinct nodes, as (sender, receiver).
@@ -315,10 +315,10 @@ fn between(ones: &[u64], others: &[u64]) -> Vec<(u64, u64)> {
 }
 
 fn nodes(nodes: &[u64]) -> String {
-    let told: Vec<String> = nodes.iter().map(u64::to_string).collect();
+    let text: Vec<String> = nodes.iter().map(u64::to_string).collect();
     match nodes.len() {
-        1 => format!("node {}", told[0]),
-        _ => format!("nodes {}", told.join(", ")),
+        1 => format!("node {}", text[0]),
+        _ => format!("nodes {}", text.join(", ")),
     }
 }
 

@@ -210,8 +210,9 @@ mod tests {
         recorder.phase(Phase::End);
         recorder.flush().unwrap();
         let history = read(BufReader::new(File::open(&path).unwrap())).unwrap();
-        let told: Vec<_> = history.operations.iter().map(|operation| (operation.action, operation.answer())).collect();
-        assert_eq!(told, [(Action::Revoke, None), (Action::Check, Some(Answer::Allow))]);
+        let description: Vec<_> =
+            history.operations.iter().map(|operation| (operation.action, operation.answer())).collect();
+        assert_eq!(description, [(Action::Revoke, None), (Action::Check, Some(Answer::Allow))]);
         assert!(matches!(history.operations[0].outcome, Outcome::Unknown { .. }));
         assert!(history.operations.iter().all(|operation| operation.invoked_us <= operation.completed_us));
         assert!(Recorder::create(&path, run()).is_err(), "no history is overwritten");

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use crate::history::{Action, Answer, Call, FaultStart, History};
-use crate::verdict::{Judgement, VIOLATIONS_MAX, Verdict};
+use crate::verdict::{Assessment, VIOLATIONS_MAX, Verdict};
 
 const STYLE: &str = "
 body { font: 14px/1.5 system-ui, sans-serif; max-width: 1280px; margin: 2em auto; padding: 0 1em; color: #1c1c1c; background: #fff }
@@ -22,15 +22,15 @@ svg { width: 100%; height: auto } svg text { font: 110px system-ui, sans-serif; 
 ";
 
 /// Renders the report.
-pub fn page(history: &History, judgement: &Judgement) -> String {
+pub fn page(history: &History, assessment: &Assessment) -> String {
     let sections = [
-        head(history, judgement),
-        wrong(judgement),
-        timeline::section(history, judgement),
+        head(history, assessment),
+        wrong(assessment),
+        timeline::section(history, assessment),
         faults(history),
         latencies(history),
     ];
-    let title = format!("{} seed {}: {}", history.run.workload, history.run.seed, judgement.verdict);
+    let title = format!("{} seed {}: {}", history.run.workload, history.run.seed, assessment.verdict);
     format!(
         "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><title>{}</title><style>{STYLE}</style></head>\n\
          <body>\n{}</body></html>\n",
@@ -39,9 +39,9 @@ pub fn page(history: &History, judgement: &Judgement) -> String {
     )
 }
 
-fn head(history: &History, judgement: &Judgement) -> String {
+fn head(history: &History, assessment: &Assessment) -> String {
     let run = &history.run;
-    let class = match judgement.verdict {
+    let class = match assessment.verdict {
         Verdict::Pass => "pass",
         Verdict::Fail => "fail",
         Verdict::Unknown => "unknown",
@@ -49,8 +49,8 @@ fn head(history: &History, judgement: &Judgement) -> String {
     };
     let listed = |list: &[String]| if list.is_empty() { "none".to_owned() } else { list.join(", ") };
     let rows = [
-        ("covered", judgement.coverage.to_string()),
-        ("judged", judgement.facts.join("\n")),
+        ("covered", assessment.coverage.to_string()),
+        ("judged", assessment.facts.join("\n")),
         ("seed", run.seed.to_string()),
         ("nemeses", listed(&run.nemeses)),
         ("skipped", listed(&run.skipped)),
@@ -71,18 +71,18 @@ fn head(history: &History, judgement: &Judgement) -> String {
     format!(
         "<h1>{} <span class=\"verdict {class}\">{}</span></h1>\n<table>\n{table}</table>\n",
         escape(&run.workload),
-        judgement.verdict
+        assessment.verdict
     )
 }
 
-fn wrong(judgement: &Judgement) -> String {
+fn wrong(assessment: &Assessment) -> String {
     let mut lines: Vec<String> =
-        judgement.violations.iter().take(VIOLATIONS_MAX).map(|violation| format!("WRONG: {violation}")).collect();
-    if let Some(more) = judgement.violations.len().checked_sub(VIOLATIONS_MAX).filter(|more| *more > 0) {
+        assessment.violations.iter().take(VIOLATIONS_MAX).map(|violation| format!("WRONG: {violation}")).collect();
+    if let Some(more) = assessment.violations.len().checked_sub(VIOLATIONS_MAX).filter(|more| *more > 0) {
         lines.push(format!("and {more} more"));
     }
-    lines.extend(judgement.doubts.iter().map(|doubt| format!("undecided: {doubt}")));
-    lines.extend(judgement.shortfalls.iter().map(|shortfall| format!("not covered: {shortfall}")));
+    lines.extend(assessment.doubts.iter().map(|doubt| format!("undecided: {doubt}")));
+    lines.extend(assessment.shortfalls.iter().map(|shortfall| format!("not covered: {shortfall}")));
     if lines.is_empty() { String::new() } else { format!("<h2>Why</h2>\n<pre>{}</pre>\n", escape(&lines.join("\n"))) }
 }
 
@@ -177,7 +177,7 @@ mod tests {
     use super::*;
     use crate::history::samples::{check, done, history};
     use crate::history::{FaultEnd, Phase, Sample, Seen};
-    use crate::verdict::judge;
+    use crate::verdict::analyse;
 
     fn told() -> History {
         let mut history =
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn the_report_describes_the_run_and_is_self_contained() {
         let history = told();
-        let page = page(&history, &judge(&history));
+        let page = page(&history, &analyse(&history));
         for part in
             ["FAIL", "an allow after the revocation returned", "isolate &lt;node&gt; 1", "<svg", "node 3", "seed 7"]
         {
@@ -219,6 +219,6 @@ mod tests {
     #[test]
     fn a_run_that_was_aborted_immediately_has_a_report() {
         let history = history([]);
-        assert!(page(&history, &judge(&history)).contains("UNKNOWN"));
+        assert!(page(&history, &analyse(&history)).contains("UNKNOWN"));
     }
 }

@@ -23,8 +23,8 @@ use crate::observer::{self, Observer};
 use crate::recorder::Recorder;
 use crate::report;
 use crate::schedule::{self, Nemesis, Step};
-use crate::traffic::{CHECK_TIMEOUT, Connections, FINAL_TIMEOUT, HASTY_TIMEOUT, SharedState, Traffic, WRITE_TIMEOUT};
-use crate::verdict::{Judgement, Verdict, judge};
+use crate::traffic::{CHECK_TIMEOUT, Connections, FINAL_TIMEOUT, SHORT_TIMEOUT, SharedState, Traffic, WRITE_TIMEOUT};
+use crate::verdict::{Assessment, Verdict, analyse};
 use crate::workload::{Kind, Workload};
 use crate::{hashes, workload};
 
@@ -73,7 +73,7 @@ pub struct Plan {
 }
 
 /// Executes the run, writes all results to its directory and returns the verdict.
-pub async fn run(plan: &Plan, network: Network) -> anyhow::Result<Judgement> {
+pub async fn run(plan: &Plan, network: Network) -> anyhow::Result<Assessment> {
     let schedule = schedule::plan(plan.seed, plan.time, &plan.nemeses);
     write_json(&plan.folder.join(SCHEDULE), &schedule)?;
     eprintln!("starting {} nodes, connected by {}", plan.nodes, network.name());
@@ -97,12 +97,12 @@ pub async fn run(plan: &Plan, network: Network) -> anyhow::Result<Judgement> {
     recorder.phase(Phase::End);
     recorder.flush()?;
     let data = cluster.stop()?;
-    let judgement = conclude(&plan.folder)?;
-    if judgement.verdict == Verdict::Pass {
+    let assessment = conclude(&plan.folder)?;
+    if assessment.verdict == Verdict::Pass {
         // The history is all that is worth keeping from a passing run.
         data.iter().try_for_each(remove)?;
     }
-    Ok(judgement)
+    Ok(assessment)
 }
 
 /// Runs traffic and faults on a ready cluster, heals it and does the final reads.
@@ -143,8 +143,8 @@ fn connections(cluster: &Cluster) -> anyhow::Result<Vec<Connections>> {
     let of = |node| {
         let client = |timeout| cluster.client(node, timeout);
         let (check, last) = (client(CHECK_TIMEOUT)?, client(FINAL_TIMEOUT)?);
-        let (write, hasty) = (client(WRITE_TIMEOUT)?, client(HASTY_TIMEOUT)?);
-        Ok(Connections { node, check, write, hasty, last, retired: cluster.retirement(node) })
+        let (write, impatient) = (client(WRITE_TIMEOUT)?, client(SHORT_TIMEOUT)?);
+        Ok(Connections { node, check, write, impatient, last, retired: cluster.retirement(node) })
     };
     cluster.ids().map(of).collect()
 }
@@ -170,16 +170,16 @@ async fn described(plan: &Plan, cluster: &Cluster) -> anyhow::Result<Run> {
 }
 
 /// Checks the history in a directory and writes the verdict, the report and the EDN export next to it.
-pub fn conclude(folder: &Path) -> anyhow::Result<Judgement> {
+pub fn conclude(folder: &Path) -> anyhow::Result<Assessment> {
     let history = read(&folder.join(HISTORY))?;
-    let judgement = judge(&history);
-    write_json(&folder.join(VERDICT), &judgement)?;
+    let assessment = analyse(&history);
+    write_json(&folder.join(VERDICT), &assessment)?;
     let mut edn = BufWriter::new(File::create(folder.join(HISTORY_EDN))?);
     let events = workload::find(&history.run.workload).map(|kind| (kind.for_elle)(&history)).unwrap_or_default();
     history::write_edn(&mut edn, &History { events, ..history.clone() })?;
     edn.flush()?;
-    std::fs::write(folder.join(REPORT), report::page(&history, &judgement))?;
-    Ok(judgement)
+    std::fs::write(folder.join(REPORT), report::page(&history, &assessment))?;
+    Ok(assessment)
 }
 
 /// Reads a history.

@@ -63,7 +63,8 @@ pub struct Step {
     /// Whether it waits briefly for a revocation to be in flight.
     pub aimed: bool,
     /// The seed for the fault's random choices.
-    pub dice: u64,
+    #[serde(rename = "dice")]
+    pub rng: u64,
 }
 
 /// Returns the schedule of a run, which depends only on the arguments.
@@ -80,30 +81,30 @@ pub fn plan(seed: u64, time: Duration, nemeses: &[Nemesis]) -> Vec<Step> {
 /// Returns the faults of one nemesis.
 fn stream(nemesis: Nemesis, seed: u64, time_ms: u64) -> Vec<Step> {
     let kind = nemesis.kind();
-    let mut dice = StdRng::seed_from_u64(seed ^ ((nemesis as u64 + 1) << 56));
-    let mut at_ms = dice.random_range(FIRST_MS.0..=FIRST_MS.1);
+    let mut rng = StdRng::seed_from_u64(seed ^ ((nemesis as u64 + 1) << 56));
+    let mut at_ms = rng.random_range(FIRST_MS.0..=FIRST_MS.1);
     let mut steps = Vec::new();
     loop {
         let (least_ms, most_ms) = kind.lasts_ms();
-        let lasts_ms = dice.random_range(least_ms..=most_ms.min(time_ms / LASTS_SHARE).max(least_ms));
-        let whom = match steps.len() {
+        let lasts_ms = rng.random_range(least_ms..=most_ms.min(time_ms / LASTS_SHARE).max(least_ms));
+        let target = match steps.len() {
             0 => Target::Leader,
             1 => Target::Holder,
-            _ => kind.draw_whom(&mut dice),
+            _ => kind.draw_target(&mut rng),
         };
         let step = Step {
             number: 0,
             nemesis,
             at_ms,
             lasts_ms,
-            fault: kind.draw(whom, steps.len() < 2, &mut dice),
-            aimed: steps.len() < 2 || dice.random_bool(0.5),
-            dice: dice.random(),
+            fault: kind.draw(target, steps.len() < 2, &mut rng),
+            aimed: steps.len() < 2 || rng.random_bool(0.5),
+            rng: rng.random(),
         };
         if at_ms + lasts_ms > time_ms {
             return steps;
         }
-        at_ms += lasts_ms + dice.random_range(REST_MS.0..=REST_MS.1);
+        at_ms += lasts_ms + rng.random_range(REST_MS.0..=REST_MS.1);
         steps.push(step);
     }
 }
@@ -164,7 +165,7 @@ mod tests {
     #[test]
     fn the_schedule_of_seed_7_is_stable() {
         let steps = plan(7, Duration::from_secs(20), &[Nemesis::Partition, Nemesis::Kill]);
-        let told: Vec<String> = steps
+        let text: Vec<String> = steps
             .iter()
             .map(|step| format!("{} {}+{} {:?}", step.number, step.at_ms, step.lasts_ms, step.fault))
             .collect();
@@ -179,13 +180,13 @@ mod tests {
             "8 17210+923 Kill(Minority)",
             "9 19339+570 Kill(Holder)",
         ];
-        assert_eq!(told, expected);
+        assert_eq!(text, expected);
     }
 
     #[test]
     fn the_restart_and_loss_schedules_are_stable() {
         let steps = plan(7, Duration::from_secs(30), &[Nemesis::Restart, Nemesis::Loss]);
-        let told: Vec<String> =
+        let text: Vec<String> =
             steps.iter().map(|step| format!("{}+{} {:?}", step.at_ms, step.lasts_ms, step.fault)).collect();
         let expected = [
             "2241+4352 Lose(Of(Leader), 25)",
@@ -197,22 +198,22 @@ mod tests {
             "20235+4935 Restart(Rolling)",
             "23872+4357 Lose(All, 5)",
         ];
-        assert_eq!(told, expected);
+        assert_eq!(text, expected);
     }
 
     #[test]
     fn the_schedules_of_the_other_nemeses_are_stable() {
         let later = &Nemesis::ALL[5..];
-        let told: Vec<String> = later
+        let text: Vec<String> = later
             .iter()
             .map(|nemesis| {
                 let faults = plan(7, MINUTE, &[*nemesis]).into_iter().skip(1).take(2);
-                let told: Vec<String> =
+                let text: Vec<String> =
                     faults.map(|step| format!("{}+{} {:?}", step.at_ms, step.lasts_ms, step.fault)).collect();
-                format!("{}: {}", nemesis.name(), told.join(", "))
+                format!("{}: {}", nemesis.name(), text.join(", "))
             })
             .collect();
-        assert_eq!(told, LATER);
+        assert_eq!(text, LATER);
     }
 
     #[test]
@@ -234,7 +235,7 @@ mod tests {
     fn adding_a_nemesis_does_not_change_the_others() {
         let (one, all) = (plan(7, MINUTE, &[Nemesis::Kill]), plan(7, MINUTE, &Nemesis::ALL));
         let times =
-            |steps: Vec<&Step>| steps.iter().map(|step| (step.at_ms, step.lasts_ms, step.dice)).collect::<Vec<_>>();
+            |steps: Vec<&Step>| steps.iter().map(|step| (step.at_ms, step.lasts_ms, step.rng)).collect::<Vec<_>>();
         assert_eq!(times(of(Nemesis::Kill, &one)), times(of(Nemesis::Kill, &all)));
     }
 

@@ -30,7 +30,7 @@ pub struct NodeClients {
     /// For writes.
     pub write: Box<dyn NodeClient>,
     /// For writes with a short timeout.
-    pub hasty: Box<dyn NodeClient>,
+    pub impatient: Box<dyn NodeClient>,
     /// For final reads.
     pub last: Box<dyn NodeClient>,
 }

@@ -19,7 +19,7 @@ pub const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The write timeout. It must outlast the wait for an unreachable holder's lease.
 pub const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The short write timeout of a "hasty" client, which is less than an election.
-pub const HASTY_TIMEOUT: Duration = Duration::from_millis(400);
+pub const SHORT_TIMEOUT: Duration = Duration::from_millis(400);
 /// The timeout for a final read.
 pub const FINAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of concurrent final reads per node.
@@ -35,7 +35,7 @@ pub struct Connections {
     /// For writes.
     pub write: Client,
     /// For writes with a short timeout.
-    pub hasty: Client,
+    pub impatient: Client,
     /// For final reads.
     pub last: Client,
     /// Set once the node has left the cluster permanently.
@@ -61,7 +61,7 @@ pub struct Worker {
     /// The shared state.
     pub desk: Arc<SharedState>,
     /// Its random number generator.
-    pub dice: StdRng,
+    pub rng: StdRng,
     stopped: watch::Receiver<bool>,
 }
 
@@ -77,8 +77,8 @@ impl Traffic {
         let (stop, stopped) = watch::channel(false);
         let mut clients = JoinSet::new();
         for id in 1..=count {
-            let dice = StdRng::seed_from_u64(seed.rotate_left(17) ^ u64::from(id));
-            let worker = Worker { id, desk: Arc::clone(desk), dice, stopped: stopped.clone() };
+            let rng = StdRng::seed_from_u64(seed.rotate_left(17) ^ u64::from(id));
+            let worker = Worker { id, desk: Arc::clone(desk), rng, stopped: stopped.clone() };
             clients.spawn(work(Arc::clone(workload), worker));
         }
         Self { stop, clients }
@@ -164,7 +164,7 @@ impl Worker {
 
     /// Returns a random node.
     pub fn any(&mut self) -> Connections {
-        let place = self.dice.random_range(0..self.desk.nodes.len());
+        let place = self.rng.random_range(0..self.desk.nodes.len());
         self.desk.nodes[self.desk.member_from(place)].clone()
     }
 
@@ -175,7 +175,7 @@ impl Worker {
 
     /// Sleeps for a random time of up to `most_ms` milliseconds, or until the run ends.
     pub async fn pause(&mut self, most_ms: u64) {
-        let pause = Duration::from_millis(self.dice.random_range(0..=most_ms));
+        let pause = Duration::from_millis(self.rng.random_range(0..=most_ms));
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = self.until_stopped() => {}

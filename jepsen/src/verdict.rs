@@ -29,7 +29,7 @@ pub enum Verdict {
 
 /// A verdict and its evidence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Judgement {
+pub struct Assessment {
     /// The verdict.
     pub verdict: Verdict,
     /// The violations found.
@@ -49,20 +49,20 @@ pub struct Judgement {
 }
 
 /// Runs all applicable checkers on a history.
-pub fn judge(history: &History) -> Judgement {
+pub fn analyse(history: &History) -> Assessment {
     let mut doubts = Vec::new();
     if !history.phases.contains_key(&Phase::End) {
         doubts.push("the history is incomplete: the run was aborted".to_owned());
     }
-    let judges = workload::find(&history.run.workload).map(|kind| kind.judges);
-    if judges.is_none() {
+    let checkers = workload::find(&history.run.workload).map(|kind| kind.checkers);
+    if checkers.is_none() {
         doubts.push(format!("there are no checkers for the workload `{}`", history.run.workload));
     }
     let coverage = Coverage::of(history);
     let mut shortfalls = coverage.shortfalls(history);
     let (mut violations, mut facts, mut margin_us) = (Vec::new(), Vec::new(), None);
-    for judge in judges.unwrap_or_default().iter().chain([&agreement::JUDGE, &liveness::JUDGE]) {
-        let findings = run_checker(judge, history);
+    for analyse in checkers.unwrap_or_default().iter().chain([&agreement::CHECKER, &liveness::CHECKER]) {
+        let findings = run_checker(analyse, history);
         violations.extend(findings.violations);
         doubts.extend(findings.doubts);
         shortfalls.extend(findings.untried.into_iter().map(Shortfall::Untried));
@@ -78,20 +78,22 @@ pub fn judge(history: &History) -> Judgement {
     } else {
         Verdict::Pass
     };
-    Judgement { verdict, violations, doubts, shortfalls, coverage, margin_us, facts }
+    Assessment { verdict, violations, doubts, shortfalls, coverage, margin_us, facts }
 }
 
 /// Runs a checker. If clocks drifted beyond the bound that leases assume, only writes and final reads must be correct.
-fn run_checker(judge: &Checker, history: &History) -> Findings {
-    let mut findings = (judge.judge)(history);
+fn run_checker(checker: &Checker, history: &History) -> Findings {
+    let mut findings = (checker.analyse)(history);
     let is_wild = history.run.nemeses.iter().any(|nemesis| nemesis == Nemesis::ClockWild.name());
     if is_wild && !findings.violations.is_empty() {
         let finally_us = history.phases.get(&Phase::FinalReads).copied().unwrap_or(u64::MAX);
         let mut promised = history.clone();
         promised.operations.retain(|call| call.action != Action::Check || call.invoked_us >= finally_us);
-        let Findings { violations, doubts, .. } = (judge.judge)(&promised);
+        let Findings { violations, doubts, .. } = (checker.analyse)(&promised);
         let excused = findings.violations.len().saturating_sub(violations.len());
-        findings.facts.push(format!("{}: {excused} violations by checks under `clock-wild` are tolerated", judge.name));
+        findings
+            .facts
+            .push(format!("{}: {excused} violations by checks under `clock-wild` are tolerated", checker.name));
         findings = Findings { violations, doubts, ..findings };
     }
     findings
@@ -108,7 +110,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-impl fmt::Display for Judgement {
+impl fmt::Display for Assessment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for violation in self.violations.iter().take(VIOLATIONS_MAX) {
             writeln!(f, "WRONG: {violation}")?;
@@ -151,17 +153,17 @@ mod tests {
 
     #[test]
     fn a_valid_run_passes() {
-        let judgement = judge(&sound());
-        assert_eq!((judgement.verdict, judgement.margin_us), (Verdict::Pass, Some(25)), "{judgement}");
+        let assessment = analyse(&sound());
+        assert_eq!((assessment.verdict, assessment.margin_us), (Verdict::Pass, Some(25)), "{assessment}");
     }
 
     #[test]
     fn all_checkers_detect_a_stale_allow() {
         let mut history = sound();
         history.operations.push(Operation { node: 3, ..check(Answer::Allow, 103, 104, 6) });
-        let judgement = judge(&history);
-        assert_eq!(judgement.verdict, Verdict::Fail);
-        let rules: Vec<Rule> = judgement.violations.iter().map(|violation| violation.rule).collect();
+        let assessment = analyse(&history);
+        assert_eq!(assessment.verdict, Verdict::Fail);
+        let rules: Vec<Rule> = assessment.violations.iter().map(|violation| violation.rule).collect();
         assert_eq!(rules, [Rule::AllowAfterRevoke, Rule::Linearizable, Rule::RevisionOrder]);
     }
 
@@ -172,7 +174,7 @@ mod tests {
             history.run.nemeses = vec![nemesis.name().to_owned()];
             history.operations.push(check(Answer::Allow, at_us, at_us + 1, 6));
             history.operations.sort_by_key(|call| call.invoked_us);
-            judge(&history).verdict == Verdict::Fail
+            analyse(&history).verdict == Verdict::Fail
         };
         assert!(!fails(Nemesis::ClockWild, 80));
         assert!(fails(Nemesis::ClockWild, 103) && fails(Nemesis::ClockRate, 80));
@@ -182,31 +184,31 @@ mod tests {
     fn an_undecided_run_does_not_pass() {
         let mut history = sound();
         history.phases.remove(&Phase::End);
-        assert_eq!(judge(&history).verdict, Verdict::Unknown);
+        assert_eq!(analyse(&history).verdict, Verdict::Unknown);
         let mut history = sound();
         history.hashes.pop();
-        assert_eq!(judge(&history).verdict, Verdict::Unknown);
+        assert_eq!(analyse(&history).verdict, Verdict::Unknown);
         let mut history = sound();
         history.run.workload = "weather".to_owned();
-        assert_eq!(judge(&history).verdict, Verdict::Unknown, "it has no checkers");
+        assert_eq!(analyse(&history).verdict, Verdict::Unknown, "it has no checkers");
     }
 
     #[test]
     fn each_workload_uses_its_own_checkers() {
         let mut history = sound();
         history.run.workload = "new-enemy".to_owned();
-        let judgement = judge(&history);
-        assert_eq!(judgement.verdict, Verdict::Rejected, "new content was never checked");
-        assert!(matches!(judgement.shortfalls.as_slice(), [Shortfall::Untried(_)]), "{judgement}");
+        let assessment = analyse(&history);
+        assert_eq!(assessment.verdict, Verdict::Rejected, "new content was never checked");
+        assert!(matches!(assessment.shortfalls.as_slice(), [Shortfall::Untried(_)]), "{assessment}");
     }
 
     #[test]
     fn states_and_revisions_of_an_external_system_are_not_checked() {
         let mut history = sound();
         (history.run.system, history.hashes) = (Some("another".to_owned()), Vec::new());
-        assert_eq!(judge(&history).verdict, Verdict::Pass);
+        assert_eq!(analyse(&history).verdict, Verdict::Pass);
         history.operations.push(Operation { node: 3, ..check(Answer::Allow, 103, 104, 0) });
-        let rules: Vec<Rule> = judge(&history).violations.iter().map(|violation| violation.rule).collect();
+        let rules: Vec<Rule> = analyse(&history).violations.iter().map(|violation| violation.rule).collect();
         assert_eq!(rules, [Rule::AllowAfterRevoke, Rule::Linearizable]);
     }
 
@@ -214,8 +216,8 @@ mod tests {
     fn low_coverage_neither_passes_nor_hides_a_failure() {
         let mut history = sound();
         history.run.revokes_min = 2;
-        assert_eq!(judge(&history).verdict, Verdict::Rejected);
+        assert_eq!(analyse(&history).verdict, Verdict::Rejected);
         history.hashes[0].hash = "cd".to_owned();
-        assert_eq!(judge(&history).verdict, Verdict::Fail);
+        assert_eq!(analyse(&history).verdict, Verdict::Fail);
     }
 }

@@ -34,7 +34,7 @@ pub struct Kind {
     /// A description of the workload.
     pub what: &'static str,
     /// Its checkers. Agreement between nodes is always checked as well.
-    pub judges: &'static [Checker],
+    pub checkers: &'static [Checker],
     /// Converts the events to the form that external tools expect.
     pub for_elle: fn(&History) -> Vec<Event>,
     /// Instantiates the workload for one run.

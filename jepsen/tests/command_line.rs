@@ -99,8 +99,8 @@ fn the_exit_status_is_the_verdict() {
 fn a_report_is_written_beside_the_history() {
     let folder = tempfile::tempdir().unwrap();
     write(folder.path(), &records(Answer::Deny));
-    let told = jepsen(&["report", folder.path().to_str().unwrap()]);
-    assert_eq!(told.status.code(), Some(0), "{}", printed(&told));
+    let output = jepsen(&["report", folder.path().to_str().unwrap()]);
+    assert_eq!(output.status.code(), Some(0), "{}", printed(&output));
     for file in ["report.html", "history.edn", "verdict.json"] {
         assert!(folder.path().join(file).is_file(), "{file}");
     }

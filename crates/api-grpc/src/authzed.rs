@@ -46,12 +46,12 @@ struct Front {
 /// Adds the SpiceDB-compatible services to `routes`.
 pub(crate) fn add_to(routes: Routes, service: &Service, key: Option<&str>) -> Routes {
     let front = || Front { service: service.clone(), key: key.map(Arc::from) };
-    let most = limit::MESSAGE_BYTES_MAX;
+    let max = limit::MESSAGE_BYTES_MAX;
     let routes = routes
-        .add_service(PermissionsServiceServer::new(front()).max_decoding_message_size(most))
-        .add_service(SchemaServiceServer::new(front()).max_decoding_message_size(most))
-        .add_service(WatchServiceServer::new(front()).max_decoding_message_size(most))
-        .add_service(ExperimentalServiceServer::new(front()).max_decoding_message_size(most));
+        .add_service(PermissionsServiceServer::new(front()).max_decoding_message_size(max))
+        .add_service(SchemaServiceServer::new(front()).max_decoding_message_size(max))
+        .add_service(WatchServiceServer::new(front()).max_decoding_message_size(max))
+        .add_service(ExperimentalServiceServer::new(front()).max_decoding_message_size(max));
     version::add_to(routes)
 }
 

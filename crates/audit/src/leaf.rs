@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::opening::told;
+use crate::opening::reveal;
 
 /// The audit record of one change. Its JSON is hashed, so the fields, their names and their order must never change: a
 /// new layout requires a new command version.
@@ -57,13 +57,13 @@ impl Leaf {
 
     /// Returns a copy in which each commitment that `known` resolves is replaced by its name or reason.
     #[must_use]
-    pub fn told<'a>(&self, known: impl Fn(&str) -> Option<&'a str> + Copy) -> Self {
-        let tell = |text: &String| told(text, known);
+    pub fn reveal<'a>(&self, known: impl Fn(&str) -> Option<&'a str> + Copy) -> Self {
+        let render = |text: &String| reveal(text, known);
         Self {
-            caller: tell(&self.caller),
-            on_behalf_of: self.on_behalf_of.as_ref().map(tell),
-            reason: self.reason.as_ref().map(tell),
-            changes: self.changes.iter().map(tell).collect(),
+            caller: render(&self.caller),
+            on_behalf_of: self.on_behalf_of.as_ref().map(render),
+            reason: self.reason.as_ref().map(render),
+            changes: self.changes.iter().map(render).collect(),
             ..self.clone()
         }
     }

@@ -45,10 +45,10 @@ pub struct Opening<'a> {
 }
 
 impl Opening<'static> {
-    /// Creates the opening for a value. `told` is the length of the prefix that the leaf shows in clear text, such as
+    /// Creates the opening for a value. `written` is the length of the prefix that the leaf shows in clear text, such as
     /// the `user:` of `user:alice`.
-    pub fn new(salt: &Salt, value: String, told: usize) -> Self {
-        let stands = format!("{}{MARK}{}", &value[..told], tree::hex(&commit(salt, &value)));
+    pub fn new(salt: &Salt, value: String, written: usize) -> Self {
+        let stands = format!("{}{MARK}{}", &value[..written], tree::hex(&commit(salt, &value)));
         Self { stands: stands.into(), salt: tree::hex(salt).into(), value: value.into() }
     }
 }
@@ -56,9 +56,9 @@ impl Opening<'static> {
 impl Opening<'_> {
     /// Returns whether the commitment matches the value and salt.
     pub fn is_true(&self) -> bool {
-        let Some((told, commitment)) = self.stands.rsplit_once(MARK) else { return false };
+        let Some((text, commitment)) = self.stands.rsplit_once(MARK) else { return false };
         let Some(salt) = salt(&self.salt) else { return false };
-        self.value.starts_with(told) && tree::hex(&commit(&salt, &self.value)) == commitment
+        self.value.starts_with(text) && tree::hex(&commit(&salt, &self.value)) == commitment
     }
 }
 
@@ -80,17 +80,17 @@ pub fn standing(text: &str) -> impl Iterator<Item = (usize, &str)> {
 }
 
 /// Replaces each commitment that `known` resolves with its value, and leaves the others unchanged.
-pub(crate) fn told<'a>(text: &str, known: impl Fn(&str) -> Option<&'a str>) -> String {
-    let (mut told, mut upto) = (String::new(), 0);
+pub(crate) fn reveal<'a>(text: &str, known: impl Fn(&str) -> Option<&'a str>) -> String {
+    let (mut reveal, mut upto) = (String::new(), 0);
     for (at, stands) in standing(text) {
         if let Some(value) = known(stands) {
-            told.push_str(&text[upto..at]);
-            told.push_str(value);
+            reveal.push_str(&text[upto..at]);
+            reveal.push_str(value);
             upto = at + stands.len();
         }
     }
-    told.push_str(&text[upto..]);
-    told
+    reveal.push_str(&text[upto..]);
+    reveal
 }
 
 #[cfg(test)]
@@ -131,9 +131,9 @@ mod tests {
         let text = format!("relationship {}#manager@{} ~x {}#member", alice.stands, bob.stands, alice.stands);
         let known = |stands: &str| (stands == alice.stands).then_some("user:alice");
         let expected = format!("relationship user:alice#manager@{} ~x user:alice#member", bob.stands);
-        assert_eq!(told(&text, known), expected);
-        assert_eq!(told("grant g of editor", |_| None), "grant g of editor");
+        assert_eq!(reveal(&text, known), expected);
+        assert_eq!(reveal("grant g of editor", |_| None), "grant g of editor");
         let why = Opening::new(&[9; SALT_BYTES], "on call ~".to_owned(), 0);
-        assert_eq!(told(&why.stands, |stands| (stands == why.stands).then_some("on call ~")), "on call ~");
+        assert_eq!(reveal(&why.stands, |stands| (stands == why.stands).then_some("on call ~")), "on call ~");
     }
 }

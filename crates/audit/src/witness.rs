@@ -111,27 +111,27 @@ impl Witness {
     }
 
     /// Returns the tree size from which the node must prove consistency, or `None` if no proof is needed.
-    pub fn to_prove(&self, shown: &ReportedHead) -> Option<u64> {
-        self.last.as_ref().map(|last| last.head.size).filter(|size| (1..shown.head.size).contains(size))
+    pub fn to_prove(&self, head: &ReportedHead) -> Option<u64> {
+        self.last.as_ref().map(|last| last.head.size).filter(|size| (1..head.head.size).contains(size))
     }
 
     /// Accepts a head with its consistency proof. Returns whether the head is newer than the last one and should be
     /// persisted. Heads that were requested concurrently must be passed in ascending order of size.
-    pub fn take(&mut self, shown: ReportedHead, proof: &[Hash]) -> Result<bool, Alarm> {
+    pub fn take(&mut self, head: ReportedHead, proof: &[Hash]) -> Result<bool, Alarm> {
         let Some(last) = &self.last else {
-            self.last = Some(shown);
+            self.last = Some(head);
             return Ok(true);
         };
-        let (size, kept) = (shown.head.size, last.head.size);
-        let (node, before) = (shown.node.clone(), last.node.clone());
+        let (size, kept) = (head.head.size, last.head.size);
+        let (node, before) = (head.node.clone(), last.node.clone());
         if size < kept {
             return Err(Alarm::RolledBack { node, size, before, kept });
         }
-        if !tree::is_consistent(proof, (size, shown.head.root), (kept, last.head.root)) {
+        if !tree::is_consistent(proof, (size, head.head.root), (kept, last.head.root)) {
             return Err(Alarm::Forked { node, size, before, kept });
         }
         if size > kept {
-            self.last = Some(shown);
+            self.last = Some(head);
         }
         Ok(size > kept)
     }

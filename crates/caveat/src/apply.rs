@@ -173,12 +173,12 @@ fn index(within: &Value, index: &Value, meter: &mut Meter) -> Applied {
             position
                 .and_then(|position| list.items().get(position))
                 .cloned()
-                .ok_or_else(|| Box::new(Error::NoSuchElement { index: index.shown(), length: list.items().len() }))
+                .ok_or_else(|| Box::new(Error::NoSuchElement { index: index.display(), length: list.items().len() }))
         }
         Value::Map(map) => {
             charge_key(index, meter)?;
             let found = index.key().and_then(|key| map.entries().get(&key));
-            found.cloned().ok_or_else(|| Box::new(Error::NoSuchKey { key: index.shown() }))
+            found.cloned().ok_or_else(|| Box::new(Error::NoSuchKey { key: index.display() }))
         }
         Value::Optional(_) => optional::index(within, index, meter),
         _ => wrong_operands(Function::Index, &[within, index]),

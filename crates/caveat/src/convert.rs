@@ -56,7 +56,7 @@ fn read(edition: Edition, expected: &Type, given: &model::Value) -> Result<Value
         }
         (Type::Duration, model::Value::Text(text)) => duration(edition, text).map(Value::Duration),
         (Type::Timestamp, model::Value::Text(text)) => {
-            let moment = timestamp(edition, text).map_err(|form| ConversionError::Type { given: shown(given), form });
+            let moment = timestamp(edition, text).map_err(|form| ConversionError::Type { given: display(given), form });
             Some(Value::Timestamp(moment?))
         }
         (Type::IpAddress, model::Value::Text(text)) => text.parse().ok().map(Value::Address),
@@ -78,7 +78,7 @@ fn read(edition: Edition, expected: &Type, given: &model::Value) -> Result<Value
             _,
         ) => None,
     };
-    value.ok_or_else(|| ConversionError::Type { given: shown(given), form: expected.form() })
+    value.ok_or_else(|| ConversionError::Type { given: display(given), form: expected.form() })
 }
 
 /// Parses CEL's form of a duration or, after version 8, any form that a flag takes.
@@ -168,7 +168,7 @@ fn number(text: &str) -> Option<f64> {
 }
 
 /// Formats a value for an error message. Lists and maps are only named, because they may be large.
-fn shown(given: &model::Value) -> String {
+fn display(given: &model::Value) -> String {
     match given {
         model::Value::List(_) => "a list".to_owned(),
         model::Value::Map(_) => "an object".to_owned(),

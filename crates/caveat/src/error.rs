@@ -105,26 +105,26 @@ pub enum Error {
         key: String,
     },
     /// A string would be longer than `limit::TEXT_BYTES_MAX`.
-    #[error("a string would be {length} bytes long, and the maximum is {most}: use shorter strings")]
+    #[error("a string would be {length} bytes long, and the maximum is {max}: use shorter strings")]
     TextTooLong {
         /// Its length in bytes.
         length: usize,
         /// The limit in bytes.
-        most: usize,
+        max: usize,
     },
     /// A value is nested more deeply than `limit::VALUE_NESTING_MAX`.
-    #[error("a value is nested more than {most} levels deep: flatten it")]
+    #[error("a value is nested more than {max} levels deep: flatten it")]
     TooDeep {
         /// The limit in levels.
-        most: u32,
+        max: u32,
     },
     /// The evaluation exceeded `limit::STEPS_MAX`.
     #[error(
-        "the caveat takes more than {most} steps with this context: send a smaller context, or simplify the expression"
+        "the caveat takes more than {max} steps with this context: send a smaller context, or simplify the expression"
     )]
     CostExceeded {
         /// The limit in steps.
-        most: u64,
+        max: u64,
     },
     /// An operand of `<`, `<=`, `>` or `>=` is NaN.
     #[error("`{operation}` cannot order NaN: provide a number")]
@@ -141,27 +141,27 @@ pub enum Error {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatternProblem {
     /// The pattern is longer than `limit::PATTERN_BYTES_MAX`.
-    #[error("it is {length} bytes long, and the maximum is {most}: shorten it")]
+    #[error("it is {length} bytes long, and the maximum is {max}: shorten it")]
     TooLong {
         /// Its length in bytes.
         length: usize,
         /// The limit in bytes.
-        most: usize,
+        max: usize,
     },
     /// The pattern is not valid RE2 syntax.
     #[error("use RE2 syntax, close every group and class, and escape literal punctuation with `\\`")]
     Syntax,
     /// The expression has more than `limit::PATTERNS_MAX` patterns.
-    #[error("the expression has more than {most} patterns: combine some with `|`")]
+    #[error("the expression has more than {max} patterns: combine some with `|`")]
     TooMany {
         /// The limit.
-        most: usize,
+        max: usize,
     },
     /// The compiled automaton exceeds `limit::PATTERN_MEMORY_BYTES_MAX` or `limit::GIVEN_PATTERN_MEMORY_BYTES_MAX`.
-    #[error("it needs more than the remaining {most} bytes of memory: use smaller repetition counts")]
+    #[error("it needs more than the remaining {max} bytes of memory: use smaller repetition counts")]
     TooLarge {
         /// The limit in bytes.
-        most: usize,
+        max: usize,
     },
     /// Compiling the patterns exceeds `limit::PATTERN_WORK_MAX`.
     #[error(

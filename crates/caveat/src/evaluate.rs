@@ -199,7 +199,7 @@ impl<'p> Evaluation<'p> {
                 return wrong_operands(Function::Index, &[key]);
             };
             if values.contains_key(&key) {
-                return Err(Box::new(Error::DuplicateKey { key: key.shown() }));
+                return Err(Box::new(Error::DuplicateKey { key: key.display() }));
             }
             values.insert(key, value.clone());
         }

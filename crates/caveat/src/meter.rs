@@ -24,7 +24,7 @@ impl Meter {
                 self.left = left;
                 Ok(())
             }
-            None => Err(Box::new(Error::CostExceeded { most: limit::STEPS_MAX })),
+            None => Err(Box::new(Error::CostExceeded { max: limit::STEPS_MAX })),
         }
     }
 

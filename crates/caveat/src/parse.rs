@@ -163,13 +163,13 @@ impl Parser<'_> {
     }
 
     fn unexpected<T>(&self, expected: &'static str) -> Parsed<T> {
-        let found = self.current.kind.shown();
+        let found = self.current.kind.display();
         refused(ProblemKind::Unexpected { found, expected }, self.current.span.clone())
     }
 }
 
 fn too_deep<T>(span: Range<usize>) -> Parsed<T> {
-    refused(ProblemKind::NestedTooDeep { most: limit::NESTING_MAX }, span)
+    refused(ProblemKind::NestedTooDeep { max: limit::NESTING_MAX }, span)
 }
 
 fn refused<T>(kind: ProblemKind, span: Range<usize>) -> Parsed<T> {

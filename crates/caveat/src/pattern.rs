@@ -37,16 +37,11 @@ pub(crate) struct Pattern {
 }
 
 impl Pattern {
-    /// Compiles a pattern. Fails if its automaton needs more than `most` bytes, or the budget runs out.
-    pub(crate) fn new(
-        edition: Edition,
-        source: &str,
-        most: usize,
-        budget: &mut Budget,
-    ) -> Result<Self, PatternProblem> {
+    /// Compiles a pattern. Fails if its automaton needs more than `max` bytes, or the budget runs out.
+    pub(crate) fn new(edition: Edition, source: &str, max: usize, budget: &mut Budget) -> Result<Self, PatternProblem> {
         let (length, longest) = (source.len(), limit::PATTERN_BYTES_MAX);
         if length > longest {
-            return Err(PatternProblem::TooLong { length, most: longest });
+            return Err(PatternProblem::TooLong { length, max: longest });
         }
         let syntax = syntax::Config::new().nest_limit(limit::PATTERN_NESTING_MAX);
         let mut parse = |translated: String| -> Result<_, PatternProblem> {
@@ -68,21 +63,19 @@ impl Pattern {
             None => parsed,
         };
         let automaton = Compiler::new()
-            .configure(Config::new().nfa_size_limit(Some(most)).utf8(alphabet.is_none()))
+            .configure(Config::new().nfa_size_limit(Some(max)).utf8(alphabet.is_none()))
             .build_from_hir(&parsed)
             .ok();
-        budget.charge_automaton(automaton.as_ref().map_or(most, NFA::memory_usage))?;
-        let automaton = automaton.ok_or(PatternProblem::TooLarge { most })?;
+        budget.charge_automaton(automaton.as_ref().map_or(max, NFA::memory_usage))?;
+        let automaton = automaton.ok_or(PatternProblem::TooLarge { max })?;
         let config = Regex::config()
-            .nfa_size_limit(Some(most))
+            .nfa_size_limit(Some(max))
             .hybrid_cache_capacity(limit::PATTERN_MEMORY_BYTES_MAX)
             .utf8_empty(alphabet.is_none())
             .onepass(false)
             .dfa(false);
-        let regex = Regex::builder()
-            .configure(config)
-            .build_from_hir(&parsed)
-            .map_err(|_| PatternProblem::TooLarge { most })?;
+        let regex =
+            Regex::builder().configure(config).build_from_hir(&parsed).map_err(|_| PatternProblem::TooLarge { max })?;
         let (states, memory_bytes) = (automaton.states().len() as u64, automaton.memory_usage());
         Ok(Self { source: source.into(), regex, alphabet, states, memory_bytes })
     }
@@ -208,7 +201,7 @@ mod tests {
         for bad in ["(", "[a", "\\", "(?=a)", r"(a)\1"] {
             assert_eq!(pattern(bad).unwrap_err(), PatternProblem::Syntax, "{bad}");
         }
-        let large = PatternProblem::TooLarge { most: limit::PATTERN_MEMORY_BYTES_MAX };
+        let large = PatternProblem::TooLarge { max: limit::PATTERN_MEMORY_BYTES_MAX };
         assert_eq!(pattern("(a{200}){200}").unwrap_err(), large);
         assert!(matches!(pattern(&"a".repeat(1_025)).unwrap_err(), PatternProblem::TooLong { .. }));
         assert_eq!(pattern(&"(".repeat(1_000)).unwrap_err(), PatternProblem::Syntax);

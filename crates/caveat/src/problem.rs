@@ -20,26 +20,26 @@ pub struct Problem {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProblemKind {
     /// The expression is longer than `limit::EXPRESSION_BYTES_MAX` and was not parsed.
-    #[error("the expression is {length} bytes long: the maximum is {most}")]
+    #[error("the expression is {length} bytes long: the maximum is {max}")]
     TooLong {
         /// Its length in bytes.
         length: usize,
         /// The limit in bytes.
-        most: usize,
+        max: usize,
     },
     /// There are more parameters than `limit::PARAMETERS_MAX`.
-    #[error("the caveat has {count} parameters, and the maximum is {most}: move some into a map")]
+    #[error("the caveat has {count} parameters, and the maximum is {max}: move some into a map")]
     TooManyParameters {
         /// The number of parameters.
         count: usize,
         /// The limit.
-        most: usize,
+        max: usize,
     },
     /// The expression is deeper than `limit::NESTING_MAX`.
-    #[error("the expression is nested more than {most} levels deep: simplify it, or split the caveat")]
+    #[error("the expression is nested more than {max} levels deep: simplify it, or split the caveat")]
     NestedTooDeep {
         /// The limit in levels.
-        most: usize,
+        max: usize,
     },
     /// A character that is not valid in the language.
     #[error("unexpected character `{}`: remove it", .found.escape_debug())]
@@ -181,14 +181,12 @@ pub enum ProblemKind {
         problem: PatternProblem,
     },
     /// The expression may take more than `limit::STEPS_MAX`, even with a small context.
-    #[error(
-        "the expression may take {steps} steps, and the maximum is {most}: nest fewer macros, or shorten its lists"
-    )]
+    #[error("the expression may take {steps} steps, and the maximum is {max}: nest fewer macros, or shorten its lists")]
     TooCostly {
         /// The step bound for a small context.
         steps: u64,
         /// The limit in steps.
-        most: u64,
+        max: u64,
     },
 }
 

@@ -86,13 +86,13 @@ fn build(
     budget: &mut Budget,
 ) -> Result<Compiled, Vec<Problem>> {
     let refuse = |kind| Err(vec![Problem { kind, span: 0..expression.len() }]);
-    let (length, most) = (expression.len(), limit::EXPRESSION_BYTES_MAX);
-    if length > most {
-        return refuse(ProblemKind::TooLong { length, most });
+    let (length, max) = (expression.len(), limit::EXPRESSION_BYTES_MAX);
+    if length > max {
+        return refuse(ProblemKind::TooLong { length, max });
     }
-    let (count, most) = (parameters.len(), limit::PARAMETERS_MAX);
-    if count > most {
-        return refuse(ProblemKind::TooManyParameters { count, most });
+    let (count, max) = (parameters.len(), limit::PARAMETERS_MAX);
+    if count > max {
+        return refuse(ProblemKind::TooManyParameters { count, max });
     }
     let parsed = parse(edition, expression).map_err(|problem| vec![*problem])?;
     let parameters: Vec<(Arc<str>, Type)> =
@@ -100,11 +100,11 @@ fn build(
     let kinds: Vec<(Arc<str>, Kind)> =
         parameters.iter().map(|(name, kind)| (Arc::clone(name), Kind::of(kind))).collect();
     let Checked { node, referenced } = check(edition, &kinds, &parsed, budget)?;
-    let (steps, most) = (bound(&node, &parameters, Assumption::USUAL), limit::STEPS_MAX);
-    if steps > most {
-        return refuse(ProblemKind::TooCostly { steps, most });
+    let (steps, max) = (bound(&node, &parameters, Assumption::USUAL), limit::STEPS_MAX);
+    if steps > max {
+        return refuse(ProblemKind::TooCostly { steps, max });
     }
-    let most_steps = bound(&node, &parameters, Assumption::WORST).min(most);
+    let most_steps = bound(&node, &parameters, Assumption::WORST).min(max);
     let cost = Cost { assumed_steps: steps, most_steps };
     Ok(Compiled {
         edition,

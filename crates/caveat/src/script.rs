@@ -32,9 +32,9 @@ pub(crate) fn play(script: &str) -> String {
     let mut program = None;
     // Indented lines are compile errors, which are regenerated.
     for line in script.lines().filter(|line| !line.starts_with("  ")) {
-        let said = line.rsplit_once(ARROW).map_or(line, |(said, _)| said);
-        played.push_str(said);
-        let (word, rest) = said.split_once(' ').unwrap_or((said, ""));
+        let source_line = line.rsplit_once(ARROW).map_or(line, |(source_line, _)| source_line);
+        played.push_str(source_line);
+        let (word, rest) = source_line.split_once(' ').unwrap_or((source_line, ""));
         match word {
             "" | "#" => {}
             "caveat" => {
@@ -56,11 +56,11 @@ fn compiled(rest: &str) -> (String, Option<Program>) {
     let (parameters, expression) = parameters(rest);
     match compile(&parameters, expression) {
         Ok(program) => (format!("{ARROW} ok"), Some(program)),
-        Err(problems) => (problems.iter().map(|problem| shown(problem, expression)).collect(), None),
+        Err(problems) => (problems.iter().map(|problem| display(problem, expression)).collect(), None),
     }
 }
 
-fn shown(problem: &Problem, expression: &str) -> String {
+fn display(problem: &Problem, expression: &str) -> String {
     let about = expression.get(problem.span.clone()).expect("a span is within the expression, between characters");
     let about: String = about.chars().take(20).collect();
     format!("\n  {}..{} [{about}] {problem}", problem.span.start, problem.span.end)

@@ -3,10 +3,10 @@
 /// Returns the known name closest to `name`, if any is close enough.
 pub(crate) fn similar<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> Option<&'n str> {
     // Names that differ by more than a third are unrelated. Long names are not compared.
-    let most = (name.len() / 3).clamp(1, 3);
-    let near = known.filter(|other| other.len().abs_diff(name.len()) <= most && name.len() <= 64);
+    let max = (name.len() / 3).clamp(1, 3);
+    let near = known.filter(|other| other.len().abs_diff(name.len()) <= max && name.len() <= 64);
     let counted = near.map(|other| (edit_distance(name, other), other));
-    counted.filter(|(count, _)| *count <= most && *count < name.len()).min().map(|(_, other)| other)
+    counted.filter(|(count, _)| *count <= max && *count < name.len()).min().map(|(_, other)| other)
 }
 
 /// Returns the case-insensitive edit distance in bytes. Old cluster versions replicate suggestions, so the measure must

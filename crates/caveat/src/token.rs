@@ -62,7 +62,7 @@ pub(crate) const RESERVED: [&str; 21] = [
 
 impl TokenKind {
     /// Describes the token for messages.
-    pub(crate) fn shown(&self) -> String {
+    pub(crate) fn display(&self) -> String {
         match self {
             Self::Name(name) => format!("`{name}`"),
             Self::Int(_) | Self::Uint(_) | Self::Double(_) => "a number".to_owned(),

@@ -139,7 +139,7 @@ impl Value {
     }
 
     /// Formats the value for messages.
-    pub(crate) fn shown(&self) -> String {
+    pub(crate) fn display(&self) -> String {
         match self {
             Self::Bool(value) => value.to_string(),
             Self::Int(value) => value.to_string(),
@@ -243,8 +243,8 @@ fn all_equal<'v>(pairs: impl Iterator<Item = (&'v Value, &'v Value)>, meter: &mu
 
 fn level_above<'v>(values: impl Iterator<Item = &'v Value>) -> Result<u32, Box<Error>> {
     let depth = 1 + values.map(Value::depth).max().unwrap_or(0);
-    let most = limit::VALUE_NESTING_MAX;
-    if depth > most { Err(Box::new(Error::TooDeep { most })) } else { Ok(depth) }
+    let max = limit::VALUE_NESTING_MAX;
+    if depth > max { Err(Box::new(Error::TooDeep { max })) } else { Ok(depth) }
 }
 
 impl List {
@@ -274,8 +274,8 @@ impl Key {
     }
 
     /// Formats the key for messages.
-    pub(crate) fn shown(&self) -> String {
-        self.value().shown()
+    pub(crate) fn display(&self) -> String {
+        self.value().display()
     }
 
     fn whole(&self) -> Option<i128> {
@@ -342,7 +342,7 @@ mod tests {
         for _ in 0..limit::VALUE_NESTING_MAX {
             value = Value::list(vec![value]).unwrap();
         }
-        let too_deep = Error::TooDeep { most: limit::VALUE_NESTING_MAX };
+        let too_deep = Error::TooDeep { max: limit::VALUE_NESTING_MAX };
         assert_eq!(Value::list(vec![value]).unwrap_err(), Box::new(too_deep));
     }
 

@@ -10,12 +10,12 @@ use crate::problem::ProblemKind;
 
 pub(crate) fn problem(kind: &ProblemKind) -> String {
     match kind {
-        ProblemKind::TooLong { length, most } => format!("the expression is {length} bytes long: the most is {most}"),
-        ProblemKind::TooManyParameters { count, most } => {
-            format!("the caveat has {count} parameters: the most is {most}; put some of them into a map")
+        ProblemKind::TooLong { length, max } => format!("the expression is {length} bytes long: the most is {max}"),
+        ProblemKind::TooManyParameters { count, max } => {
+            format!("the caveat has {count} parameters: the most is {max}; put some of them into a map")
         }
-        ProblemKind::NestedTooDeep { most } => {
-            format!("the expression is nested more than {most} levels deep: simplify it, or split the caveat")
+        ProblemKind::NestedTooDeep { max } => {
+            format!("the expression is nested more than {max} levels deep: simplify it, or split the caveat")
         }
         ProblemKind::UnexpectedCharacter { found } => {
             format!("`{}` means nothing here: remove it", found.escape_debug())
@@ -62,8 +62,8 @@ pub(crate) fn problem(kind: &ProblemKind) -> String {
         ProblemKind::BadKey { found } => format!("{found} is no key of a map: use bool, int, uint or string"),
         ProblemKind::Constant { error } => format!("this fails every time: {}", self::error(error)),
         ProblemKind::Pattern { problem } => format!("this is no pattern: {}", pattern(problem)),
-        ProblemKind::TooCostly { steps, most } => format!(
-            "the expression may take {steps} steps, and the most is {most}: nest fewer macros, or shorten its lists"
+        ProblemKind::TooCostly { steps, max } => format!(
+            "the expression may take {steps} steps, and the most is {max}: nest fewer macros, or shorten its lists"
         ),
     }
 }
@@ -98,12 +98,12 @@ pub(crate) fn error(error: &Error) -> String {
         }
         Error::NotPattern { given, problem } => format!("`{given}` is no pattern: {}", pattern(problem)),
         Error::DuplicateKey { key } => format!("the key `{key}` comes twice: keep one of them"),
-        Error::TextTooLong { length, most } => {
-            format!("a text would be {length} bytes long, and the most is {most}: give shorter ones")
+        Error::TextTooLong { length, max } => {
+            format!("a text would be {length} bytes long, and the most is {max}: give shorter ones")
         }
-        Error::TooDeep { most } => format!("a value is nested more than {most} levels deep: give a flatter one"),
-        Error::CostExceeded { most } => {
-            format!("the caveat takes more than {most} steps with this context: give less, or simplify the expression")
+        Error::TooDeep { max } => format!("a value is nested more than {max} levels deep: give a flatter one"),
+        Error::CostExceeded { max } => {
+            format!("the caveat takes more than {max} steps with this context: give less, or simplify the expression")
         }
         // These do not occur in version 8.
         Error::Unordered { .. } | Error::NoValue => error.to_string(),
@@ -112,16 +112,16 @@ pub(crate) fn error(error: &Error) -> String {
 
 fn pattern(problem: &PatternProblem) -> String {
     match problem {
-        PatternProblem::TooLong { length, most } => {
-            format!("it is {length} bytes long, and the most is {most}: shorten it")
+        PatternProblem::TooLong { length, max } => {
+            format!("it is {length} bytes long, and the most is {max}: shorten it")
         }
         PatternProblem::Syntax => {
             "correct its syntax, which is that of RE2: escape signs that stand for themselves by `\\`, close groups"
                 .to_owned()
         }
-        PatternProblem::TooMany { most } => format!("there are more than {most} in one expression: join some by `|`"),
-        PatternProblem::TooLarge { most } => {
-            format!("it takes more than the {most} bytes of memory that are left: repeat less, or use smaller classes")
+        PatternProblem::TooMany { max } => format!("there are more than {max} in one expression: join some by `|`"),
+        PatternProblem::TooLarge { max } => {
+            format!("it takes more than the {max} bytes of memory that are left: repeat less, or use smaller classes")
         }
         // This does not occur in version 8.
         PatternProblem::TooCostly => problem.to_string(),

@@ -151,7 +151,7 @@ impl ServerCertVerifier for Pinned {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let is_pinned = |shown: &&CertificateDer<'_>| Sha256::digest(shown)[..] == self.0.0;
+        let is_pinned = |presented: &&CertificateDer<'_>| Sha256::digest(presented)[..] == self.0.0;
         let authority = intermediates.iter().find(is_pinned);
         let authority = authority.ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
         let mut roots = RootCertStore::empty();

@@ -122,7 +122,7 @@ pub struct Group {
     receiver: Arc<Receiver>,
     transport: Arc<dyn Transport>,
     pub(crate) leases: Arc<Leases>,
-    pub(crate) foreseer: Arc<Speculator>,
+    pub(crate) speculator: Arc<Speculator>,
     pub(crate) followers: Arc<Followers>,
     pub(crate) log_sizes: Arc<LogSizes>,
     /// The log store's tables.
@@ -149,7 +149,7 @@ impl Group {
             let origin =
                 origin(options.me, &log, &store, faults).map_err(|error| StartError::Unreadable(error.to_string()))?;
             let leases = Leases::new(origin, Arc::clone(&clock), Arc::clone(&transport), points);
-            let foreseer = Arc::new(Speculator::new(Arc::clone(&leases), store.reader()));
+            let speculator = Arc::new(Speculator::new(Arc::clone(&leases), store.reader()));
             let receiver = Receiver::new(store.inbox(), Arc::clone(&leases));
             let machine = StateMachine::new(store, published, Arc::clone(&leases))?;
             let (tables, followers) = (log.tables(), Arc::<Followers>::default());
@@ -190,7 +190,7 @@ impl Group {
                 receiver,
                 transport,
                 leases,
-                foreseer,
+                speculator,
                 followers,
                 log_sizes,
                 tables,

@@ -178,8 +178,8 @@ impl Leases {
             holder.declared(holder.registration().entry.index);
         }
         let Configured { configuration, members } = configured;
-        let doubts = Mutex::default();
-        let view = View { state: Arc::clone(&state), mark: holder.mark(), entries: known.clone(), doubts };
+        let overlay = Mutex::default();
+        let view = View { state: Arc::clone(&state), mark: holder.mark(), entries: known.clone(), overlay };
         let core = Core {
             holder,
             leader: None,
@@ -451,7 +451,7 @@ impl Leases {
             state: Arc::clone(&core.state),
             mark: core.holder.mark(),
             entries: self.pending(core),
-            doubts: Mutex::default(),
+            overlay: Mutex::default(),
         };
         self.shown.show(is_new.then(view), core.holder.expiry());
     }

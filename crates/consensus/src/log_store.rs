@@ -212,8 +212,8 @@ fn command(entry: &Entry) -> Option<Bytes> {
 
 /// Returns the entries after `applied`, which are registered at startup.
 pub(crate) fn registered(log: &log::Log, applied: u64) -> io::Result<Vec<(portcullis_lease::Position, Option<Bytes>)>> {
-    let behind = log.entries(applied + 1..u64::MAX)?;
-    let registered = behind.into_iter().map(|stored| Ok((leased(stored.id), command(&loaded_entry(&stored)?))));
+    let later = log.entries(applied + 1..u64::MAX)?;
+    let registered = later.into_iter().map(|stored| Ok((leased(stored.id), command(&loaded_entry(&stored)?))));
     registered.collect()
 }
 

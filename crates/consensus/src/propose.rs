@@ -117,30 +117,30 @@ impl Group {
             }
             self.leases.points.wait(Point::WriteProposed).await;
             let Some(committed) = committed else { return decided(done.await) };
-            let (committed, is_told) =
-                self.tell_meanwhile(committed, taken_by.map(|taken_by| (taken_by, sessions.clone())), appended).await;
+            let (committed, is_notified) =
+                self.notify_meanwhile(committed, taken_by.map(|taken_by| (taken_by, sessions.clone())), appended).await;
             // A failed proposal is never reported as committed, only through `done`.
             if let Some(id) = committed.filter(|_| done.is_empty()) {
                 let entry = leased(stored_id(&id));
-                let is_told_now =
+                let is_notified_now =
                     |reply: &Reply| ack == Ack::Quorum || tells_repeated && reply.revision.0 < entry.index;
                 if (ack == Ack::Quorum || tells_repeated)
-                    && let Some(reply) = self.foreseer.foresee(entry).filter(is_told_now)
+                    && let Some(reply) = self.speculator.foresee(entry).filter(is_notified_now)
                 {
                     self.leases.points.pass(Point::ForesightBeforeAnswer);
-                    let foreseer = Arc::clone(&self.foreseer);
-                    tokio::spawn(async move { foreseer.forget(decided(done.await).is_ok()) });
+                    let speculator = Arc::clone(&self.speculator);
+                    tokio::spawn(async move { speculator.forget(decided(done.await).is_ok()) });
                     return Ok(Proposed { reply, acked: Acked::Quorum });
                 }
                 if let Some(taken_by) = taken_by
-                    && (is_told || self.tell(taken_by, entry, sessions).await)
+                    && (is_notified || self.notify(taken_by, entry, sessions).await)
                 {
                     self.leases.send_committed(taken_by);
                 }
             }
             let decided = decided(done.await);
             if taken_by.is_some() {
-                self.foreseer.forget(decided.is_ok());
+                self.speculator.forget(decided.is_ok());
             }
             decided
         }
@@ -149,7 +149,7 @@ impl Group {
 
     /// Waits until a proposal is committed or has failed. Meanwhile, sends the gateway its listing once the entry is
     /// appended. Returns the committed log ID, if any, and whether the listing was sent.
-    async fn tell_meanwhile(
+    async fn notify_meanwhile(
         &self,
         committed: impl Future<Output = Result<LogId, impl Sized>>,
         taken_by: Option<((NodeId, Ticket), Option<Sessions>)>,
@@ -158,19 +158,19 @@ impl Group {
         let Some(((taken_by, sessions), appended)) = taken_by.zip(appended) else {
             return (committed.await.ok(), false);
         };
-        let tell = async {
+        let notify = async {
             let entry = *appended.wait().await;
-            self.tell(taken_by, entry, sessions).await
+            self.notify(taken_by, entry, sessions).await
         };
-        tokio::pin!(committed, tell);
+        tokio::pin!(committed, notify);
         tokio::select! {
-            is_told = &mut tell => (committed.await.ok(), is_told),
+            is_notified = &mut notify => (committed.await.ok(), is_notified),
             committed = &mut committed => (committed.ok(), false),
         }
     }
 
     /// Sends the gateway the listing and outcome of an appended write. Returns whether it was sent.
-    async fn tell(&self, taken_by: (NodeId, Ticket), entry: Position, sessions: Option<Sessions>) -> bool {
+    async fn notify(&self, taken_by: (NodeId, Ticket), entry: Position, sessions: Option<Sessions>) -> bool {
         if self.leases.is_fenced() {
             return false;
         }
@@ -183,7 +183,7 @@ impl Group {
         });
         let Ok(Some(voters)) = voters.await else { return false };
         let is_small = |reply: &Reply| codec::encode(reply).len() <= LISTED_REPLY_BYTES_MAX;
-        let Some(reply) = self.foreseer.foresee(entry).filter(is_small) else { return false };
+        let Some(reply) = self.speculator.foresee(entry).filter(is_small) else { return false };
         self.leases.send_listing(taken_by, Listing { entry, voters, sessions, reply })
     }
 

@@ -30,12 +30,12 @@ const HELD_MAX: usize = 4_096;
 pub(crate) struct Speculator {
     leases: Arc<Leases>,
     reader: Reader,
-    foreseen: Mutex<Option<Speculation>>,
+    speculation: Mutex<Option<Speculation>>,
 }
 
 /// The speculative results, in log order.
 struct Speculation {
-    foresight: SpeculativeState,
+    speculative: SpeculativeState,
     replies: BTreeMap<u64, Reply>,
     /// The last entry that was speculatively applied, if any.
     last: Option<Position>,
@@ -44,7 +44,7 @@ struct Speculation {
 
 impl Speculator {
     pub(crate) fn new(leases: Arc<Leases>, reader: Reader) -> Self {
-        Self { leases, reader, foreseen: Mutex::default() }
+        Self { leases, reader, speculation: Mutex::default() }
     }
 
     /// Returns the outcome that a not yet visible entry will have if it commits. Returns `None` if the entry is already
@@ -52,13 +52,13 @@ impl Speculator {
     /// regular apply then reports the outcome.
     pub(crate) fn foresee(&self, entry: Position) -> Option<Reply> {
         self.leases.points.pass(Point::ForesightBeforeDecide);
-        let mut kept = self.foreseen.lock().expect("INVARIANT: nothing panics while holding the speculation lock");
+        let mut kept = self.speculation.lock().expect("INVARIANT: nothing panics while holding the speculation lock");
         for _ in 0..TRIES {
             // A failure leaves the speculative state unusable, so it is put back only on success.
             match self.go_on(kept.take(), entry) {
-                Ok(Some(foreseen)) => {
-                    let reply = foreseen.replies.get(&entry.index).cloned();
-                    *kept = Some(foreseen);
+                Ok(Some(speculation)) => {
+                    let reply = speculation.replies.get(&entry.index).cloned();
+                    *kept = Some(speculation);
                     return reply;
                 }
                 // The replica applied an entry before the speculation reached it, or a speculated entry was truncated.
@@ -73,42 +73,42 @@ impl Speculator {
     }
 
     /// Drops the speculative state if the replica has caught up with it, or if a write failed.
-    pub(crate) fn forget(&self, is_sound: bool) {
-        let mut kept = self.foreseen.lock().expect("INVARIANT: nothing panics while holding the speculation lock");
-        *kept = kept.take().filter(|foreseen| is_sound && foreseen.foresight.is_ahead().unwrap_or(false));
+    pub(crate) fn forget(&self, is_valid: bool) {
+        let mut kept = self.speculation.lock().expect("INVARIANT: nothing panics while holding the speculation lock");
+        *kept = kept.take().filter(|speculation| is_valid && speculation.speculative.is_ahead().unwrap_or(false));
     }
 
     fn go_on(&self, kept: Option<Speculation>, entry: Position) -> io::Result<Option<Speculation>> {
-        let is_of_use = |kept: &Speculation| kept.held < HELD_MAX && kept.foresight.is_ahead().unwrap_or(false);
-        let mut foreseen = match kept.filter(is_of_use) {
+        let is_of_use = |kept: &Speculation| kept.held < HELD_MAX && kept.speculative.is_ahead().unwrap_or(false);
+        let mut speculation = match kept.filter(is_of_use) {
             Some(kept) => kept,
             None => Speculation::begin(&self.reader)?,
         };
-        let first = foreseen.foresight.at() + 1;
+        let first = speculation.speculative.at() + 1;
         if entry.index + 1 > first + ENTRIES_MAX {
             return Err(io::Error::other("too many entries precede the write"));
         }
-        let Some(entries) = self.leases.registered(foreseen.last, first, entry) else { return Ok(None) };
+        let Some(entries) = self.leases.registered(speculation.last, first, entry) else { return Ok(None) };
         for (position, command) in entries {
             let index = position.index;
-            foreseen.last = Some(position);
+            speculation.last = Some(position);
             let Some(command) = command else {
-                foreseen.foresight.skip(index);
+                speculation.speculative.skip(index);
                 continue;
             };
             let envelope = state_machine::envelope(&command)?;
-            let decided = foreseen.foresight.decide(index, envelope);
+            let decided = speculation.speculative.decide(index, envelope);
             let Some(applied) = decided.map_err(|error: ApplyError| io::Error::other(error))? else { return Ok(None) };
-            foreseen.replies.insert(index, Reply { revision: applied.revision, result: applied.result });
-            foreseen.held += 1;
+            speculation.replies.insert(index, Reply { revision: applied.revision, result: applied.result });
+            speculation.held += 1;
         }
-        Ok(Some(foreseen))
+        Ok(Some(speculation))
     }
 }
 
 impl Speculation {
     fn begin(reader: &Reader) -> io::Result<Self> {
-        let foresight = SpeculativeState::begin(reader).map_err(io::Error::other)?;
-        Ok(Self { foresight, replies: BTreeMap::new(), last: None, held: 0 })
+        let speculative = SpeculativeState::begin(reader).map_err(io::Error::other)?;
+        Ok(Self { speculative, replies: BTreeMap::new(), last: None, held: 0 })
     }
 }

@@ -37,7 +37,7 @@ impl Chain {
         serde_json::to_writer(&mut *lines, &entry).expect("INVARIANT: texts and numbers have a form in JSON");
         *self = self.behind(&lines[from..]);
         lines.extend_from_slice(HASH);
-        lines.extend_from_slice(self.told().as_bytes());
+        lines.extend_from_slice(self.describe().as_bytes());
         lines.extend_from_slice(END);
         lines.push(b'\n');
     }
@@ -49,7 +49,7 @@ impl Chain {
     }
 
     /// Returns the hash in base64.
-    pub(crate) fn told(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         STANDARD.encode(self.hash)
     }
 }
@@ -93,7 +93,7 @@ mod tests {
             on_behalf_of: Some("user:alice".to_owned()),
             verified: "certificate".to_owned(),
         };
-        let (previous, missing_since) = (chain.told(), Some(time()));
+        let (previous, missing_since) = (chain.describe(), Some(time()));
         for kind in [
             Kind::Begin { node: 1, previous, missing_since },
             Kind::Decision(Box::new(recorded)),

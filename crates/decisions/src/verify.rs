@@ -160,7 +160,7 @@ impl Verifier {
         if !sealed && end == End::Sealed {
             return Err(VerifyError::CutOff { entry });
         }
-        Ok(Intact { sealed, hash: self.chain.told(), ..self.found })
+        Ok(Intact { sealed, hash: self.chain.describe(), ..self.found })
     }
 
     /// Returns a line that seals the open segment, if there is one, so that an export has a verifiable end.
@@ -195,8 +195,8 @@ impl Verifier {
         } else if number != expected {
             return Err(VerifyError::Missing { entry: expected, found: number, line });
         }
-        let behind = self.chain.behind(bytes);
-        if behind.hash != hash {
+        let next_chain = self.chain.behind(bytes);
+        if next_chain.hash != hash {
             return Err(VerifyError::Changed { entry: number, line });
         }
         self.found.entries += 1;
@@ -219,7 +219,7 @@ impl Verifier {
             }
             (Kind::Seal {}, Place::Within) => Place::Sealed,
         };
-        self.chain = behind;
+        self.chain = next_chain;
         Ok(entry)
     }
 }

@@ -139,7 +139,7 @@ impl Writer {
 
     fn begin(&mut self, nth: u64, missing_since: Option<String>) -> io::Result<()> {
         let segment = Segment::create(&self.folder, nth)?;
-        let begin = Kind::Begin { node: self.node.0, previous: self.chain.told(), missing_since };
+        let begin = Kind::Begin { node: self.node.0, previous: self.chain.describe(), missing_since };
         self.chain.append(now().to_string(), begin, &mut self.lines);
         self.segment = Some(segment);
         self.write()?;
@@ -210,7 +210,7 @@ impl Writer {
         let nth = segment.place.nth;
         segment.finish(&self.folder)?;
         // If the node's process log is stored elsewhere, this hash proves that the decisions were not rewritten.
-        tracing::info!(segment = nth, entries = self.chain.next, hash = self.chain.told(), "decisions were sealed");
+        tracing::info!(segment = nth, entries = self.chain.next, hash = self.chain.describe(), "decisions were sealed");
         Ok(())
     }
 

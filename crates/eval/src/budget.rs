@@ -28,22 +28,22 @@ impl<'a> Budget<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// A chain of groups or scopes is too long.
-    #[error("a chain of groups or scopes is longer than {most}: flatten the groups or the folders")]
+    #[error("a chain of groups or scopes is longer than {max}: flatten the groups or the folders")]
     DepthExceeded {
         /// The limit.
-        most: u32,
+        max: u32,
     },
     /// Too many tuples were visited.
-    #[error("more than {most} tuples were visited: reduce the number of groups or grants involved")]
+    #[error("more than {max} tuples were visited: reduce the number of groups or grants involved")]
     VisitedExceeded {
         /// The limit.
-        most: u64,
+        max: u64,
     },
     /// Expressions are nested too deeply.
-    #[error("expressions are nested more than {most} levels deep: simplify the permissions in the schema")]
+    #[error("expressions are nested more than {max} levels deep: simplify the permissions in the schema")]
     NestingExceeded {
         /// The limit.
-        most: u32,
+        max: u32,
     },
     /// The result depends on its own negation.
     #[error("the answer depends on a cycle through an exclusion: delete a relationship of the cycle")]
@@ -91,7 +91,7 @@ impl<'a> Meter<'a> {
     pub(crate) fn visit(&mut self) -> Result<(), Error> {
         self.visited += 1;
         if self.visited > self.budget.visited {
-            return Err(Error::VisitedExceeded { most: self.budget.visited });
+            return Err(Error::VisitedExceeded { max: self.budget.visited });
         }
         if self.visited.is_multiple_of(VISITS_PER_LOOK) && (self.budget.is_late)() {
             return Err(Error::DeadlineExceeded);
@@ -101,6 +101,6 @@ impl<'a> Meter<'a> {
 
     /// Checks the length of a chain.
     pub(crate) fn descend(&self, depth: u32) -> Result<(), Error> {
-        if depth > self.budget.depth { Err(Error::DepthExceeded { most: self.budget.depth }) } else { Ok(()) }
+        if depth > self.budget.depth { Err(Error::DepthExceeded { max: self.budget.depth }) } else { Ok(()) }
     }
 }

@@ -74,10 +74,10 @@ impl Outcome {
 pub fn check<'a, S: Snapshot>(
     snapshot: &'a S,
     query: Query<'a>,
-    circumstances: impl Into<EvaluationContext<'a>>,
+    eval_context: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Outcome, Error> {
-    check_with(&mut Scratch::default(), snapshot, query, circumstances, budget)
+    check_with(&mut Scratch::default(), snapshot, query, eval_context, budget)
 }
 
 /// Like [`check`], but reuses the caller's buffers. For batches and for threads that run many checks.
@@ -85,12 +85,12 @@ pub fn check_with<'a, S: Snapshot>(
     scratch: &mut Scratch,
     snapshot: &'a S,
     query: Query<'a>,
-    circumstances: impl Into<EvaluationContext<'a>>,
+    eval_context: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Outcome, Error> {
-    let circumstances = circumstances.into();
+    let eval_context = eval_context.into();
     let (ends, memory) = ((query.subject, query.resource), std::mem::take(&mut scratch.members));
-    let mut joined = Evaluator::in_memory(snapshot, ends, circumstances, budget, memory);
+    let mut joined = Evaluator::in_memory(snapshot, ends, eval_context, budget, memory);
     let value = joined.value(scratch, query.permission)?;
     let outcome = joined.outcome(&value);
     scratch.members = joined.into_memory();

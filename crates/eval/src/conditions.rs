@@ -16,7 +16,7 @@ use crate::value::Value;
 /// The inputs to caveat evaluation, and a cache of its results.
 pub(crate) struct Conditions<'a> {
     subject: &'a Subject,
-    circumstances: EvaluationContext<'a>,
+    eval_context: EvaluationContext<'a>,
     /// Cached results, so that rows reaching the same group by several paths are evaluated once. There are few of them.
     known: Vec<(QualifierKey, Held)>,
     /// Errors of failed caveats, keyed by the placeholder that represents each among the missing parameters.
@@ -46,13 +46,13 @@ const KNOWN_MAX: usize = 64;
 pub(crate) const FAILURE: char = '!';
 
 impl<'a> Conditions<'a> {
-    pub(crate) fn new(subject: &'a Subject, circumstances: EvaluationContext<'a>) -> Self {
-        Self { subject, circumstances, known: Vec::new(), failures: BTreeMap::new(), ends: false }
+    pub(crate) fn new(subject: &'a Subject, eval_context: EvaluationContext<'a>) -> Self {
+        Self { subject, eval_context, known: Vec::new(), failures: BTreeMap::new(), ends: false }
     }
 
     /// Returns the request context for a caveat, or `None` if a pending write may change it.
     pub(crate) fn given<S: Snapshot>(&self, snapshot: &S, caveat: &Caveat) -> Option<Cow<'a, Context>> {
-        let given = self.circumstances.context.map_or_else(|| Cow::Owned(Context::default()), Cow::Borrowed);
+        let given = self.eval_context.context.map_or_else(|| Cow::Owned(Context::default()), Cow::Borrowed);
         if !caveat.parameters().iter().any(|(name, _)| **name == *SUBJECT_RISK) {
             return Some(given);
         }
@@ -69,19 +69,19 @@ impl<'a> Conditions<'a> {
     /// Returns whether the time is before the end of a grant.
     pub(crate) fn is_before(&mut self, end: Option<Timestamp>) -> Bounds {
         self.ends |= end.is_some();
-        before(end, self.circumstances.clock)
+        before(end, self.eval_context.clock)
     }
 
     /// Returns whether a relationship holds.
     #[inline]
-    pub(crate) fn judge<S: Snapshot>(&mut self, snapshot: &S, edge: &Edge) -> Value {
+    pub(crate) fn evaluate<S: Snapshot>(&mut self, snapshot: &S, edge: &Edge) -> Value {
         match edge.qualifier {
             None => edge.certainty.into(),
             Some(_) => self.held(snapshot, edge).value(),
         }
     }
 
-    /// Like `judge`, but returns existence and the caveat result separately.
+    /// Like `evaluate`, but returns existence and the caveat result separately.
     pub(crate) fn held<S: Snapshot>(&mut self, snapshot: &S, edge: &Edge) -> Held {
         match edge.qualifier {
             None => Held { is_there: edge.certainty, caveat: Value::YES },
@@ -102,7 +102,7 @@ impl<'a> Conditions<'a> {
             Some(caveat) => self.caveat(snapshot, &caveat.name, &caveat.context),
         };
         self.ends |= qualifier.expires.is_some();
-        let held = Held { is_there: before(qualifier.expires, self.circumstances.clock), caveat };
+        let held = Held { is_there: before(qualifier.expires, self.eval_context.clock), caveat };
         if self.known.len() < KNOWN_MAX {
             self.known.push((key, held.clone()));
         }

@@ -23,15 +23,15 @@ pub fn covers<'a, S: Snapshot>(
     subject: &'a Subject,
     role: &RoleId,
     scope: &'a Object,
-    circumstances: impl Into<EvaluationContext<'a>>,
+    eval_context: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Bounds, Error> {
-    let circumstances = circumstances.into();
-    let mut joined = Evaluator::new(snapshot, (subject, scope), circumstances, budget);
+    let eval_context = eval_context.into();
+    let mut joined = Evaluator::new(snapshot, (subject, scope), eval_context, budget);
     let (mut held, mut scratch): (Vec<(RoleKey, Value)>, _) = (Vec::new(), Scratch::default());
     let free = Value::YES.without(joined.locked(&mut scratch)?).held();
     joined.by_grants(&mut scratch, Order::AsStored, |row, joined| {
-        let has = joined.and(before(row.end, circumstances.clock).into());
+        let has = joined.and(before(row.end, eval_context.clock).into());
         match held.iter_mut().find(|(role, _)| *role == row.role) {
             Some((_, known)) => *known = std::mem::take(known).or(has),
             None => held.push((row.role, has)),

@@ -54,30 +54,30 @@ pub struct Path {
 pub fn explain<'a, S: Snapshot>(
     snapshot: &'a S,
     query: Query<'a>,
-    circumstances: impl Into<EvaluationContext<'a>>,
+    eval_context: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Explanation, Error> {
-    let (circumstances, mut scratch) = (circumstances.into(), Scratch::default());
-    let mut joined = Evaluator::new(snapshot, (query.subject, query.resource), circumstances, budget);
+    let (eval_context, mut scratch) = (eval_context.into(), Scratch::default());
+    let mut joined = Evaluator::new(snapshot, (query.subject, query.resource), eval_context, budget);
     let by_schema = joined.by_schema(query.permission)?;
     let mut value = by_schema.clone();
     let mut rows = Vec::new();
     if !joined.names_granted(query.permission) {
         joined.by_grants(&mut scratch, Order::ByName, |row, joined| {
-            let judged = EvaluatedGrant {
+            let evaluated = EvaluatedGrant {
                 row,
                 joined,
                 held: snapshot.holds(row.role, &query.resource.object_type, query.permission),
-                now: before(row.end, circumstances.clock),
+                now: before(row.end, eval_context.clock),
             };
-            value = std::mem::take(&mut value).or(judged.value());
-            rows.push(judged);
+            value = std::mem::take(&mut value).or(evaluated.value());
+            rows.push(evaluated);
             false
         })?;
     }
-    rows.sort_by_cached_key(|judged| snapshot.grant_id(judged.row.handle));
-    let (locked, told_of_locks) = locks(&mut joined, snapshot)?;
-    let winner = rows.iter().find(|judged| judged.value().is_yes()).filter(|_| locked.is_no());
+    rows.sort_by_cached_key(|evaluated| snapshot.grant_id(evaluated.row.handle));
+    let (locked, lock_reasons) = locks(&mut joined, snapshot)?;
+    let winner = rows.iter().find(|evaluated| evaluated.value().is_yes()).filter(|_| locked.is_no());
     let (path, mut steps, mut truncated) = match winner {
         Some(winner) if !by_schema.is_yes() => {
             let path = path_over(snapshot, query, &joined.path_to(&scratch, winner.row.subject), &scratch, &winner.row);
@@ -87,15 +87,15 @@ pub fn explain<'a, S: Snapshot>(
         // If only a lock prevents the allow, no other reason is needed.
         _ if !locked.is_no() && !value.is_no() => (None, Vec::new(), false),
         _ => {
-            let told = joined.reasons(query.permission, STEPS_MAX)?;
+            let reasons = joined.reasons(query.permission, STEPS_MAX)?;
             // With a schema, grants are mentioned only if there are any.
-            let is_told = by_schema.is_yes() || (told.is_some() && rows.is_empty());
+            let is_explained = by_schema.is_yes() || (reasons.is_some() && rows.is_empty());
             let (steps, truncated) =
-                if is_told { (Vec::new(), false) } else { deny_steps(snapshot, query, &scratch, &rows) };
-            (None, told.into_iter().flatten().chain(steps).collect(), truncated)
+                if is_explained { (Vec::new(), false) } else { deny_steps(snapshot, query, &scratch, &rows) };
+            (None, reasons.into_iter().flatten().chain(steps).collect(), truncated)
         }
     };
-    steps.splice(0..0, told_of_locks);
+    steps.splice(0..0, lock_reasons);
     steps.splice(0..0, describe_deactivation(query.subject, &joined.deactivated()));
     let value = joined.apply_locks(value, locked);
     let outcome = joined.outcome(&value)?;
@@ -109,7 +109,7 @@ pub fn explain<'a, S: Snapshot>(
 /// order of lock ID.
 fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S) -> Result<(Value, Vec<String>), Error> {
     let mut scratch = Scratch::default();
-    let (mut locked, mut told) = (joined.deactivated(), Vec::new());
+    let (mut locked, mut reasons) = (joined.deactivated(), Vec::new());
     let mut found = Vec::new();
     joined.subject_locks(&mut scratch, Order::ByName, |row, covers| {
         found.push((row, covers));
@@ -120,7 +120,7 @@ fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S) -> Result
         let is_group = row.target.relation != RelationKey::NONE;
         let way = if is_group { joined.path_to(&scratch, row.target) } else { Vec::new() };
         let way = way.windows(2).map(|pair| format!("{} is in {}", snapshot.name(pair[0]), snapshot.name(pair[1])));
-        told.push((row, covers.clone(), way.chain([describe_lock(snapshot, &row, &covers)]).collect::<Vec<_>>()));
+        reasons.push((row, covers.clone(), way.chain([describe_lock(snapshot, &row, &covers)]).collect::<Vec<_>>()));
     }
     joined.resource_locks(&mut scratch, Order::ByName, |row, covers| {
         found.push((row, covers));
@@ -131,13 +131,13 @@ fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S) -> Result
         let way = way.windows(2).rev();
         let way = way.map(|pair| format!("{} is the parent of {}", snapshot.name(pair[1]), snapshot.name(pair[0])));
         let steps = iter::once(describe_lock(snapshot, &row, &covers)).chain(way).collect();
-        told.push((row, covers, steps));
+        reasons.push((row, covers, steps));
     }
-    told.sort_by_cached_key(|(row, ..)| snapshot.lock(row.handle).map(|lock| lock.id.clone()));
-    for (_, covers, _) in &told {
+    reasons.sort_by_cached_key(|(row, ..)| snapshot.lock(row.handle).map(|lock| lock.id.clone()));
+    for (_, covers, _) in &reasons {
         locked = locked.or(covers.clone());
     }
-    Ok((locked, told.into_iter().flat_map(|(_, _, steps)| steps).collect()))
+    Ok((locked, reasons.into_iter().flat_map(|(_, _, steps)| steps).collect()))
 }
 
 fn describe_deactivation(subject: &portcullis_model::Subject, deactivated: &Value) -> Option<String> {
@@ -259,10 +259,10 @@ fn deny_steps<S: Snapshot>(
         steps.push("no grant connects the subject to the resource".to_owned());
     }
     // One step over the limit is enough to detect truncation.
-    steps.extend(rows.iter().take(STEPS_MAX).map(|judged| {
-        let grant = describe(snapshot, &judged.row);
+    steps.extend(rows.iter().take(STEPS_MAX).map(|evaluated| {
+        let grant = describe(snapshot, &evaluated.row);
         let (object_type, permission) = (&query.resource.object_type, query.permission);
-        match judged {
+        match evaluated {
             EvaluatedGrant { held: Bounds::NO, .. } => format!("{grant} does not include {object_type}#{permission}"),
             EvaluatedGrant { now: Bounds::MAYBE, .. } => format!("{grant} may have ended"),
             EvaluatedGrant { .. } => format!("{grant} depends on a pending change"),

@@ -55,7 +55,7 @@ impl<S: Snapshot> Members<'_, '_, S> {
         let (mut scopes, conditions) = (Reached::default(), &mut self.conditions);
         let parents = |node| walk::parents_of(snapshot, node);
         scopes.walk([NodeKey::object(object)], usize::MAX, &mut self.meter, parents, |edge| {
-            conditions.judge(snapshot, edge)
+            conditions.evaluate(snapshot, edge)
         })?;
         for scope in &scopes.nodes {
             for row in snapshot.grants_on(scope.object) {

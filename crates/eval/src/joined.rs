@@ -27,7 +27,7 @@ pub(crate) struct Evaluator<'a, 'b, S> {
     subject: &'a Subject,
     resource: &'a Object,
     asked: CheckedSubject,
-    circumstances: EvaluationContext<'a>,
+    eval_context: EvaluationContext<'a>,
     side: Side<'a, 'b, S>,
     /// Whether a grant with an expiry was examined.
     ends: bool,
@@ -51,41 +51,41 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
     pub(crate) fn new(
         snapshot: &'a S,
         (subject, resource): (&'a Subject, &'a Object),
-        circumstances: EvaluationContext<'a>,
+        eval_context: EvaluationContext<'a>,
         budget: &'b Budget<'b>,
     ) -> Self {
-        Self::in_memory(snapshot, (subject, resource), circumstances, budget, Memory::default())
+        Self::in_memory(snapshot, (subject, resource), eval_context, budget, Memory::default())
     }
 
     /// Like `new`, but reuses the buffers of an earlier evaluation.
     pub(crate) fn in_memory(
         snapshot: &'a S,
         (subject, resource): (&'a Subject, &'a Object),
-        circumstances: EvaluationContext<'a>,
+        eval_context: EvaluationContext<'a>,
         budget: &'b Budget<'b>,
         memory: Memory,
     ) -> Self {
         let wildcard = walk::wildcard_of(subject).and_then(|object_type| snapshot.wildcard(object_type));
         let wildcard = wildcard.map(NodeKey::object);
         let asked = CheckedSubject { subject: snapshot.subject(subject), wildcard };
-        Self::asking(snapshot, (subject, asked, resource), circumstances, budget, memory)
+        Self::asking(snapshot, (subject, asked, resource), eval_context, budget, memory)
     }
 
     /// Like `new`, but for a subject of the type of `wildcard` that no stored data mentions.
     pub(crate) fn for_anyone(
         snapshot: &'a S,
         (wildcard, resource): (&'a Subject, &'a Object),
-        circumstances: EvaluationContext<'a>,
+        eval_context: EvaluationContext<'a>,
         budget: &'b Budget<'b>,
     ) -> Self {
         let asked = CheckedSubject { subject: None, wildcard: snapshot.subject(wildcard) };
-        Self::asking(snapshot, (wildcard, asked, resource), circumstances, budget, Memory::default())
+        Self::asking(snapshot, (wildcard, asked, resource), eval_context, budget, Memory::default())
     }
 
     fn asking(
         snapshot: &'a S,
         (subject, asked, resource): (&'a Subject, CheckedSubject, &'a Object),
-        circumstances: EvaluationContext<'a>,
+        eval_context: EvaluationContext<'a>,
         budget: &'b Budget<'b>,
         memory: Memory,
     ) -> Self {
@@ -93,7 +93,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         let side = match snapshot.program() {
             None => Side::Plain(asked, meter),
             Some(program) => {
-                let conditions = Conditions::new(subject, circumstances);
+                let conditions = Conditions::new(subject, eval_context);
                 Side::BySchema(Members::new(snapshot, program, asked, conditions, meter).in_memory(memory))
             }
         };
@@ -102,7 +102,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
             subject,
             resource,
             asked,
-            circumstances,
+            eval_context,
             side,
             ends: false,
             grant: None,
@@ -128,7 +128,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         if !value.is_yes()
             && (self.snapshot.program().is_none() || (self.snapshot.has_grants() && !self.names_granted(permission)))
         {
-            let (snapshot, resource, clock) = (self.snapshot, self.resource, self.circumstances.clock);
+            let (snapshot, resource, clock) = (self.snapshot, self.resource, self.eval_context.clock);
             let (mut ends, mut grant) = (false, None);
             self.by_grants(scratch, Order::AsStored, |row, joined| {
                 ends |= row.end.is_some();
@@ -196,20 +196,20 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         Ok(value)
     }
 
-    /// Explains the schema's result in at most `most` steps, plus one to signal truncation. Returns `None` if the
+    /// Explains the schema's result in at most `max` steps, plus one to signal truncation. Returns `None` if the
     /// schema does not define the permission.
-    pub(crate) fn reasons(&mut self, permission: &PermissionName, most: usize) -> Result<Option<Vec<String>>, Error> {
+    pub(crate) fn reasons(&mut self, permission: &PermissionName, max: usize) -> Result<Option<Vec<String>>, Error> {
         let Side::BySchema(members) = &mut self.side else { return Ok(None) };
         let item = members.program.item_named(&self.resource.object_type, permission.as_str());
         let Some(item) = item else { return Ok(None) };
         let object = self.snapshot.object(self.resource).unwrap_or(UNKNOWN);
         let name = format!("{}#{permission}", self.resource);
-        Reasons::explain(members, self.subject.to_string(), (object, name, item), most).map(Some)
+        Reasons::explain(members, self.subject.to_string(), (object, name, item), max).map(Some)
     }
 
-    /// Traces the schema's result in at most `most` steps, and returns whether the trace was truncated. A permission
+    /// Traces the schema's result in at most `max` steps, and returns whether the trace was truncated. A permission
     /// that is not in the schema has no child steps.
-    pub(crate) fn traced(&mut self, permission: &PermissionName, most: usize) -> Result<(Step, bool), Error> {
+    pub(crate) fn traced(&mut self, permission: &PermissionName, max: usize) -> Result<(Step, bool), Error> {
         let object: Arc<str> = self.resource.to_string().into();
         let nothing = Step {
             object: Arc::clone(&object),
@@ -225,7 +225,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         let item = members.program.item_named(&self.resource.object_type, permission.as_str());
         let Some(item) = item else { return Ok((nothing, false)) };
         let key = self.snapshot.object(self.resource).unwrap_or(UNKNOWN);
-        Tracer::trace(members, (key, object, item), most)
+        Tracer::trace(members, (key, object, item), max)
     }
 
     /// Calls `visit` with each grant that connects the subject to the resource, and the certainty of the connection,
@@ -242,14 +242,14 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         match &mut self.side {
             Side::Plain(asked, meter) => {
                 let groups = |node| order.apply(snapshot, walk::groups_of(snapshot, node));
-                let judge = |edge: &Edge| edge.certainty.into();
-                subjects.walk(asked.nodes(), usize::MAX, meter, groups, judge)?;
-                scopes.walk(resource, usize::MAX, meter, parents, judge)?;
+                let evaluate = |edge: &Edge| edge.certainty.into();
+                subjects.walk(asked.nodes(), usize::MAX, meter, groups, evaluate)?;
+                scopes.walk(resource, usize::MAX, meter, parents, evaluate)?;
                 meet(snapshot, (subjects, scopes), meter, visit)
             }
             Side::BySchema(members) => {
                 let Members { conditions, meter, .. } = &mut *members;
-                scopes.walk(resource, usize::MAX, meter, parents, |edge| conditions.judge(snapshot, edge))?;
+                scopes.walk(resource, usize::MAX, meter, parents, |edge| conditions.evaluate(snapshot, edge))?;
                 for scope in &scopes.nodes {
                     for row in snapshot.grants_on(scope.object) {
                         members.meter.visit()?;

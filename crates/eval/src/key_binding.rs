@@ -24,7 +24,7 @@ pub struct KeyBinding {
 }
 
 /// Returns the owner of `key` and whether the key may be used for `purpose`, or `None` if the key has no grant.
-pub fn deputy<S: Snapshot>(snapshot: &S, key: &Object, purpose: &Permission, clock: Clock) -> Option<KeyBinding> {
+pub fn key_binding<S: Snapshot>(snapshot: &S, key: &Object, purpose: &Permission, clock: Clock) -> Option<KeyBinding> {
     let deactivated = snapshot.deactivated(key);
     let key = NodeKey::object(snapshot.object(key)?);
     // Each key has one grant. If there were more, the first by scope name would apply.

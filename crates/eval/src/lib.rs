@@ -50,7 +50,7 @@ pub use covers::covers;
 pub use expand::{Expanded, Parts, expand};
 pub use explain::{Explanation, Path, explain};
 pub use joined::locked;
-pub use key_binding::{KeyBinding, deputy};
+pub use key_binding::{KeyBinding, key_binding};
 pub use lookup::{
     DependencySet, ResourceQuery, SubjectCandidates, SubjectQuery, Verdict, check_anyone, check_resources,
     check_subjects, resource_candidates, subject_candidates,

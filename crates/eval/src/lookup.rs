@@ -89,14 +89,14 @@ pub fn check_resources<S: Snapshot>(
     snapshot: &S,
     query: ResourceQuery<'_>,
     candidates: &[ObjectId],
-    circumstances: EvaluationContext<'_>,
+    eval_context: EvaluationContext<'_>,
     budget: &Budget<'_>,
 ) -> Result<Vec<Verdict>, Error> {
     let object = |id: &ObjectId| Object { object_type: query.object_type.clone(), key: id.clone() };
     let resources: Vec<Object> = candidates.iter().map(object).collect();
     let Some(first) = resources.first() else { return Ok(Vec::new()) };
     let (mut scratch, subject) = (Scratch::default(), query.subject);
-    let mut joined = Evaluator::new(snapshot, (subject, first), circumstances, budget);
+    let mut joined = Evaluator::new(snapshot, (subject, first), eval_context, budget);
     let verdict = |resource| {
         joined.switch_resource(resource);
         let value = joined.value(&mut scratch, query.permission)?;
@@ -110,13 +110,13 @@ pub fn check_subjects<S: Snapshot>(
     snapshot: &S,
     query: SubjectQuery<'_>,
     candidates: &[ObjectId],
-    circumstances: EvaluationContext<'_>,
+    eval_context: EvaluationContext<'_>,
     budget: &Budget<'_>,
 ) -> Result<Vec<Verdict>, Error> {
     let mut scratch = Scratch::default();
     let verdict = |id| {
         let subject = query.subject(id);
-        let mut joined = Evaluator::new(snapshot, (&subject, query.resource), circumstances, budget);
+        let mut joined = Evaluator::new(snapshot, (&subject, query.resource), eval_context, budget);
         let value = joined.value(&mut scratch, query.permission)?;
         verdict(&joined, &value)
     };
@@ -128,11 +128,11 @@ pub fn check_subjects<S: Snapshot>(
 pub fn check_anyone<S: Snapshot>(
     snapshot: &S,
     query: SubjectQuery<'_>,
-    circumstances: EvaluationContext<'_>,
+    eval_context: EvaluationContext<'_>,
     budget: &Budget<'_>,
 ) -> Result<Verdict, Error> {
     let wildcard = Subject::Wildcard(query.subject_type.clone());
-    let mut joined = Evaluator::for_anyone(snapshot, (&wildcard, query.resource), circumstances, budget);
+    let mut joined = Evaluator::for_anyone(snapshot, (&wildcard, query.resource), eval_context, budget);
     let value = joined.value(&mut Scratch::default(), query.permission)?;
     verdict(&joined, &value)
 }

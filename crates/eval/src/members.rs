@@ -221,7 +221,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         for subject in self.asked.nodes() {
             self.meter.visit()?;
             for edge in self.snapshot.between(node, subject) {
-                value = value.or(self.conditions.judge(self.snapshot, &edge));
+                value = value.or(self.conditions.evaluate(self.snapshot, &edge));
             }
         }
         if leads == Leads::Nowhere || value.is_yes() {
@@ -236,7 +236,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
                 return self.among_groups(node, value);
             }
             self.meter.visit()?;
-            let held = self.conditions.judge(self.snapshot, &edge);
+            let held = self.conditions.evaluate(self.snapshot, &edge);
             if !held.is_no() {
                 value = value.or(held.and(self.is_in(edge.node)?));
             }
@@ -253,7 +253,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             let group = self.memory.reached.nodes[position];
             self.meter.visit()?;
             for edge in self.snapshot.between(node, group) {
-                let held = self.conditions.judge(self.snapshot, &edge);
+                let held = self.conditions.evaluate(self.snapshot, &edge);
                 value = value.or(held.and(self.memory.reached.value(group)));
             }
             if value.is_yes() {
@@ -266,7 +266,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     fn expr(&mut self, object: ObjectKey, expr: &Expr) -> Result<Value, Error> {
         self.frames += 1;
         if self.frames > FRAMES_MAX {
-            return Err(Error::NestingExceeded { most: FRAMES_MAX });
+            return Err(Error::NestingExceeded { max: FRAMES_MAX });
         }
         let value = self.expr_within(object, expr)?;
         self.frames -= 1;
@@ -327,7 +327,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
                 let mut value = Value::NO;
                 for edge in edges {
                     self.meter.visit()?;
-                    let held = self.conditions.judge(snapshot, &edge);
+                    let held = self.conditions.evaluate(snapshot, &edge);
                     if !held.is_no() {
                         value = value.or(held.and(self.beyond(&edge, arrow, nth)?));
                     }
@@ -381,14 +381,14 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     fn collected(&mut self) -> Result<bool, Error> {
         if self.groups == Groups::NotCollected {
             let (snapshot, conditions) = (self.snapshot, &mut self.conditions);
-            let judge = |edge: &Edge| conditions.judge(snapshot, edge);
+            let evaluate = |edge: &Edge| conditions.evaluate(snapshot, edge);
             let (starts, reached, meter) = (self.asked.nodes(), &mut self.memory.reached, &mut self.meter);
             let all = match self.program.groups() {
                 // Most schemas have one kind of group.
-                [one] => reached.walk(starts, GROUPS_MAX, meter, |node| snapshot.usersets_of(node, *one), judge)?,
+                [one] => reached.walk(starts, GROUPS_MAX, meter, |node| snapshot.usersets_of(node, *one), evaluate)?,
                 all => {
                     let next = |node| all.iter().flat_map(move |one| snapshot.usersets_of(node, *one));
-                    reached.walk(starts, GROUPS_MAX, meter, next, judge)?
+                    reached.walk(starts, GROUPS_MAX, meter, next, evaluate)?
                 }
             };
             self.groups = if all { Groups::Collected } else { Groups::TooMany };

@@ -132,7 +132,7 @@ impl Memory {
     }
 
     /// Adds a fact that a pending write may add or remove.
-    pub fn doubt(&mut self, fact: &Fact) {
+    pub fn put_pending(&mut self, fact: &Fact) {
         self.add(fact, Bounds::MAYBE);
     }
 

@@ -33,17 +33,17 @@ pub fn permissions<'a, S: Snapshot>(
     snapshot: &'a S,
     subject: &'a Subject,
     resource: &'a Object,
-    circumstances: impl Into<EvaluationContext<'a>>,
+    eval_context: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Held, Error> {
-    let circumstances = circumstances.into();
-    let mut joined = Evaluator::new(snapshot, (subject, resource), circumstances, budget);
+    let eval_context = eval_context.into();
+    let mut joined = Evaluator::new(snapshot, (subject, resource), eval_context, budget);
     let mut scratch = Scratch::default();
     let locked = joined.locked(&mut scratch)?;
     // There are many grants but few roles, so the grants are merged by role first.
     let mut roles: Vec<(RoleKey, Value)> = Vec::new();
     joined.by_grants(&mut scratch, Order::AsStored, |row, joined| {
-        let has = joined.and(before(row.end, circumstances.clock).into());
+        let has = joined.and(before(row.end, eval_context.clock).into());
         match roles.iter_mut().find(|(role, _)| *role == row.role) {
             Some((_, known)) => *known = std::mem::take(known).or(has),
             None => roles.push((row.role, has)),

@@ -21,20 +21,20 @@ pub(crate) struct Reasons<'m, 'a, 'b, S> {
     members: &'m mut Members<'a, 'b, S>,
     /// The name of the subject.
     subject: String,
-    most: usize,
+    max: usize,
     steps: Vec<String>,
-    told: BTreeSet<(ObjectKey, ItemKey)>,
+    explained: BTreeSet<(ObjectKey, ItemKey)>,
 }
 
 impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
-    /// Returns at most `most` steps, plus one to signal truncation.
+    /// Returns at most `max` steps, plus one to signal truncation.
     pub(crate) fn explain(
         members: &'m mut Members<'a, 'b, S>,
         subject: String,
         (object, name, item): (ObjectKey, String, ItemKey),
-        most: usize,
+        max: usize,
     ) -> Result<Vec<String>, Error> {
-        let mut reasons = Self { members, subject, most, steps: Vec::new(), told: BTreeSet::new() };
+        let mut reasons = Self { members, subject, max, steps: Vec::new(), explained: BTreeSet::new() };
         reasons.item(object, &name, item, 0)?;
         Ok(reasons.steps)
     }
@@ -44,13 +44,13 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
     }
 
     fn is_full(&self) -> bool {
-        self.steps.len() > self.most
+        self.steps.len() > self.max
     }
 
     fn item(&mut self, object: ObjectKey, name: &str, key: ItemKey, depth: usize) -> Result<(), Error> {
         let value = self.members.item(object, key)?;
         self.say(depth, &format!("{name} {}", answer(&value)));
-        if self.is_full() || !self.told.insert((object, key)) {
+        if self.is_full() || !self.explained.insert((object, key)) {
             return Ok(());
         }
         let item = self.members.program.item(key);
@@ -113,7 +113,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
             let Permission { object_type, name } = permission;
             self.say(depth + 1, &format!("no grant gives {} {object_type}#{name} here", self.subject));
         }
-        for (row, _) in rows.iter().take(self.most) {
+        for (row, _) in rows.iter().take(self.max) {
             self.say(depth + 1, &describe(self.members.snapshot, row));
         }
         Ok(())

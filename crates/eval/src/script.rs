@@ -50,7 +50,7 @@ use crate::check::{EvaluationContext, Outcome, Query, check};
 use crate::covers::covers;
 use crate::expand::{Expanded, Parts, expand};
 use crate::explain::explain;
-use crate::key_binding::{KeyBinding, deputy};
+use crate::key_binding::{KeyBinding, key_binding};
 use crate::memory::Fact;
 use crate::permissions::permissions;
 use crate::snapshot::Snapshot;
@@ -121,10 +121,10 @@ pub fn play<S: Snapshot>(script: &str, load: impl Fn(&[Fact]) -> S) -> Result<St
         if line.starts_with("  ") {
             continue;
         }
-        let said = line.split_once(ARROW).map_or(line, |(said, _)| said).trim_end();
-        played.push_str(said);
+        let source_line = line.split_once(ARROW).map_or(line, |(source_line, _)| source_line).trim_end();
+        played.push_str(source_line);
         let known = stage.facts.len();
-        match stage.line(said) {
+        match stage.line(source_line) {
             Ok(answer) => played.push_str(&answer),
             Err(LineError::Unclear) => return Err(PlayError::Unknown { line: number, text: line.to_owned() }),
             Err(LineError::Word(source)) => return Err(PlayError::Word { line: number, source }),
@@ -197,8 +197,8 @@ impl<S: Snapshot> ScriptState<S> {
             }
             ["budget", "default"] => self.limits = Limits::default(),
             ["budget", "late"] => self.limits.late = true,
-            ["budget", "depth", most] => self.limits.depth = Some(most.parse().map_err(|_| LineError::Unclear)?),
-            ["budget", "visited", most] => self.limits.visited = Some(most.parse().map_err(|_| LineError::Unclear)?),
+            ["budget", "depth", max] => self.limits.depth = Some(max.parse().map_err(|_| LineError::Unclear)?),
+            ["budget", "visited", max] => self.limits.visited = Some(max.parse().map_err(|_| LineError::Unclear)?),
             [question, words @ ..] => return Ok(format!(" {ARROW} {}", self.answer(question, words)?)),
         }
         Ok(String::new())
@@ -258,10 +258,13 @@ impl<S: Snapshot> ScriptState<S> {
             ("deputy", [key, purpose]) => {
                 let PermissionPattern::One(purpose) = purpose.parse()? else { return Err(LineError::Unclear) };
                 let clock = self.clock.ok_or(LineError::Unclear)?;
-                Ok(deputy(&self.world, &key.parse()?, &purpose, clock).map_or("nobody".to_owned(), |deputy| {
-                    let KeyBinding { of, counts, serves, end: _ } = deputy;
-                    format!("{of}: counts {}, serves {}", verdict(counts), verdict(serves))
-                }))
+                Ok(key_binding(&self.world, &key.parse()?, &purpose, clock).map_or(
+                    "nobody".to_owned(),
+                    |key_binding| {
+                        let KeyBinding { of, counts, serves, end: _ } = key_binding;
+                        format!("{of}: counts {}, serves {}", verdict(counts), verdict(serves))
+                    },
+                ))
             }
             ("expand", [permission, resource]) => {
                 let (permission, resource) = (permission.parse()?, resource.parse()?);
@@ -325,9 +328,9 @@ fn step(one: &Step, depth: usize) -> String {
     for caveat in &one.caveats {
         let CaveatStep { name, expression, context, .. } = caveat;
         let context: Vec<String> = context.iter().map(|(name, value)| format!("{name} = {value:?}")).collect();
-        let (said, context) = (answer(&caveat.answer), context.join(", "));
+        let (message, context) = (answer(&caveat.answer), context.join(", "));
         let expression = expression.as_deref().unwrap_or("missing");
-        let _ = write!(text, "\n{indent}  caveat {name} of `{expression}` with [{context}]: {said}");
+        let _ = write!(text, "\n{indent}  caveat {name} of `{expression}` with [{context}]: {message}");
     }
     for below in &one.steps {
         let _ = write!(text, "\n{}", step(below, depth + 1));
@@ -353,9 +356,9 @@ fn mark(bounds: Bounds) -> &'static str {
 
 fn name(error: &Error) -> String {
     match error {
-        Error::DepthExceeded { most } => format!("DepthExceeded {most}"),
-        Error::VisitedExceeded { most } => format!("VisitedExceeded {most}"),
-        Error::NestingExceeded { most } => format!("NestingExceeded {most}"),
+        Error::DepthExceeded { max } => format!("DepthExceeded {max}"),
+        Error::VisitedExceeded { max } => format!("VisitedExceeded {max}"),
+        Error::NestingExceeded { max } => format!("NestingExceeded {max}"),
         Error::PermissionUnknown { object_type, permission } => format!("PermissionUnknown {object_type}#{permission}"),
         Error::CaveatMissing { caveat } => format!("CaveatMissing {caveat}"),
         Error::Caveat { caveat, source } => format!("Caveat {caveat}: {source}"),

@@ -50,7 +50,7 @@ fn the_default_depth_is_the_api_limit() {
     };
     assert_eq!(bounds(&groups(50)), Bounds::YES);
     let deep = ask(|query| check(&groups(51), query, Some(CLOCK), &Budget::new(&in_time)));
-    assert_eq!(deep, Err(Error::DepthExceeded { most: 50 }));
+    assert_eq!(deep, Err(Error::DepthExceeded { max: 50 }));
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn scratch_carries_nothing_over_from_long_walks() {
 #[test]
 fn a_certain_path_beats_a_possible_one() {
     let mut memory = load(&[viewer(), views_plan("g", "group:target#member")]);
-    memory.doubt(&is_in("group:target", "user:u"));
+    memory.put_pending(&is_in("group:target", "user:u"));
     assert_eq!(bounds(&memory), Bounds::MAYBE);
     memory.put(&is_in("group:way", "user:u"));
     assert_eq!(bounds(&memory), Bounds::MAYBE);

@@ -106,18 +106,18 @@ pub struct CaveatStep {
 pub fn trace<'a, S: Snapshot>(
     snapshot: &'a S,
     query: Query<'a>,
-    circumstances: impl Into<EvaluationContext<'a>>,
+    eval_context: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Traced, Error> {
-    let circumstances = circumstances.into();
-    let mut joined = Evaluator::new(snapshot, (query.subject, query.resource), circumstances, budget);
+    let eval_context = eval_context.into();
+    let mut joined = Evaluator::new(snapshot, (query.subject, query.resource), eval_context, budget);
     let (mut value, mut grant) = (joined.by_schema(query.permission)?, None);
     let (mut step, truncated) = joined.traced(query.permission, STEPS_MAX)?;
     if !value.is_yes() && !joined.names_granted(query.permission) {
         let mut rows = Vec::new();
         joined.by_grants(&mut Scratch::default(), Order::ByName, |row, joined| {
             let held = snapshot.holds(row.role, &query.resource.object_type, query.permission);
-            let by_grant = joined.and(held.into()).and(before(row.end, circumstances.clock).into());
+            let by_grant = joined.and(held.into()).and(before(row.end, eval_context.clock).into());
             if !by_grant.is_no() {
                 rows.push((snapshot.grant_id(row.handle), row, by_grant));
             }
@@ -224,14 +224,14 @@ struct StepParts {
 }
 
 impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
-    /// Traces a relation or permission of an object in at most `most` steps, and returns whether the trace was
+    /// Traces a relation or permission of an object in at most `max` steps, and returns whether the trace was
     /// truncated.
     pub(crate) fn trace(
         members: &'m mut Members<'a, 'b, S>,
         (object, name, item): (ObjectKey, Arc<str>, ItemKey),
-        most: usize,
+        max: usize,
     ) -> Result<(Step, bool), Error> {
-        let mut tracer = Self { members, left: most, depth: 0, truncated: false, known: BTreeMap::new() };
+        let mut tracer = Self { members, left: max, depth: 0, truncated: false, known: BTreeMap::new() };
         let (_, step) = tracer.item(object, &name, item)?;
         Ok((step, tracer.truncated))
     }

@@ -42,16 +42,16 @@ pub(crate) struct Value {
     /// The missing parameters that the result depends on.
     pub(crate) missing: Names,
     /// Whether the set of missing parameters may still change, even though both bounds are conditional.
-    pub(crate) doubted: bool,
+    pub(crate) pending: bool,
 }
 
 impl Value {
-    pub(crate) const YES: Self = Self { lower: Truth::Yes, upper: Truth::Yes, missing: None, doubted: false };
-    pub(crate) const NO: Self = Self { lower: Truth::No, upper: Truth::No, missing: None, doubted: false };
+    pub(crate) const YES: Self = Self { lower: Truth::Yes, upper: Truth::Yes, missing: None, pending: false };
+    pub(crate) const NO: Self = Self { lower: Truth::No, upper: Truth::No, missing: None, pending: false };
 
     /// Creates a result that depends on missing parameters.
     pub(crate) fn conditional(missing: BTreeSet<Arc<str>>) -> Self {
-        Self { lower: Truth::Conditional, upper: Truth::Conditional, missing: Some(Arc::new(missing)), doubted: false }
+        Self { lower: Truth::Conditional, upper: Truth::Conditional, missing: Some(Arc::new(missing)), pending: false }
     }
 
     #[inline]
@@ -94,14 +94,14 @@ impl Value {
 
     /// Returns whether the result is certainly conditional, which makes it final.
     pub(crate) fn is_conditional(&self) -> bool {
-        self.lower == Truth::Conditional && self.upper == Truth::Conditional && !self.doubted
+        self.lower == Truth::Conditional && self.upper == Truth::Conditional && !self.pending
     }
 
     /// Combines the missing parameters of two operands into a result with the given bounds.
     #[inline]
     fn of(lower: Truth, upper: Truth, parts: [Self; 2]) -> Self {
         if parts.iter().all(|part| part.missing.is_none()) {
-            return Self { lower, upper, missing: None, doubted: false };
+            return Self { lower, upper, missing: None, pending: false };
         }
         Self::of_conditional(lower, upper, parts)
     }
@@ -109,11 +109,11 @@ impl Value {
     /// The slow path of `of`, for when an operand has missing parameters.
     fn of_conditional(lower: Truth, upper: Truth, parts: [Self; 2]) -> Self {
         if lower != Truth::Conditional && upper != Truth::Conditional {
-            return Self { lower, upper, missing: None, doubted: false };
+            return Self { lower, upper, missing: None, pending: false };
         }
-        let doubted = parts.iter().any(|part| part.doubted || part.lower != part.upper);
+        let pending = parts.iter().any(|part| part.pending || part.lower != part.upper);
         let [one, other] = parts;
-        Self { lower, upper, missing: both(one.missing, other.missing), doubted }
+        Self { lower, upper, missing: both(one.missing, other.missing), pending }
     }
 }
 
@@ -140,7 +140,7 @@ mod tests {
     fn between(lower: Truth, upper: Truth, name: &str) -> Value {
         let depends = lower == Truth::Conditional || upper == Truth::Conditional;
         let missing = depends.then(|| Arc::new(BTreeSet::from([Arc::from(name)])));
-        Value { lower, upper, missing, doubted: false }
+        Value { lower, upper, missing, pending: false }
     }
 
     fn all() -> Vec<Value> {

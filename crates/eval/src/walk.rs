@@ -70,15 +70,15 @@ impl Reached {
         way
     }
 
-    /// Visits every node reachable from `starts`, which are certain. Returns false if it stopped at more than `most`
+    /// Visits every node reachable from `starts`, which are certain. Returns false if it stopped at more than `max`
     /// nodes.
     pub(crate) fn walk<I: Iterator<Item = Edge>>(
         &mut self,
         starts: impl IntoIterator<Item = NodeKey>,
-        most: usize,
+        max: usize,
         meter: &mut Meter<'_>,
         next: impl Fn(NodeKey) -> I,
-        mut judge: impl FnMut(&Edge) -> Value,
+        mut evaluate: impl FnMut(&Edge) -> Value,
     ) -> Result<bool, Error> {
         self.clear();
         for start in starts {
@@ -88,14 +88,14 @@ impl Reached {
         while position < self.nodes.len() {
             for edge in next(self.nodes[position]) {
                 meter.visit()?;
-                let value = judge(&edge);
+                let value = evaluate(&edge);
                 if value.is_yes() {
                     self.step(position, edge.node, meter)?;
                 } else if !value.is_no() {
                     self.uncertain.push((position, edge.node, value));
                 }
             }
-            if self.nodes.len() > most {
+            if self.nodes.len() > max {
                 return Ok(false);
             }
             position += 1;
@@ -108,12 +108,12 @@ impl Reached {
         while let Some(position) = waiting.pop_front() {
             for edge in next(self.nodes[position]) {
                 meter.visit()?;
-                let value = self.value_at(position).and(judge(&edge));
+                let value = self.value_at(position).and(evaluate(&edge));
                 if !value.is_no() {
                     waiting.extend(self.improve(position, edge.node, value, meter)?);
                 }
             }
-            if self.nodes.len() > most {
+            if self.nodes.len() > max {
                 return Ok(false);
             }
         }

@@ -59,7 +59,7 @@ impl Points {
     pub const HAS_HOOKS: bool = true;
 
     /// Installs a hook that observes every failpoint.
-    pub fn told(hook: Arc<dyn Hook>) -> Self {
+    pub fn with_hook(hook: Arc<dyn Hook>) -> Self {
         Self { hook: Some(hook) }
     }
 
@@ -80,9 +80,9 @@ impl Points {
 
     /// Passes a failpoint at which the task can wait.
     pub fn wait(&self, point: Point) -> impl Future<Output = ()> + Send + use<> {
-        let deed = self.hook.as_ref().map(|hook| hook.pass(point));
+        let action = self.hook.as_ref().map(|hook| hook.pass(point));
         async move {
-            if let Some(HookAction::Wait(wait)) = deed {
+            if let Some(HookAction::Wait(wait)) = action {
                 wait.await;
             }
         }
@@ -96,7 +96,7 @@ impl Points {
     pub const HAS_HOOKS: bool = false;
 
     /// Ignores the hook.
-    pub fn told(_: Arc<dyn Hook>) -> Self {
+    pub fn with_hook(_: Arc<dyn Hook>) -> Self {
         Self::default()
     }
 

@@ -18,9 +18,9 @@ fn compile_for_users(flags: &[&str]) -> Output {
 
 #[test]
 fn a_release_build_cannot_enable_mutants() {
-    let sound = compile_for_users(&[]);
-    assert!(sound.status.success(), "{}", String::from_utf8_lossy(&sound.stderr));
+    let valid = compile_for_users(&[]);
+    assert!(valid.status.success(), "{}", String::from_utf8_lossy(&valid.stderr));
     let broken = compile_for_users(&["--features", "planted-faults"]);
-    let said = String::from_utf8_lossy(&broken.stderr);
-    assert!(!broken.status.success() && said.contains("planted-faults is for checking only"), "{said}");
+    let output = String::from_utf8_lossy(&broken.stderr);
+    assert!(!broken.status.success() && output.contains("planted-faults is for checking only"), "{output}");
 }

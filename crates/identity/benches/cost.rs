@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use portcullis_identity::api_key::{ApiKey, RANDOM_BYTES};
 use portcullis_identity::jwt::Verifier;
 
-use crate::fixture::{Draft, NOW, give, verifier_of};
+use crate::fixture::{NOW, TokenBuilder, give, verifier_of};
 use crate::keys::{ED25519, P256, P384, RSA, Signer};
 
 /// The number of rounds.
@@ -50,7 +50,7 @@ fn main() {
 /// Returns a token of a size typical for real issuers.
 fn token(algorithm: &str, id: &str, signer: &Signer) -> String {
     let groups: Vec<String> = (0..10).map(|nth| format!("\"team-{nth}\"")).collect();
-    Draft::good()
+    TokenBuilder::good()
         .header("alg", &format!("{algorithm:?}"))
         .header("kid", &format!("{id:?}"))
         .claim("groups", &format!("[{}]", groups.join(",")))

@@ -90,8 +90,8 @@ impl Names {
         if der.len() > CERTIFICATE_BYTES_MAX {
             return Err(CertificateError::Length { length: der.len() });
         }
-        let (behind, certificate) = X509Certificate::from_der(der).map_err(|_| CertificateError::Malformed)?;
-        if !behind.is_empty() {
+        let (rest, certificate) = X509Certificate::from_der(der).map_err(|_| CertificateError::Malformed)?;
+        if !rest.is_empty() {
             return Err(CertificateError::Length { length: der.len() });
         }
         let (uris, dns) = alternative_names(&certificate)?;

@@ -72,8 +72,8 @@ impl Limiter {
             self.order.remove(&(before, source));
         }
         // Concurrent attempts may all be allowed and then fail; cap their total cost at one full burst.
-        let most = now.saturating_add(self.tolerated()).saturating_add(self.tolerance.interval);
-        let after = before.unwrap_or(now).max(now).saturating_add(self.tolerance.interval).min(most);
+        let max = now.saturating_add(self.tolerated()).saturating_add(self.tolerance.interval);
+        let after = before.unwrap_or(now).max(now).saturating_add(self.tolerance.interval).min(max);
         self.forget(now);
         if self.tolerance.sources > 0 {
             self.forgiven.insert(source, after);

@@ -12,18 +12,18 @@ pub struct Sanitized(Box<str>);
 
 impl Sanitized {
     pub(crate) fn new(text: &str) -> Self {
-        let mut shown = String::new();
+        let mut printed = String::new();
         for (nth, letter) in text.chars().enumerate() {
             if nth == CHARACTERS_MAX {
-                shown.push('…');
+                printed.push('…');
                 break;
             }
             match letter {
-                ' '..='~' => shown.push(letter),
-                _ => shown.extend(letter.escape_default()),
+                ' '..='~' => printed.push(letter),
+                _ => printed.extend(letter.escape_default()),
             }
         }
-        Self(shown.into())
+        Self(printed.into())
     }
 }
 

@@ -81,18 +81,18 @@ impl FromStr for SpiffeId {
     type Err = SpiffeError;
 
     fn from_str(uri: &str) -> Result<Self, SpiffeError> {
-        let shown = || Sanitized::new(uri);
-        let rest = uri.strip_prefix(SCHEME).ok_or_else(|| SpiffeError::Scheme { uri: shown() })?;
+        let sanitized = || Sanitized::new(uri);
+        let rest = uri.strip_prefix(SCHEME).ok_or_else(|| SpiffeError::Scheme { uri: sanitized() })?;
         let (trust_domain, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         if uri.len() > ID_BYTES_MAX || trust_domain.len() > TRUST_DOMAIN_BYTES_MAX {
-            return Err(SpiffeError::TooLong { uri: shown(), length: uri.len() });
+            return Err(SpiffeError::TooLong { uri: sanitized(), length: uri.len() });
         }
         let is_domain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b".-_".contains(&byte);
         if trust_domain.is_empty() || !trust_domain.bytes().all(is_domain) {
-            return Err(SpiffeError::TrustDomain { uri: shown() });
+            return Err(SpiffeError::TrustDomain { uri: sanitized() });
         }
         if !path.strip_prefix('/').is_some_and(|path| path.split('/').all(is_segment)) {
-            return Err(SpiffeError::Path { uri: shown() });
+            return Err(SpiffeError::Path { uri: sanitized() });
         }
         Ok(Self { text: uri.to_owned(), path_start: SCHEME.len() + trust_domain.len() })
     }

@@ -170,8 +170,8 @@ impl FromStr for Template {
             TypeName::new(object_type).map_err(|source| Malformed::Type { template: template(), source })?;
         let mut pieces = Vec::new();
         while let Some(at) = rest.find(['{', '}']) {
-            let (literal, behind) = rest.split_at(at);
-            let place = behind.strip_prefix('{').and_then(|behind| behind.split_once('}'));
+            let (literal, remainder) = rest.split_at(at);
+            let place = remainder.strip_prefix('{').and_then(|remainder| remainder.split_once('}'));
             let (name, after) = place.ok_or_else(|| Malformed::Brace { template: template() })?;
             if name.contains('{') {
                 return Err(Malformed::Brace { template: template() });

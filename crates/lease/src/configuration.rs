@@ -145,7 +145,7 @@ impl Configuration {
     }
 
     /// Returns the bounds that a leader must assume if it has no unapplied entries.
-    pub fn outlook(&self) -> AssumedBounds {
+    pub fn assumed_bounds(&self) -> AssumedBounds {
         AssumedBounds { terms: self.terms(), shortest: self.parameters.length() }
     }
 
@@ -215,13 +215,14 @@ mod tests {
     fn r8_unapplied_entries_widen_the_fence_and_shorten_grants() {
         let ms = Duration::from_millis;
         let applied = Configuration::default();
-        let outlook = applied.outlook().with_change(Some(ms(500)), None).with_change(Some(ms(5_000)), None);
-        assert_eq!(outlook.terms().fence(), ms(5_050));
-        assert_eq!(outlook.granted_by(applied.parameters()).length(), ms(500));
+        let assumed_bounds =
+            applied.assumed_bounds().with_change(Some(ms(500)), None).with_change(Some(ms(5_000)), None);
+        assert_eq!(assumed_bounds.terms().fence(), ms(5_050));
+        assert_eq!(assumed_bounds.granted_by(applied.parameters()).length(), ms(500));
         // A change that will be refused is ignored, and an unknown entry may be any change.
-        let refused = applied.outlook().with_change(Some(Duration::from_secs(1_000_000)), None);
-        assert_eq!(refused, applied.outlook());
-        let unknown = applied.outlook().with_anything();
+        let refused = applied.assumed_bounds().with_change(Some(Duration::from_secs(1_000_000)), None);
+        assert_eq!(refused, applied.assumed_bounds());
+        let unknown = applied.assumed_bounds().with_anything();
         assert_eq!(unknown.terms(), LeaseBounds::WIDEST);
         assert!(unknown.granted_by(applied.parameters()).length().is_zero());
     }

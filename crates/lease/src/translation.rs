@@ -54,7 +54,7 @@ fn heard() -> impl Strategy<Value = Heard> {
 fn play_holder(start: Duration, events: &[(u64, Heard)]) -> (Holder, Vec<String>) {
     let mut log = LogShape::default();
     let mut holder = Holder::new(1, 1, LogShape::default(), Epoch(0), 0, 0);
-    let (mut millis, mut said) = (0, Vec::new());
+    let (mut millis, mut text) = (0, Vec::new());
     for (pause, event) in events {
         millis += pause;
         let now = at(start, millis);
@@ -83,9 +83,9 @@ fn play_holder(start: Duration, events: &[(u64, Heard)]) -> (Holder, Vec<String>
             Heard::DropOlder(epoch) => format!("{:?}", holder.drop_older(Epoch(*epoch))),
         };
         let left = holder.expiry().map(|expiry| (expiry.holds(&now), expiry.left(&now)));
-        said.push(format!("{answer} {left:?}"));
+        text.push(format!("{answer} {left:?}"));
     }
-    (holder, said)
+    (holder, text)
 }
 
 #[derive(Clone, Debug)]
@@ -123,7 +123,7 @@ fn play_leader(start: Duration, events: &[(u64, Asked)]) -> (Leader, Vec<String>
     let everyone = BTreeSet::from([1, 2, 3]);
     let fence = Fence::new(&at(start, 0), parameters.terms(), everyone.clone());
     let mut leader = Leader::new(Epoch(1), parameters, everyone.clone(), fence, LogShape::default(), 0);
-    let (mut millis, mut last, mut said) = (0, Position::default(), Vec::new());
+    let (mut millis, mut last, mut text) = (0, Position::default(), Vec::new());
     for (pause, event) in events {
         millis += pause;
         let now = at(start, millis);
@@ -151,9 +151,9 @@ fn play_leader(start: Duration, events: &[(u64, Asked)]) -> (Leader, Vec<String>
             Asked::Declare => format!("{:?}", leader.declare(&now)),
         };
         let held_up: Vec<_> = leader.held_up_by(&now, last.index).collect();
-        said.push(format!("{answer} {held_up:?} {}", leader.is_fenced(&now)));
+        text.push(format!("{answer} {held_up:?} {}", leader.is_fenced(&now)));
     }
-    (leader, said)
+    (leader, text)
 }
 
 /// Masks the duration in `NoProgress`. It depends on which append times are retained, but the refusal itself does not.

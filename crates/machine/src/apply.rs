@@ -53,7 +53,7 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
 
     let memory_key = envelope.idempotency.as_ref().map(|idempotency| memory_key(&envelope, idempotency));
     let repeated = match &memory_key {
-        Some(key) => state.remembered(key)?.filter(|old| !is_expired(old, clock)),
+        Some(key) => state.idempotency_record(key)?.filter(|old| !is_expired(old, clock)),
         None => None,
     };
     let mut effects = forget(state, &envelope.tenant, clock)?;
@@ -135,11 +135,11 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
         precondition.check(state, tenant, command)?;
     }
     let (outcome, mut effects) = command.decide(context)?;
-    let footprint = command.footprint(tenant);
-    let undeclared = footprint.first_not_covered(&effects);
+    let write_set = command.write_set(tenant);
+    let undeclared = write_set.first_not_covered(&effects);
     assert!(undeclared.is_none(), "INVARIANT: {command:?} touches what it did not declare: {undeclared:?}");
     restriction::check(context, &effects)?;
-    let ineligible = crate::elevation::end_ineligible(context, &footprint, &effects)?;
+    let ineligible = crate::elevation::end_ineligible(context, &write_set, &effects)?;
     effects.extend(ineligible);
     if *version >= since::CALLERS {
         for reduced in rights::reduced_in(state, tenant, &effects)? {
@@ -183,12 +183,12 @@ fn remember(
     clock: Clock,
     result: Result<Outcome, Refusal>,
 ) -> Effect {
-    let remembered = IdempotencyRecord { digest: idempotency.digest, revision, at: clock.reading, result };
+    let idempotency_record = IdempotencyRecord { digest: idempotency.digest, revision, at: clock.reading, result };
     Effect::Remember {
         tenant: envelope.tenant.clone(),
         caller: envelope.actor.caller.clone(),
         key: idempotency.key.clone(),
-        remembered: Box::new(remembered),
+        idempotency_record: Box::new(idempotency_record),
     }
 }
 
@@ -198,10 +198,11 @@ fn is_expired(old: &IdempotencyRecord, clock: Clock) -> bool {
 
 /// Evicts expired and excess idempotency records, oldest first.
 fn forget<S: State>(state: &S, tenant: &TenantId, clock: Clock) -> Read<Vec<Effect>> {
-    let too_many = (state.remembered_count(tenant)? + 1).saturating_sub(limit::IDEMPOTENCY_KEYS_MAX);
+    let too_many = (state.idempotency_record_count(tenant)? + 1).saturating_sub(limit::IDEMPOTENCY_KEYS_MAX);
     // Most commands have nothing to evict, so check only the oldest record first.
-    let has_to = state.oldest_remembered(tenant, 1)?.iter().any(|(_, old)| too_many > 0 || is_expired(old, clock));
-    let oldest = if has_to { state.oldest_remembered(tenant, EVICTIONS_MAX)? } else { Vec::new() };
+    let has_to =
+        state.oldest_idempotency_records(tenant, 1)?.iter().any(|(_, old)| too_many > 0 || is_expired(old, clock));
+    let oldest = if has_to { state.oldest_idempotency_records(tenant, EVICTIONS_MAX)? } else { Vec::new() };
     let outdated = oldest
         .into_iter()
         .enumerate()

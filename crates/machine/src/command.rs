@@ -266,8 +266,8 @@ macro_rules! each {
 
 impl Command {
     /// Returns the command's declared write set in `tenant`, which holds for any state.
-    pub fn footprint(&self, tenant: &TenantId) -> WriteSet {
-        each!(self, command => command.footprint(tenant))
+    pub fn write_set(&self, tenant: &TenantId) -> WriteSet {
+        each!(self, command => command.write_set(tenant))
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {

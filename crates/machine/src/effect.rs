@@ -70,7 +70,7 @@ pub enum Effect {
         /// The idempotency key.
         key: IdempotencyKey,
         /// The idempotency record.
-        remembered: Box<IdempotencyRecord>,
+        idempotency_record: Box<IdempotencyRecord>,
     },
     /// Evicts an expired or excess idempotency record.
     Forget {

@@ -238,8 +238,8 @@ macro_rules! each {
 }
 
 impl Elevation {
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
-        each!(self, step => step.footprint(tenant))
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
+        each!(self, step => step.write_set(tenant))
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {

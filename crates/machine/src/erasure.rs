@@ -118,17 +118,17 @@ impl Erasure {
         let is_of_type = |last: char| last.is_ascii_alphanumeric() || "_/".contains(last);
         let continues = |next: char| next.is_ascii_alphanumeric() || "/_|-=+@".contains(next);
         // A dot after the name may end a sentence, or be part of a longer name.
-        let goes_on = |behind: &str| {
-            let next = behind.trim_start_matches(['.', ':']);
+        let goes_on = |after: &str| {
+            let next = after.trim_start_matches(['.', ':']);
             next.starts_with(continues) || (self.version >= since::ESCAPED_IDS && starts_with_escape(next))
         };
         let (mut renamed, mut rest, mut found) = (String::new(), text, false);
         while let Some(at) = rest.find(name.as_str()) {
-            let (before, behind) = (&rest[..at], &rest[at + name.len()..]);
-            let is_whole = !before.ends_with(is_of_type) && !goes_on(behind);
+            let (before, after) = (&rest[..at], &rest[at + name.len()..]);
+            let is_whole = !before.ends_with(is_of_type) && !goes_on(after);
             renamed.push_str(before);
             renamed.push_str(if is_whole { stand_in } else { name });
-            (rest, found) = (behind, found || is_whole);
+            (rest, found) = (after, found || is_whole);
         }
         renamed.push_str(rest);
         found.then_some(renamed)

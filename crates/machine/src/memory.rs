@@ -60,8 +60,8 @@ struct Contents {
     webhooks: BTreeMap<WebhookId, Webhook>,
     progress: BTreeMap<WebhookId, WebhookProgress>,
     dead_letters: BTreeMap<(WebhookId, EventPlace), DeadLetter>,
-    remembered: BTreeMap<IdempotencyRecordKey, IdempotencyRecord>,
-    remembered_by_age: BTreeSet<(Revision, IdempotencyRecordKey)>,
+    idempotency_record: BTreeMap<IdempotencyRecordKey, IdempotencyRecord>,
+    idempotency_records_by_age: BTreeSet<(Revision, IdempotencyRecordKey)>,
 }
 
 impl Memory {
@@ -132,15 +132,15 @@ impl Memory {
             Effect::PutQuotas { tenant, quotas } => self.contents_mut(tenant).quotas.clone_from(quotas),
             Effect::Elevation { tenant, put } => self.contents_mut(tenant).put(put),
             Effect::Webhook { tenant, id, effect } => self.contents_mut(tenant).change_webhook(id, effect),
-            Effect::Remember { tenant, caller, key, remembered } => {
+            Effect::Remember { tenant, caller, key, idempotency_record } => {
                 let key = IdempotencyRecordKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
-                self.contents_mut(tenant).remember(key, (**remembered).clone());
+                self.contents_mut(tenant).remember(key, (**idempotency_record).clone());
             }
             Effect::Forget { tenant, caller, key, revision } => {
                 let key = IdempotencyRecordKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
                 let contents = self.contents_mut(tenant);
-                contents.remembered.remove(&key);
-                contents.remembered_by_age.remove(&(*revision, key));
+                contents.idempotency_record.remove(&key);
+                contents.idempotency_records_by_age.remove(&(*revision, key));
             }
         }
     }
@@ -180,8 +180,8 @@ impl Contents {
             webhooks: BTreeMap::new(),
             progress: BTreeMap::new(),
             dead_letters: BTreeMap::new(),
-            remembered: BTreeMap::new(),
-            remembered_by_age: BTreeSet::new(),
+            idempotency_record: BTreeMap::new(),
+            idempotency_records_by_age: BTreeSet::new(),
         }
     }
 
@@ -251,12 +251,12 @@ impl Contents {
         }
     }
 
-    fn remember(&mut self, key: IdempotencyRecordKey, remembered: IdempotencyRecord) {
-        let revision = remembered.revision;
-        if let Some(old) = self.remembered.insert(key.clone(), remembered) {
-            self.remembered_by_age.remove(&(old.revision, key.clone()));
+    fn remember(&mut self, key: IdempotencyRecordKey, idempotency_record: IdempotencyRecord) {
+        let revision = idempotency_record.revision;
+        if let Some(old) = self.idempotency_record.insert(key.clone(), idempotency_record) {
+            self.idempotency_records_by_age.remove(&(old.revision, key.clone()));
         }
-        self.remembered_by_age.insert((revision, key));
+        self.idempotency_records_by_age.insert((revision, key));
     }
 }
 
@@ -358,12 +358,12 @@ impl State for Memory {
         Ok(self.contents(tenant).and_then(|contents| contents.grants.get(grant).cloned()))
     }
 
-    fn live_grants(&self, tenant: &TenantId, filter: &GrantFilter, most: usize) -> Read<Vec<Grant>> {
+    fn live_grants(&self, tenant: &TenantId, filter: &GrantFilter, max: usize) -> Read<Vec<Grant>> {
         let Some(contents) = self.contents(tenant) else {
             return Ok(Vec::new());
         };
         let live = contents.grants.values().filter(|grant| grant.state.is_live());
-        Ok(live.filter(|grant| filter.matches(grant)).take(most).cloned().collect())
+        Ok(live.filter(|grant| filter.matches(grant)).take(max).cloned().collect())
     }
 
     fn lock(&self, tenant: &TenantId, lock: &LockId) -> Read<Option<Lock>> {
@@ -381,11 +381,11 @@ impl State for Memory {
     fn open_requests_where(
         &self,
         tenant: &TenantId,
-        most: usize,
+        max: usize,
         is_wanted: &dyn Fn(&AccessRequest) -> bool,
     ) -> Read<Vec<AccessRequest>> {
         let all = self.contents(tenant).into_iter().flat_map(|contents| contents.requests.values());
-        Ok(all.filter(|request| request.is_open() && is_wanted(request)).take(most).cloned().collect())
+        Ok(all.filter(|request| request.is_open() && is_wanted(request)).take(max).cloned().collect())
     }
 
     fn risk(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Risk>> {
@@ -404,7 +404,7 @@ impl State for Memory {
         &self,
         tenant: &TenantId,
         filter: &TupleFilter,
-        most: usize,
+        max: usize,
         is_wanted: &dyn Fn(&Tuple) -> bool,
     ) -> Read<Vec<Tuple>> {
         let Some(contents) = self.contents(tenant) else {
@@ -421,7 +421,7 @@ impl State for Memory {
             relationship: relationship.clone(),
             qualifier: qualifier.clone(),
         };
-        let mut first: Vec<_> = selected.into_iter().map(tuple).filter(|tuple| is_wanted(tuple)).take(most).collect();
+        let mut first: Vec<_> = selected.into_iter().map(tuple).filter(|tuple| is_wanted(tuple)).take(max).collect();
         first.sort_by(|a, b| a.relationship.cmp(&b.relationship));
         Ok(first)
     }
@@ -458,12 +458,12 @@ impl State for Memory {
         Ok(self.contents(tenant).and_then(|contents| contents.terms.get(grant).cloned()))
     }
 
-    fn grouped(&self, tenant: &TenantId, group: &Group, most: usize) -> Read<Vec<GrantId>> {
+    fn grouped(&self, tenant: &TenantId, group: &Group, max: usize) -> Read<Vec<GrantId>> {
         let Some(contents) = self.contents(tenant) else { return Ok(Vec::new()) };
         let of_group = contents.terms.values().filter(|terms| Group::of(terms).any(|of| of == *group));
         let live =
             of_group.filter(|terms| contents.grants.get(&terms.grant).is_some_and(|grant| grant.state.is_live()));
-        Ok(live.map(|terms| terms.grant.clone()).take(most).collect())
+        Ok(live.map(|terms| terms.grant.clone()).take(max).collect())
     }
 
     fn last_held(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>> {
@@ -521,23 +521,23 @@ impl State for Memory {
         Ok(letters.filter(|((of, _), _)| of == webhook).map(|(_, letter)| letter.clone()).collect())
     }
 
-    fn remembered(&self, key: &IdempotencyRecordKey) -> Read<Option<IdempotencyRecord>> {
-        Ok(self.contents(&key.tenant).and_then(|contents| contents.remembered.get(key).cloned()))
+    fn idempotency_record(&self, key: &IdempotencyRecordKey) -> Read<Option<IdempotencyRecord>> {
+        Ok(self.contents(&key.tenant).and_then(|contents| contents.idempotency_record.get(key).cloned()))
     }
 
-    fn remembered_count(&self, tenant: &TenantId) -> Read<u64> {
-        Ok(self.contents(tenant).map_or(0, |contents| contents.remembered.len() as u64))
+    fn idempotency_record_count(&self, tenant: &TenantId) -> Read<u64> {
+        Ok(self.contents(tenant).map_or(0, |contents| contents.idempotency_record.len() as u64))
     }
 
-    fn oldest_remembered(
+    fn oldest_idempotency_records(
         &self,
         tenant: &TenantId,
-        most: usize,
+        max: usize,
     ) -> Read<Vec<(IdempotencyRecordKey, IdempotencyRecord)>> {
         let Some(contents) = self.contents(tenant) else {
             return Ok(Vec::new());
         };
-        let oldest = contents.remembered_by_age.iter().take(most);
-        Ok(oldest.map(|(_, key)| (key.clone(), contents.remembered[key].clone())).collect())
+        let oldest = contents.idempotency_records_by_age.iter().take(max);
+        Ok(oldest.map(|(_, key)| (key.clone(), contents.idempotency_record[key].clone())).collect())
     }
 }

@@ -55,12 +55,12 @@ pub enum Refusal {
         Vec<RoleId>,
     ),
     /// The chain of inherited roles is too long.
-    #[error("role `{role}` would inherit through more than {most} roles: flatten the hierarchy")]
+    #[error("role `{role}` would inherit through more than {max} roles: flatten the hierarchy")]
     InheritanceTooDeep {
         /// The role.
         role: RoleId,
         /// The limit.
-        most: u32,
+        max: u32,
     },
     /// The grant does not exist.
     #[error("grant `{0}` does not exist: see `grants list`")]
@@ -105,20 +105,20 @@ pub enum Refusal {
         expected: Expected,
     },
     /// A call exceeds a size limit.
-    #[error("too many {what}: got {given}, the limit is {most}: split the call")]
+    #[error("too many {what}: got {given}, the limit is {max}: split the call")]
     TooMany {
         /// The kind of item.
         what: String,
         /// The number given.
         given: u64,
         /// The limit.
-        most: u64,
+        max: u64,
     },
     /// A filter matches too many items for one call.
-    #[error("the filter matches more than {most} items: narrow it")]
+    #[error("the filter matches more than {max} items: narrow it")]
     FilterTooWide {
         /// The limit.
-        most: u64,
+        max: u64,
     },
     /// The key was used for another request.
     #[error("idempotency key `{0}` was used for a different request: use a new key for each request")]
@@ -321,12 +321,12 @@ pub enum Refusal {
     },
     /// There are too many unexpired join tokens.
     #[error(
-        "the limit of {most} join tokens is reached: revoke some with `cluster join-token revoke`, or wait \
+        "the limit of {max} join tokens is reached: revoke some with `cluster join-token revoke`, or wait \
          until they expire"
     )]
     JoinTokensFull {
         /// The limit.
-        most: u64,
+        max: u64,
     },
     /// The cluster authenticates nodes, and this node has no join token.
     #[error(
@@ -380,12 +380,12 @@ pub enum Refusal {
     LockExists(LockId),
     /// The tenant has the maximum number of locks.
     #[error(
-        "the tenant has reached its limit of {most} locks: remove some with `lock remove`, or lock a group \
+        "the tenant has reached its limit of {max} locks: remove some with `lock remove`, or lock a group \
          instead of its members"
     )]
     LocksFull {
         /// The limit.
-        most: u64,
+        max: u64,
     },
     /// The lock would have ended already.
     #[error("the lock would end at {end}, which is not after the cluster's time {now}: use a later end")]
@@ -422,10 +422,10 @@ pub enum Refusal {
     #[error("webhook `{0}` does not exist: see `webhook list`")]
     WebhookMissing(WebhookId),
     /// The tenant has the maximum number of webhooks.
-    #[error("the tenant has reached its limit of {most} webhooks: delete one first")]
+    #[error("the tenant has reached its limit of {max} webhooks: delete one first")]
     WebhooksFull {
         /// The limit.
-        most: u64,
+        max: u64,
     },
     /// The webhook has no dead letter for this revision.
     #[error("webhook `{webhook}` has no dead letter for revision {revision}: see `webhook dead-letters {webhook}`")]
@@ -436,10 +436,10 @@ pub enum Refusal {
         revision: Revision,
     },
     /// The list of signing keys is full. Earlier keys are never removed from it.
-    #[error("the limit of {most} audit signing keys is reached: keep using the current key")]
+    #[error("the limit of {max} audit signing keys is reached: keep using the current key")]
     SigningKeysFull {
         /// The limit.
-        most: u64,
+        max: u64,
     },
     /// The head of another audit log was rejected.
     #[error(transparent)]

@@ -160,8 +160,8 @@ pub(crate) fn groups<S: State>(
             }
         }
         if known.len() > limit::MEMBERSHIPS_MAX {
-            let most = limit::MEMBERSHIPS_MAX as u64;
-            return Err(elevation::Refusal::TooManyGroups { who: who.clone(), most }.into());
+            let max = limit::MEMBERSHIPS_MAX as u64;
+            return Err(elevation::Refusal::TooManyGroups { who: who.clone(), max }.into());
         }
     }
     Ok(known)

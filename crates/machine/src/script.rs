@@ -53,7 +53,7 @@
 //! text, preconditions and reason are equal.
 //!
 //! **Queries** start with `show`: `tenant`, `quotas`, `entitlement`, `request`, `terms`, `role`, `grant`, `live`,
-//! `lock`, `locks`, `relationships`, `schema`, `node`, `webhooks`, `webhook`, `remembered`, `cluster`, `version`,
+//! `lock`, `locks`, `relationships`, `schema`, `node`, `webhooks`, `webhook`, `idempotency_record`, `cluster`, `version`,
 //! `trust`, `rights`, `holdings`, `history` and `stamp`.
 //!
 //! **Repetition**: `g{1..9}` expands to nine words, and `for 1..9 COMMAND` runs a command nine times, substituting
@@ -142,13 +142,13 @@ pub fn play<M: Machine>(script: &str, make: impl FnOnce() -> M) -> Result<String
         if text.starts_with("  ") {
             continue;
         }
-        let said = text.split_once(ARROW).map_or(text, |(said, _)| said).trim_end();
-        let answer = stage.line(said).map_err(|spoilt| match spoilt {
+        let source_line = text.split_once(ARROW).map_or(text, |(source_line, _)| source_line).trim_end();
+        let answer = stage.line(source_line).map_err(|spoilt| match spoilt {
             LineError::Unclear => PlayError::Unknown { line, text: text.to_owned() },
             LineError::Word(source) => PlayError::Word { line, source },
             LineError::Unreadable(source) => PlayError::Unreadable { line, source },
         })?;
-        played.push_str(said);
+        played.push_str(source_line);
         played.push_str(&answer);
         played.push('\n');
     }
@@ -218,7 +218,7 @@ impl Default for Settings {
 struct Answer {
     /// `None` when the machine stopped.
     revision: Option<Revision>,
-    said: String,
+    output: String,
     effects: Vec<String>,
 }
 
@@ -248,9 +248,9 @@ impl<M: Machine> Runner<M> {
 
     fn one(&mut self, command: &str) -> Result<String, LineError> {
         let own = std::mem::take(&mut self.own);
-        let Answer { revision, said, effects } = self.command(command, &own)?;
+        let Answer { revision, output, effects } = self.command(command, &own)?;
         let revision = revision.map_or(String::new(), |revision| format!("{revision}: "));
-        let mut lines = vec![format!(" {ARROW} {revision}{said}")];
+        let mut lines = vec![format!(" {ARROW} {revision}{output}")];
         lines.extend(effects);
         Ok(lines.join(INDENT))
     }
@@ -262,17 +262,17 @@ impl<M: Machine> Runner<M> {
         let mut answers: Vec<(u64, String)> = Vec::new();
         for n in numbers(range).ok_or(LineError::Unclear)? {
             let own: Vec<String> = own.iter().map(|line| numbered(line, n)).collect();
-            let said = self.command(&numbered(command, n), &own)?.said;
+            let source_line = self.command(&numbered(command, n), &own)?.output;
             match answers.last_mut() {
-                Some((count, same)) if *same == said => *count += 1,
-                _ => answers.push((1, said)),
+                Some((count, same)) if *same == source_line => *count += 1,
+                _ => answers.push((1, source_line)),
             }
         }
         Ok(match answers.as_slice() {
-            [(count, said)] => format!(" {ARROW} {count} × {said}"),
+            [(count, source_line)] => format!(" {ARROW} {count} × {source_line}"),
             answers => {
                 let mut lines = vec![String::new()];
-                lines.extend(answers.iter().map(|(count, said)| format!("{count} × {said}")));
+                lines.extend(answers.iter().map(|(count, source_line)| format!("{count} × {source_line}")));
                 lines.join(INDENT)
             }
         })
@@ -286,7 +286,7 @@ impl<M: Machine> Runner<M> {
             Ok(applied) => applied,
             // An upgraded node would resume here, so the revision is not consumed.
             Err(fault @ Fault::VersionUnsupported { .. }) => {
-                return Ok(Answer { revision: None, said: format!("FAULT {fault}"), effects: Vec::new() });
+                return Ok(Answer { revision: None, output: format!("FAULT {fault}"), effects: Vec::new() });
             }
             Err(Fault::Unreadable(source)) => return Err(source.into()),
         };
@@ -294,7 +294,7 @@ impl<M: Machine> Runner<M> {
         let effects = if self.moment.lists_effects { &*applied.change.effects } else { &[] };
         Ok(Answer {
             revision: Some(applied.change.revision),
-            said: answer::applied(&applied),
+            output: answer::applied(&applied),
             effects: effects.iter().map(answer::effect).collect(),
         })
     }

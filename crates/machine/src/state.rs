@@ -90,19 +90,19 @@ pub trait State {
     fn role_user(&self, tenant: &TenantId, role: &RoleId) -> Read<Option<RoleUser>>;
     /// A grant, live or not.
     fn grant(&self, tenant: &TenantId, grant: &GrantId) -> Read<Option<Grant>>;
-    /// Up to `most` live grants that match, in the order of their ids.
-    fn live_grants(&self, tenant: &TenantId, filter: &GrantFilter, most: usize) -> Read<Vec<Grant>>;
+    /// Up to `max` live grants that match, in the order of their ids.
+    fn live_grants(&self, tenant: &TenantId, filter: &GrantFilter, max: usize) -> Read<Vec<Grant>>;
     /// A lock.
     fn lock(&self, tenant: &TenantId, lock: &LockId) -> Read<Option<Lock>>;
     /// The locks of a tenant, in the order of their ids. There are few.
     fn locks(&self, tenant: &TenantId) -> Read<Vec<Lock>>;
     /// A subject's deactivation, if it is deactivated.
     fn deactivation(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Deactivation>>;
-    /// Up to `most` open requests that satisfy `is_wanted`, in the order of their ids.
+    /// Up to `max` open requests that satisfy `is_wanted`, in the order of their ids.
     fn open_requests_where(
         &self,
         tenant: &TenantId,
-        most: usize,
+        max: usize,
         is_wanted: &dyn Fn(&AccessRequest) -> bool,
     ) -> Read<Vec<AccessRequest>>;
     /// A subject's risk score, if it has one.
@@ -115,17 +115,17 @@ pub trait State {
     fn has_relationship(&self, tenant: &TenantId, relationship: &Relationship) -> Read<bool> {
         Ok(self.qualifier(tenant, relationship)?.is_some())
     }
-    /// Up to `most` tuples that match both `filter` and `is_wanted`, in order.
+    /// Up to `max` tuples that match both `filter` and `is_wanted`, in order.
     fn tuples_where(
         &self,
         tenant: &TenantId,
         filter: &TupleFilter,
-        most: usize,
+        max: usize,
         is_wanted: &dyn Fn(&Tuple) -> bool,
     ) -> Read<Vec<Tuple>>;
-    /// Up to `most` relationships that match, in their order.
-    fn relationships(&self, tenant: &TenantId, filter: &TupleFilter, most: usize) -> Read<Vec<Relationship>> {
-        let tuples = self.tuples_where(tenant, filter, most, &|_| true)?;
+    /// Up to `max` relationships that match, in their order.
+    fn relationships(&self, tenant: &TenantId, filter: &TupleFilter, max: usize) -> Read<Vec<Relationship>> {
+        let tuples = self.tuples_where(tenant, filter, max, &|_| true)?;
         Ok(tuples.into_iter().map(|tuple| tuple.relationship).collect())
     }
     /// An entitlement.
@@ -142,8 +142,8 @@ pub trait State {
     fn access_request(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<AccessRequest>>;
     /// A grant's constraints other than its window, if it has any.
     fn terms(&self, tenant: &TenantId, grant: &GrantId) -> Read<Option<Terms>>;
-    /// Up to `most` live grants of a group, in the order of their ids.
-    fn grouped(&self, tenant: &TenantId, group: &Group, most: usize) -> Read<Vec<GrantId>>;
+    /// Up to `max` live grants of a group, in the order of their ids.
+    fn grouped(&self, tenant: &TenantId, group: &Group, max: usize) -> Read<Vec<GrantId>>;
     /// When the subject's last grant under an entitlement ended.
     fn last_held(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>>;
     /// An unreviewed emergency access of the subject, if there is one.
@@ -176,10 +176,13 @@ pub trait State {
     /// A webhook's dead letters, in log order.
     fn dead_letters(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Vec<DeadLetter>>;
     /// The idempotency record for a key.
-    fn remembered(&self, key: &IdempotencyRecordKey) -> Read<Option<IdempotencyRecord>>;
+    fn idempotency_record(&self, key: &IdempotencyRecordKey) -> Read<Option<IdempotencyRecord>>;
     /// The number of idempotency records in a tenant.
-    fn remembered_count(&self, tenant: &TenantId) -> Read<u64>;
-    /// Up to `most` idempotency records of a tenant, oldest first.
-    fn oldest_remembered(&self, tenant: &TenantId, most: usize)
-    -> Read<Vec<(IdempotencyRecordKey, IdempotencyRecord)>>;
+    fn idempotency_record_count(&self, tenant: &TenantId) -> Read<u64>;
+    /// Up to `max` idempotency records of a tenant, oldest first.
+    fn oldest_idempotency_records(
+        &self,
+        tenant: &TenantId,
+        max: usize,
+    ) -> Read<Vec<(IdempotencyRecordKey, IdempotencyRecord)>>;
 }

@@ -29,10 +29,10 @@ pub enum Refusal {
     )]
     KeyMissing(String),
     /// Too many logs are witnessed.
-    #[error("heads of {most} other logs are witnessed here, which is the maximum: use another cluster as the witness")]
+    #[error("heads of {max} other logs are witnessed here, which is the maximum: use another cluster as the witness")]
     Full {
         /// The limit.
-        most: u64,
+        max: u64,
     },
 }
 

@@ -304,14 +304,14 @@ mod tests {
 
     #[test]
     fn every_filter_has_an_ascii_spelling() {
-        for (ascii, shown) in [
+        for (ascii, text) in [
             ("document:pl*", "document:pl…"),
             ("*@user:**", "*@user:…"),
             ("document#*@group:**#*", "document@group:…#…"),
             ("*@user:*", "*@user:*"),
             ("document:plan#viewer@*", "document:plan#viewer"),
         ] {
-            assert_eq!(ascii.parse::<TupleFilter>().unwrap().to_string(), shown);
+            assert_eq!(ascii.parse::<TupleFilter>().unwrap().to_string(), text);
         }
     }
 

@@ -80,12 +80,12 @@ async fn main() {
             times.push(started.elapsed() / COUNT);
         }
         print(&format!("rights of {name}, decided"), times);
-        let Some(remembered) = admission.remembered() else { continue };
+        let Some(cached) = admission.cached() else { continue };
         let mut times = Vec::new();
         for _ in 0..rounds {
             let started = Instant::now();
             for _ in 0..COUNT {
-                assert!(node.admit_cached(black_box(&remembered)).is_some());
+                assert!(node.admit_cached(black_box(&cached)).is_some());
             }
             times.push(started.elapsed() / COUNT);
         }
@@ -105,7 +105,7 @@ async fn key_of(node: &Node, holder: &Object) -> Credential {
         start: None,
         end: End::Never,
     };
-    let draft = WriteRequest {
+    let write_request = WriteRequest {
         tenant: TenantId::system(),
         actor: Actor { caller: Subject::Object(holder.clone()), on_behalf_of: None, verified: Verified::Assumed },
         reason: None,
@@ -114,7 +114,7 @@ async fn key_of(node: &Node, holder: &Object) -> Credential {
         ack: Ack::Everywhere,
         action,
     };
-    node.write(draft, Instant::now() + PATIENCE).await.unwrap();
+    node.write(write_request, Instant::now() + PATIENCE).await.unwrap();
     Credential::Key(id, key)
 }
 

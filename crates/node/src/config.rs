@@ -52,7 +52,7 @@ pub struct Databases {
     /// The write buffer size of the state, in bytes.
     pub state_buffer_bytes: usize,
     /// Disk space preallocated for a write-ahead log, in bytes; capped at the write buffer size.
-    pub journal_bytes: u64,
+    pub wal_bytes: u64,
     /// The number of threads that open each database's tables.
     pub opening_threads: u16,
 }
@@ -63,7 +63,7 @@ impl Default for Databases {
         Self {
             log_buffer_bytes: log.write_buffer_bytes,
             state_buffer_bytes: state.write_buffer_bytes,
-            journal_bytes: u64::MAX,
+            wal_bytes: u64::MAX,
             opening_threads: OPENING_THREADS,
         }
     }

@@ -26,7 +26,7 @@ use crate::quotas::quota::OverQuota;
 use crate::tasks::health::{Alarm, LowDisk};
 use crate::write::write_request::{Action, WriteRequest};
 
-fn draft(action: Action) -> WriteRequest {
+fn write_request(action: Action) -> WriteRequest {
     WriteRequest {
         tenant: "t".parse().unwrap(),
         actor: Actor {
@@ -85,7 +85,7 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
         Some(Action::SettleLeases { .. }) => Action::WriteSchema("definition user {}".to_owned()),
         Some(Action::WriteSchema(_)) => Action::DeleteTuples(DeleteTuples {
             filter: "group:g…#member@user:…#…".parse().unwrap(),
-            most: 300,
+            max: 300,
             partly: true,
         }),
         Some(Action::DeleteTuples(_)) => {
@@ -168,7 +168,7 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
             Action::ReactivateSubject(ReactivateSubject { subject: "user:a".parse().unwrap() })
         }
         Some(Action::ReactivateSubject(_)) => {
-            Action::OffboardSubject(OffboardSubject { subject: "user:a".parse().unwrap(), most: 300 })
+            Action::OffboardSubject(OffboardSubject { subject: "user:a".parse().unwrap(), max: 300 })
         }
         Some(Action::OffboardSubject(_)) => return None,
     })
@@ -201,7 +201,7 @@ fn change_after(previous: Option<&Change>) -> Option<Change> {
 
 fn message_after(previous: Option<&Message>) -> Option<Message> {
     Some(match previous {
-        None => Message::Write(Box::new(draft(Action::RaiseVersion(2))), Some([8; 16])),
+        None => Message::Write(Box::new(write_request(Action::RaiseVersion(2))), Some([8; 16])),
         Some(Message::Write(..)) => Message::Administer(Change::Promote { id: NodeId(3) }),
         Some(Message::Administer(_)) => Message::About,
         Some(Message::About) => Message::MayLead,
@@ -292,7 +292,7 @@ fn answer_after(previous: Option<&Answer>) -> Option<Answer> {
         Some(Answer::Proofs(_)) => Answer::OverQuota(OverQuota {
             tenant: "t".parse().unwrap(),
             quota: Quota::WritesPerSecond,
-            most: 300,
+            max: 300,
             wait: Some(Duration::from_millis(250)),
         }),
         Some(Answer::OverQuota(_)) => Answer::Crowded("t".parse().unwrap()),

@@ -61,7 +61,7 @@ pub struct Node {
     /// Per-tenant usage counters.
     pub(crate) accounts: Accounts,
     /// The worker pool for expensive evaluations.
-    pub(crate) lane: Arc<WorkerPool>,
+    pub(crate) pool: Arc<WorkerPool>,
     /// The fair queue for write proposals, while this node leads.
     pub(crate) writers: Arc<FairQueue>,
     /// Bounds the bytes of writes that are not yet visible, while this node leads.
@@ -318,8 +318,8 @@ impl Node {
             self.was_called_by_own_id.store(true, Ordering::Release);
         }
         match codec::decode(body) {
-            Ok(Message::Write(draft, ticket)) => {
-                self.write_as_leader(*draft, ticket.map(|ticket| (from, ticket))).await
+            Ok(Message::Write(write_request, ticket)) => {
+                self.write_as_leader(*write_request, ticket.map(|ticket| (from, ticket))).await
             }
             Ok(Message::Administer(change)) => self.administer_as_leader(change).await,
             Ok(Message::About) => Answer::About(self.about()),

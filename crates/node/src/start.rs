@@ -170,7 +170,7 @@ impl Node {
                 remade: HistoricalViewCache::default(),
                 watchers: Watchers::default(),
                 accounts: Accounts::new(),
-                lane: Arc::new(WorkerPool::new(long)),
+                pool: Arc::new(WorkerPool::new(long)),
                 writers,
                 write_budget: WriteBudget::new(),
                 precompiler: Precompiler::default(),
@@ -223,12 +223,12 @@ fn open(
         made.map(|()| path.clone()).map_err(|source| StartError::Folder { path, source })
     };
     let (log_folder, state_folder) = (folder("log")?, folder("state")?);
-    let Databases { log_buffer_bytes, state_buffer_bytes, journal_bytes, opening_threads } = config.databases;
+    let Databases { log_buffer_bytes, state_buffer_bytes, wal_bytes, opening_threads } = config.databases;
     let options = log::Options {
         writing,
         faults,
         write_buffer_bytes: log_buffer_bytes,
-        journal_bytes,
+        wal_bytes,
         opening_threads,
         points: points.clone(),
         ..log::Options::default()
@@ -242,7 +242,7 @@ fn open(
     let options = state::Options {
         memory_budget_bytes: config.memory_budget_bytes,
         write_buffer_bytes: state_buffer_bytes,
-        journal_bytes,
+        wal_bytes,
         opening_threads,
         points: points.clone(),
         faults,

@@ -212,8 +212,8 @@ impl Node {
     }
 
     fn covering(&self, now: &Now) -> Clock {
-        let doubt_ms = now.best.0.abs_diff(now.earliest.0).max(now.best.0.abs_diff(now.latest.0));
-        Clock { reading: now.best, error_ms: self.config.max_clock_error_ms.saturating_add(doubt_ms) }
+        let uncertainty_ms = now.best.0.abs_diff(now.earliest.0).max(now.best.0.abs_diff(now.latest.0));
+        Clock { reading: now.best, error_ms: self.config.max_clock_error_ms.saturating_add(uncertainty_ms) }
     }
 
     fn plain(&self, reading: Timestamp) -> Clock {

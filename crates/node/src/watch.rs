@@ -101,10 +101,10 @@ pub enum WatchError {
         age: Duration,
     },
     /// This node has too many watchers.
-    #[error("this node has reached its limit of {most} watchers: watch on another node")]
+    #[error("this node has reached its limit of {max} watchers: watch on another node")]
     TooMany {
         /// The limit.
-        most: usize,
+        max: usize,
     },
     /// The tenant has exhausted its watcher quota.
     #[error(transparent)]
@@ -115,7 +115,7 @@ pub enum WatchError {
 #[derive(Default)]
 pub(crate) struct Watchers {
     count: AtomicUsize,
-    bells: WatchNotifier,
+    notifier: WatchNotifier,
     tail: Tail,
 }
 
@@ -184,11 +184,11 @@ struct Place {
 impl Place {
     fn take(node: &Arc<Node>, tenant: &TenantId) -> Result<Self, WatchError> {
         let watching = node.admit_watcher(tenant)?;
-        let most = node.config.watchers_max;
-        let one_more = |count| (count < most).then_some(count + 1);
+        let max = node.config.watchers_max;
+        let one_more = |count| (count < max).then_some(count + 1);
         match node.watchers.count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
             Ok(_) => Ok(Self { node: Arc::clone(node), _watching: watching }),
-            Err(_) => Err(WatchError::TooMany { most }),
+            Err(_) => Err(WatchError::TooMany { max }),
         }
     }
 }
@@ -228,7 +228,7 @@ impl Watcher {
                 self.place.node.points.pass(Point::WatchBeforeCommit);
                 return Ok(WatchEvent::Commit(commit));
             }
-            let quiet = self.place.node.watchers.bells.quiet();
+            let quiet = self.place.node.watchers.notifier.quiet();
             if self.ear.is_quiet().map_err(|_| ViewError::from(ReadError::Stopped))? {
                 self.reached = self.reached.max(quiet);
                 self.position = self.reached;

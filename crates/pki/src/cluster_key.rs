@@ -51,7 +51,7 @@ impl ClusterKey {
 
     /// Returns the cluster key from a node's credentials, or the fallback key if it has none.
     pub fn of(credentials: Option<&Credentials>, cluster: ClusterId) -> Self {
-        credentials.map_or_else(|| Self::known(cluster), |credentials| credentials.papers().cluster_key)
+        credentials.map_or_else(|| Self::known(cluster), |credentials| credentials.node_credentials().cluster_key)
     }
 
     /// Derives a key for one purpose with HKDF-SHA256 (RFC 5869). The result reveals nothing about this key.

@@ -166,8 +166,8 @@ impl NodeCredentials {
         };
         let (applicant, name) = (PendingKey::new()?, NodeName { cluster, node });
         let certificate = authority::issue(&founding, &cluster_key, name, hosts, &applicant.request, now)?;
-        let papers = applicant.admitted(name, certificate, std::slice::from_ref(&founding), cluster_key);
-        Ok(Self { founding: Some(founding), ..papers })
+        let node_credentials = applicant.admitted(name, certificate, std::slice::from_ref(&founding), cluster_key);
+        Ok(Self { founding: Some(founding), ..node_credentials })
     }
 
     /// Returns updated credentials with the cluster's current CAs, or `None` if nothing has changed. The node

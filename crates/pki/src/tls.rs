@@ -30,7 +30,7 @@ pub struct Credentials(Arc<ArcSwap<Held>>);
 
 /// Node credentials in the form that rustls uses.
 struct Held {
-    papers: NodeCredentials,
+    node_credentials: NodeCredentials,
     certified: Arc<CertifiedKey>,
     roots: Arc<RootCertStore>,
 }
@@ -42,19 +42,19 @@ pub struct CredentialsError(#[from] rustls::Error);
 
 impl Credentials {
     /// Creates TLS credentials from stored node credentials.
-    pub fn new(papers: NodeCredentials) -> Result<Self, CredentialsError> {
-        Ok(Self(Arc::new(ArcSwap::from_pointee(Held::new(papers)?))))
+    pub fn new(node_credentials: NodeCredentials) -> Result<Self, CredentialsError> {
+        Ok(Self(Arc::new(ArcSwap::from_pointee(Held::new(node_credentials)?))))
     }
 
     /// Replaces the credentials used by new connections.
-    pub fn replace(&self, papers: NodeCredentials) -> Result<(), CredentialsError> {
-        self.0.store(Arc::new(Held::new(papers)?));
+    pub fn replace(&self, node_credentials: NodeCredentials) -> Result<(), CredentialsError> {
+        self.0.store(Arc::new(Held::new(node_credentials)?));
         Ok(())
     }
 
     /// Returns a copy of the stored node credentials.
-    pub fn papers(&self) -> NodeCredentials {
-        self.0.load().papers.clone()
+    pub fn node_credentials(&self) -> NodeCredentials {
+        self.0.load().node_credentials.clone()
     }
 
     /// Returns the server configuration for peers. It accepts only nodes of this cluster that `members` approves.
@@ -101,26 +101,28 @@ impl Credentials {
 }
 
 impl Held {
-    fn new(papers: NodeCredentials) -> Result<Self, CredentialsError> {
+    fn new(node_credentials: NodeCredentials) -> Result<Self, CredentialsError> {
         let provider = provider();
-        let private = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(papers.reveal_private().to_vec()));
+        let private = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(node_credentials.reveal_private().to_vec()));
         // Send the CA twice: cross-signed, for peers that trust only its predecessor, and self-signed, for clients that
         // pin its fingerprint.
-        let chain = [&papers.certificate, &papers.cross_certificate].into_iter().chain(papers.authorities.iter().rev());
+        let chain = [&node_credentials.certificate, &node_credentials.cross_certificate]
+            .into_iter()
+            .chain(node_credentials.authorities.iter().rev());
         let chain = chain.filter(|der| !der.is_empty()).cloned().map(CertificateDer::from).collect();
         let certified = CertifiedKey::new(chain, provider.key_provider.load_private_key(private)?);
         certified.keys_match()?;
         let mut roots = RootCertStore::empty();
-        for authority in &papers.authorities {
+        for authority in &node_credentials.authorities {
             roots.add(CertificateDer::from(authority.clone()))?;
         }
-        Ok(Self { papers, certified: Arc::new(certified), roots: Arc::new(roots) })
+        Ok(Self { node_credentials, certified: Arc::new(certified), roots: Arc::new(roots) })
     }
 }
 
 impl fmt::Debug for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Credentials({})", self.0.load().papers.name)
+        write!(f, "Credentials({})", self.0.load().node_credentials.name)
     }
 }
 

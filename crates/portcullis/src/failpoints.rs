@@ -43,7 +43,7 @@ mod told {
             Arc::new(Plans(Plan::list(text).context(VARIABLE)?))
         };
         tracing::warn!(plans = text, "failpoints are enabled on this node");
-        Ok(Points::told(hook))
+        Ok(Points::with_hook(hook))
     }
 
     impl Hook for Tripwires {

@@ -26,20 +26,20 @@ pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<
         }
         return Ok(None);
     }
-    if let Some(papers) = NodeCredentials::read(data_dir)? {
-        if papers.name.node != config.id {
+    if let Some(node_credentials) = NodeCredentials::read(data_dir)? {
+        if node_credentials.name.node != config.id {
             bail!(
                 "the certificate in `{}` belongs to node {}, but this is node {}: give the node its own data \
                  folder",
                 data_dir.display(),
-                papers.name.node,
+                node_credentials.name.node,
                 config.id
             );
         }
         if let Some(path) = &settings.authority_file.value {
-            warn_of_other_authority(path, &papers);
+            warn_of_other_authority(path, &node_credentials);
         }
-        return Ok(Some(papers));
+        return Ok(Some(node_credentials));
     }
     // A node that tried to join without `--tls` has a log, but no cluster.
     let retries_join = !settings.join.value.is_empty() && crate::serve::join_key::is_pending(data_dir);
@@ -50,7 +50,7 @@ pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<
             data_dir.display()
         );
     }
-    let papers = match settings.join.value.as_slice() {
+    let node_credentials = match settings.join.value.as_slice() {
         [] if settings.join_token_file.value.is_some() => bail!(
             "`--join-token-file` is given without `--join`, so this node would create a new cluster: add `--join HOST:PORT`, \
              or leave out the token"
@@ -62,22 +62,23 @@ pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<
                     .with_context(|| format!("authority-file: cannot read `{}`", path.display()))
             });
             let own = own.transpose()?;
-            let papers = NodeCredentials::found(cluster, config.id, &hosts(config), own.as_deref(), SystemTime::now());
-            let papers = papers.context("cannot create the certificate authority")?;
+            let node_credentials =
+                NodeCredentials::found(cluster, config.id, &hosts(config), own.as_deref(), SystemTime::now());
+            let node_credentials = node_credentials.context("cannot create the certificate authority")?;
             tracing::info!(%cluster, "created the certificate authority for a new cluster, which is not yet initialised");
-            papers
+            node_credentials
         }
         endpoints => join(settings.join_token_file.value.as_deref(), config, endpoints).await?,
     };
-    papers.write(data_dir)?;
-    Ok(Some(papers))
+    node_credentials.write(data_dir)?;
+    Ok(Some(node_credentials))
 }
 
 /// Warns if `authority-file` does not hold an authority that the node already trusts. Only a first start reads that file.
-fn warn_of_other_authority(path: &Path, papers: &NodeCredentials) {
+fn warn_of_other_authority(path: &Path, node_credentials: &NodeCredentials) {
     let compact = |pem: &str| pem.split_whitespace().collect::<String>();
     let given = compact(&portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX).unwrap_or_default());
-    if !papers.authorities.iter().any(|authority| given.contains(&compact(&portcullis_pki::pem(authority)))) {
+    if !node_credentials.authorities.iter().any(|authority| given.contains(&compact(&portcullis_pki::pem(authority)))) {
         tracing::warn!(
             file = %path.display(),
             "`authority-file` has no effect after the first start, and is missing or holds another authority than the cluster's"

@@ -59,8 +59,8 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
     let listeners = open_listeners(&settings).await?;
     let config = config(&settings, &listeners)?;
     let recorded = decisions::options(&settings, &config)?;
-    let papers = node_credentials::get(&settings, &config).await?;
-    let credentials = papers.clone().map(Credentials::new).transpose()?;
+    let node_credentials = node_credentials::get(&settings, &config).await?;
+    let credentials = node_credentials.clone().map(Credentials::new).transpose()?;
     let transport = match &credentials {
         Some(credentials) => GrpcTransport::proving(config.id, credentials.clone()),
         None => GrpcTransport::new(config.id),
@@ -75,10 +75,10 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
     let folder_lost = folder::watch(&config.data_dir)?;
     transport.identify(&node);
     let unverified = address::compare(&node, &config, &transport).await;
-    prepare_join(&node, &config, &settings.join.value, papers.as_ref())?;
-    if let (Some(credentials), Some(papers)) = (&credentials, &papers) {
-        if papers.founding.is_none() {
-            node.adopt(papers.name.cluster).map_err(|why| anyhow!(why))?;
+    prepare_join(&node, &config, &settings.join.value, node_credentials.as_ref())?;
+    if let (Some(credentials), Some(node_credentials)) = (&credentials, &node_credentials) {
+        if node_credentials.founding.is_none() {
+            node.adopt(node_credentials.name.cluster).map_err(|why| anyhow!(why))?;
         }
         let hosts = [node_credentials::hosts(&config), settings.tls_name.value.clone()].concat();
         renew::keep(&node, credentials.clone(), config.data_dir.clone(), hosts);
@@ -113,7 +113,7 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
             fatal::exit_after_timeout();
             ExitCode::from(output::FAILED)
         }
-        joined = join(&node, &config, &settings.join.value, papers.as_ref()) => return Err(joined.expect_err("INVARIANT: a node that has joined waits")),
+        joined = join(&node, &config, &settings.join.value, node_credentials.as_ref()) => return Err(joined.expect_err("INVARIANT: a node that has joined waits")),
     };
     tracing::info!("stopping");
     running.announce_stop();
@@ -238,7 +238,7 @@ fn prepare_join(
     node: &Node,
     config: &Config,
     endpoints: &[String],
-    papers: Option<&NodeCredentials>,
+    node_credentials: Option<&NodeCredentials>,
 ) -> anyhow::Result<()> {
     if node.cluster().is_some() {
         return join_key::delete(&config.data_dir);
@@ -246,7 +246,7 @@ fn prepare_join(
     if endpoints.is_empty() {
         return Ok(());
     }
-    if papers.is_some_and(|papers| papers.founding.is_some()) {
+    if node_credentials.is_some_and(|node_credentials| node_credentials.founding.is_some()) {
         bail!(
             "cannot join {}: this node was first started without `--join`, and created the certificate authority of a new \
              cluster; that cluster was never initialised, so empty the data folder `{}` and start again",
@@ -263,19 +263,19 @@ async fn join(
     node: &Arc<Node>,
     config: &Config,
     endpoints: &[String],
-    papers: Option<&NodeCredentials>,
+    node_credentials: Option<&NodeCredentials>,
 ) -> anyhow::Result<()> {
     if endpoints.is_empty() {
         return std::future::pending().await;
     }
-    let trust = papers.map(|papers| Trust::Authorities(papers.authorities_pem()));
+    let trust = node_credentials.map(|node_credentials| Trust::Authorities(node_credentials.authorities_pem()));
     let client = Client::new(Options { timeout: JOIN_TIMEOUT, trust, ..Options::new(endpoints.iter().cloned()) })?;
-    if let Some(papers) = papers {
+    if let Some(node_credentials) = node_credentials {
         // With TLS a status query needs a caller's credential, so only the addresses can be compared.
         let members = node.members().await;
         if !members.is_empty() && !members.values().any(|member| endpoints.contains(&member.client)) {
             tracing::warn!(
-                cluster = %papers.name.cluster,
+                cluster = %node_credentials.name.cluster,
                 join = endpoints.join(","),
                 "`join` has no effect and names no known member: this data folder already belongs to a cluster"
             );

@@ -79,8 +79,8 @@ fn validate_fails_files_whose_assertions_would_not_be_tested() {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), format!("{base}{rest}")).unwrap();
         let ran = run(&["validate", file.path().to_str().unwrap()]);
-        let said = String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap();
-        assert_eq!(ran.status.success(), says.is_none(), "{rest}: {said}");
-        assert!(said.contains(says.unwrap_or("ok")), "{rest}: {said}");
+        let output = String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap();
+        assert_eq!(ran.status.success(), says.is_none(), "{rest}: {output}");
+        assert!(output.contains(says.unwrap_or("ok")), "{rest}: {output}");
     }
 }

@@ -35,7 +35,7 @@ pub(crate) fn check(edition: Edition, mut file: syntax::File, found: &mut Diagno
     let Ok(graph) = Graph::of(&items) else {
         let TooMany = TooMany;
         let what = "references between relations and permissions";
-        found.add(Location::default(), ProblemKind::TooLarge { what, most: limit::REFERENCES_MAX });
+        found.add(Location::default(), ProblemKind::TooLarge { what, max: limit::REFERENCES_MAX });
         return None;
     };
     let world = SymbolTable::new(edition, &items, &graph, file.features);

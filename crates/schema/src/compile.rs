@@ -20,7 +20,7 @@ pub fn compile_in(edition: Edition, text: &str) -> Result<Schema, Problems> {
     let mut found = Diagnostics::new();
     let mut schema = None;
     if text.len() > limit::TEXT_BYTES_MAX {
-        let kind = ProblemKind::TextTooLong { length: text.len(), most: limit::TEXT_BYTES_MAX };
+        let kind = ProblemKind::TextTooLong { length: text.len(), max: limit::TEXT_BYTES_MAX };
         found.add(Location::default(), kind);
     } else {
         let file = parse(edition, text, &mut found);

@@ -72,18 +72,18 @@ pub(crate) fn wavering(graph: &Graph) -> BTreeSet<usize> {
             references.add_edge(indices[from], indices[edge.to], ());
         }
     }
-    let mut circle_of = vec![0; graph.nodes.len()];
+    let mut cycle_of = vec![0; graph.nodes.len()];
     let circles = kosaraju_scc(&references);
-    for (number, circle) in circles.iter().enumerate() {
-        for index in circle {
-            circle_of[index.index()] = number;
+    for (number, cycle) in circles.iter().enumerate() {
+        for index in cycle {
+            cycle_of[index.index()] = number;
         }
     }
     let mut wavering = BTreeSet::new();
     for (from, node) in graph.nodes.iter().enumerate() {
-        let takes = |edge: &&Edge| edge.takes && circle_of[edge.to] == circle_of[from];
+        let takes = |edge: &&Edge| edge.takes && cycle_of[edge.to] == cycle_of[from];
         if node.edges.iter().filter(counts).any(|edge| takes(&edge)) {
-            wavering.extend(circles[circle_of[from]].iter().map(|index| index.index()));
+            wavering.extend(circles[cycle_of[from]].iter().map(|index| index.index()));
         }
     }
     wavering

@@ -44,14 +44,14 @@ impl<'t> Lines<'t> {
         let end = self.starts.get(line).copied().unwrap_or(self.text.len());
         let whole = self.text[start..end].trim_end();
         let skipped = if column > SHOWN_MAX { column - 1 - BEFORE_MAX } else { 0 };
-        let shown = whole.chars().skip(skipped).take(SHOWN_MAX);
-        let shown: String = shown.map(|letter| if letter.is_control() { ' ' } else { letter }).collect();
+        let printed = whole.chars().skip(skipped).take(SHOWN_MAX);
+        let printed: String = printed.map(|letter| if letter.is_control() { ' ' } else { letter }).collect();
         let before = column - 1 - skipped;
         let length = self.text[span.start..span.end.clamp(span.start, start + whole.len().max(span.start - start))]
             .chars()
             .take(SHOWN_MAX - before)
             .count();
-        let excerpt = Excerpt { line, column, text: shown, before, marked: length.max(1) };
+        let excerpt = Excerpt { line, column, text: printed, before, marked: length.max(1) };
         Problem { kind, span, line, column, excerpt }
     }
 }

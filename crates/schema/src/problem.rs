@@ -37,12 +37,12 @@ pub struct Problems {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProblemKind {
     /// The text is longer than `limit::TEXT_BYTES_MAX` and was not parsed.
-    #[error("the schema is {length} bytes long: the maximum is {most}")]
+    #[error("the schema is {length} bytes long: the maximum is {max}")]
     TextTooLong {
         /// Its length in bytes.
         length: usize,
         /// The limit in bytes.
-        most: usize,
+        max: usize,
     },
     /// A character that is not valid in the language.
     #[error("unexpected character `{}`: remove it", .found.escape_debug())]
@@ -71,25 +71,25 @@ pub enum ProblemKind {
     #[error(transparent)]
     BadName(#[from] NameError),
     /// An expression is deeper than `limit::NESTING_MAX`.
-    #[error("this expression is nested more than {most} levels deep: move parts of it into separate permissions")]
+    #[error("this expression is nested more than {max} levels deep: move parts of it into separate permissions")]
     NestedTooDeep {
         /// The limit in levels.
-        most: usize,
+        max: usize,
     },
     /// An arrow is longer than `limit::ARROWS_MAX`.
-    #[error("more than {most} chained arrows: move part of the chain into a permission of an intermediate type")]
+    #[error("more than {max} chained arrows: move part of the chain into a permission of an intermediate type")]
     TooManyArrows {
         /// The limit in arrows.
-        most: usize,
+        max: usize,
     },
     /// The schema exceeds `limit::MENTIONS_MAX` after partials are expanded, or has more than `limit::REFERENCES_MAX`
     /// references.
-    #[error("the schema has more than {most} {what}: use fewer partials and arrows, or split it")]
+    #[error("the schema has more than {max} {what}: use fewer partials and arrows, or split it")]
     TooLarge {
         /// The quantity that exceeds its limit.
         what: &'static str,
         /// The limit.
-        most: usize,
+        max: usize,
     },
 
     /// A `use` of an unknown feature.
@@ -253,10 +253,10 @@ pub enum ProblemKind {
         types: Vec<String>,
     },
     /// Checking the declared types would take too long.
-    #[error("checking the declared types takes more than {most} steps: declare fewer, or remove `use typechecking`")]
+    #[error("checking the declared types takes more than {max} steps: declare fewer, or remove `use typechecking`")]
     TypesTooLarge {
         /// The limit in steps.
-        most: usize,
+        max: usize,
     },
 
     /// A caveat without parameters.
@@ -288,20 +288,20 @@ pub enum ProblemKind {
         expected: &'static str,
     },
     /// The type of a parameter is deeper than `limit::PARAMETER_NESTING_MAX`.
-    #[error("the type of a parameter is nested more than {most} levels deep: use `any` for the inner levels")]
+    #[error("the type of a parameter is nested more than {max} levels deep: use `any` for the inner levels")]
     ParameterTooDeep {
         /// The limit in levels.
-        most: usize,
+        max: usize,
     },
     /// A parameter name is malformed or longer than `limit::PARAMETER_BYTES_MAX`.
     #[error(
-        "`{name}` is not a valid parameter name: use at most {most} letters, digits and `_`, and do not start with a digit"
+        "`{name}` is not a valid parameter name: use at most {max} letters, digits and `_`, and do not start with a digit"
     )]
     BadParameterName {
         /// The name.
         name: String,
         /// The limit in bytes.
-        most: usize,
+        max: usize,
     },
     /// A caveat without an expression.
     #[error("caveat `{name}` has no expression: write a condition between the braces")]

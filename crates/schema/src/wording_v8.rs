@@ -25,7 +25,7 @@ pub(crate) fn problems(problems: &Problems) -> String {
 #[expect(clippy::too_many_lines, reason = "one arm for each kind")]
 fn problem(kind: &ProblemKind) -> String {
     match kind {
-        ProblemKind::TextTooLong { length, most } => format!("the schema is {length} bytes long: the most is {most}"),
+        ProblemKind::TextTooLong { length, max } => format!("the schema is {length} bytes long: the most is {max}"),
         ProblemKind::UnexpectedCharacter { found } => {
             format!("`{}` means nothing here: remove it", found.escape_debug())
         }
@@ -33,14 +33,14 @@ fn problem(kind: &ProblemKind) -> String {
         ProblemKind::Unexpected { found, expected } => format!("found {found}, expected {expected}"),
         ProblemKind::ReservedWord { word } => format!("`{word}` is a word of the language: choose another name"),
         ProblemKind::BadName(error) => name(error),
-        ProblemKind::NestedTooDeep { most } => format!(
-            "this expression is nested more than {most} levels deep: move parts of it into permissions of their own"
+        ProblemKind::NestedTooDeep { max } => format!(
+            "this expression is nested more than {max} levels deep: move parts of it into permissions of their own"
         ),
-        ProblemKind::TooManyArrows { most } => {
-            format!("more than {most} arrows in a row: go part of the way in a permission of the type on the way")
+        ProblemKind::TooManyArrows { max } => {
+            format!("more than {max} arrows in a row: go part of the way in a permission of the type on the way")
         }
-        ProblemKind::TooLarge { what, most } => {
-            format!("the schema has more than {most} {what}: split it, or spread and follow fewer types")
+        ProblemKind::TooLarge { what, max } => {
+            format!("the schema has more than {max} {what}: split it, or spread and follow fewer types")
         }
         ProblemKind::UnknownFeature { name } => format!("`use {name}` is unknown: there are {FEATURES}"),
         ProblemKind::LateUse { name } => {
@@ -109,8 +109,8 @@ fn problem(kind: &ProblemKind) -> String {
             "`{name}` may hold for {}, which it does not declare: declare it, or change the expression",
             list(types)
         ),
-        ProblemKind::TypesTooLarge { most } => format!(
-            "checking the declared types takes more than {most} steps: declare fewer, or leave out `use typechecking`"
+        ProblemKind::TypesTooLarge { max } => format!(
+            "checking the declared types takes more than {max} steps: declare fewer, or leave out `use typechecking`"
         ),
         ProblemKind::NoParameters { name } => {
             format!("caveat `{name}` has no parameters, so it is always the same: add one that it looks at")
@@ -122,11 +122,11 @@ fn problem(kind: &ProblemKind) -> String {
             format!("`{name}` is no type of a parameter: there are {SIMPLE_TYPES}, list<type> and map<type>")
         }
         ProblemKind::ParameterTypeArguments { name, expected } => format!("`{name}` takes {expected}"),
-        ProblemKind::ParameterTooDeep { most } => {
-            format!("the type of a parameter is nested more than {most} levels deep: use `any` within")
+        ProblemKind::ParameterTooDeep { max } => {
+            format!("the type of a parameter is nested more than {max} levels deep: use `any` within")
         }
-        ProblemKind::BadParameterName { name, most } => format!(
-            "`{name}` is not a valid parameter: give letters, digits and `_`, no digit first, at most {most} bytes"
+        ProblemKind::BadParameterName { name, max } => format!(
+            "`{name}` is not a valid parameter: give letters, digits and `_`, no digit first, at most {max} bytes"
         ),
         ProblemKind::EmptyCaveat { name } => {
             format!("caveat `{name}` has no expression: write a condition between the braces")
@@ -143,9 +143,9 @@ fn problem(kind: &ProblemKind) -> String {
 fn name(error: &NameError) -> String {
     match error {
         NameError::Empty { kind, expected } => format!("{kind} is empty: give {expected}"),
-        NameError::TooLong { kind, value, length, most } => {
+        NameError::TooLong { kind, value, length, most: max } => {
             let start: String = value.chars().take(40).collect();
-            format!("{kind} `{start}…` is {length} bytes long: the most is {most}")
+            format!("{kind} `{start}…` is {length} bytes long: the most is {max}")
         }
         NameError::Malformed { kind, value, expected } => format!("`{value}` is not a valid {kind}: give {expected}"),
     }

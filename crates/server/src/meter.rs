@@ -16,9 +16,9 @@ pub fn set_dropped_log_lines(total: u64) {
 }
 
 /// Records the result and latency of a webhook delivery attempt.
-pub(crate) fn webhook_told(settled: Settled, took: Duration) {
+pub(crate) fn webhook_delivered(settled: Settled, took: Duration) {
     let result = match settled {
-        Settled::Told => "told",
+        Settled::Delivered => "told",
         Settled::Later => "failed",
         Settled::GivenUp => "given-up",
     };

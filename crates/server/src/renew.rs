@@ -42,10 +42,10 @@ fn renew(node: &Node, credentials: &Credentials, data_dir: &Path, hosts: &[Strin
     let trust = node.trust_here().map_err(|error| error.to_string())?;
     // A certificate that is invalid across the clock's whole uncertainty interval cuts this node off from the peers
     // that would confirm the time.
-    let (clock, begins) = (node.wall(), credentials.papers().begins().and_then(timestamp));
+    let (clock, begins) = (node.wall(), credentials.node_credentials().begins().and_then(timestamp));
     let is_invalid = ends(credentials).is_some_and(|ends| ends <= clock.earliest()) || begins > Some(clock.latest());
     let Some(now) = node.confirmed_time().or_else(|| is_invalid.then(SystemTime::now)) else { return Ok(()) };
-    let renewed = credentials.papers().renewed(&trust.authorities, hosts, now);
+    let renewed = credentials.node_credentials().renewed(&trust.authorities, hosts, now);
     let Some(renewed) = renewed.map_err(|error| error.to_string())? else { return Ok(()) };
     renewed.write(data_dir).map_err(|error| error.to_string())?;
     tracing::info!(authorities = renewed.authorities.len(), "renewed this node's certificates");
@@ -54,7 +54,7 @@ fn renew(node: &Node, credentials: &Credentials, data_dir: &Path, hosts: &[Strin
 
 /// Returns the expiry of the current certificate.
 fn ends(credentials: &Credentials) -> Option<Timestamp> {
-    timestamp(credentials.papers().ends()?)
+    timestamp(credentials.node_credentials().ends()?)
 }
 
 fn timestamp(time: SystemTime) -> Option<Timestamp> {

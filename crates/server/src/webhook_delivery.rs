@@ -75,19 +75,20 @@ fn every(period: Duration) -> tokio::time::Interval {
 /// Keeps one delivery task running per webhook.
 async fn look(node: Weak<Node>, post: EventSender, noted: Noted) {
     let mut looks = every(LOOK_EVERY);
-    let mut told: BTreeMap<Key, DeliveryHandle> = BTreeMap::new();
+    let mut deliveries: BTreeMap<Key, DeliveryHandle> = BTreeMap::new();
     let under_way = Arc::new(Semaphore::new(UNDER_WAY_MAX));
     loop {
         looks.tick().await;
         let Some(node) = node.upgrade() else { return };
         let wanted = node.webhooks_to_deliver();
-        if wanted.is_empty() && !told.is_empty() {
+        if wanted.is_empty() && !deliveries.is_empty() {
             // The next leader redelivers events whose progress was not stored.
             lock(&noted).clear();
         }
-        told.retain(|key, told| wanted.get(key).is_some_and(|webhook| webhook.created == told.created));
+        deliveries
+            .retain(|key, deliveries| wanted.get(key).is_some_and(|webhook| webhook.created == deliveries.created));
         for (key, webhook) in &*wanted {
-            let told = told.entry(key.clone()).or_insert_with(|| {
+            let deliveries = deliveries.entry(key.clone()).or_insert_with(|| {
                 let (redelivered, asked) = watch::channel(webhook.redelivered);
                 let waits_since = Arc::new(AtomicI64::new(0));
                 let teller = DeliveryWorker {
@@ -106,9 +107,12 @@ async fn look(node: Weak<Node>, post: EventSender, noted: Noted) {
                     task: tokio::spawn(teller.run(asked)),
                 }
             });
-            told.redelivered.send_if_modified(|known| std::mem::replace(known, webhook.redelivered) != *known);
+            deliveries.redelivered.send_if_modified(|known| std::mem::replace(known, webhook.redelivered) != *known);
         }
-        let since = told.values().map(|told| told.waits_since.load(Ordering::Relaxed)).filter(|since| *since > 0);
+        let since = deliveries
+            .values()
+            .map(|deliveries| deliveries.waits_since.load(Ordering::Relaxed))
+            .filter(|since| *since > 0);
         let now = node.wall().reading.0;
         meter::webhooks_behind(since.min().map_or(0, |since| u64::try_from(now - since).unwrap_or(0)));
     }
@@ -175,7 +179,7 @@ impl DeliveryWorker {
         loop {
             // Delivery restarts from the stored position. Stopping the node would let one event stop each leader in turn.
             let (tenant, webhook) = (&self.tenant, &self.webhook.id);
-            match AssertUnwindSafe(self.tell(&mut asked)).catch_unwind().await {
+            match AssertUnwindSafe(self.deliver(&mut asked)).catch_unwind().await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => tracing::warn!(%error, %tenant, %webhook, "webhook delivery failed, will retry"),
                 Err(_) => tracing::error!(%tenant, %webhook, "webhook delivery panicked and restarts: report the log"),
@@ -186,7 +190,7 @@ impl DeliveryWorker {
 
     /// Delivers the events after the stored position, then follows new ones. Returns when the webhook no longer exists
     /// or its secret cannot be decrypted.
-    async fn tell(&self, asked: &mut watch::Receiver<Revision>) -> Result<(), ViewError> {
+    async fn deliver(&self, asked: &mut watch::Receiver<Revision>) -> Result<(), ViewError> {
         let (Some(standing), Some(cluster)) =
             (self.node.webhook_now(&self.tenant, &self.webhook.id).await?, self.node.cluster())
         else {
@@ -208,7 +212,7 @@ impl DeliveryWorker {
             let since = outbox.first().map_or(0, |event| event.at.0);
             self.waits_since.store(since, Ordering::Relaxed);
             match outbox.next(begun.elapsed()) {
-                Next::Tell(Waiting { place, event: (change, effect), .. }) => {
+                Next::Deliver(Waiting { place, event: (change, effect), .. }) => {
                     let place = *place;
                     let terms = match event(change, *effect).map(|event| event.about) {
                         Some(About::Grant(grant)) if source.deleted.is_none() => {
@@ -219,13 +223,13 @@ impl DeliveryWorker {
                     let permit = self.under_way.acquire().await;
                     let started = Instant::now();
                     let to = (&source.tenant, &*self.webhook);
-                    let sent = self.post.tell(to, &secret, cluster, (&**change, *effect), terms.as_ref()).await;
+                    let sent = self.post.deliver(to, &secret, cluster, (&**change, *effect), terms.as_ref()).await;
                     drop(permit);
                     let random = u64::from_be_bytes(self.node.secret());
                     let result = sent.map_err(|error| error.to_string());
                     let failed = result.clone().err();
                     let settled = outbox.settle(result, begun.elapsed(), random, self.node.wall().reading);
-                    meter::webhook_told(settled, started.elapsed());
+                    meter::webhook_delivered(settled, started.elapsed());
                     self.log(place, settled, failed);
                 }
                 Next::Wait(until) => {

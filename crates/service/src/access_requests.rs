@@ -69,7 +69,7 @@ impl Service {
             of: only_own.then(|| who.clone()),
             open: message.to_review || state == Some(v1::access_request::State::Pending),
         };
-        let (most, after) = paging::parse("access-requests", message.page_size, &message.page_token)?;
+        let (max, after) = paging::parse("access-requests", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let reviewer = message.to_review.then(|| call.node.reviewer(&tenant, who)).transpose();
@@ -77,7 +77,7 @@ impl Service {
         let is_wanted =
             |request: &AccessRequest| state.is_none_or(|state| wire::wire_access_request(request).state() == state);
         let wanted = (&filter, reviewer.as_ref());
-        let read = call.node.access_requests(&source, &tenant, wanted, &is_wanted, after.as_deref(), most);
+        let read = call.node.access_requests(&source, &tenant, wanted, &is_wanted, after.as_deref(), max);
         let read = read.map_err(|error| error::view(&error))?;
         let show = |request: &AccessRequest| {
             if message.to_review {

@@ -37,14 +37,14 @@ impl Service {
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let id: AccessReviewId = wire::field("id", &message.id).map_err(error::field)?;
-        let (most, after) = paging::parse("reviewed-grants", message.page_size, &message.page_token)?;
+        let (max, after) = paging::parse("reviewed-grants", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         let read = call.node.access_review(&source, &tenant, &id).map_err(|error| error::view(&error))?;
         let review = read.found.ok_or_else(|| {
             let problem = format!("access review `{id}` does not exist: see `access-review list`");
             error::not_found("ACCESS_REVIEW_NOT_FOUND", problem)
         })?;
-        let page = call.node.reviewed_grants(&source, &tenant, &id, after.as_deref(), most);
+        let page = call.node.reviewed_grants(&source, &tenant, &id, after.as_deref(), max);
         let page = page.map_err(|error| error::view(&error))?;
         let (items, grants): (Vec<_>, Vec<_>) = page.items.into_iter().unzip();
         let grants = grants::shown(&call, &source, &tenant, &grants).await?;
@@ -64,7 +64,7 @@ impl Service {
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let state = wire::wanted_review_state(message.state).map_err(error::field)?;
-        let (most, after) = paging::parse("access-reviews", message.page_size, &message.page_token)?;
+        let (max, after) = paging::parse("access-reviews", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let person = call.admission.actor.person();
@@ -74,7 +74,7 @@ impl Service {
             state.is_none_or(|state| wire::wire_access_review(review).state() == state)
                 && certifies.as_ref().is_none_or(|certifies| certifies(review))
         };
-        let read = call.node.access_reviews(&source, &tenant, &is_wanted, after.as_deref(), most);
+        let read = call.node.access_reviews(&source, &tenant, &is_wanted, after.as_deref(), max);
         let read = read.map_err(|error| error::view(&error))?;
         Ok(v1::ListAccessReviewsResponse {
             reviews: read.found.items.iter().map(wire::wire_access_review).collect(),

@@ -129,7 +129,8 @@ impl Service {
         let call = Call::new(self, request).await?;
         let command = witnessing::verified(&call.message)?;
         // Invalid options are refused even if there is nothing to write.
-        call.draft(TenantId::system(), call.message.options.as_ref(), Action::WitnessHead(command.clone())).await?;
+        call.write_request(TenantId::system(), call.message.options.as_ref(), Action::WitnessHead(command.clone()))
+            .await?;
         call.source_of_now(None).await?;
         let kept = call.node.witnessed_heads().map_err(|problem| refused(&problem))?;
         if !witnessing::is_news(&command, &kept)? {
@@ -197,8 +198,8 @@ impl Signed {
                 openings: Vec::new(),
             });
         }
-        let most = usize::try_from(to - at).map_or(LEAVES, |left| left.min(LEAVES));
-        let mut leaves: Vec<String> = self.evidence.leaves(at, most)?.into_iter().map(text).collect();
+        let max = usize::try_from(to - at).map_or(LEAVES, |left| left.min(LEAVES));
+        let mut leaves: Vec<String> = self.evidence.leaves(at, max)?.into_iter().map(text).collect();
         loop {
             let openings = self.evidence.openings(at, &leaves)?.into_iter().map(opening).collect();
             let next_index = at + leaves.len() as u64;

@@ -156,9 +156,9 @@ impl Service {
             return Ok(Admission::assumed(named.map_or_else(default_caller, Subject::Object)));
         };
         let (arrived, presented) = (request.connection.as_ref(), Presented::new(&request.headers));
-        let familiar = arrived.map(ConnectionInfo::state::<AuthCache>);
-        if let Some(familiar) = familiar
-            && let Some(admission) = familiar.admit(&self.node, &presented, &needed)?
+        let auth_cache = arrived.map(ConnectionInfo::state::<AuthCache>);
+        if let Some(auth_cache) = auth_cache
+            && let Some(admission) = auth_cache.admit(&self.node, &presented, &needed)?
             && authentication.still_vouches_for(&admission, &request.headers, &self.node.wall())
         {
             return Ok(admission);
@@ -175,8 +175,8 @@ impl Service {
         let asked = portcullis_node::Request { claim, on_behalf_of: named, needs: rights, tenant };
         match self.node.admit(asked.clone(), deadline).await {
             Ok(admission) => {
-                if let Some(familiar) = familiar {
-                    familiar.remember(presented, needed, &admission);
+                if let Some(auth_cache) = auth_cache {
+                    auth_cache.remember(presented, needed, &admission);
                 }
                 Ok(admission)
             }
@@ -238,13 +238,13 @@ impl Authentication {
                 let key = ApiKey::parse(bearer).map_err(|problem| problem.to_string())?;
                 return Ok(Some(Credential::Key(key.id(), key.object())));
             }
-            let identity = self.tokens.verify(bearer, clock, |_| None).map_err(|problem| told(&problem))?;
+            let identity = self.tokens.verify(bearer, clock, |_| None).map_err(|problem| describe(&problem))?;
             return Ok(Some(proven(&identity)));
         }
-        let shown = arrived.and_then(|arrived| arrived.certificate.as_ref());
-        let Some(certificate) = shown else { return Ok(None) };
+        let presented = arrived.and_then(|arrived| arrived.certificate.as_ref());
+        let Some(certificate) = presented else { return Ok(None) };
         let names = Names::of(certificate).map_err(|problem| problem.to_string())?;
-        let identity = self.certificates.identify(&names).map_err(|problem| told(&problem))?;
+        let identity = self.certificates.identify(&names).map_err(|problem| describe(&problem))?;
         if identity.is_expired(clock) {
             return Err("the certificate has expired: connect with a new one".to_owned());
         }
@@ -315,9 +315,9 @@ fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, TrustedError
 }
 
 /// Formats an error with its chain of sources.
-fn told(error: &dyn std::error::Error) -> String {
+fn describe(error: &dyn std::error::Error) -> String {
     let sources = std::iter::successors(error.source(), |error| error.source());
-    sources.fold(error.to_string(), |told, source| format!("{told}: {source}"))
+    sources.fold(error.to_string(), |describe, source| format!("{describe}: {source}"))
 }
 
 #[cfg(test)]

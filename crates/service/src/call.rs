@@ -200,19 +200,19 @@ impl<T> Call<T> {
     }
 
     /// Executes a write, provided that the caller is still authorized when it is applied.
-    pub(crate) fn execute(&self, draft: WriteRequest) -> BoxFuture<'static, Result<Written, WriteError>> {
-        self.with(()).try_write(draft).boxed()
+    pub(crate) fn execute(&self, write_request: WriteRequest) -> BoxFuture<'static, Result<Written, WriteError>> {
+        self.with(()).try_write(write_request).boxed()
     }
 
     /// Like [`Call::execute`], for a long-running call during which the credential may have expired.
     pub(crate) fn reauthorize_and_execute(
         &self,
-        draft: WriteRequest,
+        write_request: WriteRequest,
     ) -> BoxFuture<'static, Result<Written, WriteError>> {
         let mut call = self.with(());
         async move {
             call.admission = call.node.readmit_after(&call.admission, call.node.visible(), call.deadline).await?;
-            call.try_write(draft).await
+            call.try_write(write_request).await
         }
         .boxed()
     }
@@ -229,9 +229,9 @@ impl<T> Call<T> {
         options: Option<&v1::WriteOptions>,
         action: Action,
     ) -> Result<Written, Error> {
-        let draft = self.draft(tenant, options, action).await?;
-        let to_error = if draft.idempotency_key.is_some() { error::keyed_write } else { error::write };
-        self.execute(draft).await.map_err(|error| self.hinted(to_error(&error)))
+        let write_request = self.write_request(tenant, options, action).await?;
+        let to_error = if write_request.idempotency_key.is_some() { error::keyed_write } else { error::write };
+        self.execute(write_request).await.map_err(|error| self.hinted(to_error(&error)))
     }
 
     /// Executes a write with a generated idempotency key, so that it can be retried during a leader election.
@@ -241,7 +241,7 @@ impl<T> Call<T> {
         preconditions: Vec<Precondition>,
         action: Action,
     ) -> Result<Written, Error> {
-        let draft = WriteRequest {
+        let write_request = WriteRequest {
             tenant,
             actor: self.admission.actor.clone(),
             reason: None,
@@ -250,8 +250,8 @@ impl<T> Call<T> {
             ack: Ack::Everywhere,
             action,
         };
-        self.check_may_require(&draft).await?;
-        self.execute(draft).await.map_err(|error| self.hinted(error::write(&error)))
+        self.check_may_require(&write_request).await?;
+        self.execute(write_request).await.map_err(|error| self.hinted(error::write(&error)))
     }
 
     /// Returns the consistency token of `revision`.
@@ -260,13 +260,13 @@ impl<T> Call<T> {
     }
 
     /// Builds the write request from the caller's options.
-    pub(crate) async fn draft(
+    pub(crate) async fn write_request(
         &self,
         tenant: TenantId,
         options: Option<&v1::WriteOptions>,
         action: Action,
     ) -> Result<WriteRequest, Error> {
-        let draft = WriteRequest {
+        let write_request = WriteRequest {
             tenant,
             actor: self.admission.actor.clone(),
             reason: wire::reason(options).map_err(error::field)?,
@@ -275,13 +275,13 @@ impl<T> Call<T> {
             ack: ack(options).map_err(error::field)?,
             action: action.annotated(wire::metadata(options).map_err(error::field)?),
         };
-        self.check_may_require(&draft).await?;
-        Ok(draft)
+        self.check_may_require(&write_request).await?;
+        Ok(write_request)
     }
 
     /// Requires `read` for a write with preconditions, because their results reveal the tenant's data.
-    pub(crate) async fn check_may_require(&self, draft: &WriteRequest) -> Result<(), Error> {
-        let WriteRequest { tenant, preconditions, actor, .. } = draft;
+    pub(crate) async fn check_may_require(&self, write_request: &WriteRequest) -> Result<(), Error> {
+        let WriteRequest { tenant, preconditions, actor, .. } = write_request;
         if preconditions.is_empty() || self.has(&[Right::Read], tenant).await? {
             return Ok(());
         }
@@ -305,24 +305,24 @@ impl<T> Call<T> {
 
 /// Methods that do not depend on the message type, so that they are compiled only once.
 impl Call<()> {
-    async fn try_write(self, draft: WriteRequest) -> Result<Written, WriteError> {
+    async fn try_write(self, write_request: WriteRequest) -> Result<Written, WriteError> {
         let begun = Instant::now();
-        let written = self.write_as_found(draft).await;
+        let written = self.write_as_found(write_request).await;
         meter::wrote(&written, begun.elapsed());
         written
     }
 
     /// Executes a write, conditional on the caller's authorization still holding. If any caller has lost a permission
     /// since then, authorizes this caller again and retries.
-    async fn write_as_found(&self, draft: WriteRequest) -> Result<Written, WriteError> {
+    async fn write_as_found(&self, write_request: WriteRequest) -> Result<Written, WriteError> {
         let mut admission = self.admission.clone();
         let mut looks = 0;
         loop {
             let held = self.check_escalation().await?;
-            let mut draft = draft.clone();
-            draft.preconditions.extend(admission.precondition().into_iter().chain(held));
-            draft.preconditions.extend(self.node.unsuspended(&admission));
-            let written = self.node.write(draft, self.deadline).await;
+            let mut write_request = write_request.clone();
+            write_request.preconditions.extend(admission.precondition().into_iter().chain(held));
+            write_request.preconditions.extend(self.node.unsuspended(&admission));
+            let written = self.node.write(write_request, self.deadline).await;
             let Err(WriteError::Refused { refusal: Refusal::RightsChanged(reduced), .. }) = &written else {
                 return written;
             };

@@ -30,8 +30,9 @@ impl Service {
         }
         let caller = admin.clone().map_or_else(auth::default_caller, Subject::Object);
         let call = Call::unauthenticated(&self.node, request, caller);
-        let papers = self.credentials.as_ref().map(Credentials::papers);
-        let founded = papers.and_then(|papers| Some((papers.name.cluster, papers.founding?)));
+        let node_credentials = self.credentials.as_ref().map(Credentials::node_credentials);
+        let founded = node_credentials
+            .and_then(|node_credentials| Some((node_credentials.name.cluster, node_credentials.founding?)));
         let cluster = call.node.initialise(founded, admin.clone(), call.deadline).await;
         let cluster = cluster.map_err(|error| error::administer(&error))?;
         // The cluster exists by now, and failing the call would lose its first API key.

@@ -59,13 +59,13 @@ impl Service {
         let call = Call::new(self, request).await?;
         let message = &call.message;
         let scope: Option<Object> = wire::optional("subject", &message.subject).map_err(error::field)?;
-        let (most, after) = paging::parse("api-keys", message.page_size, &message.page_token)?;
+        let (max, after) = paging::parse("api-keys", message.page_size, &message.page_token)?;
         let source = call.source(None).await?;
         let filter = GrantFilter { scope, ..GrantFilter::default() };
-        let read = call.node.grants(&source, &TenantId::system(), (&filter, true), after.as_deref(), most);
+        let read = call.node.grants(&source, &TenantId::system(), (&filter, true), after.as_deref(), max);
         let read = read.map_err(|problem| error::view(&problem))?;
         let uses = call.node.key_uses().await;
-        let mut api_keys: Vec<v1::ApiKey> = read.found.items.iter().filter_map(shown).collect();
+        let mut api_keys: Vec<v1::ApiKey> = read.found.items.iter().filter_map(to_message).collect();
         for key in &mut api_keys {
             let Ok(id) = key.id.parse::<KeyId>() else { continue };
             key.last_used_at = uses.get(&id).copied().map(wire::wire_timestamp);
@@ -234,9 +234,9 @@ async fn make<T>(
     };
     let written = write(call, Vec::new(), action, options).await?;
     let Outcome::Grant(grant) = &written.outcome else { return Err(error::unexpected(&written.outcome)) };
-    let shown = shown(grant).ok_or_else(|| error::unexpected(&written.outcome))?;
-    let shown = v1::ApiKey { default_tenant: default_tenant.map(String::from).unwrap_or_default(), ..shown };
-    Ok((shown, position(&call.node, &written)))
+    let message = to_message(grant).ok_or_else(|| error::unexpected(&written.outcome))?;
+    let message = v1::ApiKey { default_tenant: default_tenant.map(String::from).unwrap_or_default(), ..message };
+    Ok((message, position(&call.node, &written)))
 }
 
 /// Writes with an idempotency key, so that a leader change does not leave the outcome unknown. If the caller repeats a
@@ -247,10 +247,10 @@ async fn write<T>(
     action: Action,
     options: Option<&v1::WriteOptions>,
 ) -> Result<Written, Error> {
-    let mut draft = call.draft(TenantId::system(), options, action).await?;
-    draft.preconditions.extend(preconditions);
-    draft.idempotency_key.get_or_insert_with(|| call.node.new_key());
-    call.execute(draft).await.map_err(|problem| call.hinted(error::write(&problem)))
+    let mut write_request = call.write_request(TenantId::system(), options, action).await?;
+    write_request.preconditions.extend(preconditions);
+    write_request.idempotency_key.get_or_insert_with(|| call.node.new_key());
+    call.execute(write_request).await.map_err(|problem| call.hinted(error::write(&problem)))
 }
 
 /// Returns every secret that a key has had, oldest first.
@@ -280,7 +280,7 @@ fn number(grant: Option<&Grant>) -> Option<u32> {
 }
 
 /// Converts a grant to an `ApiKey` message, or returns `None` if it does not store a key's secret.
-fn shown(grant: &Grant) -> Option<v1::ApiKey> {
+fn to_message(grant: &Grant) -> Option<v1::ApiKey> {
     let Subject::Object(key) = &grant.subject else { return None };
     let (id, _) = key.key.as_str().split_once('.').filter(|_| key.object_type.as_str() == OBJECT_TYPE)?;
     Some(v1::ApiKey {

@@ -38,7 +38,10 @@ impl Service {
         let read = call.node.entitlement(&source, &tenant, &id).map_err(|error| error::view(&error))?;
         let entitlement = read.found.ok_or_else(|| missing(&id))?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
-        Ok(v1::GetEntitlementResponse { entitlement: Some(shown(&call, &source, &tenant, &entitlement)?), position })
+        Ok(v1::GetEntitlementResponse {
+            entitlement: Some(to_message(&call, &source, &tenant, &entitlement)?),
+            position,
+        })
     }
 
     pub async fn list_entitlements(
@@ -61,22 +64,22 @@ impl Service {
             }
             who = Some(own.ok_or_else(|| call.denied(format!("`{caller}` may not read tenant `{tenant}`")))?);
         }
-        let (most, after) = paging::parse("entitlements", message.page_size, &message.page_token)?;
+        let (max, after) = paging::parse("entitlements", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let after = after.as_deref();
         let read = if let Some(who) = who {
-            let read = call.node.entitlements_of(&source, &tenant, &who, after, most);
+            let read = call.node.entitlements_of(&source, &tenant, &who, after, max);
             read.map_err(|error| membership(&error))?
         } else {
-            call.node.entitlements(&source, &tenant, after, most).map_err(|error| error::view(&error))?
+            call.node.entitlements(&source, &tenant, after, max).map_err(|error| error::view(&error))?
         };
         Ok(v1::ListEntitlementsResponse {
             entitlements: read
                 .found
                 .items
                 .iter()
-                .map(|one| shown(&call, &source, &tenant, one))
+                .map(|one| to_message(&call, &source, &tenant, one))
                 .collect::<Result<_, _>>()?,
             next_page_token: paging::token(&call, "entitlements", read.found.next.as_deref()),
             position: Some(wire::position(call.node.group_id(), read.revision)),
@@ -156,7 +159,7 @@ async fn write(
     let (mut message, mut warnings) = (wire::wire_entitlement(&entitlement), Vec::new());
     let examined = async {
         let source = call.source_after(written.revision).await?;
-        message = shown(call, &source, tenant, &entitlement)?;
+        message = to_message(call, &source, tenant, &entitlement)?;
         if !is_edit && entitlement.created != entitlement.modified {
             let before = call.source_before(written.revision).await?;
             let old =
@@ -178,7 +181,7 @@ async fn write(
 }
 
 /// Converts an entitlement read from `source` to its wire form.
-fn shown<T>(
+fn to_message<T>(
     call: &Call<T>,
     source: &Source,
     tenant: &TenantId,

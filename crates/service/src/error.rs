@@ -132,7 +132,7 @@ impl Error {
 /// The tenant has exhausted a quota.
 fn over_quota(over: &OverQuota) -> Error {
     let about =
-        [("tenant", over.tenant.to_string()), ("quota", over.quota.to_string()), ("most", over.most.to_string())];
+        [("tenant", over.tenant.to_string()), ("quota", over.quota.to_string()), ("most", over.max.to_string())];
     Error::new(Code::ResourceExhausted, "QUOTA_EXCEEDED", over.to_string()).with(|details| {
         details.metadata = about.map(|(name, value)| (name.to_owned(), value)).into();
         details.retry_after = over.wait;
@@ -156,8 +156,8 @@ pub fn invalid(name: &str, problem: &str) -> Error {
 }
 
 /// A request has too many items.
-pub(crate) fn too_many(what: &str, given: usize, most: usize) -> Error {
-    let message = format!("{given} {what} exceed the limit of {most}: split the request");
+pub(crate) fn too_many(what: &str, given: usize, max: usize) -> Error {
+    let message = format!("{given} {what} exceed the limit of {max}: split the request");
     Error::new(Code::ResourceExhausted, "TOO_MANY", message)
 }
 
@@ -325,29 +325,29 @@ pub(crate) fn watch(error: &WatchError) -> Error {
     }
 }
 
-/// Converts the error that ends a watch. All events up to `told` were delivered.
-pub(crate) fn watch_ended(error: &WatchError, told: Token) -> Error {
-    resumable(watch(error), told)
+/// Converts the error that ends a watch. All events up to `delivered` were delivered.
+pub(crate) fn watch_ended(error: &WatchError, delivered: Token) -> Error {
+    resumable(watch(error), delivered)
 }
 
 /// Ends a watch because the node is stopping.
-pub(crate) fn watch_stopped(told: Token) -> Error {
+pub(crate) fn watch_stopped(delivered: Token) -> Error {
     let message = "the node is stopping: resume the watch on another node".to_owned();
-    resumable(Error::new(Code::Unavailable, "NODE_STOPPING", message), told)
+    resumable(Error::new(Code::Unavailable, "NODE_STOPPING", message), delivered)
 }
 
 /// Ends a watch because the client has stopped reading.
-pub(crate) fn watcher_too_slow(patience: Duration, told: Token) -> Error {
+pub(crate) fn watcher_too_slow(patience: Duration, delivered: Token) -> Error {
     let message = format!(
-        "the client read no events for {patience:?}: resume the watch from `{told}`, and read faster or use a \
+        "the client read no events for {patience:?}: resume the watch from `{delivered}`, and read faster or use a \
      narrower filter"
     );
-    resumable(Error::new(Code::ResourceExhausted, "WATCHER_TOO_SLOW", message), told)
+    resumable(Error::new(Code::ResourceExhausted, "WATCHER_TOO_SLOW", message), delivered)
 }
 
 /// Adds the resume token to an error.
-fn resumable(error: Error, told: Token) -> Error {
-    error.with(|details| details.metadata = HashMap::from([(TOKEN.to_owned(), told.to_string())]))
+fn resumable(error: Error, delivered: Token) -> Error {
+    error.with(|details| details.metadata = HashMap::from([(TOKEN.to_owned(), delivered.to_string())]))
 }
 
 /// Converts the error of a cluster change that failed or has an unknown outcome.

@@ -58,10 +58,10 @@ impl Service {
         let call = Call::new(self, request).await?;
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let (most, after) = paging::parse("external-subjects", message.page_size, &message.page_token)?;
+        let (max, after) = paging::parse("external-subjects", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let read = call.node.externals(&source, &tenant, after.as_deref(), most);
+        let read = call.node.externals(&source, &tenant, after.as_deref(), max);
         let read = read.map_err(|error| error::view(&error))?;
         Ok(v1::ListExternalSubjectsResponse {
             external_subjects: read.found.items.iter().map(wire::wire_external).collect(),

@@ -75,13 +75,13 @@ impl Service {
         let (call, reader) = delegation::may_list(call, &tenant, about.unwrap_or_default()).await?;
         let filter = wire::grant_filter(message.filter.as_ref()).map_err(error::field)?;
         let labels = LabelFilter::parse(message.filter.as_ref()).map_err(error::field)?;
-        let (most, after) = paging::parse("grants", message.page_size, &message.page_token)?;
+        let (max, after) = paging::parse("grants", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let (mut grants, mut next, mut examined) = (Vec::new(), after, 0);
         // Sessions and tags are not stored with the grant, so a page is filled from as many reads as it takes.
         loop {
-            let (after, wanted) = (next.as_deref(), most - grants.len());
+            let (after, wanted) = (next.as_deref(), max - grants.len());
             let read = if message.standing_only {
                 call.node.standing_grants(&source, &tenant, &filter, after, wanted)
             } else {
@@ -95,7 +95,7 @@ impl Service {
                 }
             }
             next = page.next;
-            if next.is_none() || grants.len() == most || labels.is_empty() || examined >= LABEL_SCAN_MAX {
+            if next.is_none() || grants.len() == max || labels.is_empty() || examined >= LABEL_SCAN_MAX {
                 break;
             }
             tokio::task::yield_now().await;

@@ -110,15 +110,15 @@ impl ActiveLookup {
         Self::begin_at(call, tenant, sought, beginning, page_size).await
     }
 
-    /// Starts a lookup that returns at most `most` results, or all of them if that is 0.
+    /// Starts a lookup that returns at most `max` results, or all of them if that is 0.
     pub async fn begin_at<T>(
         call: &Call<T>,
         tenant: TenantId,
         sought: LookupQuery,
         beginning: Beginning,
-        most: u32,
+        max: u32,
     ) -> Result<Self, Error> {
-        let left = if most == 0 { usize::MAX } else { usize::try_from(most).unwrap_or(usize::MAX) };
+        let left = if max == 0 { usize::MAX } else { usize::try_from(max).unwrap_or(usize::MAX) };
         let begun = call.node.lookup(beginning, &tenant, sought.clone(), call.deadline).await;
         let lookup = begun.map_err(|error| call.undecided(&tenant, &error))?;
         Ok(Self {
@@ -195,8 +195,8 @@ impl ActiveLookup {
         let caller = self.call.with(());
         let next = async |(mut under, message): (Self, F)| {
             let Some(found) = under.found().await? else { return Ok(None) };
-            let said = under.guard(message(&under, &found), found);
-            Ok(Some((said, (under, message))))
+            let text = under.guard(message(&under, &found), found);
+            Ok(Some((text, (under, message))))
         };
         caller.while_admitted(stream::try_unfold((self, message), next).boxed())
     }
@@ -217,8 +217,8 @@ impl ActiveLookup {
                 continue;
             };
             under.revalidate_lookup(&found)?;
-            if let Some(said) = message(&under, &found) {
-                return Ok(Some((under.guard(said, vec![found]), (under, waiting, message))));
+            if let Some(text) = message(&under, &found) {
+                return Ok(Some((under.guard(text, vec![found]), (under, waiting, message))));
             }
         };
         caller.while_admitted(stream::try_unfold((self, VecDeque::new(), message), next).boxed())

@@ -41,7 +41,7 @@ static WRITES: LazyLock<Writes> = LazyLock::new(|| {
 });
 
 static WATCHES: LazyLock<Watches> = LazyLock::new(|| Watches {
-    told: counter!("portcullis_watch_events_total", "group" => group()),
+    event_sent: counter!("portcullis_watch_events_total", "group" => group()),
     too_slow: counter!("portcullis_watch_too_slow_total", "group" => group()),
 });
 
@@ -75,7 +75,7 @@ struct Writes {
 }
 
 struct Watches {
-    told: Counter,
+    event_sent: Counter,
     too_slow: Counter,
 }
 
@@ -159,8 +159,8 @@ pub(crate) fn wrote(written: &Result<Written, WriteError>, took: Duration) {
 }
 
 /// Counts an event delivered to a watcher.
-pub(crate) fn told() {
-    WATCHES.told.increment(1);
+pub(crate) fn event_sent() {
+    WATCHES.event_sent.increment(1);
 }
 
 /// Counts a watcher that was disconnected because it stopped reading.

@@ -74,8 +74,8 @@ impl Service {
         }
         refuse_own(&call, &subject)?;
 
-        let most = if message.dry_run { limit::ENDED_BY_FILTER_MAX } else { BATCH_ITEMS };
-        let action = Action::OffboardSubject(OffboardSubject { subject, most: most as u64 });
+        let max = if message.dry_run { limit::ENDED_BY_FILTER_MAX } else { BATCH_ITEMS };
+        let action = Action::OffboardSubject(OffboardSubject { subject, max: max as u64 });
         let batch = Step { call, tenant, action, kind: Kind::Grant };
         let response = if message.dry_run {
             check_dry_run(Some(&options)).map_err(error::field)?;
@@ -148,14 +148,14 @@ impl Step {
 
     async fn dry_run(&self, options: &v1::WriteOptions) -> Result<Outcome, Error> {
         let call = &self.call;
-        let request = call.draft(self.tenant.clone(), Some(options), self.action.clone()).await?;
+        let request = call.write_request(self.tenant.clone(), Some(options), self.action.clone()).await?;
         let decided = call.node.dry_run(request, call.deadline).await;
         decided.map_err(|problem| call.hinted(error::view(&problem)))?.map_err(|refusal| error::refused(&refusal))
     }
 
     async fn write(&self, options: &v1::WriteOptions, report: &mut Report) -> Result<(), Error> {
         let call = &self.call;
-        let mut request = call.draft(self.tenant.clone(), Some(options), self.action.clone()).await?;
+        let mut request = call.write_request(self.tenant.clone(), Some(options), self.action.clone()).await?;
         request.idempotency_key.get_or_insert_with(|| call.node.new_key());
         // Earlier steps reduced rights, so the call's first authorization is out of date.
         let written = call.reauthorize_and_execute(request).await;

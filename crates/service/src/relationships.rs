@@ -85,9 +85,9 @@ impl Service {
         let options = call.message.options.clone();
         let action = match (call.message.limit, call.message.allow_partial) {
             (0, false) => Action::delete(filter),
-            (most, partly) => {
-                let most = if most == 0 { limit::ENDED_BY_FILTER_MAX as u64 } else { u64::from(most) };
-                Action::DeleteTuples(DeleteTuples { filter, most, partly })
+            (max, partly) => {
+                let max = if max == 0 { limit::ENDED_BY_FILTER_MAX as u64 } else { u64::from(max) };
+                Action::DeleteTuples(DeleteTuples { filter, max, partly })
             }
         };
         let written = call.write(tenant, options.as_ref(), action).await?;
@@ -104,10 +104,10 @@ impl Service {
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let filter = wire::relationship_filter(message.filter.as_ref()).map_err(error::field)?;
-        let (most, after) = paging::parse("relationships", message.page_size, &message.page_token)?;
+        let (max, after) = paging::parse("relationships", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let read = call.node.relationships(&source, &tenant, &filter, after.as_deref(), most);
+        let read = call.node.relationships(&source, &tenant, &filter, after.as_deref(), max);
         let mut read = read.map_err(|error| error::view(&error))?;
         reading::fit_message(&mut read.found.items, &mut read.found.next);
         Ok(v1::ReadRelationshipsResponse {

@@ -45,10 +45,10 @@ impl Service {
         let call = Call::new(self, request).await?;
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let (most, after) = paging::parse("risk-scores", message.page_size, &message.page_token)?;
+        let (max, after) = paging::parse("risk-scores", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let read = call.node.risks(&source, &tenant, after.as_deref(), most).map_err(|error| error::view(&error))?;
+        let read = call.node.risks(&source, &tenant, after.as_deref(), max).map_err(|error| error::view(&error))?;
         Ok(v1::ListRiskScoresResponse {
             risk_scores: read.found.items.iter().map(wire::wire_risk).collect(),
             next_page_token: paging::token(&call, "risk-scores", read.found.next.as_deref()),

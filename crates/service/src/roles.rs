@@ -42,7 +42,7 @@ impl Service {
             error::not_found("ROLE_NOT_FOUND", format!("role `{id}` does not exist: see `role list`"))
         })?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
-        let role = Some(shown(&call, &source, &tenant, &role)?);
+        let role = Some(to_message(&call, &source, &tenant, &role)?);
         Ok(v1::GetRoleResponse { role, position })
     }
 
@@ -50,11 +50,11 @@ impl Service {
         let call = Call::new(self, request).await?;
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let (most, after) = paging::parse("roles", message.page_size, &message.page_token)?;
+        let (max, after) = paging::parse("roles", message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let read = call.node.roles(&source, &tenant, after.as_deref(), most).map_err(|error| error::view(&error))?;
-        let roles = read.found.items.iter().map(|role| shown(&call, &source, &tenant, role));
+        let read = call.node.roles(&source, &tenant, after.as_deref(), max).map_err(|error| error::view(&error))?;
+        let roles = read.found.items.iter().map(|role| to_message(&call, &source, &tenant, role));
         Ok(v1::ListRolesResponse {
             roles: roles.collect::<Result<_, _>>()?,
             next_page_token: paging::token(&call, "roles", read.found.next.as_deref()),
@@ -200,7 +200,7 @@ fn write(role: RoleContents, elevated_only: bool) -> Action {
 }
 
 /// Converts a role read from `source` to its wire form.
-fn shown<T>(call: &Call<T>, source: &Source, tenant: &TenantId, role: &Role) -> Result<v1::Role, Error> {
+fn to_message<T>(call: &Call<T>, source: &Source, tenant: &TenantId, role: &Role) -> Result<v1::Role, Error> {
     let elevated_only = call.node.is_elevated_only(source, tenant, &role.id).map_err(|error| error::view(&error))?;
     Ok(wire::wire_role(role, elevated_only.found))
 }

@@ -15,8 +15,8 @@ impl Service {
     ) -> Result<v1::CreateSeparationResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let (id, roles, most, kind) = wire::separation(call.message.separation.as_ref()).map_err(error::field)?;
-        let step = Elevation::Separate(CreateSeparation { id, roles, most, kind });
+        let (id, roles, max, kind) = wire::separation(call.message.separation.as_ref()).map_err(error::field)?;
+        let step = Elevation::Separate(CreateSeparation { id, roles, max, kind });
         let options = call.message.options.clone();
         let written = call.write(tenant, options.as_ref(), action(step)).await?;
         Ok(v1::CreateSeparationResponse { position: Some(position(&self.node, &written)) })

@@ -30,9 +30,9 @@ impl Service {
     ) -> Result<v1::ListTenantsResponse, Error> {
         let call = Call::new(self, request).await?;
         let message = &call.message;
-        let (most, after) = paging::parse("tenants", message.page_size, &message.page_token)?;
+        let (max, after) = paging::parse("tenants", message.page_size, &message.page_token)?;
         let source = call.source_of_now(message.consistency.as_ref()).await?;
-        let read = call.node.tenants(&source, after.as_deref(), most).map_err(|error| error::view(&error))?;
+        let read = call.node.tenants(&source, after.as_deref(), max).map_err(|error| error::view(&error))?;
         Ok(v1::ListTenantsResponse {
             tenants: read.found.items.iter().map(|tenant| measured(&call.node, tenant)).collect(),
             next_page_token: paging::token(&call, "tenants", read.found.next.as_deref()),

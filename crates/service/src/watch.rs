@@ -74,7 +74,7 @@ fn events<T: Send + 'static>(
     let (end, ended) = oneshot::channel();
     let (group, patience) = (node.group_id(), node.watcher_patience());
     tokio::spawn(async move {
-        if let Some(error) = tell(group, watcher, patience, stopped, &events, say).await {
+        if let Some(error) = deliver(group, watcher, patience, stopped, &events, say).await {
             // Sending fails only if the client has disconnected.
             let _ = end.send(error);
         }
@@ -85,7 +85,7 @@ fn events<T: Send + 'static>(
 }
 
 /// Forwards events until the watch ends. Returns the final error, or `None` if the client has disconnected.
-async fn tell<T>(
+async fn deliver<T>(
     group: GroupId,
     mut watcher: Watcher,
     patience: Duration,
@@ -93,31 +93,31 @@ async fn tell<T>(
     events: &mpsc::Sender<T>,
     say: impl Fn(GroupId, WatchEvent) -> T,
 ) -> Option<Error> {
-    let mut told = watcher.position();
+    let mut delivered = watcher.position();
     loop {
         let next = tokio::select! {
             next = watcher.next() => next,
             () = events.closed() => return None,
-            _ = stopped.wait_for(|stopped| *stopped) => return Some(error::watch_stopped(token(group, told))),
+            _ = stopped.wait_for(|stopped| *stopped) => return Some(error::watch_stopped(token(group, delivered))),
         };
         let next = match next {
             Ok(next) => next,
-            Err(error) => return Some(error::watch_ended(&error, token(group, told))),
+            Err(error) => return Some(error::watch_ended(&error, token(group, delivered))),
         };
         let room = tokio::select! {
             room = tokio::time::timeout(patience, events.reserve()) => room,
-            _ = stopped.wait_for(|stopped| *stopped) => return Some(error::watch_stopped(token(group, told))),
+            _ = stopped.wait_for(|stopped| *stopped) => return Some(error::watch_stopped(token(group, delivered))),
         };
         match room {
             Ok(Ok(room)) => {
-                told = next.position();
+                delivered = next.position();
                 room.send(say(group, next));
-                meter::told();
+                meter::event_sent();
             }
             Ok(Err(_)) => return None,
             Err(_) => {
                 meter::watcher_too_slow();
-                return Some(error::watcher_too_slow(patience, token(group, told)));
+                return Some(error::watcher_too_slow(patience, token(group, delivered)));
             }
         }
     }
@@ -163,21 +163,17 @@ fn kind(nth: usize, given: i32) -> Result<ChangeKind, FieldError> {
 }
 
 fn check_count(field: &str, given: usize) -> Result<(), FieldError> {
-    let most = limit::WATCH_FILTERS_MAX;
-    if given <= most {
-        Ok(())
-    } else {
-        Err(FieldError::new(field, format!("{given} values exceed the limit of {most}")))
-    }
+    let max = limit::WATCH_FILTERS_MAX;
+    if given <= max { Ok(()) } else { Err(FieldError::new(field, format!("{given} values exceed the limit of {max}"))) }
 }
 
 fn checkpoint_every(given: Option<&wire::Duration>) -> Result<Duration, FieldError> {
     let Some(given) = given else { return Ok(Duration::from_millis(limit::CHECKPOINT_MS)) };
-    let (least, most) = (limit::CHECKPOINT_MS_MIN, limit::CHECKPOINT_MS_MAX);
+    let (least, max) = (limit::CHECKPOINT_MS_MIN, limit::CHECKPOINT_MS_MAX);
     match wire::duration_ms("checkpoint_every", given)?.get() {
-        ms if (least..=most).contains(&ms) => Ok(Duration::from_millis(ms)),
+        ms if (least..=max).contains(&ms) => Ok(Duration::from_millis(ms)),
         ms => {
-            let problem = format!("{ms} ms is out of range: use a value from {least} ms to {most} ms");
+            let problem = format!("{ms} ms is out of range: use a value from {least} ms to {max} ms");
             Err(FieldError::new("checkpoint_every", problem))
         }
     }
@@ -200,11 +196,11 @@ fn parts(group: GroupId, mut whole: v1::WatchResponse) -> Vec<v1::WatchPart> {
     parts
 }
 
-async fn response(node: Weak<Node>, tenant: TenantId, told: WatchEvent) -> Result<v1::WatchResponse, Error> {
+async fn response(node: Weak<Node>, tenant: TenantId, event: WatchEvent) -> Result<v1::WatchResponse, Error> {
     let node = node.upgrade().ok_or_else(|| error::view(&ViewError::Stopping))?;
-    let position = Some(wire::position(node.group_id(), told.position()));
-    let derived = Derived::of_change(&node, &tenant, told.position(), &grants(&told)).await;
-    Ok(match told {
+    let position = Some(wire::position(node.group_id(), event.position()));
+    let derived = Derived::of_change(&node, &tenant, event.position(), &grants(&event)).await;
+    Ok(match event {
         WatchEvent::Checkpoint(_) => {
             v1::WatchResponse { position, is_checkpoint: true, ..v1::WatchResponse::default() }
         }
@@ -241,8 +237,8 @@ fn change(node: &Node, effect: &Effect, all: &[Effect], derived: &Derived) -> Re
         Effect::PutTuple { tuple, .. } => Change::RelationshipTouched(tuple.to_string()),
         Effect::DeleteRelationship { relationship, .. } => Change::RelationshipDeleted(relationship.to_string()),
         Effect::PutGrant { tenant, grant } => {
-            let shown = wire::wire_grant_under(grant, node.terms_of(tenant, grant)?.as_ref());
-            Change::Grant(Box::new(derived.add_to(grant, shown)))
+            let message = wire::wire_grant_under(grant, node.terms_of(tenant, grant)?.as_ref());
+            Change::Grant(Box::new(derived.add_to(grant, message)))
         }
         Effect::PutRole { role, .. } => Change::Role(wire::wire_role(role, is_elevated_only(all, &role.id))),
         Effect::DeleteRole { role, .. } => Change::RoleDeleted(role.to_string()),

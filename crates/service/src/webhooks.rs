@@ -39,8 +39,8 @@ impl Service {
         self.post.sender().check(&url).map_err(|problem| error::webhook_url(&problem))?;
         let (secret, made) = if message.secret.is_empty() {
             let secret = Secret::generate(call.node.secret());
-            let shown = secret.reveal();
-            (secret, shown)
+            let text = secret.reveal();
+            (secret, text)
         } else {
             let given: Result<Secret, _> = message.secret.parse();
             (given.map_err(|problem| error::invalid("secret", &problem.to_string()))?, String::new())
@@ -50,9 +50,9 @@ impl Service {
         let action = Action::CreateWebhook(Box::new(webhook));
         // The generated key covers a leader change. If the caller repeats the call with a key of its own, it is rejected
         // as a reuse of that key, because the encrypted secret differs.
-        let mut draft = call.draft(tenant, message.options.as_ref(), action).await?;
-        draft.idempotency_key.get_or_insert_with(|| call.node.new_key());
-        let written = call.execute(draft).await.map_err(|problem| call.hinted(error::write(&problem)))?;
+        let mut write_request = call.write_request(tenant, message.options.as_ref(), action).await?;
+        write_request.idempotency_key.get_or_insert_with(|| call.node.new_key());
+        let written = call.execute(write_request).await.map_err(|problem| call.hinted(error::write(&problem)))?;
         Ok(v1::CreateWebhookResponse {
             webhook: Some(v1::Webhook {
                 id: id.to_string(),
@@ -72,7 +72,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let read = standing(&call, &call.message.tenant, &call.message.id).await?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
-        Ok(v1::GetWebhookResponse { webhook: Some(shown(&read.found)), position })
+        Ok(v1::GetWebhookResponse { webhook: Some(to_message(&read.found)), position })
     }
 
     pub async fn list_webhooks(
@@ -85,7 +85,7 @@ impl Service {
         call.require_tenant(&source, &tenant).await?;
         let read = call.node.webhooks(&source, &tenant).map_err(|problem| error::view(&problem))?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
-        Ok(v1::ListWebhooksResponse { webhooks: read.found.iter().map(shown).collect(), position })
+        Ok(v1::ListWebhooksResponse { webhooks: read.found.iter().map(to_message).collect(), position })
     }
 
     pub async fn delete_webhook(
@@ -128,10 +128,10 @@ impl Service {
         let call = Call::new(self, request).await?;
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let (most, after) = paging::parse("dead-letters", message.page_size, &message.page_token)?;
+        let (max, after) = paging::parse("dead-letters", message.page_size, &message.page_token)?;
         let webhook = standing(&call, &message.tenant, &message.id).await?.found.webhook.id;
         let source = call.source(None).await?;
-        let read = call.node.dead_letters(&source, &tenant, &webhook, after.as_deref(), most);
+        let read = call.node.dead_letters(&source, &tenant, &webhook, after.as_deref(), max);
         let read = read.map_err(|problem| error::view(&problem))?;
         let cluster = cluster(&call)?;
         let letters = read.found.items.iter().map(|letter| wire::wire_dead_letter(letter, id(cluster, letter.place)));
@@ -168,7 +168,7 @@ async fn standing<T>(call: &Call<T>, tenant: &str, id: &str) -> Result<Listed<We
     Ok(Listed { found: read.found.ok_or_else(missing)?, revision: read.revision })
 }
 
-fn shown(standing: &WebhookStatus) -> v1::Webhook {
+fn to_message(standing: &WebhookStatus) -> v1::Webhook {
     wire::wire_webhook(&standing.webhook, standing.progress, standing.letters.len())
 }
 

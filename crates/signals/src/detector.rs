@@ -59,15 +59,15 @@ impl Detector {
     }
 
     /// Processes an activity event.
-    pub fn done(&mut self, deed: &Activity) -> Vec<Raised> {
+    pub fn done(&mut self, activity: &Activity) -> Vec<Raised> {
         let seen = [
-            self.mass_revocation.as_mut().and_then(|rule| rule.see(deed)),
-            self.self_expansion.as_ref().and_then(|rule| rule.see(deed)),
-            self.break_glass.as_ref().and_then(|rule| rule.see(deed)),
-            self.elevation_hours.as_ref().and_then(|rule| rule.see(deed)),
-            self.dormant.as_mut().and_then(|rule| rule.see(deed)),
+            self.mass_revocation.as_mut().and_then(|rule| rule.see(activity)),
+            self.self_expansion.as_ref().and_then(|rule| rule.see(activity)),
+            self.break_glass.as_ref().and_then(|rule| rule.see(activity)),
+            self.elevation_hours.as_ref().and_then(|rule| rule.see(activity)),
+            self.dormant.as_mut().and_then(|rule| rule.see(activity)),
         ];
-        seen.into_iter().flatten().map(|alert| Raised { tenant: deed.tenant.clone(), alert }).collect()
+        seen.into_iter().flatten().map(|alert| Raised { tenant: activity.tenant.clone(), alert }).collect()
     }
 }
 
@@ -103,13 +103,13 @@ mod tests {
         let raised = |detector: &mut Detector, at| (0..100).flat_map(|who| detector.denied(&denial(at, who))).count();
         assert_eq!(raised(&mut detector, 0), 20);
         assert_eq!(raised(&mut detector, 59_999), 0);
-        let deed = Activity {
+        let activity = Activity {
             at: Timestamp(59_999),
             tenant: TenantId::default_tenant(),
             by: "user:root".parse().unwrap(),
             what: ActivityKind::Expanded("role:editor".parse().unwrap()),
         };
-        assert_eq!(detector.done(&deed).len(), 1);
+        assert_eq!(detector.done(&activity).len(), 1);
         assert_eq!(raised(&mut detector, 60_000), 20);
     }
 

@@ -6,15 +6,15 @@ use std::hash::Hash;
 /// A bounded map that evicts the least recently used key.
 #[derive(Debug)]
 pub(crate) struct LruMap<K, T> {
-    most: usize,
+    max: usize,
     turn: u64,
     known: HashMap<K, (u64, T)>,
     by_turn: BTreeMap<u64, K>,
 }
 
 impl<K: Clone + Eq + Hash, T: Default> LruMap<K, T> {
-    pub(crate) fn new(most: usize) -> Self {
-        Self { most, turn: 0, known: HashMap::new(), by_turn: BTreeMap::new() }
+    pub(crate) fn new(max: usize) -> Self {
+        Self { max, turn: 0, known: HashMap::new(), by_turn: BTreeMap::new() }
     }
 
     /// Returns the value for a key, inserting the default if needed, and marks the key as most recently used.
@@ -22,7 +22,7 @@ impl<K: Clone + Eq + Hash, T: Default> LruMap<K, T> {
         self.turn += 1;
         if let Some((before, _)) = self.known.get(&who) {
             self.by_turn.remove(before);
-        } else if self.known.len() >= self.most
+        } else if self.known.len() >= self.max
             && let Some((_, oldest)) = self.by_turn.pop_first()
         {
             self.known.remove(&oldest);

@@ -40,7 +40,7 @@ mod seen {
         }
     }
 
-    pub(super) fn deed(at: &str, by: &str, what: ActivityKind) -> Activity {
+    pub(super) fn activity(at: &str, by: &str, what: ActivityKind) -> Activity {
         Activity { at: at.parse().unwrap(), tenant: TenantId::default_tenant(), by: by.parse().unwrap(), what }
     }
 }

@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn an_invalid_setting_is_reported_with_the_remedy() {
-        let told = |text: &str| {
+        let render = |text: &str| {
             let error = text.parse::<Rules>().unwrap_err();
             let source = std::error::Error::source(&error).map(|source| format!(": {source}")).unwrap_or_default();
             format!("{error}{source}")
@@ -211,7 +211,7 @@ mod tests {
             ("dormant=36h", "dormant: `36h` is not a valid duration"),
             ("dormant=1h", "dormant: `1h` is not a valid duration: give whole days, such as `90d`"),
         ] {
-            assert!(told(bad).starts_with(expected), "{bad}: {}", told(bad));
+            assert!(render(bad).starts_with(expected), "{bad}: {}", render(bad));
         }
     }
 }

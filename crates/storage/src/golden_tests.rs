@@ -192,15 +192,15 @@ fn values_match_golden_bytes() {
 /// Decoding arbitrary bytes never panics.
 #[test]
 fn corrupt_bytes_are_rejected_without_panic() {
-    let mut dice = crate::rng::TestRng(7);
+    let mut rng = crate::rng::TestRng(7);
     let good = codec::encode(&change(commands::after(None).unwrap()));
     for _ in 0..20_000 {
         let mut bytes = good.clone();
-        for _ in 0..=dice.below(3) {
-            let at = dice.below(bytes.len());
-            bytes[at] = u8::try_from(dice.below(256)).unwrap();
+        for _ in 0..=rng.below(3) {
+            let at = rng.below(bytes.len());
+            bytes[at] = u8::try_from(rng.below(256)).unwrap();
         }
-        bytes.truncate(dice.below(bytes.len() + 1));
+        bytes.truncate(rng.below(bytes.len() + 1));
         let _ = codec::decode::<Change>(&bytes);
     }
     assert!(matches!(codec::decode::<Change>(&[]), Err(codec::DecodeError::Empty)));

@@ -84,7 +84,7 @@ pub struct Options {
     /// The size of the write buffer that is flushed to SST files, in bytes.
     pub write_buffer_bytes: usize,
     /// The disk space preallocated for the write-ahead log, in bytes. It is never more than for the write buffer.
-    pub journal_bytes: u64,
+    pub wal_bytes: u64,
     /// The number of threads that open SST files.
     pub opening_threads: u16,
     /// The maximum number of operations queued for the writer thread. Further callers block until there is room.
@@ -102,7 +102,7 @@ impl Default for Options {
         Self {
             tail_bytes: 64 * 1_024 * 1_024,
             write_buffer_bytes: 16 * 1_024 * 1_024,
-            journal_bytes: u64::MAX,
+            wal_bytes: u64::MAX,
             opening_threads: OPENING_THREADS,
             queue_max: 65_536,
             writing: Writing::Thread,

@@ -5,13 +5,13 @@ pub(crate) struct TestRng(pub(crate) u64);
 
 impl TestRng {
     /// Returns a number in `0..most`.
-    pub(crate) fn below(&mut self, most: usize) -> usize {
+    pub(crate) fn below(&mut self, max: usize) -> usize {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        let most = u64::try_from(most).unwrap();
-        usize::try_from((mixed ^ (mixed >> 31)) % most).unwrap()
+        let max = u64::try_from(max).unwrap();
+        usize::try_from((mixed ^ (mixed >> 31)) % max).unwrap()
     }
 
     /// Picks a random element.

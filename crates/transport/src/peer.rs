@@ -35,7 +35,7 @@ impl Peer for Service {
     type ExchangeStream = exchange::Responses;
 
     async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
-        let body = self.answer(shown(&request), request.into_inner()).await?;
+        let body = self.answer(peer_of(&request), request.into_inner()).await?;
         Ok(Response::new(CallResponse { body }))
     }
 
@@ -43,11 +43,11 @@ impl Peer for Service {
         &self,
         request: Request<Streaming<ExchangeRequest>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
-        Ok(Response::new(exchange::serve(self.clone(), shown(&request), request.into_inner())))
+        Ok(Response::new(exchange::serve(self.clone(), peer_of(&request), request.into_inner())))
     }
 
     async fn post(&self, request: Request<Streaming<CallRequest>>) -> Result<Response<PostResponse>, Status> {
-        let (shown, mut last_words) = (shown(&request), RetirementGrace::default());
+        let (peer_of, mut last_words) = (peer_of(&request), RetirementGrace::default());
         let (mut notes, mut stopped) = (request.into_inner(), self.stopped.clone());
         loop {
             let note = tokio::select! {
@@ -55,7 +55,7 @@ impl Peer for Service {
                 _ = stopped.wait_for(|stopped| *stopped) => return Err(Status::unavailable("the node is stopping")),
             };
             let Some(note) = note else { return Ok(Response::new(PostResponse {})) };
-            self.check_shown(shown, note.from).map_err(Status::permission_denied)?;
+            self.check_certificate(peer_of, note.from).map_err(Status::permission_denied)?;
             if last_words.are_over(Instant::now(), || self.check_sender(note.from).is_err()) {
                 return Err(Status::failed_precondition(format!("node id {} is retired", note.from)));
             }
@@ -91,8 +91,8 @@ impl RetirementGrace {
 }
 
 impl Service {
-    async fn answer(&self, shown: Option<NodeId>, request: CallRequest) -> Result<Vec<u8>, Status> {
-        self.check_shown(shown, request.from).map_err(Status::permission_denied)?;
+    async fn answer(&self, peer: Option<NodeId>, request: CallRequest) -> Result<Vec<u8>, Status> {
+        self.check_certificate(peer, request.from).map_err(Status::permission_denied)?;
         self.check_addressee(&request).map_err(Status::failed_precondition)?;
         self.check_sender(request.from)?;
         self.node.answer(NodeId(request.from), &request.body).await.map_err(|error| match error {
@@ -127,12 +127,12 @@ impl Service {
     }
 
     /// Rejects calls from a node that presented no certificate, or that of another node.
-    fn check_shown(&self, shown: Option<NodeId>, from: u64) -> Result<(), String> {
-        match shown {
+    fn check_certificate(&self, peer: Option<NodeId>, from: u64) -> Result<(), String> {
+        match peer {
             _ if !self.proves => Ok(()),
-            Some(shown) if shown.0 == from => Ok(()),
-            Some(shown) => {
-                Err(format!("the call claims to be from node {from}, but the certificate belongs to node {shown}"))
+            Some(peer) if peer.0 == from => Ok(()),
+            Some(peer) => {
+                Err(format!("the call claims to be from node {from}, but the certificate belongs to node {peer}"))
             }
             None => Err("the peer presented no certificate".to_owned()),
         }
@@ -161,7 +161,7 @@ pub(crate) fn says_removed(status: &Status) -> bool {
 }
 
 /// Returns the node id from the connection's certificate.
-fn shown<T>(request: &Request<T>) -> Option<NodeId> {
+fn peer_of<T>(request: &Request<T>) -> Option<NodeId> {
     request.extensions().get::<ConnectionInfo>()?.node
 }
 

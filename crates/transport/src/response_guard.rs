@@ -108,7 +108,7 @@ impl StreamGuards {
     ) -> BoxStream<'static, Result<T, E>> {
         let guards = self.clone();
         let open = move |Guarded { value, guard }| {
-            guards.told().extend(guard);
+            guards.guards().extend(guard);
             value
         };
         messages.map_ok(open).boxed()
@@ -116,16 +116,16 @@ impl StreamGuards {
 
     /// Takes the guards added since the last call, if any, and combines them into one.
     pub(crate) fn take(&self) -> Option<ResponseGuard> {
-        let mut told = std::mem::take(&mut *self.told());
-        let last = told.pop()?;
-        Some(if told.is_empty() {
+        let mut guards = std::mem::take(&mut *self.guards());
+        let last = guards.pop()?;
+        Some(if guards.is_empty() {
             last
         } else {
-            ResponseGuard::new(move || last.may_send() && told.iter().all(ResponseGuard::may_send))
+            ResponseGuard::new(move || last.may_send() && guards.iter().all(ResponseGuard::may_send))
         })
     }
 
-    fn told(&self) -> MutexGuard<'_, Vec<ResponseGuard>> {
+    fn guards(&self) -> MutexGuard<'_, Vec<ResponseGuard>> {
         self.0.lock().expect("INVARIANT: nothing panics while holding the guards")
     }
 }

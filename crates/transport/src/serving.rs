@@ -64,7 +64,7 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     tokio::spawn(async move {
-        let (crowd, limits) = (ConnectionTable::new(name, limits.connections), Arc::new(limits));
+        let (table, limits) = (ConnectionTable::new(name, limits.connections), Arc::new(limits));
         let (alive, mut all_ended) = mpsc::channel::<Infallible>(1);
         let mut connections = Box::pin(connections);
         loop {
@@ -75,7 +75,7 @@ where
             let Some(connection) = connection else { break };
             // Skip connections that failed before they were served.
             let Ok(connection) = connection else { continue };
-            let Some(place) = crowd.admit(Account::open(Arc::clone(&limits))) else { continue };
+            let Some(place) = table.admit(Account::open(Arc::clone(&limits))) else { continue };
             let (served, alive) = (one(connection, place, stopped.clone()), alive.clone());
             tokio::spawn(async move {
                 served.await;
@@ -101,7 +101,7 @@ async fn overdue(place: &Slot) {
             match place.account.look(tokio::time::Instant::now(), &mut progress) {
                 Ok(next) => tokio::time::sleep_until(next).await,
                 Err(Overdue::Idle) => return "idle",
-                Err(Overdue::Untaken) => return "untaken",
+                Err(Overdue::Unread) => return "untaken",
             }
         }
     };

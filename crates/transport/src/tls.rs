@@ -84,7 +84,7 @@ pub(crate) fn accept(
     tokio::spawn(async move {
         let acceptor = TlsAcceptor::from(config);
         let mut under_way: VecDeque<AbortHandle> = VecDeque::new();
-        let told = Arc::new(LogLimiter::default());
+        let limiter = Arc::new(LogLimiter::default());
         loop {
             let Arrival { stream, from } = tokio::select! {
                 () = accepted.closed() => return,
@@ -97,14 +97,14 @@ pub(crate) fn accept(
                 meter::handshake(name, "crowded_out");
                 oldest.abort();
             }
-            let (acceptor, accepted, told) = (acceptor.clone(), accepted.clone(), Arc::clone(&told));
+            let (acceptor, accepted, limiter) = (acceptor.clone(), accepted.clone(), Arc::clone(&limiter));
             let handshake = tokio::spawn(async move {
                 match shake_hands(&acceptor, stream).await {
                     // Sending fails only if the listener has stopped.
                     Ok(stream) => drop(accepted.send(Ok(Secured { stream })).await),
                     Err(error) => {
                         meter::handshake(name, "failed");
-                        if told.may_log(Instant::now()) {
+                        if limiter.may_log(Instant::now()) {
                             let why = explained(&error);
                             tracing::info!(%why, %from, listener = name, "a handshake failed");
                         }
@@ -160,7 +160,8 @@ impl Connected for Secured {
         let (connection, session) = self.stream.get_ref();
         let stream = connection.socket();
         let certificate = session.peer_certificates().and_then(|chain| chain.first()).cloned();
-        let node = certificate.as_ref().and_then(|shown| NodeName::of_certificate(shown).ok()).map(|name| name.node);
+        let node =
+            certificate.as_ref().and_then(|presented| NodeName::of_certificate(presented).ok()).map(|name| name.node);
         // A connection whose source and destination addresses are equal is local.
         let from = stream.peer_addr().map(|from| from.ip()).ok();
         let to = stream.local_addr().map(|to| to.ip()).ok();

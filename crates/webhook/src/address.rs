@@ -83,7 +83,7 @@ impl Allowed {
     }
 
     /// Checks that events may be sent to the address being connected to. `is_plain` is true without TLS.
-    pub fn judge(&self, address: IpAddr, is_plain: bool) -> Result<(), Forbidden> {
+    pub fn check(&self, address: IpAddr, is_plain: bool) -> Result<(), Forbidden> {
         let within = within(address);
         if self.0.iter().any(|Range(range)| range.contains(&address) || range.contains(&within)) {
             return Ok(());
@@ -140,8 +140,8 @@ mod tests {
         Allowed::new(ranges.iter().map(|range| range.parse().unwrap()))
     }
 
-    fn judged(allowed: &Allowed, address: &str, is_plain: bool) -> &'static str {
-        match allowed.judge(address.parse().unwrap(), is_plain) {
+    fn checked(allowed: &Allowed, address: &str, is_plain: bool) -> &'static str {
+        match allowed.check(address.parse().unwrap(), is_plain) {
             Ok(()) => "fine",
             Err(Forbidden::Plain) => "plain",
             Err(Forbidden::Inside { what, .. }) => what,
@@ -176,7 +176,7 @@ mod tests {
             ("2001:db8::7", "fine"),
             ("::ffff:192.0.2.7", "fine"),
         ] {
-            assert_eq!(judged(&Allowed::default(), address, false), expected, "{address}");
+            assert_eq!(checked(&Allowed::default(), address, false), expected, "{address}");
         }
     }
 
@@ -186,11 +186,11 @@ mod tests {
         for (address, expected) in
             [("127.0.0.1", "fine"), ("::ffff:127.0.0.1", "fine"), ("::1", "fine"), ("10.9.9.9", "fine")]
         {
-            assert_eq!(judged(&allowed, address, true), expected, "{address}");
+            assert_eq!(checked(&allowed, address, true), expected, "{address}");
         }
-        assert_eq!(judged(&allowed, "192.0.2.7", true), "plain");
-        assert_eq!(judged(&allowed, "169.254.169.254", true), "link-local");
-        assert_eq!(judged(&self::allowed(&["0.0.0.0/0"]), "169.254.169.254", true), "fine");
+        assert_eq!(checked(&allowed, "192.0.2.7", true), "plain");
+        assert_eq!(checked(&allowed, "169.254.169.254", true), "link-local");
+        assert_eq!(checked(&self::allowed(&["0.0.0.0/0"]), "169.254.169.254", true), "fine");
     }
 
     #[test]

@@ -64,7 +64,7 @@ enum Turn {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Next<'a, E> {
     /// Deliver this event, and report the result with [`Outbox::settle`].
-    Tell(&'a Waiting<E>),
+    Deliver(&'a Waiting<E>),
     /// Wait until this time.
     Wait(Duration),
     /// Read more of the log: no event is waiting.
@@ -75,7 +75,7 @@ pub enum Next<'a, E> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settled {
     /// The event was delivered.
-    Told,
+    Delivered,
     /// The event will be retried.
     Later,
     /// The event became a dead letter.
@@ -147,7 +147,7 @@ impl<E> Outbox<E> {
         let is_again = is_turn && !self.again.is_empty();
         self.turn = if is_again { Turn::Again } else { Turn::Log };
         match if is_again { self.again.front() } else { self.waiting.front() } {
-            Some(event) if is_again || is_due => Next::Tell(event),
+            Some(event) if is_again || is_due => Next::Deliver(event),
             Some(_) => Next::Wait(self.paused_until),
             None => Next::Read,
         }
@@ -156,22 +156,22 @@ impl<E> Outbox<E> {
     /// Records the result of the attempt last returned by [`next`](Self::next); an error describes why delivery failed.
     /// `chance` is a random number for backoff jitter, and `at` is the wall-clock time.
     pub fn settle(&mut self, result: Result<(), String>, now: Duration, chance: u64, at: Timestamp) -> Settled {
-        let (turn, most) = (self.turn, self.attempts_max);
+        let (turn, max) = (self.turn, self.attempts_max);
         let queue = if turn == Turn::Again { &mut self.again } else { &mut self.waiting };
-        let Some(event) = queue.front_mut() else { return Settled::Told };
+        let Some(event) = queue.front_mut() else { return Settled::Delivered };
         event.attempts = event.attempts.saturating_add(1);
         let Waiting { place, kind, attempts, .. } = *event;
-        if result.is_err() && turn == Turn::Log && attempts < most {
+        if result.is_err() && turn == Turn::Log && attempts < max {
             self.paused_until = now + pause(attempts, chance);
             return Settled::Later;
         }
         queue.pop_front();
         self.has_settled = true;
         let settled = match result {
-            Ok(()) if turn == Turn::Log => Settled::Told,
+            Ok(()) if turn == Turn::Log => Settled::Delivered,
             Ok(()) => {
                 self.notes.letters.insert(place, None);
-                Settled::Told
+                Settled::Delivered
             }
             Err(error) => {
                 let letter = DeadLetter { place, kind, attempts, error, at, is_due: false };
@@ -241,12 +241,12 @@ mod tests {
     }
 
     /// Attempts the event that is due at `now`, and returns it with the outcome.
-    fn tell(outbox: &mut Outbox<String>, now: Duration, result: Result<(), &str>) -> (String, Settled) {
-        let told = match outbox.next(now) {
-            Next::Tell(event) => event.event.clone(),
+    fn deliver(outbox: &mut Outbox<String>, now: Duration, result: Result<(), &str>) -> (String, Settled) {
+        let next_event = match outbox.next(now) {
+            Next::Deliver(event) => event.event.clone(),
             other => panic!("{other:?}"),
         };
-        (told, outbox.settle(result.map_err(str::to_owned), now, u64::MAX, NOON))
+        (next_event, outbox.settle(result.map_err(str::to_owned), now, u64::MAX, NOON))
     }
 
     #[test]
@@ -254,7 +254,7 @@ mod tests {
         let mut outbox = outbox(&[(2, 0), (2, 3), (4, 0)], 9);
         assert_eq!(outbox.take_progress(), None, "nothing was delivered");
         for (expected, upto) in [("2.0", place(2, 0)), ("2.3", place(2, 3)), ("4.0", EventPlace::end_of(Revision(9)))] {
-            assert_eq!(tell(&mut outbox, seconds(0), Ok(())), (expected.to_owned(), Settled::Told));
+            assert_eq!(deliver(&mut outbox, seconds(0), Ok(())), (expected.to_owned(), Settled::Delivered));
             assert_eq!(outbox.take_progress(), Some(Progress { upto, letters: BTreeMap::new() }));
         }
         assert_eq!(outbox.next(seconds(0)), Next::Read);
@@ -269,23 +269,23 @@ mod tests {
     fn a_new_leader_skips_events_up_to_the_recorded_position() {
         let mut outbox = Outbox::new(place(4, 1), ATTEMPTS);
         outbox.take([event(4, 0), event(4, 1), event(4, 2), event(5, 0)], Revision(5));
-        assert_eq!(tell(&mut outbox, seconds(0), Ok(())).0, "4.2");
-        assert_eq!(tell(&mut outbox, seconds(0), Ok(())).0, "5.0");
+        assert_eq!(deliver(&mut outbox, seconds(0), Ok(())).0, "4.2");
+        assert_eq!(deliver(&mut outbox, seconds(0), Ok(())).0, "5.0");
     }
 
     #[test]
     fn a_failed_event_blocks_later_ones_until_it_is_dead_lettered() {
         let mut outbox = outbox(&[(2, 0), (3, 0)], 3);
-        assert_eq!(tell(&mut outbox, seconds(0), Err("no")), ("2.0".to_owned(), Settled::Later));
+        assert_eq!(deliver(&mut outbox, seconds(0), Err("no")), ("2.0".to_owned(), Settled::Later));
         let Next::Wait(until) = outbox.next(seconds(0)) else { panic!("it waits") };
         assert!(until <= seconds(1) && outbox.take_progress().is_none());
-        assert_eq!(tell(&mut outbox, seconds(1), Err("no")), ("2.0".to_owned(), Settled::Later));
-        assert_eq!(tell(&mut outbox, seconds(3), Err("never")), ("2.0".to_owned(), Settled::GivenUp));
+        assert_eq!(deliver(&mut outbox, seconds(1), Err("no")), ("2.0".to_owned(), Settled::Later));
+        assert_eq!(deliver(&mut outbox, seconds(3), Err("never")), ("2.0".to_owned(), Settled::GivenUp));
         let (kind, error) = (EventKind::RoleChanged, "never".to_owned());
         let letter = DeadLetter { place: place(2, 0), kind, attempts: 3, error, at: NOON, is_due: false };
         let letters = [(place(2, 0), Some(letter))].into();
         assert_eq!(outbox.take_progress(), Some(Progress { upto: place(2, 0), letters }));
-        assert_eq!(tell(&mut outbox, seconds(3), Ok(())), ("3.0".to_owned(), Settled::Told));
+        assert_eq!(deliver(&mut outbox, seconds(3), Ok(())), ("3.0".to_owned(), Settled::Delivered));
     }
 
     #[test]
@@ -294,15 +294,15 @@ mod tests {
         let again = || [event(2, 0), event(3, 0)].map(|event| Waiting { attempts: 12, ..event });
         outbox.enqueue_redeliveries(again());
         outbox.enqueue_redeliveries(again());
-        assert_eq!(tell(&mut outbox, seconds(0), Ok(())), ("2.0".to_owned(), Settled::Told));
-        assert_eq!(tell(&mut outbox, seconds(0), Err("no")), ("7.0".to_owned(), Settled::Later));
-        assert_eq!(tell(&mut outbox, seconds(0), Err("no")), ("3.0".to_owned(), Settled::GivenUp));
+        assert_eq!(deliver(&mut outbox, seconds(0), Ok(())), ("2.0".to_owned(), Settled::Delivered));
+        assert_eq!(deliver(&mut outbox, seconds(0), Err("no")), ("7.0".to_owned(), Settled::Later));
+        assert_eq!(deliver(&mut outbox, seconds(0), Err("no")), ("3.0".to_owned(), Settled::GivenUp));
         let notes = outbox.take_progress().unwrap();
         assert_eq!(notes.upto, EventPlace::end_of(Revision(1)), "progress does not pass a waiting event");
         assert_eq!(notes.letters[&place(2, 0)], None);
         assert_eq!(notes.letters[&place(3, 0)].as_ref().map(|letter| letter.attempts), Some(13));
         assert!(matches!(outbox.next(seconds(0)), Next::Wait(_)));
-        assert_eq!(tell(&mut outbox, seconds(1), Ok(())).0, "7.0");
+        assert_eq!(deliver(&mut outbox, seconds(1), Ok(())).0, "7.0");
     }
 
     #[test]

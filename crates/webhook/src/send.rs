@@ -156,7 +156,7 @@ impl Sender {
     pub fn check(&self, url: &WebhookUrl) -> Result<(), SendError> {
         let endpoint = Endpoint::of(url).ok_or(SendError::Url)?;
         match endpoint.host.parse::<IpAddr>() {
-            Ok(address) => Ok(self.0.allowed.judge(address, endpoint.is_plain)?),
+            Ok(address) => Ok(self.0.allowed.check(address, endpoint.is_plain)?),
             Err(_) if endpoint.is_plain && self.0.allowed.is_empty() => Err(Forbidden::Plain.into()),
             Err(_) => Ok(()),
         }
@@ -197,7 +197,7 @@ impl Sender {
     async fn connect(&self, endpoint: &Endpoint) -> Result<TcpStream, SendError> {
         let mut failed = SendError::Unresolved;
         for address in self.addresses(&endpoint.host, endpoint.port).await? {
-            if let Err(forbidden) = self.0.allowed.judge(address.ip(), endpoint.is_plain) {
+            if let Err(forbidden) = self.0.allowed.check(address.ip(), endpoint.is_plain) {
                 failed = forbidden.into();
                 continue;
             }

@@ -155,7 +155,7 @@ pub fn wire_entitlement(entitlement: &Entitlement) -> v1::Entitlement {
 /// Converts an access request to its message.
 pub fn wire_access_request(request: &AccessRequest) -> v1::AccessRequest {
     let (state, closed_at, found) = wire_state(&request.state);
-    let said = |text: Option<String>| text.unwrap_or_default();
+    let or_empty = |text: Option<String>| text.unwrap_or_default();
     v1::AccessRequest {
         id: request.id.to_string(),
         entitlement: request.entitlement.to_string(),
@@ -164,9 +164,9 @@ pub fn wire_access_request(request: &AccessRequest) -> v1::AccessRequest {
         scope: request.scope.to_string(),
         duration: Some(wire_duration(request.duration_ms)),
         start: request.start.map(wire_timestamp),
-        reason: said(request.reason.as_ref().map(ToString::to_string)),
-        ticket: said(request.ticket.as_ref().map(ToString::to_string)),
-        session: said(request.session.as_ref().map(ToString::to_string)),
+        reason: or_empty(request.reason.as_ref().map(ToString::to_string)),
+        ticket: or_empty(request.ticket.as_ref().map(ToString::to_string)),
+        session: or_empty(request.session.as_ref().map(ToString::to_string)),
         requested_by: Some(wire_actor(&request.requested_by)),
         requested_at: Some(wire_timestamp(request.requested_at)),
         expires: Some(wire_timestamp(request.expires)),

@@ -79,53 +79,53 @@ const PIECES: &[&[u8]] = &[
 
 /// Returns a mutation of one of the inputs. The result is determined by the inputs and the seed.
 pub(crate) fn mutated(inputs: &[Vec<u8>], seed: u64) -> Vec<u8> {
-    let mut dice = SeededRng(seed);
-    let mut input = dice.one(inputs).clone();
-    for _ in 0..=dice.below(CHANGES_MAX) {
-        let other = dice.one(inputs);
-        change(&mut input, other, &mut dice);
+    let mut rng = SeededRng(seed);
+    let mut input = rng.one(inputs).clone();
+    for _ in 0..=rng.below(CHANGES_MAX) {
+        let other = rng.one(inputs);
+        change(&mut input, other, &mut rng);
         input.truncate(INPUT_BYTES_MAX);
     }
     input
 }
 
-fn change(input: &mut Vec<u8>, other: &[u8], dice: &mut SeededRng) {
-    let place = dice.piece(input.len());
-    match dice.below(9) {
+fn change(input: &mut Vec<u8>, other: &[u8], rng: &mut SeededRng) {
+    let place = rng.piece(input.len());
+    match rng.below(9) {
         // Flip a bit.
         0 => {
             if let Some(byte) = input.get_mut(place.start) {
-                *byte ^= 1 << dice.below(8);
+                *byte ^= 1 << rng.below(8);
             }
         }
         // Replace a byte.
         1 => {
             if let Some(byte) = input.get_mut(place.start) {
-                *byte = dice.byte();
+                *byte = rng.byte();
             }
         }
         // Delete a slice.
         2 => drop(input.drain(place)),
         // Insert a dictionary token, or replace a slice with one.
-        3 => drop(input.splice(place.start..place.start, dice.one(PIECES).iter().copied())),
-        4 => drop(input.splice(place, dice.one(PIECES).iter().copied())),
+        3 => drop(input.splice(place.start..place.start, rng.one(PIECES).iter().copied())),
+        4 => drop(input.splice(place, rng.one(PIECES).iter().copied())),
         // Insert a slice of another input.
-        5 => drop(input.splice(place.start..place.start, other[dice.piece(other.len())].iter().copied())),
+        5 => drop(input.splice(place.start..place.start, other[rng.piece(other.len())].iter().copied())),
         // Join the start of this input to the end of another.
         6 => {
             input.truncate(place.start);
-            input.extend_from_slice(&other[dice.below(other.len() + 1)..]);
+            input.extend_from_slice(&other[rng.below(other.len() + 1)..]);
         }
         // Repeat a slice.
         7 => {
-            let most = if dice.below(4) == 0 { REPEATS_MAX } else { 4 };
-            let times = 1 + dice.below(most);
+            let max = if rng.below(4) == 0 { REPEATS_MAX } else { 4 };
+            let times = 1 + rng.below(max);
             let piece = input[place.clone()].repeat(times);
             input.splice(place.end..place.end, piece);
         }
         // Overwrite a slice with one of the same length, which keeps length prefixes valid.
         _ => {
-            let from = dice.below(other.len() + 1);
+            let from = rng.below(other.len() + 1);
             let length = place.len().min(other.len() - from);
             input[place.start..place.start + length].copy_from_slice(&other[from..from + length]);
         }
@@ -159,8 +159,8 @@ impl SeededRng {
     /// Returns a range within `length` bytes, biased toward short ones.
     fn piece(&mut self, length: usize) -> std::ops::Range<usize> {
         let start = self.below(length + 1);
-        let most = if self.below(2) == 0 { 8.min(length - start) } else { length - start };
-        start..start + self.below(most + 1)
+        let max = if self.below(2) == 0 { 8.min(length - start) } else { length - start };
+        start..start + self.below(max + 1)
     }
 }
 

@@ -7,8 +7,8 @@ use crate::history::{History, StateHash, TreeRoot};
 use super::{Checker, Findings, Rule, Violation};
 
 /// The checker. It applies to every workload.
-pub const JUDGE: Checker =
-    Checker { name: "agreement", what: "nodes have the same state at the same revision, and none fails", judge };
+pub const CHECKER: Checker =
+    Checker { name: "agreement", what: "nodes have the same state at the same revision, and none fails", analyse };
 
 /// The result of comparing the nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct Agreed {
     pub logs: usize,
 }
 
-fn judge(history: &History) -> Findings {
+fn analyse(history: &History) -> Findings {
     let Agreed { violations, silent, compared, logs } = check(history);
     if let Some(system) = &history.run.system {
         let facts = vec![format!("no states compared: {system} exposes no state hashes")];
@@ -44,8 +44,8 @@ pub fn check(history: &History) -> Agreed {
     let mut agreed = Agreed { compared, ..Agreed::default() };
     for (revision, hashes) in &by_revision {
         if hashes.iter().any(|other| other.hash != hashes[0].hash) {
-            let told: Vec<String> = hashes.iter().map(|hash| format!("node {} has {}", hash.node, hash.hash)).collect();
-            agreed.violations.push(wrong(Rule::Agreement, format!("at revision {revision} {}", told.join(", "))));
+            let text: Vec<String> = hashes.iter().map(|hash| format!("node {} has {}", hash.node, hash.hash)).collect();
+            agreed.violations.push(wrong(Rule::Agreement, format!("at revision {revision} {}", text.join(", "))));
         }
     }
     let mut by_size: BTreeMap<u64, Vec<&TreeRoot>> = BTreeMap::new();
@@ -55,10 +55,10 @@ pub fn check(history: &History) -> Agreed {
     agreed.logs = by_size.values().filter(|roots| roots.iter().any(|root| root.node != roots[0].node)).count();
     for (size, roots) in &by_size {
         if roots.iter().any(|other| other.root != roots[0].root) {
-            let told: BTreeSet<String> =
+            let text: BTreeSet<String> =
                 roots.iter().map(|root| format!("node {} says {}", root.node, root.root)).collect();
-            let told = told.into_iter().collect::<Vec<_>>().join(", ");
-            agreed.violations.push(wrong(Rule::Agreement, format!("of the first {size} leaves {told}")));
+            let text = text.into_iter().collect::<Vec<_>>().join(", ");
+            agreed.violations.push(wrong(Rule::Agreement, format!("of the first {size} leaves {text}")));
         }
     }
     let last = by_revision.last_key_value().map(|(_, hashes)| hashes.as_slice()).unwrap_or_default();

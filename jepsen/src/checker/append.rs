@@ -21,7 +21,8 @@ use super::{Checker, Findings, Rule, Violation, about, presence, unreadable};
 use graph::Graph;
 
 /// The checker.
-pub const JUDGE: Checker = Checker { name: "append", what: "transactions on lists are strictly serializable", judge };
+pub const CHECKER: Checker =
+    Checker { name: "append", what: "transactions on lists are strictly serializable", analyse };
 
 /// An element of a list.
 type Place = (u64, u64);
@@ -42,18 +43,18 @@ struct Written {
     at: BTreeMap<usize, u64>,
 }
 
-fn judge(history: &History) -> Findings {
-    let told = match history.told::<ClientAction>() {
-        Ok(told) => told,
+fn analyse(history: &History) -> Findings {
+    let typed = match history.told::<ClientAction>() {
+        Ok(typed) => typed,
         Err(foreign) => return unreadable(&foreign),
     };
-    let txns: Vec<Txn<'_>> = told.iter().map(Txn::of).collect();
+    let txns: Vec<Txn<'_>> = typed.iter().map(Txn::of).collect();
     let written = Written::of(&txns);
-    let mut findings = presence::check(&presence(history, &told));
+    let mut findings = presence::check(&presence(history, &typed));
     findings.violations.extend(txns.iter().filter_map(|txn| wrong_by_itself(txn, &txns, &written)));
     let graph = graph(&txns, &written);
-    findings.violations.extend(graph.circles().map(|circle| {
-        let events: Vec<&Event> = circle.iter().map(|number| txns[*number].event).collect();
+    findings.violations.extend(graph.circles().map(|cycle| {
+        let events: Vec<&Event> = cycle.iter().map(|number| txns[*number].event).collect();
         let violation = about(Rule::Serializable, &events);
         Violation { detail: "each must precede the next, and the last must precede the first".to_owned(), ..violation }
     }));
@@ -67,12 +68,12 @@ fn judge(history: &History) -> Findings {
 
 /// Returns the events with each read list sorted in append order, as Elle requires.
 pub fn in_order(history: &History) -> Vec<Event> {
-    let Ok(told) = history.told::<ClientAction>() else { return history.events.clone() };
-    let txns: Vec<Txn<'_>> = told.iter().map(Txn::of).collect();
+    let Ok(events) = history.told::<ClientAction>() else { return history.events.clone() };
+    let txns: Vec<Txn<'_>> = events.iter().map(Txn::of).collect();
     let written = Written::of(&txns);
-    let ordered = told.iter().map(|told| {
-        let mut event = told.event.clone();
-        if let (Some(mut steps), EventOutcome::Ok { answer, .. }) = (told.answer.clone(), &mut event.came) {
+    let ordered = events.iter().map(|events| {
+        let mut event = events.event.clone();
+        if let (Some(mut steps), EventOutcome::Ok { answer, .. }) = (events.answer.clone(), &mut event.came) {
             for Step(_, list, content) in &mut steps {
                 if let Content::List(elements) = content {
                     elements.sort_by_key(|element| (written.place((*list, *element)), *element));
@@ -86,17 +87,17 @@ pub fn in_order(history: &History) -> Vec<Event> {
 }
 
 impl<'a> Txn<'a> {
-    fn of(told: &TypedEvent<'a, ClientAction>) -> Self {
-        let ClientAction::Txn(asked) = &told.deed;
+    fn of(typed: &TypedEvent<'a, ClientAction>) -> Self {
+        let ClientAction::Txn(asked) = &typed.deed;
         let (mut appends, mut reads) = (Vec::new(), Vec::new());
-        for Step(verb, list, content) in told.answer.as_ref().unwrap_or(asked) {
+        for Step(verb, list, content) in typed.answer.as_ref().unwrap_or(asked) {
             match (verb, content) {
                 (Verb::Append, Content::Element(element)) => appends.push((*list, *element)),
                 (Verb::R, Content::List(elements)) => reads.push((*list, elements.iter().copied().collect())),
                 (Verb::Append | Verb::R, Content::Unread | Content::Element(_) | Content::List(_)) => {}
             }
         }
-        Self { event: told.event, appends, reads }
+        Self { event: typed.event, appends, reads }
     }
 }
 
@@ -200,15 +201,15 @@ fn graph(txns: &[Txn<'_>], written: &Written) -> Graph {
 }
 
 /// Collects the attempted appends and the elements present in the final reads.
-fn presence<'a>(history: &History, told: &[TypedEvent<'a, ClientAction>]) -> presence::Presence<'a, Place> {
+fn presence<'a>(history: &History, events: &[TypedEvent<'a, ClientAction>]) -> presence::Presence<'a, Place> {
     let mut presence = presence::Presence::of(history);
-    for told in told {
-        let ClientAction::Txn(asked) = &told.deed;
-        for Step(verb, list, content) in told.answer.as_ref().unwrap_or(asked) {
+    for events in events {
+        let ClientAction::Txn(asked) = &events.deed;
+        for Step(verb, list, content) in events.answer.as_ref().unwrap_or(asked) {
             match (verb, content) {
-                (Verb::Append, Content::Element(element)) => presence.add((*list, *element), told.event),
+                (Verb::Append, Content::Element(element)) => presence.add((*list, *element), events.event),
                 (Verb::R, Content::List(elements)) => {
-                    presence.look(told.event, |(of, element)| (of == list).then(|| elements.contains(element)));
+                    presence.look(events.event, |(of, element)| (of == list).then(|| elements.contains(element)));
                 }
                 (Verb::Append | Verb::R, Content::Unread | Content::Element(_) | Content::List(_)) => {}
             }

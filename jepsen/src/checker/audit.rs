@@ -10,12 +10,13 @@ use crate::history::{History, Phase, TypedEvent};
 use crate::workload::audit::{Change, ClientAction};
 
 /// The checker.
-pub const JUDGE: Checker = Checker { name: "audit", what: "changes and audit log leaves correspond one to one", judge };
+pub const CHECKER: Checker =
+    Checker { name: "audit", what: "changes and audit log leaves correspond one to one", analyse };
 
 /// Maps each revision and change to the time at which it was first observed, in microseconds.
 type Known = BTreeMap<(u64, Change), u64>;
 
-fn judge(history: &History) -> Findings {
+fn analyse(history: &History) -> Findings {
     let calls = match history.told::<ClientAction>() {
         Ok(calls) => calls,
         Err(foreign) => return unreadable(&foreign),
@@ -73,10 +74,10 @@ fn incomplete(call: &TypedEvent<'_, ClientAction>, known: &Known) -> Option<Viol
         ClientAction::Leaves(from) => (from, Rule::Leaves),
         ClientAction::Grants => (0, Rule::Lost),
     };
-    let told: BTreeSet<_> = answer.iter().collect();
-    let mut behind = known.range((from, Change::Grant(0))..);
+    let reported: BTreeSet<_> = answer.iter().collect();
+    let mut later = known.range((from, Change::Grant(0))..);
     let ((revision, change), since_us) =
-        behind.find(|(change, since_us)| **since_us < event.invoked_us && !told.contains(change))?;
+        later.find(|(change, since_us)| **since_us < event.invoked_us && !reported.contains(change))?;
     Some(violation(rule, format!("{change:?} at revision {revision}, known since {since_us} us, is not in {}", read())))
 }
 
@@ -102,7 +103,7 @@ mod tests {
             event(&ClientAction::Leaves(5), 22, 23, ok(log, 5)),
             event(&ClientAction::Grants, 24, 25, ok(state, 5)),
         ]);
-        judge(&history).violations.into_iter().map(|violation| violation.rule).collect()
+        analyse(&history).violations.into_iter().map(|violation| violation.rule).collect()
     }
 
     #[test]

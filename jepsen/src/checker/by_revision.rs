@@ -12,8 +12,8 @@ use crate::history::{Action, Answer, History, Key, Operation};
 use super::{Checker, Findings, Rule, Violation, wrong};
 
 /// The checker.
-pub const JUDGE: Checker =
-    Checker { name: "revision", what: "responses match their revisions, and revisions are monotonic", judge };
+pub const CHECKER: Checker =
+    Checker { name: "revision", what: "responses match their revisions, and revisions are monotonic", analyse };
 
 /// The result of the check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct Passed {
     pub unknown: Vec<Key>,
 }
 
-fn judge(history: &History) -> Findings {
+fn analyse(history: &History) -> Findings {
     if let Some(system) = &history.run.system {
         let facts = vec![format!("nothing checked by revision: the revisions of {system} are unknown")];
         return Findings { facts, ..Findings::default() };
@@ -80,12 +80,12 @@ fn wrong_among(operations: &[&Operation], versions: &Versions) -> Option<Violati
         operations.iter().filter_map(|operation| Some((*operation, versions.at(operation.revision()?).0))).collect();
     for (operation, _) in &answered {
         let expected = operation.revision().map(|revision| versions.at(revision).1);
-        let told = match operation.answer() {
+        let text = match operation.answer() {
             Some(Answer::Allow) => Some(true),
             Some(Answer::Deny) => Some(false),
             Some(Answer::Done) | None => expected,
         };
-        if told != expected {
+        if text != expected {
             return Some(wrong(Rule::AnswerOfRevision, &[operation]));
         }
     }

@@ -21,8 +21,8 @@ use crate::workload::elevation::{Answer, ClientAction, Held, RequestState, id};
 use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Checker =
-    Checker { name: "elevation", what: "access requests are decided once, and their grants end permanently", judge };
+pub const CHECKER: Checker =
+    Checker { name: "elevation", what: "access requests are decided once, and their grants end permanently", analyse };
 
 /// An access request that was, or may have been, submitted.
 struct Asked<'a> {
@@ -62,12 +62,12 @@ struct Seen {
     ran_out: u64,
 }
 
-fn judge(history: &History) -> Findings {
-    let told = match history.told::<ClientAction>() {
-        Ok(told) => told,
+fn analyse(history: &History) -> Findings {
+    let events = match history.told::<ClientAction>() {
+        Ok(events) => events,
         Err(foreign) => return unreadable(&foreign),
     };
-    let requests = requests(&told);
+    let requests = requests(&events);
     let mut findings = Findings::default();
     let mut seen = Seen::default();
     for (key, request) in &requests {
@@ -91,9 +91,9 @@ fn judge(history: &History) -> Findings {
     findings
 }
 
-fn requests<'a>(told: &'a [TypedEvent<'a, ClientAction>]) -> BTreeMap<u64, Request<'a>> {
+fn requests<'a>(events: &'a [TypedEvent<'a, ClientAction>]) -> BTreeMap<u64, Request<'a>> {
     let mut requests: BTreeMap<u64, Request<'a>> = BTreeMap::new();
-    for TypedEvent { deed, answer, event } in told {
+    for TypedEvent { deed, answer, event } in events {
         let request = requests.entry(deed.key()).or_default();
         match answer {
             Some(Answer::Stands(standing)) => request.stood.push((event, *standing)),
@@ -129,8 +129,8 @@ fn requests<'a>(told: &'a [TypedEvent<'a, ClientAction>]) -> BTreeMap<u64, Reque
 
 impl<'a> Request<'a> {
     fn note_ends(&mut self, event: &'a Event, held: &[Held]) {
-        let told = held.iter().map(|held| (event, held.end_us));
-        self.latest = self.latest.into_iter().chain(told).max_by_key(|(_, end_us)| *end_us);
+        let reported = held.iter().map(|held| (event, held.end_us));
+        self.latest = self.latest.into_iter().chain(reported).max_by_key(|(_, end_us)| *end_us);
     }
 
     fn allows(&self) -> impl Iterator<Item = &'a Event> {
@@ -147,7 +147,7 @@ impl<'a> Request<'a> {
     /// Finds two calls with different decisions, or a call that reports a pending request after a decision was
     /// observed.
     fn decided_twice(&self) -> Option<Violation> {
-        let (first, decision) = self.decisions().min_by_key(|(shown, _)| shown.completed_us)?;
+        let (first, decision) = self.decisions().min_by_key(|(observed, _)| observed.completed_us)?;
         let differs = self.decisions().find(|(_, other)| *other != decision).map(|(other, _)| other);
         let is_open = |(stood, standing): &&(&Event, RequestState)| {
             *standing == RequestState::Pending && first.completed_us < stood.invoked_us
@@ -181,9 +181,9 @@ impl<'a> Request<'a> {
             return Some(about(Rule::AppliedTwice, &[list]));
         }
         let approved = self.decisions().filter(|(_, decision)| *decision == RequestState::Approved);
-        let (shown, _) = approved.min_by_key(|(shown, _)| shown.completed_us)?;
-        let is_gone = |(list, held): &&(&Event, &[Held])| held.is_empty() && shown.completed_us < list.invoked_us;
-        self.listed.iter().find(is_gone).map(|(list, _)| about(Rule::Lost, &[shown, list]))
+        let (observed, _) = approved.min_by_key(|(observed, _)| observed.completed_us)?;
+        let is_gone = |(list, held): &&(&Event, &[Held])| held.is_empty() && observed.completed_us < list.invoked_us;
+        self.listed.iter().find(is_gone).map(|(list, _)| about(Rule::Lost, &[observed, list]))
     }
 
     fn before_start(&self) -> Option<Violation> {
@@ -194,12 +194,12 @@ impl<'a> Request<'a> {
 
     /// Finds an allow at or after the grant's end time.
     fn after_end(&self) -> Option<Violation> {
-        let (told, end_us) = self.latest?;
+        let (reported, end_us) = self.latest?;
         let is_known = |look: &Event| {
             self.open.is_empty() || self.listed.iter().any(|(list, _)| look.completed_us <= list.invoked_us)
         };
         let late = self.allows().find(|look| end_us <= look.invoked_us && is_known(look))?;
-        Some(about(Rule::AfterEnd, &[told, late]))
+        Some(about(Rule::AfterEnd, &[reported, late]))
     }
 
     fn allowed_after_it_was_ended(&self) -> Option<Violation> {

@@ -12,16 +12,16 @@ use crate::workload::exact::ClientAction;
 use super::{Checker, Findings, Rule, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Checker = Checker { name: "exact", what: "reads at an exact revision are repeatable", judge };
+pub const CHECKER: Checker = Checker { name: "exact", what: "reads at an exact revision are repeatable", analyse };
 
-fn judge(history: &History) -> Findings {
-    let told = match history.told::<ClientAction>() {
-        Ok(told) => told,
+fn analyse(history: &History) -> Findings {
+    let events = match history.told::<ClientAction>() {
+        Ok(events) => events,
         Err(foreign) => return unreadable(&foreign),
     };
-    let written = written(&told);
+    let written = written(&events);
     let mut answers: BTreeMap<(u64, u64), Vec<(&Event, bool)>> = BTreeMap::new();
-    for TypedEvent { deed, answer, event } in &told {
+    for TypedEvent { deed, answer, event } in &events {
         if let (ClientAction::Ask { key, revision, .. }, Some(Some(answer))) = (deed, answer) {
             answers.entry((*key, *revision)).or_default().push((event, *answer));
         }
@@ -29,18 +29,18 @@ fn judge(history: &History) -> Findings {
     let mut findings = Findings::default();
     let (mut repeated, mut known) = (0_u64, 0_u64);
     for ((key, revision), answers) in &answers {
-        let (first, said) = answers[0];
+        let (first, reported) = answers[0];
         repeated += answers.len() as u64 - 1;
-        let other = answers.iter().find(|(_, other)| *other != said);
+        let other = answers.iter().find(|(_, other)| *other != reported);
         findings.violations.extend(other.map(|(other, _)| about(Rule::ExactDiffers, &[first, other])));
         if let Some(expected) = written.get(key).and_then(|writes| at(writes, *revision)) {
             known += 1;
-            let wrong = answers.iter().find(|(_, said)| *said != expected);
+            let wrong = answers.iter().find(|(_, reported)| *reported != expected);
             findings.violations.extend(wrong.map(|(wrong, _)| about(Rule::AnswerOfRevision, &[wrong])));
         }
     }
-    let elsewhere = told.iter().filter(|told| matches!(told.deed, ClientAction::Ask { revision, .. } if told.event.revision().is_some_and(|at| at != revision)));
-    findings.violations.extend(elsewhere.map(|told| about(Rule::AnswerOfRevision, &[told.event])));
+    let elsewhere = events.iter().filter(|events| matches!(events.deed, ClientAction::Ask { revision, .. } if events.event.revision().is_some_and(|at| at != revision)));
+    findings.violations.extend(elsewhere.map(|events| about(Rule::AnswerOfRevision, &[events.event])));
     if repeated == 0 {
         findings.untried.push("no historical read was answered twice".to_owned());
     }
@@ -51,9 +51,9 @@ fn judge(history: &History) -> Findings {
 
 /// Returns each key's writes in log order, as the revision and whether access is granted. A write with an unknown
 /// outcome is `None`.
-fn written(told: &[TypedEvent<'_, ClientAction>]) -> BTreeMap<u64, Vec<Option<(u64, bool)>>> {
+fn written(events: &[TypedEvent<'_, ClientAction>]) -> BTreeMap<u64, Vec<Option<(u64, bool)>>> {
     let mut written: BTreeMap<u64, Vec<Option<(u64, bool)>>> = BTreeMap::new();
-    for TypedEvent { deed, event, .. } in told.iter().filter(|told| told.event.may_have_happened()) {
+    for TypedEvent { deed, event, .. } in events.iter().filter(|events| events.event.may_have_happened()) {
         let (key, gives) = match deed {
             ClientAction::Give { key } => (key, true),
             ClientAction::Take { key } => (key, false),
@@ -92,7 +92,7 @@ mod tests {
     }
 
     fn found(events: Vec<Event>) -> Vec<Rule> {
-        judge(&of_events(events)).violations.into_iter().map(|violation| violation.rule).collect()
+        analyse(&of_events(events)).violations.into_iter().map(|violation| violation.rule).collect()
     }
 
     #[test]
@@ -120,6 +120,6 @@ mod tests {
 
     #[test]
     fn a_run_without_repeated_reads_is_inconclusive() {
-        assert_eq!(judge(&of_events([give(3), ask(3, true)])).untried.len(), 1);
+        assert_eq!(analyse(&of_events([give(3), ask(3, true)])).untried.len(), 1);
     }
 }

@@ -17,8 +17,8 @@ use crate::workload::expiry::{ClientAction, Window};
 use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Checker =
-    Checker { name: "expiry", what: "access is never allowed outside its window, and expiry is permanent", judge };
+pub const CHECKER: Checker =
+    Checker { name: "expiry", what: "access is never allowed outside its window, and expiry is permanent", analyse };
 
 /// The observations about one key.
 struct Said<'a> {
@@ -28,15 +28,15 @@ struct Said<'a> {
     looks: Vec<(&'a Event, bool)>,
 }
 
-fn judge(history: &History) -> Findings {
-    let told = match history.told::<ClientAction>() {
-        Ok(told) => told,
+fn analyse(history: &History) -> Findings {
+    let events = match history.told::<ClientAction>() {
+        Ok(events) => events,
         Err(foreign) => return unreadable(&foreign),
     };
     let mut findings = Findings::default();
     let (mut begun, mut ended) = (0_u64, 0_u64);
     let (mut before_us, mut after_us) = (u64::MAX, u64::MAX);
-    for said in said(&told).values() {
+    for said in said(&events).values() {
         findings.violations.extend(said.outside());
         findings.violations.extend(said.comes_back());
         let allows = said.looks.iter().filter(|(_, allowed)| *allowed).map(|(look, _)| *look);
@@ -74,9 +74,9 @@ fn known(us: u64) -> String {
     if us == u64::MAX { "unknown".to_owned() } else { us.to_string() }
 }
 
-fn said<'a>(told: &[TypedEvent<'a, ClientAction>]) -> BTreeMap<u64, Said<'a>> {
+fn said<'a>(events: &[TypedEvent<'a, ClientAction>]) -> BTreeMap<u64, Said<'a>> {
     let mut said: BTreeMap<u64, Said<'a>> = BTreeMap::new();
-    for TypedEvent { deed, answer, event } in told {
+    for TypedEvent { deed, answer, event } in events {
         match deed {
             // A rejected write grants nothing, so it has no window to check.
             ClientAction::Schedule { key, window } if event.may_have_happened() => {
@@ -144,15 +144,15 @@ mod tests {
     }
 
     fn found(events: Vec<Event>) -> Vec<Rule> {
-        judge(&of_events(events)).violations.into_iter().map(|violation| violation.rule).collect()
+        analyse(&of_events(events)).violations.into_iter().map(|violation| violation.rule).collect()
     }
 
     #[test]
     fn an_allow_within_the_window_passes() {
-        let sound =
+        let valid =
             vec![given(), look(10, 20, false), look(90, 100, true), look(199, 250, true), look(251, 260, false)];
-        assert_eq!(found(sound.clone()), []);
-        assert_eq!(judge(&of_events(sound)).untried, Vec::<String>::new());
+        assert_eq!(found(valid.clone()), []);
+        assert_eq!(analyse(&of_events(valid)).untried, Vec::<String>::new());
     }
 
     #[test]
@@ -183,7 +183,7 @@ mod tests {
         let rules = |events: Vec<Event>| {
             let mut history = of_events(events);
             history.run.nemeses = vec!["clock-far".to_owned()];
-            judge(&history).violations.into_iter().map(|violation| violation.rule).collect::<Vec<_>>()
+            analyse(&history).violations.into_iter().map(|violation| violation.rule).collect::<Vec<_>>()
         };
         assert_eq!(rules(vec![given(), look(200, 201, true)]), [Rule::AfterEnd]);
         let back = vec![given(), look(110, 111, true), look(150, 151, false), look(152, 153, true)];
@@ -193,6 +193,6 @@ mod tests {
     #[test]
     fn a_run_without_an_observed_start_or_end_is_inconclusive() {
         let refused = event(&ClientAction::Schedule { key: 1, window: Window::Kept { end_us: 9 } }, 0, 5, refused());
-        assert_eq!(judge(&of_events([refused])).untried.len(), 1);
+        assert_eq!(analyse(&of_events([refused])).untried.len(), 1);
     }
 }

@@ -16,8 +16,11 @@ use crate::workload::keys::{Answer, CallKind, ClientAction, KEPT_OUT};
 use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Checker =
-    Checker { name: "keys", what: "API keys and permissions work until they are revoked, and never afterwards", judge };
+pub const CHECKER: Checker = Checker {
+    name: "keys",
+    what: "API keys and permissions work until they are revoked, and never afterwards",
+    analyse,
+};
 
 /// The observations about one API key and its service account's permission.
 #[derive(Default)]
@@ -42,7 +45,7 @@ struct Round<'a> {
 struct Call<'a> {
     event: &'a Event,
     secret: u32,
-    errand: CallKind,
+    call_kind: CallKind,
     is_let_in: bool,
 }
 
@@ -54,14 +57,14 @@ struct Seen {
     without_right: u64,
 }
 
-fn judge(history: &History) -> Findings {
-    let told = match history.told::<ClientAction>() {
-        Ok(told) => told,
+fn analyse(history: &History) -> Findings {
+    let events = match history.told::<ClientAction>() {
+        Ok(events) => events,
         Err(foreign) => return unreadable(&foreign),
     };
     let mut findings = Findings::default();
     let mut seen = Seen::default();
-    let keys = keys(&told);
+    let keys = keys(&events);
     for key in keys.values() {
         for call in &key.calls {
             seen.add(key, call);
@@ -82,9 +85,9 @@ fn judge(history: &History) -> Findings {
     findings
 }
 
-fn keys<'a>(told: &'a [TypedEvent<'a, ClientAction>]) -> BTreeMap<u64, Key<'a>> {
+fn keys<'a>(events: &'a [TypedEvent<'a, ClientAction>]) -> BTreeMap<u64, Key<'a>> {
     let mut keys: BTreeMap<u64, Key<'a>> = BTreeMap::new();
-    for TypedEvent { deed, answer, event } in told {
+    for TypedEvent { deed, answer, event } in events {
         let may_be = event.may_have_happened();
         match *deed {
             ClientAction::Create { key } | ClientAction::Rotate { key } => {
@@ -102,9 +105,9 @@ fn keys<'a>(told: &'a [TypedEvent<'a, ClientAction>]) -> BTreeMap<u64, Key<'a>> 
                 keys.entry(key).or_default().rounds.entry(round).or_default().taken.push(event);
             }
             ClientAction::Revoke { .. } | ClientAction::Give { .. } | ClientAction::Take { .. } => {}
-            ClientAction::Call { key, secret, errand } => {
+            ClientAction::Call { key, secret, call_kind } => {
                 let call = is_let_in(event, answer.as_ref());
-                let call = call.map(|is_let_in| Call { event, secret, errand, is_let_in });
+                let call = call.map(|is_let_in| Call { event, secret, call_kind, is_let_in });
                 keys.entry(key).or_default().calls.extend(call);
             }
         }
@@ -140,7 +143,7 @@ impl<'a> Key<'a> {
         if let Some(revoked) = self.revocation(call.secret).filter(is_before) {
             return Some(about(Rule::LetInAfterRevoke, &[revoked, call.event]));
         }
-        if !call.errand.needs_right() || self.rounds.values().any(|round| round.may_hold(call.event)) {
+        if !call.call_kind.needs_right() || self.rounds.values().any(|round| round.may_hold(call.event)) {
             return None;
         }
         let taken = self.rounds.values().rev().find_map(Round::first_taken);
@@ -157,7 +160,7 @@ impl<'a> Key<'a> {
         if call.is_let_in || may_be_revoked || made.completed_us >= call.event.invoked_us {
             return None;
         }
-        if !call.errand.needs_right() {
+        if !call.call_kind.needs_right() {
             return Some(about(Rule::KeptOut, &[made, call.event]));
         }
         let given = self.rounds.values().find_map(|round| round.surely_given(call.event))?;
@@ -245,14 +248,14 @@ mod tests {
         event(&ClientAction::Take { key: KEY, round }, invoked_us, invoked_us + 5, came)
     }
 
-    fn call(secret: u32, errand: CallKind, invoked_us: u64, is_let_in: bool) -> Event {
+    fn call(secret: u32, call_kind: CallKind, invoked_us: u64, is_let_in: bool) -> Event {
         let reason = "UNAUTHENTICATED".to_owned();
-        let came = match (errand, is_let_in) {
+        let came = match (call_kind, is_let_in) {
             (_, true) => ok(Answer::LetIn, 4),
             (CallKind::Write, false) => EventOutcome::Fail { reason, error: "no".to_owned() },
             (CallKind::Name | CallKind::Check, false) => ok(Answer::KeptOut(reason), 0),
         };
-        event(&ClientAction::Call { key: KEY, secret, errand }, invoked_us, invoked_us + 5, came)
+        event(&ClientAction::Call { key: KEY, secret, call_kind }, invoked_us, invoked_us + 5, came)
     }
 
     /// What is found where the key was made by 5 and its service has the right from 15 on.
@@ -261,17 +264,17 @@ mod tests {
     }
 
     fn judged(events: impl IntoIterator<Item = Event>) -> Vec<Rule> {
-        judge(&of_events(events)).violations.into_iter().map(|violation| violation.rule).collect()
+        analyse(&of_events(events)).violations.into_iter().map(|violation| violation.rule).collect()
     }
 
     #[test]
     fn a_key_is_valid_until_it_is_revoked() {
-        for errand in CallKind::ALL {
-            let sound = [call(1, errand, 20, true), revoke(0, 30, done()), call(1, errand, 40, false)];
-            assert_eq!(found(sound), [], "{errand:?}");
-            assert_eq!(found([revoke(0, 30, done()), call(1, errand, 36, true)]), [Rule::LetInAfterRevoke]);
-            assert_eq!(found([revoke(1, 30, done()), call(1, errand, 36, true)]), [Rule::LetInAfterRevoke]);
-            assert_eq!(found([call(1, errand, 20, false)]), [Rule::KeptOut], "{errand:?}");
+        for call_kind in CallKind::ALL {
+            let valid = [call(1, call_kind, 20, true), revoke(0, 30, done()), call(1, call_kind, 40, false)];
+            assert_eq!(found(valid), [], "{call_kind:?}");
+            assert_eq!(found([revoke(0, 30, done()), call(1, call_kind, 36, true)]), [Rule::LetInAfterRevoke]);
+            assert_eq!(found([revoke(1, 30, done()), call(1, call_kind, 36, true)]), [Rule::LetInAfterRevoke]);
+            assert_eq!(found([call(1, call_kind, 20, false)]), [Rule::KeptOut], "{call_kind:?}");
         }
     }
 
@@ -318,7 +321,7 @@ mod tests {
 
     #[test]
     fn a_run_with_too_little_coverage_is_inconclusive() {
-        let lacks = |events: Vec<Event>| judge(&of_events(events)).untried.len();
+        let lacks = |events: Vec<Event>| analyse(&of_events(events)).untried.len();
         assert_eq!(lacks(vec![create()]), 3);
         let both = vec![
             create(),

@@ -19,7 +19,7 @@ use crate::history::{Action, Answer, History, Key, Operation};
 use super::{Checker, Findings, Rule, Violation, wrong};
 
 /// The checker.
-pub const JUDGE: Checker = Checker { name: "order", what: "the operations on each grant are linearizable", judge };
+pub const CHECKER: Checker = Checker { name: "order", what: "the operations on each grant are linearizable", analyse };
 /// The search timeout per grant.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -34,7 +34,7 @@ pub struct Searched {
     pub keys: usize,
 }
 
-fn judge(history: &History) -> Findings {
+fn analyse(history: &History) -> Findings {
     let Searched { violations, undecided, keys } = check(history);
     let slow = |key: &Key| format!("the linearizability search for grant {key} timed out");
     let (doubts, facts) =
@@ -212,32 +212,32 @@ mod tests {
 
     #[test]
     fn only_checks_that_contain_no_other_are_searched() {
-        let told = [
+        let reported = [
             asked(Allow, 0, 9, 5),
             asked(Deny, 1, 4, 5),
             asked(Allow, 2, 8, 5),
             asked(Allow, 3, 9, 5),
             done(Action::Grant, 3, 4, 5),
         ];
-        let told: Vec<&Operation> = told.iter().collect();
-        let kept: Vec<i64> = register(&told).iter().map(|kept| kept.call_time).collect();
+        let reported: Vec<&Operation> = reported.iter().collect();
+        let kept: Vec<i64> = register(&reported).iter().map(|kept| kept.call_time).collect();
         assert_eq!(kept, [1, 2, 3, 3]);
     }
 
     #[test]
     fn hundreds_of_concurrent_checks_are_decided() {
-        let mut told = vec![grant(), unknown(Action::Revoke, 20, 30), unknown(Action::Revoke, 40, 50), revoke()];
-        told.extend((0..400).map(|at| asked(if at % 2 == 0 { Allow } else { Deny }, 41 + at % 7, 60 + at % 11, 6)));
-        assert!(is_linearizable(&told));
-        told.extend([asked(Deny, 61, 80, 7), asked(Allow, 81, 82, 6)]);
-        assert!(!is_linearizable(&told));
+        let mut reported = vec![grant(), unknown(Action::Revoke, 20, 30), unknown(Action::Revoke, 40, 50), revoke()];
+        reported.extend((0..400).map(|at| asked(if at % 2 == 0 { Allow } else { Deny }, 41 + at % 7, 60 + at % 11, 6)));
+        assert!(is_linearizable(&reported));
+        reported.extend([asked(Deny, 61, 80, 7), asked(Allow, 81, 82, 6)]);
+        assert!(!is_linearizable(&reported));
     }
 
     #[test]
     fn a_violation_shows_the_shortest_failing_prefix() {
         let later = asked(Deny, 90, 91, 9);
         let searched = check(&history([grant(), revoke(), asked(Allow, 61, 62, 6), later]));
-        let shown = &searched.violations[0].operations;
-        assert_eq!(shown.iter().map(|operation| operation.invoked_us).collect::<Vec<_>>(), [0, 50, 61]);
+        let observed = &searched.violations[0].operations;
+        assert_eq!(observed.iter().map(|operation| operation.invoked_us).collect::<Vec<_>>(), [0, 50, 61]);
     }
 }

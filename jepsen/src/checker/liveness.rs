@@ -11,10 +11,10 @@ use crate::history::{Action, Call, FaultStart, History, Phase};
 use crate::nemesis::Nemesis;
 
 /// The checker.
-pub const JUDGE: Checker = Checker {
+pub const CHECKER: Checker = Checker {
     name: "liveness",
     what: "a connected majority acknowledges a revocation at least every 8 s",
-    judge: check,
+    analyse: check,
 };
 
 /// Covers an election, a lease and the transmission of a large entry.

@@ -15,8 +15,8 @@ use crate::workload::new_enemy::{ClientAction, Freshness, Who};
 use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Checker =
-    Checker { name: "new-enemy", what: "new content is never authorized by an older policy", judge };
+pub const CHECKER: Checker =
+    Checker { name: "new-enemy", what: "new content is never authorized by an older policy", analyse };
 
 /// The observations about one piece of content.
 #[derive(Default)]
@@ -29,36 +29,36 @@ struct Content<'a> {
     settled: Option<&'a Event>,
 }
 
-fn judge(history: &History) -> Findings {
-    let told = match history.told::<ClientAction>() {
-        Ok(told) => told,
+fn analyse(history: &History) -> Findings {
+    let events = match history.told::<ClientAction>() {
+        Ok(events) => events,
         Err(foreign) => return unreadable(&foreign),
     };
-    let contents = contents(&told);
+    let contents = contents(&events);
     let mut findings = Findings::default();
-    let (mut refused, mut shown) = (0_u64, 0_u64);
-    for (asked, allowed) in told.iter().filter_map(|told| Some((told, told.answer??))) {
+    let (mut refused, mut observed) = (0_u64, 0_u64);
+    for (asked, allowed) in events.iter().filter_map(|events| Some((events, events.answer??))) {
         let ClientAction::Look { key, who, freshness } = asked.deed else { continue };
         let Some(content) = contents.get(&key) else { continue };
         match who {
             Who::Enemy if allowed => findings.violations.extend(content.wrong_about_allow(asked.event)),
             Who::Enemy => refused += u64::from(content.is_settled_before(asked.event)),
-            Who::Friend if allowed => shown += 1,
+            Who::Friend if allowed => observed += 1,
             Who::Friend => findings.violations.extend(content.wrong_about_denial(asked.event, freshness)),
         }
     }
-    if refused == 0 || shown == 0 {
+    if refused == 0 || observed == 0 {
         findings.untried.push("new content was not checked for both a removed user and a remaining user".to_owned());
     }
     findings.facts.push(format!(
-        "new content was denied to removed users {refused} times, and allowed to remaining users {shown} times"
+        "new content was denied to removed users {refused} times, and allowed to remaining users {observed} times"
     ));
     findings
 }
 
-fn contents<'a>(told: &[TypedEvent<'a, ClientAction>]) -> BTreeMap<u64, Content<'a>> {
+fn contents<'a>(events: &[TypedEvent<'a, ClientAction>]) -> BTreeMap<u64, Content<'a>> {
     let mut contents: BTreeMap<u64, Content<'_>> = BTreeMap::new();
-    for TypedEvent { deed, event, .. } in told {
+    for TypedEvent { deed, event, .. } in events {
         let first = |known: &mut Option<&'a Event>| {
             if event.is_ok() && known.is_none_or(|known| event.completed_us < known.completed_us) {
                 *known = Some(event);
@@ -122,20 +122,20 @@ mod tests {
     }
 
     fn found(events: Vec<Event>) -> Vec<Rule> {
-        judge(&of_events(events)).violations.into_iter().map(|violation| violation.rule).collect()
+        analyse(&of_events(events)).violations.into_iter().map(|violation| violation.rule).collect()
     }
 
     #[test]
     fn the_old_policy_never_shows_new_content() {
-        let sound = vec![
+        let valid = vec![
             removed(),
             put(),
             look(Who::Enemy, Freshness::Fresh, 31, false),
             look(Who::Friend, Freshness::Fresh, 31, true),
             look(Who::Friend, Freshness::Any, 32, false),
         ];
-        assert_eq!(found(sound.clone()), []);
-        let judged = judge(&of_events(sound));
+        assert_eq!(found(valid.clone()), []);
+        let judged = analyse(&of_events(valid));
         assert_eq!(judged.untried, Vec::<String>::new());
         for freshness in [Freshness::Fresh, Freshness::AsContent, Freshness::Any] {
             assert_eq!(found(vec![removed(), put(), look(Who::Enemy, freshness, 31, true)]), [Rule::NewEnemy]);
@@ -179,6 +179,6 @@ mod tests {
 
     #[test]
     fn a_run_without_checks_is_inconclusive() {
-        assert_eq!(judge(&of_events([])).untried.len(), 1);
+        assert_eq!(analyse(&of_events([])).untried.len(), 1);
     }
 }

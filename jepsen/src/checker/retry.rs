@@ -12,8 +12,8 @@ use crate::workload::retry::{Answer, ClientAction};
 use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Checker =
-    Checker { name: "retry", what: "a request is applied at most once per idempotency key", judge };
+pub const CHECKER: Checker =
+    Checker { name: "retry", what: "a request is applied at most once per idempotency key", analyse };
 
 /// The error reason for a key that was already used for a different request.
 const REUSED: &str = "IDEMPOTENCY_KEY_REUSED";
@@ -40,13 +40,13 @@ enum Said {
     Refused { reason: String },
 }
 
-fn judge(history: &History) -> Findings {
-    let told = match history.told::<ClientAction>() {
-        Ok(told) => told,
+fn analyse(history: &History) -> Findings {
+    let events = match history.told::<ClientAction>() {
+        Ok(events) => events,
         Err(foreign) => return unreadable(&foreign),
     };
     let finally_us = history.phases.get(&Phase::FinalReads).copied().unwrap_or(u64::MAX);
-    let requests = requests(&told, finally_us);
+    let requests = requests(&events, finally_us);
     let mut findings = Findings::default();
     let (mut repeated, mut open) = (0, 0);
     for request in requests.values() {
@@ -65,9 +65,9 @@ fn judge(history: &History) -> Findings {
     findings
 }
 
-fn requests<'a>(told: &'a [TypedEvent<'a, ClientAction>], finally_us: u64) -> BTreeMap<u64, Request<'a>> {
+fn requests<'a>(events: &'a [TypedEvent<'a, ClientAction>], finally_us: u64) -> BTreeMap<u64, Request<'a>> {
     let mut requests: BTreeMap<u64, Request<'a>> = BTreeMap::new();
-    for TypedEvent { deed, answer, event } in told {
+    for TypedEvent { deed, answer, event } in events {
         match (deed, answer) {
             (ClientAction::Make { key, .. }, _) => {
                 let request = requests.entry(*key).or_default();
@@ -98,8 +98,8 @@ fn said(event: &Event, answer: Option<&Answer>) -> Option<Said> {
 
 impl<'a> Request<'a> {
     fn answers_differ(&self) -> Option<Violation> {
-        let (first, said) = self.answered.first()?;
-        let (other, _) = self.answered.iter().find(|(_, other)| other != said)?;
+        let (first, answer) = self.answered.first()?;
+        let (other, _) = self.answered.iter().find(|(_, other)| other != answer)?;
         Some(about(Rule::AnswerChanged, &[first, other]))
     }
 
@@ -123,8 +123,8 @@ impl<'a> Request<'a> {
 
     /// Returns whether the different request claimed the key first, in which case any grant belongs to that request.
     fn came_too_late(&self) -> bool {
-        let is_reuse = |said: &Said| matches!(said, Said::Refused { reason } if reason == REUSED);
-        self.answered.first().is_some_and(|(_, said)| is_reuse(said))
+        let is_reuse = |answer: &Said| matches!(answer, Said::Refused { reason } if reason == REUSED);
+        self.answered.first().is_some_and(|(_, answer)| is_reuse(answer))
             && self.misused.iter().any(|misuse| misuse.may_have_happened())
     }
 
@@ -174,7 +174,7 @@ mod tests {
     fn found(events: Vec<Event>) -> Vec<Rule> {
         let mut history = of_events(events);
         history.phases.insert(Phase::FinalReads, 90);
-        judge(&history).violations.into_iter().map(|violation| violation.rule).collect()
+        analyse(&history).violations.into_iter().map(|violation| violation.rule).collect()
     }
 
     #[test]

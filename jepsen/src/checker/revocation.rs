@@ -10,8 +10,8 @@ use crate::history::{Action, Answer, History, Operation};
 use super::{Checker, Findings, Rule, Violation, wrong};
 
 /// The checker.
-pub const JUDGE: Checker =
-    Checker { name: "revocation", what: "no allow once a revocation has returned or was seen", judge };
+pub const CHECKER: Checker =
+    Checker { name: "revocation", what: "no allow once a revocation has returned or was seen", analyse };
 
 /// How close the history came to a violation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct Margin {
     pub smallest_us: Option<u64>,
 }
 
-fn judge(history: &History) -> Findings {
+fn analyse(history: &History) -> Findings {
     let (violations, Margin { smallest_us: margin_us }) = check(history);
     let margin = match margin_us {
         Some(margin_us) => format!("{margin_us} us from the start of an allowed check to the return of its revocation"),
@@ -146,16 +146,16 @@ mod tests {
     fn an_allow_after_the_revocation_returned_is_found() {
         assert_eq!(found(&[grant(), revoke(), asked(Allow, 61, 62, 6)]), [Rule::AllowAfterRevoke]);
         let history = history([grant(), revoke(), asked(Allow, 61, 62, 6)]);
-        let shown = &check(&history).0[0].operations;
-        assert_eq!((shown[0].action, shown[1].invoked_us), (Action::Revoke, 61));
+        let observed = &check(&history).0[0].operations;
+        assert_eq!((observed[0].action, observed[1].invoked_us), (Action::Revoke, 61));
     }
 
     #[test]
     fn the_largest_staleness_is_reported() {
         let stale = [grant(), revoke(), asked(Allow, 61, 62, 6), asked(Allow, 160, 162, 6)];
-        let facts = judge(&history(stale)).facts;
+        let facts = analyse(&history(stale)).facts;
         assert!(facts[1].starts_with("largest staleness: 100 us") && facts[1].ends_with("2 in all"), "{facts:?}");
-        assert_eq!(judge(&history([grant(), revoke()])).facts.len(), 1);
+        assert_eq!(analyse(&history([grant(), revoke()])).facts.len(), 1);
     }
 
     #[test]

@@ -12,8 +12,8 @@ use crate::workload::watch::{Answer, ClientAction, is_final};
 use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
 /// The checker.
-pub const JUDGE: Checker =
-    Checker { name: "watch", what: "watches deliver every change once, in order, and identically", judge };
+pub const CHECKER: Checker =
+    Checker { name: "watch", what: "watches deliver every change once, in order, and identically", analyse };
 
 /// A message that a watcher received.
 struct Message<'a> {
@@ -26,13 +26,13 @@ struct Message<'a> {
 /// The changes that were written or delivered at each revision.
 type Commits<'a> = BTreeMap<u64, (&'a Event, &'a [String])>;
 
-fn judge(history: &History) -> Findings {
-    let told = match history.told::<ClientAction>() {
-        Ok(told) => told,
+fn analyse(history: &History) -> Findings {
+    let events = match history.told::<ClientAction>() {
+        Ok(events) => events,
         Err(foreign) => return unreadable(&foreign),
     };
-    let watchers = watchers(&told);
-    let mut commits = acknowledged(&told);
+    let watchers = watchers(&events);
+    let mut commits = acknowledged(&events);
     let acknowledged = commits.len();
     let last = commits.last_key_value().map_or(0, |(revision, _)| *revision);
     let mut findings = Findings::default();
@@ -45,7 +45,7 @@ fn judge(history: &History) -> Findings {
                 findings.violations.extend(differs);
             } else {
                 commits.insert(message.revision, (message.event, changes));
-                findings.violations.extend(never_written(&told, message, changes));
+                findings.violations.extend(never_written(&events, message, changes));
             }
         }
     }
@@ -68,9 +68,9 @@ fn judge(history: &History) -> Findings {
     findings
 }
 
-fn watchers<'a>(told: &'a [TypedEvent<'a, ClientAction>]) -> BTreeMap<u32, Vec<Message<'a>>> {
+fn watchers<'a>(events: &'a [TypedEvent<'a, ClientAction>]) -> BTreeMap<u32, Vec<Message<'a>>> {
     let mut watchers: BTreeMap<u32, Vec<Message<'a>>> = BTreeMap::new();
-    for TypedEvent { deed, answer, event } in told {
+    for TypedEvent { deed, answer, event } in events {
         if let (ClientAction::Watch, Some(answer), Some(revision)) = (deed, answer, event.revision()) {
             let changes = match answer {
                 Answer::Changed(changes) => Some(changes.as_slice()),
@@ -82,9 +82,11 @@ fn watchers<'a>(told: &'a [TypedEvent<'a, ClientAction>]) -> BTreeMap<u32, Vec<M
     watchers
 }
 
-fn acknowledged<'a>(told: &'a [TypedEvent<'a, ClientAction>]) -> Commits<'a> {
-    let done = told.iter().filter_map(|told| match &told.deed {
-        ClientAction::Change(changes) => Some((told.event.revision()?, (told.event, changes.as_slice()))),
+fn acknowledged<'a>(commits_events: &'a [TypedEvent<'a, ClientAction>]) -> Commits<'a> {
+    let done = commits_events.iter().filter_map(|commits_events| match &commits_events.deed {
+        ClientAction::Change(changes) => {
+            Some((commits_events.event.revision()?, (commits_events.event, changes.as_slice())))
+        }
         ClientAction::Watch => None,
     });
     done.collect()
@@ -101,16 +103,16 @@ fn out_of_order(messages: &[Message<'_>]) -> Option<Violation> {
 
 /// Reports a message that matches no possible write.
 fn never_written(
-    told: &[TypedEvent<'_, ClientAction>],
+    events: &[TypedEvent<'_, ClientAction>],
     message: &Message<'_>,
     changes: &[String],
 ) -> Option<Violation> {
-    let is_it = |told: &TypedEvent<'_, ClientAction>| match &told.deed {
-        ClientAction::Change(done) => done == changes && !told.event.is_ok() && told.event.may_have_happened(),
+    let is_it = |events: &TypedEvent<'_, ClientAction>| match &events.deed {
+        ClientAction::Change(done) => done == changes && !events.event.is_ok() && events.event.may_have_happened(),
         ClientAction::Watch => false,
     };
     let violation = about(Rule::NeverWritten, &[message.event]);
-    (!told.iter().any(is_it)).then_some(violation)
+    (!events.iter().any(is_it)).then_some(violation)
 }
 
 /// Finds a commit that a watcher missed between its first and last message.
@@ -119,10 +121,10 @@ fn gaps(messages: &[Message<'_>], commits: &Commits<'_>) -> Option<Violation> {
     if first.revision >= last.revision {
         return None;
     }
-    let told: BTreeSet<u64> =
+    let reported: BTreeSet<u64> =
         messages.iter().filter(|message| message.changes.is_some()).map(|message| message.revision).collect();
     let mut between = commits.range(first.revision + 1..=last.revision);
-    let (revision, (done, _)) = between.find(|(revision, _)| !told.contains(revision))?;
+    let (revision, (done, _)) = between.find(|(revision, _)| !reported.contains(revision))?;
     let next = messages.iter().find(|message| message.revision >= *revision).unwrap_or(last);
     Some(about(Rule::WatchGap, &[done, next.event]))
 }
@@ -159,7 +161,7 @@ mod tests {
     }
 
     fn found(events: Vec<Event>) -> Vec<Rule> {
-        judge(&of_events(events)).violations.into_iter().map(|violation| violation.rule).collect()
+        analyse(&of_events(events)).violations.into_iter().map(|violation| violation.rule).collect()
     }
 
     fn sound() -> Vec<Event> {
@@ -178,7 +180,7 @@ mod tests {
     #[test]
     fn everything_once_in_order_passes() {
         assert_eq!(found(sound()), []);
-        assert_eq!(judge(&of_events(sound())).untried, Vec::<String>::new());
+        assert_eq!(analyse(&of_events(sound())).untried, Vec::<String>::new());
     }
 
     #[test]
@@ -228,6 +230,6 @@ mod tests {
         let mut short = sound();
         let last = crate::workload::watch::last_watcher(1);
         short.extend([tell(last, 1, 20, 2, &[]), tell(last, 1, 21, 3, &["a", "b"])]);
-        assert_eq!(judge(&of_events(short)).doubts.len(), 1);
+        assert_eq!(analyse(&of_events(short)).doubts.len(), 1);
     }
 }

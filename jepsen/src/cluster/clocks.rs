@@ -160,10 +160,10 @@ pub(super) fn try_clocks(which: Which, mark: Mark, folder: &Path) -> anyhow::Res
         clocks.jump(0, by_s)?;
         let mut date = Command::new("date");
         date.arg("+%s").env("LD_PRELOAD", clocks.library()).envs(clocks.variables(0)).env(VARIABLE, mark.to_string());
-        let told = date.stdin(Stdio::null()).output()?;
-        let told: f64 =
-            String::from_utf8_lossy(&told.stdout).trim().parse().context("`date` did not print a number")?;
-        let off_s = told - wall().as_secs_f64();
+        let output = date.stdin(Stdio::null()).output()?;
+        let output: f64 =
+            String::from_utf8_lossy(&output.stdout).trim().parse().context("`date` did not print a number")?;
+        let off_s = output - wall().as_secs_f64();
         ensure!((off_s - by_s).abs() < PROBE_ERROR_S, "a clock shifted by {by_s} s is off by {off_s} s");
     }
     Ok(fs::remove_dir_all(&clocks.folder)?)

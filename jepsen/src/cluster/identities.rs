@@ -99,8 +99,8 @@ impl Cluster {
         command.args(["--endpoint", &self.node(1).client_address(), "--ca-file"]);
         command.arg(self.data_dir(1).join("tls/ca.crt")).args(["cluster", "init", "--admin", ADMIN]);
         let output = command.stdin(Stdio::null()).output()?;
-        let (key, said) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        ensure!(output.status.success(), "`cluster init` exited with {}: {}", output.status, said.trim());
+        let (key, printed) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        ensure!(output.status.success(), "`cluster init` exited with {}: {}", output.status, printed.trim());
         self.identities.credential = Some(Credential::new(key.trim()));
         Ok(())
     }

@@ -27,7 +27,7 @@ pub(super) struct Node {
     log_path: PathBuf,
     process: Option<Child>,
     /// Whether its process was asked to shut down.
-    told_to_stop: bool,
+    stop_requested: bool,
     /// The reason why it was retired, if it was.
     pub(super) retired: Arc<OnceLock<String>>,
     /// The byte ranges of its log in which errors are expected. The last may be open-ended.
@@ -40,8 +40,8 @@ const NOT_YET: u64 = u64::MAX;
 impl Node {
     pub(super) fn new(id: u64, host: String, binary: &Path, data_dir: PathBuf, folder: &Path) -> Self {
         let (log_path, binary) = (folder.join(format!("node-{id}.log")), binary.to_path_buf());
-        let (process, told_to_stop, retired, excused) = (None, false, Arc::default(), Vec::new());
-        Self { id, data_dir, host, binary, log_path, process, told_to_stop, retired, excused }
+        let (process, stop_requested, retired, excused) = (None, false, Arc::default(), Vec::new());
+        Self { id, data_dir, host, binary, log_path, process, stop_requested, retired, excused }
     }
 
     pub(super) fn client_address(&self) -> String {
@@ -58,7 +58,7 @@ impl Node {
 
     /// Returns whether its process was asked to shut down and has not exited yet.
     pub(super) fn is_stopping(&self) -> bool {
-        self.runs() && self.told_to_stop
+        self.runs() && self.stop_requested
     }
 
     /// Starts the process, using the namespace prefix `place` if given, and returns its process ID. Does not wait for
@@ -90,14 +90,14 @@ impl Node {
         let process = command.spawn().with_context(|| format!("node {} cannot be started", self.id))?;
         let pid = process.id();
         self.process = Some(process);
-        self.told_to_stop = false;
+        self.stop_requested = false;
         Ok(pid)
     }
 
     /// Requests a graceful shutdown.
     pub(super) fn terminate(&mut self) -> anyhow::Result<()> {
         self.signal(Signal::SIGTERM)?;
-        self.told_to_stop = true;
+        self.stop_requested = true;
         Ok(())
     }
 
@@ -113,7 +113,7 @@ impl Node {
         self.process = None;
         // A process that has just started has no signal handler yet, so SIGTERM kills it.
         let in_order = status.success() || status.signal() == Some(Signal::SIGTERM as i32);
-        if self.told_to_stop && in_order {
+        if self.stop_requested && in_order {
             return Ok(None);
         }
         // While errors are expected, the node may exit if it logs the cause. Death by a signal is never expected.

@@ -39,7 +39,7 @@ pub struct Impairment {
 #[derive(Debug)]
 struct Rules {
     ways: BTreeMap<(u64, u64), Impairment>,
-    dice: StdRng,
+    rng: StdRng,
 }
 
 /// The switch. Its threads end with the process.
@@ -49,12 +49,12 @@ pub(super) struct Switch(Arc<Mutex<Rules>>);
 impl Switch {
     /// Creates a switch with no nodes.
     pub(super) fn new() -> Self {
-        Self(Arc::new(Mutex::new(Rules { ways: BTreeMap::new(), dice: StdRng::seed_from_u64(0) })))
+        Self(Arc::new(Mutex::new(Rules { ways: BTreeMap::new(), rng: StdRng::seed_from_u64(0) })))
     }
 
     /// Applies these impairments to exactly these links, using this random seed.
     pub(super) fn slow(&self, ways: BTreeMap<(u64, u64), Impairment>, seed: u64) {
-        *self.0.lock().expect(UNBROKEN) = Rules { ways, dice: StdRng::seed_from_u64(seed) };
+        *self.0.lock().expect(UNBROKEN) = Rules { ways, rng: StdRng::seed_from_u64(seed) };
     }
 
     /// Connects a node's device to its device on the bridge.
@@ -101,9 +101,9 @@ fn late(rules: &Mutex<Rules>, node: u64, frame: &[u8], last: &mut BTreeMap<u64, 
     let mut rules = rules.lock().expect(UNBROKEN);
     let slowness = *rules.ways.get(&(node, listener))?;
     let now = Instant::now();
-    let dice = &mut rules.dice;
-    let delay_ms = slowness.delay_ms + dice.random_range(0..=slowness.jitter_ms);
-    let due = if dice.random_range(0..100) < slowness.overtake_percent {
+    let rng = &mut rules.rng;
+    let delay_ms = slowness.delay_ms + rng.random_range(0..=slowness.jitter_ms);
+    let due = if rng.random_range(0..100) < slowness.overtake_percent {
         now
     } else {
         // Jitter alone never reorders frames.
@@ -111,7 +111,7 @@ fn late(rules: &Mutex<Rules>, node: u64, frame: &[u8], last: &mut BTreeMap<u64, 
         last.insert(listener, due);
         due
     };
-    let twice = dice.random_range(0..100) < slowness.twice_percent;
+    let twice = rng.random_range(0..100) < slowness.twice_percent;
     Some(if twice { vec![due, due] } else { vec![due] })
 }
 
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn only_configured_links_are_delayed_and_jitter_does_not_reorder() {
         let slow = Impairment { delay_ms: 50, jitter_ms: 40, overtake_percent: 0, twice_percent: 100 };
-        let rules = Rules { ways: BTreeMap::from([((1, 2), slow)]), dice: StdRng::seed_from_u64(7) };
+        let rules = Rules { ways: BTreeMap::from([((1, 2), slow)]), rng: StdRng::seed_from_u64(7) };
         let (rules, mut last) = (Mutex::new(rules), BTreeMap::new());
         assert_eq!(late(&rules, 1, &frame(3), &mut last), None);
         assert_eq!(late(&rules, 2, &frame(1), &mut last), None);
@@ -198,7 +198,7 @@ mod tests {
     #[test]
     fn undelayed_frames_overtake_delayed_ones() {
         let slow = Impairment { delay_ms: 1_000, jitter_ms: 0, overtake_percent: 50, twice_percent: 0 };
-        let rules = Rules { ways: BTreeMap::from([((1, 2), slow)]), dice: StdRng::seed_from_u64(7) };
+        let rules = Rules { ways: BTreeMap::from([((1, 2), slow)]), rng: StdRng::seed_from_u64(7) };
         let (rules, mut last) = (Mutex::new(rules), BTreeMap::new());
         let soon = Instant::now() + Duration::from_millis(900);
         let early = (0..100).filter(|_| late(&rules, 1, &frame(2), &mut last).unwrap()[0] < soon).count();

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use portcullis_jepsen::run::read;
-use portcullis_jepsen::verdict::judge;
+use portcullis_jepsen::verdict::analyse;
 
 use super::tell;
 
@@ -16,5 +16,5 @@ pub(crate) struct Flags {
 }
 
 pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
-    Ok(tell(&judge(&read(&flags.history)?)))
+    Ok(tell(&analyse(&read(&flags.history)?)))
 }

@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use portcullis_jepsen::mutants::VARIABLE;
 use portcullis_jepsen::run::VERDICT;
 use portcullis_jepsen::schedule::Nemesis;
-use portcullis_jepsen::verdict::Judgement;
+use portcullis_jepsen::verdict::Assessment;
 
 /// The parameters of the run.
 pub(super) struct Child<'a> {
@@ -25,7 +25,7 @@ pub(super) struct Child<'a> {
 
 impl Child<'_> {
     /// Executes the run and returns its verdict.
-    pub(super) fn run(&self) -> anyhow::Result<Judgement> {
+    pub(super) fn run(&self) -> anyhow::Result<Assessment> {
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("run").args([
             "--workload",
@@ -38,14 +38,14 @@ impl Child<'_> {
         command.args(["--time", &self.time.as_secs().to_string(), "--nemesis", &names(self.nemeses)]);
         command.arg("--binary").arg(self.binary).arg("--dir").arg(self.folder);
         match self.broken {
-            Some(told) => command.env(VARIABLE, told),
+            Some(setting) => command.env(VARIABLE, setting),
             None => command.env_remove(VARIABLE),
         };
         let output = command.stdin(Stdio::null()).output()?;
         let verdict = self.folder.join(VERDICT);
         if !verdict.is_file() {
-            let said = String::from_utf8_lossy(&output.stderr);
-            bail!("the run in `{}` did not finish: {}", self.folder.display(), said.trim());
+            let printed = String::from_utf8_lossy(&output.stderr);
+            bail!("the run in `{}` did not finish: {}", self.folder.display(), printed.trim());
         }
         let text = std::fs::read_to_string(&verdict)?;
         serde_json::from_str(&text).with_context(|| format!("`{}` is not a valid verdict", verdict.display()))

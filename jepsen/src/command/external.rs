@@ -73,7 +73,7 @@ pub(super) fn run(flags: &run::Flags, elsewhere: &Flags) -> anyhow::Result<ExitC
         folder: flags.dir.canonicalize()?,
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let judgement = runtime.block_on(run_plan(&plan, &system))?;
+    let assessment = runtime.block_on(run_plan(&plan, &system))?;
     output::line(plan.folder.join(REPORT).display());
-    Ok(tell(&judgement))
+    Ok(tell(&assessment))
 }

@@ -23,14 +23,14 @@ pub(crate) fn run() {
         line(format_args!("  {:<12} {}", mutant.name, mutant.what));
     }
     line("judges");
-    let mut told = BTreeSet::new();
-    for judge in workload::ALL
+    let mut reported = BTreeSet::new();
+    for checker in workload::ALL
         .iter()
-        .flat_map(|kind| kind.judges)
-        .chain([&agreement::JUDGE, &portcullis_jepsen::checker::liveness::JUDGE])
+        .flat_map(|kind| kind.checkers)
+        .chain([&agreement::CHECKER, &portcullis_jepsen::checker::liveness::CHECKER])
     {
-        if told.insert(judge.name) {
-            line(format_args!("  {:<12} {}", judge.name, judge.what));
+        if reported.insert(checker.name) {
+            line(format_args!("  {:<12} {}", checker.name, checker.what));
         }
     }
     line("failpoints at which a node can be stopped, held or (with !) made to fail");

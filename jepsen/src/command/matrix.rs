@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use portcullis_jepsen::cluster::{binary, make_folder};
 use portcullis_jepsen::schedule::Nemesis;
-use portcullis_jepsen::verdict::{Judgement, Verdict};
+use portcullis_jepsen::verdict::{Assessment, Verdict};
 use portcullis_jepsen::workload;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -93,12 +93,12 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
         let (binary, folder): (&Path, &Path) = (&binary, &folder);
         let child = Child { workload, nodes, nemeses, seed, time, binary, folder, broken: None };
         let began = Instant::now();
-        let judgement = child.run()?;
+        let assessment = child.run()?;
         spent += began.elapsed() * u32::try_from(nodes)?;
-        let row = row(&child, &judgement);
+        let row = row(&child, &assessment);
         line(&row);
         writeln!(table, "{row}")?;
-        worst = worse(worst, judgement.verdict);
+        worst = worse(worst, assessment.verdict);
         std::fs::write(flags.dir.join(TABLE), &table)?;
     }
     line(format_args!("{} runs, {:.2} node-hours", pairs.len(), spent.as_secs_f64() / 3_600.0));
@@ -124,9 +124,9 @@ fn pairs(only: &[String]) -> Vec<(&'static str, Vec<Nemesis>)> {
     pairs
 }
 
-fn row(child: &Child<'_>, judgement: &Judgement) -> String {
+fn row(child: &Child<'_>, assessment: &Assessment) -> String {
     let Child { workload, nodes, nemeses, seed, time, .. } = child;
-    let Judgement { verdict, coverage, margin_us, .. } = judgement;
+    let Assessment { verdict, coverage, margin_us, .. } = assessment;
     let margin = margin_us.map_or_else(|| "none".to_owned(), |margin| margin.to_string());
     let (nemeses, seconds) = (names(nemeses), time.as_secs());
     let counts = format!("{} | {} | {}", coverage.revoked + coverage.written, coverage.faults, coverage.met_leader);

@@ -96,10 +96,10 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
 /// Repeats runs or scenarios until the mutant is detected or the attempts are used up.
 fn hunt(flags: &Flags, binary: &Path, mutant: &Mutant) -> anyhow::Result<Option<Noticed>> {
     let began = Instant::now();
-    let told = (!flags.sound).then(|| mutant.told());
+    let setting = (!flags.sound).then(|| mutant.told());
     let found = match mutant.hunt {
-        Detection::Runs(runs) => in_runs(flags, binary, (mutant, runs), told.as_deref())?,
-        Detection::Scene(scene) => in_scene(flags, binary, (mutant, scene), told.as_deref())?,
+        Detection::Runs(runs) => in_runs(flags, binary, (mutant, runs), setting.as_deref())?,
+        Detection::Scene(scene) => in_scene(flags, binary, (mutant, scene), setting.as_deref())?,
     };
     Ok(found.map(|(runs, what)| Noticed { runs, took: began.elapsed(), what }))
 }
@@ -122,8 +122,8 @@ fn in_runs(
             folder: &folder,
             broken: told,
         };
-        let judgement = child.run()?;
-        if let Some(violation) = noticed(&judgement.violations) {
+        let assessment = child.run()?;
+        if let Some(violation) = noticed(&assessment.violations) {
             return Ok(Some((run, violation.rule.to_string())));
         }
     }
@@ -135,27 +135,27 @@ fn in_scene(
     flags: &Flags,
     binary: &Path,
     (mutant, scene): (&Mutant, Scenario),
-    told: Option<&str>,
+    setting: Option<&str>,
 ) -> anyhow::Result<Option<(u64, String)>> {
     for run in 1..=flags.runs {
         let folder = flags.dir.join(format!("{}-{}-{run}", mutant.name, scene.name()));
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["mutants", "--scene", scene.name(), "--binary"]).arg(binary).arg("--dir").arg(&folder);
         command.envs(scene.environment().iter().copied());
-        match told {
-            Some(told) => command.env(VARIABLE, told),
+        match setting {
+            Some(setting) => command.env(VARIABLE, setting),
             None => command.env_remove(VARIABLE),
         };
         let output = command.stdin(Stdio::null()).output()?;
-        let (said, failed) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let (printed, failed) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         anyhow::ensure!(
             output.status.success(),
             "the scenario for `{}` did not finish: {}",
             mutant.name,
             failed.trim()
         );
-        std::fs::write(folder.join(SCENE), &*said)?;
-        if let Some(wrong) = said.lines().find_map(|line| line.strip_prefix(WRONG)) {
+        std::fs::write(folder.join(SCENE), &*printed)?;
+        if let Some(wrong) = printed.lines().find_map(|line| line.strip_prefix(WRONG)) {
             return Ok(Some((run, wrong.to_owned())));
         }
     }

@@ -15,7 +15,7 @@ pub(crate) struct Flags {
 }
 
 pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
-    let judgement = conclude(&flags.dir)?;
+    let assessment = conclude(&flags.dir)?;
     output::line(flags.dir.join(REPORT).display());
-    Ok(tell(&judgement))
+    Ok(tell(&assessment))
 }

@@ -171,9 +171,9 @@ async fn until_stopped(plan: &Plan, network: Network) -> anyhow::Result<ExitCode
     let mut terminate = signal(SignalKind::terminate())?;
     tokio::select! {
         ended = run_plan(plan, network) => {
-            let judgement = ended.with_context(|| format!("the logs of the nodes are in `{}`", plan.folder.display()))?;
+            let assessment = ended.with_context(|| format!("the logs of the nodes are in `{}`", plan.folder.display()))?;
             output::line(plan.folder.join(REPORT).display());
-            Ok(tell(&judgement))
+            Ok(tell(&assessment))
         }
         interrupted = tokio::signal::ctrl_c() => {
             interrupted?;

@@ -192,13 +192,13 @@ mod tests {
             event(&Ask::Read, EventOutcome::Ok { answer: json!(7), revision: 6 }),
             event(&Ask::Read, EventOutcome::Unknown { error: "no answer".to_owned() }),
         ];
-        let told = history.told::<Ask>().unwrap();
+        let events = history.told::<Ask>().unwrap();
         assert_eq!(
-            told.iter().map(|told| &told.deed).collect::<Vec<_>>(),
+            events.iter().map(|events| &events.deed).collect::<Vec<_>>(),
             [&Ask::Put { key: 9 }, &Ask::Read, &Ask::Read]
         );
-        assert_eq!(told.iter().map(|told| told.answer).collect::<Vec<_>>(), [Some(None), Some(Some(7)), None]);
-        assert_eq!((told[1].event.until_us(), told[2].event.until_us()), (4, u64::MAX));
+        assert_eq!(events.iter().map(|events| events.answer).collect::<Vec<_>>(), [Some(None), Some(Some(7)), None]);
+        assert_eq!((events[1].event.until_us(), events[2].event.until_us()), (4, u64::MAX));
         history.events[0].f = "dance".to_owned();
         assert!(history.told::<Ask>().is_err());
     }

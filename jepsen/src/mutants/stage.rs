@@ -108,7 +108,8 @@ impl Stage {
     pub async fn until_leased(&self, node: u64, client: &Client) -> anyhow::Result<()> {
         wait::until_true("the lease of a node", PATIENCE, async || {
             let Ok(status) = client.status(v1::StatusRequest {}).await else { return Ok(false) };
-            let own = status.nodes.iter().find(|told| told.id == node).and_then(|told| told.lease.as_ref());
+            let own =
+                status.nodes.iter().find(|reported| reported.id == node).and_then(|reported| reported.lease.as_ref());
             Ok(own.is_some_and(|lease| lease.held))
         })
         .await

@@ -56,17 +56,17 @@ impl Kind for Aimed {
         (4_000, 5_000)
     }
 
-    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        let (whom, points) = if whom == Target::Leader { (whom, OF_LEADER) } else { (Target::Holder, OF_HOLDER) };
-        let point = *points.choose(dice).expect("INVARIANT: there are points");
-        Arc::new(At(whom, point, Outage::draw(dice)))
+    fn draw(&self, target: Target, _simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
+        let (target, points) = if target == Target::Leader { (target, OF_LEADER) } else { (Target::Holder, OF_HOLDER) };
+        let point = *points.choose(rng).expect("INVARIANT: there are points");
+        Arc::new(At(target, point, Outage::draw(rng)))
     }
 }
 
 impl Fault for At {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
-        let Self(whom, point, outage) = *self;
-        let act = Ambush { node: chooser.one(whom), point, outage, stage: Stage::Missed };
+        let Self(target, point, outage) = *self;
+        let act = Ambush { node: chooser.one(target), point, outage, stage: Stage::Missed };
         ResolvedFault { victims: vec![act.node], what: act.what(), act: Box::new(act) }
     }
 }

@@ -36,16 +36,16 @@ impl Kind for Bandwidth {
         (3_000, 10_000)
     }
 
-    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        let everybody = !simple && dice.random_range(0..6) == 0;
-        Arc::new(Narrow(if everybody { Target::Everybody } else { whom }, dice.random_range(KILOBITS.0..=KILOBITS.1)))
+    fn draw(&self, target: Target, simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
+        let everybody = !simple && rng.random_range(0..6) == 0;
+        Arc::new(Narrow(if everybody { Target::Everybody } else { target }, rng.random_range(KILOBITS.0..=KILOBITS.1)))
     }
 }
 
 impl Fault for Narrow {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
-        let Self(whom, kilobits) = *self;
-        let victims = chooser.choose(whom);
+        let Self(target, kilobits) = *self;
+        let victims = chooser.choose(target);
         let what = format!("limit the links of {} to {kilobits} kbit/s", nodes(&victims));
         ResolvedFault { victims, what, act: Box::new(Narrowing(kilobits)) }
     }

@@ -66,14 +66,14 @@ impl Kind for Near {
         (1_000, 10_000)
     }
 
-    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        let sign = if dice.random_bool(0.5) { 1 } else { -1 };
-        let moves = if dice.random_bool(0.5) {
-            Moves::Jump(sign * dice.random_range(NEAR_MS.0..=NEAR_MS.1))
+    fn draw(&self, target: Target, _simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
+        let sign = if rng.random_bool(0.5) { 1 } else { -1 };
+        let moves = if rng.random_bool(0.5) {
+            Moves::Jump(sign * rng.random_range(NEAR_MS.0..=NEAR_MS.1))
         } else {
-            Moves::Run(sign * dice.random_range(NEAR_PER_MILLE.0..=NEAR_PER_MILLE.1))
+            Moves::Run(sign * rng.random_range(NEAR_PER_MILLE.0..=NEAR_PER_MILLE.1))
         };
-        Arc::new(Wall(whom, moves, Error::Within))
+        Arc::new(Wall(target, moves, Error::Within))
     }
 }
 
@@ -94,21 +94,21 @@ impl Kind for Far {
         (1_000, 10_000)
     }
 
-    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        let sign = if dice.random_bool(0.5) { 1 } else { -1 };
+    fn draw(&self, target: Target, _simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
+        let sign = if rng.random_bool(0.5) { 1 } else { -1 };
         let choice = "INVARIANT: there is a choice";
-        let moves = match dice.random_range(0..3) {
-            0 => Moves::Run(*FAR_PER_MILLE.choose(dice).expect(choice)),
-            _ => Moves::Jump(sign * FAR_MS.choose(dice).expect(choice)),
+        let moves = match rng.random_range(0..3) {
+            0 => Moves::Run(*FAR_PER_MILLE.choose(rng).expect(choice)),
+            _ => Moves::Jump(sign * FAR_MS.choose(rng).expect(choice)),
         };
-        Arc::new(Wall(whom, moves, Error::Beyond))
+        Arc::new(Wall(target, moves, Error::Beyond))
     }
 }
 
 impl Fault for Wall {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
-        let Self(whom, moves, error) = *self;
-        let victims = chooser.choose(whom);
+        let Self(target, moves, error) = *self;
+        let victims = chooser.choose(target);
         let what = match moves {
             Moves::Jump(ms) => format!("step the wall clock of {} by {ms} ms", nodes(&victims)),
             Moves::Run(per_mille) => {

@@ -40,16 +40,16 @@ impl Kind for ClockRate {
         (3_000, 12_000)
     }
 
-    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        let sign = if dice.random_bool(0.5) { 1 } else { -1 };
-        Arc::new(Run(whom, sign * dice.random_range(OFF_PPM.0..=OFF_PPM.1)))
+    fn draw(&self, target: Target, _simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
+        let sign = if rng.random_bool(0.5) { 1 } else { -1 };
+        Arc::new(Run(target, sign * rng.random_range(OFF_PPM.0..=OFF_PPM.1)))
     }
 }
 
 impl Fault for Run {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
-        let Self(whom, ppm) = *self;
-        let one = chooser.one(whom);
+        let Self(target, ppm) = *self;
+        let one = chooser.one(target);
         let others: Vec<u64> = chooser.all().into_iter().filter(|node| *node != one).collect();
         let victims: Vec<u64> = [Some(one), chooser.any_of(&others)].into_iter().flatten().collect();
         let what = format!("change the clock rates of {} by {ppm} and {} ppm", nodes(&victims), -ppm);

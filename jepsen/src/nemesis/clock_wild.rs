@@ -42,16 +42,16 @@ impl Kind for ClockWild {
         (9_000, 9_500)
     }
 
-    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        let sign = if dice.random_bool(0.5) { 1 } else { -1 };
-        Arc::new(Swing(whom, sign * dice.random_range(OFF_PERCENT.0..=OFF_PERCENT.1)))
+    fn draw(&self, target: Target, _simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
+        let sign = if rng.random_bool(0.5) { 1 } else { -1 };
+        Arc::new(Swing(target, sign * rng.random_range(OFF_PERCENT.0..=OFF_PERCENT.1)))
     }
 }
 
 impl Fault for Swing {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
-        let Self(whom, percent) = *self;
-        let node = chooser.one(whom);
+        let Self(target, percent) = *self;
+        let node = chooser.one(target);
         let what = format!("change the clock rates of node {node} by {percent} %, and then by {} %", -percent);
         let act = Swinging { node, percents: [percent, -percent, 0].into_iter(), due: None };
         ResolvedFault { victims: vec![node], what, act: Box::new(act) }

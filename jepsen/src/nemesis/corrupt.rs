@@ -69,10 +69,10 @@ impl Kind for Corrupt {
         (1_000, 4_000)
     }
 
-    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, target: Target, _simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(Spoil(
-            whom,
-            match dice.random_range(0..4) {
+            target,
+            match rng.random_range(0..4) {
                 0 | 1 => Damage::Flip,
                 2 => Damage::CutTail,
                 _ => Damage::Cut,
@@ -83,10 +83,10 @@ impl Kind for Corrupt {
 
 impl Fault for Spoil {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
-        let Self(whom, damage) = *self;
-        let node = chooser.one(whom);
-        let dice = chooser.dice.random();
-        let act = Spoiling { node, founders: chooser.all(), damage, dice, stage: Stage::Over(None) };
+        let Self(target, damage) = *self;
+        let node = chooser.one(target);
+        let rng = chooser.rng.random();
+        let act = Spoiling { node, founders: chooser.all(), damage, rng, stage: Stage::Over(None) };
         ResolvedFault { victims: vec![node], what: "damage a file".to_owned(), act: Box::new(act) }
     }
 }
@@ -96,7 +96,7 @@ struct Spoiling {
     /// The initial nodes, which the clients know.
     founders: Vec<u64>,
     damage: Damage,
-    dice: u64,
+    rng: u64,
     stage: Stage,
 }
 
@@ -126,8 +126,8 @@ impl Injection for Spoiling {
         }
         field.cluster.kill(node)?;
         field.observer.forget(node);
-        let told = spoil(field.cluster.data_dir(node), self.damage, &mut StdRng::seed_from_u64(self.dice))?;
-        eprintln!("            node {node}: {told}");
+        let description = spoil(field.cluster.data_dir(node), self.damage, &mut StdRng::seed_from_u64(self.rng))?;
+        eprintln!("            node {node}: {description}");
         // The node may detect the corruption at any time, and must log it then.
         field.excuse(node)?;
         field.cluster.restart(node)?;
@@ -183,54 +183,54 @@ fn replace(node: u64, why: &str, field: &mut FaultContext<'_>) -> anyhow::Result
     let id = field.cluster.add_node()?;
     let client = field.cluster.changes()?;
     let replaced = Arc::new(AtomicBool::new(false));
-    let told = Arc::clone(&replaced);
+    let shared_replaced = Arc::clone(&replaced);
     field.later(id, async move {
         let ended = async {
             let_go(&client, node).await?;
             promote(&client, id).await
         };
         let ended = ended.await;
-        told.store(true, Ordering::SeqCst);
+        shared_replaced.store(true, Ordering::SeqCst);
         ended
     });
     Ok(replaced)
 }
 
 /// Corrupts a file in a directory and returns a description.
-fn spoil(folder: &Path, damage: Damage, dice: &mut StdRng) -> anyhow::Result<String> {
-    let (path, bytes) = choose(folder, dice)?;
+fn spoil(folder: &Path, damage: Damage, rng: &mut StdRng) -> anyhow::Result<String> {
+    let (path, bytes) = choose(folder, rng)?;
     let name = path.strip_prefix(folder).unwrap_or(&path).display().to_string();
     let file = fs::File::options().read(true).write(true).open(&path)?;
-    let told = match damage {
+    let description = match damage {
         Damage::Flip => {
-            let (at, bit) = (dice.random_range(0..bytes), dice.random_range(0..8_u8));
+            let (at, bit) = (rng.random_range(0..bytes), rng.random_range(0..8_u8));
             let mut byte = [0];
             file.read_exact_at(&mut byte, at)?;
             file.write_all_at(&[byte[0] ^ (1 << bit)], at)?;
             format!("flipped bit {bit} of byte {at} of the {bytes} bytes of `{name}`")
         }
         Damage::CutTail | Damage::Cut => {
-            let most = if matches!(damage, Damage::Cut) { bytes } else { TAIL_BYTES.1.min(bytes) };
-            let cut = dice.random_range(TAIL_BYTES.0..=most);
+            let max = if matches!(damage, Damage::Cut) { bytes } else { TAIL_BYTES.1.min(bytes) };
+            let cut = rng.random_range(TAIL_BYTES.0..=max);
             file.set_len(bytes - cut)?;
             format!("removed the last {cut} of the {bytes} bytes of `{name}`")
         }
     };
     file.sync_all()?;
-    Ok(told)
+    Ok(description)
 }
 
 /// Picks a non-empty file, with every kind of file equally likely, and returns it with its size.
-fn choose(folder: &Path, dice: &mut StdRng) -> anyhow::Result<(PathBuf, u64)> {
+fn choose(folder: &Path, rng: &mut StdRng) -> anyhow::Result<(PathBuf, u64)> {
     let mut files = Vec::new();
     list(folder, &mut files)?;
     files.sort();
     let mut kinds: Vec<(PathBuf, String)> = files.iter().map(|(path, _)| kind(path)).collect();
     kinds.sort();
     kinds.dedup();
-    let chosen = kinds.choose(dice).with_context(|| format!("`{}` contains no files", folder.display()))?;
+    let chosen = kinds.choose(rng).with_context(|| format!("`{}` contains no files", folder.display()))?;
     let alike: Vec<_> = files.iter().filter(|(path, _)| kind(path) == *chosen).collect();
-    Ok((*alike.choose(dice).context("INVARIANT: every kind has a file")?).clone())
+    Ok((*alike.choose(rng).context("INVARIANT: every kind has a file")?).clone())
 }
 
 fn list(folder: &Path, files: &mut Vec<(PathBuf, u64)>) -> anyhow::Result<()> {
@@ -269,10 +269,10 @@ mod tests {
                 fs::write(folder.path().join(name), old).unwrap();
             }
             let damage = [Damage::Flip, Damage::Cut, Damage::CutTail][seed % 3];
-            let told = spoil(folder.path(), damage, &mut StdRng::seed_from_u64(seed as u64)).unwrap();
+            let description = spoil(folder.path(), damage, &mut StdRng::seed_from_u64(seed as u64)).unwrap();
             let spoilt: Vec<_> =
                 names.iter().filter(|name| fs::read(folder.path().join(name)).unwrap() != old).collect();
-            assert!(spoilt.len() == 1 && !spoilt[0].contains("LO") && told.contains(spoilt[0]), "{told}");
+            assert!(spoilt.len() == 1 && !spoilt[0].contains("LO") && description.contains(spoilt[0]), "{description}");
         }
     }
 }

@@ -35,17 +35,17 @@ impl Kind for Cpu {
         (2_000, 10_000)
     }
 
-    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        let percent = dice.random_range(LEFT_PERCENT.0..=LEFT_PERCENT.1);
-        let everybody = dice.random_range(0..8) == 0;
-        Arc::new(Starve(if everybody && !simple { Target::Everybody } else { whom }, percent))
+    fn draw(&self, target: Target, simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
+        let percent = rng.random_range(LEFT_PERCENT.0..=LEFT_PERCENT.1);
+        let everybody = rng.random_range(0..8) == 0;
+        Arc::new(Starve(if everybody && !simple { Target::Everybody } else { target }, percent))
     }
 }
 
 impl Fault for Starve {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
-        let Self(whom, percent) = *self;
-        let victims = chooser.choose(whom);
+        let Self(target, percent) = *self;
+        let victims = chooser.choose(target);
         let what = format!("limit {} to {percent} % of a CPU", nodes(&victims));
         ResolvedFault { victims, what, act: Box::new(Starving { percent, throttled: 0 }) }
     }
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn one_node_or_all_are_starved() {
-        let victims = |whom| Starve(whom, 5).blow(&mut Chooser::new(&five(), 11)).victims;
+        let victims = |target| Starve(target, 5).blow(&mut Chooser::new(&five(), 11)).victims;
         assert_eq!((victims(Target::Leader), victims(Target::Everybody).len()), (vec![3], 5));
     }
 }

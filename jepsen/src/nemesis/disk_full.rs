@@ -49,10 +49,10 @@ impl Kind for DiskFull {
         (2_000, 8_000)
     }
 
-    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, target: Target, _simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(Fill(
-            whom,
-            match dice.random_range(0..3) {
+            target,
+            match rng.random_range(0..3) {
                 0 => Left::Reserve,
                 1 => Left::Nothing,
                 _ => Left::NothingToStartWith,
@@ -63,8 +63,8 @@ impl Kind for DiskFull {
 
 impl Fault for Fill {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
-        let Self(whom, left) = *self;
-        let victims = chooser.choose(whom);
+        let Self(target, left) = *self;
+        let victims = chooser.choose(target);
         let what = match left {
             Left::Reserve => format!("fill the disk of {} into the space reserved for revocations", nodes(&victims)),
             Left::Nothing => format!("fill the disk of {}", nodes(&victims)),

@@ -30,8 +30,8 @@ impl Kind for DiskHung {
         (1_000, 8_000)
     }
 
-    fn draw(&self, whom: Target, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
-        Arc::new(Hang(whom))
+    fn draw(&self, target: Target, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
+        Arc::new(Hang(target))
     }
 }
 

@@ -35,15 +35,15 @@ impl Kind for DiskSlow {
         (2_000, 10_000)
     }
 
-    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        Arc::new(Slow(whom, dice.random_range(LEFT_WRITES.0..=LEFT_WRITES.1)))
+    fn draw(&self, target: Target, _simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
+        Arc::new(Slow(target, rng.random_range(LEFT_WRITES.0..=LEFT_WRITES.1)))
     }
 }
 
 impl Fault for Slow {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
-        let Self(whom, writes) = *self;
-        let victims = chooser.choose(whom);
+        let Self(target, writes) = *self;
+        let victims = chooser.choose(target);
         let what = format!("limit the disk of {} to {writes} writes per second", nodes(&victims));
         ResolvedFault { victims, what, act: Box::new(Slowing { writes, devices: Vec::new() }) }
     }

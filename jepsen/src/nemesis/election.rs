@@ -43,8 +43,8 @@ impl Kind for Election {
         (5_000, 8_000)
     }
 
-    fn draw(&self, _whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        Arc::new(Again(Outage::draw(dice), Outage::draw(dice)))
+    fn draw(&self, _whom: Target, _simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
+        Arc::new(Again(Outage::draw(rng), Outage::draw(rng)))
     }
 }
 

@@ -41,13 +41,13 @@ impl Kind for Fsync {
         (1_000, 8_000)
     }
 
-    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, target: Target, _simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(Unsynced(
-            whom,
-            match dice.random_range(0..3) {
+            target,
+            match rng.random_range(0..3) {
                 0 => Does::Fails,
                 1 => Does::Lies,
-                _ => Does::Slow(dice.random_range(SLOW_MS.0..=SLOW_MS.1)),
+                _ => Does::Slow(rng.random_range(SLOW_MS.0..=SLOW_MS.1)),
             },
         ))
     }
@@ -55,8 +55,8 @@ impl Kind for Fsync {
 
 impl Fault for Unsynced {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
-        let Self(whom, does) = *self;
-        let victims = chooser.choose(whom);
+        let Self(target, does) = *self;
+        let victims = chooser.choose(target);
         let what = match does {
             Does::Honest => format!("restore fsync on {}", nodes(&victims)),
             Does::Fails => format!("make fsync fail on {}", nodes(&victims)),

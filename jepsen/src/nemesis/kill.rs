@@ -31,21 +31,21 @@ impl Kind for Killer {
         (100, 5_000)
     }
 
-    fn draw_whom(&self, dice: &mut StdRng) -> Target {
-        draw_whom(dice)
+    fn draw_target(&self, rng: &mut StdRng) -> Target {
+        draw_target(rng)
     }
 
-    fn draw(&self, whom: Target, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
-        Arc::new(Kill(whom))
+    fn draw(&self, target: Target, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
+        Arc::new(Kill(target))
     }
 }
 
 /// Draws a single node, or occasionally a minority or all nodes.
-pub(super) fn draw_whom(dice: &mut StdRng) -> Target {
-    match dice.random_range(0..8) {
+pub(super) fn draw_target(rng: &mut StdRng) -> Target {
+    match rng.random_range(0..8) {
         0 => Target::Minority,
         1 => Target::Everybody,
-        _ => alone(dice),
+        _ => alone(rng),
     }
 }
 
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn roles_are_resolved_to_nodes() {
-        let victims = |whom| Kill(whom).blow(&mut Chooser::new(&five(), 11)).victims;
+        let victims = |target| Kill(target).blow(&mut Chooser::new(&five(), 11)).victims;
         assert_eq!((victims(Target::Leader), victims(Target::Holder)), (vec![3], vec![2]));
         assert_eq!((victims(Target::Everybody).len(), victims(Target::Minority).len()), (5, 2));
     }

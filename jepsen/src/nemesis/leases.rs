@@ -44,20 +44,20 @@ impl Kind for Leases {
         (2_000, 8_000)
     }
 
-    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        let lengths = *CHANGES_MS.choose(dice).expect("INVARIANT: there is a choice");
-        let off_roster = simple || dice.random_bool(0.5);
-        Arc::new(Change(lengths, off_roster.then_some(whom)))
+    fn draw(&self, target: Target, simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
+        let lengths = *CHANGES_MS.choose(rng).expect("INVARIANT: there is a choice");
+        let off_roster = simple || rng.random_bool(0.5);
+        Arc::new(Change(lengths, off_roster.then_some(target)))
     }
 }
 
 impl Fault for Change {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self((length_ms, renewal_ms), off) = *self;
-        let off = off.map(|whom| chooser.one(whom));
+        let off = off.map(|target| chooser.one(target));
         let roster = chooser.all().into_iter().filter(|node| Some(*node) != off).collect();
-        let off_told = off.map_or_else(String::new, |node| format!(", and remove node {node} from the roster"));
-        let what = format!("set leases to {length_ms} ms, renewed every {renewal_ms} ms{off_told}");
+        let off_text = off.map_or_else(String::new, |node| format!(", and remove node {node} from the roster"));
+        let what = format!("set leases to {length_ms} ms, renewed every {renewal_ms} ms{off_text}");
         let victims = off.map_or_else(|| chooser.all(), |node| vec![node]);
         let changed = request((length_ms, renewal_ms), off.map(|_| roster));
         ResolvedFault { victims, what, act: Box::new(Changing { changed, accepted: Arc::default() }) }

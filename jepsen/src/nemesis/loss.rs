@@ -52,21 +52,21 @@ impl Kind for Loss {
         (3_000, 10_000)
     }
 
-    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        let percent = dice.random_range(LOST_PERCENT.0..=LOST_PERCENT.1);
-        Arc::new(Lose(Links::draw(whom, simple, dice), percent))
+    fn draw(&self, target: Target, simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
+        let percent = rng.random_range(LOST_PERCENT.0..=LOST_PERCENT.1);
+        Arc::new(Lose(Links::draw(target, simple, rng), percent))
     }
 }
 
 impl Links {
     /// Draws a set of links. A simple fault affects both directions of one node.
-    pub(super) fn draw(whom: Target, simple: bool, dice: &mut StdRng) -> Self {
-        match dice.random_range(0..6) {
-            _ if simple => Self::Of(whom),
+    pub(super) fn draw(target: Target, simple: bool, rng: &mut StdRng) -> Self {
+        match rng.random_range(0..6) {
+            _ if simple => Self::Of(target),
             0 | 1 => Self::All,
-            2 | 3 => Self::Of(whom),
-            4 => Self::To(whom),
-            _ => Self::From(whom),
+            2 | 3 => Self::Of(target),
+            4 => Self::To(target),
+            _ => Self::From(target),
         }
     }
 
@@ -75,16 +75,16 @@ impl Links {
         let all = chooser.all();
         match self {
             Self::All => (all.clone(), ways(between(&all, &all)), "on all links".to_owned()),
-            Self::Of(whom) => {
-                let node = chooser.one(whom);
+            Self::Of(target) => {
+                let node = chooser.one(target);
                 (vec![node], ways(between(&[node], &all)), format!("to and from node {node}"))
             }
-            Self::To(whom) => {
-                let node = chooser.one(whom);
+            Self::To(target) => {
+                let node = chooser.one(target);
                 (vec![node], ways(from_each(&all, node)), format!("to node {node}"))
             }
-            Self::From(whom) => {
-                let node = chooser.one(whom);
+            Self::From(target) => {
+                let node = chooser.one(target);
                 (vec![node], ways(to_each(node, &all)), format!("from node {node}"))
             }
         }
@@ -94,9 +94,13 @@ impl Links {
 impl Fault for Lose {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(links, percent) = *self;
-        let (victims, ways, told) = links.aim(chooser);
+        let (victims, ways, description) = links.aim(chooser);
         let losses = ways.into_iter().map(|way| (way, percent)).collect();
-        ResolvedFault { victims, what: format!("drop {percent} % of packets {told}"), act: Box::new(Losing(losses)) }
+        ResolvedFault {
+            victims,
+            what: format!("drop {percent} % of packets {description}"),
+            act: Box::new(Losing(losses)),
+        }
     }
 }
 

@@ -44,8 +44,8 @@ impl Kind for Membership {
         (3_000, 8_000)
     }
 
-    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        Arc::new(match (dice.random_range(0..6), whom) {
+    fn draw(&self, target: Target, simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
+        Arc::new(match (rng.random_range(0..6), target) {
             (_, Target::Leader) if simple => Change::Transfer,
             (_, _) if simple => Change::Lead,
             (0, _) => Change::Transfer,

@@ -44,15 +44,15 @@ impl Kind for Operator {
         (9_000, 10_000)
     }
 
-    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        Arc::new(match (dice.random_range(0..5), whom) {
-            (_, Target::Leader) if simple => Mistake::Firewall(whom),
+    fn draw(&self, target: Target, simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
+        Arc::new(match (rng.random_range(0..5), target) {
+            (_, Target::Leader) if simple => Mistake::Firewall(target),
             (_, _) if simple => Mistake::RemoveLiveVoter,
-            (0, _) => Mistake::Firewall(whom),
+            (0, _) => Mistake::Firewall(target),
             (1, _) => Mistake::RemoveLiveVoter,
-            (2, _) => Mistake::StartTwice(whom),
-            (3, _) => Mistake::StartCopy(whom),
-            (_, _) => Mistake::MoveLog(whom),
+            (2, _) => Mistake::StartTwice(target),
+            (3, _) => Mistake::StartCopy(target),
+            (_, _) => Mistake::MoveLog(target),
         })
     }
 }
@@ -60,7 +60,9 @@ impl Kind for Operator {
 impl Fault for Mistake {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let node = chooser.one(match *self {
-            Self::Firewall(whom) | Self::StartTwice(whom) | Self::StartCopy(whom) | Self::MoveLog(whom) => whom,
+            Self::Firewall(target) | Self::StartTwice(target) | Self::StartCopy(target) | Self::MoveLog(target) => {
+                target
+            }
             Self::RemoveLiveVoter => Target::Holder,
         });
         let (what, act): (String, Box<dyn Injection>) = match self {

@@ -16,8 +16,8 @@ pub(super) enum Outage {
 }
 
 impl Outage {
-    pub(super) fn draw(dice: &mut StdRng) -> Self {
-        match dice.random_range(0..3) {
+    pub(super) fn draw(rng: &mut StdRng) -> Self {
+        match rng.random_range(0..3) {
             0 => Self::Killed,
             1 => Self::Frozen,
             _ => Self::CutOff,

@@ -55,16 +55,16 @@ impl Kind for Partition {
         (3_000, 10_000)
     }
 
-    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, target: Target, simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
         if simple {
-            return Arc::new(Cut(Shape::Isolate(whom)));
+            return Arc::new(Cut(Shape::Isolate(target)));
         }
-        Arc::new(Cut(match dice.random_range(0..8) {
-            0 | 1 => Shape::Isolate(whom),
-            2 => Shape::Deafen(whom),
-            3 => Shape::Mute(whom),
-            4 => Shape::Halve(whom),
-            5 => Shape::Pair(whom),
+        Arc::new(Cut(match rng.random_range(0..8) {
+            0 | 1 => Shape::Isolate(target),
+            2 => Shape::Deafen(target),
+            3 => Shape::Mute(target),
+            4 => Shape::Halve(target),
+            5 => Shape::Pair(target),
             6 => Shape::Ring,
             _ => Shape::Bridge,
         }))
@@ -95,35 +95,35 @@ impl Injection for Cutting {
 fn aim(shape: Shape, chooser: &mut Chooser<'_>) -> (String, Vec<u64>, DirectedLinks) {
     let all = chooser.all();
     match shape {
-        Shape::Isolate(whom) => {
-            let node = chooser.one(whom);
+        Shape::Isolate(target) => {
+            let node = chooser.one(target);
             let cuts = ways([to_each(node, &all), from_each(&all, node)].concat());
             (format!("isolate node {node}"), vec![node], cuts)
         }
-        Shape::Deafen(whom) => {
-            let node = chooser.one(whom);
+        Shape::Deafen(target) => {
+            let node = chooser.one(target);
             (format!("block traffic to node {node}"), vec![node], ways(from_each(&all, node)))
         }
-        Shape::Mute(whom) => {
-            let node = chooser.one(whom);
+        Shape::Mute(target) => {
+            let node = chooser.one(target);
             (format!("block traffic from node {node}"), vec![node], ways(to_each(node, &all)))
         }
-        Shape::Halve(whom) => {
-            let first = chooser.one(whom);
+        Shape::Halve(target) => {
+            let first = chooser.one(target);
             let few = chooser.minority_with(first);
             let many: Vec<u64> = all.iter().copied().filter(|node| !few.contains(node)).collect();
             let cuts = ways(between(&few, &many));
             (format!("partition {} from the others", nodes(&few)), few, cuts)
         }
-        Shape::Pair(whom) => pair(whom, chooser),
+        Shape::Pair(target) => pair(target, chooser),
         Shape::Ring | Shape::Bridge if all.len() < 4 => pair(Target::Anybody, chooser),
         Shape::Ring => ring(chooser),
         Shape::Bridge => bridge(chooser),
     }
 }
 
-fn pair(whom: Target, chooser: &mut Chooser<'_>) -> (String, Vec<u64>, DirectedLinks) {
-    let one = chooser.one(whom);
+fn pair(target: Target, chooser: &mut Chooser<'_>) -> (String, Vec<u64>, DirectedLinks) {
+    let one = chooser.one(target);
     let others: Vec<u64> = chooser.all().into_iter().filter(|node| *node != one).collect();
     let other = chooser.any_of(&others).unwrap_or(one);
     (format!("partition nodes {one} and {other} from each other"), vec![one, other], ways(between(&[one], &[other])))
@@ -131,7 +131,7 @@ fn pair(whom: Target, chooser: &mut Chooser<'_>) -> (String, Vec<u64>, DirectedL
 
 fn ring(chooser: &mut Chooser<'_>) -> (String, Vec<u64>, DirectedLinks) {
     let mut ring = chooser.all();
-    ring.shuffle(&mut chooser.dice);
+    ring.shuffle(&mut chooser.rng);
     // Enough neighbors on each side to form a majority with the node.
     let reach = (ring.len() / 2).div_ceil(2);
     let distance = |one: usize, other: usize| one.abs_diff(other).min(ring.len() - one.abs_diff(other));
@@ -140,18 +140,18 @@ fn ring(chooser: &mut Chooser<'_>) -> (String, Vec<u64>, DirectedLinks) {
         let far = ring.iter().enumerate().filter(|(other, _)| distance(place, *other) > reach);
         cuts.extend(far.map(|(_, to)| (*from, *to)));
     }
-    let told: Vec<String> = ring.iter().map(u64::to_string).collect();
-    (format!("connect the nodes in the ring {}", told.join("-")), ring.clone(), ways(cuts))
+    let text: Vec<String> = ring.iter().map(u64::to_string).collect();
+    (format!("connect the nodes in the ring {}", text.join("-")), ring.clone(), ways(cuts))
 }
 
 fn bridge(chooser: &mut Chooser<'_>) -> (String, Vec<u64>, DirectedLinks) {
     let mut line = chooser.all();
-    line.shuffle(&mut chooser.dice);
+    line.shuffle(&mut chooser.rng);
     let half = (line.len() - 1) / 2;
     let (left, right) = (&line[..half], &line[line.len() - half..]);
-    let told =
+    let description =
         format!("connect {} and {} only through {}", nodes(left), nodes(right), nodes(&line[half..line.len() - half]));
-    (told, [left, right].concat(), ways(between(left, right)))
+    (description, [left, right].concat(), ways(between(left, right)))
 }
 
 #[cfg(test)]

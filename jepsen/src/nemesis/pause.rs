@@ -34,12 +34,12 @@ impl Kind for Pause {
         (500, 10_000)
     }
 
-    fn draw_whom(&self, dice: &mut StdRng) -> Target {
-        kill::draw_whom(dice)
+    fn draw_target(&self, rng: &mut StdRng) -> Target {
+        kill::draw_target(rng)
     }
 
-    fn draw(&self, whom: Target, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
-        Arc::new(Freeze(whom))
+    fn draw(&self, target: Target, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
+        Arc::new(Freeze(target))
     }
 }
 
@@ -60,12 +60,12 @@ impl Kind for Stall {
         (100, 20_000)
     }
 
-    fn draw_whom(&self, dice: &mut StdRng) -> Target {
-        kill::draw_whom(dice)
+    fn draw_target(&self, rng: &mut StdRng) -> Target {
+        kill::draw_target(rng)
     }
 
-    fn draw(&self, whom: Target, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
-        Arc::new(Freeze(whom))
+    fn draw(&self, target: Target, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
+        Arc::new(Freeze(target))
     }
 }
 

@@ -30,12 +30,12 @@ impl Kind for Power {
         (100, 5_000)
     }
 
-    fn draw_whom(&self, dice: &mut StdRng) -> Target {
-        kill::draw_whom(dice)
+    fn draw_target(&self, rng: &mut StdRng) -> Target {
+        kill::draw_target(rng)
     }
 
-    fn draw(&self, whom: Target, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
-        Arc::new(CutPower(whom))
+    fn draw(&self, target: Target, _simple: bool, _dice: &mut StdRng) -> Arc<dyn Fault> {
+        Arc::new(CutPower(target))
     }
 }
 

@@ -38,15 +38,15 @@ impl Kind for Region {
         (3_000, 8_000)
     }
 
-    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        Arc::new(Lost(whom, Outage::draw(dice)))
+    fn draw(&self, target: Target, _simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
+        Arc::new(Lost(target, Outage::draw(rng)))
     }
 }
 
 impl Fault for Lost {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
-        let Self(whom, outage) = *self;
-        let region = region_of(chooser.one(whom));
+        let Self(target, outage) = *self;
+        let region = region_of(chooser.one(target));
         let victims: Vec<u64> = chooser.all().into_iter().filter(|node| region_of(*node) == region).collect();
         let what = format!("{} the region `{region}`: {}", outage.verb(), nodes(&victims));
         ResolvedFault { victims, what, act: Box::new(*self) }

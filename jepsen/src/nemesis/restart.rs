@@ -51,14 +51,14 @@ impl Kind for Restarter {
         (1_000, 5_000)
     }
 
-    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, target: Target, simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
         if simple {
-            return Arc::new(Restart(Orderly::Once(whom)));
+            return Arc::new(Restart(Orderly::Once(target)));
         }
-        Arc::new(Restart(match dice.random_range(0..6) {
-            0 | 1 => Orderly::Once(whom),
+        Arc::new(Restart(match rng.random_range(0..6) {
+            0 | 1 => Orderly::Once(target),
             2 | 3 => Orderly::Rolling,
-            _ => Orderly::Storm(whom),
+            _ => Orderly::Storm(target),
         }))
     }
 }
@@ -114,21 +114,21 @@ impl Injection for Restarting {
 fn aim(orderly: Orderly, chooser: &mut Chooser<'_>) -> (String, Vec<Turn>) {
     let ready = |node: u64| Turn { node, then: Then::Ready };
     match orderly {
-        Orderly::Once(whom) => {
-            let node = chooser.one(whom);
+        Orderly::Once(target) => {
+            let node = chooser.one(target);
             (format!("restart node {node}"), vec![ready(node)])
         }
         Orderly::Rolling => {
             let mut row = chooser.all();
-            row.shuffle(&mut chooser.dice);
+            row.shuffle(&mut chooser.rng);
             (format!("restart {} in turn", nodes(&row)), row.iter().copied().map(ready).collect())
         }
-        Orderly::Storm(whom) => {
-            let node = chooser.one(whom);
-            let stops = chooser.dice.random_range(STORM_STOPS.0..=STORM_STOPS.1);
+        Orderly::Storm(target) => {
+            let node = chooser.one(target);
+            let stops = chooser.rng.random_range(STORM_STOPS.0..=STORM_STOPS.1);
             let mut turns = vec![ready(node)];
             while turns.len() < stops {
-                let ms = chooser.dice.random_range(STORM_MOMENT_MS.0..=STORM_MOMENT_MS.1);
+                let ms = chooser.rng.random_range(STORM_MOMENT_MS.0..=STORM_MOMENT_MS.1);
                 turns.insert(0, Turn { node, then: Then::Pause(Duration::from_millis(ms)) });
             }
             (format!("restart node {node} {stops} times in a row"), turns)

@@ -40,11 +40,11 @@ impl Kind for Slow {
         (3_000, 10_000)
     }
 
-    fn draw(&self, whom: Target, simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        let links = Links::draw(whom, simple, dice);
-        let delay_ms = dice.random_range(DELAY_MS.0..=DELAY_MS.1);
-        let jitter_ms = dice.random_range(0..=delay_ms);
-        let mut odd = || if dice.random_bool(0.5) { dice.random_range(1..=ODD_PERCENT_MAX) } else { 0 };
+    fn draw(&self, target: Target, simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
+        let links = Links::draw(target, simple, rng);
+        let delay_ms = rng.random_range(DELAY_MS.0..=DELAY_MS.1);
+        let jitter_ms = rng.random_range(0..=delay_ms);
+        let mut odd = || if rng.random_bool(0.5) { rng.random_range(1..=ODD_PERCENT_MAX) } else { 0 };
         let (overtake_percent, twice_percent) = (odd(), odd());
         Arc::new(Delay(links, Impairment { delay_ms, jitter_ms, overtake_percent, twice_percent }))
     }
@@ -53,13 +53,13 @@ impl Kind for Slow {
 impl Fault for Delay {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
         let Self(links, slowness) = *self;
-        let (victims, ways, told) = links.aim(chooser);
+        let (victims, ways, description) = links.aim(chooser);
         let Impairment { delay_ms, jitter_ms, overtake_percent, twice_percent } = slowness;
         let most_ms = delay_ms + jitter_ms;
         let odd = format!("{overtake_percent} % reordered, {twice_percent} % duplicated");
-        let what = format!("delay packets by {delay_ms} to {most_ms} ms {told}; {odd}");
+        let what = format!("delay packets by {delay_ms} to {most_ms} ms {description}; {odd}");
         let ways = ways.into_iter().map(|way| (way, slowness)).collect();
-        ResolvedFault { victims, what, act: Box::new(Delaying { ways, seed: chooser.dice.random() }) }
+        ResolvedFault { victims, what, act: Box::new(Delaying { ways, seed: chooser.rng.random() }) }
     }
 }
 

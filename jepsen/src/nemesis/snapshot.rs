@@ -65,10 +65,10 @@ impl Kind for Snapshot {
         (8_000, 15_000)
     }
 
-    fn draw(&self, whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
+    fn draw(&self, target: Target, _simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
         Arc::new(Miss(
-            whom,
-            match dice.random_range(0..3) {
+            target,
+            match rng.random_range(0..3) {
                 0 => Kept::Down,
                 1 => Kept::Frozen,
                 _ => Kept::CutOff,
@@ -79,8 +79,8 @@ impl Kind for Snapshot {
 
 impl Fault for Miss {
     fn blow(&self, chooser: &mut Chooser<'_>) -> ResolvedFault {
-        let Self(whom, kept) = *self;
-        let node = chooser.one(whom);
+        let Self(target, kept) = *self;
+        let node = chooser.one(target);
         let how = match kept {
             Kept::Down => "down",
             Kept::Frozen => "frozen",

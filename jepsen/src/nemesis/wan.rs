@@ -38,8 +38,8 @@ impl Kind for Wan {
         (12_000, 15_000)
     }
 
-    fn draw(&self, _whom: Target, _simple: bool, dice: &mut StdRng) -> Arc<dyn Fault> {
-        Arc::new(Link { one_way_ms: dice.random_range(10..=60), mbit: dice.random_range(8..=20) })
+    fn draw(&self, _whom: Target, _simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {
+        Arc::new(Link { one_way_ms: rng.random_range(10..=60), mbit: rng.random_range(8..=20) })
     }
 }
 

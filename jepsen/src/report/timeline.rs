@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use crate::history::{Action, Call, FaultStart, History, Phase, Seen};
-use crate::verdict::Judgement;
+use crate::verdict::Assessment;
 
 use super::bands::bands;
 use super::{escape, seconds};
@@ -30,7 +30,7 @@ const REVOKED: &str = "#0b3d91";
 const WRONG: &str = "#c62828";
 
 /// Renders the chart and its legend.
-pub(super) fn section(history: &History, judgement: &Judgement) -> String {
+pub(super) fn section(history: &History, assessment: &Assessment) -> String {
     let colours = [
         (LEADS, "leads"),
         (HOLDS, "holds a read lease"),
@@ -53,7 +53,7 @@ pub(super) fn section(history: &History, judgement: &Judgement) -> String {
     }
     let bottom = strip(history.run.nodes + 1);
     picture.axis(history, bottom);
-    for violation in &judgement.violations {
+    for violation in &assessment.violations {
         let operation = violation.operations.last().map(Call::from);
         if let Some(answer) = violation.events.last().map(Call::from).or(operation) {
             let place = (strip(answer.node), STRIP - 80);
@@ -156,14 +156,14 @@ impl Picture {
                 part.1 += 1;
             }
         }
-        let most = parts.values().map(|(answered, not)| answered + not).max().unwrap_or(0).max(1);
+        let max = parts.values().map(|(answered, not)| answered + not).max().unwrap_or(0).max(1);
         for (part, (answered, not)) in parts {
             let time = (self.end_us * part / PARTS, self.end_us * (part + 1) / PARTS);
-            let tall = COUNTS * answered / most;
+            let tall = COUNTS * answered / max;
             self.rectangle(time, (top + COUNTS - tall, tall), ANSWERED, "");
             if not > 0 {
                 // A minimum height keeps even a single failed read visible.
-                let more = (COUNTS * not / most).max(20);
+                let more = (COUNTS * not / max).max(20);
                 self.rectangle(time, (top + COUNTS - tall - more.min(COUNTS - tall), more), UNANSWERED, "");
             }
         }

@@ -23,13 +23,13 @@ pub struct Situation {
 pub struct Chooser<'a> {
     situation: &'a Situation,
     /// The random number generator for the fault's choices.
-    pub dice: StdRng,
+    pub rng: StdRng,
 }
 
 impl<'a> Chooser<'a> {
     /// Creates a chooser for a situation.
-    pub fn new(situation: &'a Situation, dice: u64) -> Self {
-        Self { situation, dice: StdRng::seed_from_u64(dice) }
+    pub fn new(situation: &'a Situation, rng: u64) -> Self {
+        Self { situation, rng: StdRng::seed_from_u64(rng) }
     }
 
     /// Returns all nodes.
@@ -39,13 +39,13 @@ impl<'a> Chooser<'a> {
 
     /// Picks one of these nodes at random.
     pub fn any_of(&mut self, nodes: &[u64]) -> Option<u64> {
-        nodes.choose(&mut self.dice).copied()
+        nodes.choose(&mut self.rng).copied()
     }
 
     /// Picks a node with this role, or any node if none has it.
-    pub fn one(&mut self, whom: Target) -> u64 {
+    pub fn one(&mut self, target: Target) -> u64 {
         let leader = self.situation.leader;
-        let chosen = match whom {
+        let chosen = match target {
             Target::Leader => leader,
             Target::Holder => {
                 let holders = self.situation.holders.iter().copied().filter(|holder| Some(*holder) != leader);
@@ -59,9 +59,9 @@ impl<'a> Chooser<'a> {
     }
 
     /// Returns the nodes for a target.
-    pub fn choose(&mut self, whom: Target) -> Vec<u64> {
-        match whom {
-            Target::Leader | Target::Holder | Target::Anybody => vec![self.one(whom)],
+    pub fn choose(&mut self, target: Target) -> Vec<u64> {
+        match target {
+            Target::Leader | Target::Holder | Target::Anybody => vec![self.one(target)],
             Target::Minority => {
                 let first = self.one(Target::Anybody);
                 self.minority_with(first)
@@ -74,7 +74,7 @@ impl<'a> Chooser<'a> {
     pub fn minority_with(&mut self, first: u64) -> Vec<u64> {
         let mut others = self.all();
         others.retain(|node| *node != first);
-        others.shuffle(&mut self.dice);
+        others.shuffle(&mut self.rng);
         let minority = others.len() / 2;
         others.truncate(minority.saturating_sub(1));
         others.push(first);

@@ -27,11 +27,11 @@ impl System for Portcullis {
 
     fn connect(&self, node: u64) -> anyhow::Result<NodeClients> {
         let found = self.0.iter().find(|connections| connections.node == node);
-        let Connections { node, check, write, hasty, last, .. } =
+        let Connections { node, check, write, impatient, last, .. } =
             found.cloned().ok_or_else(|| anyhow::anyhow!("there is no node {node}"))?;
-        let [check, write, hasty, last] =
-            [check, write, hasty, last].map(|client| Box::new(Own(client)) as Box<dyn NodeClient>);
-        Ok(NodeClients { node, check, write, hasty, last })
+        let [check, write, impatient, last] =
+            [check, write, impatient, last].map(|client| Box::new(Own(client)) as Box<dyn NodeClient>);
+        Ok(NodeClients { node, check, write, impatient, last })
     }
 }
 

@@ -22,7 +22,7 @@ use v1::schema_service_client::SchemaServiceClient;
 
 use super::{Change, NodeClient, NodeClients, System};
 use crate::history::{Answer, Outcome};
-use crate::traffic::{CHECK_TIMEOUT, FINAL_TIMEOUT, HASTY_TIMEOUT, WRITE_TIMEOUT};
+use crate::traffic::{CHECK_TIMEOUT, FINAL_TIMEOUT, SHORT_TIMEOUT, WRITE_TIMEOUT};
 use crate::workload::revocation::{Access, INNERMOST, MINUTES, READER, SHELF, Way};
 
 const SCHEMA: &str = "definition user {}
@@ -84,7 +84,7 @@ impl System for SpiceDb {
             Box::new(Connection { channel, bearer, consistency, timeout }) as Box<dyn NodeClient>
         };
         let (check, last) = (line(CHECK_TIMEOUT), line(FINAL_TIMEOUT));
-        Ok(NodeClients { node, check, write: line(WRITE_TIMEOUT), hasty: line(HASTY_TIMEOUT), last })
+        Ok(NodeClients { node, check, write: line(WRITE_TIMEOUT), impatient: line(SHORT_TIMEOUT), last })
     }
 }
 

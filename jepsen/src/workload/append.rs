@@ -26,7 +26,7 @@ use crate::{checker, outcome};
 pub const KIND: Kind = Kind {
     name: "append",
     what: "atomically adds members to several groups, and reads several groups at once",
-    judges: &[checker::append::JUDGE],
+    checkers: &[checker::append::CHECKER],
     for_elle: checker::append::in_order,
     make: |desk| Arc::new(Append { desk, blocks: AtomicU64::new(0), open: Mutex::default() }),
 };
@@ -117,7 +117,7 @@ impl Append {
             }
         }
         let mut open = self.lock();
-        let place = worker.dice.random_range(0..OPEN_MAX) % open.len().max(1);
+        let place = worker.rng.random_range(0..OPEN_MAX) % open.len().max(1);
         let (block, element) = open.iter_mut().nth(place)?;
         let (block, issued) = (*block, *element);
         *element += 1;
@@ -134,14 +134,14 @@ impl Append {
     async fn write(&self, worker: &mut Worker) {
         let Some((block, element)) = self.next(worker).await else { return };
         let (at, mut groups) = (worker.any(), lists(block).collect::<Vec<_>>());
-        groups.shuffle(&mut worker.dice);
-        groups.truncate(worker.dice.random_range(2..=groups.len()));
+        groups.shuffle(&mut worker.rng);
+        groups.truncate(worker.rng.random_range(2..=groups.len()));
         let steps: Vec<Step> = groups.iter().map(|list| Step(Verb::Append, *list, Content::Element(element))).collect();
         let links = groups.iter().map(|list| (Touch, format!("{}#member@{}", group(*list), user(element))));
         let request = updates(links);
         let answer = steps.clone();
-        let is_hasty = (worker.id / WRITERS_SHARE).is_multiple_of(2);
-        let client = if is_hasty { &at.hasty } else { &at.write };
+        let is_impatient = (worker.id / WRITERS_SHARE).is_multiple_of(2);
+        let client = if is_impatient { &at.impatient } else { &at.write };
         let call = async {
             let written = client.write_relationships(request).await;
             outcome::written(written.map(|written| (answer, revision(written.position))))
@@ -187,10 +187,10 @@ impl Workload for Append {
             if self.desk.is_to_write(worker.id % WRITERS_SHARE == 1) {
                 self.write(worker).await;
             } else if let Some(newest) = self.blocks.load(Ordering::SeqCst).checked_sub(1) {
-                let block = newest.saturating_sub(worker.dice.random_range(0..=OPEN_MAX as u64));
-                let way = match worker.dice.random_range(0..5) {
+                let block = newest.saturating_sub(worker.rng.random_range(0..=OPEN_MAX as u64));
+                let way = match worker.rng.random_range(0..5) {
                     0 => Way::List,
-                    1 => Way::Lookup(block * GROUPS + worker.dice.random_range(0..GROUPS)),
+                    1 => Way::Lookup(block * GROUPS + worker.rng.random_range(0..GROUPS)),
                     _ => Way::Batch,
                 };
                 let own = worker.own();

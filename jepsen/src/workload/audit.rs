@@ -22,7 +22,7 @@ use crate::{checker, outcome};
 pub const KIND: Kind = Kind {
     name: "audit",
     what: "creates and revokes grants, and looks for each change in the audit log of a random node",
-    judges: &[checker::audit::JUDGE],
+    checkers: &[checker::audit::CHECKER],
     for_elle: super::as_recorded,
     make: |desk| Arc::new(Audit { desk, next_key: AtomicU64::new(1), newest: AtomicU64::new(0) }),
 };
@@ -146,13 +146,13 @@ async fn leaves(client: &Client, from: u64) -> Result<Changes, Error> {
     let mut messages = client.read_leaves(v1::ReadLeavesRequest { from, ..<_>::default() }).await?;
     let mut changes = Vec::new();
     while let Some(some) = messages.try_next().await? {
-        changes.extend(some.leaves.iter().filter_map(|leaf| told_by(leaf)));
+        changes.extend(some.leaves.iter().filter_map(|leaf| change_of_leaf(leaf)));
     }
     Ok(changes)
 }
 
 /// Parses a leaf written by this workload. The checker sees an unparsable leaf as missing.
-fn told_by(leaf: &str) -> Option<(u64, Change)> {
+fn change_of_leaf(leaf: &str) -> Option<(u64, Change)> {
     let leaf: Value = serde_json::from_str(leaf).ok()?;
     let (key, _) = leaf["changes"][0].as_str()?.strip_prefix("grant g")?.split_once(' ')?;
     let change = if leaf["command"] == "CreateGrant" { Change::Grant } else { Change::Revoke };

@@ -19,14 +19,15 @@ use crate::traffic::{Connections, SharedState, Worker};
 pub const KIND: Kind = Kind {
     name: "bulk",
     what: "like `revocation`, while one client writes entries of 500 kB and another imports",
-    judges: &[checker::revocation::JUDGE, checker::linearizable::JUDGE, checker::by_revision::JUDGE, COVERAGE],
+    checkers: &[checker::revocation::CHECKER, checker::linearizable::CHECKER, checker::by_revision::CHECKER, COVERAGE],
     for_elle: |_| Vec::new(),
     make: |desk| {
         Arc::new(Bulk { revocation: (revocation::KIND.make)(Arc::clone(&desk)), desk, next: AtomicU64::new(0) })
     },
 };
 
-const COVERAGE: Checker = Checker { name: "bulk", what: "large writes and imports were acknowledged", judge: coverage };
+const COVERAGE: Checker =
+    Checker { name: "bulk", what: "large writes and imports were acknowledged", analyse: coverage };
 
 const TENANT: &str = "bulk";
 /// The clients that do bulk work. In `revocation` they would only read.

@@ -30,7 +30,7 @@ use crate::traffic::{Connections, FINAL_READS_AT_ONCE, SharedState, Worker};
 pub const KIND: Kind = Kind {
     name: "elevation",
     what: "concurrently requests, approves, denies and relinquishes roles, with checks on every node",
-    judges: &[checker::elevation::JUDGE],
+    checkers: &[checker::elevation::CHECKER],
     for_elle: super::as_recorded,
     make: |desk| Arc::new(Elevation { desk, next_key: AtomicU64::new(1), recent: Mutex::default() }),
 };
@@ -229,7 +229,7 @@ impl Elevation {
             return;
         }
         if approvals > 0 {
-            let verdicts = verdicts(&mut worker.dice, key, approvals);
+            let verdicts = verdicts(&mut worker.rng, key, approvals);
             self.at_once(worker, verdicts).await;
         }
         self.ask_everywhere(worker.id, &[ClientAction::Look { key }, ClientAction::Stand { key }]).await;
@@ -239,7 +239,7 @@ impl Elevation {
 
     /// Ends a grant or leaves it to expire, and then checks it on all nodes.
     async fn end(&self, worker: &mut Worker, key: u64) {
-        let mut deeds = endings(&mut worker.dice, key);
+        let mut deeds = endings(&mut worker.rng, key);
         for _ in 0..ATTEMPTS_MAX {
             let came = self.at_once(worker, deeds).await;
             if worker.is_stopped() || !came.iter().any(|came| matches!(came, EventOutcome::Unknown { .. })) {
@@ -254,10 +254,10 @@ impl Elevation {
     async fn at_once(&self, worker: &mut Worker, deeds: Vec<ClientAction>) -> Vec<EventOutcome> {
         let deeds: Vec<(ClientAction, Connections)> = deeds.into_iter().map(|deed| (deed, worker.any())).collect();
         // Half of the writers use a short timeout, so that their next call overlaps an unknown outcome.
-        let is_hasty = (worker.id / WRITERS_SHARE).is_multiple_of(2);
+        let is_impatient = (worker.id / WRITERS_SHARE).is_multiple_of(2);
         let id = worker.id;
         let calls = deeds.iter().map(|(deed, at)| {
-            let connection = if is_hasty { &at.hasty } else { &at.write };
+            let connection = if is_impatient { &at.impatient } else { &at.write };
             self.call(id, at.node, connection, *deed)
         });
         join_all(calls).await
@@ -282,10 +282,10 @@ impl Elevation {
     }
 
     /// Picks a read of one of the newest requests.
-    fn question(&self, dice: &mut StdRng) -> Option<ClientAction> {
+    fn question(&self, rng: &mut StdRng) -> Option<ClientAction> {
         let recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
-        let key = recent.iter().copied().choose(dice)?;
-        Some(match dice.random_range(0..10) {
+        let key = recent.iter().copied().choose(rng)?;
+        Some(match rng.random_range(0..10) {
             0 => ClientAction::Stand { key },
             1 => ClientAction::List { key },
             _ => ClientAction::Look { key },
@@ -294,10 +294,10 @@ impl Elevation {
 }
 
 /// Draws the reviews of a request: the required approvals, often with a competing denial or withdrawal.
-fn verdicts(dice: &mut StdRng, key: u64, approvals: u8) -> Vec<ClientAction> {
+fn verdicts(rng: &mut StdRng, key: u64, approvals: u8) -> Vec<ClientAction> {
     let agree = (1..=approvals).map(|reviewer| ClientAction::Review { key, reviewer, agrees: true });
     let refuse = ClientAction::Review { key, reviewer: APPROVALS_MAX + 1, agrees: false };
-    let against = match dice.random_range(0..6) {
+    let against = match rng.random_range(0..6) {
         0 => vec![refuse],
         1 => vec![ClientAction::Withdraw { key }],
         2 => vec![refuse, ClientAction::Withdraw { key }],
@@ -307,11 +307,11 @@ fn verdicts(dice: &mut StdRng, key: u64, approvals: u8) -> Vec<ClientAction> {
 }
 
 /// Draws the calls on a grant: up to two ways of ending it, and possibly a renewal.
-fn endings(dice: &mut StdRng, key: u64) -> Vec<ClientAction> {
+fn endings(rng: &mut StdRng, key: u64) -> Vec<ClientAction> {
     const WAYS: [Ending; 3] = [Ending::Relinquish, Ending::Revoke, Ending::Consume];
-    let (first, count) = (dice.random_range(0..WAYS.len()), [0, 1, 1, 1, 2][dice.random_range(0..5)]);
+    let (first, count) = (rng.random_range(0..WAYS.len()), [0, 1, 1, 1, 2][rng.random_range(0..5)]);
     let ends = (first..first + count).map(|place| ClientAction::End { key, how: WAYS[place % WAYS.len()] });
-    let renewal = dice.random_bool(0.4).then_some(ClientAction::Renew { key });
+    let renewal = rng.random_bool(0.4).then_some(ClientAction::Renew { key });
     ends.chain(renewal).collect()
 }
 
@@ -371,7 +371,7 @@ impl Workload for Elevation {
                 worker.pause(WRITER_PAUSE_MS).await;
                 return;
             }
-            if let Some(question) = self.question(&mut worker.dice) {
+            if let Some(question) = self.question(&mut worker.rng) {
                 let own = worker.own();
                 self.call(worker.id, own.node, &own.check, question).await;
             }

@@ -27,7 +27,7 @@ use crate::{checker, outcome};
 pub const KIND: Kind = Kind {
     name: "exact",
     what: "grants and revokes accesses, and repeats reads at exact revisions on all nodes",
-    judges: &[checker::exact::JUDGE],
+    checkers: &[checker::exact::CHECKER],
     for_elle: super::as_recorded,
     make: |desk| Arc::new(Exact { desk, next_key: AtomicU64::new(1), past: Mutex::default(), asked: Mutex::default() }),
 };
@@ -140,9 +140,9 @@ impl Exact {
         if past.is_empty() {
             return;
         }
-        let moment = past[worker.dice.random_range(0..past.len())].clone();
-        let key = (moment.key + 1).saturating_sub(worker.dice.random_range(0..=KEYS_MAX)).max(1);
-        let way = [Way::Check, Way::Check, Way::Batch, Way::Lookup][worker.dice.random_range(0..4)];
+        let moment = past[worker.rng.random_range(0..past.len())].clone();
+        let key = (moment.key + 1).saturating_sub(worker.rng.random_range(0..=KEYS_MAX)).max(1);
+        let way = [Way::Check, Way::Check, Way::Batch, Way::Lookup][worker.rng.random_range(0..4)];
         let own = worker.own();
         self.ask(worker.id, (own.node, &own.check), &moment, (key, way)).await;
         self.asked.lock().unwrap_or_else(PoisonError::into_inner).insert((moment, key));

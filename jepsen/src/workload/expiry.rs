@@ -27,7 +27,7 @@ use crate::{checker, outcome};
 pub const KIND: Kind = Kind {
     name: "expiry",
     what: "grants, relationships and bans start and expire on schedule, with checks on every node",
-    judges: &[checker::expiry::JUDGE],
+    checkers: &[checker::expiry::CHECKER],
     for_elle: super::as_recorded,
     make: |desk| Arc::new(Expiry { desk, next_key: AtomicU64::new(1), current: Mutex::default() }),
 };
@@ -135,8 +135,8 @@ impl Expiry {
     async fn write(&self, worker: &mut Worker) {
         let key = self.next_key.fetch_add(1, Ordering::SeqCst);
         let now_us = self.desk.recorder.now_us();
-        let ahead_us = worker.dice.random_range(0..=AHEAD_MS_MAX) * 1_000;
-        let lasts_us = worker.dice.random_range(LASTS_MS_MIN..=LASTS_MS_MAX) * 1_000;
+        let ahead_us = worker.rng.random_range(0..=AHEAD_MS_MAX) * 1_000;
+        let lasts_us = worker.rng.random_range(LASTS_MS_MIN..=LASTS_MS_MAX) * 1_000;
         let window = match key % 4 {
             0 => Window::Kept { end_us: now_us + lasts_us },
             1 => Window::Given { start_us: 0, end_us: now_us + lasts_us, is_grant: false },
@@ -171,9 +171,9 @@ impl Expiry {
     fn choose(&self, worker: &mut Worker) -> Option<u64> {
         let now_us = self.desk.recorder.now_us();
         let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        let close = current.iter().filter(|(_, window)| window.is_close(now_us)).choose(&mut worker.dice);
-        let is_close = worker.dice.random_bool(0.7);
-        close.filter(|_| is_close).or_else(|| current.iter().choose(&mut worker.dice)).map(|(key, _)| *key)
+        let close = current.iter().filter(|(_, window)| window.is_close(now_us)).choose(&mut worker.rng);
+        let is_close = worker.rng.random_bool(0.7);
+        close.filter(|_| is_close).or_else(|| current.iter().choose(&mut worker.rng)).map(|(key, _)| *key)
     }
 }
 

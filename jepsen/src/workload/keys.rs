@@ -33,7 +33,7 @@ pub const KIND: Kind = Kind {
     name: "keys",
     what: "callers authenticate on every node with API keys that are created, rotated and revoked, while their \
      permissions are granted and revoked",
-    judges: &[checker::keys::JUDGE],
+    checkers: &[checker::keys::CHECKER],
     for_elle: super::as_recorded,
     make: |desk| Arc::new(Keys { desk, next_key: AtomicU64::new(1), recent: Mutex::default() }),
 };
@@ -80,7 +80,8 @@ pub enum ClientAction {
         /// The secret's number.
         secret: u32,
         /// The kind of call.
-        errand: CallKind,
+        #[serde(rename = "errand")]
+        call_kind: CallKind,
     },
 }
 
@@ -118,7 +119,7 @@ impl history::Request for ClientAction {
             Self::Create { .. } | Self::Rotate { .. } | Self::Revoke { .. } | Self::Give { .. } | Self::Take { .. } => {
                 true
             }
-            Self::Call { errand, .. } => match errand {
+            Self::Call { call_kind, .. } => match call_kind {
                 CallKind::Write => true,
                 CallKind::Name | CallKind::Check => false,
             },
@@ -197,16 +198,16 @@ impl Keys {
         let mut held = Held { id, key, passes: vec![first], round: 1 };
         self.call_everywhere(worker, &held.passes).await;
         self.retry_until_known(worker, &held.id, ClientAction::Give { key, round: 1 }).await;
-        for _ in 0..worker.dice.random_range(0..=CHANGES_MAX) {
+        for _ in 0..worker.rng.random_range(0..=CHANGES_MAX) {
             self.call_everywhere(worker, &held.passes).await;
             worker.pause(WRITER_PAUSE_MS).await;
-            if worker.dice.random_bool(0.5) {
+            if worker.rng.random_bool(0.5) {
                 self.replace(worker, &mut held).await;
             } else {
                 self.take_and_give(worker, &mut held).await;
             }
         }
-        if !worker.dice.random_ratio(1, KEPT_SHARE) {
+        if !worker.rng.random_ratio(1, KEPT_SHARE) {
             self.retry_until_known(worker, &held.id, ClientAction::Revoke { key, secret: 0 }).await;
         }
         self.call_everywhere(worker, &held.passes).await;
@@ -218,7 +219,7 @@ impl Keys {
         let Some((_, next)) = self.make(worker, key, Some(&held.id)).await else { return };
         held.passes.push(next);
         self.call_everywhere(worker, &held.passes).await;
-        let revoked = held.passes.remove(worker.dice.random_range(0..held.passes.len()));
+        let revoked = held.passes.remove(worker.rng.random_range(0..held.passes.len()));
         self.retry_until_known(worker, &held.id, ClientAction::Revoke { key, secret: revoked.secret }).await;
         self.call_everywhere(worker, &[revoked]).await;
     }
@@ -236,17 +237,17 @@ impl Keys {
     /// create another.
     async fn make(&self, worker: &mut Worker, key: u64, id: Option<&str>) -> Option<(String, Pass)> {
         let deed = if id.is_none() { ClientAction::Create { key } } else { ClientAction::Rotate { key } };
-        let (at, mut told) = (worker.any(), None);
+        let (at, mut position) = (worker.any(), None);
         let call = async {
             let made = calls::make(&at.write, key, id).await;
             outcome::written(made.map(|made| {
                 let (secret, at) = (made.api_key.secret, revision(made.position));
-                told = Some((made.api_key.id, secret, Credential::new(made.text)));
+                position = Some((made.api_key.id, secret, Credential::new(made.text)));
                 (Answer::Made(secret), at)
             }))
         };
         self.desk.ask(worker.id, at.node, &deed, call).await;
-        let (id, secret, credential) = told?;
+        let (id, secret, credential) = position?;
         let pass = Pass { key, secret, credential };
         self.note(pass.clone());
         Some((id, pass))
@@ -257,7 +258,7 @@ impl Keys {
         for _ in 0..ATTEMPTS_MAX {
             let at = worker.any();
             // Half of the writers use a short timeout, and retry on another node while the outcome is unknown.
-            let client = if (worker.id / WRITERS_SHARE).is_multiple_of(2) { &at.hasty } else { &at.write };
+            let client = if (worker.id / WRITERS_SHARE).is_multiple_of(2) { &at.impatient } else { &at.write };
             let call = async {
                 let changed = calls::change(client, id, deed).await;
                 outcome::written(changed.map(|position| (Answer::Done, revision(position))))
@@ -270,17 +271,17 @@ impl Keys {
     }
 
     async fn call_everywhere(&self, worker: &mut Worker, passes: &[Pass]) {
-        let errand = CallKind::ALL[worker.dice.random_range(0..CallKind::ALL.len())];
+        let call_kind = CallKind::ALL[worker.rng.random_range(0..CallKind::ALL.len())];
         let calls = self.desk.nodes.iter().flat_map(|at| passes.iter().map(move |pass| (at, pass)));
-        join_all(calls.map(|(at, pass)| self.call(worker.id, at.node, &at.check, pass, errand))).await;
+        join_all(calls.map(|(at, pass)| self.call(worker.id, at.node, &at.check, pass, call_kind))).await;
     }
 
-    async fn call(&self, client: u32, node: u64, connection: &Client, pass: &Pass, errand: CallKind) {
-        let deed = ClientAction::Call { key: pass.key, secret: pass.secret, errand };
+    async fn call(&self, client: u32, node: u64, connection: &Client, pass: &Pass, call_kind: CallKind) {
+        let deed = ClientAction::Call { key: pass.key, secret: pass.secret, call_kind };
         let call = async {
             let own = connection.with_credential(pass.credential.clone());
             let own = own.expect("INVARIANT: nodes use TLS and issued the key themselves");
-            calls::run(&own, pass.key, errand).await
+            calls::run(&own, pass.key, call_kind).await
         };
         self.desk.ask(client, node, &deed, call).await;
     }
@@ -293,8 +294,8 @@ impl Keys {
         }
     }
 
-    fn choose(&self, dice: &mut StdRng) -> Option<Pass> {
-        self.lock().iter().rev().take(RECENT_MAX).choose(dice).cloned()
+    fn choose(&self, rng: &mut StdRng) -> Option<Pass> {
+        self.lock().iter().rev().take(RECENT_MAX).choose(rng).cloned()
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, VecDeque<Pass>> {
@@ -321,12 +322,13 @@ impl Workload for Keys {
                 worker.pause(WRITER_PAUSE_MS).await;
                 return;
             }
-            if let Some(pass) = self.choose(&mut worker.dice) {
+            if let Some(pass) = self.choose(&mut worker.rng) {
                 // With a target share of writes, these writes would use it up and leave none for key changes.
-                let errands =
-                    CallKind::ALL.into_iter().filter(|errand| self.desk.writes.is_none() || *errand != CallKind::Write);
-                let (own, errand) = (worker.own(), errands.choose(&mut worker.dice).unwrap_or(CallKind::Check));
-                self.call(worker.id, own.node, &own.check, &pass, errand).await;
+                let errands = CallKind::ALL
+                    .into_iter()
+                    .filter(|call_kind| self.desk.writes.is_none() || *call_kind != CallKind::Write);
+                let (own, call_kind) = (worker.own(), errands.choose(&mut worker.rng).unwrap_or(CallKind::Check));
+                self.call(worker.id, own.node, &own.check, &pass, call_kind).await;
             }
             worker.pause(CALLER_PAUSE_MS).await;
         }

@@ -26,7 +26,7 @@ use crate::{checker, outcome};
 pub const KIND: Kind = Kind {
     name: "new-enemy",
     what: "removes a user from a policy, then adds content under it, with checks on every node",
-    judges: &[checker::new_enemy::JUDGE],
+    checkers: &[checker::new_enemy::CHECKER],
     for_elle: super::as_recorded,
     make: |desk| Arc::new(NewEnemy { desk, next_key: AtomicU64::new(1), newest: Mutex::default() }),
 };
@@ -129,7 +129,7 @@ impl NewEnemy {
         let Some(token) = self.change(worker, ClientAction::Put { key }).await else { return };
         let policy = Policy { key, token: Some(token) };
         self.note(policy.clone());
-        let freshness = [Freshness::Fresh, Freshness::AsContent, Freshness::Any][worker.dice.random_range(0..3)];
+        let freshness = [Freshness::Fresh, Freshness::AsContent, Freshness::Any][worker.rng.random_range(0..3)];
         let looks = self.desk.nodes.iter().flat_map(|at| [(at, Who::Enemy), (at, Who::Friend)]);
         let id = worker.id;
         join_all(looks.map(|(at, who)| self.look(id, (at.node, &at.check), &policy, (who, freshness)))).await;
@@ -157,9 +157,9 @@ impl NewEnemy {
 
     async fn read(&self, worker: &mut Worker) {
         let newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let Some(policy) = newest.into_iter().choose(&mut worker.dice) else { return };
-        let (own, is_enemy) = (worker.own(), worker.dice.random_bool(0.7));
-        let freshness = match worker.dice.random_range(0..3) {
+        let Some(policy) = newest.into_iter().choose(&mut worker.rng) else { return };
+        let (own, is_enemy) = (worker.own(), worker.rng.random_bool(0.7));
+        let freshness = match worker.rng.random_range(0..3) {
             0 => Freshness::Any,
             1 if policy.token.is_some() => Freshness::AsContent,
             _ => Freshness::Fresh,

@@ -26,7 +26,7 @@ use crate::{checker, outcome};
 pub const KIND: Kind = Kind {
     name: "retry",
     what: "sends one request with one idempotency key to several nodes, concurrently and again much later",
-    judges: &[checker::retry::JUDGE],
+    checkers: &[checker::retry::CHECKER],
     for_elle: super::as_recorded,
     make: |desk| Arc::new(Retry { desk, next_key: AtomicU64::new(1), used: Mutex::default() }),
 };
@@ -108,12 +108,12 @@ impl Retry {
     async fn send(&self, worker: &mut Worker) {
         let key = self.next_key.fetch_add(1, Ordering::SeqCst);
         let nodes = self.desk.nodes.clone();
-        if worker.dice.random_bool(0.5) {
-            join_all(nodes.iter().map(|at| self.make(worker.id, at.node, hasty(worker.id, at), key))).await;
+        if worker.rng.random_bool(0.5) {
+            join_all(nodes.iter().map(|at| self.make(worker.id, at.node, impatient(worker.id, at), key))).await;
         } else {
-            for _ in 0..worker.dice.random_range(1..=3) {
+            for _ in 0..worker.rng.random_range(1..=3) {
                 let at = worker.any();
-                self.make(worker.id, at.node, hasty(worker.id, &at), key).await;
+                self.make(worker.id, at.node, impatient(worker.id, &at), key).await;
             }
         }
         let mut used = self.lock();
@@ -127,12 +127,12 @@ impl Retry {
     async fn again(&self, worker: &mut Worker) {
         let Some(key) = self.used(worker) else { return };
         let at = worker.any();
-        match worker.dice.random_range(0..8) {
+        match worker.rng.random_range(0..8) {
             0 => self.write(worker.id, &at, ClientAction::Revoke { key }).await,
             1 => self.write(worker.id, &at, ClientAction::Misuse { key }).await,
             2 if is_early(key) => self.write(worker.id, &at, ClientAction::Provide { key }).await,
             3 | 4 => self.list(worker.id, at.node, &at.check, key).await,
-            _ => self.make(worker.id, at.node, hasty(worker.id, &at), key).await,
+            _ => self.make(worker.id, at.node, impatient(worker.id, &at), key).await,
         }
     }
 
@@ -162,7 +162,7 @@ impl Retry {
 
     /// Picks a used key.
     fn used(&self, worker: &mut Worker) -> Option<u64> {
-        self.lock().iter().copied().choose(&mut worker.dice)
+        self.lock().iter().copied().choose(&mut worker.rng)
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, VecDeque<u64>> {
@@ -184,7 +184,7 @@ impl Workload for Retry {
             if let Some(key) = self.used(worker).filter(|_| !self.desk.is_to_write(true)) {
                 let own = worker.own();
                 self.list(worker.id, own.node, &own.check, key).await;
-            } else if worker.dice.random_bool(0.4) {
+            } else if worker.rng.random_bool(0.4) {
                 self.send(worker).await;
             } else {
                 self.again(worker).await;
@@ -206,8 +206,8 @@ impl Workload for Retry {
 }
 
 /// Half of the clients use a short timeout, so that requests with an unknown outcome are retried.
-fn hasty(client: u32, at: &Connections) -> &Client {
-    if client.is_multiple_of(2) { &at.hasty } else { &at.write }
+fn impatient(client: u32, at: &Connections) -> &Client {
+    if client.is_multiple_of(2) { &at.impatient } else { &at.write }
 }
 
 /// Creates a key's grant on a scope, using the key as the idempotency key.

@@ -39,7 +39,7 @@ pub const KIND: Kind = Kind {
     name: NAME,
     what: "creates grants, checks them on every node and revokes them: directly, by nested group, by scope, by a \
      role change, by filter",
-    judges: &[checker::revocation::JUDGE, checker::linearizable::JUDGE, checker::by_revision::JUDGE],
+    checkers: &[checker::revocation::CHECKER, checker::linearizable::CHECKER, checker::by_revision::CHECKER],
     for_elle: super::as_recorded,
     make: |desk| {
         let system = Portcullis(desk.nodes.clone());
@@ -97,8 +97,8 @@ impl Revocation {
     }
 
     async fn write(&self, worker: &mut Worker) {
-        if worker.dice.random_bool(0.5)
-            && let Some(kept) = self.board.take(&mut worker.dice)
+        if worker.rng.random_bool(0.5)
+            && let Some(kept) = self.board.take(&mut worker.rng)
         {
             self.revoke(worker, kept).await;
         }
@@ -111,8 +111,8 @@ impl Revocation {
         let number = (worker.id - worker.id.div_ceil(WRITERS_SHARE)) as usize;
         let own = &self.nodes[self.desk.member_from(number % self.nodes.len())];
         let hot = (number / self.nodes.len()).is_multiple_of(2);
-        let dice = &mut worker.dice;
-        let chosen = if hot { self.board.choose_hot(dice) } else { self.board.choose_settled(dice) };
+        let rng = &mut worker.rng;
+        let chosen = if hot { self.board.choose_hot(rng) } else { self.board.choose_settled(rng) };
         if let Some(access) = chosen {
             self.check_at(worker.id, access, own).await;
         }
@@ -129,8 +129,8 @@ impl Revocation {
             return;
         }
         self.check_at(worker.id, access, self.any(worker)).await;
-        let is_kept = worker.dice.next_u32().is_multiple_of(KEPT_SHARE)
-            || worker.dice.random_bool(0.5) && self.board.keep(access);
+        let is_kept =
+            worker.rng.next_u32().is_multiple_of(KEPT_SHARE) || worker.rng.random_bool(0.5) && self.board.keep(access);
         if !is_kept {
             worker.pause(READER_PAUSE_MS).await;
             self.revoke(worker, access).await;
@@ -162,17 +162,17 @@ impl Revocation {
     /// Grants or revokes on a random node.
     async fn change(&self, worker: &mut Worker, access: Access, change: Change) -> Outcome {
         let at = self.any(worker);
-        let is_hasty = (worker.id / WRITERS_SHARE).is_multiple_of(2);
+        let is_impatient = (worker.id / WRITERS_SHARE).is_multiple_of(2);
         self.desk.count(true);
         let (key, way, action) = (access.key, access.way().name(), change.action());
         let open = self.desk.recorder.begin(Call { client: worker.id, node: at.node, key, way, action });
-        let outcome = if is_hasty { &at.hasty } else { &at.write }.change(access, change).await;
+        let outcome = if is_impatient { &at.impatient } else { &at.write }.change(access, change).await;
         open.end(outcome.clone());
         outcome
     }
 
     fn any(&self, worker: &mut Worker) -> &NodeClients {
-        &self.nodes[self.desk.member_from(worker.dice.random_range(0..self.nodes.len()))]
+        &self.nodes[self.desk.member_from(worker.rng.random_range(0..self.nodes.len()))]
     }
 }
 

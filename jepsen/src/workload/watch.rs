@@ -26,7 +26,7 @@ use crate::{checker, outcome};
 pub const KIND: Kind = Kind {
     name: "watch",
     what: "changes relationships, grants and roles, while watchers move from node to node",
-    judges: &[checker::watch::JUDGE],
+    checkers: &[checker::watch::CHECKER],
     for_elle: super::as_recorded,
     make: |desk| {
         Arc::new(Watching { desk, next_key: AtomicU64::new(1), reached: AtomicU64::new(0), tokens: Mutex::default() })
@@ -119,7 +119,7 @@ impl Watching {
             0 => vec![Write::Grant(name("grant")), Write::Revoke(name("grant"))],
             1 => vec![Write::Role(name("role")), Write::DeleteRole(name("role"))],
             _ => {
-                let count = worker.dice.random_range(1..=UPDATES_MAX);
+                let count = worker.rng.random_range(1..=UPDATES_MAX);
                 let link = |number: u64| format!("group:g{key}#member@user:u{number}");
                 let made = (0..count).map(|number| (Touch, link(number)));
                 // One write both deletes and adds a relationship.
@@ -144,7 +144,7 @@ impl Watching {
     /// Watches a node for a while.
     async fn follow(&self, worker: &mut Worker) {
         let at = worker.any();
-        let stay = Duration::from_millis(worker.dice.random_range(0..=STAY_MS_MAX));
+        let stay = Duration::from_millis(worker.rng.random_range(0..=STAY_MS_MAX));
         let mut watch = self.open(&at.write, worker.id);
         let id = worker.id;
         tokio::select! {
@@ -163,15 +163,15 @@ impl Watching {
     /// Records a watch's messages until it reaches the revision `until` or fails.
     async fn take(&self, watch: &mut Watch, watcher: u32, node: u64, until: u64) {
         loop {
-            let told = watch.message().await;
-            let reached = told.as_ref().map_or(0, |message| revision(message.position.clone()));
-            let is_told = told.is_ok();
+            let event = watch.message().await;
+            let reached = event.as_ref().map_or(0, |message| revision(message.position.clone()));
+            let is_told = event.is_ok();
             // The token and the message are saved without yielding in between, so a cancelled watcher saves both or
             // neither.
             if is_told {
                 self.lock().insert(watcher, watch.token().to_owned());
             }
-            let came = outcome::read(told.map(|message| (answer(&message), reached)));
+            let came = outcome::read(event.map(|message| (answer(&message), reached)));
             self.desk.ask(watcher, node, &ClientAction::Watch, std::future::ready(came)).await;
             if !is_told || reached >= until {
                 return;

@@ -75,16 +75,16 @@ pub(crate) enum Condition {
 }
 
 impl Condition {
-    pub(crate) fn random(dice: &mut StdRng, depth: u32) -> Self {
-        let part = |dice: &mut StdRng| Box::new(Self::random(dice, depth.saturating_sub(1)));
-        match if depth == 0 { 9 } else { dice.random_range(0..10) } {
-            0 => Self::Not(part(dice)),
-            1 | 2 => Self::Both(part(dice), part(dice)),
-            3 | 4 => Self::Either(part(dice), part(dice)),
-            5 => Self::Choice(part(dice), part(dice), part(dice)),
+    pub(crate) fn random(rng: &mut StdRng, depth: u32) -> Self {
+        let part = |rng: &mut StdRng| Box::new(Self::random(rng, depth.saturating_sub(1)));
+        match if depth == 0 { 9 } else { rng.random_range(0..10) } {
+            0 => Self::Not(part(rng)),
+            1 | 2 => Self::Both(part(rng), part(rng)),
+            3 | 4 => Self::Either(part(rng), part(rng)),
+            5 => Self::Choice(part(rng), part(rng), part(rng)),
             _ => {
-                let atoms = if dice.random_bool(FAILING_SHARE) { FAILING } else { ATOMS };
-                Self::Atom(atoms.choose(dice).expect("there are atoms"))
+                let atoms = if rng.random_bool(FAILING_SHARE) { FAILING } else { ATOMS };
+                Self::Atom(atoms.choose(rng).expect("there are atoms"))
             }
         }
     }
@@ -128,11 +128,11 @@ impl Condition {
 }
 
 /// Gives each of these parameters a value, or leaves it out.
-pub(crate) fn context(dice: &mut StdRng, parameters: &[Parameter], share: f64) -> BTreeMap<&'static str, &'static str> {
+pub(crate) fn context(rng: &mut StdRng, parameters: &[Parameter], share: f64) -> BTreeMap<&'static str, &'static str> {
     let mut fields = BTreeMap::new();
     for parameter in parameters {
-        if dice.random_bool(share) {
-            fields.insert(parameter.name, *parameter.values.choose(dice).expect("there are values"));
+        if rng.random_bool(share) {
+            fields.insert(parameter.name, *parameter.values.choose(rng).expect("there are values"));
         }
     }
     fields
@@ -177,9 +177,9 @@ mod tests {
         for atom in ATOMS.iter().chain(FAILING) {
             check(&Condition::Atom(atom));
         }
-        let mut dice = StdRng::seed_from_u64(1);
+        let mut rng = StdRng::seed_from_u64(1);
         for _ in 0..100 {
-            let condition = Condition::random(&mut dice, 2);
+            let condition = Condition::random(&mut rng, 2);
             check(&condition);
             condition.smaller().iter().for_each(check);
         }

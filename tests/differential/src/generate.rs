@@ -23,21 +23,21 @@ const ATTEMPTS: usize = 12;
 
 /// Returns the fixture and the queries for a seed.
 pub(crate) fn case(seed: u64) -> (Fixture, Questions) {
-    let mut dice = StdRng::seed_from_u64(seed);
-    let mut made = schema::random(&mut dice);
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut made = schema::random(&mut rng);
     for _ in 1..ATTEMPTS {
         if compile(&made.to_string()).is_ok() {
             break;
         }
-        made = schema::random(&mut dice);
+        made = schema::random(&mut rng);
     }
-    if dice.random_bool(DAMAGED_SHARE) {
-        let words = damage::damaged(&mut dice, &made.to_string());
+    if rng.random_bool(DAMAGED_SHARE) {
+        let words = damage::damaged(&mut rng, &made.to_string());
         return (Fixture { source: Source::Damaged(words), tuples: Vec::new() }, Questions::default());
     }
-    let may_loop = dice.random_bool(LOOPING_SHARE);
-    let tuples = tuples::random(&mut dice, &made, may_loop);
-    let questions = Questions::random(&mut dice, &made, &tuples);
+    let may_loop = rng.random_bool(LOOPING_SHARE);
+    let tuples = tuples::random(&mut rng, &made, may_loop);
+    let questions = Questions::random(&mut rng, &made, &tuples);
     (Fixture { source: Source::Sound(made), tuples }, questions)
 }
 
@@ -63,21 +63,21 @@ mod tests {
 
     #[test]
     fn most_fixtures_are_valid_and_dense() {
-        let (mut sound, mut tuples, mut refused) = (0, 0, 0);
+        let (mut valid, mut tuples, mut refused) = (0, 0, 0);
         for seed in 0..WORLDS {
             let (world, _) = case(seed);
             if matches!(world.source, Source::Sound(_)) {
                 let ours = Ours::new(&world, Timestamp(1_700_000_000_000));
-                sound += u64::from(ours.schema.is_ok());
+                valid += u64::from(ours.schema.is_ok());
                 refused += u64::from(ours.refused.is_some());
                 tuples += world.tuples.len() as u64;
             }
         }
-        assert!(sound * 4 > WORLDS * 3, "{sound} schemas of {WORLDS} are valid");
-        assert!(tuples > sound * 20, "{tuples} relationships in {sound} worlds");
+        assert!(valid * 4 > WORLDS * 3, "{valid} schemas of {WORLDS} are valid");
+        assert!(tuples > valid * 20, "{tuples} relationships in {valid} worlds");
         assert!(
-            refused > 0 && refused * 10 < sound,
-            "{refused} worlds of {sound} have relationships that are not allowed"
+            refused > 0 && refused * 10 < valid,
+            "{refused} worlds of {valid} have relationships that are not allowed"
         );
     }
 }

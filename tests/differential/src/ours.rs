@@ -38,7 +38,7 @@ impl Ours {
         Self { schema, refused, memory, now }
     }
 
-    fn circumstances<'a>(&self, context: &'a Context) -> EvaluationContext<'a> {
+    fn eval_context<'a>(&self, context: &'a Context) -> EvaluationContext<'a> {
         EvaluationContext { clock: Some(Clock { reading: self.now, error_ms: 0 }), context: Some(context) }
     }
 
@@ -50,7 +50,7 @@ impl Ours {
         context: &Context,
     ) -> Answer {
         let query = Query { subject, permission, resource };
-        match check(&self.memory, query, self.circumstances(context), &Budget::new(&|| false)) {
+        match check(&self.memory, query, self.eval_context(context), &Budget::new(&|| false)) {
             Err(error) => Answer::Error(error_chain(&error)),
             Ok(outcome) => match outcome.bounds.decided() {
                 Some(true) => Answer::Yes,
@@ -77,8 +77,8 @@ impl Ours {
         let found = || {
             let budget = Budget::new(&|| false);
             let candidates = resource_candidates(&self.memory, query, &budget)?;
-            let circumstances = self.circumstances(context);
-            let verdicts = check_resources(&self.memory, query, &candidates, circumstances, &budget)?;
+            let eval_context = self.eval_context(context);
+            let verdicts = check_resources(&self.memory, query, &candidates, eval_context, &budget)?;
             Ok(ids.iter().map(move |id| {
                 let place = candidates.binary_search(id).ok();
                 place.map_or(Answer::No, |place| answer(&verdicts[place]))
@@ -101,11 +101,11 @@ impl Ours {
             subject_relation: lookup.subject_relation.as_ref(),
         };
         let found = || {
-            let (budget, circumstances) = (Budget::new(&|| false), self.circumstances(context));
+            let (budget, eval_context) = (Budget::new(&|| false), self.eval_context(context));
             let candidates = subject_candidates(&self.memory, query, &budget)?;
-            let verdicts = check_subjects(&self.memory, query, &candidates.ids, circumstances, &budget)?;
+            let verdicts = check_subjects(&self.memory, query, &candidates.ids, eval_context, &budget)?;
             let others = if candidates.wildcard {
-                answer(&check_anyone(&self.memory, query, circumstances, &budget)?)
+                answer(&check_anyone(&self.memory, query, eval_context, &budget)?)
             } else {
                 Answer::No
             };

@@ -70,8 +70,8 @@ pub(crate) enum Question {
 }
 
 impl Questions {
-    pub(crate) fn random(dice: &mut StdRng, schema: &Schema, tuples: &[Tuple]) -> Self {
-        let contexts = contexts(dice, schema);
+    pub(crate) fn random(rng: &mut StdRng, schema: &Schema, tuples: &[Tuple]) -> Self {
+        let contexts = contexts(rng, schema);
         let (mut asked, mut usersets) = (Vec::new(), Vec::new());
         for definition in &schema.definitions {
             let relations = definition.relations.iter().map(|one| &one.name);
@@ -85,12 +85,12 @@ impl Questions {
                 }
             }
         }
-        usersets.shuffle(dice);
-        let named = (0..OTHERS).filter_map(|_| tuples.choose(dice)).map(|tuple| tuple.relationship.subject.clone());
+        usersets.shuffle(rng);
+        let named = (0..OTHERS).filter_map(|_| tuples.choose(rng)).map(|tuple| tuple.relationship.subject.clone());
         let named = named.filter(|subject| !matches!(subject, Subject::Wildcard(_)));
         let mut others: Vec<Subject> = named.chain(usersets).collect();
         others.truncate(OTHERS);
-        asked.shuffle(dice);
+        asked.shuffle(rng);
         asked.truncate(MEMBERS);
         let resource = |object_type, member: &str, id| (parsed(&format!("{object_type}:{id}")), parsed(member));
         let resources = asked.iter().flat_map(|(name, member)| IDS.iter().map(|id| resource(*name, member, *id)));
@@ -99,18 +99,18 @@ impl Questions {
         subjects.extend(IDS.iter().map(|id| parsed(&format!("user:{id}"))));
         subjects.extend(others);
         let mut questions = Self { contexts, resources, subjects, ..Self::default() };
-        questions.add_lookups(dice);
-        if dice.random_bool(EVERYONE_SHARE) {
+        questions.add_lookups(rng);
+        if rng.random_bool(EVERYONE_SHARE) {
             questions.subjects.push(parsed("user:*"));
         }
         questions
     }
 
-    fn add_lookups(&mut self, dice: &mut StdRng) {
+    fn add_lookups(&mut self, rng: &mut StdRng) {
         for _ in 0..LOOKUPS {
-            let context = dice.random_range(0..self.contexts.len());
-            let Some((resource, permission)) = self.resources.choose(dice).cloned() else { return };
-            let Some(subject) = self.subjects.choose(dice).cloned() else { return };
+            let context = rng.random_range(0..self.contexts.len());
+            let Some((resource, permission)) = self.resources.choose(rng).cloned() else { return };
+            let Some(subject) = self.subjects.choose(rng).cloned() else { return };
             let (subject_type, subject_relation) = match &subject {
                 Subject::Object(object) => (&object.object_type, None),
                 Subject::Userset { object, relation } => (&object.object_type, Some(relation.clone())),
@@ -161,12 +161,12 @@ impl Questions {
     }
 }
 
-fn contexts(dice: &mut StdRng, schema: &Schema) -> Vec<Context> {
+fn contexts(rng: &mut StdRng, schema: &Schema) -> Vec<Context> {
     let mut contexts = vec![Context::default()];
     if !schema.caveats.is_empty() {
         let parameters: Vec<_> = schema.caveats.iter().flat_map(|one| one.condition.parameters()).collect();
         for share in [0.5, 1.0] {
-            contexts.push(parsed(&condition::json(&condition::context(dice, &parameters, share))));
+            contexts.push(parsed(&condition::json(&condition::context(rng, &parameters, share))));
         }
     }
     contexts

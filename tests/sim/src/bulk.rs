@@ -15,7 +15,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
 
-use crate::client::{draft, parsed};
+use crate::client::{parsed, write_request};
 use crate::fault::Fault;
 use crate::history::{Key, Operation, Outcome};
 use crate::host::{Host, Order, name};
@@ -73,7 +73,8 @@ impl Import {
         let (host, node) = (Arc::clone(host), Arc::clone(node));
         let tenant: TenantId = parsed(&format!("bulk-{}", self.number));
         tokio::spawn(async move {
-            let create = WriteRequest { tenant: TenantId::system(), ..draft(Action::CreateTenant(tenant.clone())) };
+            let create =
+                WriteRequest { tenant: TenantId::system(), ..write_request(Action::CreateTenant(tenant.clone())) };
             write(&node, create, &format!("bulk-{}", self.number)).await;
             let writes = stream::iter(0..self.writes).for_each_concurrent(CONCURRENCY, |nth| {
                 let (host, node, tenant) = (&host, &node, tenant.clone());
@@ -81,7 +82,7 @@ impl Import {
                     let updates = (0..self.relationships).map(|row| Update::touch(relationship(nth, row))).collect();
                     write(
                         node,
-                        WriteRequest { tenant, ..draft(Action::WriteRelationships(updates)) },
+                        WriteRequest { tenant, ..write_request(Action::WriteRelationships(updates)) },
                         &format!("write-{nth}"),
                     )
                     .await;
@@ -98,9 +99,9 @@ fn relationship(write: u64, row: usize) -> Tuple {
     parsed(&format!("document:{id}#parent@folder:{id}"))
 }
 
-async fn write(node: &Node, draft: WriteRequest, key: &str) {
-    let draft = WriteRequest { idempotency_key: Some(parsed(key)), ..draft };
-    while node.write(draft.clone(), Instant::now() + ATTEMPT_TIMEOUT).await.is_err() {
+async fn write(node: &Node, write_request: WriteRequest, key: &str) {
+    let write_request = WriteRequest { idempotency_key: Some(parsed(key)), ..write_request };
+    while node.write(write_request.clone(), Instant::now() + ATTEMPT_TIMEOUT).await.is_err() {
         pass(RETRY_PAUSE).await;
     }
 }
@@ -147,21 +148,21 @@ pub(crate) fn is_drawn(seed: u64) -> bool {
 /// For `time`, imports small and large entries over slow links, cuts a follower off for a while, and checks liveness. The links stay
 /// slow afterwards, so the follower must catch up over them.
 pub(crate) fn drive(run: &mut Run, time: Duration) -> Result<()> {
-    let mut dice = StdRng::seed_from_u64(run.world.seed ^ 0xB01C);
+    let mut rng = StdRng::seed_from_u64(run.world.seed ^ 0xB01C);
     let keys = grants(run, usize::try_from(time.as_millis() / PROBE_PAUSE.as_millis())?)?;
     let round_trip_ms_max = if run.world.shape.timing == Timing::WAN { 400 } else { 140 };
-    let round_trip = Duration::from_millis(dice.random_range(4..=round_trip_ms_max));
-    let link = Link { mbit: dice.random_range(2..=8), round_trip };
+    let round_trip = Duration::from_millis(rng.random_range(4..=round_trip_ms_max));
+    let link = Link { mbit: rng.random_range(2..=8), round_trip };
     slow_down(run, link);
 
     let nodes: Vec<u64> = run.world.shape.nodes().filter(|node| Some(*node) != leader(&run.world)).collect();
-    let absent = nodes[dice.random_range(0..nodes.len())];
+    let absent = nodes[rng.random_range(0..nodes.len())];
     let present: Vec<u64> = run.world.shape.nodes().filter(|node| *node != absent).collect();
     // Six seconds of the link in batches of 32 kB, and two entries of a second each.
     let rows_in_a_second = link.mbit as usize * 125_000 / RELATIONSHIP_BYTES;
     let imports = [(6 * rows_in_a_second as u64 / 16, 16), (2, rows_in_a_second)];
     for (number, (writes, relationships)) in (1..).zip(imports) {
-        let node = present[dice.random_range(0..present.len())];
+        let node = present[rng.random_range(0..present.len())];
         run.world.hosts[&node].order(Order::Import(Import { number, writes, relationships }));
     }
 
@@ -178,7 +179,7 @@ pub(crate) fn drive(run: &mut Run, time: Duration) -> Result<()> {
             (false, false) | (true, true) => {}
         }
         is_cut = cut.contains(&elapsed);
-        revoke(run, present[dice.random_range(0..present.len())], key)?;
+        revoke(run, present[rng.random_range(0..present.len())], key)?;
         run.pass(PROBE_PAUSE)?;
     }
     if is_cut {

@@ -87,13 +87,13 @@ fn check_grant(calls: &[&Call], violations: &mut Vec<Violation>, margin: &mut Ma
             let close = revoked.returned.unwrap_or_default().checked_sub(answer.invoked);
             margin.smallest = [margin.smallest, close].into_iter().flatten().min();
         }
-        if let Some(shown) = shown_revoked.filter(|shown| is_before(shown, answer)) {
+        if let Some(observed) = shown_revoked.filter(|observed| is_before(observed, answer)) {
             let what = if window.is_some() {
                 "an allow after another check had shown the end"
             } else {
                 "an allow after another check had shown the revocation"
             };
-            wrong(what, Some(shown), answer);
+            wrong(what, Some(observed), answer);
         }
     }
     for answer in answers.iter().filter(is_plain).filter(|call| shows(call, false)) {
@@ -104,8 +104,8 @@ fn check_grant(calls: &[&Call], violations: &mut Vec<Violation>, margin: &mut Ma
         if let Some(granted) = granted.filter(|granted| is_before(granted, answer)) {
             wrong("a denial after the grant returned", Some(granted), answer);
         }
-        if let Some(shown) = shown_granted.filter(|shown| is_before(shown, answer)) {
-            wrong("a denial after another check had shown the grant", Some(shown), answer);
+        if let Some(observed) = shown_granted.filter(|observed| is_before(observed, answer)) {
+            wrong("a denial after another check had shown the grant", Some(observed), answer);
         }
     }
 }

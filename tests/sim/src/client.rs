@@ -58,8 +58,8 @@ pub fn check_at_once(node: &Arc<Node>, key: Key) -> Option<bool> {
 /// Changes the lease length or roster through this node, as an administrator would. Failure is ignored.
 pub(crate) fn configure(node: &Arc<Node>, change: ConfigureLeases) {
     let node = Arc::clone(node);
-    let draft = WriteRequest { tenant: TenantId::system(), ..draft(Action::ConfigureLeases(change)) };
-    tokio::spawn(async move { node.write(draft, Instant::now() + WRITE_TIMEOUT).await });
+    let write_request = WriteRequest { tenant: TenantId::system(), ..write_request(Action::ConfigureLeases(change)) };
+    tokio::spawn(async move { node.write(write_request, Instant::now() + WRITE_TIMEOUT).await });
 }
 
 /// Promotes a learner to voter. Failure is ignored.
@@ -82,29 +82,29 @@ struct Client {
 }
 
 impl Client {
-    async fn run(self, mut dice: StdRng, nth: u64) {
+    async fn run(self, mut rng: StdRng, nth: u64) {
         loop {
-            pass(Duration::from_millis(dice.random_range(1..=PAUSE_MS_MAX))).await;
+            pass(Duration::from_millis(rng.random_range(1..=PAUSE_MS_MAX))).await;
             while self.host.is_suspended() {
                 pass(crate::time::TICK).await;
             }
             match self.world.phase() {
-                Phase::Asking => self.ask(&mut dice).await,
+                Phase::Asking => self.ask(&mut rng).await,
                 Phase::Proving if nth == 0 && !self.world.has_proved(self.host.id) => self.prove().await,
                 Phase::Forming | Phase::Quiet | Phase::Proving => {}
             }
         }
     }
 
-    async fn ask(&self, dice: &mut StdRng) {
-        let drawn = dice.random_range(0..1_000_000_usize);
-        if dice.random_bool(TRIES_AGAIN)
+    async fn ask(&self, rng: &mut StdRng) {
+        let drawn = rng.random_range(0..1_000_000_usize);
+        if rng.random_bool(TRIES_AGAIN)
             && let Some((key, asked)) = self.world.take_unknown()
         {
             self.call(key, asked).await;
             return;
         }
-        match dice.random_range(0..100) {
+        match rng.random_range(0..100) {
             0..10 => {
                 let key = self.world.new_grant();
                 let asked = if drawn.is_multiple_of(4) { Operation::GrantEarly } else { Operation::Grant };
@@ -115,8 +115,8 @@ impl Client {
             10..12 => {
                 let key = self.world.new_grant();
                 let now = u64::try_from(self.world.now().as_millis()).expect("INVARIANT: a simulation ends");
-                let start_ms = now + dice.random_range(0..=START_MS_MAX);
-                let window = Window { start_ms, end_ms: start_ms + dice.random_range(LASTS_MS) };
+                let start_ms = now + rng.random_range(0..=START_MS_MAX);
+                let window = Window { start_ms, end_ms: start_ms + rng.random_range(LASTS_MS) };
                 if self.call(key, Operation::GrantTimed(window)).await == Outcome::Done {
                     self.world.granted_for_a_time(key, window);
                 }
@@ -186,10 +186,10 @@ impl Client {
 
     async fn write(&self, key: Key, action: Action, ack: Ack) -> Outcome {
         let verb = if matches!(action, Action::RevokeGrants(_)) { "revoke" } else { "grant" };
-        let mut draft = WriteRequest { ack, ..draft(action) };
+        let mut write_request = WriteRequest { ack, ..write_request(action) };
         // Half of the writes have an idempotency key, like those of the client library, so that they can be retried.
-        draft.idempotency_key = has_key(key).then(|| parsed(&format!("{verb}-{}", key.0)));
-        match self.node.write(draft, Instant::now() + WRITE_TIMEOUT).await {
+        write_request.idempotency_key = has_key(key).then(|| parsed(&format!("{verb}-{}", key.0)));
+        match self.node.write(write_request, Instant::now() + WRITE_TIMEOUT).await {
             Ok(written) => {
                 if !self.host.trap.is_dead() {
                     self.world.wrote(written.revision.0);
@@ -236,7 +236,7 @@ fn has_key(key: Key) -> bool {
 }
 
 /// Returns a write request from an administrator.
-pub(crate) fn draft(action: Action) -> WriteRequest {
+pub(crate) fn write_request(action: Action) -> WriteRequest {
     WriteRequest {
         tenant: TenantId::default_tenant(),
         actor: Actor { caller: parsed("user:admin"), on_behalf_of: None, verified: Verified::Assumed },

@@ -36,7 +36,7 @@ pub struct Disk {
 }
 
 struct State {
-    dice: StdRng,
+    rng: StdRng,
     sync_ms_max: u64,
     /// The write-ahead log file that is being synced, and its length before the sync.
     syncing: Option<(PathBuf, u64)>,
@@ -45,7 +45,7 @@ struct State {
 impl Disk {
     /// Creates a disk whose sync times are drawn from a seed.
     pub fn new(seed: u64) -> Arc<Self> {
-        let state = State { dice: StdRng::seed_from_u64(seed), sync_ms_max: SYNC_MS_MAX, syncing: None };
+        let state = State { rng: StdRng::seed_from_u64(seed), sync_ms_max: SYNC_MS_MAX, syncing: None };
         Arc::new(Self { state: Mutex::new(state) })
     }
 
@@ -70,7 +70,7 @@ impl Disk {
 
     /// Records the length of the log store's write-ahead log before a sync.
     pub(crate) fn begins_sync(&self, folder: &Path) {
-        self.state().syncing = newest_journal(&folder.join("log").join("entries"));
+        self.state().syncing = newest_wal(&folder.join("log").join("entries"));
     }
 
     /// Saves an image of the current disk contents for [`Disk::thaw`].
@@ -90,9 +90,9 @@ impl Disk {
     pub(crate) fn tear_sync(&self, folder: &Path) {
         let mut state = self.state();
         let Some((journal, before)) = state.syncing.take() else { return };
-        let Some((now, bytes)) = newest_journal(&folder.join("log").join("entries")) else { return };
-        let kept = state.dice.random_range(before..=bytes.max(before));
-        if now == journal && state.dice.random_bool(0.5) {
+        let Some((now, bytes)) = newest_wal(&folder.join("log").join("entries")) else { return };
+        let kept = state.rng.random_range(before..=bytes.max(before));
+        if now == journal && state.rng.random_bool(0.5) {
             let within = journal.strip_prefix(folder).expect("INVARIANT: the log lies within the folder");
             cut(&image(folder).join(within), kept);
         }
@@ -111,8 +111,8 @@ impl Disk {
     /// opened, checkpointed or received.
     pub fn lose_power(&self, state: &Path) -> Option<u64> {
         let generation = fs::read_to_string(state.join("GENERATION")).ok()?;
-        let (journal, bytes) = newest_journal(&state.join(format!("gen-{}", generation.trim())))?;
-        let kept = self.state().dice.random_range(0..=bytes);
+        let (journal, bytes) = newest_wal(&state.join(format!("gen-{}", generation.trim())))?;
+        let kept = self.state().rng.random_range(0..=bytes);
         cut(&journal, kept);
         (kept < bytes).then_some(bytes - kept)
     }
@@ -120,7 +120,7 @@ impl Disk {
     fn sync(&self) -> Duration {
         let mut state = self.state();
         let ms_max = state.sync_ms_max;
-        Duration::from_millis(state.dice.random_range(0..=ms_max))
+        Duration::from_millis(state.rng.random_range(0..=ms_max))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -129,7 +129,7 @@ impl Disk {
 }
 
 /// Returns a database's newest write-ahead log file and its length.
-fn newest_journal(database: &Path) -> Option<(PathBuf, u64)> {
+fn newest_wal(database: &Path) -> Option<(PathBuf, u64)> {
     let files = fs::read_dir(database).ok()?.filter_map(|file| Some(file.ok()?.path()));
     let newest = files.filter(|path| path.extension() == Some("log".as_ref())).max()?;
     let bytes = newest.metadata().ok()?.len();

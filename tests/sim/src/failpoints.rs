@@ -68,7 +68,7 @@ impl FailpointHook {
 
     /// Returns the failpoint handle to pass to a node.
     pub fn points(self: &Arc<Self>) -> Points {
-        Points::told(Arc::clone(self) as Arc<_>)
+        Points::with_hook(Arc::clone(self) as Arc<_>)
     }
 
     /// Arms a failpoint to fire after it has been passed `skips` times.

@@ -9,7 +9,7 @@ use portcullis_model::NodeId;
 use portcullis_node::{Newcomer, Node};
 use tokio::time::Instant;
 
-use crate::client::{draft, role};
+use crate::client::{role, write_request};
 use crate::host::{Host, name};
 use crate::network::PEER_PORT;
 use crate::time::pass;
@@ -68,7 +68,7 @@ async fn lead(world: &World, node: &Node) {
             pass(LOOK_EVERY).await;
         }
     }
-    let made = node.write(draft(role()), deadline()).await;
+    let made = node.write(write_request(role()), deadline()).await;
     made.expect("the role is made");
     while !holds_leases(world) {
         pass(LOOK_EVERY).await;

@@ -112,9 +112,9 @@ impl History {
 
     /// Returns a hash of the history.
     pub fn digest(&self) -> u64 {
-        let told = self.calls.iter().map(Call::to_string).chain(self.events.iter().map(|event| format!("{event:?}")));
+        let text = self.calls.iter().map(Call::to_string).chain(self.events.iter().map(|event| format!("{event:?}")));
         // FNV-1a gives the same hash in every process.
-        told.flat_map(String::into_bytes)
+        text.flat_map(String::into_bytes)
             .fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
     }
 

@@ -36,7 +36,7 @@ const HISTORY_RETENTION: Duration = Duration::from_secs(5);
 const BUFFER_BYTES: usize = 8 * 1_024 * 1_024;
 /// The space preallocated for a write-ahead log. It is small because the files are in memory, where a large
 /// preallocation at each start takes more than half of the run time.
-const JOURNAL_BYTES: u64 = 64 * 1_024;
+const WAL_BYTES: u64 = 64 * 1_024;
 /// How long a stopping leader waits for another to take over.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -261,7 +261,7 @@ impl Host {
             databases: Databases {
                 log_buffer_bytes: BUFFER_BYTES,
                 state_buffer_bytes: BUFFER_BYTES,
-                journal_bytes: JOURNAL_BYTES,
+                wal_bytes: WAL_BYTES,
                 opening_threads: 1,
             },
         }

@@ -63,8 +63,8 @@ mod planted {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["--seed", &seed.to_string(), "--seconds", &seconds.to_string(), "--fault", name]);
         let output = command.stdin(Stdio::null()).output().context("a seed cannot be run")?;
-        let told = String::from_utf8_lossy(&output.stdout);
-        Ok(told.lines().find_map(|line| line.strip_prefix("WRONG: ")).map(str::to_owned))
+        let printed = String::from_utf8_lossy(&output.stdout);
+        Ok(printed.lines().find_map(|line| line.strip_prefix("WRONG: ")).map(str::to_owned))
     }
 }
 

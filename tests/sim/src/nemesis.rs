@@ -81,7 +81,7 @@ const AIMED_AT: &[(Who, Point)] = &[
 
 /// Injects faults.
 pub struct Nemesis {
-    dice: StdRng,
+    rng: StdRng,
     next: Duration,
     /// When a watcher next moves to another node.
     next_move: Duration,
@@ -94,8 +94,8 @@ pub struct Nemesis {
 impl Nemesis {
     /// Creates a nemesis from a seed.
     pub fn new(seed: u64) -> Self {
-        let dice = StdRng::seed_from_u64(seed ^ 0x00BA_DBAD);
-        Self { dice, next: Duration::ZERO, next_move: Duration::ZERO, lasting: Vec::new(), met: Vec::new() }
+        let rng = StdRng::seed_from_u64(seed ^ 0x00BA_DBAD);
+        Self { rng, next: Duration::ZERO, next_move: Duration::ZERO, lasting: Vec::new(), met: Vec::new() }
     }
 
     /// Ends the faults that have expired and starts those that are due.
@@ -109,7 +109,7 @@ impl Nemesis {
         }
         if now >= self.next_move {
             self.next_move = now + self.ms(100, 1_500);
-            let nth = self.dice.random_range(0..WATCHERS);
+            let nth = self.rng.random_range(0..WATCHERS);
             self.move_watcher(nth, &run.world);
         }
         if now < self.next {
@@ -175,15 +175,15 @@ impl Nemesis {
             | Fault::Length(..)
             | Fault::Unroster(_) => None,
         };
-        let Some(node) = was_away.filter(|_| Points::HAS_HOOKS && self.dice.random_bool(MET_AGAIN)) else { return };
-        let point = *WHEN_BACK.choose(&mut self.dice).expect("INVARIANT: it is not empty");
+        let Some(node) = was_away.filter(|_| Points::HAS_HOOKS && self.rng.random_bool(MET_AGAIN)) else { return };
+        let point = *WHEN_BACK.choose(&mut self.rng).expect("INVARIANT: it is not empty");
         let deed = self.draw_deed(point);
         self.begin(Fault::At(node, point, deed, 0), run);
     }
 
     /// Moves a watcher to a random node.
     fn move_watcher(&mut self, nth: usize, world: &World) {
-        let node = *world.members().choose(&mut self.dice).expect("INVARIANT: somebody stays");
+        let node = *world.members().choose(&mut self.rng).expect("INVARIANT: somebody stays");
         world.watchers.send(nth, node);
     }
 
@@ -202,16 +202,16 @@ impl Nemesis {
         // Skip nodes that already have an active fault.
         let busy: Vec<u64> = self.lasting.iter().map(|(_, fault)| fault.node()).collect();
         let free: Vec<u64> = world.shape.nodes().filter(|node| !busy.contains(node)).collect();
-        let any = *free.choose(&mut self.dice)?;
+        let any = *free.choose(&mut self.rng)?;
         let leader = leader(world).filter(|leader| free.contains(leader));
-        let node = leader.filter(|_| self.dice.random_bool(0.4)).unwrap_or(any);
-        let other = *free.iter().filter(|other| **other != node).collect::<Vec<_>>().choose(&mut self.dice)?;
-        let ms = self.dice.random_range(50..6_000_i64);
-        let signed = if self.dice.random_bool(0.5) { ms } else { -ms };
-        if Points::HAS_HOOKS && self.dice.random_bool(AT_POINTS) {
+        let node = leader.filter(|_| self.rng.random_bool(0.4)).unwrap_or(any);
+        let other = *free.iter().filter(|other| **other != node).collect::<Vec<_>>().choose(&mut self.rng)?;
+        let ms = self.rng.random_range(50..6_000_i64);
+        let signed = if self.rng.random_bool(0.5) { ms } else { -ms };
+        if Points::HAS_HOOKS && self.rng.random_bool(AT_POINTS) {
             return Some(self.draw_point(world, node, leader, any));
         }
-        Some(match self.dice.random_range(0..24) {
+        Some(match self.rng.random_range(0..24) {
             0 | 1 => Fault::Isolate(node),
             2 => Fault::Deafen(node),
             3 => Fault::Mute(node),
@@ -223,16 +223,16 @@ impl Nemesis {
             12 => Fault::Suspend(node, PauseKind::Machine),
             13 => {
                 let hands = [ClockKind::Boot, ClockKind::Raw, ClockKind::Monotonic];
-                match hands.get(self.dice.random_range(0..4)) {
+                match hands.get(self.rng.random_range(0..4)) {
                     Some(hand) => Fault::Jump(node, *hand, signed),
                     None => Fault::SetWall(node, signed / 10),
                 }
             }
             14 => Fault::JumpBack(node, 2_500 + ms),
-            15 => Fault::Rate(node, self.dice.random_range(-PPM_MAX..=PPM_MAX)),
-            16 => Fault::Steer(node, self.dice.random_range(-80_000..=80_000)),
+            15 => Fault::Rate(node, self.rng.random_range(-PPM_MAX..=PPM_MAX)),
+            16 => Fault::Steer(node, self.rng.random_range(-80_000..=80_000)),
             17 => Fault::SlowDisk(node, 50 + ms.unsigned_abs() / 10),
-            18 => Fault::Length(node, self.dice.random_range(500..=5_000)),
+            18 => Fault::Length(node, self.rng.random_range(500..=5_000)),
             19 => Fault::Unroster(node),
             20 => Fault::Promote(any),
             21 if Self::may_remove(world) => Fault::Remove(any),
@@ -247,33 +247,33 @@ impl Nemesis {
 
     /// Draws a fault at a failpoint.
     fn draw_point(&mut self, world: &World, node: u64, leader: Option<u64>, any: u64) -> Fault {
-        let (node, point) = if self.dice.random_bool(AIMED) {
-            let (at, point) = *AIMED_AT.choose(&mut self.dice).expect("INVARIANT: it is not empty");
+        let (node, point) = if self.rng.random_bool(AIMED) {
+            let (at, point) = *AIMED_AT.choose(&mut self.rng).expect("INVARIANT: it is not empty");
             let node = match at {
                 Who::Leads => leader.unwrap_or(any),
                 Who::Follows => any,
             };
             (node, point)
         } else {
-            (node, *Point::ALL.choose(&mut self.dice).expect("INVARIANT: there are points"))
+            (node, *Point::ALL.choose(&mut self.rng).expect("INVARIANT: there are points"))
         };
         let deed = self.draw_deed(point);
         // Some failpoints are passed many times a second, others once per run.
         let often = world.hosts[&node].trap.counts().count(point).passed > PASSED_OFTEN;
-        let skips = [0, 1, 7, 40].choose(&mut self.dice).copied().filter(|_| often).unwrap_or_default();
+        let skips = [0, 1, 7, 40].choose(&mut self.rng).copied().filter(|_| often).unwrap_or_default();
         Fault::At(node, point, deed, skips)
     }
 
     fn draw_deed(&mut self, point: Point) -> FailpointAction {
-        match self.dice.random_range(0..10) {
+        match self.rng.random_range(0..10) {
             0..6 => FailpointAction::Die,
             6 | 7 if point.kind() == Kind::Fails => FailpointAction::Fail,
-            _ => FailpointAction::Hold(self.dice.random_range(1..=1_500)),
+            _ => FailpointAction::Hold(self.rng.random_range(1..=1_500)),
         }
     }
 
-    fn ms(&mut self, least: u64, most: u64) -> Duration {
-        Duration::from_millis(self.dice.random_range(least..=most))
+    fn ms(&mut self, least: u64, max: u64) -> Duration {
+        Duration::from_millis(self.rng.random_range(least..=max))
     }
 }
 

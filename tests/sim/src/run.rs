@@ -78,10 +78,10 @@ pub struct Run {
 impl Shape {
     /// Draws a cluster configuration from a seed.
     pub fn draw(seed: u64) -> Self {
-        let mut dice = StdRng::seed_from_u64(seed ^ 0x5AFE);
-        let (voters, learners) = [(3, 0), (3, 0), (3, 1), (3, 2), (5, 0)][dice.random_range(0..5)];
-        let (timing, way_ms_max) = if dice.random_bool(0.2) { (Timing::WAN, 120) } else { (Timing::LAN, 6) };
-        let snapshot_every = if dice.random_bool(0.5) { SNAPSHOT_EVERY } else { NEVER };
+        let mut rng = StdRng::seed_from_u64(seed ^ 0x5AFE);
+        let (voters, learners) = [(3, 0), (3, 0), (3, 1), (3, 2), (5, 0)][rng.random_range(0..5)];
+        let (timing, way_ms_max) = if rng.random_bool(0.2) { (Timing::WAN, 120) } else { (Timing::LAN, 6) };
+        let snapshot_every = if rng.random_bool(0.5) { SNAPSHOT_EVERY } else { NEVER };
         Self { voters, learners, timing, clients: 3, way_ms_max, snapshot_every, faults: Faults::default() }
     }
 }
@@ -89,25 +89,25 @@ impl Shape {
 impl Run {
     /// Sets up the machines, not yet started, and the network between them.
     pub fn new(seed: u64, shape: Shape) -> Result<Self> {
-        let mut dice = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(seed);
         let mut builder = turmoil::Builder::new();
         // With a latency below one step, a message could arrive before it was sent.
         builder
             .tick_duration(TICK)
             .min_message_latency(TICK)
             .max_message_latency(Duration::from_millis(shape.way_ms_max));
-        builder.rng_seed(dice.random()).epoch(std::time::UNIX_EPOCH + Duration::from_secs(1_700_000_000));
+        builder.rng_seed(rng.random()).epoch(std::time::UNIX_EPOCH + Duration::from_secs(1_700_000_000));
         builder.tcp_capacity(4_096).enable_random_order();
         let mut sim = builder.build();
         let folder = folder()?;
         let truth = Arc::new(TrueTime::default());
-        let host = |id: u64, dice: &mut StdRng| {
+        let host = |id: u64, rng: &mut StdRng| {
             let (offset, ppm) =
-                (Duration::from_secs(dice.random_range(20..100_000)), dice.random_range(-PPM_MAX..=PPM_MAX));
+                (Duration::from_secs(rng.random_range(20..100_000)), rng.random_range(-PPM_MAX..=PPM_MAX));
             let clocks = Clocks::new(Arc::clone(&truth), offset, ppm);
-            Host::new(id, folder.path().join(name(id)), clocks, dice.random())
+            Host::new(id, folder.path().join(name(id)), clocks, rng.random())
         };
-        let hosts: BTreeMap<_, _> = shape.nodes().map(|id| (id, host(id, &mut dice))).collect();
+        let hosts: BTreeMap<_, _> = shape.nodes().map(|id| (id, host(id, &mut rng))).collect();
         let world = World::new(seed, shape, truth, hosts);
         for host in world.hosts.values() {
             let (host, world) = (Arc::clone(host), Arc::clone(&world));
@@ -140,11 +140,11 @@ impl Run {
         }
     }
 
-    /// Advances the simulation until a condition holds. Fails if that takes longer than `most`.
-    pub fn until(&mut self, what: &str, most: Duration, mut is_so: impl FnMut(&Arc<World>) -> bool) -> Result<()> {
-        let deadline = self.sim.elapsed() + most;
+    /// Advances the simulation until a condition holds. Fails if that takes longer than `max`.
+    pub fn until(&mut self, what: &str, max: Duration, mut is_so: impl FnMut(&Arc<World>) -> bool) -> Result<()> {
+        let deadline = self.sim.elapsed() + max;
         while !is_so(&self.world) {
-            ensure!(self.sim.elapsed() < deadline, "waited {most:?} for {what}");
+            ensure!(self.sim.elapsed() < deadline, "waited {max:?} for {what}");
             self.step()?;
         }
         Ok(())
@@ -230,7 +230,7 @@ impl Run {
         self.until("all nodes to reach the same revision", HEALING_MAX, |world| {
             // A write may be acknowledged just before any node has published it. Reads wait for it, and so does this
             // check.
-            agreed = same_revision(world).filter(|shown| world.written().iter().all(|written| written <= shown));
+            agreed = same_revision(world).filter(|visible| world.written().iter().all(|written| written <= visible));
             agreed.is_some()
         })?;
         let revision = agreed.context("it was waited for")?;
@@ -288,18 +288,18 @@ fn leafless(node: &Node, mut revisions: Vec<u64>) -> Result<Vec<u64>> {
     let evidence = node.evidence()?;
     let leaves = evidence.leaves(0, usize::try_from(evidence.size_of(None)?)?)?;
     let revision = |leaf: &Vec<u8>| serde_json::from_slice::<serde_json::Value>(leaf).ok()?["revision"].as_u64();
-    let told: BTreeSet<u64> = leaves.iter().filter_map(revision).collect();
-    revisions.retain(|revision| !told.contains(revision));
+    let reported: BTreeSet<u64> = leaves.iter().filter_map(revision).collect();
+    revisions.retain(|revision| !reported.contains(revision));
     Ok(revisions)
 }
 
 /// Returns the nodes' visible revision, if it is the same on all of them.
 fn same_revision(world: &World) -> Option<u64> {
     let visible = |node: &u64| world.hosts[node].node().map(|node| node.visible().0);
-    let shown: Option<Vec<u64>> = world.members().iter().map(visible).collect();
-    let shown = shown?;
-    let first = *shown.first()?;
-    shown.iter().all(|revision| *revision == first).then_some(first)
+    let visible_now: Option<Vec<u64>> = world.members().iter().map(visible).collect();
+    let visible_now = visible_now?;
+    let first = *visible_now.first()?;
+    visible_now.iter().all(|revision| *revision == first).then_some(first)
 }
 
 /// Creates a directory for the machines' files, in memory if possible, since durability is simulated.

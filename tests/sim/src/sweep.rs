@@ -75,10 +75,10 @@ impl Outcome {
                 self.covered += covered;
                 self.passed += passed;
             }
-            Ran::Failed(told) => {
+            Ran::Failed(output) => {
                 self.failed += 1;
                 eprintln!(
-                    "{told}\nseed {seed} FAILED: replay it with `cargo xtask sim --seed {seed} --seconds {seconds}`"
+                    "{output}\nseed {seed} FAILED: replay it with `cargo xtask sim --seed {seed} --seconds {seconds}`"
                 );
             }
         }
@@ -104,10 +104,10 @@ impl Outcome {
 
 /// Runs a seed in its own process, and some seeds twice.
 fn run_apart(seed: u64, seconds: u64) -> Result<Ran> {
-    let (told, ran) = run_once(seed, seconds)?;
+    let (output, ran) = run_once(seed, seconds)?;
     if seed.is_multiple_of(REPLAYED) && matches!(ran, Ran::Held(..)) {
         let (again, _) = run_once(seed, seconds)?;
-        if again != told {
+        if again != output {
             return Ok(Ran::Failed("a replay of the seed produced different output".to_owned()));
         }
     }
@@ -118,12 +118,12 @@ fn run_once(seed: u64, seconds: u64) -> Result<(String, Ran)> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["--seed", &seed.to_string(), "--seconds", &seconds.to_string()]).stdin(Stdio::null());
     let output = command.output().context("a seed cannot be run")?;
-    let told = String::from_utf8_lossy(&output.stdout).into_owned();
-    let line = |begin: &str| told.lines().find_map(|line| line.strip_prefix(begin));
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    let line = |begin: &str| printed.lines().find_map(|line| line.strip_prefix(begin));
     let held = line(COUNTS).and_then(Coverage::parse).zip(line(POINTS).and_then(Passed::parse));
     let ran = match held.filter(|_| output.status.success()) {
         Some((covered, passed)) => Ran::Held(covered, passed),
-        None => Ran::Failed(format!("{told}{}", String::from_utf8_lossy(&output.stderr))),
+        None => Ran::Failed(format!("{printed}{}", String::from_utf8_lossy(&output.stderr))),
     };
-    Ok((told, ran))
+    Ok((printed, ran))
 }

@@ -85,11 +85,11 @@ impl Watchers {
         }
     }
 
-    fn tell(&self, nth: usize, moves: u64, told: &WatchEvent) {
+    fn tell(&self, nth: usize, moves: u64, event: &WatchEvent) {
         let one = &mut self.all()[nth];
         let Some(stretch) = one.stretches.last_mut().filter(|_| one.moves == moves) else { return };
-        stretch.upto = told.position().0;
-        if let WatchEvent::Commit(commit) = told {
+        stretch.upto = event.position().0;
+        if let WatchEvent::Commit(commit) = event {
             let effects = commit.effects.iter().map(described).collect();
             stretch.told.push((commit.revision.0, effects));
         }
@@ -140,15 +140,15 @@ async fn watch(world: &World, host: &Host, node: &Arc<Node>, nth: usize, moves: 
     }
     while watchers.is_at(nth, host.id) == Some(moves) {
         // Time out periodically to check whether the watcher has moved. Cancelling the call loses no event.
-        let Ok(told) = tokio::time::timeout(AGAIN, watcher.next()).await else { continue };
-        let Ok(told) = told else { return };
+        let Ok(event) = tokio::time::timeout(AGAIN, watcher.next()).await else { continue };
+        let Ok(event) = event else { return };
         if host.trap.is_dead() {
             return;
         }
         while host.is_suspended() {
             pass(TICK).await;
         }
-        watchers.tell(nth, moves, &told);
+        watchers.tell(nth, moves, &event);
     }
 }
 

@@ -36,7 +36,7 @@ fn decision(id: &str, grant: &str, decision: v1::Fate) -> v1::DecideAccessReview
     }
 }
 
-async fn shown(client: &Client, id: &str) -> anyhow::Result<v1::GetAccessReviewResponse> {
+async fn fetch(client: &Client, id: &str) -> anyhow::Result<v1::GetAccessReviewResponse> {
     let request = v1::GetAccessReviewRequest { id: id.to_owned(), ..v1::GetAccessReviewRequest::default() };
     Ok(client.get_access_review(request).await?)
 }
@@ -63,7 +63,7 @@ async fn a_review_ends_when_it_is_due_although_the_leader_dies() -> anyhow::Resu
     assert_allowed(&cluster, &views("cid", "plan")).await;
     cluster.kill(leader)?;
     wait::until_true("the review to be completed", WAIT_TIMEOUT, async || {
-        let review = shown(cluster.client(other), &id).await?.review.unwrap_or_default();
+        let review = fetch(cluster.client(other), &id).await?.review.unwrap_or_default();
         Ok(review.state() == State::Completed)
     })
     .await?;
@@ -83,15 +83,15 @@ async fn a_reviewer_needs_the_permission_and_an_assignment() -> anyhow::Result<(
     make_viewer(root).await?;
     let grant = root.create_grant(may_view("alice", "plan")).await?.grant.unwrap_or_default().id;
     root.create_access_review(review("q3", Duration::from_hours(1))?).await?;
-    let said = decision("q3", &grant, v1::Fate::Revoke);
+    let answer = decision("q3", &grant, v1::Fate::Revoke);
     root.create_grant(right("user:max", "reviewer", "default")).await?;
     root.create_grant(right("user:lea", "reader", "default")).await?;
     let lea = cluster.node(1).client_of(&key_of(root, "user:lea").await?.key)?;
     let max = cluster.node(1).client_of(&key_of(root, "user:max").await?.key)?;
-    assert_eq!(lea.decide_access_review(said.clone()).await.unwrap_err().reason(), "PERMISSION_DENIED");
-    assert_eq!(max.decide_access_review(said.clone()).await.unwrap_err().reason(), "NOT_REVIEWER");
+    assert_eq!(lea.decide_access_review(answer.clone()).await.unwrap_err().reason(), "PERMISSION_DENIED");
+    assert_eq!(max.decide_access_review(answer.clone()).await.unwrap_err().reason(), "NOT_REVIEWER");
     root.create_grant(right("user:lea", "reviewer", "default")).await?;
-    lea.decide_access_review(said).await?;
+    lea.decide_access_review(answer).await?;
     cluster.finish()
 }
 
@@ -105,7 +105,7 @@ async fn a_large_review_is_paginated_and_completes_in_one_call() -> anyhow::Resu
     let grant = |nth: usize| client.create_grant(requests::grant("", &format!("user:u{nth}"), VIEWER, "document:plan"));
     futures::future::try_join_all((0..GRANTS).map(grant)).await?;
     client.create_access_review(review("all", Duration::from_hours(1))?).await?;
-    let first = shown(client, "all").await?;
+    let first = fetch(client, "all").await?;
     assert_eq!(first.grants.len(), limit::PAGE_DEFAULT);
     let page_token = first.next_page_token;
     let next = v1::GetAccessReviewRequest { id: "all".to_owned(), page_token, ..v1::GetAccessReviewRequest::default() };

@@ -85,8 +85,8 @@ async fn commands_do_what_they_say() -> anyhow::Result<()> {
     let revoked = shell.line("revoke g2 --reason leaving").await.done();
     assert!(revoked.starts_with("1 grant ended at revision "), "{revoked}");
     assert_eq!(shell.line("check user:bob view document:plan").await.status, Some(1));
-    let shown = shell.json("grants get g2").await;
-    assert_eq!((&shown["state"], &shown["revokeReason"]), (&"STATE_REVOKED".into(), &"leaving".into()), "{shown}");
+    let text = shell.json("grants get g2").await;
+    assert_eq!((&text["state"], &text["revokeReason"]), (&"STATE_REVOKED".into(), &"leaving".into()), "{text}");
     let limited = shell.line("tenant quota default --grants 5 --storage-mib 64 --checks-per-s 1000").await.done();
     for line in ["grants         1 of 5\n", "storage        0.0 MiB of 64.0 MiB\n", ", 1000/s\n", "relationships  1\n"]
     {

@@ -111,8 +111,8 @@ impl World {
         let mut memory = Memory::default();
         memory.put(&Fact::Schema(schema.clone()));
         let (mut lines, mut tuples) = (Vec::new(), Vec::new());
-        let said = file.relationships.lines().map(str::trim);
-        for line in said.filter(|line| !line.is_empty() && !line.starts_with("//")) {
+        let source_line = file.relationships.lines().map(str::trim);
+        for line in source_line.filter(|line| !line.is_empty() && !line.starts_with("//")) {
             let tuple: Tuple = line.parse().with_context(|| format!("relationship `{line}`"))?;
             // A store removes expired relationships.
             if tuple.qualifier.expires.is_none_or(|expires| expires > now) {
@@ -172,9 +172,9 @@ impl World {
             Some(&question.context).filter(|text| !text.is_empty()).map(|text| text.parse()).transpose()?;
         let Question { resource, permission, subject, .. } = question;
         let is_late = || false;
-        let circumstances = EvaluationContext { clock, context: context.as_ref() };
+        let eval_context = EvaluationContext { clock, context: context.as_ref() };
         let query = Query { subject, permission, resource };
-        Ok(match check(&self.memory, query, circumstances, &Budget::new(&is_late)) {
+        Ok(match check(&self.memory, query, eval_context, &Budget::new(&is_late)) {
             Ok(outcome) => match outcome.bounds.decided() {
                 Some(true) => Answer::Allow,
                 Some(false) => Answer::Deny,
@@ -284,7 +284,7 @@ impl Asked<'_> {
         contexts.insert(String::new());
         let mut questions: Vec<Question> = asserted.iter().map(|(_, question)| question.clone()).collect();
         questions.extend(world.questions(&contexts)?);
-        let said = questions.iter().map(|question| world.answer(question)).collect::<anyhow::Result<Vec<_>>>()?;
+        let reported = questions.iter().map(|question| world.answer(question)).collect::<anyhow::Result<Vec<_>>>()?;
         let mut differences = Vec::new();
         for (nth, client) in self.nodes.iter().enumerate() {
             let answers = self.answers(client, &questions).await?;
@@ -299,9 +299,9 @@ impl Asked<'_> {
                     differences.push(format!("node {}: {question} is {answer:?}, not {wanted:?}", nth + 1));
                 }
             }
-            for ((question, answer), said) in questions.iter().zip(&answers).zip(&said) {
-                if answer != said {
-                    differences.push(format!("node {}: {question} is {answer:?}, in process {said:?}", nth + 1));
+            for ((question, answer), reported) in questions.iter().zip(&answers).zip(&reported) {
+                if answer != reported {
+                    differences.push(format!("node {}: {question} is {answer:?}, in process {reported:?}", nth + 1));
                 }
             }
         }
@@ -357,8 +357,8 @@ async fn every_node_answers_as_validation_files_say() -> anyhow::Result<()> {
         let asked = Asked { tenant, nodes: [cluster.client(1), cluster.client(2), cluster.client(3)] };
         asked.write(&file, &world).await.with_context(|| path.display().to_string())?;
         let differences = asked.differences(&file, &world).await.with_context(|| path.display().to_string())?;
-        let shown = differences.into_iter().take(SHOWN_MAX);
-        failed.extend(shown.map(|difference| format!("{}: {difference}", path.display())));
+        let observed = differences.into_iter().take(SHOWN_MAX);
+        failed.extend(observed.map(|difference| format!("{}: {difference}", path.display())));
     }
     ensure!(failed.is_empty(), "{}", failed.join("\n"));
     cluster.finish()

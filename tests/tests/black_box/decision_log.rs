@@ -111,13 +111,13 @@ async fn elevated_access_and_denials_by_locks_are_recorded_by_default() -> anyho
 
     let folder = tempfile::tempdir()?;
     let recorded = exported(&cluster.node(1).data_dir, &folder.path().join("decisions.jsonl")).await?;
-    let told = |decision: &Value| {
+    let rendered = |decision: &Value| {
         let text = |field: &str| decision[field].as_str().unwrap_or_default().to_owned();
         (text("subject"), text("decision"), text("access"), text("grant"), decision["locked"] == true)
     };
     let text = |text: &str| text.to_owned();
     let by_request = (text("user:carol"), text("allow"), text("elevated"), text("asked"), false);
     let by_lock = (text("user:bob"), text("deny"), text(""), text(""), true);
-    assert_eq!(recorded.iter().map(told).collect::<Vec<_>>(), [by_request.clone(), by_lock, by_request]);
+    assert_eq!(recorded.iter().map(rendered).collect::<Vec<_>>(), [by_request.clone(), by_lock, by_request]);
     cluster.finish()
 }

@@ -76,8 +76,8 @@ async fn erasure_removes_a_name_from_every_disk_and_the_audit_log_verifies() -> 
     })
     .await?;
 
-    let told = run(&["audit", "tail"]).await?.done();
-    assert!(!told.contains(NAME) && told.contains("user:~") && told.contains("user:alice"), "{told}");
+    let output = run(&["audit", "tail"]).await?.done();
+    assert!(!output.contains(NAME) && output.contains("user:~") && output.contains("user:alice"), "{output}");
     run(&["audit", "export", "--out", &file("after")]).await?.done();
     for export in ["before", "after"] {
         let verify = ["audit", "verify", &file(export), "--key", key.trim(), "--previous-head", &file("head")];

@@ -29,8 +29,8 @@ async fn a_grant_ends_at_its_end_on_every_node() -> anyhow::Result<()> {
     assert!(now() >= end.minus_ms(1_000), "it ended much too early");
     wait::until_true("the grant to be shown as ended", WAIT_TIMEOUT, async || {
         let id = "plan".to_owned();
-        let shown = cluster.client(3).get_grant(v1::GetGrantRequest { id, ..v1::GetGrantRequest::default() }).await?;
-        Ok(shown.grant.unwrap_or_default().state() == v1::grant::State::Ended)
+        let fetched = cluster.client(3).get_grant(v1::GetGrantRequest { id, ..v1::GetGrantRequest::default() }).await?;
+        Ok(fetched.grant.unwrap_or_default().state() == v1::grant::State::Ended)
     })
     .await?;
     cluster.agreed_hash().await?;

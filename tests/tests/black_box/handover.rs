@@ -49,9 +49,9 @@ async fn a_leader_transfers_leadership_before_shutting_down() -> anyhow::Result<
     // The second transfer may target the node that was just restarted.
     for _ in 0..2 {
         let leader = cluster.leader().await?;
-        let told = Instant::now();
+        let started = Instant::now();
         let status = cluster.terminate(leader).await?;
-        let stopped = told.elapsed();
+        let stopped = started.elapsed();
         assert!(status.success(), "node {leader} ended with {status}");
         assert!(stopped < STOP, "stopping took {stopped:?}");
         let kept = cluster.node(leader).log().contains("leadership transfer before shutdown failed");

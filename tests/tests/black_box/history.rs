@@ -124,7 +124,7 @@ async fn every_node_serves_reads_at_an_earlier_revision() -> anyhow::Result<()> 
     cluster.finish()
 }
 
-/// Creates grants on `draft` until one is created after `time`, and returns its timestamp.
+/// Creates grants on `write_request` until one is created after `time`, and returns its timestamp.
 async fn later_than(client: &Client, time: Timestamp) -> anyhow::Result<Timestamp> {
     wait::until("the clock to advance", WAIT_TIMEOUT, async || {
         let grant = requests::grant("", "user:carol", VIEWER, "document:draft");

@@ -99,14 +99,14 @@ async fn unfinished_handshakes_do_not_delay_other_clients() -> anyhow::Result<()
     let _machine = schedule::exclusive().await;
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
-    let most = HALF_OPEN.min(usize::try_from(hard)?.saturating_sub(OWN_FILES));
-    if most < HALF_OPEN {
-        println!("this machine lets a process open {hard} files, so there are only {most} connections");
+    let max = HALF_OPEN.min(usize::try_from(hard)?.saturating_sub(OWN_FILES));
+    if max < HALF_OPEN {
+        println!("this machine lets a process open {hard} files, so there are only {max} connections");
     }
     let cluster = node().await?;
     let flood = async {
         let mut open = Vec::new();
-        for nth in 0..most {
+        for nth in 0..max {
             let mut stream = TcpStream::connect(&cluster.node(1).client_address).await?;
             // Every second connection starts a handshake, sending one byte of a 512-byte record.
             if nth % 2 == 0 {

@@ -120,7 +120,7 @@ async fn an_invalid_lease_configuration_is_refused_and_changes_nothing() -> anyh
     let nothing = v1::SetLeaseConfigRequest::default;
     let both = v1::LeaseRoster { all: true, nodes: vec![1] };
     let negative = portcullis_wire::Duration { seconds: -1, nanos: 0 };
-    for (request, said) in [
+    for (request, text) in [
         (
             v1::SetLeaseConfigRequest { length: millis(199), ..nothing() },
             "twice the renewal interval 100ms; give at least 200ms",
@@ -140,13 +140,13 @@ async fn an_invalid_lease_configuration_is_refused_and_changes_nothing() -> anyh
     ] {
         let error = client.set_lease_config(request.clone()).await.expect_err("it makes no sense");
         assert_eq!(error.kind(), Kind::Invalid, "{request:?}: {error}");
-        assert!(error.to_string().contains(said), "{request:?}: {error}");
+        assert!(error.to_string().contains(text), "{request:?}: {error}");
     }
-    for (node, said) in [(9, "no node has joined with this id"), (removed, "it was removed: omit it")] {
+    for (node, text) in [(9, "no node has joined with this id"), (removed, "it was removed: omit it")] {
         let request = v1::SetLeaseConfigRequest { roster: Some(only(&[leader, node])), ..nothing() };
         let error = client.set_lease_config(request).await.expect_err("it makes no sense");
         let begin = format!("node {node} cannot be on the roster");
-        assert!(error.to_string().contains(&begin) && error.to_string().contains(said), "{error}");
+        assert!(error.to_string().contains(&begin) && error.to_string().contains(text), "{error}");
     }
     assert_eq!(config(client).await?, before);
     cluster.finish()

@@ -155,8 +155,8 @@ async fn a_node_that_waits_to_join_says_so_and_creates_no_cluster() -> anyhow::R
     let client = cluster.client(2);
     let (read, write) = tokio::join!(client.check(views("alice", "plan")), make_viewer(client));
     let (_, ready) = cluster.node(2).http("/readyz").await?;
-    for said in [read.unwrap_err().to_string(), write.unwrap_err().to_string(), ready] {
-        assert!(said.contains("belongs to no cluster"), "{said}");
+    for text in [read.unwrap_err().to_string(), write.unwrap_err().to_string(), ready] {
+        assert!(text.contains("belongs to no cluster"), "{text}");
     }
     let refused = client.init(v1::InitRequest::default()).await.unwrap_err();
     assert!(refused.to_string().contains("was started with `--join`"), "{refused}");
@@ -207,8 +207,8 @@ async fn clients_do_not_mix_the_endpoints_of_two_clusters() -> anyhow::Result<()
     let mut cluster = Cluster::start(1).await?;
     let other = cluster.start_beside(1).await?;
     let endpoints = [cluster.node(1).client_address.clone(), other.node(1).client_address.clone()];
-    let said = run_in(&[], &["--endpoint", &endpoints.join(","), "tenant", "list"]).await?;
-    said.assert_refused(&["the cluster identities differ", &endpoints[0], &endpoints[1]]);
+    let output = run_in(&[], &["--endpoint", &endpoints.join(","), "tenant", "list"]).await?;
+    output.assert_refused(&["the cluster identities differ", &endpoints[0], &endpoints[1]]);
 
     let both = endpoints.join(",");
     // The second call goes to the endpoint whose distance is not known yet, and the third has no other left.
@@ -218,10 +218,10 @@ async fn clients_do_not_mix_the_endpoints_of_two_clusters() -> anyhow::Result<()
     cluster.kill(1)?;
     let error = client.check(views("alice", "plan")).await.unwrap_err();
     assert!(error.to_string().contains("the cluster identities differ"), "{error}");
-    let said = run_in(&[], &["--endpoint", &both, "role", "list"]).await?;
-    assert!(said.status == Some(0) && said.stderr.contains("did not report its cluster"), "{said:?}");
-    let said = run_in(&[], &["--endpoint", &other.node(1).peer_address, "role", "list"]).await?;
-    said.assert_refused(&["not its peer address"]);
+    let output = run_in(&[], &["--endpoint", &both, "role", "list"]).await?;
+    assert!(output.status == Some(0) && output.stderr.contains("did not report its cluster"), "{output:?}");
+    let output = run_in(&[], &["--endpoint", &other.node(1).peer_address, "role", "list"]).await?;
+    output.assert_refused(&["not its peer address"]);
     other.finish()?;
     cluster.finish()
 }
@@ -269,8 +269,8 @@ async fn init_creates_no_second_cluster_beside_an_endpoint_that_has_one() -> any
     let (empty, id) = (cluster.node(2).client_address.clone(), status(&cluster, 1).await?.cluster_id);
     let both = format!("{empty},{}", cluster.node(1).client_address);
     run_in(&[], &["--endpoint", &both, "cluster", "init"]).await?.assert_refused(&["already"]);
-    let said = run_in(&[], &["--endpoint", &both, "cluster", "status"]).await?;
-    assert!(said.stdout.contains(&id) && said.stderr.contains(&empty), "{said:?}");
+    let output = run_in(&[], &["--endpoint", &both, "cluster", "status"]).await?;
+    assert!(output.stdout.contains(&id) && output.stderr.contains(&empty), "{output:?}");
     assert_eq!(status(&cluster, 2).await?.cluster_id, "");
     cluster.finish_unchecked();
     Ok(())

@@ -72,18 +72,18 @@ impl Method {
         request.metadata_mut().insert("portcullis-tenant", tenant.parse()?);
         let mut grpc = Grpc::new(client.channel());
         grpc.ready().await?;
-        let told = match grpc.streaming(request, self.path.parse()?, Bytes).await {
+        let response = match grpc.streaming(request, self.path.parse()?, Bytes).await {
             // This watch sends nothing until there is a change.
             Ok(_) if self.name() == "WatchService/Watch" => Ok(Vec::new()),
             Ok(answer) => answer.into_inner().message().await.map(Option::unwrap_or_default),
             Err(status) => Err(status),
         };
-        if let Err(status) = &told {
+        if let Err(status) = &response {
             let is_beside_the_point =
                 matches!(status.code(), Code::Unauthenticated | Code::Unimplemented | Code::Internal);
             assert!(!is_beside_the_point, "{}: {status}", self.path);
         }
-        Ok(told)
+        Ok(response)
     }
 }
 

@@ -90,8 +90,8 @@ async fn the_keys_of_a_node_are_in_no_core_dump() -> anyhow::Result<()> {
     let files: Vec<_> = files.split_whitespace().collect();
     assert_eq!(files[3], files[4], "a node opens as many files as it may");
     // Every user can see the command line.
-    let said = fs::read_to_string(process.join("cmdline"))?;
-    assert!(!said.contains("pclj_"), "{said}");
+    let text = fs::read_to_string(process.join("cmdline"))?;
+    assert!(!text.contains("pclj_"), "{text}");
     Ok(())
 }
 

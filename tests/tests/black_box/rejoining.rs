@@ -18,15 +18,15 @@ async fn a_wiped_node_comes_back_under_a_new_id_only() -> anyhow::Result<()> {
 
     cluster.restart_unready(3)?;
     assert_eq!(cluster.until_ended(3).await?.code(), Some(FAILED));
-    let said = "a node already joined with id 3: if it lost its data folder, remove it with `cluster remove-node 3`";
-    assert!(cluster.node(3).log().contains(said), "{}", cluster.node(3).log());
+    let text = "a node already joined with id 3: if it lost its data folder, remove it with `cluster remove-node 3`";
+    assert!(cluster.node(3).log().contains(text), "{}", cluster.node(3).log());
 
     let client = cluster.client_of_all()?;
     client.remove_node(v1::RemoveNodeRequest { id: 3 }).await?;
     cluster.restart_unready(3)?;
     assert_eq!(cluster.until_ended(3).await?.code(), Some(FAILED));
-    let said = "node id 3 was used before and is retired: give the node a new id";
-    assert!(cluster.node(3).log().contains(said), "{}", cluster.node(3).log());
+    let text = "node id 3 was used before and is retired: give the node a new id";
+    assert!(cluster.node(3).log().contains(text), "{}", cluster.node(3).log());
 
     cluster.add_node(4, 1).await?;
     cluster.until_ready(4).await?;
@@ -54,8 +54,8 @@ async fn a_node_that_is_removed_while_it_runs_ends() -> anyhow::Result<()> {
     cluster.client_of_all()?.remove_node(v1::RemoveNodeRequest { id: removed }).await?;
     for _ in 0..2 {
         assert_eq!(cluster.until_ended(removed).await?.code(), Some(FAILED));
-        let said = format!("node id {removed} is retired: wipe the node's data folder and let it join under a new id");
-        assert!(cluster.node(removed).log().contains(&said), "{}", cluster.node(removed).log());
+        let text = format!("node id {removed} is retired: wipe the node's data folder and let it join under a new id");
+        assert!(cluster.node(removed).log().contains(&text), "{}", cluster.node(removed).log());
         // It also exits after a restart.
         cluster.restart_unready(removed)?;
     }

@@ -30,8 +30,8 @@ fn about(tenant: &str, message: MessageDescriptor) -> DynamicMessage {
 /// Returns whether a caller is authorized to call a method, regardless of the result.
 async fn may_call(client: &Client, key: &str, method: &Method, tenant: &str) -> anyhow::Result<bool> {
     let message = method.input.clone().map(|input| about(tenant, input));
-    let told = method.call(client, key, tenant, message.as_ref()).await?;
-    Ok(!told.is_err_and(|status| status.code() == Code::PermissionDenied))
+    let response = method.call(client, key, tenant, message.as_ref()).await?;
+    Ok(!response.is_err_and(|status| status.code() == Code::PermissionDenied))
 }
 
 #[tokio::test(flavor = "multi_thread")]

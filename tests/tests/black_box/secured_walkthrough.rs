@@ -129,8 +129,8 @@ fn run(machines: &mut Machines, folder: &Path, block: &Block<'_>) -> anyhow::Res
         return Ok(());
     }
     let ran = command.output()?;
-    let said = format!("{}{}", String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
-    ensure!(ran.status.success(), "machine {} ended with {}:\n{script}\n{said}", block.machine, ran.status);
+    let output = format!("{}{}", String::from_utf8_lossy(&ran.stdout), String::from_utf8_lossy(&ran.stderr));
+    ensure!(ran.status.success(), "machine {} ended with {}:\n{script}\n{output}", block.machine, ran.status);
     Ok(())
 }
 
@@ -138,8 +138,8 @@ fn run(machines: &mut Machines, folder: &Path, block: &Block<'_>) -> anyhow::Res
 fn run_python(machines: &Machines, folder: &Path, block: &Block<'_>, python: &str) -> anyhow::Result<()> {
     let mut command = machines.command(block.machine, python);
     let ran = command.args(["-c", &machines.addressed(block.text)]).current_dir(folder).output()?;
-    let said = String::from_utf8_lossy(&ran.stdout);
-    ensure!(said.trim() == "PERMISSIONSHIP_HAS_PERMISSION", "{said}{}", String::from_utf8_lossy(&ran.stderr));
+    let output = String::from_utf8_lossy(&ran.stdout);
+    ensure!(output.trim() == "PERMISSIONSHIP_HAS_PERMISSION", "{output}{}", String::from_utf8_lossy(&ran.stderr));
     Ok(())
 }
 

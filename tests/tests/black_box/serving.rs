@@ -74,10 +74,10 @@ async fn invalid_settings_are_refused() -> anyhow::Result<()> {
     wrong.assert_refused(&["PORTCULLIS_NODE_ID", "`one`", "node-id"]);
     let wrong = run_in(&[], &["config", "--config", &config_path]).await?;
     wrong.assert_refused(&[&config_path, "listne"]);
-    let shown = run_in(&[("PORTCULLIS_REGION", "north")], &["config", "--node-id", "7"]).await?.done();
-    let row = |name: &str| shown.lines().find(|line| line.starts_with(name)).unwrap_or_default().to_owned();
-    assert!(row("node-id").contains('7') && row("node-id").ends_with("flag"), "{shown}");
-    assert!(row("region").contains("north") && row("region").ends_with("environment"), "{shown}");
+    let text = run_in(&[("PORTCULLIS_REGION", "north")], &["config", "--node-id", "7"]).await?.done();
+    let row = |name: &str| text.lines().find(|line| line.starts_with(name)).unwrap_or_default().to_owned();
+    assert!(row("node-id").contains('7') && row("node-id").ends_with("flag"), "{text}");
+    assert!(row("region").contains("north") && row("region").ends_with("environment"), "{text}");
     Ok(())
 }
 

@@ -65,9 +65,9 @@ impl CommandOutput {
         assert_eq!(self.status, Some(2), "{self:?}");
         assert_eq!(self.stdout, "", "{self:?}");
         // Clap wraps lines at the terminal width.
-        let said = self.stderr.split_whitespace().collect::<Vec<_>>().join(" ");
+        let output = self.stderr.split_whitespace().collect::<Vec<_>>().join(" ");
         for part in says {
-            assert!(said.contains(part), "`{part}` is missing from: {said}");
+            assert!(output.contains(part), "`{part}` is missing from: {output}");
         }
     }
 

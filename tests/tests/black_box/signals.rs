@@ -86,7 +86,7 @@ async fn invalid_rules_keep_a_node_from_starting() -> anyhow::Result<()> {
     ] {
         shell::run_in(&[], &["config", "--signals", rules]).await?.assert_refused(&[says]);
     }
-    let shown = shell::run_in(&[("PORTCULLIS_SIGNALS", "probing=off")], &["config"]).await?.done();
-    assert!(shown.contains("denial-burst=50/1m,probing=off,mass-revocation=100/10m"), "{shown}");
+    let text = shell::run_in(&[("PORTCULLIS_SIGNALS", "probing=off")], &["config"]).await?.done();
+    assert!(text.contains("denial-burst=50/1m,probing=off,mass-revocation=100/10m"), "{text}");
     Ok(())
 }

@@ -169,10 +169,10 @@ impl Fixture {
 
     /// Calls every method with both sets of names, and returns the methods whose request was valid.
     async fn compare(&self, round: u64, one: About<'_>, other: About<'_>) -> anyhow::Result<Vec<String>> {
-        let (mut methods, mut dice, mut understood) = (Method::all(), StdRng::seed_from_u64(round), Vec::new());
-        methods.shuffle(&mut dice);
+        let (mut methods, mut rng, mut understood) = (Method::all(), StdRng::seed_from_u64(round), Vec::new());
+        methods.shuffle(&mut rng);
         for method in methods {
-            let seed = dice.random();
+            let seed = rng.random();
             let learned = self.ask(&method, one, seed).await?;
             let sent = || method.input.as_ref().map(|input| serde_json::to_string(&messages::draw(input, one, seed)));
             assert_eq!(

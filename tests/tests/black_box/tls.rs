@@ -45,10 +45,10 @@ async fn a_join_token_admits_one_node_once() -> anyhow::Result<()> {
     cluster.promote(2).await?;
     // A used token is refused, both with another node id and with the same one.
     cluster.launch_with_token(3, 1, &token)?;
-    let (status, said) = wait_for_exit(&mut cluster, 3).await?;
+    let (status, output) = wait_for_exit(&mut cluster, 3).await?;
     assert_eq!(status.code(), Some(FAILED));
-    assert!(said.contains("was used by node 2"), "{said}");
-    assert!(!said.contains(&token), "the token is shown");
+    assert!(output.contains("was used by node 2"), "{output}");
+    assert!(!output.contains(&token), "the token is shown");
     let listed = cluster.client(1).list_join_tokens(v1::ListJoinTokensRequest {}).await?.join_tokens;
     assert_eq!(listed.iter().map(|token| token.used_by).collect::<Vec<_>>(), [2]);
     // Repeat the request of node 2, with a different key in the certificate request.
@@ -197,9 +197,9 @@ async fn a_tls_node_serves_nothing_in_plaintext() -> anyhow::Result<()> {
     cluster.kill(1)?;
     cluster.set_flags(1, &[]);
     cluster.restart_unready(1)?;
-    let (status, said) = wait_for_exit(&mut cluster, 1).await?;
+    let (status, output) = wait_for_exit(&mut cluster, 1).await?;
     assert_eq!(status.code(), Some(FAILED));
-    assert!(said.contains("start it with `--tls`"), "{said}");
+    assert!(output.contains("start it with `--tls`"), "{output}");
     cluster.finish_unchecked();
     Ok(())
 }

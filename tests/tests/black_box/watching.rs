@@ -143,25 +143,25 @@ async fn every_node_delivers_the_same_commits_atomically_and_in_order() -> anyho
     }
     let beginning = tokens.pop_first().context("no token")?;
     let expected = change_everything(&cluster).await?;
-    let mut told: Option<Vec<v1::WatchResponse>> = None;
+    let mut event: Option<Vec<v1::WatchResponse>> = None;
     for watch in &mut watches {
         let commits = commits(watch, expected.len()).await?;
         assert_eq!(commits.iter().map(words).collect::<Vec<_>>(), expected);
-        assert!(told.is_none_or(|told| told == commits), "every node delivers the same commits");
-        told = Some(commits);
+        assert!(event.is_none_or(|event| event == commits), "every node delivers the same commits");
+        event = Some(commits);
     }
-    let told = told.unwrap_or_default();
-    assert_eq!(told[1].reason, "because");
-    assert_eq!(told[1].actor.clone().unwrap_or_default().caller, "user:admin");
-    let ended_by = told.last().and_then(|last| last.actor.clone()).unwrap_or_default().caller;
+    let event = event.unwrap_or_default();
+    assert_eq!(event[1].reason, "because");
+    assert_eq!(event[1].actor.clone().unwrap_or_default().caller, "user:admin");
+    let ended_by = event.last().and_then(|last| last.actor.clone()).unwrap_or_default().caller;
     assert!(ended_by.starts_with("node:"), "{ended_by}");
 
     // A watch resumes from any token on any node.
-    let tokens = [vec![beginning], told.iter().map(|commit| position(commit).token).collect()].concat();
-    for (nth, token) in tokens.iter().enumerate().take(told.len()) {
+    let tokens = [vec![beginning], event.iter().map(|commit| position(commit).token).collect()].concat();
+    for (nth, token) in tokens.iter().enumerate().take(event.len()) {
         let id = u64::try_from(nth % 3)? + 1;
-        let rest = commits(&mut cluster.client(id).watch(since(token)), told.len() - nth).await?;
-        assert_eq!(rest, told[nth..], "after {token} at node {id}");
+        let rest = commits(&mut cluster.client(id).watch(since(token)), event.len() - nth).await?;
+        assert_eq!(rest, event[nth..], "after {token} at node {id}");
     }
 
     // Filters exclude all other changes.
@@ -185,7 +185,7 @@ async fn every_node_delivers_the_same_commits_atomically_and_in_order() -> anyho
         ),
     ] {
         let some = commits(&mut cluster.client(2).watch(request), expected.len()).await?;
-        let expected: Vec<_> = expected.into_iter().map(|nth| told[nth].clone()).collect();
+        let expected: Vec<_> = expected.into_iter().map(|nth| event[nth].clone()).collect();
         assert_eq!(some, expected);
     }
     let of_bob =
@@ -198,7 +198,7 @@ async fn every_node_delivers_the_same_commits_atomically_and_in_order() -> anyho
 
 /// Watches until the revision sent on `last`, and returns each commit with its revision.
 async fn follow(mut watch: Watch, last: tokio::sync::oneshot::Receiver<u64>) -> anyhow::Result<Vec<(u64, String)>> {
-    let mut told: Vec<(u64, String)> = Vec::new();
+    let mut received: Vec<(u64, String)> = Vec::new();
     let (mut at, mut last, mut end) = (0, std::pin::pin!(last), None);
     while end.is_none_or(|end| at < end) {
         let message = tokio::select! {
@@ -213,10 +213,10 @@ async fn follow(mut watch: Watch, last: tokio::sync::oneshot::Receiver<u64>) -> 
         ensure!(message.is_checkpoint || revision > at, "revision {revision} comes twice");
         at = revision;
         if !message.is_checkpoint {
-            told.push((revision, words(&message)));
+            received.push((revision, words(&message)));
         }
     }
-    Ok(told)
+    Ok(received)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -245,20 +245,20 @@ async fn a_watch_fails_over_without_gaps_or_duplicates() -> anyhow::Result<()> {
     let acknowledged = writers.stop().await;
     let end = cluster.client(1).create_grant(may_view("alice", "end")).await?.position.unwrap_or_default();
     assert!(found.send(end.revision).is_ok(), "the watch ended: {:?}", following.await);
-    let told = following.await??;
+    let reported = following.await??;
     acknowledged.assert_all_there(&cluster).await?;
 
     // Each existing grant was delivered exactly once.
-    let made = told.iter().filter_map(|(_, words)| words.strip_suffix(" STATE_ACTIVE"));
+    let made = reported.iter().filter_map(|(_, words)| words.strip_suffix(" STATE_ACTIVE"));
     let mut made: Vec<String> = made.map(str::to_owned).collect();
     made.sort();
     assert_eq!(made, grant_ids(cluster.client(2), v1::GrantFilter::default()).await?);
-    assert_eq!(told.last().map(|(at, words)| (*at, words.as_str())), Some((end.revision, "end STATE_ACTIVE")));
+    assert_eq!(reported.last().map(|(at, words)| (*at, words.as_str())), Some((end.revision, "end STATE_ACTIVE")));
     // Every node replays the same commits afterwards.
     for id in 1..=3 {
-        let again = commits(&mut cluster.client(id).watch(since(&beginning)), told.len()).await?;
+        let again = commits(&mut cluster.client(id).watch(since(&beginning)), reported.len()).await?;
         let again: Vec<_> = again.iter().map(|commit| (position(commit).revision, words(commit))).collect();
-        assert!(again == told, "node {id} delivers different commits");
+        assert!(again == reported, "node {id} delivers different commits");
     }
     cluster.finish()
 }
@@ -291,7 +291,7 @@ async fn a_node_that_installed_a_snapshot_delivers_every_change() -> anyhow::Res
     let now = std::fs::read_to_string(cluster.node(behind).data_dir.join("state/GENERATION"))?;
     assert_ne!(now, generation, "the node was not sent a snapshot");
     let made = grant_ids(cluster.client(behind), v1::GrantFilter::default()).await?.len();
-    let told =
+    let reported =
         wait::until("the node to be watched again", WAIT_TIMEOUT, async || match next_commit(&mut watch).await {
             Ok(first) => Ok(Some([vec![first], commits(&mut watch, made - 1).await?].concat())),
             Err(error) if error.is::<portcullis_client::Error>() => Ok(None),
@@ -300,7 +300,7 @@ async fn a_node_that_installed_a_snapshot_delivers_every_change() -> anyhow::Res
         .await?;
     let elsewhere = cluster.followers().await?.into_iter().find(|id| *id != behind).context("no other follower")?;
     let expected = commits(&mut cluster.client(elsewhere).watch(since(&beginning)), made).await?;
-    assert!(told == expected, "node {behind} and node {elsewhere} deliver different commits");
+    assert!(reported == expected, "node {behind} and node {elsewhere} deliver different commits");
     cluster.finish()
 }
 
@@ -362,8 +362,8 @@ async fn invalid_watches_are_refused_with_a_reason() -> anyhow::Result<()> {
     assert_eq!(refused.reason(), "REVISION_NOT_RETAINED", "{refused}");
     assert!(refused.to_string().contains("history begins at revision "), "{refused}");
     // A watch that was already open has missed nothing.
-    let told = commits(&mut first, 2).await?;
-    assert_eq!(told.iter().map(words).collect::<Vec<_>>(), ["plan STATE_ACTIVE", "plan STATE_REVOKED"]);
+    let received = commits(&mut first, 2).await?;
+    assert_eq!(received.iter().map(words).collect::<Vec<_>>(), ["plan STATE_ACTIVE", "plan STATE_REVOKED"]);
     // An open watch does not delay shutdown.
     let stopped = cluster.terminate(1).await?;
     assert!(stopped.success(), "{stopped}");
@@ -407,9 +407,9 @@ async fn a_tenant_receives_its_own_changes_while_others_write() -> anyhow::Resul
     let last = client.write_relationships(write(Touch, &["group:end#member@user:a"])).await?;
     let last = last.position.unwrap_or_default().revision;
     for (watch, written) in watches.iter_mut().zip(written) {
-        let told = commits(watch, written.len()).await?;
-        let told: Vec<_> = told.iter().map(|commit| (position(commit).revision, words(commit))).collect();
-        assert_eq!(told, written);
+        let received = commits(watch, written.len()).await?;
+        let received: Vec<_> = received.iter().map(|commit| (position(commit).revision, words(commit))).collect();
+        assert_eq!(received, written);
         // Checkpoints still advance past other tenants' changes.
         while position(&next(watch).await?).revision < last {}
     }
@@ -441,12 +441,12 @@ async fn a_stalled_watcher_is_disconnected_and_can_resume() -> anyhow::Result<()
     .await?;
     assert_eq!(cluster.node(1).gauge("portcullis_watch_too_slow_total").await?, 1);
 
-    let (mut told, mut token) = (Vec::new(), position(&beginning).token);
+    let (mut received, mut token) = (Vec::new(), position(&beginning).token);
     let ended = loop {
         match messages.message().await {
             Ok(Some(message)) => {
                 token = position(&message).token;
-                told.extend((!message.is_checkpoint).then(|| position(&message).revision));
+                received.extend((!message.is_checkpoint).then(|| position(&message).revision));
                 assert!(message.is_checkpoint || message.changes.len() == 1_000, "a commit is delivered atomically");
             }
             Ok(None) => anyhow::bail!("the watch ended and did not say why"),
@@ -455,10 +455,10 @@ async fn a_stalled_watcher_is_disconnected_and_can_resume() -> anyhow::Result<()
     };
     assert_eq!(ended.code(), tonic::Code::ResourceExhausted, "{ended}");
     assert!(ended.message().contains(&format!("resume the watch from `{token}`")), "{ended}, and the last was {token}");
-    assert!(told.len() < written.len(), "every commit was delivered: {told:?}");
-    let rest = commits(&mut client.watch(since(&token)), written.len() - told.len()).await?;
-    told.extend(rest.iter().map(|commit| position(commit).revision));
-    assert_eq!(told, written);
+    assert!(received.len() < written.len(), "every commit was delivered: {received:?}");
+    let rest = commits(&mut client.watch(since(&token)), written.len() - received.len()).await?;
+    received.extend(rest.iter().map(|commit| position(commit).revision));
+    assert_eq!(received, written);
     client.write_relationships(write(Delete, &["group:eng#member@user:a"])).await?;
     cluster.finish()
 }

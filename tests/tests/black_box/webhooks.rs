@@ -34,7 +34,7 @@ async fn webhook(client: &Client) -> anyhow::Result<v1::Webhook> {
 }
 
 /// Returns the distinct delivered events in order of first arrival. Each must be signed, and identical on redelivery.
-fn told(taken: &[ReceivedRequest], secret: &str) -> anyhow::Result<Vec<String>> {
+fn verified_events(taken: &[ReceivedRequest], secret: &str) -> anyhow::Result<Vec<String>> {
     let (mut bodies, mut told) = (BTreeMap::new(), Vec::new());
     let mut last = (0, 0);
     for one in taken {
@@ -68,12 +68,12 @@ fn place(id: &str) -> anyhow::Result<(u64, u64)> {
 async fn until_delivered(endpoint: &Endpoint, secret: &str, expected: &[String]) -> anyhow::Result<()> {
     let last = expected.last().context("nothing is expected")?;
     let what = format!("`{last}` to be delivered");
-    let told = wait::until(&what, WAIT_TIMEOUT, async || {
-        let told = told(&endpoint.taken(), secret)?;
-        Ok(told.contains(last).then_some(told))
+    let delivered = wait::until(&what, WAIT_TIMEOUT, async || {
+        let delivered = verified_events(&endpoint.taken(), secret)?;
+        Ok(delivered.contains(last).then_some(delivered))
     })
     .await?;
-    assert_eq!(told, expected);
+    assert_eq!(delivered, expected);
     Ok(())
 }
 
@@ -189,8 +189,8 @@ async fn a_rejected_event_becomes_a_dead_letter_and_can_be_redelivered() -> anyh
 
     // The secret is shown only at creation.
     for args in [&["get", "hook"][..], &["list"], &["dead-letters", "hook"]] {
-        let shown = run(&cluster, args).await?.done();
-        assert!(!shown.contains(&secret), "{shown}");
+        let text = run(&cluster, args).await?.done();
+        assert!(!text.contains(&secret), "{text}");
     }
     let (_, metrics) = cluster.node(1).http("/metrics").await?;
     for metric in ["portcullis_webhook_deliveries_total", "portcullis_webhook_lag_seconds", "result=\"given-up\""] {
@@ -306,8 +306,8 @@ async fn a_grant_reports_which_webhooks_have_not_confirmed_it() -> anyhow::Resul
     let until = async |id: &str, wanted: &str| {
         let address = &cluster.node(1).client_address;
         wait::until(&format!("{id} to be {wanted}"), WAIT_TIMEOUT, async || {
-            let shown = shell::run_in(&[], &["--endpoint", address, "grants", "get", id]).await?.done();
-            Ok(shown.contains(wanted).then_some(()))
+            let text = shell::run_in(&[], &["--endpoint", address, "grants", "get", id]).await?.done();
+            Ok(text.contains(wanted).then_some(()))
         })
         .await
     };
@@ -347,7 +347,7 @@ async fn the_webhook_of_a_deleted_tenant_delivers_the_revocations_after_a_failov
     cluster.kill(leader)?;
     endpoint.reopen().await?;
     wait::until_true("the drained webhook to be deleted", WAIT_TIMEOUT, async || Ok(draining().await? == 0)).await?;
-    assert_eq!(told(&endpoint.taken(), &secret)?, ["grant.created plan", "grant.revoked plan"]);
+    assert_eq!(verified_events(&endpoint.taken(), &secret)?, ["grant.created plan", "grant.revoked plan"]);
     assert_eq!(endpoint.taken()[0].event()?["source"], "/tenants/acme");
     cluster.restart(leader).await?;
     cluster.agreed_hash().await?;

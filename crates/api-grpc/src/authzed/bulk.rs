@@ -66,8 +66,8 @@ pub(super) async fn export(
     read::check_filter(&call, &tenant, &filter).await?;
     let from = read::from(LIST, message.consistency.as_ref(), message.optional_cursor.as_ref())?;
     // In this method the limit applies to each message, not to the whole export.
-    let most = usize::try_from(message.optional_limit).unwrap_or(usize::MAX);
-    let piece = if most == 0 { EXPORTED } else { most.min(limit::PAGE_MAX) };
+    let max = usize::try_from(message.optional_limit).unwrap_or(usize::MAX);
+    let piece = if max == 0 { EXPORTED } else { max.min(limit::PAGE_MAX) };
     let reading = Reading::begin(&call, LIST, tenant, filter, from, usize::MAX, piece).await?;
     Ok(reading.pages(|cursors, tuples| v1::ExportBulkRelationshipsResponse {
         after_result_cursor: tuples.last().map(|last| wire::cursor(cursors.after(last))),

@@ -75,7 +75,7 @@ fn metadata(refusal: &Refusal) -> Vec<(&'static str, String)> {
             ("relation_name", tuple.relationship.relation.to_string()),
         ],
         Refusal::CaveatContext { caveat, .. } => vec![("caveat_name", caveat.to_string())],
-        Refusal::FilterTooWide { most } => vec![("limit", most.to_string())],
+        Refusal::FilterTooWide { max } => vec![("limit", max.to_string())],
         _ => Vec::new(),
     }
 }

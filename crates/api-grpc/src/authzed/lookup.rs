@@ -27,7 +27,7 @@ pub(super) async fn resources(
     let under = begin(&call, tenant, sought, from, message.optional_limit).await?;
     Ok(under.each(|under, found| {
         let id = found.who.one()?;
-        let (permissionship, partial_caveat_info) = said(found.missing.iter());
+        let (permissionship, partial_caveat_info) = permissionship_of(found.missing.iter());
         Some(v1::LookupResourcesResponse {
             looked_up_at: token(under.basis().token()),
             resource_object_id: id.to_string(),
@@ -74,7 +74,7 @@ fn subject(
     under: &ActiveLookup,
     subject: v1::ResolvedSubject,
     excluded: Vec<v1::ResolvedSubject>,
-    behind: Option<&ObjectKey>,
+    after: Option<&ObjectKey>,
 ) -> v1::LookupSubjectsResponse {
     v1::LookupSubjectsResponse {
         looked_up_at: token(under.basis().token()),
@@ -84,16 +84,18 @@ fn subject(
         partial_caveat_info: subject.partial_caveat_info.clone(),
         subject: Some(subject),
         excluded_subjects: excluded,
-        after_result_cursor: behind.map(|id| wire::cursor(under.cursor_after(id))),
+        after_result_cursor: after.map(|id| wire::cursor(under.cursor_after(id))),
     }
 }
 
 fn resolved(id: &str, missing: impl Iterator<Item = impl ToString>) -> v1::ResolvedSubject {
-    let (permissionship, partial_caveat_info) = said(missing);
+    let (permissionship, partial_caveat_info) = permissionship_of(missing);
     v1::ResolvedSubject { subject_object_id: id.to_owned(), permissionship: permissionship.into(), partial_caveat_info }
 }
 
-fn said(missing: impl Iterator<Item = impl ToString>) -> (LookupPermissionship, Option<v1::PartialCaveatInfo>) {
+fn permissionship_of(
+    missing: impl Iterator<Item = impl ToString>,
+) -> (LookupPermissionship, Option<v1::PartialCaveatInfo>) {
     let partial = wire::partial(missing);
     match partial {
         None => (LookupPermissionship::HasPermission, None),
@@ -106,7 +108,7 @@ async fn begin<T>(
     tenant: TenantId,
     sought: LookupQuery,
     (consistency, cursor): (Option<&v1::Consistency>, Option<&v1::Cursor>),
-    most: u32,
+    max: u32,
 ) -> Result<ActiveLookup, Error> {
     let beginning = match cursor {
         None => Beginning::First(freshness(consistency)?),
@@ -114,7 +116,7 @@ async fn begin<T>(
             Beginning::Behind(Cursor::parse(&cursor.token, &tenant, &sought).map_err(|error| error::cursor(&error))?)
         }
     };
-    let under = ActiveLookup::begin_at(call, tenant, sought, beginning, most).await?;
+    let under = ActiveLookup::begin_at(call, tenant, sought, beginning, max).await?;
     check_known(under.basis().schema(), under.sought())?;
     Ok(under)
 }

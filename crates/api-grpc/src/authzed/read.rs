@@ -25,11 +25,11 @@ pub(super) async fn relationships(
     }
     check_filter(&call, &tenant, &filter).await?;
     let from = from(LIST, message.consistency.as_ref(), message.optional_cursor.as_ref())?;
-    let most = match message.optional_limit {
+    let max = match message.optional_limit {
         0 => usize::MAX,
-        most => usize::try_from(most).unwrap_or(usize::MAX),
+        max => usize::try_from(max).unwrap_or(usize::MAX),
     };
-    let reading = Reading::begin(&call, LIST, tenant, filter, from, most, limit::PAGE_DEFAULT).await?;
+    let reading = Reading::begin(&call, LIST, tenant, filter, from, max, limit::PAGE_DEFAULT).await?;
     Ok(reading.each(|cursors, tuple| v1::ReadRelationshipsResponse {
         read_at: token(cursors.token),
         relationship: Some(wire::relationship(tuple)),

@@ -48,8 +48,8 @@ async fn watch(
     let wanted = wanted(message, &kinds).map_err(native::field)?;
     let watched = Watched { tenant, wanted, checkpoint_every: Duration::from_millis(limit::CHECKPOINT_MS) };
     let with_checkpoints = kinds.contains(&WatchKind::IncludeCheckpoints);
-    let messages = service.stream_changes(&call, watched, since, move |group, told| {
-        (with_checkpoints || matches!(told, WatchEvent::Commit(_))).then(|| Ok(responses(group, told)))
+    let messages = service.stream_changes(&call, watched, since, move |group, event| {
+        (with_checkpoints || matches!(event, WatchEvent::Commit(_))).then(|| Ok(responses(group, event)))
     });
     Ok(messages.await?.map_ok(|parts| stream::iter(parts).map(Ok::<_, Error>)).try_flatten().boxed())
 }
@@ -89,9 +89,9 @@ fn responses(group: GroupId, event: WatchEvent) -> Vec<v1::WatchResponse> {
     responses
 }
 
-fn response(group: GroupId, told: WatchEvent) -> v1::WatchResponse {
-    let changes_through = Some(wire::zed_token(group, told.position()));
-    match told {
+fn response(group: GroupId, event: WatchEvent) -> v1::WatchResponse {
+    let changes_through = Some(wire::zed_token(group, event.position()));
+    match event {
         WatchEvent::Checkpoint(_) => v1::WatchResponse { changes_through, is_checkpoint: true, ..Default::default() },
         WatchEvent::Commit(Commit { effects, metadata, .. }) => v1::WatchResponse {
             updates: effects.iter().filter_map(update).collect(),

@@ -55,10 +55,10 @@ pub(super) async fn delete(
         ));
     }
     check_filter(&call, &tenant, &filter).await?;
-    let (most, partly) = (message.optional_limit, message.optional_allow_partial_deletions);
-    let most = if most == 0 { limit::ENDED_BY_FILTER_MAX as u64 } else { u64::from(most) };
+    let (max, partly) = (message.optional_limit, message.optional_allow_partial_deletions);
+    let max = if max == 0 { limit::ENDED_BY_FILTER_MAX as u64 } else { u64::from(max) };
     let transaction = transaction(&message.optional_preconditions, message.optional_transaction_metadata.as_ref())?;
-    let deleted = call.delete_relationships(tenant, DeleteTuples { filter, most, partly }, transaction).await;
+    let deleted = call.delete_relationships(tenant, DeleteTuples { filter, max, partly }, transaction).await;
     let (written, deleted, more) = deleted.map_err(|error| with_filter(error, message.relationship_filter.as_ref()))?;
     let progress = if more { DeletionProgress::Partial } else { DeletionProgress::Complete };
     Ok(v1::DeleteRelationshipsResponse {

@@ -33,10 +33,10 @@ impl Log {
 
     /// Presents a head to a witness, with the proof that it requires.
     fn show(&self, witness: &mut Witness, size: u64) -> Result<bool, Alarm> {
-        let shown = witness.open("a:1", &self.checkpoint(size))?;
-        let from = witness.to_prove(&shown);
+        let head = witness.open("a:1", &self.checkpoint(size))?;
+        let from = witness.to_prove(&head);
         let proof = from.map(|from| tree::prove_consistency(from, size, |place| self.read(place)).unwrap());
-        witness.take(shown, &proof.unwrap_or_default())
+        witness.take(head, &proof.unwrap_or_default())
     }
 }
 
@@ -78,8 +78,8 @@ fn a_rolled_back_or_rewritten_log_is_detected_at_any_size() {
             }
         }
         // A missing proof is treated like an invalid one.
-        let shown = before.open("a:1", &log.checkpoint(20)).unwrap();
-        assert!(matches!(before.take(shown, &[]), Err(Alarm::Forked { .. })));
+        let head = before.open("a:1", &log.checkpoint(20)).unwrap();
+        assert!(matches!(before.take(head, &[]), Err(Alarm::Forked { .. })));
     }
 }
 

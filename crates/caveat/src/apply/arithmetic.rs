@@ -38,9 +38,9 @@ pub(super) fn add(one: &Value, two: &Value, meter: &mut Meter) -> Applied {
 }
 
 fn charge_joined(one: usize, two: usize, meter: &mut Meter) -> Result<(), Box<Error>> {
-    let (length, most) = (one + two, limit::TEXT_BYTES_MAX);
-    if length > most {
-        return Err(Box::new(Error::TextTooLong { length, most }));
+    let (length, max) = (one + two, limit::TEXT_BYTES_MAX);
+    if length > max {
+        return Err(Box::new(Error::TextTooLong { length, max }));
     }
     meter.charge(bytes_steps(length))
 }

@@ -83,7 +83,7 @@ fn fitting(converted: Option<Value>, target: Target, given: &Value) -> Applied {
         (Type::String, _) => "valid UTF-8",
         _ => expected.form(),
     };
-    converted.ok_or_else(|| Box::new(Error::Unconvertible { expected, given: given.shown(), form }))
+    converted.ok_or_else(|| Box::new(Error::Unconvertible { expected, given: given.display(), form }))
 }
 
 fn boolean(value: &Value) -> Applied {

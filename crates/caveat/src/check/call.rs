@@ -75,7 +75,7 @@ impl Checker<'_> {
     fn matches(&mut self, text: &str, nodes: Vec<Node>, name: &Name) -> Node {
         self.patterns += 1;
         let pattern = if self.patterns > limit::PATTERNS_MAX {
-            Err(PatternProblem::TooMany { most: limit::PATTERNS_MAX })
+            Err(PatternProblem::TooMany { max: limit::PATTERNS_MAX })
         } else {
             Pattern::new(self.edition, text, limit::PATTERN_MEMORY_BYTES_MAX - self.pattern_bytes, self.budget)
         };

@@ -49,8 +49,8 @@ impl Rng {
 }
 
 /// A context with a value for each parameter.
-pub(super) fn context(dice: &mut Rng) -> Context {
-    let fields = PARAMETERS.iter().map(|(name, _, values)| format!("{name:?}: {}", dice.one(values)));
+pub(super) fn context(rng: &mut Rng) -> Context {
+    let fields = PARAMETERS.iter().map(|(name, _, values)| format!("{name:?}: {}", rng.one(values)));
     format!("{{{}}}", fields.collect::<Vec<_>>().join(", ")).parse().unwrap()
 }
 
@@ -62,12 +62,12 @@ pub(super) fn part(context: &Context, mut kept: impl FnMut(&str) -> bool) -> Con
 }
 
 /// Generates a well-typed condition with about `size` operators.
-pub(super) fn condition(dice: &mut Rng, size: usize) -> String {
-    Generator { dice, variables: 0 }.bool(size)
+pub(super) fn condition(rng: &mut Rng, size: usize) -> String {
+    Generator { rng, variables: 0 }.bool(size)
 }
 
 struct Generator<'d> {
-    dice: &'d mut Rng,
+    rng: &'d mut Rng,
     /// The number of variables in scope, named `x0` and so on. All are ints.
     variables: usize,
 }
@@ -75,10 +75,10 @@ struct Generator<'d> {
 impl Generator<'_> {
     fn bool(&mut self, size: usize) -> String {
         if size == 0 {
-            return self.dice.one(&["p", "q", "true", "false"]).to_owned();
+            return self.rng.one(&["p", "q", "true", "false"]).to_owned();
         }
         let half = size / 2;
-        match self.dice.below(15) {
+        match self.rng.below(15) {
             0 | 1 => format!("({} && {})", self.bool(half), self.bool(half)),
             2 | 3 => format!("({} || {})", self.bool(half), self.bool(half)),
             4 => format!("!{}", self.bool(size - 1)),
@@ -86,54 +86,54 @@ impl Generator<'_> {
             6 => format!("({} {} {})", self.int(half), self.comparison(), self.int(half)),
             7 => format!("({} {} {})", self.text(half), self.comparison(), self.text(half)),
             8 => {
-                let function = self.dice.one(&["startsWith", "endsWith", "contains", "matches"]);
+                let function = self.rng.one(&["startsWith", "endsWith", "contains", "matches"]);
                 format!("{}.{function}({})", self.text(half), self.text(half))
             }
             9 => format!("({} in {})", self.int(half), self.list(half)),
             10 => {
-                let name = self.dice.one(&["all", "exists", "exists_one"]);
+                let name = self.rng.one(&["all", "exists", "exists_one"]);
                 let list = self.list(half);
                 self.loops(&list, name, |maker| maker.bool(half))
             }
-            11 => self.dice.one(&["has(m.a)", "has(m.zz)", "has(v.a)", "(\"ab\" in m)"]).to_owned(),
+            11 => self.rng.one(&["has(m.a)", "has(m.zz)", "has(v.a)", "(\"ab\" in m)"]).to_owned(),
             12 => format!("({} == {})", self.list(half), self.list(half)),
             13 => {
                 let optional =
-                    self.dice.one(&["m.?a", "m[?s].or(l[?i])", "v.?b[0]", "l[?j].optMap(y, y + i)", "optional.of(j)"]);
-                match self.dice.below(3) {
+                    self.rng.one(&["m.?a", "m[?s].or(l[?i])", "v.?b[0]", "l[?j].optMap(y, y + i)", "optional.of(j)"]);
+                match self.rng.below(3) {
                     0 => format!("({optional}.orValue({}) == {})", self.int(half), self.int(half)),
                     1 => format!("([?{optional}, 2] == {})", self.list(half)),
                     _ => format!("({optional} == optional.ofNonZeroValue({}))", self.int(half)),
                 }
             }
             _ => {
-                let number = self.dice.one(&["u", "d", "v", "1u", "0.5", "v.a", "double(u)", "v.b[0]"]);
+                let number = self.rng.one(&["u", "d", "v", "1u", "0.5", "v.a", "double(u)", "v.b[0]"]);
                 format!("({number} == {})", self.int(half))
             }
         }
     }
 
     fn comparison(&mut self) -> &'static str {
-        self.dice.one(&["==", "!=", "<", "<=", ">", ">="])
+        self.rng.one(&["==", "!=", "<", "<=", ">", ">="])
     }
 
     fn int(&mut self, size: usize) -> String {
         if size == 0 {
-            return match self.dice.below(4) {
-                0 if self.variables > 0 => format!("x{}", self.dice.below(self.variables)),
-                0 | 1 => self.dice.below(4).to_string(),
-                _ => self.dice.one(&["i", "j"]).to_owned(),
+            return match self.rng.below(4) {
+                0 if self.variables > 0 => format!("x{}", self.rng.below(self.variables)),
+                0 | 1 => self.rng.below(4).to_string(),
+                _ => self.rng.one(&["i", "j"]).to_owned(),
             };
         }
         let half = size / 2;
-        match self.dice.below(7) {
+        match self.rng.below(7) {
             0 => {
-                let operator = self.dice.one(&["+", "-", "*", "/", "%"]);
+                let operator = self.rng.one(&["+", "-", "*", "/", "%"]);
                 format!("({} {operator} {})", self.int(half), self.int(half))
             }
             1 => format!("{}.size()", self.list(half)),
             2 => format!("{}[{}]", self.list(half), self.int(half)),
-            3 => self.dice.one(&["m.a", "m.ab", "m[t]", "int(d)", "int(u)", "m.size()"]).to_owned(),
+            3 => self.rng.one(&["m.a", "m.ab", "m[t]", "int(d)", "int(u)", "m.size()"]).to_owned(),
             4 => format!("({} ? {} : {})", self.bool(half), self.int(half), self.int(half)),
             5 => format!("-{}", self.int(size - 1)),
             _ => format!("{}.size()", self.text(size - 1)),
@@ -142,9 +142,9 @@ impl Generator<'_> {
 
     fn text(&mut self, size: usize) -> String {
         if size == 0 {
-            return self.dice.one(&["s", "t", "\"a\"", "\"b\"", "\"^a?$\""]).to_owned();
+            return self.rng.one(&["s", "t", "\"a\"", "\"b\"", "\"^a?$\""]).to_owned();
         }
-        match self.dice.below(3) {
+        match self.rng.below(3) {
             0 => format!("({} + {})", self.text(size / 2), self.text(size / 2)),
             1 => format!("string({})", self.int(size - 1)),
             _ => format!("({} ? {} : {})", self.bool(size / 2), self.text(size / 2), self.text(size / 2)),
@@ -153,10 +153,10 @@ impl Generator<'_> {
 
     fn list(&mut self, size: usize) -> String {
         if size == 0 {
-            return self.dice.one(&["l", "l", "[1, 2]", "[i, j]"]).to_owned();
+            return self.rng.one(&["l", "l", "[1, 2]", "[i, j]"]).to_owned();
         }
         let half = size / 2;
-        match self.dice.below(4) {
+        match self.rng.below(4) {
             0 => format!("[{}, {}]", self.int(half), self.int(half)),
             1 => format!("({} + {})", self.list(half), self.list(half)),
             2 => {

@@ -90,8 +90,8 @@ fn deep_values_are_an_error() {
             let chain = format!("l{} == []", format!(".map(x, {element})").repeat(100));
             let program = compile(&parameters(), &chain).unwrap();
             let request: Context = r#"{"l": [1]}"#.parse().unwrap();
-            let most = limit::VALUE_NESTING_MAX;
-            assert_eq!(program.evaluate(&Context::default(), &request), Err(Error::TooDeep { most }));
+            let max = limit::VALUE_NESTING_MAX;
+            assert_eq!(program.evaluate(&Context::default(), &request), Err(Error::TooDeep { max }));
         }
     });
 }
@@ -130,13 +130,13 @@ fn multiplying_work_is_rejected_or_aborted() {
     let numbers = vec!["1"; 10_000].join(",");
     let long: Context = format!(r#"{{"l": [{numbers}], "s": "{}"}}"#, "a".repeat(20_000)).parse().unwrap();
     for (expression, error) in [
-        ("l.all(x, l.all(y, x == y))", Error::CostExceeded { most: limit::STEPS_MAX }),
-        ("l.all(x, l == l)", Error::CostExceeded { most: limit::STEPS_MAX }),
-        ("l.map(x, s + s).size() > 0", Error::CostExceeded { most: limit::STEPS_MAX }),
-        ("l.all(x, !s.contains(\"b\"))", Error::CostExceeded { most: limit::STEPS_MAX }),
-        ("l.all(x, !s.matches(\"(a?){50}(a|b)*c\"))", Error::CostExceeded { most: limit::STEPS_MAX }),
-        ("l.all(x, s.matches(string(x) + \"|a\"))", Error::CostExceeded { most: limit::STEPS_MAX }),
-        ("l.map(x, l).map(x, l + l).size() > 0", Error::CostExceeded { most: limit::STEPS_MAX }),
+        ("l.all(x, l.all(y, x == y))", Error::CostExceeded { max: limit::STEPS_MAX }),
+        ("l.all(x, l == l)", Error::CostExceeded { max: limit::STEPS_MAX }),
+        ("l.map(x, s + s).size() > 0", Error::CostExceeded { max: limit::STEPS_MAX }),
+        ("l.all(x, !s.contains(\"b\"))", Error::CostExceeded { max: limit::STEPS_MAX }),
+        ("l.all(x, !s.matches(\"(a?){50}(a|b)*c\"))", Error::CostExceeded { max: limit::STEPS_MAX }),
+        ("l.all(x, s.matches(string(x) + \"|a\"))", Error::CostExceeded { max: limit::STEPS_MAX }),
+        ("l.map(x, l).map(x, l + l).size() > 0", Error::CostExceeded { max: limit::STEPS_MAX }),
     ] {
         let program = compile(&parameters(), expression).unwrap_or_else(|found| panic!("{expression}: {found:?}"));
         assert_eq!(program.evaluate(&Context::default(), &long), Err(error), "{expression}");
@@ -162,10 +162,10 @@ fn problem_reporting_is_fast_and_capped() {
 }
 
 /// Compiles arbitrary text and evaluates it if it is valid.
-fn probe(text: &str, dice: &mut Rng) {
+fn probe(text: &str, rng: &mut Rng) {
     match compile(&parameters(), text) {
         Ok(program) => {
-            let _ = program.evaluate(&context(dice), &Context::default());
+            let _ = program.evaluate(&context(rng), &Context::default());
             let _ = program.evaluate(&Context::default(), &Context::default());
         }
         Err(problems) => {
@@ -193,15 +193,15 @@ const PIECES: [&str; 32] = [
     "i", "v", "s", "l", "x", "0", "1e9", "0x", ".all(x, ", ".size()", "é",
 ];
 
-fn changed(text: &str, other: &str, dice: &mut Rng) -> String {
+fn changed(text: &str, other: &str, rng: &mut Rng) -> String {
     let mut letters: Vec<char> = text.chars().collect();
-    for _ in 0..=dice.below(4) {
-        let at = dice.below(letters.len() + 1);
-        let end = (at + dice.below(6)).min(letters.len());
-        let piece: Vec<char> = match dice.below(4) {
+    for _ in 0..=rng.below(4) {
+        let at = rng.below(letters.len() + 1);
+        let end = (at + rng.below(6)).min(letters.len());
+        let piece: Vec<char> = match rng.below(4) {
             0 => Vec::new(),
-            1 => other.chars().skip(dice.below(other.len() + 1)).take(dice.below(20)).collect(),
-            _ => dice.one(&PIECES).chars().collect(),
+            1 => other.chars().skip(rng.below(other.len() + 1)).take(rng.below(20)).collect(),
+            _ => rng.one(&PIECES).chars().collect(),
         };
         letters.splice(at..end, piece);
     }
@@ -213,9 +213,9 @@ fn mutated_expressions_do_not_panic() {
     let corpus = corpus();
     assert!(corpus.len() > 100, "{} expressions", corpus.len());
     for seed in 0..20_000 {
-        let mut dice = Rng::new(seed);
-        let (one, other) = (&corpus[dice.below(corpus.len())], &corpus[dice.below(corpus.len())]);
-        probe(&changed(one, other, &mut dice), &mut dice);
+        let mut rng = Rng::new(seed);
+        let (one, other) = (&corpus[rng.below(corpus.len())], &corpus[rng.below(corpus.len())]);
+        probe(&changed(one, other, &mut rng), &mut rng);
     }
 }
 

@@ -30,11 +30,11 @@ proptest! {
     /// fact missing, and supplying them is enough to reach a verdict.
     #[test]
     fn more_context_never_reverses_a_verdict(seed: u64, size in 0_usize..24) {
-        let mut dice = Rng::new(seed);
-        let expression = condition(&mut dice, size);
+        let mut rng = Rng::new(seed);
+        let expression = condition(&mut rng, size);
         if let Some(program) = compiled(&expression) {
-            let whole = context(&mut dice);
-            let some = part(&whole, |_| dice.below(2) == 0);
+            let whole = context(&mut rng);
+            let some = part(&whole, |_| rng.below(2) == 0);
             let (with_some, with_all) = (evaluated(&program, &some), evaluated(&program, &whole));
             match &with_some {
                 Ok(Verdict::Holds | Verdict::Fails) => prop_assert_eq!(&with_some, &with_all, "{}", expression),
@@ -58,17 +58,17 @@ proptest! {
     /// A parameter has the same effect whichever of the two contexts supplies it.
     #[test]
     fn relationship_and_request_contexts_are_merged(seed: u64, size in 0_usize..12) {
-        let mut dice = Rng::new(seed);
-        let expression = condition(&mut dice, size);
+        let mut rng = Rng::new(seed);
+        let expression = condition(&mut rng, size);
         if let Some(program) = compiled(&expression) {
-            let whole = context(&mut dice);
-            let mut from_relationship = |_: &str| dice.below(2) == 0;
+            let whole = context(&mut rng);
+            let mut from_relationship = |_: &str| rng.below(2) == 0;
             let relationship = part(&whole, &mut from_relationship);
             let request = part(&whole, |name| !relationship.fields().contains_key(name));
             let verdict = evaluated(&program, &whole);
             prop_assert_eq!(&program.evaluate(&relationship, &request), &verdict, "{}", expression);
             // If both supply a parameter, the relationship wins.
-            let other = context(&mut dice);
+            let other = context(&mut rng);
             prop_assert_eq!(&program.evaluate(&whole, &other), &verdict, "{}", expression);
         }
     }
@@ -76,11 +76,11 @@ proptest! {
     /// The generated contexts are within the assumed sizes, so evaluations must stay within the bound.
     #[test]
     fn no_evaluation_takes_more_than_its_bound(seed: u64, size in 0_usize..24) {
-        let mut dice = Rng::new(seed);
-        let expression = condition(&mut dice, size);
+        let mut rng = Rng::new(seed);
+        let expression = condition(&mut rng, size);
         if let Some(program) = compiled(&expression) {
-            let whole = context(&mut dice);
-            for request in [part(&whole, |_| dice.below(3) > 0), whole] {
+            let whole = context(&mut rng);
+            for request in [part(&whole, |_| rng.below(3) > 0), whole] {
                 let (_, steps) = program.measure(&Context::default(), &request);
                 let bound = program.cost_bound();
                 prop_assert!(steps <= bound.assumed_steps, "{} > {}: {}", steps, bound.assumed_steps, expression);
@@ -95,11 +95,11 @@ proptest! {
 fn maps_are_iterated_in_key_order() {
     let parameters = [("m".to_owned(), crate::Type::Map(Box::new(crate::Type::Int)))];
     let program = compile(&parameters, r#"m.map(k, k) == ["a", "b", "c", "d", "e", "f", "g", "h"]"#).unwrap();
-    let mut dice = Rng::new(1);
+    let mut rng = Rng::new(1);
     for _ in 0..100 {
         let mut names: Vec<&str> = "a b c d e f g h".split(' ').collect();
         for place in (1..names.len()).rev() {
-            names.swap(place, dice.below(place + 1));
+            names.swap(place, rng.below(place + 1));
         }
         let fields: Vec<String> = names.iter().map(|name| format!("\"{name}\": 1")).collect();
         let request: Context = format!("{{\"m\": {{{}}}}}", fields.join(", ")).parse().unwrap();

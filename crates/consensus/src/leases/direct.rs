@@ -68,7 +68,7 @@ pub(super) struct GatewayWrites {
 struct Write {
     answer: oneshot::Sender<Proposed>,
     /// Set once the leader's listing has arrived.
-    told: Option<ListedWrite>,
+    listed: Option<ListedWrite>,
 }
 
 #[derive(Debug)]
@@ -117,27 +117,27 @@ impl GatewayWrites {
         for (node, entry) in &self.stored {
             gateway.stored(Stored { node: *node, entry: *entry });
         }
-        write.told = Some(ListedWrite { gateway, reply });
+        write.listed = Some(ListedWrite { gateway, reply });
         self.answer();
     }
 
     /// Records that the leader has reported a write as committed.
     pub(super) fn committed(&mut self, ticket: Ticket) {
-        if let Some(told) = self.writes.get_mut(&ticket).and_then(|write| write.told.as_mut()) {
-            told.gateway.committed(told.gateway.entry());
+        if let Some(listed) = self.writes.get_mut(&ticket).and_then(|write| write.listed.as_mut()) {
+            listed.gateway.committed(listed.gateway.entry());
             self.answer();
         }
     }
 
     fn gateways(&mut self) -> impl Iterator<Item = &mut Gateway> {
-        self.writes.values_mut().filter_map(|write| write.told.as_mut()).map(|told| &mut told.gateway)
+        self.writes.values_mut().filter_map(|write| write.listed.as_mut()).map(|listed| &mut listed.gateway)
     }
 
     fn answer(&mut self) {
         let may_answer =
-            |_: &Ticket, write: &mut Write| write.told.as_ref().is_some_and(|told| told.gateway.may_answer());
+            |_: &Ticket, write: &mut Write| write.listed.as_ref().is_some_and(|listed| listed.gateway.may_answer());
         for (_, write) in self.writes.extract_if(.., may_answer) {
-            let Some(ListedWrite { reply, .. }) = write.told else { continue };
+            let Some(ListedWrite { reply, .. }) = write.listed else { continue };
             let acked = Acked::Everywhere { after_commit: None };
             // The receiver may have had the leader's reply in the meantime, or given up.
             let _ = write.answer.send(Proposed { reply, acked });
@@ -186,7 +186,7 @@ impl Leases {
         let (answer, answered) = oneshot::channel();
         let mut core = self.core();
         let now = self.clock.read();
-        core.desk.writes.insert(ticket, Write { answer, told: None });
+        core.desk.writes.insert(ticket, Write { answer, listed: None });
         let own = core.holder.registration();
         core.desk.registered(own);
         if let Some(stored) = core.stored {
@@ -213,7 +213,7 @@ impl Leases {
         let own = core.holder.registration();
         listed.sessions.remove(&(own.node, own.incarnation));
         self.points.pass(Point::LeaseListingBeforeSend);
-        self.tell(to.0, &LeaseMessage::Direct(Box::new(Direct { ticket, listed, reply })));
+        self.notify(to.0, &LeaseMessage::Direct(Box::new(Direct { ticket, listed, reply })));
         true
     }
 
@@ -226,15 +226,15 @@ impl Leases {
 
     /// Notifies the gateway that its write is committed.
     pub(crate) fn send_committed(&self, (to, ticket): (NodeId, Ticket)) {
-        self.tell(to.0, &LeaseMessage::Committed(ticket));
+        self.notify(to.0, &LeaseMessage::Committed(ticket));
     }
 
     /// Reports this node's registered and durable positions to another node, now and for `WATCHED_FOR`.
     pub(super) fn watch(&self, core: &mut Core, node: u64) {
         core.watchers.insert(node, self.clock.read());
-        self.tell(node, &LeaseMessage::Registered(core.holder.registration()));
+        self.notify(node, &LeaseMessage::Registered(core.holder.registration()));
         if let Some(stored) = core.stored {
-            self.tell(node, &LeaseMessage::Stored(stored));
+            self.notify(node, &LeaseMessage::Stored(stored));
         }
     }
 
@@ -246,7 +246,7 @@ impl Leases {
         let now = self.clock.read();
         core.watchers.retain(|_, since| now.lazy_since(since) < WATCHED_FOR);
         for node in core.watchers.keys().filter(|node| Some(**node) != leader) {
-            self.tell(*node, note);
+            self.notify(*node, note);
         }
     }
 }
@@ -274,7 +274,7 @@ mod tests {
     fn desk() -> (GatewayWrites, oneshot::Receiver<Proposed>) {
         let (answer, answered) = oneshot::channel();
         let mut desk = GatewayWrites::default();
-        desk.writes.insert(TICKET, Write { answer, told: None });
+        desk.writes.insert(TICKET, Write { answer, listed: None });
         (desk, answered)
     }
 

@@ -120,7 +120,7 @@ fn spawn_round(confirmer: &Weak<Confirmer>, timeout: Duration) {
 
 /// Retries declaring committed entries visible until it succeeds, and logs the holders that block them.
 async fn declare_late(leases: Weak<Leases>) {
-    let mut said = None;
+    let mut answer = None;
     loop {
         let Some(held) = leases.upgrade() else { return };
         let woken = async move { held.held_up.notified().await };
@@ -129,6 +129,6 @@ async fn declare_late(leases: Weak<Leases>) {
         }
         tokio::time::sleep(LOOK_EVERY).await;
         let Some(leases) = leases.upgrade() else { return };
-        said = leases.declare_or_log(said);
+        answer = leases.declare_or_log(answer);
     }
 }

@@ -78,7 +78,7 @@ impl Leases {
             LeaseMessage::Request(request) if core.leader.is_some() => {
                 self.points.pass(Point::LeaseRequestReceived);
                 let answer = self.grant(&mut core, request);
-                self.tell(from, &answer);
+                self.notify(from, &answer);
                 self.points.pass(Point::LeaseGrantSent);
                 self.declare(&mut core);
             }
@@ -203,18 +203,18 @@ impl Leases {
 
     pub(super) fn send_to_leader(&self, leader: Option<u64>, note: &LeaseMessage) {
         if let Some(leader) = leader.filter(|leader| *leader != self.me) {
-            self.tell(leader, note);
+            self.notify(leader, note);
         }
     }
 
     pub(super) fn broadcast(&self, note: &LeaseMessage) {
         let others: Vec<u64> = self.members.load().peers.keys().copied().filter(|peer| *peer != self.me).collect();
         for peer in others {
-            self.tell(peer, note);
+            self.notify(peer, note);
         }
     }
 
-    pub(super) fn tell(&self, to: u64, note: &LeaseMessage) {
+    pub(super) fn notify(&self, to: u64, note: &LeaseMessage) {
         if let Some(peer) = self.members.load().peers.get(&to) {
             self.points.pass(Point::TransportNoteBeforeSend);
             self.transport.send(NodeId(to), &peer.peer, codec::encode(note));

@@ -36,8 +36,8 @@ impl Leases {
         core.led = term;
         self.note_awaited_commit(&core);
         let me = self.me;
-        let outlook = core.outlook();
-        let (terms, parameters) = (outlook.terms(), core.configuration.parameters());
+        let assumed_bounds = core.assumed_bounds();
+        let (terms, parameters) = (assumed_bounds.terms(), core.configuration.parameters());
         // A node is a member for as long as it may hold a lease: it is removed only after its session has ended.
         let mut holding: BTreeSet<u64> = self.members.load().peers.keys().copied().collect();
         holding
@@ -173,7 +173,7 @@ impl Core {
     /// On the leader, sets the grant parameters to the configured ones, as far as unapplied entries allow (R8).
     pub(super) fn grant_as_configured(&mut self) {
         let configured = self.configuration.parameters();
-        let parameters = self.outlook().granted_by(configured);
+        let parameters = self.assumed_bounds().granted_by(configured);
         self.grants_less = parameters != configured;
         if let Some(leader) = &mut self.leader {
             leader.configured(parameters);
@@ -182,9 +182,9 @@ impl Core {
 
     /// Returns the lease bounds that this node must assume as leader. They cover the applied state and every later
     /// entry, because earlier leaders may have applied those entries (R8).
-    fn outlook(&self) -> AssumedBounds {
+    fn assumed_bounds(&self) -> AssumedBounds {
         let applied = self.holder.mark().base;
-        let behind = self.entries.iter().filter(|entry| entry.position().index > applied);
-        behind.fold(self.configuration.outlook(), |outlook, entry| entry.widen(outlook))
+        let later = self.entries.iter().filter(|entry| entry.position().index > applied);
+        later.fold(self.configuration.assumed_bounds(), |assumed_bounds, entry| entry.widen(assumed_bounds))
     }
 }

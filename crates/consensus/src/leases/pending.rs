@@ -19,7 +19,7 @@ pub(super) struct Pending {
     /// The only tenant that the entry can change; `None` if it may change several.
     only: OnceLock<Option<TenantId>>,
     /// The declared write set. Decoded lazily, so that writes do not pay for it when there are no concurrent reads.
-    footprint: OnceLock<Option<WriteSet>>,
+    write_set: OnceLock<Option<WriteSet>>,
 }
 
 #[derive(Debug)]
@@ -35,12 +35,12 @@ impl Pending {
     /// Wraps a log entry, with its command if it has one.
     pub(super) fn new(position: Position, command: Option<Bytes>) -> Arc<Self> {
         let content = command.map_or(Content::Nothing, Content::Command);
-        Arc::new(Self { position, content, only: OnceLock::new(), footprint: OnceLock::new() })
+        Arc::new(Self { position, content, only: OnceLock::new(), write_set: OnceLock::new() })
     }
 
     /// Creates a placeholder for all entries up to `position`.
     pub(super) fn unknown(position: Position) -> Arc<Self> {
-        Arc::new(Self { position, content: Content::Unknown, only: OnceLock::new(), footprint: OnceLock::new() })
+        Arc::new(Self { position, content: Content::Unknown, only: OnceLock::new(), write_set: OnceLock::new() })
     }
 
     pub(super) fn position(&self) -> Position {
@@ -63,12 +63,12 @@ impl Pending {
     /// Returns a write set that covers the entry's changes in `tenant`; `None` means that it may change anything. An
     /// entry that affects only another tenant is not decoded, because it may be large and only that tenant's callers
     /// should pay for it.
-    pub(super) fn footprint_in(&self, tenant: &TenantId) -> Option<&WriteSet> {
+    pub(super) fn write_set_in(&self, tenant: &TenantId) -> Option<&WriteSet> {
         let only = self.only.get_or_init(|| self.only_tenant());
         if only.as_ref().is_some_and(|only| only != tenant) {
             return Some(&NOTHING);
         }
-        self.footprint.get_or_init(|| self.read()).as_ref()
+        self.write_set.get_or_init(|| self.read()).as_ref()
     }
 
     fn only_tenant(&self) -> Option<TenantId> {
@@ -84,19 +84,23 @@ impl Pending {
             Content::Unknown => None,
             Content::Command(bytes) => {
                 let envelope = envelope(bytes)?;
-                Some(envelope.command.footprint(&envelope.tenant))
+                Some(envelope.command.write_set(&envelope.tenant))
             }
         }
     }
 
     /// Widens the lease bounds that a leader must assume, because the entry may or may not have been applied (R8).
-    pub(super) fn widen(&self, outlook: AssumedBounds) -> AssumedBounds {
+    pub(super) fn widen(&self, assumed_bounds: AssumedBounds) -> AssumedBounds {
         match &self.content {
-            Content::Nothing => outlook,
-            Content::Unknown => outlook.with_anything(),
+            Content::Nothing => assumed_bounds,
+            Content::Unknown => assumed_bounds.with_anything(),
             Content::Command(bytes) => {
-                let Some(envelope) = envelope(bytes) else { return outlook.with_anything() };
-                if let Command::ConfigureLeases(change) = envelope.command { change.widen(outlook) } else { outlook }
+                let Some(envelope) = envelope(bytes) else { return assumed_bounds.with_anything() };
+                if let Command::ConfigureLeases(change) = envelope.command {
+                    change.widen(assumed_bounds)
+                } else {
+                    assumed_bounds
+                }
             }
         }
     }

@@ -24,7 +24,7 @@ pub struct View {
     pub(super) entries: imbl::Vector<Arc<Pending>>,
     /// The pending-write overlay for each tenant. Built lazily, so that writes do not pay for it when there are no
     /// concurrent reads.
-    pub(super) doubts: Mutex<BTreeMap<TenantId, Arc<OnceLock<Arc<PendingOverlay>>>>>,
+    pub(super) overlay: Mutex<BTreeMap<TenantId, Arc<OnceLock<Arc<PendingOverlay>>>>>,
 }
 
 impl View {
@@ -44,7 +44,7 @@ impl View {
     }
 
     /// Returns the read watermark of a result computed from this View's state alone.
-    pub fn counted_without_doubts(&self) -> ReadWatermark {
+    pub fn counted_without_overlay(&self) -> ReadWatermark {
         ReadWatermark::Applied(self.mark.base)
     }
 
@@ -53,9 +53,9 @@ impl View {
     pub fn may_revoke(&self, counted: ReadWatermark, tenant: &TenantId) -> bool {
         let Some(behind) = self.behind(counted) else { return true };
         let takes_away = |entry: &Arc<Pending>| {
-            entry.footprint_in(tenant).is_none_or(|footprint| {
-                footprint.may_remove.iter().any(|touch| touch.tenant() == tenant)
-                    || self.adds_against(footprint, tenant)
+            entry.write_set_in(tenant).is_none_or(|write_set| {
+                write_set.may_remove.iter().any(|touch| touch.tenant() == tenant)
+                    || self.adds_against(write_set, tenant)
             })
         };
         self.entries.iter().skip(behind).any(takes_away)
@@ -63,8 +63,8 @@ impl View {
 
     /// Whether an entry's additions may revoke access in a tenant, in its current state or as other entries may change
     /// it.
-    fn adds_against(&self, footprint: &WriteSet, tenant: &TenantId) -> bool {
-        let mut added = footprint.may_add.iter().filter_map(|touch| match touch {
+    fn adds_against(&self, write_set: &WriteSet, tenant: &TenantId) -> bool {
+        let mut added = write_set.may_add.iter().filter_map(|touch| match touch {
             Touch::Relationship(of, relationship) if of == tenant => Some(relationship),
             _ => None,
         });
@@ -74,7 +74,7 @@ impl View {
             || self
                 .entries
                 .iter()
-                .any(|entry| entry.footprint_in(tenant).is_none_or(|footprint| may_lock(footprint, tenant)))
+                .any(|entry| entry.write_set_in(tenant).is_none_or(|write_set| may_lock(write_set, tenant)))
     }
 
     /// Returns the offset in `entries` of the first entry after the watermark; `None` if some entries after it may no
@@ -106,22 +106,22 @@ impl View {
 
     /// Returns a tenant's pending-write overlay: the rows affected by the entries after the state, which may or may not
     /// already be visible on other nodes.
-    pub fn doubts(&self, tenant: &TenantId) -> Arc<PendingOverlay> {
+    pub fn overlay(&self, tenant: &TenantId) -> Arc<PendingOverlay> {
         let cell = {
-            let mut cells = self.doubts.lock().expect("INVARIANT: nothing panics while holding the doubts");
+            let mut cells = self.overlay.lock().expect("INVARIANT: nothing panics while holding the doubts");
             Arc::clone(cells.entry(tenant.clone()).or_default())
         };
         // Built outside the lock so that reads in other tenants do not wait.
         Arc::clone(cell.get_or_init(|| {
             let pending = self.entries.iter().filter(|entry| entry.position().index > self.mark.base);
-            Arc::new(PendingOverlay::new(&self.state.resident, tenant, pending.map(|entry| entry.footprint_in(tenant))))
+            Arc::new(PendingOverlay::new(&self.state.resident, tenant, pending.map(|entry| entry.write_set_in(tenant))))
         }))
     }
 }
 
 /// Whether the write set may add a lock in a tenant.
-fn may_lock(footprint: &WriteSet, tenant: &TenantId) -> bool {
-    footprint.may_remove.iter().any(|touch| matches!(touch, Touch::WholeLock { tenant: of, .. } if of == tenant))
+fn may_lock(write_set: &WriteSet, tenant: &TenantId) -> bool {
+    write_set.may_remove.iter().any(|touch| matches!(touch, Touch::WholeLock { tenant: of, .. } if of == tenant))
 }
 
 /// A read watermark: the part of the log that a result takes into account.
@@ -218,7 +218,7 @@ mod tests {
             state: Arc::new(state),
             mark: Mark { base: 6, visible: 6, registered: Position::new(EPOCH, 8) },
             entries: (5..).zip(entries).map(|(index, command)| entry(index, command)).collect(),
-            doubts: Mutex::default(),
+            overlay: Mutex::default(),
         }
     }
 
@@ -301,7 +301,7 @@ mod tests {
             view.entries.set(3, begun(of));
             let counted = ReadWatermark::Registered(Position::new(EPOCH, 7));
             assert_eq!(view.may_revoke(counted, &own), in_doubt, "{of}");
-            assert_eq!(view.doubts(&own).is_everything(), in_doubt, "{of}");
+            assert_eq!(view.overlay(&own).is_everything(), in_doubt, "{of}");
         }
     }
 
@@ -309,10 +309,10 @@ mod tests {
     fn an_unknown_entry_may_revoke_anything() {
         let tenant = TenantId::default_tenant();
         let mut view = view([adds(), adds(), adds(), adds()]);
-        assert!(!view.doubts(&tenant).is_everything());
-        view.doubts = Mutex::default();
+        assert!(!view.overlay(&tenant).is_everything());
+        view.overlay = Mutex::default();
         view.entries.set(3, Pending::unknown(Position::new(EPOCH, 8)));
-        assert!(view.doubts(&tenant).is_everything());
-        assert!(view.may_revoke(view.counted_without_doubts(), &tenant));
+        assert!(view.overlay(&tenant).is_everything());
+        assert!(view.may_revoke(view.counted_without_overlay(), &tenant));
     }
 }

@@ -76,8 +76,8 @@ impl Wires {
     }
 
     /// Holds back the replies to entries after an index.
-    pub(super) fn stall(&self, from: u64, to: u64, behind: u64) {
-        self.faults.send_modify(|faults| faults.stalled.extend([((from, to), behind)]));
+    pub(super) fn stall(&self, from: u64, to: u64, after: u64) {
+        self.faults.send_modify(|faults| faults.stalled.extend([((from, to), after)]));
     }
 
     /// Releases the held-back replies on one link. A cut link stays cut.
@@ -104,7 +104,7 @@ impl Wires {
         }
         let previous = append.previous.map_or(0, |previous| previous.index);
         self.faults.send_modify(|faults| {
-            if faults.stalled.get(&way).is_some_and(|behind| previous > *behind) {
+            if faults.stalled.get(&way).is_some_and(|after| previous > *after) {
                 faults.followed.insert(way);
             } else {
                 *faults.heartbeats.entry(way).or_default() += 1;
@@ -146,7 +146,7 @@ impl Transport for End {
             if let Ok(Request::Append(append)) = codec::decode(&message)
                 && let Some(last) = append.entries.last().map(|entry| entry.position.index)
             {
-                let passes = |faults: &LinkStates| faults.stalled.get(&(me, to.0)).is_none_or(|behind| last <= *behind);
+                let passes = |faults: &LinkStates| faults.stalled.get(&(me, to.0)).is_none_or(|after| last <= *after);
                 let _ = wires.faults.subscribe().wait_for(passes).await;
             }
             Ok(answer)

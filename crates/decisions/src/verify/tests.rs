@@ -21,7 +21,7 @@ impl Writing {
     fn begin(&mut self, is_after_kill: bool) {
         self.segments.push(Vec::new());
         let missing_since = is_after_kill.then(|| "2026-12-01T08:00:00Z".to_owned());
-        self.entry(Kind::Begin { node: 1, previous: self.chain.told(), missing_since });
+        self.entry(Kind::Begin { node: 1, previous: self.chain.describe(), missing_since });
     }
 
     fn decisions(&mut self, count: u64) {
@@ -75,7 +75,7 @@ fn lines(segment: &[u8]) -> Vec<&[u8]> {
     segment.split_inclusive(|byte| *byte == b'\n').collect()
 }
 
-fn told(found: Result<Intact, VerifyError>) -> String {
+fn describe(found: Result<Intact, VerifyError>) -> String {
     found.unwrap_err().to_string()
 }
 
@@ -137,10 +137,10 @@ fn truncation_is_detected() {
     }
     let first = lines(&log[0]);
     assert!(
-        told(check(&[first[..2].concat()], End::Sealed)).starts_with("the log ends before entry 2, without a seal")
+        describe(check(&[first[..2].concat()], End::Sealed)).starts_with("the log ends before entry 2, without a seal")
     );
     assert_eq!(
-        told(check(&[first[..4].concat(), log[1].clone()], End::Open)),
+        describe(check(&[first[..4].concat(), log[1].clone()], End::Open)),
         "entry 4 is missing: line 1 holds entry 5"
     );
 }
@@ -152,7 +152,7 @@ fn a_torn_line_from_a_killed_node_is_accepted() {
     assert_eq!(check(&log, End::Sealed).unwrap().gaps, 1);
     log[0].extend_from_slice(br#"{"entry":{"num"#);
     assert!(
-        told(check(&log, End::Sealed)).starts_with("line 6, which should hold entry 5, is not a decision log line")
+        describe(check(&log, End::Sealed)).starts_with("line 6, which should hold entry 5, is not a decision log line")
     );
 }
 
@@ -163,10 +163,10 @@ fn missing_repeated_reordered_or_spliced_entries_are_detected() {
     let with =
         |order: &[usize]| check(&[order.iter().map(|nth| first[*nth]).collect::<Vec<_>>().concat()], End::Sealed);
     assert!(with(&[0, 1, 2, 3, 4]).is_ok());
-    assert_eq!(told(with(&[0, 1, 3, 4])), "entry 2 is missing: line 3 holds entry 3");
-    assert_eq!(told(with(&[0, 1, 1, 2, 3, 4])), "entry 2 is missing: line 3 holds entry 1");
-    assert_eq!(told(with(&[0, 2, 1, 3, 4])), "entry 1 is missing: line 2 holds entry 2");
-    assert_eq!(told(with(&[1, 2, 3, 4])), "entry 1, on line 1, is outside any segment");
+    assert_eq!(describe(with(&[0, 1, 3, 4])), "entry 2 is missing: line 3 holds entry 3");
+    assert_eq!(describe(with(&[0, 1, 1, 2, 3, 4])), "entry 2 is missing: line 3 holds entry 1");
+    assert_eq!(describe(with(&[0, 2, 1, 3, 4])), "entry 1 is missing: line 2 holds entry 2");
+    assert_eq!(describe(with(&[1, 2, 3, 4])), "entry 1, on line 1, is outside any segment");
     for order in [[0, 2, 1], [1, 0, 2], [2, 0, 1]] {
         assert!(check(&order.map(|nth| &log[nth]), End::Open).is_err(), "{order:?}");
     }
@@ -181,7 +181,8 @@ fn missing_repeated_reordered_or_spliced_entries_are_detected() {
     let other = other.segments.concat();
     let spliced = [&first[..3], &lines(&other)[3..]].concat().concat();
     assert!(
-        told(check(&[spliced], End::Sealed)).starts_with("entry 3, on line 4, was changed or belongs to another log")
+        describe(check(&[spliced], End::Sealed))
+            .starts_with("entry 3, on line 4, was changed or belongs to another log")
     );
     assert!(check(&[&other, &log[1]], End::Open).is_err(), "a segment of another log");
 }
@@ -213,7 +214,7 @@ fn an_export_contains_every_entry_and_ends_with_a_seal() {
         .collect();
     let (copied, found) = export(&damaged, Format::Lines);
     assert_eq!(copied.into_bytes(), damaged.concat());
-    assert!(told(found).starts_with("entry 2, on line 3, was changed"));
+    assert!(describe(found).starts_with("entry 2, on line 3, was changed"));
 }
 
 #[test]

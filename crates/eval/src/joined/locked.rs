@@ -19,13 +19,13 @@ use crate::walk::{self, Scratch};
 pub fn locked<'a, S: Snapshot>(
     snapshot: &'a S,
     (subject, resource): (&'a Subject, &'a Object),
-    circumstances: impl Into<EvaluationContext<'a>>,
+    eval_context: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Bounds, Error> {
     if !snapshot.has_locks() {
         return Ok(Bounds::NO);
     }
-    let mut joined = Evaluator::new(snapshot, (subject, resource), circumstances.into(), budget);
+    let mut joined = Evaluator::new(snapshot, (subject, resource), eval_context.into(), budget);
     Ok(joined.locked(&mut Scratch::default())?.bounds())
 }
 
@@ -126,7 +126,7 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
             }
             Side::BySchema(members) => {
                 let Members { conditions, meter, .. } = members;
-                scopes.walk(resource, usize::MAX, meter, parents, |edge| conditions.judge(snapshot, edge))?;
+                scopes.walk(resource, usize::MAX, meter, parents, |edge| conditions.evaluate(snapshot, edge))?;
             }
         }
         for scope in &scopes.nodes {

@@ -48,9 +48,9 @@ impl DependencySet {
         &self.types
     }
 
-    /// Returns the earliest expiry of a relationship or grant after the time `behind`.
-    pub fn next_end(&self, behind: Timestamp) -> Option<Timestamp> {
-        self.ends.range((Bound::Excluded(behind), Bound::Unbounded)).next().copied()
+    /// Returns the earliest expiry of a relationship or grant after the time `after`.
+    pub fn next_end(&self, after: Timestamp) -> Option<Timestamp> {
+        self.ends.range((Bound::Excluded(after), Bound::Unbounded)).next().copied()
     }
 
     fn below<S: Snapshot>(

@@ -13,11 +13,11 @@ use crate::{Bounds, Budget, Query, check, explain, permissions};
 /// Returns the certain facts combined with each subset of the pending ones, from the empty subset to the full one.
 fn prefixes(certain: &[Fact], pending: &[Fact]) -> Vec<Vec<Fact>> {
     let subsets = 0..1_usize << pending.len();
-    let shown = |subset: usize| {
+    let visible = |subset: usize| {
         let chosen = pending.iter().enumerate().filter(move |(at, _)| subset >> at & 1 == 1);
         certain.iter().chain(chosen.map(|(_, fact)| fact)).cloned().collect()
     };
-    subsets.map(shown).collect()
+    subsets.map(visible).collect()
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn every_order_of_pending_changes_lies_between_the_bounds() {
             (pending.into_iter().map(|(_, fact)| fact).collect(), certain.into_iter().map(|(_, fact)| fact).collect());
         let mut memory = load(&certain);
         for fact in &pending {
-            memory.doubt(fact);
+            memory.put_pending(fact);
         }
         let prefixes = prefixes(&certain, &pending);
         let takes_away = locks(&certain).chain(locks(&pending)).next().is_some();
@@ -49,7 +49,7 @@ fn every_order_of_pending_changes_lies_between_the_bounds() {
                 prop_assert_eq!(*listed, bounds);
             }
             let answers: Vec<Bounds> =
-                prefixes.iter().map(|shown| oracle(shown, subject, permission, resource)).collect();
+                prefixes.iter().map(|visible| oracle(visible, subject, permission, resource)).collect();
             for answer in &answers {
                 prop_assert!(bounds.lower <= answer.lower && answer.upper <= bounds.upper, "{bounds:?} {answer:?}");
             }

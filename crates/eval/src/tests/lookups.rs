@@ -90,7 +90,7 @@ pub(super) struct World {
     schema: String,
     rows: Vec<String>,
     pub(super) memory: Memory,
-    is_doubted: bool,
+    is_pending: bool,
 }
 
 impl fmt::Debug for World {
@@ -107,18 +107,18 @@ fn conditional() -> impl Strategy<Value = Tuple> {
 
 pub(super) fn worlds() -> impl Strategy<Value = World> {
     let tuples = prop::collection::vec(tuple(), 15..40);
-    let doubted = prop_oneof![Just(Vec::new()), prop::collection::vec(any::<Index>(), 1..6)];
+    let pending = prop_oneof![Just(Vec::new()), prop::collection::vec(any::<Index>(), 1..6)];
     let conditional = prop::collection::vec(conditional(), 0..8);
     let facts = (grants(), locks());
-    (prop_oneof![2 => schema(), 1 => schema_with_grants()], tuples, conditional, facts, doubted).prop_map(
-        |(schema, tuples, conditional, (grants, locks), doubted)| {
+    (prop_oneof![2 => schema(), 1 => schema_with_grants()], tuples, conditional, facts, pending).prop_map(
+        |(schema, tuples, conditional, (grants, locks), pending)| {
             let allowed = "relation viewer: user | user with tied | user:* with tied |";
             let schema = schema.replace("relation viewer: user |", allowed);
             let schema = format!("{schema} caveat tied(x int) {{ x == 1 }}");
             // Deduplicate by relationship.
             let tuples = tuples.into_iter().chain(conditional).map(|tuple| (tuple.relationship.clone(), tuple));
             let tuples: BTreeMap<_, _> = tuples.collect();
-            let doubted: BTreeSet<usize> = doubted.into_iter().map(|index| index.index(tuples.len())).collect();
+            let pending: BTreeSet<usize> = pending.into_iter().map(|index| index.index(tuples.len())).collect();
             let mut memory = load(&[Fact::Schema(compile(&schema).unwrap())]);
             let mut rows: Vec<String> = grants.iter().map(|fact| format!("{fact:?}")).collect();
             for fact in &grants {
@@ -126,16 +126,16 @@ pub(super) fn worlds() -> impl Strategy<Value = World> {
             }
             for (lock, in_doubt) in &locks {
                 rows.push(format!("{lock:?}{}", if *in_doubt { " in doubt" } else { "" }));
-                if *in_doubt { memory.doubt(lock) } else { memory.put(lock) }
+                if *in_doubt { memory.put_pending(lock) } else { memory.put(lock) }
             }
-            let is_doubted = !doubted.is_empty() || locks.iter().any(|(_, in_doubt)| *in_doubt);
+            let is_pending = !pending.is_empty() || locks.iter().any(|(_, in_doubt)| *in_doubt);
             for (nth, tuple) in tuples.into_values().enumerate() {
-                let is_doubted = doubted.contains(&nth);
-                rows.push(format!("{tuple}{}", if is_doubted { " in doubt" } else { "" }));
+                let is_pending = pending.contains(&nth);
+                rows.push(format!("{tuple}{}", if is_pending { " in doubt" } else { "" }));
                 let fact = Fact::Tuple(tuple);
-                if is_doubted { memory.doubt(&fact) } else { memory.put(&fact) }
+                if is_pending { memory.put_pending(&fact) } else { memory.put(&fact) }
             }
-            World { schema, rows, memory, is_doubted }
+            World { schema, rows, memory, is_pending }
         },
     )
 }
@@ -144,7 +144,7 @@ impl World {
     /// Returns whether a lookup result is acceptable given the check result. With pending writes, state cached for one
     /// candidate can make a lookup less certain about another.
     fn may_say(&self, found: &Verdict, checked: &Verdict) -> bool {
-        found == checked || self.is_doubted && *found == Verdict::No && matches!(checked, Verdict::Conditional(_))
+        found == checked || self.is_pending && *found == Verdict::No && matches!(checked, Verdict::Conditional(_))
     }
 }
 

@@ -374,7 +374,7 @@ fn pending_changes_stay_between_the_bounds() {
             memory.put(&Fact::Tuple((*tuple).clone()));
         }
         for tuple in &pending {
-            memory.doubt(&Fact::Tuple((*tuple).clone()));
+            memory.put_pending(&Fact::Tuple((*tuple).clone()));
         }
         for (subject, permission, resource) in &questions() {
             let (query, budget) = (Query { subject, permission, resource }, Budget::new(&in_time));
@@ -424,7 +424,7 @@ fn all_arrow_is_not_monotone_in_pending_changes() {
             memory.put(fact);
         }
         for fact in pending {
-            memory.doubt(fact);
+            memory.put_pending(fact);
         }
         let (subject, permission) = ("user:u".parse().unwrap(), "view".parse().unwrap());
         let resource = "document:d".parse().unwrap();

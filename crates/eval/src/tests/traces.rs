@@ -27,7 +27,7 @@ fn traces_agree_with_checks() {
             let mut memory = load(&[Fact::Schema(compile(&schema).unwrap())]);
             for (nth, tuple) in tuples {
                 let fact = Fact::Tuple(tuple.clone());
-                if pending.contains(&nth) { memory.doubt(&fact) } else { memory.put(&fact) }
+                if pending.contains(&nth) { memory.put_pending(&fact) } else { memory.put(&fact) }
             }
             memory
         };

@@ -320,7 +320,7 @@ mod tests {
         }]);
         let issuers: crate::jwt::Issuers = serde_json::from_value(issuer).unwrap();
         let trusted = Trusted { issuer: std::sync::Arc::clone(&issuers.0[0]), keys: std::sync::Arc::default() };
-        let mut keeper = JwksRefresher::new(trusted).unwrap();
+        let mut refresher = JwksRefresher::new(trusted).unwrap();
         let key =
             |id: &str, x: &str| format!(r#"{{"kid":"{id}","kty":"OKP","crv":"Ed25519","x":"{}A"}}"#, x.repeat(42));
         let (old, new, short) = (key("old", "A"), key("new", "B"), r#"{"kty":"RSA","n":"AQAB","e":"AQAB"}"#);
@@ -337,11 +337,11 @@ mod tests {
         ] {
             std::fs::write(file.path(), format!(r#"{{"keys":{keys}}}"#)).unwrap();
             let elapsed = Duration::from_mins(minute);
-            keeper.step(elapsed, Timestamp(0));
-            let set = &keeper.trusted.keys.current().unwrap().set;
+            refresher.step(elapsed, Timestamp(0));
+            let set = &refresher.trusted.keys.current().unwrap().set;
             let trusted: String = ["old", "new"].into_iter().filter(|id| set.with_id(id).is_some()).collect();
             assert_eq!(
-                (&*trusted, keeper.defects().len(), keeper.is_stale(elapsed)),
+                (&*trusted, refresher.defects().len(), refresher.is_stale(elapsed)),
                 (ids, defects, is_stale),
                 "{minute}"
             );

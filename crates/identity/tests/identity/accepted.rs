@@ -3,12 +3,12 @@
 use portcullis_identity::Method;
 use portcullis_model::Timestamp;
 
-use crate::fixture::{Draft, NOW, ONE, give, verified, verifier, verifier_of};
+use crate::fixture::{NOW, ONE, TokenBuilder, give, verified, verifier, verifier_of};
 use crate::keys::{self, ED25519, P256, P384, RSA, Signer};
 
 /// Returns a token with the claims that the second issuer requires.
-fn of_the_second() -> Draft {
-    Draft::good().claim("iss", r#""https://two.example.org""#).claim("org", r#""acme""#).claim("iat", "1200")
+fn of_the_second() -> TokenBuilder {
+    TokenBuilder::good().claim("iss", r#""https://two.example.org""#).claim("org", r#""acme""#).claim("iat", "1200")
 }
 
 #[test]
@@ -28,12 +28,12 @@ fn every_algorithm_is_verified() {
             "EdDSA" => ("ed", &ED25519),
             _ => ("rsa", &RSA),
         };
-        let header = |id: &str| Draft::good().header("alg", &format!("{algorithm:?}")).header("kid", id);
+        let header = |id: &str| TokenBuilder::good().header("alg", &format!("{algorithm:?}")).header("kid", id);
         for id in [format!("{id:?}"), String::new()] {
-            let draft = header(&id);
-            let identity = verified(&verifier, &draft.signed(right, algorithm), &NOW).unwrap();
+            let builder = header(&id);
+            let identity = verified(&verifier, &builder.signed(right, algorithm), &NOW).unwrap();
             assert_eq!(identity.subject.to_string(), "user:alice", "{algorithm} {id}");
-            let refused = verified(&verifier, &draft.signed(wrong, algorithm), &NOW).unwrap_err();
+            let refused = verified(&verifier, &builder.signed(wrong, algorithm), &NOW).unwrap_err();
             assert!(refused.starts_with("the signature of the token is wrong"), "{algorithm} {id}: {refused}");
         }
     }
@@ -42,7 +42,7 @@ fn every_algorithm_is_verified() {
 #[test]
 fn a_token_without_a_key_id_needs_exactly_one_matching_key() {
     let verifier = verifier();
-    let token = Draft::good().header("kid", "").token();
+    let token = TokenBuilder::good().header("kid", "").token();
     assert!(verified(&verifier, &token, &NOW).is_ok());
     give(&verifier, 0, &keys::set(&[("a", &ED25519[0]), ("b", &ED25519[1]), ("c", &RSA[0])]));
     let refused = verified(&verifier, &token, &NOW).unwrap_err();
@@ -57,16 +57,16 @@ fn a_key_with_an_algorithm_is_restricted_to_it() {
     let verifier = verifier();
     let set = format!(r#"{{"keys":[{{"kid":"rsa","alg":"RS256",{}}}]}}"#, RSA[0].jwk());
     give(&verifier, 0, &set);
-    let draft = Draft::good().header("kid", r#""rsa""#);
-    assert!(verified(&verifier, &draft.clone().header("alg", r#""RS256""#).signed(&RSA[0], "RS256"), &NOW).is_ok());
-    let refused = verified(&verifier, &draft.header("alg", r#""PS256""#).signed(&RSA[0], "PS256"), &NOW).unwrap_err();
+    let builder = TokenBuilder::good().header("kid", r#""rsa""#);
+    assert!(verified(&verifier, &builder.clone().header("alg", r#""RS256""#).signed(&RSA[0], "RS256"), &NOW).is_ok());
+    let refused = verified(&verifier, &builder.header("alg", r#""PS256""#).signed(&RSA[0], "PS256"), &NOW).unwrap_err();
     assert!(refused.starts_with("the token is signed with PS256, which the key `rsa`"), "{refused}");
 }
 
 #[test]
 fn types_and_audiences_have_several_spellings() {
-    let (verifier, good) = (verifier(), Draft::good());
-    for draft in [
+    let (verifier, good) = (verifier(), TokenBuilder::good());
+    for builder in [
         good.clone().header("typ", ""),
         good.clone().header("typ", r#""jwt""#),
         good.clone().header("typ", r#""at+jwt""#),
@@ -76,13 +76,13 @@ fn types_and_audiences_have_several_spellings() {
         good.clone().claim("aud", r#""other""#),
         good.clone().claim("exp", "1999.5").claim("nbf", "").claim("iat", ""),
     ] {
-        assert!(verified(&verifier, &draft.token(), &NOW).is_ok());
+        assert!(verified(&verifier, &builder.token(), &NOW).is_ok());
     }
 }
 
 #[test]
 fn claims_become_an_identity() {
-    let token = Draft::good()
+    let token = TokenBuilder::good()
         .claim("groups", r#"["eng", "ops", "eng"]"#)
         .claim("acr", r#""gold""#)
         .claim("amr", r#"["pwd", "otp"]"#)
@@ -102,13 +102,13 @@ fn claims_become_an_identity() {
 #[test]
 fn each_issuer_has_its_own_rules() {
     let verifier = verifier();
-    let token = |draft: Draft| draft.signed(&ED25519[1], "EdDSA");
+    let token = |builder: TokenBuilder| builder.signed(&ED25519[1], "EdDSA");
     let identity = verified(&verifier, &token(of_the_second().claim("groups", r#"["eng"]"#)), &NOW).unwrap();
     assert_eq!(identity.subject.to_string(), "service:acme/alice");
     assert!(identity.groups.is_empty() && identity.context.is_empty());
     // `max-age` limits the lifetime to 600 s from 1200, regardless of `exp`.
     assert_eq!(identity.expires, Some(Timestamp(1_800_000)));
-    for (draft, expected) in [
+    for (builder, expected) in [
         (
             of_the_second().claim("org", r#""acme/x""#),
             "the token has no valid subject: `org` is `acme/x`, which contains",
@@ -119,7 +119,7 @@ fn each_issuer_has_its_own_rules() {
         (of_the_second().claim("aud", r#""other""#), "the token is for the audience `other`"),
         (of_the_second().header("alg", r#""RS256""#), "the token is signed with RS256, which is not among"),
     ] {
-        let refused = verified(&verifier, &token(draft), &NOW).unwrap_err();
+        let refused = verified(&verifier, &token(builder), &NOW).unwrap_err();
         assert!(refused.starts_with(expected), "{refused}");
     }
 }
@@ -133,14 +133,14 @@ fn an_unverified_email_address_cannot_be_a_subject() {
         100,
     );
     give(&verifier, 0, &keys::set(&[("ed", &ED25519[0])]));
-    let draft = Draft::good().claim("email", r#""alice@example.org""#);
+    let builder = TokenBuilder::good().claim("email", r#""alice@example.org""#);
     for (is_verified, taken) in [("true", true), ("false", false), (r#""true""#, false), ("", false)] {
-        let identity = verified(&verifier, &draft.clone().claim("email_verified", is_verified).token(), &NOW);
+        let identity = verified(&verifier, &builder.clone().claim("email_verified", is_verified).token(), &NOW);
         assert_eq!(identity.is_ok(), taken, "{is_verified}");
         assert!(taken || identity.unwrap_err().contains("`email_verified` is not true"));
     }
     for (edov, taken) in [("true", true), (r#""1""#, true), (r#""true""#, true), ("false", false), (r#""0""#, false)] {
-        let entra = draft.clone().claim("xms_edov", edov);
+        let entra = builder.clone().claim("xms_edov", edov);
         assert_eq!(verified(&verifier, &entra.token(), &NOW).is_ok(), taken, "{edov}");
         assert!(verified(&verifier, &entra.claim("email_verified", "false").token(), &NOW).is_err());
     }
@@ -154,7 +154,7 @@ fn any_name_maps_to_one_object() {
         (r#""x#member""#, "user:x%23member"),
         (r#""a%3Ab""#, "user:a%253Ab"),
     ] {
-        let token = Draft::good().claim("sub", sub).claim("groups", r#"["Domain Users", "CORP\\ops"]"#).token();
+        let token = TokenBuilder::good().claim("sub", sub).claim("groups", r#"["Domain Users", "CORP\\ops"]"#).token();
         let identity = verified(&verifier(), &token, &NOW).unwrap();
         assert_eq!(identity.subject.to_string(), expected);
         let groups: Vec<_> = identity.groups.iter().map(|group| group.key.unescape()).collect();
@@ -173,8 +173,9 @@ fn google_has_two_names() {
             100,
         );
         give(&verifier, 0, &keys::set(&[("ed", &ED25519[0])]));
-        let is_taken =
-            |iss: &str| verified(&verifier, &Draft::good().claim("iss", &format!("{iss:?}")).token(), &NOW).is_ok();
+        let is_taken = |iss: &str| {
+            verified(&verifier, &TokenBuilder::good().claim("iss", &format!("{iss:?}")).token(), &NOW).is_ok()
+        };
         assert_eq!(names.map(is_taken), [true, true]);
         assert!(!is_taken("http://accounts.google.com"));
     }

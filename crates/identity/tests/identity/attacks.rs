@@ -3,7 +3,7 @@
 use portcullis_identity::jwt::{Kind, TOKEN_BYTES_MAX};
 use ring::hmac;
 
-use crate::fixture::{Draft, NOW, TWO, verified, verifier};
+use crate::fixture::{NOW, TWO, TokenBuilder, verified, verifier};
 use crate::keys::{ED25519, P256, P384, RSA, base64};
 
 /// A test case: its name, the token, and the expected start of the error.
@@ -28,11 +28,11 @@ fn refused(forgeries: Vec<Forgery>) {
 
 #[test]
 fn algorithms_cannot_be_confused() {
-    let good = Draft::good();
+    let good = TokenBuilder::good();
     let RsaSecrets { public, set } = RsaSecrets::new();
     let shared = |secret: &[u8]| {
-        let draft = good.clone().header("alg", r#""HS256""#).header("kid", r#""rsa""#);
-        draft
+        let builder = good.clone().header("alg", r#""HS256""#).header("kid", r#""rsa""#);
+        builder
             .with_signature(|message| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), message).as_ref().to_vec())
     };
     let none = |name: &str, signature: Vec<u8>| {
@@ -98,10 +98,10 @@ impl RsaSecrets {
 
 #[test]
 fn a_token_cannot_supply_its_own_key() {
-    let good = Draft::good();
+    let good = TokenBuilder::good();
     let own = format!("{{{}}}", ED25519[1].jwk());
     let with_id = |id: &str| good.clone().header("kid", &format!("\"{id}\"")).token();
-    let forged = |draft: Draft| draft.signed(&ED25519[1], "EdDSA");
+    let forged = |builder: TokenBuilder| builder.signed(&ED25519[1], "EdDSA");
     refused(vec![
         ("another key", forged(good.clone()), "the signature of the token is wrong"),
         ("an embedded key", forged(good.clone().header("jwk", &own)), "the signature of the token is wrong"),
@@ -138,7 +138,7 @@ fn a_token_cannot_supply_its_own_key() {
 
 #[test]
 fn invalid_claims_are_rejected() {
-    let good = Draft::good();
+    let good = TokenBuilder::good();
     let with = |claim: &str, value: &str| good.clone().claim(claim, value).token();
     refused(vec![
         ("no exp", with("exp", ""), "the token has no claim `exp`"),
@@ -186,7 +186,7 @@ fn invalid_claims_are_rejected() {
 
 #[test]
 fn ambiguous_tokens_are_rejected() {
-    let good = Draft::good();
+    let good = TokenBuilder::good();
     refused(vec![
         (
             "sub twice",
@@ -222,7 +222,7 @@ fn ambiguous_tokens_are_rejected() {
 
 #[test]
 fn a_token_has_one_encoding() {
-    let good = Draft::good();
+    let good = TokenBuilder::good();
     let token = good.token();
     let parts: Vec<&str> = token.split('.').collect();
     let [header, claims, signature] = parts[..] else { panic!("three parts") };
@@ -286,7 +286,7 @@ fn other(claims: &str) -> String {
 
 #[test]
 fn changing_any_character_of_a_token_invalidates_it() {
-    let (verifier, token) = (verifier(), Draft::good().token());
+    let (verifier, token) = (verifier(), TokenBuilder::good().token());
     assert!(verified(&verifier, &token, &NOW).is_ok());
     for at in 0..token.len() {
         let mut changed = token.clone().into_bytes();
@@ -304,10 +304,10 @@ fn errors_are_classified_by_whether_the_caller_is_at_fault() {
         100,
     );
     let kind = |token: &str| verifier.verify(token, &NOW, |_| None).unwrap_err().kind();
-    assert_eq!(kind(&Draft::good().claim("iss", &format!("\"{TWO}\"")).token()), Kind::Undecided);
+    assert_eq!(kind(&TokenBuilder::good().claim("iss", &format!("\"{TWO}\"")).token()), Kind::Undecided);
     assert_eq!(kind("x"), Kind::Invalid);
     let kind = |token: &str| crate::fixture::verifier().verify(token, &NOW, |_| None).unwrap_err().kind();
-    assert_eq!(kind(&Draft::good().header("kid", r#""new""#).token()), Kind::Undecided);
-    assert_eq!(kind(&Draft::good().claim("exp", "1400").token()), Kind::Untimely);
-    assert_eq!(kind(&Draft::good().signed(&ED25519[1], "EdDSA")), Kind::Invalid);
+    assert_eq!(kind(&TokenBuilder::good().header("kid", r#""new""#).token()), Kind::Undecided);
+    assert_eq!(kind(&TokenBuilder::good().claim("exp", "1400").token()), Kind::Untimely);
+    assert_eq!(kind(&TokenBuilder::good().signed(&ED25519[1], "EdDSA")), Kind::Invalid);
 }

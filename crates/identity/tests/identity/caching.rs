@@ -2,12 +2,12 @@
 
 use portcullis_model::{Clock, Timestamp};
 
-use crate::fixture::{Draft, NOW, give, verified, verifier};
+use crate::fixture::{NOW, TokenBuilder, give, verified, verifier};
 use crate::keys::{self, ED25519, RSA};
 
 #[test]
 fn a_cached_token_is_invalidated_when_the_keys_change() {
-    let (verifier, token) = (verifier(), Draft::good().token());
+    let (verifier, token) = (verifier(), TokenBuilder::good().token());
     let before = keys::set(&[("ed", &ED25519[0])]);
     for (set, expected) in [
         (before.clone(), ""),
@@ -28,7 +28,7 @@ fn a_cached_token_is_invalidated_when_the_keys_change() {
 
 #[test]
 fn another_issuers_keys_do_not_invalidate_the_cache() {
-    let (verifier, token) = (verifier(), Draft::good().token());
+    let (verifier, token) = (verifier(), TokenBuilder::good().token());
     let first = verifier.verify(&token, &NOW, |_| None).unwrap();
     give(&verifier, 1, &keys::set(&[("new", &ED25519[1])]));
     // The same allocation, so it came from the cache.
@@ -39,7 +39,7 @@ fn another_issuers_keys_do_not_invalidate_the_cache() {
 fn memory_is_bounded() {
     let verifier = verifier();
     for number in 0..500 {
-        let token = Draft::good().claim("jti", &format!("\"{number}\"")).token();
+        let token = TokenBuilder::good().claim("jti", &format!("\"{number}\"")).token();
         assert!(verified(&verifier, &token, &NOW).is_ok());
         assert!(verifier.cached_tokens() <= 112, "{} after {number}", verifier.cached_tokens());
     }
@@ -49,12 +49,12 @@ fn memory_is_bounded() {
 fn an_unknown_key_triggers_at_most_one_fetch_per_interval() {
     let verifier = verifier();
     let [one, two] = verifier.trusted() else { panic!("two issuers") };
-    let unknown = Draft::good().header("kid", r#""new""#).token();
+    let unknown = TokenBuilder::good().header("kid", r#""new""#).token();
     for (now, wanted) in [(1_500_000, true), (1_501_000, false), (1_529_999, false), (1_530_000, true)] {
         let refused = verified(&verifier, &unknown, &Clock { reading: Timestamp(now), error_ms: 250 }).unwrap_err();
         assert!(refused.starts_with("the token is signed with the key `new`"), "{refused}");
         assert_eq!((one.keys.take_refetch(), two.keys.take_refetch()), (wanted, false), "at {now}");
     }
-    verified(&verifier, &Draft::good().token(), &NOW).unwrap();
+    verified(&verifier, &TokenBuilder::good().token(), &NOW).unwrap();
     assert!(!one.keys.take_refetch());
 }

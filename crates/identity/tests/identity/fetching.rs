@@ -13,7 +13,7 @@ use portcullis_model::Timestamp;
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use crate::fixture::{Draft, NOW, reasons, verified, verifier_of};
+use crate::fixture::{NOW, TokenBuilder, reasons, verified, verifier_of};
 use crate::keys::{self, ED25519};
 
 fn verifier(source: &str) -> Verifier {
@@ -25,13 +25,13 @@ fn verifier(source: &str) -> Verifier {
     )
 }
 
-fn keeper(verifier: &Verifier) -> JwksRefresher {
+fn refresher(verifier: &Verifier) -> JwksRefresher {
     JwksRefresher::new(verifier.trusted()[0].clone()).unwrap()
 }
 
 /// Runs one step and returns `nothing`, `same`, `other` or the error.
-fn step(keeper: &mut JwksRefresher, seconds: u64) -> String {
-    match keeper.step(Duration::from_secs(seconds), Timestamp(i64::try_from(seconds).unwrap())) {
+fn step(refresher: &mut JwksRefresher, seconds: u64) -> String {
+    match refresher.step(Duration::from_secs(seconds), Timestamp(i64::try_from(seconds).unwrap())) {
         None => "nothing".to_owned(),
         Some(Ok(false)) => "same".to_owned(),
         Some(Ok(true)) => "other".to_owned(),
@@ -96,7 +96,7 @@ fn the_last_good_keys_stay_while_none_can_be_fetched() {
         ],
     );
     let verifier = verifier(&format!("jwks-url = \"http://127.0.0.1:{port}/keys\""));
-    let (mut keeper, token) = (keeper(&verifier), Draft::good().token());
+    let (mut refresher, token) = (refresher(&verifier), TokenBuilder::good().token());
     for (seconds, expected, fetched, taken) in [
         (0, "the response has status 503", None, false),
         (1, "other", Some(1), true),
@@ -109,14 +109,14 @@ fn the_last_good_keys_stay_while_none_can_be_fetched() {
         (316, "same", Some(316), true),
         (616, "other", Some(616), false),
     ] {
-        let found = step(&mut keeper, seconds);
+        let found = step(&mut refresher, seconds);
         assert!(found.contains(expected), "at {seconds}: {found}");
-        assert_eq!(keeper.trusted().keys.fetched(), fetched.map(Timestamp), "at {seconds}");
+        assert_eq!(refresher.trusted().keys.fetched(), fetched.map(Timestamp), "at {seconds}");
         assert_eq!(verified(&verifier, &token, &NOW).is_ok(), taken, "at {seconds}");
     }
     assert_eq!(server.join().unwrap(), vec!["/keys"; 8]);
     // The server has stopped listening.
-    assert!(step(&mut keeper, 916).contains("cannot be fetched"));
+    assert!(step(&mut refresher, 916).contains("cannot be fetched"));
 }
 
 #[test]
@@ -125,11 +125,11 @@ fn an_unknown_key_triggers_an_early_fetch() {
     let sets = [keys::set(&[("old", &ED25519[0])]), keys::set(&[("ed", &ED25519[0])])];
     let server = serve(listener, None, sets.iter().map(|set| answer("200 OK", "", set)).collect());
     let verifier = verifier(&format!("jwks-url = \"http://127.0.0.1:{port}/\""));
-    let (mut keeper, token) = (keeper(&verifier), Draft::good().token());
-    assert_eq!(step(&mut keeper, 0), "other");
-    assert_eq!(step(&mut keeper, 1), "nothing");
+    let (mut refresher, token) = (refresher(&verifier), TokenBuilder::good().token());
+    assert_eq!(step(&mut refresher, 0), "other");
+    assert_eq!(step(&mut refresher, 1), "nothing");
     assert!(verified(&verifier, &token, &NOW).is_err());
-    assert_eq!(step(&mut keeper, 2), "other");
+    assert_eq!(step(&mut refresher, 2), "other");
     assert!(verified(&verifier, &token, &NOW).is_ok());
     server.join().unwrap();
 }
@@ -139,26 +139,26 @@ fn a_file_is_read_again_when_it_has_changed() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("keys.json");
     let verifier = verifier(&format!("jwks-file = {:?}", file.to_str().unwrap()));
-    let mut keeper = keeper(&verifier);
+    let mut refresher = refresher(&verifier);
     let write = |text: &str| {
         // Replace the file atomically, so that a reader never sees half of it.
         fs::write(folder.path().join("new"), text).unwrap();
         fs::rename(folder.path().join("new"), &file).unwrap();
     };
-    assert!(step(&mut keeper, 0).ends_with("cannot be read: No such file or directory (os error 2)"));
+    assert!(step(&mut refresher, 0).ends_with("cannot be read: No such file or directory (os error 2)"));
     write(&keys::set(&[("ed", &ED25519[0])]));
-    assert_eq!(step(&mut keeper, 0), "other");
-    assert_eq!(step(&mut keeper, 1), "nothing");
+    assert_eq!(step(&mut refresher, 0), "other");
+    assert_eq!(step(&mut refresher, 1), "nothing");
     write(&keys::set(&[("ed", &ED25519[1])]));
-    assert_eq!(step(&mut keeper, 2), "other");
+    assert_eq!(step(&mut refresher, 2), "other");
     write("{}");
-    assert!(step(&mut keeper, 3).contains("has no list of objects `keys`"));
-    assert_eq!(step(&mut keeper, 3), "nothing");
+    assert!(step(&mut refresher, 3).contains("has no list of objects `keys`"));
+    assert_eq!(step(&mut refresher, 3), "nothing");
     write(&" ".repeat(SET_BYTES_MAX + 1));
-    assert!(step(&mut keeper, 4).contains("is longer than 262144 bytes"));
+    assert!(step(&mut refresher, 4).contains("is longer than 262144 bytes"));
     fs::remove_file(&file).unwrap();
-    assert_eq!(step(&mut keeper, 5), "nothing");
-    assert_eq!(keeper.trusted().keys.fetched(), Some(Timestamp(2)));
+    assert_eq!(step(&mut refresher, 5), "nothing");
+    assert_eq!(refresher.trusted().keys.fetched(), Some(Timestamp(2)));
 }
 
 /// Creates a self-signed certificate, and returns the setting that trusts it and a server configuration that uses it.
@@ -192,12 +192,12 @@ fn a_server_needs_a_certificate_from_a_configured_authority() {
     ] {
         let (listener, port) = listener();
         let verifier = verifier(&format!("jwks-url = \"https://127.0.0.1:{port}/keys\"\n{authority}"));
-        let Ok(mut keeper) = JwksRefresher::new(verifier.trusted()[0].clone()) else {
+        let Ok(mut refresher) = JwksRefresher::new(verifier.trusted()[0].clone()) else {
             assert!(authority.is_empty());
             continue;
         };
         let server = serve(listener, Some(Arc::clone(server)), vec![good.clone()]);
-        let found = step(&mut keeper, 0);
+        let found = step(&mut refresher, 0);
         assert_eq!(found == "other", is_taken, "{found}");
         assert_eq!(server.join().unwrap().len(), usize::from(is_taken));
     }
@@ -238,15 +238,15 @@ fn keys_are_discovered_through_a_proxy_with_the_current_bearer_token() {
         "discovery-url = 'http://localhost:1/document'\njwks-proxy = 'http://127.0.0.1:{port}'\njwks-bearer-file = '{}'",
         token.path().display()
     ));
-    let mut keeper = keeper(&verifier);
-    assert!(step(&mut keeper, 0).contains("contains no bearer token"));
-    assert!(keeper.has_no_keys(Duration::ZERO));
+    let mut refresher = refresher(&verifier);
+    assert!(step(&mut refresher, 0).contains("contains no bearer token"));
+    assert!(refresher.has_no_keys(Duration::ZERO));
     fs::write(token.path(), "first\n").unwrap();
-    assert_eq!(step(&mut keeper, 1), "other");
-    assert!(verified(&verifier, &Draft::good().token(), &NOW).is_ok());
+    assert_eq!(step(&mut refresher, 1), "other");
+    assert!(verified(&verifier, &TokenBuilder::good().token(), &NOW).is_ok());
     fs::write(token.path(), "second").unwrap();
-    step(&mut keeper, 301);
-    assert!(step(&mut keeper, 601).contains("it describes the issuer `https://two.example.org`"));
+    step(&mut refresher, 301);
+    assert!(step(&mut refresher, 601).contains("it describes the issuer `https://two.example.org`"));
     let expected = [
         (1, "document", Some("first")),
         (1, "keys", Some("first")),

@@ -59,12 +59,12 @@ pub(crate) fn give(verifier: &Verifier, issuer: usize, set: &str) {
 
 /// An unsigned token.
 #[derive(Clone)]
-pub(crate) struct Draft {
+pub(crate) struct TokenBuilder {
     header: Vec<(String, String)>,
     claims: Vec<(String, String)>,
 }
 
-impl Draft {
+impl TokenBuilder {
     /// Returns a valid token from the first issuer, for its `EdDSA` key.
     pub(crate) fn good() -> Self {
         let own = |members: &[(&str, &str)]| {

@@ -100,9 +100,9 @@ fn ed25519(seed: u8) -> Signer {
 
 /// Generates a 2048-bit RSA key deterministically. For tests only: the seed reveals the key.
 fn rsa(seed: u64) -> Signer {
-    let mut dice = SeededRng(seed);
+    let mut rng = SeededRng(seed);
     let exponent = BigUint::from(65_537_u32);
-    let (one, two) = (dice.prime(), dice.prime());
+    let (one, two) = (rng.prime(), rng.prime());
     let (large, small) = if one > two { (one, two) } else { (two, one) };
     let (large_less, small_less) = (&large - 1_u32, &small - 1_u32);
     let secret = exponent.modinv(&(&large_less * &small_less)).unwrap();

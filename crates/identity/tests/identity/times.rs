@@ -2,7 +2,7 @@
 
 use portcullis_model::{Clock, Timestamp};
 
-use crate::fixture::{Draft, NOW, verified, verifier};
+use crate::fixture::{NOW, TokenBuilder, verified, verifier};
 
 #[test]
 fn the_start_has_leeway_and_the_expiry_has_none() {
@@ -25,7 +25,7 @@ fn the_start_has_leeway_and_the_expiry_has_none() {
         ("iat", "1600", 1_594_750, 250, ""),
         ("iat", "1600", 1_594_749, 250, "the token was issued at"),
     ] {
-        let (verifier, token) = (verifier(), Draft::good().claim(claim, value).token());
+        let (verifier, token) = (verifier(), TokenBuilder::good().claim(claim, value).token());
         let clock = Clock { reading: Timestamp(reading), error_ms };
         let fresh = verified(&verifier, &token, &clock).map(drop).err().unwrap_or_default();
         assert!(fresh.starts_with(expected) && fresh.is_empty() == expected.is_empty(), "{claim} {value}: {fresh}");
@@ -41,7 +41,7 @@ fn the_start_has_leeway_and_the_expiry_has_none() {
 #[test]
 fn tokens_issued_before_the_not_before_time_are_rejected() {
     let verifier = verifier();
-    let (dated, undated) = (Draft::good().token(), Draft::good().claim("iat", "").token());
+    let (dated, undated) = (TokenBuilder::good().token(), TokenBuilder::good().claim("iat", "").token());
     // The second pass uses the cache.
     for _ in 0..2 {
         for (token, not_before, expected) in [

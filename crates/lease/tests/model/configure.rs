@@ -73,28 +73,28 @@ impl Rules<'_> {
 
     /// Returns bounds on the leases that may remain when a node becomes leader.
     pub(crate) fn fenced_terms(&self, node: &Node) -> LeaseBounds {
-        self.outlook(node, self.fault != Some(Fault::FenceIgnoresLog)).terms()
+        self.assumed_bounds(node, self.fault != Some(Fault::FenceIgnoresLog)).terms()
     }
 
     /// Returns the parameters with which a node grants leases as leader.
     pub(crate) fn granted_by(&self, node: &Node) -> Parameters {
         let applied = self.configuration(node, node.configured).parameters();
-        self.outlook(node, self.fault != Some(Fault::GrantByApplied)).granted_by(applied)
+        self.assumed_bounds(node, self.fault != Some(Fault::GrantByApplied)).granted_by(applied)
     }
 
     /// Returns the bounds that a leader must assume, from its applied state and, except in a mutant, every later entry.
-    fn outlook(&self, node: &Node, with_log: bool) -> AssumedBounds {
+    fn assumed_bounds(&self, node: &Node, with_log: bool) -> AssumedBounds {
         let applied = self.configuration(node, node.configured);
         let is_lowered_at_once = self.fault == Some(Fault::LoweredAtOnce);
-        let applied = if is_lowered_at_once { applied.settled().outlook() } else { applied.outlook() };
-        let behind = node.log.iter().skip(node.configured as usize).filter(|_| with_log);
-        behind.fold(applied, |outlook, entry| match entry.what {
-            EntryKind::Length(length) => outlook.with_change(Some(length), None),
+        let applied = if is_lowered_at_once { applied.settled().assumed_bounds() } else { applied.assumed_bounds() };
+        let later = node.log.iter().skip(node.configured as usize).filter(|_| with_log);
+        later.fold(applied, |assumed_bounds, entry| match entry.what {
+            EntryKind::Length(length) => assumed_bounds.with_change(Some(length), None),
             EntryKind::Nothing
             | EntryKind::Key(_)
             | EntryKind::Remove(_)
             | EntryKind::Settled(_)
-            | EntryKind::Voters(_) => outlook,
+            | EntryKind::Voters(_) => assumed_bounds,
         })
     }
 

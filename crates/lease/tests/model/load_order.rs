@@ -115,8 +115,8 @@ pub(crate) fn hold() -> bool {
         (explored.is_ok(), RUNS.load(Ordering::Relaxed))
     };
     println!("{:<26} {:>9}", "order of looks", "orders");
-    let (sound, orders) = runs(None);
-    println!("{:<26} {orders:>9}{}", "lease, View, clock", if sound { "" } else { "  FAILED" });
+    let (valid, orders) = runs(None);
+    println!("{:<26} {orders:>9}{}", "lease, View, clock", if valid { "" } else { "  FAILED" });
     // A mutant is detected by a panic, whose message need not be printed.
     std::panic::set_hook(Box::new(|_| {}));
     let broken = [Fault::ViewBeforeExpiry, Fault::ClockBeforeExpiry].map(|fault| {
@@ -127,5 +127,5 @@ pub(crate) fn hold() -> bool {
     });
     drop(std::panic::take_hook());
     println!();
-    sound && broken.iter().all(|noticed| *noticed)
+    valid && broken.iter().all(|noticed| *noticed)
 }

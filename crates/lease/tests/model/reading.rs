@@ -25,7 +25,7 @@ impl Rules<'_> {
                 let value = node.last_of(read.key, 0, mark.base);
                 let applied = if self.fault == Some(Fault::PendingAboveApplied) { node.applied } else { 0 };
                 let pending = node.last_of(read.key, mark.base.max(applied), mark.registered.index);
-                let has_floor = world.has_told(id, read.floor);
+                let has_floor = world.has_acknowledged(id, read.floor);
                 looks.view = Some(View { mark, value, pending, has_floor });
             }
         }
@@ -85,5 +85,11 @@ impl Rules<'_> {
 
 /// Creates a read that is invoked now, and so must reflect everything acknowledged so far.
 fn new_read(world: &World, key: u8, ready: Option<Ready>) -> Read {
-    Read { key, floor: world.told(), floor_of_key: world.told_of(key), stage: Stage::Looking(Loads::default()), ready }
+    Read {
+        key,
+        floor: world.acknowledged(),
+        floor_of_key: world.acknowledged_of(key),
+        stage: Stage::Looking(Loads::default()),
+        ready,
+    }
 }

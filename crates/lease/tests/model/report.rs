@@ -37,10 +37,10 @@ pub(crate) fn run(deep: bool, only: Option<&str>, rule: Option<&str>) -> ExitCod
         "{:<26} {:>9} {:>5} {:>8} {:>7} {:>9} {:>7} {:>7} {:>6}",
         "slice", "states", "depth", "declares", "direct", "answers", "waited", "settled", "time"
     );
-    let sound = slices.iter().filter(|slice| !holds(slice, steps_max)).count() == 0;
+    let valid = slices.iter().filter(|slice| !holds(slice, steps_max)).count() == 0;
     println!("\n{:<24} {:<26} {:>6} {:>9} {:>6}", "broken rule", "noticed in", "steps", "states", "time");
     let noticed = rules.iter().filter(|fault| !is_noticed(**fault, &slices, steps_max)).count() == 0;
-    if ordered && sound && noticed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if ordered && valid && noticed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// Checks one slice without mutants.

@@ -172,7 +172,7 @@ impl Rules<'_> {
         direct::answer(world);
         if world.nodes.iter().enumerate().any(|(id, node)| {
             let leased = node.holder.expiry().is_some_and(|expiry| expiry.holds(&NOW));
-            leased && !world.has_told(id, world.told())
+            leased && !world.has_acknowledged(id, world.acknowledged())
         }) {
             world.found(Violation::LeasedWithout);
         }
@@ -342,7 +342,7 @@ impl Rules<'_> {
     }
 
     fn begin_round(&self, world: &mut World, leader: usize, voter: usize) {
-        let told = world.told();
+        let acknowledged = world.acknowledged();
         let node = world.node(leader);
         let known = node.position(node.applied);
         let leads = node.leads.as_mut().expect("leads");
@@ -350,7 +350,7 @@ impl Rules<'_> {
         let round = leads.rules.begin_round(NOW, vec![self.slice.voter_ids()]);
         let epoch = leads.epoch;
         // The read index is the higher of the known commit index and the last index listed for a gateway.
-        if known.epoch.0 == epoch && known.index.max(leads.rules.answerable()) < told {
+        if known.epoch.0 == epoch && known.index.max(leads.rules.answerable()) < acknowledged {
             leads.short.insert(round);
         }
         confirmed(world, leader, round, leader);

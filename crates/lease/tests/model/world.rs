@@ -88,20 +88,20 @@ impl World {
     }
 
     /// Returns the highest acknowledged index, which every read from now on must reflect.
-    pub(crate) fn told(&self) -> u64 {
+    pub(crate) fn acknowledged(&self) -> u64 {
         self.declared.max(self.answered)
     }
 
     /// Returns the last acknowledged entry of `key`, or zero if there is none.
-    pub(crate) fn told_of(&self, key: u8) -> u64 {
+    pub(crate) fn acknowledged_of(&self, key: u8) -> u64 {
         let of_key = |index: &u64| {
             self.committed.get(*index as usize - 1).is_some_and(|entry| entry.what == EntryKind::Key(key))
         };
-        (1..=self.told()).rev().find(of_key).unwrap_or(0)
+        (1..=self.acknowledged()).rev().find(of_key).unwrap_or(0)
     }
 
     /// Whether a node's log contains every entry up to the acknowledged `index`.
-    pub(crate) fn has_told(&self, id: usize, index: u64) -> bool {
+    pub(crate) fn has_acknowledged(&self, id: usize, index: u64) -> bool {
         let up_to = index as usize;
         self.nodes[id].log.get(..up_to).is_some_and(|log| self.committed.get(..up_to) == Some(log))
     }

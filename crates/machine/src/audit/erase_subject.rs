@@ -20,15 +20,15 @@ pub struct EraseSubject {
 
 impl EraseSubject {
     /// The last batch removes the subject's not-before time, so older credentials may become valid again.
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let may_add = self.last.then(|| Touch::Tenant(tenant.clone()));
         WriteSet { may_add: may_add.into_iter().collect(), may_remove: Vec::new() }
     }
 
     pub(crate) fn decide<S: State>(&self, _context: &Context<'_, S>) -> Result<Decided, Stop> {
-        let (given, most) = (self.rows.len() as u64, limit::ERASED_ROWS_MAX as u64);
-        if given > most {
-            return Err(Refusal::TooMany { what: "rows".to_owned(), given, most }.into());
+        let (given, max) = (self.rows.len() as u64, limit::ERASED_ROWS_MAX as u64);
+        if given > max {
+            return Err(Refusal::TooMany { what: "rows".to_owned(), given, max }.into());
         }
         let Self { subject, rows, last } = self.clone();
         Ok((Outcome::Done, vec![Effect::EraseSubject { subject, rows, last }]))

@@ -17,7 +17,7 @@ pub struct RotateSigningKey {
 
 impl RotateSigningKey {
     #[expect(clippy::unused_self, reason = "every command has this method")]
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         WriteSet::default()
     }
 
@@ -27,7 +27,7 @@ impl RotateSigningKey {
             keys.push(SigningKey { public: self.first, since: None });
         }
         if keys.len() >= limit::SIGNING_KEYS_MAX {
-            return Err(Refusal::SigningKeysFull { most: limit::SIGNING_KEYS_MAX as u64 }.into());
+            return Err(Refusal::SigningKeysFull { max: limit::SIGNING_KEYS_MAX as u64 }.into());
         }
         keys.push(SigningKey { public: self.public, since: Some(context.clock.reading) });
         let rotated = SigningKeys { keys, sealed: self.sealed.clone() };

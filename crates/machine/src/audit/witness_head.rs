@@ -33,7 +33,7 @@ impl WitnessHead {
             return Err(Refusal::KeyMissing(log));
         }
         let (last, new) = ((kept.size, kept.root), (self.size, self.root));
-        if self.before.into_iter().chain([new]).any(|shown| shown.0 == last.0 && shown.1 != last.1) {
+        if self.before.into_iter().chain([new]).any(|visible| visible.0 == last.0 && visible.1 != last.1) {
             return Err(Refusal::Forked { log, size });
         }
         if new == last {
@@ -46,7 +46,7 @@ impl WitnessHead {
     }
 
     #[expect(clippy::unused_self, reason = "every command has this method")]
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         WriteSet::default()
     }
 
@@ -57,8 +57,8 @@ impl WitnessHead {
                 return Ok((Outcome::Done, Vec::new()));
             }
             None if all.len() >= limit::WITNESSED_LOGS_MAX => {
-                let most = limit::WITNESSED_LOGS_MAX as u64;
-                return Err(crate::Refusal::Witnessed(Refusal::Full { most }).into());
+                let max = limit::WITNESSED_LOGS_MAX as u64;
+                return Err(crate::Refusal::Witnessed(Refusal::Full { max }).into());
             }
             Some(_) | None => {}
         }

@@ -24,7 +24,7 @@ pub struct ConfigureLeases {
 
 impl ConfigureLeases {
     #[expect(clippy::unused_self, reason = "every command has this method")]
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         WriteSet::default()
     }
 
@@ -42,10 +42,10 @@ impl ConfigureLeases {
         Ok((Outcome::Leases(after.clone()), vec![Effect::Leases(after)]))
     }
 
-    /// Widens `outlook` for a leader that does not know whether this command was applied.
-    pub fn widen(&self, outlook: AssumedBounds) -> AssumedBounds {
+    /// Widens `assumed_bounds` for a leader that does not know whether this command was applied.
+    pub fn widen(&self, assumed_bounds: AssumedBounds) -> AssumedBounds {
         // An out-of-range value can be ignored, because the command is then refused.
-        outlook.with_change(self.length, self.drift_ppm.and_then(|ppm| Drift::from_ppm(ppm).ok()))
+        assumed_bounds.with_change(self.length, self.drift_ppm.and_then(|ppm| Drift::from_ppm(ppm).ok()))
     }
 
     fn parameters(&self, before: Parameters) -> Result<Parameters, ParametersError> {

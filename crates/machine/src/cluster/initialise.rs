@@ -15,7 +15,7 @@ pub struct Initialise {
 
 impl Initialise {
     #[expect(clippy::unused_self, reason = "every command has this method")]
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         let may_add = vec![Touch::Tenant(TenantId::default_tenant()), Touch::Tenant(TenantId::system())];
         WriteSet { may_add, may_remove: Vec::new() }
     }

@@ -10,7 +10,7 @@ pub struct ResetTime;
 
 #[expect(clippy::unused_self, clippy::unnecessary_wraps, reason = "every command has these methods")]
 impl ResetTime {
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         WriteSet::default()
     }
 

@@ -16,14 +16,14 @@ pub struct SetLeaderPreference {
 
 impl SetLeaderPreference {
     #[expect(clippy::unused_self, reason = "every command has this method")]
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         WriteSet::default()
     }
 
     pub(crate) fn decide<S: State>(&self, _context: &Context<'_, S>) -> Result<Decided, Stop> {
         if self.regions.len() > REGIONS_MAX {
-            let (given, most) = (self.regions.len() as u64, REGIONS_MAX as u64);
-            return Err(Refusal::TooMany { what: "preferred regions".to_owned(), given, most }.into());
+            let (given, max) = (self.regions.len() as u64, REGIONS_MAX as u64);
+            return Err(Refusal::TooMany { what: "preferred regions".to_owned(), given, max }.into());
         }
         Ok((Outcome::Done, vec![Effect::LeaderPreference(self.regions.clone())]))
     }

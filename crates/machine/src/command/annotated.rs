@@ -14,8 +14,8 @@ pub struct Annotated {
 }
 
 impl Annotated {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
-        self.command.footprint(tenant)
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
+        self.command.write_set(tenant)
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {

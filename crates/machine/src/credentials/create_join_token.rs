@@ -17,7 +17,7 @@ pub struct CreateJoinToken {
 
 impl CreateJoinToken {
     #[expect(clippy::unused_self, reason = "every command has this method")]
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         WriteSet::default()
     }
 
@@ -34,7 +34,7 @@ impl CreateJoinToken {
         // A used token is kept until it expires, to distinguish it from an unknown one.
         trust.join_tokens.retain(|_, token| token.expires > now);
         if trust.join_tokens.len() >= limit::JOIN_TOKENS_MAX {
-            return Err(Refusal::JoinTokensFull { most: limit::JOIN_TOKENS_MAX as u64 }.into());
+            return Err(Refusal::JoinTokensFull { max: limit::JOIN_TOKENS_MAX as u64 }.into());
         }
         let token = JoinToken { proof: self.proof, expires: self.expires, used_by: None };
         trust.join_tokens.insert(self.id.clone(), token);

@@ -13,7 +13,7 @@ pub struct InstallAuthority {
 
 impl InstallAuthority {
     #[expect(clippy::unused_self, reason = "every command has this method")]
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         WriteSet::default()
     }
 

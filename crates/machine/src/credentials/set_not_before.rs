@@ -17,7 +17,7 @@ impl SetNotBefore {
     /// Covers the whole tenant, so every concurrent caller waits until the command is visible, whatever the source of
     /// its rights.
     #[expect(clippy::unused_self, reason = "every command has this method")]
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Tenant(tenant.clone())] }
     }
 

@@ -76,7 +76,7 @@ mod tests {
     fn steps_run_in_order_and_denials_take_precedence() {
         let steps =
             ["2 of group:a#member or 1 of user:b", "1 of group:c#member deny 2"].map(|step| step.parse().unwrap());
-        for (said, expected) in [
+        for (text, expected) in [
             ("", ApprovalStatus::Waits(0)),
             ("a0:0", ApprovalStatus::Waits(0)),
             ("a0:0 a0:0", ApprovalStatus::Waits(1)),
@@ -89,7 +89,7 @@ mod tests {
             ("a0:1 a1:0", ApprovalStatus::Agreed),
             ("a0:1 a1:0 d1:0 d1:0", ApprovalStatus::Refused),
         ] {
-            assert_eq!(standing(&steps, &reviews(said)), expected, "{said}");
+            assert_eq!(standing(&steps, &reviews(text)), expected, "{text}");
         }
         assert_eq!(standing(&[], &[]), ApprovalStatus::Agreed);
     }

@@ -150,7 +150,7 @@ fn problems_of(edition: Edition, problems: &[portcullis_caveat::Problem]) -> Str
 
 fn facts(request: &AccessRequest, now: Timestamp, risk: Option<RiskScore>) -> Option<Context> {
     let text = |text: String| Value::Text(text.into());
-    let said =
+    let message =
         |reason: &Option<portcullis_model::Reason>| text(reason.as_ref().map(ToString::to_string).unwrap_or_default());
     let fields = [
         ("requester", text(request.requester().to_string())),
@@ -160,8 +160,8 @@ fn facts(request: &AccessRequest, now: Timestamp, risk: Option<RiskScore>) -> Op
         ("duration", text(format!("{}ms", request.duration_ms))),
         ("start", text(request.start.unwrap_or(now).max(now).to_string())),
         ("now", text(now.to_string())),
-        ("reason", said(&request.reason)),
-        ("ticket", said(&request.ticket)),
+        ("reason", message(&request.reason)),
+        ("ticket", message(&request.ticket)),
         ("claims", Value::Map(request.identity.fields().clone())),
     ];
     let risk = risk.map(|score| (SUBJECT_RISK, Value::Int(u32::from(score).into())));

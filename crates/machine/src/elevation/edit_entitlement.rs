@@ -49,7 +49,7 @@ pub enum Setting {
 impl EditEntitlement {
     /// Covers all grants, because the stored narrowing policy may revoke or shorten them.
     #[expect(clippy::unused_self, reason = "every step has this method")]
-    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         WriteSet { may_add: any_grant(tenant), may_remove: any_grant(tenant) }
     }
 

@@ -36,17 +36,17 @@ pub enum SetEdit<T: Ord> {
 }
 
 impl EditRole {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let role = vec![Touch::Role(tenant.clone(), self.id.clone())];
-        let mut footprint = WriteSet { may_add: role.clone(), may_remove: role };
+        let mut write_set = WriteSet { may_add: role.clone(), may_remove: role };
         if let Some(elevated_only) = self.elevated_only {
-            let grants = if elevated_only { &mut footprint.may_remove } else { &mut footprint.may_add };
+            let grants = if elevated_only { &mut write_set.may_remove } else { &mut write_set.may_add };
             grants.push(Touch::Grants(
                 tenant.clone(),
                 GrantFilter { role: Some(self.id.clone()), ..GrantFilter::default() },
             ));
         }
-        footprint
+        write_set
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {

@@ -34,16 +34,16 @@ pub enum RoleContents {
 }
 
 impl WriteRole {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let update = match &self.role {
-            RoleContents::New(role) => return role.footprint(tenant),
+            RoleContents::New(role) => return role.write_set(tenant),
             RoleContents::Changed(role) => role,
         };
-        let mut footprint = update.footprint(tenant);
+        let mut write_set = update.write_set(tenant);
         let filter = GrantFilter { role: Some(update.id.clone()), ..GrantFilter::default() };
-        let grants = if self.elevated_only { &mut footprint.may_remove } else { &mut footprint.may_add };
+        let grants = if self.elevated_only { &mut write_set.may_remove } else { &mut write_set.may_add };
         grants.push(Touch::Grants(tenant.clone(), filter));
-        footprint
+        write_set
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
@@ -77,11 +77,11 @@ impl WriteRole {
     /// Returns the effects that make the role's standing grants dormant, or reactivate them.
     fn turned<S: State>(&self, context: &Context<'_, S>, role: &RoleId) -> Result<Vec<Effect>, Stop> {
         let Context { state, tenant, .. } = context;
-        let (filter, most) =
+        let (filter, max) =
             (GrantFilter { role: Some(role.clone()), ..GrantFilter::default() }, limit::ENDED_BY_FILTER_MAX);
-        let live = state.live_grants(tenant, &filter, most + 1)?;
-        if live.len() > most {
-            return Err(Refusal::TooManyGrants { of: role.to_string(), most: most as u64 }.into());
+        let live = state.live_grants(tenant, &filter, max + 1)?;
+        if live.len() > max {
+            return Err(Refusal::TooManyGrants { of: role.to_string(), max: max as u64 }.into());
         }
         let mut turned = Vec::new();
         for grant in live {

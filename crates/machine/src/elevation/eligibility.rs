@@ -23,11 +23,11 @@ const LOOKUPS_MAX: usize = 1_000;
 /// Returns the revocations that follow from a command's effects. Never refuses, because a removal must always commit.
 pub(crate) fn end_ineligible<S: State>(
     context: &Context<'_, S>,
-    footprint: &WriteSet,
+    write_set: &WriteSet,
     effects: &[Effect],
 ) -> Read<Vec<Effect>> {
     let mut ended = Vec::new();
-    if footprint.may_remove.is_empty() {
+    if write_set.may_remove.is_empty() {
         return Ok(ended);
     }
     let tenants: BTreeSet<&TenantId> = effects
@@ -39,13 +39,13 @@ pub(crate) fn end_ineligible<S: State>(
         .collect();
     for tenant in tenants {
         if context.state.has_strict_entitlements(tenant)? {
-            ended.extend(in_tenant(&Context { tenant, ..*context }, footprint, effects)?);
+            ended.extend(in_tenant(&Context { tenant, ..*context }, write_set, effects)?);
         }
     }
     Ok(ended)
 }
 
-fn in_tenant<S: State>(context: &Context<'_, S>, footprint: &WriteSet, effects: &[Effect]) -> Read<Vec<Effect>> {
+fn in_tenant<S: State>(context: &Context<'_, S>, write_set: &WriteSet, effects: &[Effect]) -> Read<Vec<Effect>> {
     let (mut written, mut narrowed) = (Written::new(), BTreeSet::<&Relationship>::new());
     let mut changed: BTreeSet<&GrantId> = BTreeSet::new();
     for effect in effects {
@@ -88,7 +88,7 @@ fn in_tenant<S: State>(context: &Context<'_, S>, footprint: &WriteSet, effects: 
                 continue;
             }
             assert!(
-                footprint.covers_strict_holder(context.tenant, holder),
+                write_set.covers_strict_holder(context.tenant, holder),
                 "INVARIANT: the write set declares every relationship that a command removes"
             );
             ended.extend(end(context, &id, vec![grant]));

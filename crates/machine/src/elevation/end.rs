@@ -27,7 +27,7 @@ pub enum Ending {
 }
 
 impl EndGrant {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Grant(tenant.clone(), self.grant.clone())] }
     }
 

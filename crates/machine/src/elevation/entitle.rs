@@ -44,13 +44,13 @@ pub(super) fn any_grant(tenant: &TenantId) -> Vec<Touch> {
 }
 
 impl WriteEntitlement {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
-        let mut footprint = self.put.footprint(tenant);
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
+        let mut write_set = self.put.write_set(tenant);
         // Readers do not know yet that the entitlement's grants are strict.
         if self.put.replaces && self.strict {
-            footprint.may_remove = any_grant(tenant);
+            write_set.may_remove = any_grant(tenant);
         }
-        footprint
+        write_set
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
@@ -59,7 +59,7 @@ impl WriteEntitlement {
 }
 
 impl PutEntitlement {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         match (self.replaces, self.policy.narrowed) {
             (false, _) => WriteSet::default(),
             (true, Narrowed::Keep) => {
@@ -110,7 +110,7 @@ impl PutEntitlement {
 
 impl DeleteEntitlement {
     #[expect(clippy::unused_self, reason = "every step has this method")]
-    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         WriteSet { may_add: Vec::new(), may_remove: any_grant(tenant) }
     }
 
@@ -247,10 +247,10 @@ fn is_covered<S: State>(context: &Context<'_, S>, policy: &Policy, grant: &Grant
 
 /// Returns the live grants made under an entitlement.
 fn holders<S: State>(context: &Context<'_, S>, id: &EntitlementId) -> Result<Vec<Grant>, Stop> {
-    let most = limit::ENDED_BY_FILTER_MAX;
-    let ids = context.state.grouped(context.tenant, &Group::Entitlement(id.clone()), most + 1)?;
-    if ids.len() > most {
-        return Err(crate::Refusal::FilterTooWide { most: most as u64 }.into());
+    let max = limit::ENDED_BY_FILTER_MAX;
+    let ids = context.state.grouped(context.tenant, &Group::Entitlement(id.clone()), max + 1)?;
+    if ids.len() > max {
+        return Err(crate::Refusal::FilterTooWide { max: max as u64 }.into());
     }
     let mut grants = Vec::new();
     for id in ids {

@@ -26,7 +26,7 @@ pub struct DueRequest {
 
 impl ExpireRequests {
     #[expect(clippy::unused_self, reason = "every step has this method")]
-    pub(super) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(super) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         WriteSet::default()
     }
 

@@ -33,7 +33,7 @@ pub enum Extension {
 }
 
 impl ExtendGrant {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         WriteSet { may_add: vec![self.sight.touch(tenant, &self.grant)], may_remove: Vec::new() }
     }
 

@@ -44,14 +44,14 @@ fn of(subject: &Object) -> GrantFilter {
     GrantFilter { subject: Some(Subject::Object(subject.clone())), ..GrantFilter::default() }
 }
 
-fn footprint(tenant: &TenantId, subject: &Object) -> WriteSet {
+fn write_set(tenant: &TenantId, subject: &Object) -> WriteSet {
     let touch = vec![Touch::Grants(tenant.clone(), of(subject))];
     WriteSet { may_add: touch.clone(), may_remove: touch }
 }
 
 impl RegisterExternal {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
-        footprint(tenant, &self.subject)
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
+        write_set(tenant, &self.subject)
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
@@ -80,8 +80,8 @@ impl RegisterExternal {
 }
 
 impl ChangeContract {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
-        footprint(tenant, &self.subject)
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
+        write_set(tenant, &self.subject)
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
@@ -99,7 +99,7 @@ impl ChangeContract {
 impl RemoveExternal {
     /// Empty, because no access changes.
     #[expect(clippy::unused_self, reason = "every step has a footprint")]
-    pub(super) fn footprint(&self, _: &TenantId) -> WriteSet {
+    pub(super) fn write_set(&self, _: &TenantId) -> WriteSet {
         WriteSet::default()
     }
 
@@ -132,10 +132,10 @@ fn capped<S: State>(context: &Context<'_, S>, external: External) -> Result<Deci
     if until <= now {
         return Err(Refusal::ContractInThePast { until, now }.into());
     }
-    let most = limit::ENDED_BY_FILTER_MAX;
-    let live = context.state.live_grants(tenant, &of(&external.subject), most + 1)?;
-    if live.len() > most {
-        return Err(Refusal::TooManyGrants { of: external.subject.to_string(), most: most as u64 }.into());
+    let max = limit::ENDED_BY_FILTER_MAX;
+    let live = context.state.live_grants(tenant, &of(&external.subject), max + 1)?;
+    if live.len() > max {
+        return Err(Refusal::TooManyGrants { of: external.subject.to_string(), max: max as u64 }.into());
     }
     let (after, during): (Vec<Grant>, Vec<Grant>) =
         live.into_iter().partition(|grant| grant.window.start.is_some_and(|start| start >= until));

@@ -32,14 +32,14 @@ pub struct RevokeLabelled {
 }
 
 impl GrantLabelled {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
-        self.grant.footprint(tenant)
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
+        self.grant.write_set(tenant)
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         if let Some(first) = self.tags.first().filter(|_| self.tags.len() > limit::TAGS_MAX) {
-            let (given, most) = (self.tags.len() as u64, limit::TAGS_MAX as u64);
-            return Err(Refusal::TooManyTags { given, most, first: first.clone() }.into());
+            let (given, max) = (self.tags.len() as u64, limit::TAGS_MAX as u64);
+            return Err(Refusal::TooManyTags { given, max, first: first.clone() }.into());
         }
         let (outcome, mut effects) = self.grant.decide(context)?;
         let terms = Terms {
@@ -58,7 +58,7 @@ impl GrantLabelled {
 }
 
 impl RevokeLabelled {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Grants(tenant.clone(), self.filter.clone())] }
     }
 
@@ -71,10 +71,10 @@ impl RevokeLabelled {
             }
             return crate::command::RevokeByFilter { filter: self.filter.clone() }.decide(context);
         };
-        let most = limit::ENDED_BY_FILTER_MAX;
-        let ids = state.grouped(tenant, group, most + 1)?;
-        if ids.len() > most {
-            return Err(crate::Refusal::FilterTooWide { most: most as u64 }.into());
+        let max = limit::ENDED_BY_FILTER_MAX;
+        let ids = state.grouped(tenant, group, max + 1)?;
+        if ids.len() > max {
+            return Err(crate::Refusal::FilterTooWide { max: max as u64 }.into());
         }
         let mut live = Vec::new();
         for id in ids {

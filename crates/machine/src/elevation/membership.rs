@@ -46,14 +46,14 @@ impl Memberships {
         let mut ahead = VecDeque::from(first);
         while let Some(subject) = ahead.pop_front() {
             let filter = TupleFilter { subject: Some(SubjectFilter::from(&subject)), ..TupleFilter::default() };
-            let most = limit::MEMBERSHIPS_MAX + 1;
+            let max = limit::MEMBERSHIPS_MAX + 1;
             let changed = written.get(&subject);
             let is_kept = |tuple: &Tuple| {
                 is_group(tuple) && changed.is_none_or(|changed| !changed.contains_key(&tuple.relationship))
             };
             let added =
                 changed.into_iter().flat_map(BTreeMap::values).flatten().filter(|tuple| is_group(tuple)).cloned();
-            for tuple in state.tuples_where(tenant, &filter, most, &is_kept)?.into_iter().chain(added) {
+            for tuple in state.tuples_where(tenant, &filter, max, &is_kept)?.into_iter().chain(added) {
                 let group =
                     Subject::Userset { object: tuple.relationship.resource, relation: tuple.relationship.relation };
                 if known.insert(group.clone()) {
@@ -61,8 +61,8 @@ impl Memberships {
                 }
             }
             if known.len() > limit::MEMBERSHIPS_MAX {
-                let most = limit::MEMBERSHIPS_MAX as u64;
-                return Err(Refusal::TooManyGroups { who: who.clone(), most }.into());
+                let max = limit::MEMBERSHIPS_MAX as u64;
+                return Err(Refusal::TooManyGroups { who: who.clone(), max }.into());
             }
         }
         Ok(Self(known))
@@ -119,7 +119,7 @@ pub(super) fn above<S: State>(
     let mut ahead = VecDeque::from([inner.clone()]);
     while let Some(object) = ahead.pop_front() {
         if known.len() > limit::MEMBERSHIPS_MAX {
-            return Err(Refusal::TooManyGroups { who: inner.clone(), most: limit::MEMBERSHIPS_MAX as u64 }.into());
+            return Err(Refusal::TooManyGroups { who: inner.clone(), max: limit::MEMBERSHIPS_MAX as u64 }.into());
         }
         let filter = TupleFilter {
             resource_type: Some(object.object_type),

@@ -103,12 +103,12 @@ pub enum Refusal {
         until: Timestamp,
     },
     /// The entitlement has its maximum number of holders.
-    #[error("entitlement `{entitlement}` has reached its limit of {most} holders: wait until a grant ends")]
+    #[error("entitlement `{entitlement}` has reached its limit of {max} holders: wait until a grant ends")]
     HoldersFull {
         /// The entitlement.
         entitlement: EntitlementId,
         /// The limit.
-        most: u64,
+        max: u64,
     },
     /// The time is outside the entitlement's schedule.
     #[error(
@@ -135,12 +135,12 @@ pub enum Refusal {
     #[error("entitlement `{0}` has no reviewers, and its automatic approval condition is not met")]
     NobodyToAsk(EntitlementId),
     /// The subject is in too many groups.
-    #[error("`{who}` is in more than {most} groups: reduce its memberships")]
+    #[error("`{who}` is in more than {max} groups: reduce its memberships")]
     TooManyGroups {
         /// The subject.
         who: Object,
         /// The limit.
-        most: u64,
+        max: u64,
     },
     /// There is no such request.
     #[error("request `{0}` does not exist: see `request list`")]
@@ -238,12 +238,12 @@ pub enum Refusal {
     #[error("the filter selects every grant: specify a subject, role, scope, session or tag")]
     EveryGrant,
     /// Too many tags.
-    #[error("too many tags: got {given}, the limit is {most} (the first is `{first}`)")]
+    #[error("too many tags: got {given}, the limit is {max} (the first is `{first}`)")]
     TooManyTags {
         /// The number given.
         given: u64,
         /// The limit.
-        most: u64,
+        max: u64,
         /// The first tag.
         first: Label,
     },
@@ -255,20 +255,17 @@ pub enum Refusal {
     SeparationExists(SeparationId),
     /// The separation's limit or number of roles is out of range.
     #[error(
-        "invalid separation of {most} out of {roles} roles: use 2 to 100 roles, and a limit of at least 1 and \
+        "invalid separation of {max} out of {roles} roles: use 2 to 100 roles, and a limit of at least 1 and \
          below the number of roles"
     )]
     SeparationInvalid {
         /// The number of roles.
         roles: u64,
         /// The number of them that one subject may hold.
-        most: u64,
+        max: u64,
     },
     /// A subject would hold too many of the separated roles.
-    #[error(
-        "`{who}` would hold {}, but separation `{set}` allows only {most} of them: revoke one first",
-        listed(roles)
-    )]
+    #[error("`{who}` would hold {}, but separation `{set}` allows only {max} of them: revoke one first", listed(roles))]
     Separated {
         /// The separation.
         set: SeparationId,
@@ -277,7 +274,7 @@ pub enum Refusal {
         /// The separated roles that the subject would hold.
         roles: Vec<RoleId>,
         /// The limit.
-        most: u64,
+        max: u64,
     },
     /// Separated roles cannot be granted to groups, because membership changes without a grant.
     #[error(
@@ -361,12 +358,12 @@ pub enum Refusal {
         until: Timestamp,
     },
     /// A role or a subject has too many grants for one call.
-    #[error("`{of}` has more than {most} grants, too many to change at once: revoke some of them first")]
+    #[error("`{of}` has more than {max} grants, too many to change at once: revoke some of them first")]
     TooManyGrants {
         /// The role or subject.
         of: String,
         /// The limit.
-        most: u64,
+        max: u64,
     },
     /// An access review command was refused.
     #[error(transparent)]

@@ -22,7 +22,7 @@ pub struct ReviewRenewal {
 }
 
 impl ReviewRenewal {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         match self.review.verdict {
             Verdict::Approve => {
                 WriteSet { may_add: vec![self.review.sight().touch(tenant, &self.grant)], may_remove: Vec::new() }

@@ -37,7 +37,7 @@ pub struct RequestAccess {
 }
 
 impl RequestAccess {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let subject = Subject::Object(self.beneficiary.clone());
         let sight = Sight { subject, role: self.role.clone(), scope: self.scope.clone() };
         WriteSet { may_add: vec![sight.touch(tenant, &self.id)], may_remove: Vec::new() }

@@ -32,7 +32,7 @@ pub struct ReviewRequest {
 }
 
 impl ReviewRequest {
-    pub(super) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let sight = self.sight();
         match self.verdict {
             Verdict::Approve => WriteSet { may_add: vec![sight.touch(tenant, &self.request)], may_remove: Vec::new() },

@@ -210,13 +210,13 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
     }
 
     fn has_room(&self) -> Result<(), Stop> {
-        let Some(most) = self.entitlement.policy.holders_max else { return Ok(()) };
-        let (most, group) = (most as usize, Group::Entitlement(self.entitlement.id.clone()));
-        let holders = self.context.state.grouped(self.context.tenant, &group, most)?;
-        if holders.len() < most {
+        let Some(max) = self.entitlement.policy.holders_max else { return Ok(()) };
+        let (max, group) = (max as usize, Group::Entitlement(self.entitlement.id.clone()));
+        let holders = self.context.state.grouped(self.context.tenant, &group, max)?;
+        if holders.len() < max {
             return Ok(());
         }
-        Err(Refusal::HoldersFull { entitlement: self.entitlement.id.clone(), most: most as u64 }.into())
+        Err(Refusal::HoldersFull { entitlement: self.entitlement.id.clone(), max: max as u64 }.into())
     }
 
     /// Refuses emergency access until the beneficiary's previous one has been reviewed.

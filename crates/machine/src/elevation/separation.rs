@@ -24,7 +24,7 @@ pub struct CreateSeparation {
     /// The roles.
     pub roles: BTreeSet<RoleId>,
     /// The number of these roles that one subject may hold.
-    pub most: u32,
+    pub max: u32,
     /// Whether the constraint is static or dynamic.
     pub kind: SeparationKind,
 }
@@ -39,30 +39,30 @@ pub struct DeleteSeparation {
 impl CreateSeparation {
     /// Empty, because no access changes.
     #[expect(clippy::unused_self, reason = "every step has a footprint")]
-    pub(super) fn footprint(&self, _: &TenantId) -> WriteSet {
+    pub(super) fn write_set(&self, _: &TenantId) -> WriteSet {
         WriteSet::default()
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let Context { state, tenant, revision, .. } = context;
-        let Self { id, roles, most, kind } = self.clone();
+        let Self { id, roles, max, kind } = self.clone();
         let known = state.separations(tenant)?;
         if known.iter().any(|set| set.id == id) {
             return Err(Refusal::SeparationExists(id).into());
         }
         if known.len() >= limit::SEPARATIONS_MAX {
             let (what, given) = (super::wording::SEPARATIONS.text(context.version), known.len() as u64 + 1);
-            return Err(crate::Refusal::TooMany { what, given, most: limit::SEPARATIONS_MAX as u64 }.into());
+            return Err(crate::Refusal::TooMany { what, given, max: limit::SEPARATIONS_MAX as u64 }.into());
         }
-        if roles.len() > limit::SEPARATED_ROLES_MAX || most == 0 || roles.len() <= most as usize {
-            return Err(Refusal::SeparationInvalid { roles: roles.len() as u64, most: u64::from(most) }.into());
+        if roles.len() > limit::SEPARATED_ROLES_MAX || max == 0 || roles.len() <= max as usize {
+            return Err(Refusal::SeparationInvalid { roles: roles.len() as u64, max: u64::from(max) }.into());
         }
         for role in &roles {
             if !state.has_role(tenant, role)? {
                 return Err(crate::Refusal::RoleMissing(role.clone()).into());
             }
         }
-        let set = Separation { id, roles, most, kind, created: *revision };
+        let set = Separation { id, roles, most: max, kind, created: *revision };
         for role in with_heirs(context, set.roles.iter().cloned())? {
             for grant in granted(context, &GrantFilter { role: Some(role), ..GrantFilter::default() })? {
                 enforce(context, std::slice::from_ref(&set), &grant)?;
@@ -75,7 +75,7 @@ impl CreateSeparation {
 impl DeleteSeparation {
     /// Empty, because no access changes.
     #[expect(clippy::unused_self, reason = "every step has a footprint")]
-    pub(super) fn footprint(&self, _: &TenantId) -> WriteSet {
+    pub(super) fn write_set(&self, _: &TenantId) -> WriteSet {
         WriteSet::default()
     }
 
@@ -149,8 +149,8 @@ fn enforce<S: State>(context: &Context<'_, S>, sets: &[Separation], grant: &Gran
             let roles: BTreeSet<&RoleId> = counts.flat_map(|(_, roles)| roles.intersection(&set.roles)).collect();
             if roles.len() > set.most as usize {
                 let roles = roles.into_iter().cloned().collect();
-                let (set, who, most) = (set.id.clone(), grant.subject.clone(), u64::from(set.most));
-                return Err(Refusal::Separated { set, who, roles, most }.into());
+                let (set, who, max) = (set.id.clone(), grant.subject.clone(), u64::from(set.most));
+                return Err(Refusal::Separated { set, who, roles, max }.into());
             }
         }
     }
@@ -159,10 +159,10 @@ fn enforce<S: State>(context: &Context<'_, S>, sets: &[Separation], grant: &Gran
 
 /// Returns the matching live grants that have not expired.
 fn granted<S: State>(context: &Context<'_, S>, filter: &GrantFilter) -> Result<Vec<Grant>, Stop> {
-    let most = limit::ENDED_BY_FILTER_MAX;
-    let mut found = context.state.live_grants(context.tenant, filter, most + 1)?;
-    if found.len() > most {
-        return Err(crate::Refusal::FilterTooWide { most: most as u64 }.into());
+    let max = limit::ENDED_BY_FILTER_MAX;
+    let mut found = context.state.live_grants(context.tenant, filter, max + 1)?;
+    if found.len() > max {
+        return Err(crate::Refusal::FilterTooWide { max: max as u64 }.into());
     }
     found.retain(|grant| !is_over(grant, context.clock));
     Ok(found)

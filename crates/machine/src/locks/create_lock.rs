@@ -17,7 +17,7 @@ pub struct CreateLock {
 }
 
 impl CreateLock {
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let (tenant, id, target) = (tenant.clone(), self.id.clone(), self.target.clone());
         WriteSet { may_add: Vec::new(), may_remove: vec![Touch::WholeLock { tenant, id, target }] }
     }
@@ -36,7 +36,7 @@ impl CreateLock {
             return Err(Refusal::LockExists(self.id.clone()).into());
         }
         if locks.len() >= limit::LOCKS_MAX {
-            return Err(Refusal::LocksFull { most: limit::LOCKS_MAX as u64 }.into());
+            return Err(Refusal::LocksFull { max: limit::LOCKS_MAX as u64 }.into());
         }
         let lock = Box::new(Lock {
             id: self.id.clone(),

@@ -12,7 +12,7 @@ pub struct DeleteLock {
 }
 
 impl DeleteLock {
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         WriteSet { may_add: vec![Touch::Lock(tenant.clone(), self.id.clone())], may_remove: Vec::new() }
     }
 

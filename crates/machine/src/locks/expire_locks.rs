@@ -23,7 +23,7 @@ pub struct DueLock {
 }
 
 impl ExpireLocks {
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         let touch = |due: &DueLock| Touch::Lock(due.tenant.clone(), due.id.clone());
         WriteSet { may_add: self.due.iter().map(touch).collect(), may_remove: Vec::new() }
     }

@@ -15,7 +15,7 @@ pub struct SetRisk {
 
 impl SetRisk {
     /// A score can both add and remove access through conditions.
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let touch = Touch::Risk(tenant.clone(), self.subject.clone());
         WriteSet { may_add: vec![touch.clone()], may_remove: vec![touch] }
     }

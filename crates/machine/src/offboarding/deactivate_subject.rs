@@ -14,7 +14,7 @@ pub struct DeactivateSubject {
 }
 
 impl DeactivateSubject {
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Deactivation(tenant.clone(), self.subject.clone())] }
     }
 

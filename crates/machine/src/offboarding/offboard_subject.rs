@@ -9,7 +9,7 @@ use crate::command::{Context, Decided, Stop, revoke};
 use crate::elevation::Put;
 use crate::{Effect, Outcome, State, Touch, WriteSet};
 
-/// Deactivates a subject, and ends up to `most` of its requests, approvals, grants and relationships.
+/// Deactivates a subject, and ends up to `max` of its requests, approvals, grants and relationships.
 ///
 /// INVARIANT: the subject is deactivated in every commit that deletes one of its relationships, because a schema may exclude
 /// the subject through that relationship.
@@ -18,7 +18,7 @@ pub struct OffboardSubject {
     /// The subject.
     pub subject: Object,
     /// The maximum number of items to end, capped at [`limit::ENDED_BY_FILTER_MAX`].
-    pub most: u64,
+    pub max: u64,
 }
 
 /// What one [`OffboardSubject`] command ended.
@@ -39,7 +39,7 @@ pub struct Offboarded {
 }
 
 impl OffboardSubject {
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let may_remove = vec![
             Touch::Deactivation(tenant.clone(), self.subject.clone()),
             Touch::Grants(tenant.clone(), self.grants()),
@@ -51,7 +51,7 @@ impl OffboardSubject {
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let Context { state, tenant, .. } = *context;
         let (deactivation, mut effects) = deactivate(context, &self.subject)?;
-        let left = usize::try_from(self.most).unwrap_or(usize::MAX).clamp(1, limit::ENDED_BY_FILTER_MAX);
+        let left = usize::try_from(self.max).unwrap_or(usize::MAX).clamp(1, limit::ENDED_BY_FILTER_MAX);
         let mut batch = Batch { left, more: false };
 
         let subject = Subject::Object(self.subject.clone());

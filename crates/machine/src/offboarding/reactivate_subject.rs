@@ -12,7 +12,7 @@ pub struct ReactivateSubject {
 }
 
 impl ReactivateSubject {
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         WriteSet { may_add: vec![Touch::Deactivation(tenant.clone(), self.subject.clone())], may_remove: Vec::new() }
     }
 

@@ -35,7 +35,7 @@ pub enum End {
 }
 
 impl CreateGrant {
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let touch = Touch::WholeGrant {
             tenant: tenant.clone(),
             id: self.id.clone(),

@@ -19,7 +19,7 @@ pub struct CreateRole {
 }
 
 impl CreateRole {
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         WriteSet { may_add: vec![Touch::Role(tenant.clone(), self.id.clone())], may_remove: Vec::new() }
     }
 

@@ -13,7 +13,7 @@ pub struct DeleteRole {
 }
 
 impl DeleteRole {
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Role(tenant.clone(), self.id.clone())] }
     }
 

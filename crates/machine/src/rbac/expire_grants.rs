@@ -23,7 +23,7 @@ pub struct DueEnd {
 }
 
 impl ExpireGrants {
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         let touch = |due: &DueEnd| Touch::Grant(due.tenant.clone(), due.id.clone());
         WriteSet { may_add: Vec::new(), may_remove: self.due.iter().map(touch).collect() }
     }

@@ -20,7 +20,7 @@ pub(crate) fn check<S: State>(
         return Err(Refusal::TooMany {
             what: format!("permissions and inherited roles of role `{role}`"),
             given: given as u64,
-            most: limit::ROLE_ENTRIES_MAX as u64,
+            max: limit::ROLE_ENTRIES_MAX as u64,
         }
         .into());
     }
@@ -54,7 +54,7 @@ fn check_heirs<S: State>(
         }
         let Some(heir) = above.first() else { break };
         if length + 1 > limit::DEPTH_MAX as usize {
-            return Err(Refusal::InheritanceTooDeep { role: heir.clone(), most: limit::DEPTH_MAX }.into());
+            return Err(Refusal::InheritanceTooDeep { role: heir.clone(), max: limit::DEPTH_MAX }.into());
         }
         level = above;
     }
@@ -77,7 +77,7 @@ fn descend<S: State>(
     }
     let walked = finished.get(parent).copied();
     if path.len() - 1 + walked.unwrap_or(1) > limit::DEPTH_MAX as usize {
-        return Err(Refusal::InheritanceTooDeep { role: role.clone(), most: limit::DEPTH_MAX }.into());
+        return Err(Refusal::InheritanceTooDeep { role: role.clone(), max: limit::DEPTH_MAX }.into());
     }
     let length = if let Some(length) = walked {
         length

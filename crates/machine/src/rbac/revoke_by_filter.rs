@@ -13,15 +13,15 @@ pub struct RevokeByFilter {
 }
 
 impl RevokeByFilter {
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Grants(tenant.clone(), self.filter.clone())] }
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        let most = limit::ENDED_BY_FILTER_MAX;
-        let live = context.state.live_grants(context.tenant, &self.filter, most + 1)?;
-        if live.len() > most {
-            return Err(Refusal::FilterTooWide { most: most as u64 }.into());
+        let max = limit::ENDED_BY_FILTER_MAX;
+        let live = context.state.live_grants(context.tenant, &self.filter, max + 1)?;
+        if live.len() > max {
+            return Err(Refusal::FilterTooWide { max: max as u64 }.into());
         }
         Ok(revoke(context, live))
     }

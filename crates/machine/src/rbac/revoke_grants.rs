@@ -14,15 +14,15 @@ pub struct RevokeGrants {
 }
 
 impl RevokeGrants {
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let touch = |id: &GrantId| Touch::Grant(tenant.clone(), id.clone());
         WriteSet { may_add: Vec::new(), may_remove: self.ids.iter().map(touch).collect() }
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         if self.ids.len() > limit::UPDATES_MAX {
-            let (given, most) = (self.ids.len() as u64, limit::UPDATES_MAX as u64);
-            return Err(Refusal::TooMany { what: "grants to revoke".to_owned(), given, most }.into());
+            let (given, max) = (self.ids.len() as u64, limit::UPDATES_MAX as u64);
+            return Err(Refusal::TooMany { what: "grants to revoke".to_owned(), given, max }.into());
         }
         let mut live = Vec::new();
         for id in &self.ids {

@@ -30,7 +30,7 @@ pub struct DueStart {
 }
 
 impl StartGrants {
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         let touch = |due: &DueStart| Touch::WholeGrant {
             tenant: due.tenant.clone(),
             id: due.id.clone(),

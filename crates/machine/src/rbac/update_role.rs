@@ -19,7 +19,7 @@ pub struct UpdateRole {
 }
 
 impl UpdateRole {
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let touch = vec![Touch::Role(tenant.clone(), self.id.clone())];
         WriteSet { may_add: touch.clone(), may_remove: touch }
     }

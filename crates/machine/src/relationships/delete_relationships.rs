@@ -12,7 +12,7 @@ pub struct DeleteRelationships {
 }
 
 impl DeleteRelationships {
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         WriteSet {
             may_add: Vec::new(),
             may_remove: vec![Touch::Relationships(tenant.clone(), self.filter.clone().into())],
@@ -20,10 +20,10 @@ impl DeleteRelationships {
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        let most = limit::ENDED_BY_FILTER_MAX;
-        let selected = context.state.relationships(context.tenant, &TupleFilter::from(&self.filter), most + 1)?;
-        if selected.len() > most {
-            return Err(Refusal::FilterTooWide { most: most as u64 }.into());
+        let max = limit::ENDED_BY_FILTER_MAX;
+        let selected = context.state.relationships(context.tenant, &TupleFilter::from(&self.filter), max + 1)?;
+        if selected.len() > max {
+            return Err(Refusal::FilterTooWide { max: max as u64 }.into());
         }
         let delete = |relationship: &Relationship| Effect::DeleteRelationship {
             tenant: context.tenant.clone(),

@@ -10,24 +10,24 @@ pub struct DeleteTuples {
     /// Selects the relationships.
     pub filter: TupleFilter,
     /// The maximum number to delete, capped at [`limit::ENDED_BY_FILTER_MAX`].
-    pub most: u64,
-    /// If more match: whether to delete the first `most` instead of refusing the command.
+    pub max: u64,
+    /// If more match: whether to delete the first `max` instead of refusing the command.
     pub partly: bool,
 }
 
 impl DeleteTuples {
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Relationships(tenant.clone(), self.filter.clone())] }
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        let most = usize::try_from(self.most).unwrap_or(usize::MAX).min(limit::ENDED_BY_FILTER_MAX);
-        let mut selected = context.state.relationships(context.tenant, &self.filter, most + 1)?;
-        let more = selected.len() > most;
+        let max = usize::try_from(self.max).unwrap_or(usize::MAX).min(limit::ENDED_BY_FILTER_MAX);
+        let mut selected = context.state.relationships(context.tenant, &self.filter, max + 1)?;
+        let more = selected.len() > max;
         if more && !self.partly {
-            return Err(Refusal::FilterTooWide { most: most as u64 }.into());
+            return Err(Refusal::FilterTooWide { max: max as u64 }.into());
         }
-        selected.truncate(most);
+        selected.truncate(max);
         let delete = |relationship: &Relationship| Effect::DeleteRelationship {
             tenant: context.tenant.clone(),
             relationship: relationship.clone(),

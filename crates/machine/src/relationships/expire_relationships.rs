@@ -25,7 +25,7 @@ pub struct DueRelationship {
 }
 
 impl ExpireRelationships {
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         let touch = |due: &DueRelationship| Touch::Relationship(due.tenant.clone(), due.relationship.clone());
         WriteSet { may_add: Vec::new(), may_remove: self.due.iter().map(touch).collect() }
     }

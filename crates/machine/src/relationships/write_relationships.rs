@@ -77,29 +77,29 @@ impl Update {
 }
 
 impl WriteRelationships {
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
-        let mut footprint = WriteSet::default();
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
+        let mut write_set = WriteSet::default();
         for update in &self.updates {
             let touch = Touch::Relationship(tenant.clone(), update.relationship().clone());
             match update {
                 Update::Create(_) | Update::Touch(_) | Update::CreateQualified(_) | Update::CreateIfAbsent(_) => {
-                    footprint.may_add.push(touch);
+                    write_set.may_add.push(touch);
                 }
                 // A new caveat or expiration can narrow an existing relationship.
                 Update::TouchQualified(_) => {
-                    footprint.may_add.push(touch.clone());
-                    footprint.may_remove.push(touch);
+                    write_set.may_add.push(touch.clone());
+                    write_set.may_remove.push(touch);
                 }
-                Update::Delete(_) => footprint.may_remove.push(touch),
+                Update::Delete(_) => write_set.may_remove.push(touch),
             }
         }
-        footprint
+        write_set
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         if self.updates.len() > limit::UPDATES_MAX {
-            let (given, most) = (self.updates.len() as u64, limit::UPDATES_MAX as u64);
-            return Err(Refusal::TooMany { what: "updates".to_owned(), given, most }.into());
+            let (given, max) = (self.updates.len() as u64, limit::UPDATES_MAX as u64);
+            return Err(Refusal::TooMany { what: "updates".to_owned(), given, max }.into());
         }
         let schema = context.state.schema(context.tenant)?;
         // Later updates of a write see earlier ones.

@@ -29,7 +29,7 @@ impl WriteSchema {
     }
 
     #[expect(clippy::unused_self, reason = "every command has this method")]
-    pub(crate) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let touch = || vec![Touch::Schema(tenant.clone())];
         WriteSet { may_add: touch(), may_remove: touch() }
     }

@@ -64,7 +64,7 @@ pub(super) fn reviewed(item: &ReviewedGrant) -> String {
 }
 
 /// Formats a review and its grants, if it exists.
-pub(super) fn shown<S: State>(state: &S, tenant: &TenantId, id: &str) -> Result<Option<String>, LineError> {
+pub(super) fn render<S: State>(state: &S, tenant: &TenantId, id: &str) -> Result<Option<String>, LineError> {
     let id = id.parse()?;
     let items = state.reviewed_grants(tenant, &id)?;
     for item in &items {

@@ -20,7 +20,7 @@ pub(super) fn raise(words: &[&str]) -> Result<Command, LineError> {
     }))
 }
 
-pub(super) fn shown(alert: &Alert) -> String {
+pub(super) fn render(alert: &Alert) -> String {
     let Alert { rule, subject, with, times } = alert;
     let with = with.as_ref().map(|with| format!(" with {with}")).unwrap_or_default();
     format!("{rule} of {subject}{with}, {times} seen")

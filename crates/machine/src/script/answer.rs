@@ -96,7 +96,7 @@ pub(super) fn effect(effect: &Effect) -> String {
         Effect::PutQuotas { tenant, quotas } => format!("{tenant}: put quotas {}", self::quotas(quotas)),
         Effect::Elevation { tenant, put } => format!("{tenant}: {}", elevation::put(put)),
         Effect::Webhook { tenant, id, effect } => format!("{tenant}: webhook {id} {}", super::webhook::effect(effect)),
-        Effect::Alert { tenant, alert } => format!("{tenant}: alert {}", super::alert::shown(alert)),
+        Effect::Alert { tenant, alert } => format!("{tenant}: alert {}", super::alert::render(alert)),
         Effect::Remember { tenant, caller, key, .. } => format!("{tenant}: remember {key} of {caller}"),
         Effect::Forget { tenant, caller, key, revision } => {
             format!("{tenant}: forget {key} of {caller} at {revision}")
@@ -141,7 +141,7 @@ pub(super) fn leases(leases: &Configuration) -> String {
 }
 
 pub(super) fn quotas(quotas: &Quotas) -> String {
-    listed(quotas.iter().map(|(quota, most)| format!("{quota} {most}")), ", ")
+    listed(quotas.iter().map(|(quota, max)| format!("{quota} {max}")), ", ")
 }
 
 pub(super) fn tenant(tenant: &Tenant) -> String {

@@ -1,6 +1,6 @@
 //! Script syntax for elevation commands and their effects.
 //!
-//! - `create-entitlement ID ROLE SCOPE WHO` and `update-entitlement` take `least`, `usual`, `most`, `total`, `ttl`,
+//! - `create-entitlement ID ROLE SCOPE WHO` and `update-entitlement` take `least`, `usual`, `max`, `total`, `ttl`,
 //!   `cool-down` and `keep-alive` with a duration; `holders` and `uses` with a number; `step` and `schedule` with text
 //!   that has `_` for spaces; `approve-if`, `deny-if` and `require` with text without spaces; `justify`, `narrowed
 //!   keep|clamp|revoke` and `emergency`.
@@ -13,7 +13,7 @@
 //!   `remove-external SUBJECT` manage external subjects.
 //! - `elevated-only yes|no` precedes a `create-role` or `update-role` command.
 //! - `strict yes|no` precedes a `create-entitlement` or `update-entitlement` command.
-//! - `edit-entitlement ID` takes `who`, `most`, `total`, `step` and `strict`, each with a value.
+//! - `edit-entitlement ID` takes `who`, `max`, `total`, `step` and `strict`, each with a value.
 //! - `edit-role ID` takes permissions, each preceded by `+` or `-`.
 //! - `renewal GRANT` precedes an `approve` or `deny` command; `retract` takes a request.
 //! - `separate ID static|dynamic MOST ROLE,…` and `join ID` create and delete a separation of duty.
@@ -97,10 +97,10 @@ pub(super) fn step(words: &[&str]) -> Result<Option<Elevation>, LineError> {
                 tag: of("tag").map(str::parse).transpose()?,
             })
         }
-        ["separate", id, kind @ ("static" | "dynamic"), most, roles] => Elevation::Separate(CreateSeparation {
+        ["separate", id, kind @ ("static" | "dynamic"), max, roles] => Elevation::Separate(CreateSeparation {
             id: id.parse()?,
             roles: roles.split(',').map(str::parse).collect::<Result<_, _>>()?,
-            most: number(most)?,
+            max: number(max)?,
             kind: if *kind == "static" { SeparationKind::Static } else { SeparationKind::Dynamic },
         }),
         ["join", id] => Elevation::Join(DeleteSeparation { id: id.parse()? }),
@@ -345,12 +345,12 @@ pub(super) fn asked(request: &AccessRequest) -> String {
 }
 
 pub(super) fn terms(terms: &Terms) -> String {
-    let mut said: Vec<String> = Vec::new();
-    said.extend(terms.entitlement.as_ref().map(|id| format!("by {id}")));
-    said.extend(terms.session.as_ref().map(|session| format!("of session {session}")));
-    said.extend(terms.tags.iter().map(|tag| format!("tagged {tag}")));
-    said.extend(terms.renewal.map(|Renewal { latest, .. }| format!("until {latest} at the latest")));
-    said.extend(terms.agreed_end.map(|end| format!("agreed until {end}")));
-    said.extend(terms.uses_left.map(|left| format!("uses left: {left}")));
-    said.join(", ")
+    let mut text: Vec<String> = Vec::new();
+    text.extend(terms.entitlement.as_ref().map(|id| format!("by {id}")));
+    text.extend(terms.session.as_ref().map(|session| format!("of session {session}")));
+    text.extend(terms.tags.iter().map(|tag| format!("tagged {tag}")));
+    text.extend(terms.renewal.map(|Renewal { latest, .. }| format!("until {latest} at the latest")));
+    text.extend(terms.agreed_end.map(|end| format!("agreed until {end}")));
+    text.extend(terms.uses_left.map(|left| format!("uses left: {left}")));
+    text.join(", ")
 }

@@ -14,7 +14,7 @@ pub(super) const MISSING: &str = "missing";
 
 /// Runs a query about a tenant or the cluster.
 pub(super) fn ask<S: State>(state: &S, tenant: &TenantId, question: &[&str]) -> Result<String, LineError> {
-    let most = limit::PAGE_DEFAULT;
+    let max = limit::PAGE_DEFAULT;
     Ok(match question {
         ["cluster"] => state.cluster()?.map_or(MISSING.to_owned(), |cluster| cluster.to_string()),
         ["version"] => state.active_version()?.to_string(),
@@ -51,12 +51,12 @@ pub(super) fn ask<S: State>(state: &S, tenant: &TenantId, question: &[&str]) -> 
         }
         ["locks"] => listed(state.locks(tenant)?.iter().map(|lock| &lock.id), ", "),
         ["live", filter @ ..] => {
-            let live = state.live_grants(tenant, &request::grant_filter(filter)?, most)?;
+            let live = state.live_grants(tenant, &request::grant_filter(filter)?, max)?;
             listed(live.iter().map(|grant| &grant.id), ", ")
         }
         ["relationships", filter] => {
             let filter = filter.parse()?;
-            let tuples = state.tuples_where(tenant, &filter, most, &|_| true)?;
+            let tuples = state.tuples_where(tenant, &filter, max, &|_| true)?;
             for Tuple { relationship, qualifier } in &tuples {
                 let stored = state.qualifier(tenant, relationship)?;
                 assert!(stored.as_ref() == Some(qualifier), "INVARIANT: what is listed is stored: {relationship}");
@@ -69,9 +69,9 @@ pub(super) fn ask<S: State>(state: &S, tenant: &TenantId, question: &[&str]) -> 
             None => MISSING.to_owned(),
         },
         ["remembered"] => {
-            let oldest = state.oldest_remembered(tenant, most)?;
+            let oldest = state.oldest_idempotency_records(tenant, max)?;
             let names = oldest.iter().map(|(name, old)| format!("{} of {} at {}", name.key, name.caller, old.revision));
-            format!("{}: {}", state.remembered_count(tenant)?, listed(names, ", "))
+            format!("{}: {}", state.idempotency_record_count(tenant)?, listed(names, ", "))
         }
         _ => return ask_of_elevation(state, tenant, question),
     })
@@ -86,7 +86,7 @@ fn ask_of_elevation<S: State>(state: &S, tenant: &TenantId, question: &[&str]) -
             state.access_request(tenant, &id.parse()?)?.as_ref().map_or(MISSING.to_owned(), elevation::asked)
         }
         ["terms", id] => state.terms(tenant, &id.parse()?)?.as_ref().map_or(MISSING.to_owned(), elevation::terms),
-        ["access-review", id] => access_review::shown(state, tenant, id)?.unwrap_or_else(|| MISSING.to_owned()),
+        ["access-review", id] => access_review::render(state, tenant, id)?.unwrap_or_else(|| MISSING.to_owned()),
         ["open-reviews"] => state.open_access_reviews(tenant)?.to_string(),
         ["last-held", entitlement, who] => {
             let last = state.last_held(tenant, &entitlement.parse()?, &who.parse()?)?;

@@ -141,8 +141,8 @@ fn about_locks(words: &[&str]) -> Result<Option<Command>, LineError> {
         }
         ["deactivate-subject", subject] => Command::DeactivateSubject(DeactivateSubject { subject: subject.parse()? }),
         ["reactivate-subject", subject] => Command::ReactivateSubject(ReactivateSubject { subject: subject.parse()? }),
-        ["offboard-subject", subject, most] => {
-            Command::OffboardSubject(OffboardSubject { subject: subject.parse()?, most: number(most)? })
+        ["offboard-subject", subject, max] => {
+            Command::OffboardSubject(OffboardSubject { subject: subject.parse()?, max: number(max)? })
         }
         ["delete-lock", id] => Command::DeleteLock(DeleteLock { id: id.parse()? }),
         ["expire-locks", words @ ..] => Command::ExpireLocks(ExpireLocks { due: ended_locks(words)? }),
@@ -237,13 +237,13 @@ fn command(text: &str) -> Result<Command, LineError> {
         ["delete-relationships", filter] => {
             Command::DeleteRelationships(DeleteRelationships { filter: filter.parse()? })
         }
-        ["delete-tuples", filter, "most", most, words @ ..] => {
+        ["delete-tuples", filter, "most", max, words @ ..] => {
             let partly = match words {
                 [] => false,
                 ["partly"] => true,
                 _ => return Err(LineError::Unclear),
             };
-            Command::DeleteTuples(DeleteTuples { filter: filter.parse()?, most: number(most)?, partly })
+            Command::DeleteTuples(DeleteTuples { filter: filter.parse()?, max: number(max)?, partly })
         }
         ["annotated", metadata, command @ ..] => {
             let metadata = metadata.parse().map_err(|_| LineError::Unclear)?;
@@ -337,9 +337,9 @@ fn configure_leases(words: &[&str]) -> Result<ConfigureLeases, LineError> {
 /// `grants 100 watchers none`.
 fn quotas(words: &[&str]) -> Result<BTreeMap<Quota, Option<u64>>, LineError> {
     let (pairs, []) = words.as_chunks::<2>() else { return Err(LineError::Unclear) };
-    let change = |[quota, most]: &[&str; 2]| {
-        let most = if *most == "none" { None } else { Some(number(most)?) };
-        Ok((quota.parse().map_err(|_| LineError::Unclear)?, most))
+    let change = |[quota, max]: &[&str; 2]| {
+        let max = if *max == "none" { None } else { Some(number(max)?) };
+        Ok((quota.parse().map_err(|_| LineError::Unclear)?, max))
     };
     pairs.iter().map(change).collect()
 }

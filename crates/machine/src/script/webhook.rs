@@ -36,7 +36,7 @@ pub(super) fn command(words: &[&str]) -> Result<Command, LineError> {
 /// Runs a webhook query.
 pub(super) fn ask<S: State>(state: &S, tenant: &TenantId, question: &[&str]) -> Result<String, LineError> {
     match question {
-        ["webhook", id] => Ok(shown(state, tenant, &id.parse()?)?.unwrap_or_else(|| MISSING.to_owned())),
+        ["webhook", id] => Ok(render(state, tenant, &id.parse()?)?.unwrap_or_else(|| MISSING.to_owned())),
         ["webhooks"] => Ok(state.webhooks(tenant)?.len().to_string()),
         _ => Err(LineError::Unclear),
     }
@@ -95,7 +95,7 @@ fn letter(letter: &DeadLetter) -> String {
 }
 
 /// Formats a webhook's state.
-fn shown<S: State>(state: &S, tenant: &TenantId, id: &WebhookId) -> Result<Option<String>, LineError> {
+fn render<S: State>(state: &S, tenant: &TenantId, id: &WebhookId) -> Result<Option<String>, LineError> {
     let (webhook, progress) = (state.webhook(tenant, id)?, state.webhook_progress(tenant, id)?);
     let letters = state.dead_letters(tenant, id)?;
     assert_eq!(webhook.is_some(), progress.is_some(), "INVARIANT: every webhook has come somewhere");
@@ -104,6 +104,6 @@ fn shown<S: State>(state: &S, tenant: &TenantId, id: &WebhookId) -> Result<Optio
         return Ok(None);
     };
     let letters = listed(letters.iter().map(letter), ", ");
-    let told = effect(&WebhookEffect::Told(progress));
-    Ok(Some(format!("{} made at {}, {told}; gave up {letters}", webhook.url, webhook.created)))
+    let delivered = effect(&WebhookEffect::Told(progress));
+    Ok(Some(format!("{} made at {}, {delivered}; gave up {letters}", webhook.url, webhook.created)))
 }

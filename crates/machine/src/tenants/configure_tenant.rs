@@ -19,7 +19,7 @@ impl ConfigureTenant {
     /// Empty, because quotas affect no decision: existing data stays, and additions are refused before they are
     /// proposed.
     #[expect(clippy::unused_self, reason = "every command has this method")]
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         WriteSet::default()
     }
 
@@ -32,9 +32,9 @@ impl ConfigureTenant {
         }
         let before = context.state.quotas(&self.id)?;
         let mut quotas = before.clone();
-        for (quota, most) in &self.quotas {
-            match most {
-                Some(most) => quotas.insert(*quota, *most),
+        for (quota, max) in &self.quotas {
+            match max {
+                Some(max) => quotas.insert(*quota, *max),
                 None => quotas.remove(quota),
             };
         }

@@ -12,7 +12,7 @@ pub struct CreateTenant {
 }
 
 impl CreateTenant {
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         WriteSet { may_add: vec![Touch::Tenant(self.id.clone())], may_remove: Vec::new() }
     }
 

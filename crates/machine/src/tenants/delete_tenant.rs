@@ -14,7 +14,7 @@ pub struct DeleteTenant {
 }
 
 impl DeleteTenant {
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         let rights = Touch::Grants(TenantId::system(), self.rights());
         WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Tenant(self.id.clone()), rights] }
     }
@@ -34,10 +34,10 @@ impl DeleteTenant {
         let mut effects = if context.version >= since::WEBHOOK_DRAINING { self.drain(context)? } else { Vec::new() };
         effects.push(Effect::DropTenant(self.id.clone()));
         if context.version >= since::CALLERS {
-            let most = limit::ENDED_BY_FILTER_MAX;
-            let rights = context.state.live_grants(context.tenant, &self.rights(), most + 1)?;
-            if rights.len() > most {
-                return Err(Refusal::FilterTooWide { most: most as u64 }.into());
+            let max = limit::ENDED_BY_FILTER_MAX;
+            let rights = context.state.live_grants(context.tenant, &self.rights(), max + 1)?;
+            if rights.len() > max {
+                return Err(Refusal::FilterTooWide { max: max as u64 }.into());
             }
             effects.extend(revoke(context, rights).1);
         }
@@ -53,10 +53,10 @@ impl DeleteTenant {
         let webhooks = state.webhooks(&self.id)?;
         let mut effects = Vec::new();
         if webhooks.iter().any(|webhook| webhook.wants(EventKind::GrantRevoked)) {
-            let most = limit::ENDED_BY_FILTER_MAX;
-            let live = state.live_grants(&self.id, &GrantFilter::default(), most + 1)?;
-            if live.len() > most {
-                return Err(Refusal::FilterTooWide { most: most as u64 }.into());
+            let max = limit::ENDED_BY_FILTER_MAX;
+            let live = state.live_grants(&self.id, &GrantFilter::default(), max + 1)?;
+            if live.len() > max {
+                return Err(Refusal::FilterTooWide { max: max as u64 }.into());
             }
             effects = revoke(&Context { tenant: &self.id, ..*context }, live).1;
         }

@@ -38,11 +38,11 @@ fn refusals(script: &str) -> Vec<(u32, Applied)> {
 
 /// Returns the refusal in the change record, and that in the idempotency record if there is one.
 fn stored(applied: &Applied) -> Vec<&Refusal> {
-    let remembered = applied.change.effects.iter().filter_map(|effect| match effect {
-        Effect::Remember { remembered, .. } => Some(&remembered.result),
+    let idempotency_record = applied.change.effects.iter().filter_map(|effect| match effect {
+        Effect::Remember { idempotency_record, .. } => Some(&idempotency_record.result),
         _ => None,
     });
-    remembered.chain([&applied.change.result]).map(|result| result.as_ref().unwrap_err()).collect()
+    idempotency_record.chain([&applied.change.result]).map(|result| result.as_ref().unwrap_err()).collect()
 }
 
 /// Collects the variants that directly hold a string of several words.

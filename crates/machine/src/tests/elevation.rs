@@ -40,7 +40,7 @@ const STEPS: [&[&str]; 5] = [
 
 #[derive(Clone, Debug)]
 enum Act {
-    Entitle { id: usize, steps: usize, most: u64, total: u64, holders: Option<u32>, emergency: bool },
+    Entitle { id: usize, steps: usize, max: u64, total: u64, holders: Option<u32>, emergency: bool },
     Request { id: usize, entitlement: usize, beneficiary: usize, scope: usize, minutes: u64 },
     Review { id: usize, verdict: Verdict, shorter: Option<u64> },
     Close(usize, Close),
@@ -67,8 +67,8 @@ fn act() -> impl Strategy<Value = Act> {
     let holders = prop::option::weighted(0.3, 1..3_u32);
     prop_oneof![
         2 => (0..3_usize, 0..STEPS.len(), 1..9_u64, 0..9_u64, holders, prop::bool::weighted(0.2)).prop_map(
-            |(id, steps, most, more, holders, emergency)| {
-                Act::Entitle { id, steps, most, total: most + more, holders, emergency }
+            |(id, steps, max, more, holders, emergency)| {
+                Act::Entitle { id, steps, max, total: max + more, holders, emergency }
             }
         ),
         8 => (request(), 0..3_usize, likely(0..2), prop_oneof![9 => 0..3_usize, 1 => Just(3)], 1..6_u64).prop_map(
@@ -120,12 +120,12 @@ fn member(leads: bool, who: usize) -> String {
     format!("group:{}#member@{}", if leads { "leads" } else { "oncall" }, PEOPLE[who])
 }
 
-fn policy(steps: usize, most: u64, total: u64, holders: Option<u32>, emergency: bool) -> Policy {
+fn policy(steps: usize, max: u64, total: u64, holders: Option<u32>, emergency: bool) -> Policy {
     Policy {
         role: "operator".parse().unwrap(),
         scope: "cluster:prod".parse().unwrap(),
         who: ["group:oncall#member".parse().unwrap()].into(),
-        duration: Span { least_ms: 1, usual_ms: MINUTE_MS, most_ms: most * MINUTE_MS },
+        duration: Span { least_ms: 1, usual_ms: MINUTE_MS, most_ms: max * MINUTE_MS },
         total_ms: total * MINUTE_MS,
         steps: STEPS[steps].iter().map(|step| step.parse().unwrap()).collect(),
         emergency,
@@ -159,10 +159,10 @@ impl Act {
         let elevate = |step| Command::Elevate(step);
         let asked = |id: usize| state.access_request(&tenant, &request_id(id)).unwrap();
         match self {
-            Self::Entitle { id, steps, most, total, holders, emergency } => {
+            Self::Entitle { id, steps, max, total, holders, emergency } => {
                 let id = ENTITLEMENTS[*id].parse().unwrap();
                 let replaces = state.entitlement(&tenant, &id).unwrap().is_some();
-                let policy = policy(*steps, *most, *total, *holders, *emergency);
+                let policy = policy(*steps, *max, *total, *holders, *emergency);
                 elevate(Elevation::PutEntitlement(Box::new(PutEntitlement { id, policy, replaces })))
             }
             Self::Request { id, entitlement, beneficiary, scope, minutes } => {
@@ -316,12 +316,12 @@ impl Model {
 
     /// Returns whether every step has enough approvals.
     fn has_agreed(&self, request: &AccessRequest, steps: &[Step]) -> bool {
-        let said = self.agreed.get(&request.id).cloned().unwrap_or_default();
+        let approvals = self.agreed.get(&request.id).cloned().unwrap_or_default();
         let approved = |nth: usize, alternative: usize| {
             let agrees = |(review, (_, step, counts)): &(&Review, &(Subject, u32, BTreeSet<usize>))| {
                 review.verdict == Verdict::Approve && *step as usize == nth && counts.contains(&alternative)
             };
-            request.reviews.iter().zip(&said).filter(agrees).count()
+            request.reviews.iter().zip(&approvals).filter(agrees).count()
         };
         steps.iter().enumerate().all(|(nth, step)| {
             let mut alternatives = step.alternatives.iter().enumerate();
@@ -365,7 +365,7 @@ fn play(history: &[Moment], coverage: &Coverage) -> Result<(), TestCaseError> {
     let entitled = [(0, 2), (1, 0), (2, 1)].map(|(id, steps)| Act::Entitle {
         id,
         steps,
-        most: 5,
+        max: 5,
         total: 8,
         holders: None,
         emergency: false,
@@ -457,7 +457,7 @@ fn check(
             } else {
                 let group = crate::elevation::Group::Entitlement(entitlement.id.clone());
                 let others = before.grouped(&tenant, &group, usize::MAX).unwrap().len();
-                prop_assert!(policy.holders_max.is_none_or(|most| others < most as usize));
+                prop_assert!(policy.holders_max.is_none_or(|max| others < max as usize));
             }
         }
         _ => {}

@@ -17,7 +17,7 @@ use crate::{Command, Effect};
 const ENDED: GrantState = GrantState::Ended { at: Timestamp(0) };
 
 fn covers(command: &Command, effect: &Effect) -> bool {
-    command.footprint(&TenantId::default_tenant()).covers(effect)
+    command.write_set(&TenantId::default_tenant()).covers(effect)
 }
 
 /// Asserts that a command declares an effect, and that it does not declare others which are almost the same.
@@ -202,8 +202,8 @@ fn locks_are_made_and_deleted() {
         Command::ExpireLocks(ExpireLocks { due: vec![due] }),
     ] {
         only(&command, &gone, &others);
-        let footprint = command.footprint(&TenantId::default_tenant());
-        assert!(footprint.may_remove.is_empty(), "what gives back takes nothing away");
+        let write_set = command.write_set(&TenantId::default_tenant());
+        assert!(write_set.may_remove.is_empty(), "what gives back takes nothing away");
     }
 }
 
@@ -224,13 +224,13 @@ fn tenants_are_made_and_dropped() {
 fn effects_are_matched_in_any_order() {
     let relationship = |nth: usize| format!("group:eng#member@user:u{nth}").parse::<Relationship>().unwrap();
     let updates = (0..20).map(|nth| Update::Touch(relationship(nth))).collect();
-    let footprint = Command::WriteRelationships(WriteRelationships { updates }).footprint(&TenantId::default_tenant());
+    let write_set = Command::WriteRelationships(WriteRelationships { updates }).write_set(&TenantId::default_tenant());
     let put = |nth| Effect::put(TenantId::default_tenant(), relationship(nth).into());
     let orders: [Vec<usize>; 4] = [(0..20).collect(), (0..20).rev().collect(), vec![19, 0, 19, 19, 7], vec![3; 30]];
     for order in orders {
         let mut effects: Vec<Effect> = order.iter().map(|nth| put(*nth)).collect();
-        assert_eq!(footprint.first_not_covered(&effects), None, "{order:?}");
+        assert_eq!(write_set.first_not_covered(&effects), None, "{order:?}");
         effects.insert(order.len() / 2, put(20));
-        assert_eq!(footprint.first_not_covered(&effects), Some(&put(20)), "{order:?}");
+        assert_eq!(write_set.first_not_covered(&effects), Some(&put(20)), "{order:?}");
     }
 }

@@ -362,7 +362,7 @@ fn plain() -> impl Strategy<Value = Command> {
         }),
         2 => tenant().prop_map(|id| Command::CreateTenant(CreateTenant { id })),
         1 => (named(&["default", "acme", "other", "system"]), prop::sample::select(&Quota::ALL[..]), weighted(0.7, 0..9_u64))
-            .prop_map(|(id, quota, most)| Command::ConfigureTenant(ConfigureTenant { id, quotas: [(quota, most)].into() })),
+            .prop_map(|(id, quota, max)| Command::ConfigureTenant(ConfigureTenant { id, quotas: [(quota, max)].into() })),
         1 => (named(&["user:a", "user:b"]), weighted(0.7, named(&["2026-01-01T00:00:00Z", "2029-01-01T00:00:00Z"])))
             .prop_map(|(subject, time)| Command::SetNotBefore(SetNotBefore { subject, time })),
         1 => tenant().prop_map(|id| Command::DeleteTenant(DeleteTenant { id })),
@@ -375,7 +375,7 @@ fn plain() -> impl Strategy<Value = Command> {
         1 => named::<RelationshipFilter>(FILTERS)
             .prop_map(|filter| Command::DeleteRelationships(DeleteRelationships { filter })),
         1 => (named::<TupleFilter>(WIDE), 0..3_u64, any::<bool>())
-            .prop_map(|(filter, most, partly)| Command::DeleteTuples(DeleteTuples { filter, most, partly })),
+            .prop_map(|(filter, max, partly)| Command::DeleteTuples(DeleteTuples { filter, max, partly })),
         1 => role().prop_map(|command| Command::Annotated(Annotated {
             metadata: r#"{"by":"sync"}"#.parse().unwrap(),
             command: Box::new(command),

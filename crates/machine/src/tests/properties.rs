@@ -51,11 +51,11 @@ fn change_records_contain_all_effects() {
             prop_assert_eq!(stored, replied);
             copy.apply_change(change);
             let effects = || change.effects.iter().filter(|effect| !is_about_calls(effect));
-            let footprint = envelope.command.footprint(&envelope.tenant);
-            prop_assert!(effects().all(|effect| footprint.covers(effect)));
+            let write_set = envelope.command.write_set(&envelope.tenant);
+            prop_assert!(effects().all(|effect| write_set.covers(effect)));
             let head = Head { version: envelope.version, tenant: envelope.tenant.clone() };
             if let Some(only) = head.only_tenant().filter(|_| applied.result.is_ok() && change.repeats.is_none()) {
-                let mut touches = footprint.may_add.iter().chain(&footprint.may_remove);
+                let mut touches = write_set.may_add.iter().chain(&write_set.may_remove);
                 prop_assert!(touches.all(|touch| touch.tenant() == only));
             }
             match &applied.result {
@@ -65,8 +65,8 @@ fn change_records_contain_all_effects() {
                     // Access reductions are derived from the other effects.
                     let is_derived =
                         |effect: &Effect| matches!(effect, Effect::RightsReduced(_) | Effect::HoldingsReduced(..));
-                    let told = effects().filter(|effect| !is_derived(effect));
-                    agree(outcome, &told.collect::<Vec<_>>(), &envelope.tenant, after)?;
+                    let reported = effects().filter(|effect| !is_derived(effect));
+                    agree(outcome, &reported.collect::<Vec<_>>(), &envelope.tenant, after)?;
                 }
             }
             coverage.count_verdict(moment);

@@ -25,7 +25,7 @@ pub struct CreateWebhook {
 
 impl CreateWebhook {
     #[expect(clippy::unused_self, reason = "every command has this method")]
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         WriteSet::default()
     }
 
@@ -35,7 +35,7 @@ impl CreateWebhook {
             return Err(Refusal::WebhookExists(self.id.clone()).into());
         }
         if state.webhooks(tenant)?.len() >= limit::WEBHOOKS_MAX {
-            return Err(Refusal::WebhooksFull { most: limit::WEBHOOKS_MAX as u64 }.into());
+            return Err(Refusal::WebhooksFull { max: limit::WEBHOOKS_MAX as u64 }.into());
         }
         let webhook = Webhook {
             id: self.id.clone(),

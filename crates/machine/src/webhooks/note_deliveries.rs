@@ -26,7 +26,7 @@ pub struct Deliveries {
 
 impl NoteDeliveries {
     #[expect(clippy::unused_self, reason = "every command has this method")]
-    pub(crate) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         WriteSet::default()
     }
 
@@ -76,7 +76,7 @@ impl Deliveries {
         let gone = kept.difference(&letters).map(|place| WebhookEffect::DeleteLetter(*place));
         let new = self.letters.values().flatten().filter(|letter| letters.contains(&letter.place));
         let new = new.map(|letter| WebhookEffect::PutLetter(Box::new(letter.clone())));
-        let told = (progress != before).then_some(WebhookEffect::Told(progress));
-        gone.chain(new).chain(told).collect()
+        let delivered = (progress != before).then_some(WebhookEffect::Told(progress));
+        gone.chain(new).chain(delivered).collect()
     }
 }

@@ -144,8 +144,8 @@ impl Node {
         if !trust.authorities.is_empty() {
             return Ok(());
         }
-        let draft = self.internal_write_request(Action::InstallAuthority(Box::new(authority)));
-        self.write(draft, deadline).await.map(|_| ()).map_err(not_written)
+        let write_request = self.internal_write_request(Action::InstallAuthority(Box::new(authority)));
+        self.write(write_request, deadline).await.map(|_| ()).map_err(not_written)
     }
 
     /// Returns the trusted CAs and join tokens, using a linearizable read.
@@ -242,18 +242,19 @@ impl Node {
     pub(crate) async fn administer_as_leader(&self, change: Change) -> Answer {
         let done = match change {
             Change::Join { id, peer, client, region, command_version } => {
-                let (peer, draft) = (Peer { peer, client, region }, self.internal_write_request(Action::AdmitNode(id)));
-                return self.join_as_leader(id, peer, command_version, draft).await;
+                let (peer, write_request) =
+                    (Peer { peer, client, region }, self.internal_write_request(Action::AdmitNode(id)));
+                return self.join_as_leader(id, peer, command_version, write_request).await;
             }
             Change::JoinUnder { id, peer, client, region, command_version, key } => {
                 let peer = Peer { peer, client, region };
-                let draft = self.join_draft(Action::AdmitNode(id), Some(key));
-                return self.join_as_leader(id, peer, command_version, draft).await;
+                let write_request = self.join_request(Action::AdmitNode(id), Some(key));
+                return self.join_as_leader(id, peer, command_version, write_request).await;
             }
             Change::JoinByToken { id, peer, client, region, command_version, key, admission } => {
                 let peer = Peer { peer, client, region };
-                let draft = self.join_draft(Action::AdmitByToken(admission), key);
-                return self.join_as_leader(id, peer, command_version, draft).await;
+                let write_request = self.join_request(Action::AdmitByToken(admission), key);
+                return self.join_as_leader(id, peer, command_version, write_request).await;
             }
             Change::AddNode { id, peer, client, region } => match self.refuse_retired(id) {
                 None => self.group.add_learner(id, Peer { peer, client, region }).await,
@@ -276,19 +277,19 @@ impl Node {
     }
 
     /// Idempotency keys are scoped to the caller. Joins have a fixed one, so that a retry is recognised by the next leader too.
-    fn join_draft(&self, action: Action, idempotency_key: Option<IdempotencyKey>) -> WriteRequest {
-        let mut draft = WriteRequest { idempotency_key, ..self.internal_write_request(action) };
-        draft.actor.caller = "node:join".parse().expect("INVARIANT: this is a subject");
-        draft
+    fn join_request(&self, action: Action, idempotency_key: Option<IdempotencyKey>) -> WriteRequest {
+        let mut write_request = WriteRequest { idempotency_key, ..self.internal_write_request(action) };
+        write_request.actor.caller = "node:join".parse().expect("INVARIANT: this is a subject");
+        write_request
     }
 
     /// Reserves the id before adding the member, so that no second node can use it. A retry with the same idempotency
     /// key is treated as the same node.
-    async fn join_as_leader(&self, id: NodeId, peer: Peer, version: u32, draft: WriteRequest) -> Answer {
+    async fn join_as_leader(&self, id: NodeId, peer: Peer, version: u32, write_request: WriteRequest) -> Answer {
         if let Err(why) = self.check_version(id, version) {
             return Answer::Failed(why);
         }
-        match self.write_as_leader(draft, None).await {
+        match self.write_as_leader(write_request, None).await {
             Answer::Wrote(proposed) => match proposed.reply.result {
                 Ok(_) => {}
                 // A repeated request gets the stored refusal, and the node may have been removed since.

@@ -135,8 +135,8 @@ async fn make(node: &Arc<Node>, recovery: &Recovery) {
     // The key's grant comes last, because nodes use it to detect completion.
     for action in [administrator(recovery.admin.clone()), key] {
         let reason = Reason::new("recovered from the data folders of a majority of voters").ok();
-        let draft = WriteRequest { reason, ..node.internal_write_request(action) };
-        if let Err(error) = node.write(draft, Instant::now() + WRITE_TIMEOUT).await {
+        let write_request = WriteRequest { reason, ..node.internal_write_request(action) };
+        if let Err(error) = node.write(write_request, Instant::now() + WRITE_TIMEOUT).await {
             return tracing::warn!(%error, "administrator recovery failed; retrying");
         }
     }

@@ -22,7 +22,7 @@ use portcullis_model::{
 use tokio::time::Instant;
 
 use crate::node::Node;
-use crate::read::check::{CheckError, circumstances};
+use crate::read::check::{CheckError, eval_context};
 use crate::read::decide::{DecideError, Evaluated, ReadContext};
 use crate::read::over::over;
 use crate::read::view::{Freshness, Served, ServedBy};
@@ -185,7 +185,7 @@ impl Admission {
 
     /// Returns a cache entry for [`Node::admit_cached`], or `None` if the result cannot be cached. The token
     /// verifier must still check that a token is valid, because its issuer may have revoked a key.
-    pub fn remembered(&self) -> Option<CachedAdmission> {
+    pub fn cached(&self) -> Option<CachedAdmission> {
         let Decided { request, served, until, .. } = &**self.decided.as_ref()?;
         let counted = served.counted.filter(|_| *until > ANY_TIME)?;
         Some(CachedAdmission { actor: self.actor.clone(), request: Arc::clone(request), counted, until: *until })
@@ -237,8 +237,8 @@ impl Node {
 
     /// Reuses a cached authorization. Returns `None` if it must be re-evaluated because it may have been revoked or has
     /// expired.
-    pub fn admit_cached(&self, remembered: &CachedAdmission) -> Option<Admission> {
-        let CachedAdmission { actor, request, counted, until } = remembered;
+    pub fn admit_cached(&self, cached: &CachedAdmission) -> Option<Admission> {
+        let CachedAdmission { actor, request, counted, until } = cached;
         let (began, _) = self.group.begin_read().ok()?;
         let last = self.group.emit().ok()?;
         let now = self.wall();
@@ -258,12 +258,12 @@ impl Node {
 
     async fn authorize(&self, request: Request, deadline: Instant) -> Result<Admission, RightsError> {
         let system = TenantId::system();
-        let judge = |ground: &ReadContext<'_>| {
-            let value = self.find(ground, &request, deadline)?;
+        let evaluate = |read_context: &ReadContext<'_>| {
+            let value = self.find(read_context, &request, deadline)?;
             let allows = matches!(value.0, Finding::Allowed(_));
             Ok(Evaluated { value, allows })
         };
-        let ((found, until), served) = self.decide(Freshness::Linearizable, &system, deadline, judge).await?;
+        let ((found, until), served) = self.decide(Freshness::Linearizable, &system, deadline, evaluate).await?;
         match found {
             Finding::Allowed(actor) => {
                 let is_exempt = self.check_suspension(&request, &actor, &served, deadline).await?;
@@ -331,8 +331,8 @@ impl Node {
     pub fn revalidate_admission(&self, admission: &Admission, deadline: Instant) -> bool {
         let Some(decided) = &admission.decided else { return true };
         let allowed = Finding::Allowed(admission.actor.clone());
-        self.revalidate(&decided.served, &TenantId::system(), |ground| {
-            self.find(ground, &decided.request, deadline).is_ok_and(|(found, _)| found == allowed)
+        self.revalidate(&decided.served, &TenantId::system(), |read_context| {
+            self.find(read_context, &decided.request, deadline).is_ok_and(|(found, _)| found == allowed)
         })
     }
 
@@ -344,23 +344,24 @@ impl Node {
         until: Option<Timestamp>,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<bool, DecideError>> {
-        let judge = move |ground: &ReadContext<'_>| {
+        let evaluate = move |read_context: &ReadContext<'_>| {
             let system = TenantId::system();
-            let (stored, doubts) = ground.tenant(&system)?;
+            let (stored, overlay) = read_context.tenant(&system)?;
             let is_late = || Instant::now() >= deadline;
             let (budget, ends) = (Budget::new(&is_late), Cell::new(NEVER));
             let holds = |clock| {
-                over!(stored, doubts, |snapshot| {
+                over!(stored, overlay, |snapshot| {
                     Asked { snapshot, clock, budget: &budget, until: &ends }.holds(who, groups, right, tenant)
                 })
             };
-            let mut value = holds(ground.now(self))?.decided().ok_or(CheckError::Undecided)?;
+            let mut value = holds(read_context.now(self))?.decided().ok_or(CheckError::Undecided)?;
             if let (true, Some(until)) = (value, until) {
                 value = holds(just_before(until))?.lower;
             }
             Ok(Evaluated { value, allows: value })
         };
-        async move { Ok(self.decide(Freshness::Linearizable, &TenantId::system(), deadline, judge).await?.0) }.boxed()
+        async move { Ok(self.decide(Freshness::Linearizable, &TenantId::system(), deadline, evaluate).await?.0) }
+            .boxed()
     }
 
     /// Returns whether a subject holds, by grants, all that a role gives on a scope, and keeps it up to `until` if that is given.
@@ -386,22 +387,22 @@ impl Node {
         // Read the version before evaluating, because older cluster versions do not record lost access.
         let is_noted = self.active_version().is_none_or(|version| version >= since::HOLDINGS);
         let nothing = Context::default();
-        let judge = |ground: &ReadContext<'_>| {
-            let (stored, doubts) = ground.tenant(tenant)?;
+        let evaluate = |read_context: &ReadContext<'_>| {
+            let (stored, overlay) = read_context.tenant(tenant)?;
             let is_late = || Instant::now() >= deadline;
-            let (now, budget) = (circumstances(ground.now(self), &nothing), Budget::new(&is_late));
-            let (held, exists) = over!(stored, doubts, |snapshot| {
+            let (now, budget) = (eval_context(read_context.now(self), &nothing), Budget::new(&is_late));
+            let (held, exists) = over!(stored, overlay, |snapshot| {
                 eval::covers(snapshot, who, role, scope, now, &budget).map(|held| (held, snapshot.role(role).is_some()))
             })?;
             let mut is_all = held.decided().ok_or(CheckError::Undecided)?;
             if let (true, Some(until)) = (is_all, until) {
-                let then = circumstances(just_before(until), &nothing);
+                let then = eval_context(just_before(until), &nothing);
                 is_all =
-                    over!(stored, doubts, |snapshot| eval::covers(snapshot, who, role, scope, then, &budget))?.lower;
+                    over!(stored, overlay, |snapshot| eval::covers(snapshot, who, role, scope, then, &budget))?.lower;
             }
             Ok(Evaluated { value: (exists, is_all), allows: is_all })
         };
-        let ((exists, is_all), served) = self.decide(Freshness::Linearizable, tenant, deadline, judge).await?;
+        let ((exists, is_all), served) = self.decide(Freshness::Linearizable, tenant, deadline, evaluate).await?;
         let looked = served.view.revision;
         let is_guarded = is_noted && *tenant != TenantId::system();
         Ok(match (exists, is_all) {
@@ -414,17 +415,17 @@ impl Node {
     /// Evaluates an authorization request, and returns the result with its earliest possible expiry.
     fn find(
         &self,
-        ground: &ReadContext<'_>,
+        read_context: &ReadContext<'_>,
         request: &Request,
         deadline: Instant,
     ) -> Result<(Finding, Timestamp), CheckError> {
         let system = TenantId::system();
-        let (stored, doubts) = ground.tenant(&system)?;
+        let (stored, overlay) = read_context.tenant(&system)?;
         let is_late = || Instant::now() >= deadline;
-        let (clock, budget) = (ground.now(self), Budget::new(&is_late));
+        let (clock, budget) = (read_context.now(self), Budget::new(&is_late));
         let until = Cell::new(NEVER);
         if let Credential::Proven { subject, issued, expires, .. } = &request.claim {
-            if ground.not_before(subject).is_some_and(|time| issued.is_none_or(|issued| issued < time)) {
+            if read_context.not_before(subject).is_some_and(|time| issued.is_none_or(|issued| issued < time)) {
                 return Ok((Finding::Outdated(subject.clone()), NEVER));
             }
             if expires.is_some_and(|expires| clock.latest() >= expires) {
@@ -433,7 +434,7 @@ impl Node {
             until.set(expires.unwrap_or(NEVER));
         }
         let found =
-            over!(stored, doubts, |snapshot| Asked { snapshot, clock, budget: &budget, until: &until }.find(request))?;
+            over!(stored, overlay, |snapshot| Asked { snapshot, clock, budget: &budget, until: &until }.find(request))?;
         Ok((found.ok_or(CheckError::Undecided)?, until.get()))
     }
 }
@@ -488,7 +489,7 @@ impl<S: Snapshot> Asked<'_, S> {
         let purpose = |right: Right| Permission { object_type: Right::object_type(), name: right.permission() };
         // Any right will do for finding the key's owner.
         let first = purpose(needs.first().copied().unwrap_or(Right::Check));
-        let Some(KeyBinding { of, counts, end, .. }) = eval::deputy(self.snapshot, key, &first, self.clock) else {
+        let Some(KeyBinding { of, counts, end, .. }) = eval::key_binding(self.snapshot, key, &first, self.clock) else {
             return Some(Err(Finding::KeyUnknown(id)));
         };
         self.until.set(self.until.get().min(end.unwrap_or(NEVER)));
@@ -496,7 +497,8 @@ impl<S: Snapshot> Asked<'_, S> {
             return Some(Err(Finding::KeyUnknown(id)));
         }
         for right in needs.iter().chain(on_behalf_of.is_some().then_some(&Right::Impersonate)) {
-            let serves = eval::deputy(self.snapshot, key, &purpose(*right), self.clock).map(|deputy| deputy.serves);
+            let serves = eval::key_binding(self.snapshot, key, &purpose(*right), self.clock)
+                .map(|key_binding| key_binding.serves);
             if !serves.unwrap_or(Bounds::NO).decided()? {
                 return Some(Err(Finding::KeyNarrow(id, *right)));
             }
@@ -532,7 +534,7 @@ impl<S: Snapshot> Asked<'_, S> {
         for subject in subjects(who, groups) {
             for scope in [Right::scope(tenant), Right::scope(&TenantId::system())] {
                 let query = Query { subject: &subject, permission: &permission, resource: &scope };
-                let now = circumstances(self.clock, &nothing);
+                let now = eval_context(self.clock, &nothing);
                 let outcome = SCRATCH
                     .with_borrow_mut(|scratch| eval::check_with(scratch, self.snapshot, query, now, self.budget))?;
                 held = held.or(outcome.bounds);

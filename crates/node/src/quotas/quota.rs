@@ -21,14 +21,15 @@ use crate::write::write_request::{Action, Adds, WriteRequest};
 
 /// A tenant has exhausted a quota. The request had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("tenant `{tenant}` has used up its quota of {most} {}: {}", self.what(), self.remedy())]
+#[error("tenant `{tenant}` has used up its quota of {max} {}: {}", self.what(), self.remedy())]
 pub struct OverQuota {
     /// The tenant.
     pub tenant: TenantId,
     /// The exhausted quota.
     pub quota: Quota,
     /// Its limit.
-    pub most: u64,
+    #[serde(rename = "most")]
+    pub max: u64,
     /// How long to wait before retrying, if waiting helps.
     pub wait: Option<Duration>,
 }
@@ -108,12 +109,12 @@ impl Node {
             Load::Checks(amount) => (&account.checks, Quota::ChecksPerSecond, amount),
             Load::Write(_) => (&account.writes, Quota::WritesPerSecond, 1),
         };
-        if let Some(most) = quotas.and_then(|quotas| quotas.get(&quota)).copied() {
+        if let Some(max) = quotas.and_then(|quotas| quotas.get(&quota)).copied() {
             if load == Load::Write(Adds::Not) {
-                meter.bucket.overdraw(self.accounts.now(), amount, most);
+                meter.bucket.overdraw(self.accounts.now(), amount, max);
             } else {
-                let taken = meter.bucket.take(self.accounts.now(), amount, most);
-                taken.map_err(|wait| OverQuota { tenant: tenant.clone(), quota, most, wait })?;
+                let taken = meter.bucket.take(self.accounts.now(), amount, max);
+                taken.map_err(|wait| OverQuota { tenant: tenant.clone(), quota, max, wait })?;
             }
         }
         meter.count(amount);
@@ -127,11 +128,11 @@ impl Node {
             return Ok(None);
         }
         let (account, quota) = (self.accounts.open(tenant), Quota::Watchers);
-        let most = view.resident.quotas(tenant).and_then(|quotas| quotas.get(&quota)).copied().unwrap_or(u64::MAX);
-        let one_more = |watchers| (watchers < most).then_some(watchers + 1);
+        let max = view.resident.quotas(tenant).and_then(|quotas| quotas.get(&quota)).copied().unwrap_or(u64::MAX);
+        let one_more = |watchers| (watchers < max).then_some(watchers + 1);
         match account.watchers.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
             Ok(_) => Ok(Some(Watching { account })),
-            Err(_) => Err(OverQuota { tenant: tenant.clone(), quota, most, wait: None }),
+            Err(_) => Err(OverQuota { tenant: tenant.clone(), quota, max, wait: None }),
         }
     }
 
@@ -154,20 +155,25 @@ impl Node {
     }
 
     /// Returns the quota that a write would exceed, if any. Called on the leader.
-    pub(crate) fn over_quota(&self, draft: &WriteRequest) -> Read<Option<OverQuota>> {
+    pub(crate) fn over_quota(&self, write_request: &WriteRequest) -> Read<Option<OverQuota>> {
         let view = self.reader.view();
-        let (quotas, index) = (view.resident.quotas(&draft.tenant), view.resident.tenant(&draft.tenant));
+        let (quotas, index) =
+            (view.resident.quotas(&write_request.tenant), view.resident.tenant(&write_request.tenant));
         let Some((quotas, index)) = quotas.zip(index) else { return Ok(None) };
-        let exceeded = self.exceeded(&draft.tenant, quotas, index.usage(), &draft.action)?;
-        let Some((quota, most)) = exceeded else { return Ok(None) };
+        let exceeded = self.exceeded(&write_request.tenant, quotas, index.usage(), &write_request.action)?;
+        let Some((quota, max)) = exceeded else { return Ok(None) };
         // A retry of an applied write gets its stored outcome, regardless of the quota.
-        if let Some(key) = draft.idempotency_key.clone() {
-            let key = IdempotencyRecordKey { tenant: draft.tenant.clone(), caller: draft.actor.caller.clone(), key };
-            if self.reader.remembered(&key)?.is_some() {
+        if let Some(key) = write_request.idempotency_key.clone() {
+            let key = IdempotencyRecordKey {
+                tenant: write_request.tenant.clone(),
+                caller: write_request.actor.caller.clone(),
+                key,
+            };
+            if self.reader.idempotency_record(&key)?.is_some() {
                 return Ok(None);
             }
         }
-        Ok(Some(OverQuota { tenant: draft.tenant.clone(), quota, most, wait: None }))
+        Ok(Some(OverQuota { tenant: write_request.tenant.clone(), quota, max, wait: None }))
     }
 
     fn exceeded(
@@ -180,8 +186,8 @@ impl Node {
         if let Action::Annotated(_, action) = action {
             return self.exceeded(tenant, quotas, usage, action);
         }
-        let most = |quota| quotas.get(&quota).copied().unwrap_or(u64::MAX);
-        let [grants, relationships, bytes] = [Quota::Grants, Quota::Relationships, Quota::StorageBytes].map(most);
+        let max = |quota| quotas.get(&quota).copied().unwrap_or(u64::MAX);
+        let [grants, relationships, bytes] = [Quota::Grants, Quota::Relationships, Quota::StorageBytes].map(max);
         let is_full = usage.bytes >= bytes;
         let mut adds = action.adds() != Adds::Not;
         if let Action::WriteRelationships(updates) = action {
@@ -246,7 +252,7 @@ mod tests {
 
     #[test]
     fn the_error_names_the_quota_and_the_remedy() {
-        let over = OverQuota { tenant: "acme".parse().unwrap(), quota: Quota::Grants, most: 100, wait: None };
+        let over = OverQuota { tenant: "acme".parse().unwrap(), quota: Quota::Grants, max: 100, wait: None };
         let expected = "tenant `acme` has used up its quota of 100 grants: revoke some, or raise the quota with `tenant \
          quota`";
         assert_eq!(over.to_string(), expected);

@@ -26,11 +26,11 @@ impl Node {
         tenant: &TenantId,
         is_wanted: &dyn Fn(&AccessReview) -> bool,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Listed<Page<AccessReview>>, ViewError> {
         source.read(
-            |past| past.access_reviews(tenant, is_wanted, after, most),
-            |present| present.access_reviews(tenant, is_wanted, after, most),
+            |past| past.access_reviews(tenant, is_wanted, after, max),
+            |present| present.access_reviews(tenant, is_wanted, after, max),
         )
     }
 
@@ -41,11 +41,11 @@ impl Node {
         tenant: &TenantId,
         review: &AccessReviewId,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Page<(ReviewedGrant, Grant)>, ViewError> {
         let read = source.read(
-            |past| past.reviewed_grants(tenant, review, after, most),
-            |present| present.reviewed_grants(tenant, review, after, most),
+            |past| past.reviewed_grants(tenant, review, after, max),
+            |present| present.reviewed_grants(tenant, review, after, max),
         );
         let Page { items, next } = read?.found;
         let with_grant = |item: ReviewedGrant| {

@@ -141,7 +141,7 @@ impl AuditLog {
             openings.extend(self.rows.opening(leaf.index, commitment)?);
         }
         let openings = &openings;
-        Ok(leaf.told(|commitment| {
+        Ok(leaf.reveal(|commitment| {
             openings.iter().find(|opening| opening.stands == commitment).map(|opening| &*opening.value)
         }))
     }

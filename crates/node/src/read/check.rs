@@ -118,22 +118,22 @@ pub enum CheckError {
     #[error("tenant `{0}` does not exist: create it with `tenant create {0}`, or use another tenant")]
     TenantMissing(TenantId),
     /// A chain of groups or scopes is too long.
-    #[error("the check exceeds the maximum depth of {most}: flatten the group or folder hierarchy")]
+    #[error("the check exceeds the maximum depth of {max}: flatten the group or folder hierarchy")]
     DepthExceeded {
         /// The limit.
-        most: u32,
+        max: u32,
     },
     /// The check visits too many tuples.
-    #[error("the check visits more than {most} tuples: reduce the number of groups or grants involved")]
+    #[error("the check visits more than {max} tuples: reduce the number of groups or grants involved")]
     VisitedExceeded {
         /// The limit.
-        most: u64,
+        max: u64,
     },
     /// The schema's permissions are nested too deeply.
-    #[error("the check evaluates more than {most} nested expressions: simplify the permissions in the schema")]
+    #[error("the check evaluates more than {max} nested expressions: simplify the permissions in the schema")]
     NestingExceeded {
         /// The limit.
-        most: u32,
+        max: u32,
     },
     /// The permission is neither in the schema nor named by a role.
     #[error("`{object_type}#{permission}` is neither in the schema nor named by a role: correct the name, or add it")]
@@ -201,9 +201,9 @@ impl CheckError {
 impl From<Error> for CheckError {
     fn from(error: Error) -> Self {
         match error {
-            Error::DepthExceeded { most } => Self::DepthExceeded { most },
-            Error::VisitedExceeded { most } => Self::VisitedExceeded { most },
-            Error::NestingExceeded { most } => Self::NestingExceeded { most },
+            Error::DepthExceeded { max } => Self::DepthExceeded { max },
+            Error::VisitedExceeded { max } => Self::VisitedExceeded { max },
+            Error::NestingExceeded { max } => Self::NestingExceeded { max },
             Error::PermissionUnknown { object_type, permission } => Self::PermissionUnknown { object_type, permission },
             Error::CaveatMissing { caveat } => {
                 Self::Caveat { caveat, problem: "it is not defined in the schema".to_owned() }
@@ -226,12 +226,12 @@ impl Node {
     ) -> Result<(Answer, Served), DecideError> {
         self.charge(tenant, Load::Checks(1))?;
         match self.check_within(SHORT_VISITED_MAX, freshness, tenant, question, deadline).await {
-            Err(DecideError::Check(CheckError::VisitedExceeded { most: SHORT_VISITED_MAX })) => {
+            Err(DecideError::Check(CheckError::VisitedExceeded { max: SHORT_VISITED_MAX })) => {
                 let (node, of, question) = (Arc::clone(self), tenant.clone(), question.clone());
                 let whole =
                     async move { node.check_within(limit::VISITED_MAX, freshness, &of, &question, deadline).await };
                 // Boxed so that it does not enlarge the future of every check.
-                Box::pin(self.lane.run(tenant, deadline, whole)).await?
+                Box::pin(self.pool.run(tenant, deadline, whole)).await?
             }
             answered => answered,
         }
@@ -245,12 +245,12 @@ impl Node {
         question: &CheckQuery,
         deadline: Instant,
     ) -> Result<(Answer, Served), DecideError> {
-        let judge = |ground: &ReadContext<'_>| {
-            let answer = self.evaluate_check_with_limit(visited_max, ground, tenant, question, deadline)?;
+        let evaluate = |read_context: &ReadContext<'_>| {
+            let answer = self.evaluate_check_with_limit(visited_max, read_context, tenant, question, deadline)?;
             let allows = answer.is_guarded();
             Ok(Evaluated { value: answer, allows })
         };
-        self.decide(freshness, tenant, deadline, judge).await
+        self.decide(freshness, tenant, deadline, evaluate).await
     }
 
     /// Evaluates a batch of checks against one version of the state.
@@ -262,8 +262,14 @@ impl Node {
         deadline: Instant,
     ) -> Result<(Vec<Result<Answer, CheckError>>, Served), DecideError> {
         self.charge(tenant, Load::Checks(questions.len() as u64))?;
-        let evaluate = |ground: &ReadContext<'_>| {
-            (questions.iter().map(|question| self.judge(ground, tenant, question, deadline)).collect::<Vec<_>>(), ())
+        let evaluate = |read_context: &ReadContext<'_>| {
+            (
+                questions
+                    .iter()
+                    .map(|question| self.evaluate_on(read_context, tenant, question, deadline))
+                    .collect::<Vec<_>>(),
+                (),
+            )
         };
         let ((answers, ()), served) = self.decide_batch(freshness, tenant, deadline, evaluate).await?;
         Ok((answers, served))
@@ -278,9 +284,9 @@ impl Node {
         deadline: Instant,
         evaluate: impl Fn(&ReadContext<'_>) -> (Vec<Result<Answer, CheckError>>, T),
     ) -> Result<((Vec<Result<Answer, CheckError>>, T), Served), DecideError> {
-        let judge = |ground: &ReadContext<'_>| {
-            let (answers, extra) = evaluate(ground);
-            if !ground.is_certain() && answers.iter().any(is_undecided) {
+        let decide = |read_context: &ReadContext<'_>| {
+            let (answers, extra) = evaluate(read_context);
+            if !read_context.is_certain() && answers.iter().any(is_undecided) {
                 return Err(CheckError::Undecided);
             }
             let allows = answers.iter().any(|answer| answer.as_ref().is_ok_and(Answer::is_guarded));
@@ -289,7 +295,7 @@ impl Node {
         let now = Instant::now();
         let wait_until = now + BATCH_WAIT_MAX.min(deadline.saturating_duration_since(now) / 2);
         loop {
-            let (value, served) = self.decide(freshness, tenant, deadline, judge).await?;
+            let (value, served) = self.decide(freshness, tenant, deadline, decide).await?;
             if !value.0.iter().any(is_undecided) || Instant::now() + BATCH_RETRY >= wait_until {
                 return Ok((value, served));
             }
@@ -306,17 +312,17 @@ impl Node {
         deadline: Instant,
     ) -> Result<(ExplainedDecision, Served), DecideError> {
         self.charge(tenant, Load::Checks(1))?;
-        let judge = |ground: &ReadContext<'_>| {
-            let (stored, doubts) = ground.tenant(tenant)?;
+        let evaluate = |read_context: &ReadContext<'_>| {
+            let (stored, overlay) = read_context.tenant(tenant)?;
             let is_late = || Instant::now() >= deadline;
-            let (now, budget) = (circumstances(ground.now(self), &question.context), Budget::new(&is_late));
-            let explained = over!(stored, doubts, |snapshot| eval::explain(snapshot, query(question), now, &budget))?;
-            let answer = answer(ground, explained.outcome)?;
+            let (now, budget) = (eval_context(read_context.now(self), &question.context), Budget::new(&is_late));
+            let explained = over!(stored, overlay, |snapshot| eval::explain(snapshot, query(question), now, &budget))?;
+            let answer = answer(read_context, explained.outcome)?;
             let allows = answer.is_guarded();
             let why = ExplainedDecision { answer, steps: explained.steps, truncated: explained.truncated };
             Ok(Evaluated { value: why, allows })
         };
-        self.decide(freshness, tenant, deadline, judge).await
+        self.decide(freshness, tenant, deadline, evaluate).await
     }
 
     /// Lists a subject's permissions on a resource. The list is undecided if any permission is.
@@ -328,12 +334,12 @@ impl Node {
         deadline: Instant,
     ) -> Result<(Permissions, Served), DecideError> {
         self.charge(tenant, Load::Checks(1))?;
-        let judge = |ground: &ReadContext<'_>| {
-            let listed = self.list(ground, tenant, pair, deadline)?;
+        let evaluate = |read_context: &ReadContext<'_>| {
+            let listed = self.list(read_context, tenant, pair, deadline)?;
             let allows = listed.all || !listed.names.is_empty() || !listed.conditional.is_empty();
             Ok(Evaluated { value: listed, allows })
         };
-        self.decide(freshness, tenant, deadline, judge).await
+        self.decide(freshness, tenant, deadline, evaluate).await
     }
 
     /// Revalidates allows and conditional decisions just before they are sent: the lease must be valid, and no newer
@@ -345,9 +351,9 @@ impl Node {
         decided: &[(CheckQuery, Decision)],
         deadline: Instant,
     ) -> bool {
-        self.revalidate(served, tenant, |ground| {
+        self.revalidate(served, tenant, |read_context| {
             let holds = |(question, decision): &(CheckQuery, Decision)| {
-                let again = self.judge(ground, tenant, question, deadline);
+                let again = self.evaluate_on(read_context, tenant, question, deadline);
                 again.is_ok_and(|again| again.decision == *decision)
             };
             decided.iter().all(holds)
@@ -363,64 +369,65 @@ impl Node {
         listed: &Permissions,
         deadline: Instant,
     ) -> bool {
-        self.revalidate(served, tenant, |ground| {
-            let again = self.list(ground, tenant, pair, deadline);
+        self.revalidate(served, tenant, |read_context| {
+            let again = self.list(read_context, tenant, pair, deadline);
             again.is_ok_and(|again| again == *listed)
         })
     }
 
     fn list(
         &self,
-        ground: &ReadContext<'_>,
+        read_context: &ReadContext<'_>,
         tenant: &TenantId,
         pair: &Pair,
         deadline: Instant,
     ) -> Result<Permissions, CheckError> {
-        let (stored, doubts) = ground.tenant(tenant)?;
+        let (stored, overlay) = read_context.tenant(tenant)?;
         // A pending role may introduce new permission names.
-        if doubts.is_some_and(|doubts| doubts.is_whole() || doubts.touches_roles()) && !ground.fails_closed() {
+        if overlay.is_some_and(|overlay| overlay.is_whole() || overlay.touches_roles()) && !read_context.fails_closed()
+        {
             return Err(CheckError::Undecided);
         }
         let is_late = || Instant::now() >= deadline;
         let Pair { subject, resource, context } = pair;
-        let (now, budget) = (circumstances(ground.now(self), context), Budget::new(&is_late));
-        let held = over!(stored, doubts, |snapshot| eval::permissions(snapshot, subject, resource, now, &budget))?;
-        let all = decided(ground, held.all)?;
+        let (now, budget) = (eval_context(read_context.now(self), context), Budget::new(&is_late));
+        let held = over!(stored, overlay, |snapshot| eval::permissions(snapshot, subject, resource, now, &budget))?;
+        let all = decided(read_context, held.all)?;
         let mut names = Vec::new();
         for (name, bounds) in held.permissions {
-            if decided(ground, bounds)? {
+            if decided(read_context, bounds)? {
                 names.push(name);
             }
         }
         Ok(Permissions { names, conditional: held.conditional, all })
     }
 
-    fn judge(
+    fn evaluate_on(
         &self,
-        ground: &ReadContext<'_>,
+        read_context: &ReadContext<'_>,
         tenant: &TenantId,
         question: &CheckQuery,
         deadline: Instant,
     ) -> Result<Answer, CheckError> {
-        self.evaluate_check_with_limit(limit::VISITED_MAX, ground, tenant, question, deadline)
+        self.evaluate_check_with_limit(limit::VISITED_MAX, read_context, tenant, question, deadline)
     }
 
     fn evaluate_check_with_limit(
         &self,
         visited_max: u64,
-        ground: &ReadContext<'_>,
+        read_context: &ReadContext<'_>,
         tenant: &TenantId,
         question: &CheckQuery,
         deadline: Instant,
     ) -> Result<Answer, CheckError> {
-        let (stored, doubts) = ground.tenant(tenant)?;
+        let (stored, overlay) = read_context.tenant(tenant)?;
         let is_late = || Instant::now() >= deadline;
         let budget = Budget { visited: visited_max, ..Budget::new(&is_late) };
-        let now = circumstances(ground.now(self), &question.context);
+        let now = eval_context(read_context.now(self), &question.context);
         let outcome = SCRATCH.with_borrow_mut(|scratch| {
-            over!(stored, doubts, |snapshot| eval::check_with(scratch, snapshot, query(question), now, &budget))
+            over!(stored, overlay, |snapshot| eval::check_with(scratch, snapshot, query(question), now, &budget))
         })?;
-        answer(ground, outcome)
+        answer(read_context, outcome)
     }
 }
 
@@ -432,24 +439,24 @@ pub(crate) fn query(question: &CheckQuery) -> Query<'_> {
     Query { subject: &question.subject, permission: &question.permission, resource: &question.resource }
 }
 
-pub(crate) fn circumstances(now: Clock, context: &Context) -> EvaluationContext<'_> {
+pub(crate) fn eval_context(now: Clock, context: &Context) -> EvaluationContext<'_> {
     EvaluationContext { clock: Some(now), context: Some(context) }
 }
 
-pub(crate) fn answer(ground: &ReadContext<'_>, outcome: eval::Outcome) -> Result<Answer, CheckError> {
+pub(crate) fn answer(read_context: &ReadContext<'_>, outcome: eval::Outcome) -> Result<Answer, CheckError> {
     let eval::Outcome { bounds, missing, grant, locked, visited, ends } = outcome;
     let is_certain = !missing.is_empty() || bounds.decided().is_some();
     let decision = match missing.is_empty() {
         false => Decision::Conditional(missing),
-        true if decided(ground, bounds)? => Decision::Allow,
+        true if decided(read_context, bounds)? => Decision::Allow,
         true => Decision::Deny,
     };
     Ok(Answer { decision, grant, locked, in_doubt: !is_certain, visited, ends })
 }
 
-fn decided(ground: &ReadContext<'_>, bounds: Bounds) -> Result<bool, CheckError> {
+fn decided(read_context: &ReadContext<'_>, bounds: Bounds) -> Result<bool, CheckError> {
     match bounds.decided() {
-        None if ground.fails_closed() => Ok(false),
+        None if read_context.fails_closed() => Ok(false),
         decided => decided.ok_or(CheckError::Undecided),
     }
 }

@@ -24,9 +24,8 @@ impl Node {
         source: &Source,
         tenant: &TenantId,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Listed<Page<Deactivation>>, ViewError> {
-        source
-            .read(|past| past.deactivations(tenant, after, most), |present| present.deactivations(tenant, after, most))
+        source.read(|past| past.deactivations(tenant, after, max), |present| present.deactivations(tenant, after, max))
     }
 }

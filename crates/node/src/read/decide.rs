@@ -47,7 +47,7 @@ pub enum DecideError {
 pub(crate) struct ReadContext<'a> {
     state: &'a state::View,
     /// The pending-write overlay, if it applies.
-    doubts: Option<Arc<PendingOverlay>>,
+    pending_overlay: Option<Arc<PendingOverlay>>,
     /// Whether an uncertain result is a denial.
     fail_closed: bool,
     /// The evaluation time, for a historical read.
@@ -62,18 +62,18 @@ pub(crate) struct Evaluated<T> {
 
 impl<'a> ReadContext<'a> {
     fn certain(state: &'a state::View, fail_closed: bool) -> Self {
-        Self { state, doubts: None, fail_closed, then: None }
+        Self { state, pending_overlay: None, fail_closed, then: None }
     }
 
     /// Returns the context for a read that need not be linearizable. Historical reads fail closed, because waiting
     /// cannot resolve their uncertainty.
     pub(crate) fn served(served: &'a Served) -> Self {
-        Self { state: &served.view, doubts: None, fail_closed: served.then.is_some(), then: served.then }
+        Self { state: &served.view, pending_overlay: None, fail_closed: served.then.is_some(), then: served.then }
     }
 
-    pub(crate) fn doubted(view: &'a View, tenant: &TenantId, fail_closed: bool) -> Self {
-        let doubts = (view.pending() > 0).then(|| view.doubts(tenant));
-        Self { state: &view.state, doubts, fail_closed, then: None }
+    pub(crate) fn with_pending(view: &'a View, tenant: &TenantId, fail_closed: bool) -> Self {
+        let pending_overlay = (view.pending() > 0).then(|| view.overlay(tenant));
+        Self { state: &view.state, pending_overlay, fail_closed, then: None }
     }
 
     /// Returns the evaluation time.
@@ -90,9 +90,11 @@ impl<'a> ReadContext<'a> {
     /// schemas or grants.
     pub(crate) fn deactivated(&self, tenant: &TenantId, subject: &Object) -> Bounds {
         let stored = self.state.resident.tenant(tenant).map_or(Bounds::NO, |index| index.deactivated(subject));
-        match &self.doubts {
-            Some(doubts) if doubts.is_everything() => Bounds::MAYBE,
-            Some(doubts) => doubts.in_tenant().map_or(stored, |overlay| overlay.deactivated(subject, stored)),
+        match &self.pending_overlay {
+            Some(pending_overlay) if pending_overlay.is_everything() => Bounds::MAYBE,
+            Some(pending_overlay) => {
+                pending_overlay.in_tenant().map_or(stored, |overlay| overlay.deactivated(subject, stored))
+            }
             None => stored,
         }
     }
@@ -104,7 +106,7 @@ impl<'a> ReadContext<'a> {
 
     /// Returns whether there is no pending-write overlay, so that waiting would not make the result more certain.
     pub(crate) fn is_certain(&self) -> bool {
-        self.doubts.is_none()
+        self.pending_overlay.is_none()
     }
 
     /// Returns the tenant's data and its pending-write overlay.
@@ -112,43 +114,43 @@ impl<'a> ReadContext<'a> {
         &'s self,
         tenant: &'s TenantId,
     ) -> Result<(Stored<'s>, Option<&'s TenantOverlay>), CheckError> {
-        if self.doubts.as_ref().is_some_and(|doubts| doubts.is_everything()) {
+        if self.pending_overlay.as_ref().is_some_and(|pending_overlay| pending_overlay.is_everything()) {
             return Err(CheckError::Undecided);
         }
-        let doubts = self.doubts.as_ref().and_then(|doubts| doubts.in_tenant());
-        if doubts.is_some_and(TenantOverlay::is_unknown) {
+        let pending_overlay = self.pending_overlay.as_ref().and_then(|pending_overlay| pending_overlay.in_tenant());
+        if pending_overlay.is_some_and(TenantOverlay::is_unknown) {
             return Err(CheckError::Undecided);
         }
         match self.state.tenant(tenant) {
-            Some(stored) => Ok((stored, doubts)),
-            None if doubts.is_some() => Err(CheckError::Undecided),
+            Some(stored) => Ok((stored, pending_overlay)),
+            None if pending_overlay.is_some() => Err(CheckError::Undecided),
             None => Err(CheckError::TenantMissing(tenant.clone())),
         }
     }
 }
 
 impl Node {
-    /// Evaluates `judge` at the requested freshness. Waits, until `deadline`, only if the decision itself is changing.
+    /// Evaluates `evaluate_on` at the requested freshness. Waits, until `deadline`, only if the decision itself is changing.
     pub(crate) async fn decide<T>(
         &self,
         freshness: Freshness,
         tenant: &TenantId,
         deadline: Instant,
-        judge: impl Fn(&ReadContext<'_>) -> Result<Evaluated<T>, CheckError>,
+        evaluate_on: impl Fn(&ReadContext<'_>) -> Result<Evaluated<T>, CheckError>,
     ) -> Result<(T, Served), DecideError> {
         let fail_closed = freshness == Freshness::FailClosed;
         if !matches!(freshness, Freshness::Linearizable | Freshness::FailClosed) {
             let served = self.view(freshness, tenant, deadline).await?;
-            let judged = judge(&ReadContext::served(&served))?;
-            return Ok((judged.value, served));
+            let evaluated = evaluate_on(&ReadContext::served(&served))?;
+            return Ok((evaluated.value, served));
         }
         loop {
             let Ok((began, view)) = self.group.begin_read() else {
                 let served = self.view_without_lease(deadline).await?;
-                let judged = judge(&ReadContext::certain(&served.view, fail_closed))?;
-                return Ok((judged.value, served));
+                let evaluated = evaluate_on(&ReadContext::certain(&served.view, fail_closed))?;
+                return Ok((evaluated.value, served));
             };
-            let (judged, view, by) = match judge(&ReadContext::doubted(&view, tenant, fail_closed)) {
+            let (evaluated, view, by) = match evaluate_on(&ReadContext::with_pending(&view, tenant, fail_closed)) {
                 Err(CheckError::Undecided) => {
                     let waited = self
                         .group
@@ -156,16 +158,16 @@ impl Node {
                         .await
                         .map_err(ViewError::from)?;
                     let Some(view) = waited else { continue };
-                    let judged = judge(&ReadContext::certain(&view.state, fail_closed));
-                    (judged, view, ServedBy::Waiting)
+                    let evaluated = evaluate_on(&ReadContext::certain(&view.state, fail_closed));
+                    (evaluated, view, ServedBy::Waiting)
                 }
-                judged => (judged, view, ServedBy::Lease),
+                evaluated => (evaluated, view, ServedBy::Lease),
             };
             let base = view.mark().base;
-            let judged = match judged {
-                Ok(judged) => judged,
+            let evaluated = match evaluated {
+                Ok(evaluated) => evaluated,
                 Err(CheckError::Undecided) if self.faults.has(Fault::GrantEndsByLocalClock) => {
-                    judge(&ReadContext::certain(&view.state, true))?
+                    evaluate_on(&ReadContext::certain(&view.state, true))?
                 }
                 // Only the time is uncertain: a grant's expiry is about to become visible, or the time is unconfirmed.
                 Err(CheckError::Undecided) => {
@@ -178,16 +180,16 @@ impl Node {
                 }
                 Err(error) => return Err(error.into()),
             };
-            let counted = if by == ServedBy::Waiting { view.counted_without_doubts() } else { view.counted() };
-            let made = Made { judged, view, counted };
+            let counted = if by == ServedBy::Waiting { view.counted_without_overlay() } else { view.counted() };
+            let made = Made { evaluated, view, counted };
             let emitted = if self.faults.has(Fault::EmitTouched) {
                 tokio::time::sleep(LIES).await;
                 Some(made)
             } else {
-                self.emitted(made, tenant, fail_closed, &judge)
+                self.emitted(made, tenant, fail_closed, &evaluate_on)
             };
-            if let Some(Made { judged, view, counted }) = emitted {
-                return Ok((judged.value, Served::by_lease(&began, &view, by, counted)));
+            if let Some(Made { evaluated, view, counted }) = emitted {
+                return Ok((evaluated.value, Served::by_lease(&began, &view, by, counted)));
             }
             if Instant::now() >= deadline {
                 return Err(CheckError::Undecided.into());
@@ -202,15 +204,15 @@ impl Node {
         mut made: Made<T>,
         tenant: &TenantId,
         fail_closed: bool,
-        judge: &impl Fn(&ReadContext<'_>) -> Result<Evaluated<T>, CheckError>,
+        evaluate_on: &impl Fn(&ReadContext<'_>) -> Result<Evaluated<T>, CheckError>,
     ) -> Option<Made<T>> {
-        while made.judged.allows {
+        while made.evaluated.allows {
             let last = self.group.emit().ok()?;
             if !last.may_revoke(made.counted, tenant) {
                 break;
             }
-            let judged = judge(&ReadContext::doubted(&last, tenant, fail_closed)).ok()?;
-            made = Made { judged, counted: last.counted(), view: last };
+            let evaluated = evaluate_on(&ReadContext::with_pending(&last, tenant, fail_closed)).ok()?;
+            made = Made { evaluated, counted: last.counted(), view: last };
         }
         Some(made)
     }
@@ -227,7 +229,7 @@ impl Node {
         loop {
             match self.group.emit() {
                 Ok(last) if !last.may_revoke(counted, tenant) => return true,
-                Ok(last) if holds(&ReadContext::doubted(&last, tenant, false)) => counted = last.counted(),
+                Ok(last) if holds(&ReadContext::with_pending(&last, tenant, false)) => counted = last.counted(),
                 Ok(_) | Err(_) => return false,
             }
         }
@@ -236,7 +238,7 @@ impl Node {
 
 /// A decision and the view that it was evaluated on.
 struct Made<T> {
-    judged: Evaluated<T>,
+    evaluated: Evaluated<T>,
     view: Arc<View>,
     counted: ReadWatermark,
 }

@@ -111,11 +111,11 @@ impl Node {
         tenant: &TenantId,
         filter: &GrantFilter,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Listed<Page<Grant>>, ViewError> {
         source.read(
-            |past| past.standing_grants(tenant, filter, after, most),
-            |present| present.standing_grants(tenant, filter, after, most),
+            |past| past.standing_grants(tenant, filter, after, max),
+            |present| present.standing_grants(tenant, filter, after, max),
         )
     }
 
@@ -135,9 +135,9 @@ impl Node {
         source: &Source,
         tenant: &TenantId,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Listed<Page<External>>, ViewError> {
-        source.read(|past| past.externals(tenant, after, most), |present| present.externals(tenant, after, most))
+        source.read(|past| past.externals(tenant, after, max), |present| present.externals(tenant, after, max))
     }
 
     /// Lists a tenant's separation-of-duty rules.
@@ -178,9 +178,9 @@ impl Node {
         source: &Source,
         tenant: &TenantId,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Listed<Page<Entitlement>>, ViewError> {
-        source.read(|past| past.entitlements(tenant, after, most), |present| present.entitlements(tenant, after, most))
+        source.read(|past| past.entitlements(tenant, after, max), |present| present.entitlements(tenant, after, max))
     }
 
     /// Lists the entitlements that `who` may request. Always reads the latest state, even for a historical `source`.
@@ -190,10 +190,10 @@ impl Node {
         tenant: &TenantId,
         who: &Object,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Listed<Page<Entitlement>>, MembershipError> {
         let groups = self.memberships(tenant, who)?;
-        let found = |present: &LatestReader| present.entitlements_of(tenant, groups.iter(), after, most);
+        let found = |present: &LatestReader| present.entitlements_of(tenant, groups.iter(), after, max);
         let now = |_: &HistoricalReader| {
             self.reader.present().and_then(|present| found(&present)).map_err(HistoryError::from)
         };
@@ -218,14 +218,14 @@ impl Node {
         (filter, reviewer): (&RequestFilter, Option<&Reviewer>),
         is_wanted: &dyn Fn(&AccessRequest) -> bool,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Listed<Page<AccessRequest>>, ViewError> {
         let groups = reviewer.map(|reviewer| &reviewer.groups);
         let is_wanted =
             |request: &AccessRequest| is_wanted(request) && reviewer.is_none_or(|reviewer| reviewer.is_asked(request));
         source.read(
-            |past| past.access_requests(tenant, filter, &is_wanted, after, most),
-            |present| present.access_requests(tenant, (filter, groups), &is_wanted, after, most),
+            |past| past.access_requests(tenant, filter, &is_wanted, after, max),
+            |present| present.access_requests(tenant, (filter, groups), &is_wanted, after, max),
         )
     }
 

@@ -122,9 +122,9 @@ impl Node {
         &self,
         source: &Source,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Listed<Page<Tenant>>, ViewError> {
-        let tenants = |present: &LatestReader| present.tenants(after, most);
+        let tenants = |present: &LatestReader| present.tenants(after, max);
         source
             .read(|_| self.reader.present().and_then(|present| tenants(&present)).map_err(HistoryError::from), tenants)
     }
@@ -135,9 +135,9 @@ impl Node {
         source: &Source,
         tenant: &TenantId,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Listed<Page<Role>>, ViewError> {
-        source.read(|past| past.roles(tenant, after, most), |present| present.roles(tenant, after, most))
+        source.read(|past| past.roles(tenant, after, max), |present| present.roles(tenant, after, max))
     }
 
     /// Lists matching grants.
@@ -147,11 +147,11 @@ impl Node {
         tenant: &TenantId,
         (filter, live_only): (&GrantFilter, bool),
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Listed<Page<Grant>>, ViewError> {
         source.read(
-            |past| past.grants(tenant, filter, live_only, after, most),
-            |present| present.grants(tenant, filter, live_only, after, most),
+            |past| past.grants(tenant, filter, live_only, after, max),
+            |present| present.grants(tenant, filter, live_only, after, max),
         )
     }
 
@@ -166,9 +166,9 @@ impl Node {
         source: &Source,
         tenant: &TenantId,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Listed<Page<Lock>>, ViewError> {
-        source.read(|past| past.locks(tenant, after, most), |present| present.locks(tenant, after, most))
+        source.read(|past| past.locks(tenant, after, max), |present| present.locks(tenant, after, max))
     }
 
     /// Returns a subject's risk score.
@@ -187,9 +187,9 @@ impl Node {
         source: &Source,
         tenant: &TenantId,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Listed<Page<Risk>>, ViewError> {
-        source.read(|past| past.risks(tenant, after, most), |present| present.risks(tenant, after, most))
+        source.read(|past| past.risks(tenant, after, max), |present| present.risks(tenant, after, max))
     }
 
     /// The schema of a tenant, if it has one.
@@ -209,11 +209,11 @@ impl Node {
         tenant: &TenantId,
         filter: &TupleFilter,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Listed<Page<Tuple>>, ViewError> {
         source.read(
-            |past| past.relationships(tenant, filter, after, most),
-            |present| present.relationships(tenant, filter, after, most),
+            |past| past.relationships(tenant, filter, after, max),
+            |present| present.relationships(tenant, filter, after, max),
         )
     }
 }

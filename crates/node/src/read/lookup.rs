@@ -120,7 +120,7 @@ pub struct Lookup {
     excluded: Vec<(ObjectKey, BTreeSet<Arc<str>>)>,
     is_done: bool,
     deadline: Instant,
-    lane: Arc<WorkerPool>,
+    pool: Arc<WorkerPool>,
 }
 
 impl Lookup {
@@ -141,7 +141,7 @@ impl Lookup {
             excluded: Vec::new(),
             is_done: true,
             deadline: self.deadline,
-            lane: Arc::clone(&self.lane),
+            pool: Arc::clone(&self.pool),
         }
     }
 }
@@ -199,7 +199,7 @@ impl Node {
             excluded: Vec::new(),
             is_done: false,
             deadline,
-            lane: Arc::clone(&self.lane),
+            pool: Arc::clone(&self.pool),
         };
         lookup.candidates =
             Arc::new(lookup.evaluate(|sought, stored, _, budget| sought.candidates(stored, budget)).await?);
@@ -230,7 +230,7 @@ impl Node {
 
     /// Revalidates results that were not sent immediately.
     pub fn revalidate_lookup(&self, lookup: &Lookup, found: &[Found]) -> Result<(), DecideError> {
-        let holds = |ground: &ReadContext<'_>| self.lookup_results_hold(ground, lookup, found);
+        let holds = |read_context: &ReadContext<'_>| self.lookup_results_hold(read_context, lookup, found);
         if self.revalidate(&lookup.served, &lookup.tenant, holds) { Ok(()) } else { Err(CheckError::Overtaken.into()) }
     }
 
@@ -258,7 +258,7 @@ impl Node {
                 .await
                 .map_err(ViewError::from)?;
             if let Some(view) = waited {
-                let counted = Some(view.counted_without_doubts());
+                let counted = Some(view.counted_without_overlay());
                 let token = portcullis_model::Revision(began.token(view.mark()).max(view.mark().registered.index));
                 let (by, view) = (ServedBy::Lease, Arc::clone(&view.state));
                 return Ok(Served { view, token, by, counted, then: None, age: None });
@@ -267,17 +267,17 @@ impl Node {
     }
 
     /// Returns whether the results still hold in another read context.
-    fn lookup_results_hold(&self, ground: &ReadContext<'_>, lookup: &Lookup, found: &[Found]) -> bool {
-        let Ok((stored, doubts)) = ground.tenant(&lookup.tenant) else { return false };
+    fn lookup_results_hold(&self, read_context: &ReadContext<'_>, lookup: &Lookup, found: &[Found]) -> bool {
+        let Ok((stored, overlay)) = read_context.tenant(&lookup.tenant) else { return false };
         let one = |found: &Found| match &found.who {
             Who::One(id) => Some(id.clone()),
             // The wildcard's exclusions may have changed.
             Who::Anyone { .. } => None,
         };
         let Some(ids): Option<Vec<ObjectKey>> = found.iter().map(one).collect() else { return false };
-        let (is_late, now) = (|| Instant::now() >= lookup.deadline, ground.now(self));
+        let (is_late, now) = (|| Instant::now() >= lookup.deadline, read_context.now(self));
         let budget = Budget::new(&is_late);
-        let again = lookup.sought.check((stored, doubts), &ids, now, &budget);
+        let again = lookup.sought.check((stored, overlay), &ids, now, &budget);
         let says = |(found, again): (&Found, Verdict)| match again {
             Verdict::Yes => found.missing.is_empty(),
             Verdict::Conditional(missing) => missing == found.missing,
@@ -327,7 +327,7 @@ impl Lookup {
             let stored = view.tenant(&tenant).expect("INVARIANT: a lookup starts in an existing tenant");
             evaluate(&sought, stored, now, &Budget::new(&|| Instant::now() >= deadline))
         };
-        Ok(self.lane.run(&self.tenant, deadline, evaluate).await??)
+        Ok(self.pool.run(&self.tenant, deadline, evaluate).await??)
     }
 }
 
@@ -350,7 +350,7 @@ impl LookupQuery {
 
     fn check(
         &self,
-        (stored, doubts): (Stored<'_>, Option<&TenantOverlay>),
+        (stored, overlay): (Stored<'_>, Option<&TenantOverlay>),
         ids: &[ObjectKey],
         now: Clock,
         budget: &Budget<'_>,
@@ -359,12 +359,12 @@ impl LookupQuery {
         match self {
             Self::Resources { subject, permission, object_type, .. } => {
                 let query = ResourceQuery { subject, permission, object_type };
-                over!(stored, doubts, |snapshot| eval::check_resources(snapshot, query, ids, now, budget))
+                over!(stored, overlay, |snapshot| eval::check_resources(snapshot, query, ids, now, budget))
             }
             Self::Subjects { permission, resource, subject_type, subject_relation, .. } => {
                 let subject_relation = subject_relation.as_ref();
                 let query = SubjectQuery { permission, resource, subject_type, subject_relation };
-                over!(stored, doubts, |snapshot| eval::check_subjects(snapshot, query, ids, now, budget))
+                over!(stored, overlay, |snapshot| eval::check_subjects(snapshot, query, ids, now, budget))
             }
         }
     }

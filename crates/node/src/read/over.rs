@@ -3,17 +3,17 @@
 /// Evaluates `$value` over a tenant and its pending-write overlay, if any, with `$snapshot` bound to one of the four
 /// snapshot types. If reading a spilled tenant fails, the result is discarded and an error is returned.
 macro_rules! over {
-    ($stored:expr, $doubts:expr, |$snapshot:ident| $value:expr) => {{
+    ($stored:expr, $overlay:expr, |$snapshot:ident| $value:expr) => {{
         use portcullis_storage::resident::IndexedSnapshot as _;
-        let doubts: Option<&portcullis_storage::resident::TenantOverlay> = $doubts;
+        let overlay: Option<&portcullis_storage::resident::TenantOverlay> = $overlay;
         match $stored {
             portcullis_storage::state::Stored::Resident(index) => {
-                $crate::read::over::with_doubts!(index, doubts, |$snapshot| $value)
+                $crate::read::over::with_overlay!(index, overlay, |$snapshot| $value)
                     .map_err($crate::read::check::CheckError::from)
             }
             portcullis_storage::state::Stored::Spilled(spilled) => {
-                let reading = spilled.read(doubts);
-                let value = $crate::read::over::with_doubts!(&reading, doubts, |$snapshot| $value);
+                let reading = spilled.read(overlay);
+                let value = $crate::read::over::with_overlay!(&reading, overlay, |$snapshot| $value);
                 match reading.failure() {
                     None => value.map_err($crate::read::check::CheckError::from),
                     Some(error) => Err($crate::read::check::CheckError::unreadable(&error)),
@@ -24,19 +24,19 @@ macro_rules! over {
 }
 
 /// Like `over!`, for one type of rows.
-macro_rules! with_doubts {
-    ($rows:expr, $doubts:expr, |$snapshot:ident| $value:expr) => {
-        match $doubts {
+macro_rules! with_overlay {
+    ($rows:expr, $overlay:expr, |$snapshot:ident| $value:expr) => {
+        match $overlay {
             None => {
                 let $snapshot = $rows;
                 $value
             }
-            Some(doubts) => {
-                let $snapshot = &$rows.with_overlay(doubts);
+            Some(overlay) => {
+                let $snapshot = &$rows.with_overlay(overlay);
                 $value
             }
         }
     };
 }
 
-pub(crate) use {over, with_doubts};
+pub(crate) use {over, with_overlay};

@@ -47,7 +47,7 @@ impl Node {
                 suspended.collect::<Result<BTreeSet<GrantId>, eval::Error>>()
             })
         };
-        let found: Result<BTreeSet<GrantId>, CheckError> = self.lane.run(tenant, deadline, look).await?;
+        let found: Result<BTreeSet<GrantId>, CheckError> = self.pool.run(tenant, deadline, look).await?;
         Ok(found?)
     }
 }

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::node::Node;
 use crate::quotas::quota::Load;
-use crate::read::check::{Answer, CheckError, CheckQuery, answer, circumstances, query};
+use crate::read::check::{Answer, CheckError, CheckQuery, answer, eval_context, query};
 use crate::read::decide::{DecideError, Evaluated, ReadContext};
 use crate::read::over::over;
 use crate::read::view::{Freshness, Served};
@@ -35,11 +35,11 @@ impl Node {
         deadline: Instant,
     ) -> Result<(Traced, Served), DecideError> {
         self.charge(tenant, Load::Checks(1))?;
-        let judge = |ground: &ReadContext<'_>| {
-            let traced = self.evaluate_traced(ground, tenant, question, deadline)?;
+        let evaluate = |read_context: &ReadContext<'_>| {
+            let traced = self.evaluate_traced(read_context, tenant, question, deadline)?;
             Ok(Evaluated { allows: traced.answer.is_guarded(), value: traced })
         };
-        self.decide(freshness, tenant, deadline, judge).await
+        self.decide(freshness, tenant, deadline, evaluate).await
     }
 
     /// Evaluates a batch like [`Node::check_all`], and returns the trace of each check that succeeded. Returns `None`
@@ -52,10 +52,10 @@ impl Node {
         deadline: Instant,
     ) -> Result<Option<(Vec<Result<Answer, CheckError>>, Vec<Option<Step>>, Served)>, DecideError> {
         self.charge(tenant, Load::Checks(questions.len() as u64))?;
-        let evaluate = |ground: &ReadContext<'_>| {
+        let evaluate = |read_context: &ReadContext<'_>| {
             let (mut answers, mut steps, mut count) = (Vec::new(), Vec::new(), 0);
             for question in questions {
-                let (answer, step) = match self.evaluate_traced(ground, tenant, question, deadline) {
+                let (answer, step) = match self.evaluate_traced(read_context, tenant, question, deadline) {
                     Ok(Traced { truncated: true, .. }) => return (Vec::new(), None),
                     Ok(Traced { answer, step, .. }) => (Ok(answer), Some(step)),
                     Err(error) => (Err(error), None),
@@ -75,17 +75,17 @@ impl Node {
 
     fn evaluate_traced(
         &self,
-        ground: &ReadContext<'_>,
+        read_context: &ReadContext<'_>,
         tenant: &TenantId,
         question: &CheckQuery,
         deadline: Instant,
     ) -> Result<Traced, CheckError> {
-        let (stored, doubts) = ground.tenant(tenant)?;
+        let (stored, overlay) = read_context.tenant(tenant)?;
         let is_late = || Instant::now() >= deadline;
-        let (now, budget) = (circumstances(ground.now(self), &question.context), Budget::new(&is_late));
-        let traced = over!(stored, doubts, |snapshot| eval::trace(snapshot, query(question), now, &budget));
+        let (now, budget) = (eval_context(read_context.now(self), &question.context), Budget::new(&is_late));
+        let traced = over!(stored, overlay, |snapshot| eval::trace(snapshot, query(question), now, &budget));
         let eval::Traced { outcome, step, truncated } = traced?;
-        Ok(Traced { answer: answer(ground, outcome)?, step, truncated })
+        Ok(Traced { answer: answer(read_context, outcome)?, step, truncated })
     }
 }
 

@@ -18,7 +18,7 @@ const ONE: Turn = Turn { places: 1, urgent: false };
 
 /// A worker pool for expensive evaluations.
 pub(crate) struct WorkerPool {
-    turnstile: Arc<FairQueue>,
+    fair_queue: Arc<FairQueue>,
     /// The pool's runtime. Without one, work runs on the caller's task.
     threads: Option<Handle>,
 }
@@ -32,7 +32,7 @@ impl WorkerPool {
     pub(crate) fn new(threads: Option<Handle>) -> Self {
         let alone = Self::threads() - 1;
         let places = Places { all: alone + 1, alone, shared: alone.div_ceil(2) };
-        Self { turnstile: FairQueue::new(places), threads }
+        Self { fair_queue: FairQueue::new(places), threads }
     }
 
     /// Runs work for a tenant once the fair queue admits it.
@@ -42,7 +42,7 @@ impl WorkerPool {
         deadline: Instant,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, Overloaded> {
-        let place = self.turnstile.enter(tenant, ONE, deadline).await?;
+        let place = self.fair_queue.enter(tenant, ONE, deadline).await?;
         let Some(threads) = &self.threads else { return Ok(work.await) };
         let work = threads.spawn(async move {
             let done = work.await;
@@ -74,6 +74,6 @@ impl Node {
         checks: usize,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, Overloaded> {
-        if checks < LONG { Ok(work.await) } else { self.lane.run(tenant, deadline, work).await }
+        if checks < LONG { Ok(work.await) } else { self.pool.run(tenant, deadline, work).await }
     }
 }

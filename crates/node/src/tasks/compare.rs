@@ -52,13 +52,13 @@ async fn compare(node: &Arc<Node>) -> Option<String> {
     let own = node.state_hash(revision)?;
     let members = node.group_status().nodes;
     let voters = members.iter().filter(|member| member.role != NodeRole::Learner);
-    let told = join_all(voters.map(async |voter| (voter, hash_of(node, voter, revision).await))).await;
-    let hashes: Vec<Option<Sum>> = told.iter().map(|(_, hash)| *hash).collect();
-    let verdict = judge(own, &hashes);
+    let reported = join_all(voters.map(async |voter| (voter, hash_of(node, voter, revision).await))).await;
+    let hashes: Vec<Option<Sum>> = reported.iter().map(|(_, hash)| *hash).collect();
+    let verdict = evaluate_on(own, &hashes);
     if verdict == Verdict::Right {
         return None;
     }
-    let (other, _) = told.iter().find(|(_, hash)| hash.is_some_and(|hash| hash != own))?;
+    let (other, _) = reported.iter().find(|(_, hash)| hash.is_some_and(|hash| hash != own))?;
     let since = first_difference(node, other, revision).await;
     let differs = format!("its state differs from that of node {} since revision {since}", other.id);
     match verdict {
@@ -108,20 +108,20 @@ async fn first_difference(node: &Arc<Node>, member: &NodeStatus, upto: Revision)
 
 /// Compares `own` with the hashes of all voters, including this node if it votes. `None` marks a voter that reported no
 /// hash.
-fn judge(own: Sum, voters: &[Option<Sum>]) -> Verdict {
+fn evaluate_on(own: Sum, voters: &[Option<Sum>]) -> Verdict {
     let majority = voters.len() / 2 + 1;
     let count = |hash: Option<Sum>| voters.iter().filter(|voter| **voter == hash).count();
-    let most = voters.iter().flatten().max_by_key(|hash| count(Some(**hash))).copied();
-    match most {
+    let max = voters.iter().flatten().max_by_key(|hash| count(Some(**hash))).copied();
+    match max {
         _ if voters.iter().flatten().all(|hash| *hash == own) => Verdict::Right,
-        Some(most) if count(Some(most)) >= majority => {
-            if most == own {
+        Some(max) if count(Some(max)) >= majority => {
+            if max == own {
                 Verdict::Right
             } else {
                 Verdict::Wrong
             }
         }
-        _ if count(most) + count(None) >= majority => Verdict::Open,
+        _ if count(max) + count(None) >= majority => Verdict::Open,
         _ => Verdict::Split,
     }
 }
@@ -153,7 +153,7 @@ mod tests {
             ('c', "aaabc", Verdict::Wrong),
         ] {
             let hashes: Vec<_> = voters.chars().map(hash).collect();
-            assert_eq!(judge(hash(own).unwrap(), &hashes), expected, "{own} of {voters}");
+            assert_eq!(evaluate_on(hash(own).unwrap(), &hashes), expected, "{own} of {voters}");
         }
     }
 }

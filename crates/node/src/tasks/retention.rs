@@ -26,16 +26,16 @@ pub(crate) async fn keep_history_short(node: Weak<Node>) {
     loop {
         looks.tick().await;
         let Some(node) = node.upgrade() else { return };
-        while let Some(ripe) = ripe(&node, seen) {
+        while let Some(compactable) = compactable(&node, seen) {
             let begins = node.reader.history_floor().unwrap_or_default();
-            if ripe.replaces || ripe.upto.0 - begins.0 > IDLE_ENTRIES_MAX {
-                let command = Command::CompactHistory(CompactHistory { floor: ripe.upto });
+            if compactable.replaces || compactable.upto.0 - begins.0 > IDLE_ENTRIES_MAX {
+                let command = Command::CompactHistory(CompactHistory { floor: compactable.upto });
                 node.points.wait(Point::RetentionBeforePropose).await;
                 propose(&node, node.reached_clock(), command).await;
                 node.points.wait(Point::RetentionProposed).await;
             }
-            seen = ripe.upto;
-            if !ripe.more {
+            seen = compactable.upto;
+            if !compactable.more {
                 break;
             }
         }
@@ -43,7 +43,7 @@ pub(crate) async fn keep_history_short(node: Weak<Node>) {
 }
 
 /// Returns the expired history after both the start of history and `seen`, if this node leads.
-fn ripe(node: &Arc<Node>, seen: Revision) -> Option<CompactionRange> {
+fn compactable(node: &Arc<Node>, seen: Revision) -> Option<CompactionRange> {
     let leads = node.leader() == Some(node.id());
     if !leads || node.reader.active_version().ok()? < since::HISTORY_COMPACTION {
         return None;
@@ -51,8 +51,8 @@ fn ripe(node: &Arc<Node>, seen: Revision) -> Option<CompactionRange> {
     let retention_ms = u64::try_from(node.config.history_retention.as_millis()).unwrap_or(u64::MAX);
     let by = node.confirmed_clock()?.earliest().minus_ms(retention_ms);
     let begins = node.reader.history_floor().ok()?;
-    match node.reader.ripe(begins.max(seen), by) {
-        Ok(ripe) => ripe,
+    match node.reader.compactable(begins.max(seen), by) {
+        Ok(compactable) => compactable,
         Err(error) => {
             tracing::error!(%error, "the change records cannot be read");
             None

@@ -40,7 +40,7 @@ impl Node {
         if self.was_raised(&memory)? {
             return Ok(false);
         }
-        let draft = WriteRequest {
+        let write_request = WriteRequest {
             tenant: tenant.clone(),
             actor: Actor { caller, on_behalf_of: None, verified: Verified::Internal },
             reason: None,
@@ -49,8 +49,8 @@ impl Node {
             ack: Ack::Everywhere,
             action: Action::RaiseAlert(alert),
         };
-        let keyless = WriteRequest { idempotency_key: None, ..draft.clone() };
-        match self.write(draft, deadline).await {
+        let keyless = WriteRequest { idempotency_key: None, ..write_request.clone() };
+        match self.write(write_request, deadline).await {
             // Another write has taken the idempotency key, which would suppress the alert. Raise it without a key.
             Err(WriteError::Refused { refusal: Refusal::IdempotencyKeyReused(_), .. }) => {
                 self.write(keyless, deadline).await.map(|_| true)
@@ -67,7 +67,7 @@ impl Node {
     /// Returns whether the local state shows the same alert within the last day. A node that does not know yet proposes
     /// it again. The state machine then detects the duplicate, but each attempt adds an audit leaf.
     fn was_raised(&self, key: &IdempotencyRecordKey) -> Result<bool, WriteError> {
-        let known = self.reader.remembered(key).map_err(|error| WriteError::Failed(error.to_string()))?;
+        let known = self.reader.idempotency_record(key).map_err(|error| WriteError::Failed(error.to_string()))?;
         let now = self.wall().reading.0;
         let is_recent = |known: &IdempotencyRecord| now.saturating_sub(known.at.0) < limit::IDEMPOTENCY_RETENTION_MS;
         Ok(known.is_some_and(|known| known.digest == ALERT_DIGEST && is_recent(&known)))

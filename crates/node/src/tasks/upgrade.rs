@@ -39,7 +39,7 @@ impl Node {
     /// member that did not respond.
     pub(crate) async fn raise_version(&self, others: impl Iterator<Item = Option<u32>>) {
         let Ok(active) = self.reader.active_version() else { return };
-        let own = self.config.active_version_max.map_or(VERSION_SUPPORTED, |most| most.min(VERSION_SUPPORTED));
+        let own = self.config.active_version_max.map_or(VERSION_SUPPORTED, |max| max.min(VERSION_SUPPORTED));
         if let Some(version) = next(active, others.chain([Some(own)])) {
             match self
                 .write(self.internal_write_request(Action::RaiseVersion(version)), Instant::now() + RAISE_TIMEOUT)

@@ -138,9 +138,9 @@ impl Node {
         tenant: &TenantId,
         webhook: &WebhookId,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Listed<Page<DeadLetter>>, ViewError> {
-        self.as_of_now(source, |present| present.dead_letters(tenant, webhook, after, most))
+        self.as_of_now(source, |present| present.dead_letters(tenant, webhook, after, max))
     }
 
     fn as_of_now<T>(

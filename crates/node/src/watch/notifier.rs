@@ -52,11 +52,11 @@ impl WatchNotifier {
 
 /// Subscribes to a tenant's changes that are published from now on.
 pub(super) fn hear(node: &Arc<Node>, tenant: &TenantId) -> Subscription {
-    let bells = &node.watchers.bells;
-    let mut hung = bells.hung();
+    let notifier = &node.watchers.notifier;
+    let mut hung = notifier.hung();
     if !hung.is_rung {
         hung.is_rung = true;
-        bells.quiet.fetch_max(node.visible().0, Ordering::Release);
+        notifier.quiet.fetch_max(node.visible().0, Ordering::Release);
         node.spawn_supervised("watch notifier", Box::pin(ring(Arc::clone(node))));
     }
     hung.ear(tenant)
@@ -64,7 +64,7 @@ pub(super) fn hear(node: &Arc<Node>, tenant: &TenantId) -> Subscription {
 
 /// A watcher's subscription.
 pub(super) struct Subscription {
-    bell: watch::Receiver<()>,
+    notified: watch::Receiver<()>,
     is_caught_up: bool,
 }
 
@@ -76,7 +76,7 @@ impl Subscription {
     /// Returns whether no notification has arrived since the subscriber caught up. If so, its tenant has no unread
     /// changes up to a `quiet` revision that was loaded before this call.
     pub(super) fn is_quiet(&mut self) -> Result<bool, Silenced> {
-        self.is_caught_up &= !self.bell.has_changed().map_err(|_| Silenced)?;
+        self.is_caught_up &= !self.notified.has_changed().map_err(|_| Silenced)?;
         Ok(self.is_caught_up)
     }
 
@@ -86,7 +86,7 @@ impl Subscription {
 
     /// Clears pending notifications. Their changes are published, and the caller reads them next.
     pub(super) fn forget(&mut self) {
-        self.bell.mark_unchanged();
+        self.notified.mark_unchanged();
     }
 
     /// Records that every change published before the last `forget` has been read.
@@ -96,7 +96,7 @@ impl Subscription {
 
     /// Waits for a notification, or until a deadline.
     pub(super) async fn wait(&mut self, until: Instant) {
-        if let Ok(Ok(())) = tokio::time::timeout_at(until, self.bell.changed()).await {
+        if let Ok(Ok(())) = tokio::time::timeout_at(until, self.notified.changed()).await {
             self.is_caught_up = false;
         }
     }
@@ -104,25 +104,25 @@ impl Subscription {
 
 impl Hung {
     fn ear(&mut self, tenant: &TenantId) -> Subscription {
-        let bell = self.of.entry(tenant.clone()).or_insert_with(|| watch::channel(()).0);
-        Subscription { bell: bell.subscribe(), is_caught_up: false }
+        let notified = self.of.entry(tenant.clone()).or_insert_with(|| watch::channel(()).0);
+        Subscription { notified: notified.subscribe(), is_caught_up: false }
     }
 }
 
 /// Runs the notifier until there are no subscribers or the node stops.
 async fn ring(node: Arc<Node>) {
-    let bells = &node.watchers.bells;
+    let notifier = &node.watchers.notifier;
     let mut published = node.group.published();
     let mut take_away = Instant::now() + TAKE_AWAY_EVERY;
     loop {
         if let Ok(Err(_)) = tokio::time::timeout_at(take_away, published.changed()).await {
-            *bells.hung() = Hung::default();
+            *notifier.hung() = Hung::default();
             return;
         }
         if Instant::now() >= take_away {
             take_away = Instant::now() + TAKE_AWAY_EVERY;
-            let mut hung = bells.hung();
-            hung.of.retain(|_, bell| bell.receiver_count() > 0);
+            let mut hung = notifier.hung();
+            hung.of.retain(|_, notified| notified.receiver_count() > 0);
             if hung.of.is_empty() {
                 hung.is_rung = false;
                 return;
@@ -131,11 +131,11 @@ async fn ring(node: Arc<Node>) {
         let upto = node.visible();
         let concerned = concerned_until(&node, upto).await;
         let woken = match concerned {
-            Ok(tenants) => bells.ring(|tenant| tenants.contains(tenant)),
+            Ok(tenants) => notifier.ring(|tenant| tenants.contains(tenant)),
             // Wake every watcher, so that each reads for itself.
-            Err(_) => bells.ring(|_| true),
+            Err(_) => notifier.ring(|_| true),
         };
-        bells.quiet.store(upto.0, Ordering::Release);
+        notifier.quiet.store(upto.0, Ordering::Release);
         let pause = PAUSE_PER_WOKEN * u32::try_from(woken).unwrap_or(u32::MAX);
         if pause >= Duration::from_millis(1) {
             tokio::time::sleep(pause).await;
@@ -145,7 +145,7 @@ async fn ring(node: Arc<Node>) {
 
 /// Returns the tenants affected by the changes that have not been notified yet.
 async fn concerned_until(node: &Node, upto: Revision) -> Result<BTreeSet<TenantId>, ViewError> {
-    let mut at = node.watchers.bells.quiet();
+    let mut at = node.watchers.notifier.quiet();
     let mut tenants = BTreeSet::new();
     while at < upto {
         let piece = node.watchers.tail.read(&node.reader, at, upto).await?;
@@ -164,9 +164,9 @@ impl WatchNotifier {
     fn ring(&self, is_rung: impl Fn(&TenantId) -> bool) -> usize {
         let hung = self.hung();
         let rung = hung.of.iter().filter(|(tenant, _)| is_rung(tenant));
-        rung.map(|(_, bell)| {
-            bell.send_replace(());
-            bell.receiver_count()
+        rung.map(|(_, notified)| {
+            notified.send_replace(());
+            notified.receiver_count()
         })
         .sum()
     }
@@ -179,31 +179,31 @@ mod tests {
     #[tokio::test]
     async fn a_subscriber_with_unread_changes_is_not_quiet() {
         let (here, there) = (TenantId::default_tenant(), TenantId::system());
-        let bells = WatchNotifier::default();
-        let mut ear = bells.hung().ear(&here);
+        let notifier = WatchNotifier::default();
+        let mut ear = notifier.hung().ear(&here);
         assert!(!ear.is_quiet().unwrap(), "it has read nothing yet");
         // Notified during a read, which may or may not include the change.
         ear.forget();
-        assert_eq!(bells.ring(|tenant| *tenant == here), 1);
+        assert_eq!(notifier.ring(|tenant| *tenant == here), 1);
         ear.catch_up();
         assert!(!ear.is_quiet().unwrap() && !ear.is_caught_up());
         ear.forget();
         ear.catch_up();
         assert!(ear.is_quiet().unwrap());
         // Changes of other tenants do not notify it.
-        assert_eq!(bells.ring(|tenant| *tenant == there), 0);
+        assert_eq!(notifier.ring(|tenant| *tenant == there), 0);
         assert!(ear.is_quiet().unwrap());
         // Notified before waiting, and then while waiting.
         let late = Instant::now() + Duration::from_mins(1);
-        assert_eq!(bells.ring(|_| true), 1);
+        assert_eq!(notifier.ring(|_| true), 1);
         ear.wait(late).await;
         assert!(!ear.is_quiet().unwrap());
         ear.forget();
         ear.catch_up();
-        let (_, ()) = tokio::join!(async { bells.ring(|_| true) }, ear.wait(late));
+        let (_, ()) = tokio::join!(async { notifier.ring(|_| true) }, ear.wait(late));
         assert!(!ear.is_quiet().unwrap(), "it was woken, and has not read the changes");
         // The notifier has stopped.
-        *bells.hung() = Hung::default();
+        *notifier.hung() = Hung::default();
         assert!(ear.is_quiet().is_err());
     }
 }

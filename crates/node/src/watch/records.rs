@@ -51,7 +51,7 @@ impl Records {
     /// returns an empty batch. Cancel-safe.
     pub async fn next(&mut self) -> Result<VecDeque<Arc<Change>>, ViewError> {
         let Node { watchers, reader, .. } = &*self.node;
-        let quiet = watchers.bells.quiet();
+        let quiet = watchers.notifier.quiet();
         if self.ear.is_quiet().map_err(|_| ViewError::from(ReadError::Stopped))? {
             self.reached = self.reached.max(quiet);
         }

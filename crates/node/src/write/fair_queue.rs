@@ -24,7 +24,7 @@ pub(crate) struct FairQueue {
 
 /// A permit for some slots, which are released when it is dropped.
 pub(crate) struct Place {
-    turnstile: Arc<FairQueue>,
+    fair_queue: Arc<FairQueue>,
     tenant: TenantId,
     turn: Turn,
     /// Whether the slots are released elsewhere, so that dropping must not release them.
@@ -72,7 +72,7 @@ impl FairQueue {
     }
 
     fn place(self: &Arc<Self>, tenant: TenantId, turn: Turn) -> Place {
-        Place { turnstile: Arc::clone(self), tenant, turn, is_void: false }
+        Place { fair_queue: Arc::clone(self), tenant, turn, is_void: false }
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue<oneshot::Sender<Place>>> {
@@ -83,7 +83,7 @@ impl FairQueue {
 impl Drop for Place {
     fn drop(&mut self) {
         if !self.is_void {
-            self.turnstile.leave(&self.tenant, self.turn);
+            self.fair_queue.leave(&self.tenant, self.turn);
         }
     }
 }
@@ -100,10 +100,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn cancelled_waiters_block_nobody() {
-        let turnstile = FairQueue::new(Places { all: 1, alone: 1, shared: 1 });
+        let fair_queue = FairQueue::new(Places { all: 1, alone: 1, shared: 1 });
         let tenant: TenantId = "t".parse().unwrap();
         let soon = Instant::now() + Duration::from_secs(1);
-        let enter = || turnstile.enter(&tenant, ONE, soon);
+        let enter = || fair_queue.enter(&tenant, ONE, soon);
         let first = enter().await.unwrap();
         let (mut gone, mut late) = (Box::pin(enter()), Box::pin(enter()));
         assert!((&mut gone).now_or_never().is_none() && (&mut late).now_or_never().is_none());

@@ -142,26 +142,26 @@ enum Attempt {
 
 impl Node {
     /// Executes a write through the leader. A write with an idempotency key is retried while its outcome is unknown.
-    pub fn write(&self, draft: WriteRequest, deadline: Instant) -> BoxFuture<'_, Result<Written, WriteError>> {
+    pub fn write(&self, write_request: WriteRequest, deadline: Instant) -> BoxFuture<'_, Result<Written, WriteError>> {
         // Boxed so that it is compiled here, and not again in every method of every interface.
-        self.execute_write(draft, deadline).boxed()
+        self.execute_write(write_request, deadline).boxed()
     }
 
-    async fn execute_write(&self, mut draft: WriteRequest, deadline: Instant) -> Result<Written, WriteError> {
-        if draft.ack == Ack::Quorum && draft.action.adds() != Adds::Only {
+    async fn execute_write(&self, mut write_request: WriteRequest, deadline: Instant) -> Result<Written, WriteError> {
+        if write_request.ack == Ack::Quorum && write_request.action.adds() != Adds::Only {
             return Err(WriteError::AckTooEarly);
         }
         // The leader checks this too, but an older leader could not decode the request.
         if let (Some(_), Some(version)) = (self.cluster(), self.active_version()) {
-            draft.check_ids(version).map_err(WriteError::Failed)?;
+            write_request.check_ids(version).map_err(WriteError::Failed)?;
         }
-        self.charge(&draft.tenant, Load::Write(draft.action.adds()))?;
+        self.charge(&write_request.tenant, Load::Write(write_request.action.adds()))?;
         if self.faults.has(Fault::FilterByTaker) {
-            draft.action = self.by_ids(&draft.tenant, draft.action);
+            write_request.action = self.by_ids(&write_request.tenant, write_request.action);
         }
         let mut unknown = None;
         loop {
-            match self.attempt(&draft, deadline).await {
+            match self.attempt(&write_request, deadline).await {
                 Attempt::Done(Proposed { reply: Reply { revision, result }, acked }) => {
                     return match result {
                         Ok(outcome) => Ok(Written { revision, outcome, acked }),
@@ -171,10 +171,12 @@ impl Node {
                 // An earlier attempt with an unknown outcome may still have been applied.
                 Attempt::Failed(error) => return Err(unknown.map_or(error, WriteError::Unknown)),
                 Attempt::NotProposed => {}
-                Attempt::Unknown(why) if draft.idempotency_key.is_none() => return Err(WriteError::Unknown(why)),
+                Attempt::Unknown(why) if write_request.idempotency_key.is_none() => {
+                    return Err(WriteError::Unknown(why));
+                }
                 Attempt::Unknown(why) => {
                     unknown = Some(why);
-                    draft.idempotency_key.take_if(|_| self.faults.has(Fault::RetryWithoutKey));
+                    write_request.idempotency_key.take_if(|_| self.faults.has(Fault::RetryWithoutKey));
                 }
             }
             if Instant::now() + LEADER_PAUSE >= deadline {
@@ -197,26 +199,26 @@ impl Node {
         found.map_or(action, |page| Action::RevokeGrants(page.items.into_iter().map(|grant| grant.id).collect()))
     }
 
-    async fn attempt(&self, draft: &WriteRequest, deadline: Instant) -> Attempt {
+    async fn attempt(&self, write_request: &WriteRequest, deadline: Instant) -> Attempt {
         let Some((leader, peer)) = self.group.leader() else { return Attempt::NotProposed };
         if leader == self.id() {
-            return match tokio::time::timeout_at(deadline, self.write_as_leader(draft.clone(), None)).await {
+            return match tokio::time::timeout_at(deadline, self.write_as_leader(write_request.clone(), None)).await {
                 Ok(answer) => attempt(answer),
                 Err(_) => Attempt::Unknown("the deadline expired".to_owned()),
             };
         }
         self.points.wait(Point::WriteForwardBeforeSend).await;
         let ticket = self.entropy.bytes();
-        let awaited = match draft.ack {
+        let awaited = match write_request.ack {
             Ack::Everywhere => self.group.await_direct(&peer, ticket),
             Ack::Quorum => None,
         };
-        let message = Message::Write(Box::new(draft.clone()), awaited.as_ref().map(|_| ticket));
+        let message = Message::Write(Box::new(write_request.clone()), awaited.as_ref().map(|_| ticket));
         let timeout = deadline.saturating_duration_since(Instant::now());
         let message = codec::encode(&message);
         let called = if message.len() > SMALL_WRITE_BYTES_MAX {
             self.group.enqueue(leader, &peer, Traffic::LargeWrites, message, timeout)
-        } else if draft.action.adds() == Adds::Not {
+        } else if write_request.action.adds() == Adds::Not {
             self.group.call(leader, &peer, message, timeout)
         } else {
             self.group.enqueue(leader, &peer, Traffic::Writes, message, timeout)
@@ -243,29 +245,35 @@ impl Node {
                 }
             }
             // A partitioned leader never responds. The new leader can determine the outcome from the idempotency key.
-            () = self.group.until_other_leader(leader), if draft.idempotency_key.is_some() => {
+            () = self.group.until_other_leader(leader), if write_request.idempotency_key.is_some() => {
                 Attempt::Unknown("another node became the leader while the write was in flight".to_owned())
             }
         }
     }
 
     /// Stamps and proposes a write, if this node leads.
-    pub(crate) async fn write_as_leader(&self, draft: WriteRequest, taken_by: Option<(NodeId, Ticket)>) -> Answer {
-        let adds = draft.action.adds() != Adds::Not;
+    pub(crate) async fn write_as_leader(
+        &self,
+        write_request: WriteRequest,
+        taken_by: Option<(NodeId, Ticket)>,
+    ) -> Answer {
+        let adds = write_request.action.adds() != Adds::Not;
         if let Some(low) = self.low_disk().filter(|_| adds) {
             return Answer::LowDisk(low);
         }
-        let Ok(_precompiled) = self.precompile(&draft).await else { return Answer::Crowded(draft.tenant) };
-        let (place, permit) = match self.admit_write(&draft).await {
+        let Ok(_precompiled) = self.precompile(&write_request).await else {
+            return Answer::Crowded(write_request.tenant);
+        };
+        let (place, permit) = match self.admit_write(&write_request).await {
             Ok(admitted) => admitted,
             Err(Overloaded(tenant)) => return Answer::Crowded(tenant),
         };
-        match self.over_quota(&draft) {
+        match self.over_quota(&write_request) {
             Ok(None) => {}
             Ok(Some(over)) => return Answer::OverQuota(over),
             Err(error) => return Answer::Failed(error.to_string()),
         }
-        let clock = match self.clock_for(&draft.action).await {
+        let clock = match self.clock_for(&write_request.action).await {
             Ok(clock) => clock,
             Err(by_ms) => return Answer::ClockDeviates(by_ms),
         };
@@ -278,18 +286,18 @@ impl Node {
             Ok(None) => return Answer::NotLeader,
             Err(error) => return Answer::Failed(error.to_string()),
         };
-        let needed = draft.since();
+        let needed = write_request.since();
         if needed > version {
             return Answer::Failed(format!(
                 "it needs version {needed}, and the active version of the cluster is {version}: upgrade every \
                  node"
             ));
         }
-        if let Err(problem) = draft.check_ids(version) {
+        if let Err(problem) = write_request.check_ids(version) {
             return Answer::Failed(problem);
         }
-        let ack = draft.ack;
-        let envelope = draft.stamp(version, clock, self.entropy.bytes(), self.entropy.bytes());
+        let ack = write_request.ack;
+        let envelope = write_request.stamp(version, clock, self.entropy.bytes(), self.entropy.bytes());
         self.points.wait(Point::WriteBeforePropose).await;
         let mut proposing = Proposing { group: &self.group, permit: Some(permit) };
         let proposed = self.group.propose(&envelope, ack, taken_by).await;
@@ -311,8 +319,9 @@ impl Node {
     }
 
     /// Waits until a write may be proposed. Only writes that add can be refused.
-    async fn admit_write(&self, draft: &WriteRequest) -> Result<(Option<Place>, Permit), Overloaded> {
-        let (tenant, turn, bytes) = (&draft.tenant, draft.action.turn(), codec::encode(draft).len());
+    async fn admit_write(&self, write_request: &WriteRequest) -> Result<(Option<Place>, Permit), Overloaded> {
+        let (tenant, turn, bytes) =
+            (&write_request.tenant, write_request.action.turn(), codec::encode(write_request).len());
         if !turn.urgent {
             let deadline = Instant::now() + TURN_TIMEOUT;
             let place = self.writers.enter(tenant, turn, deadline).await?;

@@ -306,7 +306,7 @@ impl Action {
     pub fn delete(filter: TupleFilter) -> Self {
         match filter.simple() {
             Some(simple) => Self::DeleteRelationships(simple),
-            None => Self::DeleteTuples(DeleteTuples { filter, most: limit::ENDED_BY_FILTER_MAX as u64, partly: false }),
+            None => Self::DeleteTuples(DeleteTuples { filter, max: limit::ENDED_BY_FILTER_MAX as u64, partly: false }),
         }
     }
 
@@ -518,7 +518,7 @@ fn lock_id(random: [u8; 16]) -> LockId {
 mod tests {
     use super::*;
 
-    fn draft(key: &str, reason: &str) -> WriteRequest {
+    fn write_request(key: &str, reason: &str) -> WriteRequest {
         WriteRequest {
             tenant: TenantId::default_tenant(),
             actor: Actor { caller: "user:admin".parse().unwrap(), on_behalf_of: None, verified: Verified::Assumed },
@@ -540,11 +540,11 @@ mod tests {
     #[test]
     fn a_retry_is_the_same_request_whatever_the_leader_adds() {
         let clock = Clock { reading: Timestamp(5), error_ms: 1 };
-        let first = draft("k", "audit").stamp(1, clock, [1; 16], [1; 16]);
-        let retry = draft("k", "audit").stamp(1, clock, [2; 16], [2; 16]);
+        let first = write_request("k", "audit").stamp(1, clock, [1; 16], [1; 16]);
+        let retry = write_request("k", "audit").stamp(1, clock, [2; 16], [2; 16]);
         assert_ne!(first.command, retry.command);
         assert_eq!(first.idempotency, retry.idempotency);
-        let other = draft("k", "another reason").stamp(1, clock, [1; 16], [1; 16]);
+        let other = write_request("k", "another reason").stamp(1, clock, [1; 16], [1; 16]);
         assert_ne!(first.idempotency, other.idempotency);
     }
 }

@@ -78,7 +78,7 @@ impl Credentials {
     /// Returns the node that a certificate names, if it belongs to this cluster.
     fn node_of(&self, certificate: &CertificateDer<'_>) -> Result<NodeId, PeerRefused> {
         let name = NodeName::of_certificate(certificate)?;
-        if name.cluster != self.held().papers.name.cluster {
+        if name.cluster != self.held().node_credentials.name.cluster {
             return Err(PeerRefused::OtherCluster(name.to_string()));
         }
         Ok(name.node)

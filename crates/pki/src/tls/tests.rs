@@ -189,12 +189,12 @@ fn credentials_round_trip_and_only_the_owner_can_read_them() {
     use std::os::unix::fs::PermissionsExt;
     let folder = tempfile::tempdir().unwrap();
     assert_eq!(NodeCredentials::read(folder.path()).unwrap(), None);
-    let papers = Cluster::new(CLUSTER).first;
-    papers.write(folder.path()).unwrap();
-    assert_eq!(NodeCredentials::read(folder.path()).unwrap(), Some(papers.clone()));
+    let node_credentials = Cluster::new(CLUSTER).first;
+    node_credentials.write(folder.path()).unwrap();
+    assert_eq!(NodeCredentials::read(folder.path()).unwrap(), Some(node_credentials.clone()));
     let mode = |name: &str| folder.path().join(name).metadata().unwrap().permissions().mode() & 0o777;
     assert_eq!((mode("tls"), mode("tls/papers.json")), (0o700, 0o600));
-    assert!(!format!("{papers:?}").contains(&format!("{:?}", papers.reveal_private())));
+    assert!(!format!("{node_credentials:?}").contains(&format!("{:?}", node_credentials.reveal_private())));
     std::fs::write(folder.path().join("tls/papers.json"), "{}").unwrap();
     assert!(NodeCredentials::read(folder.path()).unwrap_err().to_string().contains("is damaged"));
 }

@@ -235,9 +235,9 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 request.page_token = page.next_page_token;
             }
             output::many(output, &entitlements, &["id", "role", "scope", "who", "at most", "approval"], |one| {
-                let most = one.max_duration.as_ref().map_or("-".to_owned(), super::duration_text);
+                let max = one.max_duration.as_ref().map_or("-".to_owned(), super::duration_text);
                 let (id, role, scope) = (one.id.clone(), one.role.clone(), one.scope.clone());
-                vec![id, role, scope, one.who.join(" "), most, approval(one)]
+                vec![id, role, scope, one.who.join(" "), max, approval(one)]
             });
         }
         Command::Delete { id, write } => {

@@ -129,11 +129,11 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 
 fn print(output: Output, external: &v1::ExternalSubject, capped: u64) {
     output::one(output, external, |one| {
-        let told = format!("{}: external until {}, sponsored by {}", one.subject, until(one), one.sponsor);
+        let text = format!("{}: external until {}, sponsored by {}", one.subject, until(one), one.sponsor);
         match capped {
-            0 => told,
-            1 => format!("{told}\n1 grant ends sooner"),
-            count => format!("{told}\n{count} grants end sooner"),
+            0 => text,
+            1 => format!("{text}\n1 grant ends sooner"),
+            count => format!("{text}\n{count} grants end sooner"),
         }
     });
 }

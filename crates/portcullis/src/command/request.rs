@@ -194,9 +194,9 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 
 /// Runs `portcullis review`.
 pub(crate) async fn review(client: &Client, output: Output, review: Review) -> anyhow::Result<()> {
-    let (verdict, said) = match review {
-        Review::Approve(said) => (v1::Verdict::Approve, said),
-        Review::Deny(said) => (v1::Verdict::Deny, said),
+    let (verdict, flags) = match review {
+        Review::Approve(flags) => (v1::Verdict::Approve, flags),
+        Review::Deny(flags) => (v1::Verdict::Deny, flags),
         Review::Retract { request, write } => {
             let request = v1::RetractReviewRequest {
                 tenant: String::new(),
@@ -209,10 +209,10 @@ pub(crate) async fn review(client: &Client, output: Output, review: Review) -> a
     };
     let request = v1::ReviewAccessRequestRequest {
         tenant: String::new(),
-        id: said.request.to_string(),
+        id: flags.request.to_string(),
         verdict: verdict.into(),
-        duration: said.duration.map(wire_duration).transpose()?,
-        options: Some(write_options(said.write)),
+        duration: flags.duration.map(wire_duration).transpose()?,
+        options: Some(write_options(flags.write)),
     };
     let answer = client.review_access_request(request).await?;
     print(output, &answer.request.unwrap_or_default());

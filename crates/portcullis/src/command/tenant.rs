@@ -49,22 +49,22 @@ pub(crate) struct Quota {
     /// Tenant id.
     id: TenantId,
     /// Maximum live or scheduled grants.
-    #[arg(long, value_name = "N|none", value_parser = most)]
+    #[arg(long, value_name = "N|none", value_parser = parse_limit)]
     grants: Option<Limit>,
     /// Maximum relationships.
-    #[arg(long, value_name = "N|none", value_parser = most)]
+    #[arg(long, value_name = "N|none", value_parser = parse_limit)]
     relationships: Option<Limit>,
     /// Maximum uncompressed size of roles, live grants, relationships and the schema, in MiB.
-    #[arg(long, value_name = "N|none", value_parser = most)]
+    #[arg(long, value_name = "N|none", value_parser = parse_limit)]
     storage_mib: Option<Limit>,
     /// Maximum writes per second, per node.
-    #[arg(long, value_name = "N|none", value_parser = most)]
+    #[arg(long, value_name = "N|none", value_parser = parse_limit)]
     writes_per_s: Option<Limit>,
     /// Maximum checks per second, per node.
-    #[arg(long, value_name = "N|none", value_parser = most)]
+    #[arg(long, value_name = "N|none", value_parser = parse_limit)]
     checks_per_s: Option<Limit>,
     /// Maximum watchers per node.
-    #[arg(long, value_name = "N|none", value_parser = most)]
+    #[arg(long, value_name = "N|none", value_parser = parse_limit)]
     watchers: Option<Limit>,
     #[command(flatten)]
     write: Write,
@@ -121,7 +121,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 impl Quota {
     fn request(self) -> v1::ConfigureTenantRequest {
         let (mut quotas, mut lifted) = (v1::Quotas::default(), Vec::new());
-        let storage = self.storage_mib.map(|most| match most {
+        let storage = self.storage_mib.map(|max| match max {
             Limit::None => Limit::None,
             Limit::Of(mib) => Limit::Of(mib.saturating_mul(MIB)),
         });
@@ -136,7 +136,7 @@ impl Quota {
             match given {
                 None => {}
                 Some(Limit::None) => lifted.push(name.to_string()),
-                Some(Limit::Of(most)) => *set = Some(most),
+                Some(Limit::Of(max)) => *set = Some(max),
             }
         }
         let (id, options) = (self.id.to_string(), Some(write_options(self.write)));
@@ -145,9 +145,9 @@ impl Quota {
 }
 
 /// Parses a limit.
-fn most(text: &str) -> Result<Limit, String> {
+fn parse_limit(text: &str) -> Result<Limit, String> {
     match text.parse() {
-        Ok(most) => Ok(Limit::Of(most)),
+        Ok(max) => Ok(Limit::Of(max)),
         Err(_) if text == "none" => Ok(Limit::None),
         Err(_) => Err(format!("`{text}` is not a limit: use a number or `none`")),
     }
@@ -167,9 +167,9 @@ fn describe(tenant: &v1::Tenant) -> String {
 /// Formats a tenant's usage against its quotas.
 fn measures(tenant: &v1::Tenant) -> array::IntoIter<(&'static str, String), 6> {
     let (quotas, usage) = (tenant.quotas.unwrap_or_default(), tenant.usage.unwrap_or_default());
-    let of = |taken: u64, most: Option<u64>| most.map_or(taken.to_string(), |most| format!("{taken} of {most}"));
-    let at = |count: u64, most: Option<u64>| most.map_or(count.to_string(), |most| format!("{count}, {most}/s"));
-    let storage = quotas.storage_bytes.map(|most| format!(" of {}", mib(most))).unwrap_or_default();
+    let of = |taken: u64, max: Option<u64>| max.map_or(taken.to_string(), |max| format!("{taken} of {max}"));
+    let at = |count: u64, max: Option<u64>| max.map_or(count.to_string(), |max| format!("{count}, {max}/s"));
+    let storage = quotas.storage_bytes.map(|max| format!(" of {}", mib(max))).unwrap_or_default();
     [
         ("grants", of(usage.grants, quotas.grants)),
         ("relationships", of(usage.relationships, quotas.relationships)),
@@ -192,8 +192,11 @@ mod tests {
 
     #[test]
     fn a_limit_is_a_number_or_none() {
-        assert_eq!([most("100"), most("0"), most("none")], [Ok(Limit::Of(100)), Ok(Limit::Of(0)), Ok(Limit::None)]);
-        assert_eq!(most("-1"), Err("`-1` is not a limit: use a number or `none`".to_owned()));
+        assert_eq!(
+            [parse_limit("100"), parse_limit("0"), parse_limit("none")],
+            [Ok(Limit::Of(100)), Ok(Limit::Of(0)), Ok(Limit::None)]
+        );
+        assert_eq!(parse_limit("-1"), Err("`-1` is not a limit: use a number or `none`".to_owned()));
     }
 
     #[test]

@@ -21,7 +21,7 @@ pub(crate) async fn run(client: &Client, output: Output, watch: Watch) -> anyhow
         ChangeKind::RiskScore => v1::ChangeKind::RiskScore,
     };
     let since = watch.since.as_deref().map(token).transpose().context("since")?;
-    let mut told = client.watch(v1::WatchRequest {
+    let mut stream = client.watch(v1::WatchRequest {
         tenant: String::new(),
         since: since.map(|token| token.to_string()).unwrap_or_default(),
         kinds: watch.kinds.iter().map(|given| kind(given).into()).collect(),
@@ -30,8 +30,8 @@ pub(crate) async fn run(client: &Client, output: Output, watch: Watch) -> anyhow
         checkpoint_every: None,
     });
     loop {
-        let next = told.message().await;
-        let event = next.with_context(|| match told.token() {
+        let next = stream.message().await;
+        let event = next.with_context(|| match stream.token() {
             "" => "the watch did not start".to_owned(),
             token => format!("the watch ended; resume with `--since {token}`"),
         })?;

@@ -131,7 +131,7 @@ impl Watching {
     /// accepted the head.
     async fn look(&mut self) -> anyhow::Result<(bool, Option<StopReason>)> {
         let asked = self.nodes.iter().map(|node| node.client.get_tree_head(v1::GetTreeHeadRequest::default()));
-        let (answers, mut shown, mut has_answered) = (join_all(asked).await, Vec::new(), false);
+        let (answers, mut text, mut has_answered) = (join_all(asked).await, Vec::new(), false);
         for (nth, answer) in answers.into_iter().enumerate() {
             let node = self.nodes[nth].address.clone();
             let cry = match answer {
@@ -140,7 +140,7 @@ impl Watching {
                     let checkpoint = answer.head.unwrap_or_default().checkpoint;
                     let opened = self.witness.open(&node, &checkpoint);
                     opened
-                        .map(|head| shown.push((nth, head)))
+                        .map(|head| text.push((nth, head)))
                         .err()
                         .map(|alarm| StopReason::Log(alarm, checkpoint, None))
                 }
@@ -150,8 +150,8 @@ impl Watching {
             }
         }
         // The nodes were polled concurrently, so each head must extend the next smaller one.
-        shown.sort_by_key(|(_, shown)| shown.head.size);
-        for (nth, head) in shown {
+        text.sort_by_key(|(_, text)| text.head.size);
+        for (nth, head) in text {
             let node = head.node.clone();
             let cry = match self.prove(nth, &head).await {
                 Err(error) => self.note(&node, Some(&error.to_string())),
@@ -181,9 +181,9 @@ impl Watching {
 
     /// Requests a consistency proof from the last head. A refusal or a malformed response becomes an empty proof, which
     /// is then verified like any other.
-    async fn prove(&self, nth: usize, shown: &ReportedHead) -> Result<Vec<Hash>, Error> {
-        let Some(from) = self.witness.to_prove(shown) else { return Ok(Vec::new()) };
-        let request = v1::ProveConsistencyRequest { from, to: Some(shown.head.size), consistency: None };
+    async fn prove(&self, nth: usize, head: &ReportedHead) -> Result<Vec<Hash>, Error> {
+        let Some(from) = self.witness.to_prove(head) else { return Ok(Vec::new()) };
+        let request = v1::ProveConsistencyRequest { from, to: Some(head.head.size), consistency: None };
         match self.nodes[nth].client.prove_consistency(request).await {
             Ok(proof) => Ok(path(&proof.path).unwrap_or_default()),
             Err(error) if error.kind() == Kind::Invalid => Ok(Vec::new()),
@@ -236,14 +236,14 @@ impl Watching {
     /// Reports once when a node or target stops responding, and once when it recovers.
     fn note(&mut self, name: &str, problem: Option<&str>) -> Option<StopReason> {
         let problem = problem.map(|problem| format!("{name} does not answer: {problem}"));
-        let said = match self.silence.note(name, problem.is_none(), self.begun.elapsed())? {
+        let text = match self.silence.note(name, problem.is_none(), self.begun.elapsed())? {
             Notice::Lost => problem.unwrap_or_default(),
             Notice::Back => format!("{name} answers again"),
             Notice::TooLong => return Some(StopReason::Silent(problem.unwrap_or_default())),
         };
         match self.output {
-            Output::Json => output::line(json!({"notice": said})),
-            Output::Table | Output::Csv => output::line(said),
+            Output::Json => output::line(json!({"notice": text})),
+            Output::Table | Output::Csv => output::line(text),
         }
         None
     }

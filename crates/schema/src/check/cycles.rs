@@ -9,7 +9,7 @@ pub(super) struct Walk {
 }
 
 /// Searches from every node. Uses an explicit stack, because the graph may be deep.
-pub(super) fn walk<I: Iterator<Item = usize>>(nodes: usize, next: impl Fn(usize) -> I, circles_max: usize) -> Walk {
+pub(super) fn walk<I: Iterator<Item = usize>>(nodes: usize, next: impl Fn(usize) -> I, cycles_max: usize) -> Walk {
     /// `seen` holds the depth of a node on the current path, or `DONE` once all its successors were visited.
     const DONE: usize = usize::MAX;
     let mut seen: Vec<Option<usize>> = vec![None; nodes];
@@ -34,7 +34,7 @@ pub(super) fn walk<I: Iterator<Item = usize>>(nodes: usize, next: impl Fn(usize)
                 }
                 Some((_, Some(DONE))) => {}
                 Some((_, Some(depth))) => {
-                    if walk.circles.len() < circles_max {
+                    if walk.circles.len() < cycles_max {
                         walk.circles.push(way[depth..].iter().map(|(node, _)| *node).collect());
                     }
                 }
@@ -45,13 +45,13 @@ pub(super) fn walk<I: Iterator<Item = usize>>(nodes: usize, next: impl Fn(usize)
 }
 
 /// Returns the names in a cycle, with the first repeated at the end. A long cycle is abbreviated.
-pub(super) fn named(circle: &[usize], name: impl Fn(usize) -> String) -> Vec<String> {
+pub(super) fn named(cycle: &[usize], name: impl Fn(usize) -> String) -> Vec<String> {
     const SHOWN_MAX: usize = 10;
-    let mut names: Vec<String> = circle.iter().take(SHOWN_MAX).map(|node| name(*node)).collect();
-    if circle.len() > SHOWN_MAX {
-        names.push(format!("… ({} more)", circle.len() - SHOWN_MAX));
+    let mut names: Vec<String> = cycle.iter().take(SHOWN_MAX).map(|node| name(*node)).collect();
+    if cycle.len() > SHOWN_MAX {
+        names.push(format!("… ({} more)", cycle.len() - SHOWN_MAX));
     }
-    names.extend(circle.first().map(|node| name(*node)));
+    names.extend(cycle.first().map(|node| name(*node)));
     names
 }
 

@@ -64,9 +64,9 @@ impl Expansion {
             spread.filter_map(|(name, _)| names.get(name).copied())
         };
         let walk = cycles::walk(partials.len(), spreads, limit::PROBLEMS_MAX);
-        for circle in &walk.circles {
-            let cycle = cycles::named(circle, |partial| partials[partial].name.to_string());
-            found.add(partials[circle[0]].place, ProblemKind::CyclicPartial { cycle });
+        for cycle_nodes in &walk.circles {
+            let cycle = cycles::named(cycle_nodes, |partial| partials[partial].name.to_string());
+            found.add(partials[cycle_nodes[0]].place, ProblemKind::CyclicPartial { cycle });
         }
         let members = vec![Vec::new(); partials.len()];
         let mut expansion = Self { names, members, left: limit::MENTIONS_MAX };
@@ -99,8 +99,8 @@ impl Expansion {
                     continue;
                 }
                 let Some(left) = self.left.checked_sub(mentions) else {
-                    let (what, most) = ("names after partials are expanded", limit::MENTIONS_MAX);
-                    found.add(place.unwrap_or(own_place), ProblemKind::TooLarge { what, most });
+                    let (what, max) = ("names after partials are expanded", limit::MENTIONS_MAX);
+                    found.add(place.unwrap_or(own_place), ProblemKind::TooLarge { what, max });
                     return None;
                 };
                 self.left = left;

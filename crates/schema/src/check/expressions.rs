@@ -90,11 +90,11 @@ fn no_wildcard(
 pub(super) fn check_cycles(world: &SymbolTable<'_>, found: &mut Diagnostics) {
     let nodes = &world.graph.nodes;
     let computed = |id: usize| nodes[id].edges.iter().filter(|edge| edge.way == EdgeKind::Computed).map(|edge| edge.to);
-    for circle in cycles::walk(nodes.len(), computed, limit::PROBLEMS_MAX).circles {
-        let first = &nodes[circle[0]];
+    for cycle_nodes in cycles::walk(nodes.len(), computed, limit::PROBLEMS_MAX).circles {
+        let first = &nodes[cycle_nodes[0]];
         let member = world.definitions.get(&first.object_type).and_then(|found| found.member(first.name.as_str()));
         let place = member.map_or_else(Location::default, Member::place);
-        let cycle = cycles::named(&circle, |id| nodes[id].name.to_string());
+        let cycle = cycles::named(&cycle_nodes, |id| nodes[id].name.to_string());
         found.add(place, ProblemKind::CyclicPermission { cycle });
     }
 }

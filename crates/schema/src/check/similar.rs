@@ -5,11 +5,11 @@ const CANDIDATES_MAX: usize = 1_000;
 
 /// Returns the candidate with the smallest edit distance, if it is close enough.
 pub(super) fn to<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<String> {
-    let most = (name.len() / 3).min(2);
+    let max = (name.len() / 3).min(2);
     let candidates = candidates.take(CANDIDATES_MAX);
-    let near = candidates.filter(|candidate| candidate.len().abs_diff(name.len()) <= most);
+    let near = candidates.filter(|candidate| candidate.len().abs_diff(name.len()) <= max);
     let (changes, best) = near.map(|candidate| (changes(name, candidate), candidate)).min()?;
-    (changes <= most).then(|| best.to_owned())
+    (changes <= max).then(|| best.to_owned())
 }
 
 /// Returns the edit distance in bytes. Old cluster versions replicate suggestions, so the measure must not change.

@@ -22,7 +22,7 @@ pub(super) fn check(world: &SymbolTable<'_>, found: &mut Diagnostics) {
             let walked = reached.walked.iter().chain([&id]).map(|id| &world.graph.nodes[*id]);
             let steps = walked.clone().map(|node| 1 + node.edges.len() + node.subjects.len()).sum();
             let Some(rest) = left.checked_sub(steps) else {
-                found.add(permission.place, ProblemKind::TypesTooLarge { most: limit::TYPE_STEPS_MAX });
+                found.add(permission.place, ProblemKind::TypesTooLarge { max: limit::TYPE_STEPS_MAX });
                 return;
             };
             left = rest;

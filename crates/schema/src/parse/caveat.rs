@@ -27,7 +27,7 @@ impl Parser<'_, '_> {
             self.skip_to_brace();
             Vec::new()
         };
-        let are_sound = self.found.count() == problems_before;
+        let are_valid = self.found.count() == problems_before;
         let (expression, expression_place) = self.body(&text)?;
         self.block_begins(&mut doc);
         if expression.is_empty() {
@@ -36,7 +36,7 @@ impl Parser<'_, '_> {
         if let Some(name) = name {
             // Skip compilation if a parameter failed to parse, because references to it would be reported as further
             // errors.
-            let program = if are_sound { self.compiled(&parameters, &expression, expression_place) } else { None };
+            let program = if are_valid { self.compiled(&parameters, &expression, expression_place) } else { None };
             let caveat = Caveat { name, doc, parameters, expression, place, expression_place, program };
             self.file.items.push(Item::Caveat(caveat));
         }
@@ -99,7 +99,7 @@ impl Parser<'_, '_> {
             self.advance();
             let valid = is_parameter(&name);
             if !valid {
-                let kind = ProblemKind::BadParameterName { name: name.clone(), most: limit::PARAMETER_BYTES_MAX };
+                let kind = ProblemKind::BadParameterName { name: name.clone(), max: limit::PARAMETER_BYTES_MAX };
                 self.found.add(place, kind);
             }
             let parameter_type = self.parameter_type(1)?;
@@ -116,7 +116,7 @@ impl Parser<'_, '_> {
     fn parameter_type(&mut self, level: usize) -> Parsed<ParameterType> {
         let place = self.current.place;
         if level > limit::PARAMETER_NESTING_MAX {
-            self.found.add(place, ProblemKind::ParameterTooDeep { most: limit::PARAMETER_NESTING_MAX });
+            self.found.add(place, ProblemKind::ParameterTooDeep { max: limit::PARAMETER_NESTING_MAX });
             return Err(NeedsRecovery);
         }
         let Some(word) = self.word() else { return Err(self.unexpected("the type of the parameter")) };

@@ -114,7 +114,7 @@ impl Parser<'_, '_> {
     }
 
     fn too_deep(&mut self, place: Location) -> NeedsRecovery {
-        self.found.add(place, ProblemKind::NestedTooDeep { most: limit::NESTING_MAX });
+        self.found.add(place, ProblemKind::NestedTooDeep { max: limit::NESTING_MAX });
         NeedsRecovery
     }
 
@@ -170,7 +170,7 @@ impl Parser<'_, '_> {
                 break;
             };
             if steps.len() == limit::ARROWS_MAX {
-                self.found.add(start.to(self.end), ProblemKind::TooManyArrows { most: limit::ARROWS_MAX });
+                self.found.add(start.to(self.end), ProblemKind::TooManyArrows { max: limit::ARROWS_MAX });
                 return Err(NeedsRecovery);
             }
             steps.push(Step { relation: std::mem::replace(&mut target, next), mode });

@@ -78,8 +78,8 @@ fn long_chains_do_not_overflow_the_stack() {
     assert!(compiled(format!("{chain}}}")).is_ok());
     assert_eq!(refused(format!("{chain} permission p{} = p1 relation p1: t }}", 0)).len(), 2);
     let round = chain.replace("permission p0 = a", "permission p0 = p19999");
-    let [circle] = refused(format!("{round}}}")).try_into().unwrap();
-    assert!(circle.contains("… (19990 more)"), "{circle}");
+    let [cycle] = refused(format!("{round}}}")).try_into().unwrap();
+    assert!(cycle.contains("… (19990 more)"), "{cycle}");
     assert!(compiled(format!("{usersets}}}")).is_ok());
     let far = refused(format!("{usersets}}} definition v {{ relation x: t#r19999 }}"));
     assert!(far[0].starts_with("`t#r19999` allows `u:*` through `t#r0`"), "{far:?}");
@@ -126,7 +126,7 @@ fn multiplicative_growth_is_limited() {
 
 #[test]
 fn problem_reporting_is_capped() {
-    let most = limit::TEXT_BYTES_MAX;
+    let max = limit::TEXT_BYTES_MAX;
     for part in [
         "(",
         "{",
@@ -155,7 +155,7 @@ fn problem_reporting_is_capped() {
         "caveat c(a list<list<",
         "definition d { relation r: x } ",
     ] {
-        let text = part.repeat(most / part.len());
+        let text = part.repeat(max / part.len());
         let problems = refused(text);
         assert!(problems.len() <= limit::PROBLEMS_MAX, "{part}");
     }

@@ -7,7 +7,7 @@ use proptest::sample::select;
 use super::generators::{laid_out, separators, tokens};
 use crate::{Problems, Reference, Schema, compile, diff, lint, print};
 
-fn sound(text: &str) -> Schema {
+fn assert_valid(text: &str) -> Schema {
     compile(text).unwrap_or_else(|problems| panic!("{problems}\n{text}"))
 }
 
@@ -26,14 +26,14 @@ fn shown(text: &str, problems: &Problems) {
 proptest! {
     #[test]
     fn printed_schemas_round_trip(tokens in tokens(), between in separators()) {
-        let schema = sound(&laid_out(&tokens, &between));
+        let schema = assert_valid(&laid_out(&tokens, &between));
         let printed = print(&schema);
-        let again = sound(&printed);
+        let again = assert_valid(&printed);
         prop_assert_eq!(&schema, &again);
         prop_assert_eq!(print(&again), printed);
         prop_assert_eq!(diff(&schema, &again), vec![]);
         // Layout and comments do not change the meaning.
-        let plain = sound(&laid_out(&tokens, &[" "]));
+        let plain = assert_valid(&laid_out(&tokens, &[" "]));
         prop_assert!(diff(&schema, &plain).iter().all(|change| !change.takes_access && !change.orphans));
         prop_assert_eq!(lint(&schema).len(), lint(&plain).len());
     }
@@ -42,12 +42,12 @@ proptest! {
     fn no_comment_is_lost(tokens in tokens(), between in separators()) {
         let comments = |text: &str| ["// why", "/* a", "/** d */"].map(|comment| text.matches(comment).count());
         let text = laid_out(&tokens, &between);
-        prop_assert_eq!(comments(&print(&sound(&text))), comments(&text));
+        prop_assert_eq!(comments(&print(&assert_valid(&text))), comments(&text));
     }
 
     #[test]
     fn dependents_are_the_inverse_of_dependencies(tokens in tokens()) {
-        let schema = sound(&laid_out(&tokens, &[" "]));
+        let schema = assert_valid(&laid_out(&tokens, &[" "]));
         let members: Vec<Reference> = schema
             .definitions()
             .flat_map(|definition| definition.members().map(|member| Reference {
@@ -141,7 +141,7 @@ const INSERTED: [&str; 44] = [
 
 fn either_way(text: &str) {
     match compile(text) {
-        Ok(schema) => assert_eq!(sound(&print(&schema)), schema, "{text}"),
+        Ok(schema) => assert_eq!(assert_valid(&print(&schema)), schema, "{text}"),
         Err(problems) => shown(text, &problems),
     }
 }

@@ -6,7 +6,7 @@ use portcullis_model::{GrantState, Object, Subject, Verified};
 use portcullis_signals::{Activity, ActivityKind};
 
 /// Returns the activity events of a change. Changes that the cluster makes itself have none.
-pub(super) fn deeds(change: &Change, expansion: Option<Object>) -> Vec<Activity> {
+pub(super) fn activities(change: &Change, expansion: Option<Object>) -> Vec<Activity> {
     if change.actor.verified == Verified::Internal {
         return Vec::new();
     }
@@ -18,9 +18,9 @@ pub(super) fn deeds(change: &Change, expansion: Option<Object>) -> Vec<Activity>
     if whats.is_empty() {
         whats.push(ActivityKind::Other);
     }
-    let deed =
+    let activity =
         |what| Activity { at: change.at, tenant: change.tenant.clone(), by: change.actor.person().clone(), what };
-    whats.into_iter().map(deed).collect()
+    whats.into_iter().map(activity).collect()
 }
 
 fn is_revocation(effect: &Effect) -> bool {
@@ -61,7 +61,7 @@ mod tests {
 
         fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
             let applied = self.0.apply(revision, envelope)?;
-            for Activity { by, what, .. } in deeds(&applied.change, None) {
+            for Activity { by, what, .. } in activities(&applied.change, None) {
                 let what = match what {
                     ActivityKind::Revoked(grants) => format!("revoked {grants}"),
                     ActivityKind::Elevated { grant, whose, is_emergency, .. } => {

@@ -11,7 +11,7 @@ use portcullis_signals::{Denial, Detector, Raised};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Shared;
-use super::activity::deeds;
+use super::activity::activities;
 use crate::meter;
 
 /// Interval between scans.
@@ -74,8 +74,8 @@ impl Scanner {
                 if now < change.at.plus_ms(AGE_MS_MAX) && change.effects.iter().any(is_weakening) {
                     meter::alert_raised(AlertRule::ApprovalWeakened);
                 }
-                for deed in deeds(change, expansion) {
-                    let raised = self.detector.done(&deed);
+                for activity in activities(change, expansion) {
+                    let raised = self.detector.done(&activity);
                     self.waiting.extend(raised.into_iter().filter(|_| now < change.at.plus_ms(AGE_MS_MAX)));
                 }
             }

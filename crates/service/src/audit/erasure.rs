@@ -33,7 +33,7 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
     };
     if let Some(command) = command {
         answer.records = command.rows.len() as u64;
-        let draft = WriteRequest {
+        let write_request = WriteRequest {
             tenant: TenantId::system(),
             actor: call.admission.actor.clone(),
             // The reason is stored with an audit leaf that names the subject, so on an earlier step it would have to be
@@ -44,7 +44,7 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
             ack: Ack::Everywhere,
             action: Action::EraseSubject(command),
         };
-        let written = call.execute(draft).await.map_err(|problem| call.hinted(error::write(&problem)))?;
+        let written = call.execute(write_request).await.map_err(|problem| call.hinted(error::write(&problem)))?;
         answer.position = Some(position(&call.node, &written));
     }
     Ok(answer)
@@ -52,7 +52,7 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
 
 /// Lifts the subject's deactivation. The record of this write names the subject, and a later scan erases it.
 async fn reactivate(call: &Call<v1::EraseSubjectRequest>, tenant: TenantId, subject: Object) -> Result<(), Error> {
-    let request = call.draft(tenant, None, Action::ReactivateSubject(ReactivateSubject { subject })).await?;
+    let request = call.write_request(tenant, None, Action::ReactivateSubject(ReactivateSubject { subject })).await?;
     match call.execute(request).await {
         Ok(_)
         | Err(WriteError::Refused { refusal: Refusal::DeactivationMissing(_) | Refusal::TenantMissing(_), .. }) => {

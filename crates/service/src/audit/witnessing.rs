@@ -84,9 +84,9 @@ fn keys(given: &[String]) -> Result<Vec<PublicKey>, FieldError> {
     let keys: Vec<PublicKey> = given.iter().map(parse).collect::<Result<_, _>>()?;
     let name = keys[0].name();
     if name.len() > limit::LOG_NAME_BYTES_MAX || name.chars().any(char::is_control) {
-        let most = limit::LOG_NAME_BYTES_MAX;
+        let max = limit::LOG_NAME_BYTES_MAX;
         return Err(refused(format!(
-            "`{}` is not a valid log name: use at most {most} bytes and no control characters",
+            "`{}` is not a valid log name: use at most {max} bytes and no control characters",
             name.escape_debug()
         )));
     }

@@ -58,7 +58,7 @@ impl AuthCache {
 
     /// Caches a successful authorization.
     pub(crate) fn remember(&self, presented: Presented, needed: RequiredPermissions, admission: &Admission) {
-        *self.last() = admission.remembered().map(|found| Last { presented, needed, found });
+        *self.last() = admission.cached().map(|found| Last { presented, needed, found });
     }
 
     /// Returns the cached default tenant of an API key.

@@ -20,7 +20,7 @@ impl Call<()> {
     /// Prevents privilege escalation: the caller must hold everything that it grants. Returns the precondition under
     /// which it still does.
     pub(crate) async fn check_escalation(&self) -> Result<Option<Precondition>, WriteError> {
-        let Some(gift @ RequestedGrant { tenant, role, scope, end }) = &self.gives else { return Ok(None) };
+        let Some(requested @ RequestedGrant { tenant, role, scope, end }) = &self.gives else { return Ok(None) };
         let who = self.admission.actor.person();
         let over = self.admission.tenant().unwrap_or(tenant);
         let failed = |problem: DecideError| WriteError::Failed(problem.to_string());
@@ -31,14 +31,14 @@ impl Call<()> {
             }
             Subject::Userset { .. } | Subject::Wildcard(_) => false,
         };
-        match self.holding(gift, Some(*end)).await.map_err(failed)? {
+        match self.holding(requested, Some(*end)).await.map_err(failed)? {
             Holding::All(held) if keeps_right => return Ok(held),
             Holding::All(_) | Holding::Less => {}
             Holding::NoRole(revision) => {
                 return Err(WriteError::Refused { revision, refusal: Refusal::RoleMissing(role.clone()) });
             }
         }
-        Err(WriteError::RightLost(match self.holding(gift, None).await.map_err(failed)? {
+        Err(WriteError::RightLost(match self.holding(requested, None).await.map_err(failed)? {
             Holding::All(_) => format!(
                 "a grant of role `{role}` on `{scope}` would outlast the access that lets `{who}` grant it: \
                  set an earlier end, or grant `{who}` the `escalate` permission on `tenant:{over}` in tenant \
@@ -53,8 +53,8 @@ impl Call<()> {
     }
 
     /// Returns whether the caller holds what it grants, now and up to `until` if that is given.
-    async fn holding(&self, gift: &RequestedGrant, until: Option<Timestamp>) -> Result<Holding, DecideError> {
-        let (RequestedGrant { tenant, role, scope, .. }, who) = (gift, self.admission.actor.person());
+    async fn holding(&self, requested: &RequestedGrant, until: Option<Timestamp>) -> Result<Holding, DecideError> {
+        let (RequestedGrant { tenant, role, scope, .. }, who) = (requested, self.admission.actor.person());
         let holds = async |scope| self.node.holds_role(who, tenant, (role, scope), until, self.deadline).await;
         let is_of_system = *tenant == TenantId::system();
         let holding = match holds(scope).await? {

@@ -44,8 +44,8 @@ impl<T> Call<T> {
     pub(crate) async fn hide_existence(&self, tenant: &TenantId, error: Error) -> Error {
         let (code, reason) = (error.details().code, error.details().reason.clone().unwrap_or_default());
         let (locked, unnamed) = LOCKED;
-        let is_told = reason != locked && !REVEALING_REASONS.contains(&reason.as_str());
-        if !self.admission.is_proven() || is_told {
+        let is_revealed = reason != locked && !REVEALING_REASONS.contains(&reason.as_str());
+        if !self.admission.is_proven() || is_revealed {
             return error;
         }
         match self.has(&[Right::Read], tenant).await {

@@ -7,7 +7,7 @@ use portcullis_identity::jwt::{JwksRefresher, Trusted};
 use portcullis_model::Timestamp;
 use portcullis_node::Alarm;
 
-use super::{Authentication, told};
+use super::{Authentication, describe};
 
 /// How often to check whether an issuer's keys are due for a refresh.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,7 +28,9 @@ pub(super) fn start(authentication: &Arc<Authentication>) {
 fn run(owner: &Weak<Authentication>, trusted: &Trusted) {
     let (issuer, started) = (&*trusted.issuer.issuer, Instant::now());
     let mut refresher = JwksRefresher::new(trusted.clone())
-        .inspect_err(|problem| tracing::error!(issuer, why = told(problem), "tokens from this issuer will be rejected"))
+        .inspect_err(|problem| {
+            tracing::error!(issuer, why = describe(problem), "tokens from this issuer will be rejected")
+        })
         .ok();
     loop {
         let elapsed = started.elapsed();
@@ -55,9 +57,9 @@ fn refresh(refresher: &mut JwksRefresher, elapsed: Duration) {
             refresher.defects().iter().for_each(|why| tracing::warn!(%issuer, %why, "skipping an unusable issuer key"));
         }
         Err(problem) if refresher.is_stale(elapsed) => {
-            tracing::error!(%issuer, why = told(&problem), "JWKS_STALE: failed to fetch issuer keys");
+            tracing::error!(%issuer, why = describe(&problem), "JWKS_STALE: failed to fetch issuer keys");
         }
-        Err(problem) => tracing::warn!(%issuer, why = told(&problem), "failed to fetch issuer keys"),
+        Err(problem) => tracing::warn!(%issuer, why = describe(&problem), "failed to fetch issuer keys"),
     }
 }
 

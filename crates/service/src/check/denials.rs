@@ -22,7 +22,7 @@ pub type Denied = (TenantId, Subject, Object);
 /// The denials queued since the last scan.
 pub struct Denials {
     /// Maximum number of denials queued per subject between two scans.
-    most: u64,
+    max: u64,
     hasher: RandomState,
     /// Per slot: the scan after which it was last used, and the number of denials queued since.
     places: Box<[AtomicU64]>,
@@ -32,12 +32,12 @@ pub struct Denials {
 }
 
 impl Denials {
-    /// Creates a queue that holds at most `most` denials per subject.
-    pub fn new(most: u64) -> Self {
+    /// Creates a queue that holds at most `max` denials per subject.
+    pub fn new(max: u64) -> Self {
         let (queue, waiting) = sync_channel(QUEUE_MAX);
         let places = (0..PLACES).map(|_| AtomicU64::new(0)).collect();
         let (hasher, look) = (RandomState::default(), AtomicU32::new(0));
-        Self { most, hasher, places, look, queue, waiting: Mutex::new(waiting) }
+        Self { max, hasher, places, look, queue, waiting: Mutex::new(waiting) }
     }
 
     pub(super) fn note(&self, tenant: &TenantId, subject: &Subject, resource: &Object) {
@@ -55,7 +55,7 @@ impl Denials {
             &self.places[usize::try_from(place).expect("INVARIANT: the index is less than the number of slots")];
         let (now, before) = (u64::from(self.look.load(Ordering::Relaxed)) << 32, place.load(Ordering::Relaxed));
         let count = before.saturating_sub(now);
-        if count >= self.most {
+        if count >= self.max {
             return false;
         }
         place.store(now + count + 1, Ordering::Relaxed);

@@ -18,10 +18,10 @@ pub(crate) async fn rotate(
     let (Some(credentials), Some(before)) = (credentials, trust.authorities.last()) else {
         return Err(error::tls_required("there is no certificate authority"));
     };
-    let papers = credentials.papers();
+    let node_credentials = credentials.node_credentials();
     let made = authority::found(
-        papers.name.cluster,
-        &papers.cluster_key,
+        node_credentials.name.cluster,
+        &node_credentials.cluster_key,
         Some(before),
         crate::cluster::time::confirmed(&call.node)?,
     );

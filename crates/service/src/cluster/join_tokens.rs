@@ -36,13 +36,13 @@ pub(crate) async fn admit(
 ) -> Result<v1::JoinResponse, Error> {
     let trust = trust(call).await?;
     let signer = trust.authorities.last().ok_or_else(|| Error::internal("the cluster has no certificate authority"))?;
-    let papers = credentials.papers();
-    let name = NodeName { cluster: papers.name.cluster, node: NodeId(call.message.id) };
+    let node_credentials = credentials.node_credentials();
+    let name = NodeName { cluster: node_credentials.name.cluster, node: NodeId(call.message.id) };
     let hosts = hosts([call.message.peer.as_str(), &call.message.client]);
     let request = &call.message.certificate_request;
     let certificate = authority::issue(
         signer,
-        &papers.cluster_key,
+        &node_credentials.cluster_key,
         name,
         &hosts,
         request,
@@ -51,7 +51,7 @@ pub(crate) async fn admit(
     Ok(v1::JoinResponse {
         certificate: certificate.map_err(|problem| error::invalid("certificate_request", &problem.to_string()))?,
         authorities: trust.authorities.iter().map(authorities::wire).collect(),
-        cluster_key: papers.cluster_key.reveal().to_vec(),
+        cluster_key: node_credentials.cluster_key.reveal().to_vec(),
         ..answer
     })
 }

@@ -12,8 +12,8 @@ use crate::{Error, error};
 
 /// Returns the confirmed time, or an error if no majority of voters confirms it.
 pub(crate) fn confirmed(node: &Node) -> Result<SystemTime, Error> {
-    let doubt_ms = || i64::try_from(node.wall().error_ms).unwrap_or(i64::MAX);
-    node.confirmed_time().ok_or_else(|| error::write(&WriteError::ClockDeviates(doubt_ms())))
+    let uncertainty_ms = || i64::try_from(node.wall().error_ms).unwrap_or(i64::MAX);
+    node.confirmed_time().ok_or_else(|| error::write(&WriteError::ClockDeviates(uncertainty_ms())))
 }
 
 pub(crate) async fn reset(call: Call<v1::ResetTimeRequest>) -> Result<v1::ResetTimeResponse, Error> {

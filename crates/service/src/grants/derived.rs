@@ -57,12 +57,12 @@ impl Derived {
     }
 
     /// Adds the fields to the wire form of `grant`.
-    pub(crate) fn add_to(&self, grant: &Grant, mut shown: v1::Grant) -> v1::Grant {
+    pub(crate) fn add_to(&self, grant: &Grant, mut message: v1::Grant) -> v1::Grant {
         if self.suspended.contains(&grant.id) {
-            shown.set_state(v1::grant::State::Suspended);
+            message.set_state(v1::grant::State::Suspended);
         }
-        shown.confirmations = self.confirming.iter().filter_map(|webhook| confirmation(webhook, grant)).collect();
-        shown
+        message.confirmations = self.confirming.iter().filter_map(|webhook| confirmation(webhook, grant)).collect();
+        message
     }
 }
 

@@ -33,13 +33,13 @@ pub(crate) async fn past_subjects(
     let lookback = begun.map_err(|problem| call.hinted(error::lookback(&problem)))?;
     // History is immutable, so results need no revalidation before they are sent.
     let next = async |(node, mut lookback, unknown): (Handle, Lookback, Option<Error>)| {
-        let found = node.spells(&mut lookback).await.map_err(|problem| error::lookback(&problem))?;
+        let found = node.intervals(&mut lookback).await.map_err(|problem| error::lookback(&problem))?;
         // Grants and earlier schemas may use a type that the schema lacks, so only an empty result is suspect.
         if let Some(unknown) = unknown.filter(|_| found.is_none()) {
             return Err(unknown);
         }
-        let subject = |spell| past_subject(node.group_id(), spell);
-        let parts = found.map(|spells| size::split(spells.into_iter().map(subject).collect()));
+        let subject = |interval| past_subject(node.group_id(), interval);
+        let parts = found.map(|intervals| size::split(intervals.into_iter().map(subject).collect()));
         Ok::<_, Error>(parts.map(|parts| (parts, (node, lookback, None))))
     };
     let response = |subjects| Ok::<_, Error>(v1::LookupPastSubjectsResponse { subjects });

@@ -97,7 +97,7 @@ impl Import {
         progressed_at: &Mutex<Instant>,
     ) -> Result<Written, WriteError> {
         let key = self.key.map(|key| key_of_write(&key, nth));
-        let draft = WriteRequest {
+        let write_request = WriteRequest {
             tenant: self.tenant,
             actor: call.admission.actor.clone(),
             reason: self.reason,
@@ -114,7 +114,7 @@ impl Import {
         };
         loop {
             call.deadline = deadline();
-            let written = call.reauthorize_and_execute(draft.clone()).await;
+            let written = call.reauthorize_and_execute(write_request.clone()).await;
             let is_transient = matches!(
                 written,
                 Err(WriteError::Crowded(_)

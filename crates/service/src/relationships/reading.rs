@@ -65,14 +65,14 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// Starts a read of at most `most` relationships, in pages of `piece`. Its cursors name `list`.
+    /// Starts a read of at most `max` relationships, in pages of `piece`. Its cursors name `list`.
     pub async fn begin<T>(
         call: &Call<T>,
         list: &'static str,
         tenant: TenantId,
         filter: TupleFilter,
         from: Place,
-        most: usize,
+        max: usize,
         piece: usize,
     ) -> Result<Self, Error> {
         let (token, after) = match from {
@@ -83,7 +83,7 @@ impl Reading {
         let source = call.node.source(Freshness::AtLeast(token), call.deadline).await;
         call.require_tenant(&source.map_err(|problem| call.hinted(error::view(&problem)))?, &tenant).await?;
         let cursors = Cursors { token, list: paging::names_lists(call).then_some(list) };
-        Ok(Self { call: call.with(()), tenant, filter, cursors, after, left: most, piece, is_done: false })
+        Ok(Self { call: call.with(()), tenant, filter, cursors, after, left: max, piece, is_done: false })
     }
 
     /// Streams one message per page. No page is empty.
@@ -110,8 +110,8 @@ impl Reading {
         }
         let source = self.call.node.source(Freshness::Exactly(self.cursors.token), self.call.deadline).await;
         let source = source.map_err(|problem| self.call.hinted(error::view(&problem)))?;
-        let most = self.left.min(self.piece);
-        let read = self.call.node.relationships(&source, &self.tenant, &self.filter, self.after.as_deref(), most);
+        let max = self.left.min(self.piece);
+        let read = self.call.node.relationships(&source, &self.tenant, &self.filter, self.after.as_deref(), max);
         let mut found = read.map_err(|problem| error::view(&problem))?.found;
         fit_message(&mut found.items, &mut found.next);
         self.is_done = found.next.is_none();

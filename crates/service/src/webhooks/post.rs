@@ -96,7 +96,7 @@ impl EventSender {
     }
 
     /// Delivers one event of a change to a webhook.
-    pub async fn tell(
+    pub async fn deliver(
         &self,
         (tenant, webhook): (&TenantId, &Webhook),
         secret: &Secret,

@@ -9,8 +9,8 @@ pub(crate) struct BreakGlass;
 
 impl BreakGlass {
     #[expect(clippy::unused_self, reason = "every rule has this method")]
-    pub(crate) fn see(&self, deed: &Activity) -> Option<Alert> {
-        match &deed.what {
+    pub(crate) fn see(&self, activity: &Activity) -> Option<Alert> {
+        match &activity.what {
             ActivityKind::Elevated { grant: id, whose, is_emergency: true, .. } => {
                 Some(once(AlertRule::BreakGlass, whose, Some(&grant(id))))
             }
@@ -25,7 +25,7 @@ impl BreakGlass {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rule::seen::deed;
+    use crate::rule::seen::activity;
 
     #[test]
     fn only_emergency_access_raises_an_alert() {
@@ -33,7 +33,7 @@ mod tests {
             let (grant, whose) = ("g-1".parse().unwrap(), "user:olga".parse().unwrap());
             let from = "2026-12-01T09:00:00Z".parse().unwrap();
             let what = ActivityKind::Elevated { grant, whose, from, is_emergency };
-            let alert = BreakGlass.see(&deed("2026-12-01T09:00:00Z", "service:portal", what));
+            let alert = BreakGlass.see(&activity("2026-12-01T09:00:00Z", "service:portal", what));
             assert_eq!(alert.and_then(|alert| alert.with), expected);
         }
     }

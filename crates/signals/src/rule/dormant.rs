@@ -14,17 +14,17 @@ const SUBJECTS_MAX: usize = 100_000;
 #[derive(Debug)]
 pub(crate) struct Dormant {
     after_ms: u64,
-    last_deeds: LruMap<Subject, Option<Timestamp>>,
+    last_activity: LruMap<Subject, Option<Timestamp>>,
 }
 
 impl Dormant {
     pub(crate) fn new(after: Duration) -> Self {
-        Self { after_ms: after.as_secs() * 1_000, last_deeds: LruMap::new(SUBJECTS_MAX) }
+        Self { after_ms: after.as_secs() * 1_000, last_activity: LruMap::new(SUBJECTS_MAX) }
     }
 
-    pub(crate) fn see(&mut self, deed: &Activity) -> Option<Alert> {
-        let before = self.last_deeds.of(deed.by.clone()).replace(deed.at)?;
-        (deed.at >= before.plus_ms(self.after_ms)).then(|| once(AlertRule::Dormant, &deed.by, None))
+    pub(crate) fn see(&mut self, activity: &Activity) -> Option<Alert> {
+        let before = self.last_activity.of(activity.by.clone()).replace(activity.at)?;
+        (activity.at >= before.plus_ms(self.after_ms)).then(|| once(AlertRule::Dormant, &activity.by, None))
     }
 }
 
@@ -32,7 +32,7 @@ impl Dormant {
 mod tests {
     use super::*;
     use crate::event::ActivityKind;
-    use crate::rule::seen::deed;
+    use crate::rule::seen::activity;
 
     #[test]
     fn a_dormant_subject_raises_one_alert_when_it_returns() {
@@ -44,7 +44,7 @@ mod tests {
             ("2026-06-30T08:59:59Z", "user:bob", true),
             ("2026-06-30T09:00:00Z", "user:bob", false),
         ] {
-            assert_eq!(rule.see(&deed(at, by, ActivityKind::Other)).is_some(), expected, "{by} at {at}");
+            assert_eq!(rule.see(&activity(at, by, ActivityKind::Other)).is_some(), expected, "{by} at {at}");
         }
     }
 }

@@ -8,8 +8,8 @@ use crate::event::{Activity, ActivityKind, grant};
 pub(crate) struct ElevationHours(pub(crate) Schedule);
 
 impl ElevationHours {
-    pub(crate) fn see(&self, deed: &Activity) -> Option<Alert> {
-        let ActivityKind::Elevated { grant: id, whose, from, .. } = &deed.what else { return None };
+    pub(crate) fn see(&self, activity: &Activity) -> Option<Alert> {
+        let ActivityKind::Elevated { grant: id, whose, from, .. } = &activity.what else { return None };
         let is_usual = self.0.open_until(*from).is_some();
         (!is_usual).then(|| once(AlertRule::ElevationHours, whose, Some(&grant(id))))
     }
@@ -18,7 +18,7 @@ impl ElevationHours {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rule::seen::deed;
+    use crate::rule::seen::activity;
 
     #[test]
     fn the_start_time_of_the_access_decides() {
@@ -33,7 +33,7 @@ mod tests {
         ] {
             let (grant, whose) = ("g-1".parse().unwrap(), "user:olga".parse().unwrap());
             let what = ActivityKind::Elevated { grant, whose, from: from.parse().unwrap(), is_emergency: false };
-            let alert = rule.see(&deed("2026-12-18T12:00:00Z", "user:olga", what));
+            let alert = rule.see(&activity("2026-12-18T12:00:00Z", "user:olga", what));
             assert_eq!(alert.is_some(), expected, "{from}");
         }
     }

@@ -19,17 +19,18 @@ impl MassRevocation {
         Self { limit, revoked: LruMap::new(SUBJECTS_MAX) }
     }
 
-    pub(crate) fn see(&mut self, deed: &Activity) -> Option<Alert> {
-        let ActivityKind::Revoked(grants) = deed.what else { return None };
-        let times = self.revoked.of((deed.tenant.clone(), deed.by.clone())).add(self.limit, deed.at, grants)?;
-        Some(often(AlertRule::MassRevocation, &deed.by, times))
+    pub(crate) fn see(&mut self, activity: &Activity) -> Option<Alert> {
+        let ActivityKind::Revoked(grants) = activity.what else { return None };
+        let times =
+            self.revoked.of((activity.tenant.clone(), activity.by.clone())).add(self.limit, activity.at, grants)?;
+        Some(often(AlertRule::MassRevocation, &activity.by, times))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rule::seen::deed;
+    use crate::rule::seen::activity;
 
     #[test]
     fn grants_are_counted_and_not_calls() {
@@ -41,7 +42,7 @@ mod tests {
             ("2026-12-01T09:10:01Z", ActivityKind::Revoked(60), Some(120)),
             ("2026-12-01T09:10:02Z", ActivityKind::Revoked(5_000), Some(5_000)),
         ] {
-            let alert = rule.see(&deed(at, "user:admin", what));
+            let alert = rule.see(&activity(at, "user:admin", what));
             assert_eq!(alert.map(|alert| alert.times), expected, "{at}");
         }
     }

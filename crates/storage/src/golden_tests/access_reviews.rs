@@ -80,7 +80,7 @@ pub(super) fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::Exists(_)) => Refusal::ReviewersInvalid(text),
         Some(Refusal::ReviewersInvalid(_)) => Refusal::DueOutOfRange { due: at, now: at, latest: at },
         Some(Refusal::DueOutOfRange { .. }) => Refusal::NothingToReview,
-        Some(Refusal::NothingToReview) => Refusal::Full { most: 300 },
+        Some(Refusal::NothingToReview) => Refusal::Full { max: 300 },
         Some(Refusal::Full { .. }) => Refusal::Over { review, state: text },
         Some(Refusal::Over { .. }) => Refusal::PastDue { review, due: at },
         Some(Refusal::PastDue { .. }) => Refusal::NotReviewer { who, review },

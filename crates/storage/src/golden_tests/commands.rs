@@ -179,14 +179,14 @@ pub(super) fn after(previous: Option<&Command>) -> Option<Command> {
             Command::ReactivateSubject(ReactivateSubject { subject: "user:a".parse().unwrap() })
         }
         Some(Command::ReactivateSubject(_)) => {
-            Command::OffboardSubject(OffboardSubject { subject: "user:a".parse().unwrap(), most: 300 })
+            Command::OffboardSubject(OffboardSubject { subject: "user:a".parse().unwrap(), max: 300 })
         }
         Some(Command::OffboardSubject(_)) => return None,
     })
 }
 
 fn tuples() -> DeleteTuples {
-    DeleteTuples { filter: "group:g…#member@group:*".parse().unwrap(), most: 300, partly: true }
+    DeleteTuples { filter: "group:g…#member@group:*".parse().unwrap(), max: 300, partly: true }
 }
 
 fn end_after(previous: Option<&End>) -> Option<End> {

@@ -16,10 +16,10 @@ pub(super) fn check(frozen: &mut GoldenFile) {
     frozen.chain("EventKind", event_kind_after);
     frozen.chain("AlertRule", alert_rule_after);
     frozen.chain("Outcome", outcome_after);
-    frozen.value("Remembered", &remembered());
+    frozen.value("Remembered", &idempotency_record());
 }
 
-fn remembered() -> IdempotencyRecord {
+fn idempotency_record() -> IdempotencyRecord {
     IdempotencyRecord { digest: [5; 32], revision: Revision(7), at: Timestamp(1_000), result: Ok(Outcome::Done) }
 }
 
@@ -59,7 +59,7 @@ fn effect_after(previous: Option<&Effect>) -> Option<Effect> {
         Some(Effect::PutGrant { .. }) => Effect::PutRelationship { tenant, relationship },
         Some(Effect::PutRelationship { .. }) => Effect::DeleteRelationship { tenant, relationship },
         Some(Effect::DeleteRelationship { .. }) => {
-            Effect::Remember { tenant, caller, key, remembered: Box::new(remembered()) }
+            Effect::Remember { tenant, caller, key, idempotency_record: Box::new(idempotency_record()) }
         }
         Some(Effect::Remember { .. }) => Effect::Forget { tenant, caller, key, revision: Revision(7) },
         Some(Effect::Forget { .. }) => Effect::Leases(Box::new(leases())),

@@ -211,8 +211,8 @@ pub(super) fn after(previous: Option<&Elevation>) -> Option<Elevation> {
             Elevation::Revoke(RevokeLabelled { filter, session: Some(label()), tag: Some(label()) })
         }
         Some(Elevation::Revoke(_)) => {
-            let Separation { id, roles, most, kind, .. } = separation();
-            Elevation::Separate(CreateSeparation { id, roles, most, kind })
+            let Separation { id, roles, most: max, kind, .. } = separation();
+            Elevation::Separate(CreateSeparation { id, roles, max, kind })
         }
         Some(Elevation::Separate(_)) => Elevation::Join(DeleteSeparation { id: separation().id }),
         Some(Elevation::Join(_)) => {
@@ -339,13 +339,13 @@ pub(super) fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
             Refusal::RequirementNotMet { entitlement, condition: text.clone(), problem: text }
         }
         Some(Refusal::RequirementNotMet { .. }) => Refusal::CoolingDown { who: holder(), entitlement, until: at },
-        Some(Refusal::CoolingDown { .. }) => Refusal::HoldersFull { entitlement, most: 300 },
+        Some(Refusal::CoolingDown { .. }) => Refusal::HoldersFull { entitlement, max: 300 },
         Some(Refusal::HoldersFull { .. }) => {
             Refusal::ScheduleClosed { entitlement, schedule: "0 9 * * */8h".parse().unwrap(), at }
         }
         Some(Refusal::ScheduleClosed { .. }) => Refusal::UseToJudge { who: holder(), request },
         Some(Refusal::UseToJudge { .. }) => Refusal::NobodyToAsk(entitlement),
-        Some(Refusal::NobodyToAsk(_)) => Refusal::TooManyGroups { who: holder(), most: 300 },
+        Some(Refusal::NobodyToAsk(_)) => Refusal::TooManyGroups { who: holder(), max: 300 },
         Some(Refusal::TooManyGroups { .. }) => Refusal::RequestMissing(request),
         Some(Refusal::RequestMissing(_)) => Refusal::RequestExists(request),
         Some(Refusal::RequestExists(_)) => Refusal::RequestClosed { request, state: text },
@@ -360,12 +360,12 @@ pub(super) fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::NotHolder { .. }) => Refusal::RenewedOut { grant: request, latest: at },
         Some(Refusal::RenewedOut { .. }) => Refusal::NoSuchTerm { grant: request, what: text },
         Some(Refusal::NoSuchTerm { .. }) => Refusal::EveryGrant,
-        Some(Refusal::EveryGrant) => Refusal::TooManyTags { given: 300, most: 20, first: label() },
+        Some(Refusal::EveryGrant) => Refusal::TooManyTags { given: 300, max: 20, first: label() },
         Some(Refusal::TooManyTags { .. }) => Refusal::SeparationMissing(separation),
         Some(Refusal::SeparationMissing(_)) => Refusal::SeparationExists(separation),
-        Some(Refusal::SeparationExists(_)) => Refusal::SeparationInvalid { roles: 300, most: 1 },
+        Some(Refusal::SeparationExists(_)) => Refusal::SeparationInvalid { roles: 300, max: 1 },
         Some(Refusal::SeparationInvalid { .. }) => {
-            Refusal::Separated { set: separation, who, roles: vec![role().id], most: 300 }
+            Refusal::Separated { set: separation, who, roles: vec![role().id], max: 300 }
         }
         Some(Refusal::Separated { .. }) => Refusal::SeparatedFromGroups { set: separation, role: role().id, who },
         Some(Refusal::SeparatedFromGroups { .. }) => {
@@ -379,7 +379,7 @@ pub(super) fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::ExternalExists(_)) => Refusal::SponsorInvalid { who: holder(), what: text },
         Some(Refusal::SponsorInvalid { .. }) => Refusal::ContractInThePast { until: at, now: at },
         Some(Refusal::ContractInThePast { .. }) => Refusal::ContractOver { who: holder(), until: at },
-        Some(Refusal::ContractOver { .. }) => Refusal::TooManyGrants { of: text, most: 300 },
+        Some(Refusal::ContractOver { .. }) => Refusal::TooManyGrants { of: text, max: 300 },
         Some(Refusal::TooManyGrants { .. }) => {
             Refusal::AccessReview(access_reviews::refusal_after(None).expect("INVARIANT: there is a first one"))
         }

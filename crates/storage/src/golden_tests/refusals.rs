@@ -68,7 +68,7 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::RoleExists(_)) => Refusal::RoleGranted { role, grant },
         Some(Refusal::RoleGranted { .. }) => Refusal::RoleInherited { role, heir: "h".parse().unwrap() },
         Some(Refusal::RoleInherited { .. }) => Refusal::InheritanceCycle(vec![role.clone(), role]),
-        Some(Refusal::InheritanceCycle(_)) => Refusal::InheritanceTooDeep { role, most: 50 },
+        Some(Refusal::InheritanceCycle(_)) => Refusal::InheritanceTooDeep { role, max: 50 },
         Some(Refusal::InheritanceTooDeep { .. }) => Refusal::GrantMissing(grant),
         Some(Refusal::GrantMissing(_)) => Refusal::GrantExists(grant),
         Some(Refusal::GrantExists(_)) => Refusal::EndsBeforeStart { start: Timestamp(2_000), end: Timestamp(1_000) },
@@ -81,9 +81,9 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
             refused(commands::precondition_after(None).expect("INVARIANT: there is a first one"))
         }
         Some(Refusal::PreconditionFailed { .. }) => {
-            Refusal::TooMany { what: "updates".to_owned(), given: 1_001, most: 1_000 }
+            Refusal::TooMany { what: "updates".to_owned(), given: 1_001, max: 1_000 }
         }
-        Some(Refusal::TooMany { .. }) => Refusal::FilterTooWide { most: 100_000 },
+        Some(Refusal::TooMany { .. }) => Refusal::FilterTooWide { max: 100_000 },
         Some(Refusal::FilterTooWide { .. }) => Refusal::IdempotencyKeyReused("k".parse().unwrap()),
         Some(Refusal::IdempotencyKeyReused(_)) => Refusal::GrantDiffers(grant),
         Some(Refusal::GrantDiffers(_)) => Refusal::AlreadyInitialised,
@@ -130,7 +130,7 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::JoinTokenUsed { .. }) => {
             Refusal::JoinTokenExpiry { expires: Timestamp(2_000), now: Timestamp(500), latest: Timestamp(1_000) }
         }
-        Some(Refusal::JoinTokenExpiry { .. }) => Refusal::JoinTokensFull { most: 300 },
+        Some(Refusal::JoinTokenExpiry { .. }) => Refusal::JoinTokensFull { max: 300 },
         Some(Refusal::JoinTokensFull { .. }) => Refusal::JoinTokenRequired(node),
         Some(Refusal::JoinTokenRequired(_)) => Refusal::RightsChanged(Revision(300)),
         Some(Refusal::RightsChanged(_)) => Refusal::LastAdministrator,
@@ -143,18 +143,18 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         }
         Some(Refusal::Elevation(_)) => Refusal::LockMissing(lock().id),
         Some(Refusal::LockMissing(id)) => Refusal::LockExists(id.clone()),
-        Some(Refusal::LockExists(_)) => Refusal::LocksFull { most: 300 },
+        Some(Refusal::LockExists(_)) => Refusal::LocksFull { max: 300 },
         Some(Refusal::LocksFull { .. }) => Refusal::LockEndsInThePast { end: Timestamp(1), now: Timestamp(2) },
         Some(Refusal::LockEndsInThePast { .. }) => Refusal::AdministratorsLocked,
         Some(Refusal::AdministratorsLocked) => Refusal::MayBeLocked(relationship),
         Some(Refusal::MayBeLocked(_)) => Refusal::SchemaLocked { id: lock().id, target: lock().target },
         Some(Refusal::SchemaLocked { .. }) => Refusal::WebhookExists("w".parse().unwrap()),
         Some(Refusal::WebhookExists(_)) => Refusal::WebhookMissing("w".parse().unwrap()),
-        Some(Refusal::WebhookMissing(_)) => Refusal::WebhooksFull { most: 300 },
+        Some(Refusal::WebhookMissing(_)) => Refusal::WebhooksFull { max: 300 },
         Some(Refusal::WebhooksFull { .. }) => {
             Refusal::DeadLetterMissing { webhook: "w".parse().unwrap(), revision: Revision(300) }
         }
-        Some(Refusal::DeadLetterMissing { .. }) => Refusal::SigningKeysFull { most: 300 },
+        Some(Refusal::DeadLetterMissing { .. }) => Refusal::SigningKeysFull { max: 300 },
         Some(Refusal::SigningKeysFull { .. }) => Refusal::Witnessed(witnessed_after(None).unwrap()),
         Some(Refusal::Witnessed(_)) => Refusal::RiskMissing("user:a".parse().unwrap()),
         Some(Refusal::RiskMissing(_)) => Refusal::OwnRestriction {
@@ -187,7 +187,7 @@ fn witnessed_after(previous: Option<&witnessed::Refusal>) -> Option<witnessed::R
         None => witnessed::Refusal::Forked { log, size: 300 },
         Some(witnessed::Refusal::Forked { .. }) => witnessed::Refusal::Moved { log, size: 300 },
         Some(witnessed::Refusal::Moved { .. }) => witnessed::Refusal::KeyMissing(log),
-        Some(witnessed::Refusal::KeyMissing(_)) => witnessed::Refusal::Full { most: 300 },
+        Some(witnessed::Refusal::KeyMissing(_)) => witnessed::Refusal::Full { max: 300 },
         Some(witnessed::Refusal::Full { .. }) => return None,
     })
 }

@@ -243,7 +243,7 @@ fn rocks_options(is_new: bool, recovery: DBRecoveryMode, options: &Options) -> R
     rocks.set_wal_recovery_mode(recovery);
     rocks.set_write_buffer_size(options.write_buffer_bytes);
     rocks.set_max_file_opening_threads(options.opening_threads.into());
-    wal::limit_preallocation(&mut rocks, options.journal_bytes);
+    wal::limit_preallocation(&mut rocks, options.wal_bytes);
     rocks.set_max_background_jobs(2);
     rocks.set_keep_log_file_num(4);
     rocks

@@ -39,7 +39,7 @@ fn failing_at(point: Point) -> Points {
             if point == self.0 { HookAction::Fail } else { HookAction::Nothing }
         }
     }
-    Points::told(Arc::new(FailsAt(point)))
+    Points::with_hook(Arc::new(FailsAt(point)))
 }
 
 fn open_stopping_at(path: &Path, point: Point) -> Log {

@@ -150,13 +150,13 @@ mod tests {
     fn index_matches_a_plain_map_and_old_versions_are_immutable() {
         for seed in rng::seeds("PLACES_SEED", 4) {
             println!("replay with PLACES_SEED={seed}");
-            let (mut dice, mut places, mut plain) = (TestRng(seed), HashIndex::default(), BTreeMap::new());
+            let (mut rng, mut places, mut plain) = (TestRng(seed), HashIndex::default(), BTreeMap::new());
             let mut kept = Vec::new();
             for turn in 0..6_000_u32 {
-                let name = dice.below(4_000);
+                let name = rng.below(4_000);
                 let hash = Hash::of_kind(0, &name.to_string());
                 match plain.get(&name).copied() {
-                    Some((_, place)) if dice.below(3) == 0 => {
+                    Some((_, place)) if rng.below(3) == 0 => {
                         places.remove(hash, place);
                         plain.remove(&name);
                     }
@@ -172,8 +172,8 @@ mod tests {
             }
             for (places, plain) in kept {
                 assert_eq!(places.len(), plain.len());
-                let most = places.buckets.get(0).map_or(0, |bucket| bucket.len());
-                assert!(places.buckets.len() > 50 && most < 10 * LOAD, "{} buckets, {most}", places.buckets.len());
+                let max = places.buckets.get(0).map_or(0, |bucket| bucket.len());
+                assert!(places.buckets.len() > 50 && max < 10 * LOAD, "{} buckets, {max}", places.buckets.len());
                 for (hash, place) in plain.values() {
                     assert_eq!(places.find(*hash, |found| found == *place), Some(*place));
                     assert_eq!(places.find(*hash, |_| false), None);

@@ -99,23 +99,23 @@ impl PendingOverlay {
     pub fn new<'a>(
         resident: &Resident,
         tenant: &TenantId,
-        footprints: impl Iterator<Item = Option<&'a WriteSet>>,
+        write_sets: impl Iterator<Item = Option<&'a WriteSet>>,
     ) -> Self {
-        let mut doubts = Self::default();
+        let mut overlay = Self::default();
         let index = resident.tenant(tenant).map(AsRef::as_ref);
-        for footprint in footprints {
-            let Some(footprint) = footprint else {
-                doubts.everything = true;
+        for write_set in write_sets {
+            let Some(write_set) = write_set else {
+                overlay.everything = true;
                 continue;
             };
-            for touch in footprint.may_remove.iter().filter(|touch| touch.tenant() == tenant) {
-                doubts.tenant.get_or_insert_default().may_remove(index, touch);
+            for touch in write_set.may_remove.iter().filter(|touch| touch.tenant() == tenant) {
+                overlay.tenant.get_or_insert_default().may_remove(index, touch);
             }
-            for touch in footprint.may_add.iter().filter(|touch| touch.tenant() == tenant) {
-                doubts.tenant.get_or_insert_default().may_add(index, touch);
+            for touch in write_set.may_add.iter().filter(|touch| touch.tenant() == tenant) {
+                overlay.tenant.get_or_insert_default().may_add(index, touch);
             }
         }
-        doubts
+        overlay
     }
 
     /// Whether a pending write may affect any row of any tenant.

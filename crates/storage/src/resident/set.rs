@@ -159,8 +159,8 @@ mod tests {
     #[test]
     fn flat_and_tree_sets_behave_the_same() {
         let mut set = Set::default();
-        let most = u32::try_from(FLAT_MAX).unwrap() + 10;
-        for item in (0..most).rev() {
+        let max = u32::try_from(FLAT_MAX).unwrap() + 10;
+        for item in (0..max).rev() {
             assert!(set.insert(item));
             assert!(!set.insert(item));
         }
@@ -168,8 +168,8 @@ mod tests {
         let older = set.clone();
         assert!(set.remove(&5) && !set.remove(&5));
         assert_eq!(older.len(), set.len() + 1);
-        assert!(older.iter().copied().eq(0..most));
+        assert!(older.iter().copied().eq(0..max));
         assert!(older.range(&3, &7).eq(&[3, 4, 5, 6, 7]) && set.range(&3, &7).eq(&[3, 4, 6, 7]));
-        assert!(set.iter().copied().eq((0..most).filter(|item| *item != 5)));
+        assert!(set.iter().copied().eq((0..max).filter(|item| *item != 5)));
     }
 }

@@ -114,31 +114,31 @@ impl Facts {
     }
 }
 
-fn mutate(resident: &mut Resident, facts: &mut Facts, dice: &mut TestRng) {
+fn mutate(resident: &mut Resident, facts: &mut Facts, rng: &mut TestRng) {
     let tenant = tenant();
-    match dice.below(10) {
+    match rng.below(10) {
         0..3 => {
-            let relationship = dice.relationship();
+            let relationship = rng.relationship();
             resident.put_tuple(&tenant, &relationship.clone().into());
             facts.relationships.insert(relationship);
         }
         3..5 => {
-            let relationship = dice.relationship();
+            let relationship = rng.relationship();
             resident.delete_relationship(&tenant, &relationship);
             facts.relationships.remove(&relationship);
         }
         5..8 => {
-            let grant = dice.grant();
+            let grant = rng.grant();
             resident.put_grant(&tenant, &grant);
             facts.grants.insert(grant.id.clone(), grant);
         }
         8 => {
-            let role = dice.role(&facts.roles);
+            let role = rng.role(&facts.roles);
             resident.put_role(&tenant, &role);
             facts.roles.insert(role.id.clone(), role);
         }
         _ => {
-            let role: RoleId = format!("r{}", dice.below(5)).parse().unwrap();
+            let role: RoleId = format!("r{}", rng.below(5)).parse().unwrap();
             if !facts.is_used(&role) {
                 resident.delete_role(&tenant, &role);
                 facts.roles.remove(&role);
@@ -198,10 +198,10 @@ fn decisions_match_the_model_and_old_versions_are_immutable() {
     );
 }
 
-fn sequence(dice: &mut TestRng, shares: &mut Shares) {
+fn sequence(rng: &mut TestRng, shares: &mut Shares) {
     let (mut resident, mut facts, mut kept) = (resident(), Facts::default(), Vec::new());
     for mutation in 1..=MUTATIONS {
-        mutate(&mut resident, &mut facts, dice);
+        mutate(&mut resident, &mut facts, rng);
         if mutation % COMPARE_EVERY == 0 {
             compare(index(&resident), &facts, shares);
         }

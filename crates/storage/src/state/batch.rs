@@ -34,7 +34,7 @@ pub(crate) struct Totals {
     /// The sum of the tenant's row hashes, as [`Sum::to_bytes`].
     pub(super) sum: [u8; 32],
     /// The number of the tenant's idempotency records.
-    pub(super) remembered: u64,
+    pub(super) idempotency_record: u64,
 }
 
 /// Writes the rows of one change into the pending rows.

@@ -39,9 +39,9 @@ pub struct Records {
 }
 
 impl Reader {
-    /// Returns the records after `after`, up to `upto` or the limits in `most`. `upto` must not exceed the published
+    /// Returns the records after `after`, up to `upto` or the limits in `max`. `upto` must not exceed the published
     /// revision, because later changes must not be exposed. Blocks on disk I/O.
-    pub fn changes(&self, after: Revision, upto: Revision, most: ReadLimits) -> Result<Records, StoreError> {
+    pub fn changes(&self, after: Revision, upto: Revision, max: ReadLimits) -> Result<Records, StoreError> {
         let reads = self.reads();
         let last = CHANGE.key(reads.keys, Global, upto);
         let (mut records, mut bytes): (Vec<Record>, usize) = (Vec::new(), 0);
@@ -52,7 +52,7 @@ impl Reader {
             }
             bytes += value.len();
             if let Some(before) = records.last()
-                && (records.len() == most.records || bytes > most.bytes)
+                && (records.len() == max.records || bytes > max.bytes)
             {
                 let reached = before.change.revision;
                 return Ok(Records { records, reached });

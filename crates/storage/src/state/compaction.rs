@@ -35,8 +35,12 @@ pub struct CompactionRange {
 }
 
 /// Finds the changes after `after` that were made at or before `by`, up to the limits for one step.
-pub(super) fn ripe(reads: &Reads, after: Revision, by: Timestamp) -> Result<Option<CompactionRange>, StoreError> {
-    let mut ripe: Option<CompactionRange> = None;
+pub(super) fn compactable(
+    reads: &Reads,
+    after: Revision,
+    by: Timestamp,
+) -> Result<Option<CompactionRange>, StoreError> {
+    let mut compactable: Option<CompactionRange> = None;
     let (mut changes, mut effects) = (0, 0);
     let resets = TimeResets::read(reads)?;
     for change in reads.changes_after(after) {
@@ -46,14 +50,14 @@ pub(super) fn ripe(reads: &Reads, after: Revision, by: Timestamp) -> Result<Opti
         }
         changes += 1;
         effects += change.effects.len();
-        if ripe.is_some() && (changes > CHANGES_MAX || effects > EFFECTS_MAX) {
-            return Ok(ripe.map(|ripe| CompactionRange { more: true, ..ripe }));
+        if compactable.is_some() && (changes > CHANGES_MAX || effects > EFFECTS_MAX) {
+            return Ok(compactable.map(|compactable| CompactionRange { more: true, ..compactable }));
         }
         let replaces = change.effects.iter().any(|effect| replaced(reads.keys, effect).is_some());
-        let replaces = replaces || ripe.is_some_and(|ripe| ripe.replaces);
-        ripe = Some(CompactionRange { upto: change.revision, replaces, more: false });
+        let replaces = replaces || compactable.is_some_and(|compactable| compactable.replaces);
+        compactable = Some(CompactionRange { upto: change.revision, replaces, more: false });
     }
-    Ok(ripe)
+    Ok(compactable)
 }
 
 impl Batch<'_> {

@@ -68,8 +68,8 @@ fn tenant_keys() -> Vec<(&'static str, Key)> {
         ("Tuple", relationships::TUPLE.key(KEYS, tenant, tuple)),
         ("TupleBySubject", relationships::TUPLE_BY_SUBJECT.key(KEYS, tenant, tuple)),
         ("Schema", relationships::SCHEMA.key(KEYS, tenant, ())),
-        ("Remembered", idempotency::REMEMBERED.key(KEYS, tenant, (subject, name))),
-        ("RememberedByAge", idempotency::REMEMBERED_BY_AGE.key(KEYS, tenant, (Revision(9), subject, name))),
+        ("Remembered", idempotency::IDEMPOTENCY_RECORDS.key(KEYS, tenant, (subject, name))),
+        ("RememberedByAge", idempotency::IDEMPOTENCY_RECORDS_BY_AGE.key(KEYS, tenant, (Revision(9), subject, name))),
         ("Totals", tenants::TOTALS.key(KEYS, tenant, ())),
         ("Quotas", tenants::QUOTAS.key(KEYS, tenant, ())),
         ("History", roles::ROLE.key(KEYS, tenant, role).version(Revision(5), Revision(6))),
@@ -156,7 +156,7 @@ fn keys_and_rows_match_golden_bytes() {
         );
     }
     frozen.bytes("key/time-before-1970", grants::END_DUE.prefix(keys, Global).time(Timestamp(-1)).as_bytes());
-    frozen.value("Totals", &Totals { sum: [4; 32], remembered: 300 });
+    frozen.value("Totals", &Totals { sum: [4; 32], idempotency_record: 300 });
     let applied: (u64, u64) = (2, 9);
     frozen.bytes("row/applied", &row::encode(Revision(9), &applied));
     frozen.bytes("row/lists", &row::encode(Revision(9), &requests::mark(9)));

@@ -117,11 +117,11 @@ impl Source for Historical {
         &self,
         prefix: &Key,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
         item: impl Fn(&[u8], &[u8]) -> Result<Option<T>, StoreError>,
     ) -> Result<Page<T>, HistoryError> {
         let frozen = self.freeze()?;
-        Ok(first_page(frozen.rows(prefix, after), prefix, most, item)?)
+        Ok(first_page(frozen.rows(prefix, after), prefix, max, item)?)
     }
 }
 

@@ -16,7 +16,7 @@ use super::snapshot::{Chunk, Header, Row, sum_of};
 use super::sum::Sum;
 use super::table::Global;
 use super::tables::cluster::{APPLIED, MEMBERSHIP, META, STATE_HASH};
-use super::tables::idempotency::{REMEMBERED, REMEMBERED_BY_AGE};
+use super::tables::idempotency::{IDEMPOTENCY_RECORDS, IDEMPOTENCY_RECORDS_BY_AGE};
 use crate::codec::{self, DecodeError};
 use crate::wal;
 
@@ -181,8 +181,9 @@ impl Incoming {
 
 /// Deletes the idempotency records after the state hash has been verified, for the `SnapshotForgetsOutcomes` mutant.
 fn forget_outcomes(db: &DB) -> Result<(), rocksdb::Error> {
-    let is_outcome =
-        |key: &[u8]| tag(key).is_some_and(|tag| [REMEMBERED.info.tag, REMEMBERED_BY_AGE.info.tag].contains(&tag));
+    let is_outcome = |key: &[u8]| {
+        tag(key).is_some_and(|tag| [IDEMPOTENCY_RECORDS.info.tag, IDEMPOTENCY_RECORDS_BY_AGE.info.tag].contains(&tag))
+    };
     for row in db.iterator(IteratorMode::Start) {
         let (key, _) = row?;
         if is_outcome(&key) {
@@ -198,7 +199,7 @@ fn open(path: &Path, options: &Options, create: bool) -> Result<DB, rocksdb::Err
     rocks.set_paranoid_checks(true);
     rocks.set_write_buffer_size(options.write_buffer_bytes);
     rocks.set_max_file_opening_threads(options.opening_threads.into());
-    wal::limit_preallocation(&mut rocks, options.journal_bytes);
+    wal::limit_preallocation(&mut rocks, options.wal_bytes);
     DB::open(&rocks, path)
 }
 

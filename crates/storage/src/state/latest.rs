@@ -54,12 +54,12 @@ impl LatestReader {
         &self,
         lists: &[Key],
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
         find: impl Fn(&I) -> Result<Option<T>, StoreError>,
     ) -> Result<Page<T>, StoreError> {
         let (mut items, mut last, mut after) = (Vec::new(), None, after.map(<[u8]>::to_vec));
         // One extra entry shows whether there is another page.
-        let looked_at = most.max(LOOKED_AT_MIN) + 1;
+        let looked_at = max.max(LOOKED_AT_MIN) + 1;
         loop {
             let ends = self.first_ends(lists, after.as_deref(), looked_at)?;
             let is_all = ends.len() < looked_at;
@@ -67,7 +67,7 @@ impl LatestReader {
                 let id = texts(&end, 0).first().and_then(|id| id.parse().ok());
                 let id = id.ok_or_else(|| StoreError::malformed(&end))?;
                 if let Some(item) = find(&id)? {
-                    if items.len() == most {
+                    if items.len() == max {
                         return Ok(Page { items, next: last });
                     }
                     items.push(item);
@@ -81,17 +81,17 @@ impl LatestReader {
         }
     }
 
-    /// Returns the first `most` key suffixes after `after`, across all the indexes.
-    fn first_ends(&self, lists: &[Key], after: Option<&[u8]>, most: usize) -> Result<BTreeSet<Vec<u8>>, StoreError> {
+    /// Returns the first `max` key suffixes after `after`, across all the indexes.
+    fn first_ends(&self, lists: &[Key], after: Option<&[u8]>, max: usize) -> Result<BTreeSet<Vec<u8>>, StoreError> {
         let mut ends = BTreeSet::new();
         for list in lists {
             for row in self.rows.snapshot.rows_from(list, &list.first_after(after)) {
                 let end = row?.0[list.as_bytes().len()..].to_vec();
-                if ends.len() == most && ends.last().is_some_and(|last| end >= *last) {
+                if ends.len() == max && ends.last().is_some_and(|last| end >= *last) {
                     break;
                 }
                 ends.insert(end);
-                if ends.len() > most {
+                if ends.len() > max {
                     ends.pop_last();
                 }
             }
@@ -122,9 +122,9 @@ impl Source for Latest {
         &self,
         prefix: &Key,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
         item: impl Fn(&[u8], &[u8]) -> Result<Option<T>, StoreError>,
     ) -> Result<Page<T>, StoreError> {
-        first_page(self.snapshot.rows_from(prefix, &prefix.first_after(after)), prefix, most, item)
+        first_page(self.snapshot.rows_from(prefix, &prefix.first_after(after)), prefix, max, item)
     }
 }

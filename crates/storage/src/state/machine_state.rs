@@ -22,7 +22,7 @@ use super::tables::deactivations::DEACTIVATION;
 use super::tables::entitlements::ENTITLEMENT;
 use super::tables::externals::{EXTERNAL, EXTERNAL_BY_SPONSOR};
 use super::tables::grants::{GRANT, GRANT_BY_ROLE};
-use super::tables::idempotency::REMEMBERED;
+use super::tables::idempotency::IDEMPOTENCY_RECORDS;
 use super::tables::locks::LOCK;
 use super::tables::requests::{ACCESS_REQUEST, UNREVIEWED_USE};
 use super::tables::risk::RISK;
@@ -121,8 +121,8 @@ impl State for Reads {
         Ok(self.get(&GRANT, tenant, grant)?)
     }
 
-    fn live_grants(&self, tenant: &TenantId, filter: &GrantFilter, most: usize) -> Read<Vec<Grant>> {
-        Ok(self.grants_where(tenant, filter, most)?)
+    fn live_grants(&self, tenant: &TenantId, filter: &GrantFilter, max: usize) -> Read<Vec<Grant>> {
+        Ok(self.grants_where(tenant, filter, max)?)
     }
 
     fn lock(&self, tenant: &TenantId, lock: &LockId) -> Read<Option<Lock>> {
@@ -144,10 +144,10 @@ impl State for Reads {
     fn open_requests_where(
         &self,
         tenant: &TenantId,
-        most: usize,
+        max: usize,
         is_wanted: &dyn Fn(&AccessRequest) -> bool,
     ) -> Read<Vec<AccessRequest>> {
-        Ok(self.open_matching(tenant, most, is_wanted)?)
+        Ok(self.open_matching(tenant, max, is_wanted)?)
     }
 
     fn risk(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Risk>> {
@@ -170,10 +170,10 @@ impl State for Reads {
         &self,
         tenant: &TenantId,
         filter: &TupleFilter,
-        most: usize,
+        max: usize,
         is_wanted: &dyn Fn(&Tuple) -> bool,
     ) -> Read<Vec<Tuple>> {
-        Ok(self.matching(tenant, filter, most, is_wanted)?)
+        Ok(self.matching(tenant, filter, max, is_wanted)?)
     }
 
     fn entitlement(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Option<Entitlement>> {
@@ -208,8 +208,8 @@ impl State for Reads {
         Ok(self.get(&TERMS, tenant, grant)?)
     }
 
-    fn grouped(&self, tenant: &TenantId, group: &Group, most: usize) -> Read<Vec<GrantId>> {
-        Ok(self.last_texts(&GRANT_BY_GROUP.under(self.keys, tenant, group)).take(most).collect::<Result<_, _>>()?)
+    fn grouped(&self, tenant: &TenantId, group: &Group, max: usize) -> Read<Vec<GrantId>> {
+        Ok(self.last_texts(&GRANT_BY_GROUP.under(self.keys, tenant, group)).take(max).collect::<Result<_, _>>()?)
     }
 
     fn is_elevated_only(&self, tenant: &TenantId, role: &RoleId) -> Read<bool> {
@@ -274,19 +274,19 @@ impl State for Reads {
         Ok(self.page_under(&DEAD_LETTER, tenant, webhook, None, usize::MAX)?.items)
     }
 
-    fn remembered(&self, key: &IdempotencyRecordKey) -> Read<Option<IdempotencyRecord>> {
-        Ok(self.get(&REMEMBERED, &key.tenant, (&key.caller, &key.key))?)
+    fn idempotency_record(&self, key: &IdempotencyRecordKey) -> Read<Option<IdempotencyRecord>> {
+        Ok(self.get(&IDEMPOTENCY_RECORDS, &key.tenant, (&key.caller, &key.key))?)
     }
 
-    fn remembered_count(&self, tenant: &TenantId) -> Read<u64> {
-        Ok(self.get(&TOTALS, tenant, ())?.map_or(0, |totals| totals.remembered))
+    fn idempotency_record_count(&self, tenant: &TenantId) -> Read<u64> {
+        Ok(self.get(&TOTALS, tenant, ())?.map_or(0, |totals| totals.idempotency_record))
     }
 
-    fn oldest_remembered(
+    fn oldest_idempotency_records(
         &self,
         tenant: &TenantId,
-        most: usize,
+        max: usize,
     ) -> Read<Vec<(IdempotencyRecordKey, IdempotencyRecord)>> {
-        Ok(self.oldest_records(tenant, most)?)
+        Ok(self.oldest_records(tenant, max)?)
     }
 }

@@ -51,7 +51,7 @@ pub struct Options {
     /// Memory for rows that are not yet on disk, in bytes.
     pub write_buffer_bytes: usize,
     /// The disk space preallocated for the write-ahead log, in bytes. It is never more than for the write buffer.
-    pub journal_bytes: u64,
+    pub wal_bytes: u64,
     /// The number of threads that open SST files.
     pub opening_threads: u16,
     /// The limit on the estimated size of the in-memory index, in bytes. Tenants with relationships that do not fit are
@@ -70,7 +70,7 @@ impl Options {
         Self {
             group,
             write_buffer_bytes: 32 * 1_024 * 1_024,
-            journal_bytes: u64::MAX,
+            wal_bytes: u64::MAX,
             opening_threads: OPENING_THREADS,
             memory_budget_bytes: u64::MAX,
             faults: Faults::default(),
@@ -223,7 +223,7 @@ fn rocks_options(options: &Options) -> RocksOptions {
     rocks.set_paranoid_checks(true);
     rocks.set_write_buffer_size(options.write_buffer_bytes);
     rocks.set_max_file_opening_threads(options.opening_threads.into());
-    wal::limit_preallocation(&mut rocks, options.journal_bytes);
+    wal::limit_preallocation(&mut rocks, options.wal_bytes);
     // Freshly flushed files are compacted soon, so they are compressed only then.
     let fresh = DBCompressionType::None;
     rocks.set_compression_per_level(&[fresh, DBCompressionType::Lz4]);

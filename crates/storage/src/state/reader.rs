@@ -196,8 +196,8 @@ impl Reader {
     }
 
     /// Returns how far past `after` history can be compacted in one step, up to a change made at or before `by`.
-    pub fn ripe(&self, after: Revision, by: Timestamp) -> Result<Option<CompactionRange>, StoreError> {
-        compaction::ripe(&self.reads(), after, by)
+    pub fn compactable(&self, after: Revision, by: Timestamp) -> Result<Option<CompactionRange>, StoreError> {
+        compaction::compactable(&self.reads(), after, by)
     }
 
     /// Returns a reader for the state at a published revision.
@@ -211,8 +211,8 @@ impl Reader {
     }
 
     /// Returns the idempotency record for a key.
-    pub fn remembered(&self, key: &IdempotencyRecordKey) -> Read<Option<IdempotencyRecord>> {
-        self.reads().remembered(key)
+    pub fn idempotency_record(&self, key: &IdempotencyRecordKey) -> Read<Option<IdempotencyRecord>> {
+        self.reads().idempotency_record(key)
     }
 
     /// Returns a subject's current group memberships, or a refusal if there are too many.
@@ -257,12 +257,12 @@ impl Reader {
         self.reads().get(&CHANGE, Global, revision)
     }
 
-    /// Returns up to `most` due items of each kind. Grant starts, request expirations, access reviews and lock ends are
+    /// Returns up to `max` due items of each kind. Grant starts, request expirations, access reviews and lock ends are
     /// due at or before `start_by`; the end of a lock gives access, as a start does. Grant ends and relationship
     /// expirations are due at or before `end_by`.
-    pub fn due(&self, start_by: Timestamp, end_by: Timestamp, most: usize) -> Result<Due, StoreError> {
+    pub fn due(&self, start_by: Timestamp, end_by: Timestamp, max: usize) -> Result<Due, StoreError> {
         let reads = self.reads();
-        let starts = reads.due_grants(&START_DUE, start_by, most)?;
+        let starts = reads.due_grants(&START_DUE, start_by, max)?;
         let starts = starts.into_iter().filter(|(_, grant)| grant.state == GrantState::Scheduled);
         let start = |(tenant, grant): (TenantId, Grant)| DueStart {
             tenant,
@@ -272,12 +272,12 @@ impl Reader {
             role: grant.role,
             scope: grant.scope,
         };
-        let ends = reads.due_grants(&END_DUE, end_by, most)?;
+        let ends = reads.due_grants(&END_DUE, end_by, max)?;
         let end = |(tenant, grant): (TenantId, Grant)| DueEnd { tenant, id: grant.id, version: grant.modified };
-        let (relationships, locks) = (reads.due_relationships(end_by, most)?, reads.due_locks(start_by, most)?);
-        let requests = reads.due_requests(start_by, most)?;
+        let (relationships, locks) = (reads.due_relationships(end_by, max)?, reads.due_locks(start_by, max)?);
+        let requests = reads.due_requests(start_by, max)?;
         let (starts, ends) = (starts.map(start).collect(), ends.into_iter().map(end).collect());
-        let access_reviews = reads.due_access_reviews(start_by, most)?;
+        let access_reviews = reads.due_access_reviews(start_by, max)?;
         Ok(Due { starts, ends, relationships, requests, access_reviews, locks })
     }
 }

@@ -163,20 +163,20 @@ impl Reads {
         })
     }
 
-    /// Returns the items due at or before `by` among the first `most` rows of a due index. `find` looks up the current
+    /// Returns the items due at or before `by` among the first `max` rows of a due index. `find` looks up the current
     /// state of each item, because another batch may have ended it since the rows were listed.
     pub(super) fn due<I: KeyType + FromStr, T>(
         &self,
         index: &DueIndex<I>,
         by: Timestamp,
-        most: usize,
+        max: usize,
         find: impl Fn(TenantId, I) -> Result<Option<T>, StoreError>,
     ) -> Result<Vec<T>, StoreError> {
         let prefix = index.prefix(self.keys, Global);
         let last = prefix.clone().time(by);
         let times_end = last.as_bytes().len();
         let mut due = Vec::new();
-        for row in self.rows(&prefix).take(most) {
+        for row in self.rows(&prefix).take(max) {
             let (key, _) = row?;
             if key[..times_end] > *last.as_bytes() {
                 break;
@@ -204,10 +204,10 @@ impl Source for Reads {
         &self,
         prefix: &Key,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
         item: impl Fn(&[u8], &[u8]) -> Result<Option<T>, StoreError>,
     ) -> Result<Page<T>, StoreError> {
-        first_page(self.rows_after(prefix, after), prefix, most, item)
+        first_page(self.rows_after(prefix, after), prefix, max, item)
     }
 }
 

@@ -47,7 +47,7 @@ pub trait Source {
         &self,
         prefix: &Key,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
         item: impl Fn(&[u8], &[u8]) -> Result<Option<T>, StoreError>,
     ) -> Result<Page<T>, Self::Error>;
 
@@ -78,9 +78,9 @@ pub trait Source {
         table: &Table<S, K, V>,
         scope: S::Ref<'_>,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Page<V>, Self::Error> {
-        self.page_where(table, scope, after, most, |_| true)
+        self.page_where(table, scope, after, max, |_| true)
     }
 
     /// Returns a page of the values that satisfy `is_wanted`, in key order.
@@ -89,11 +89,11 @@ pub trait Source {
         table: &Table<S, K, V>,
         scope: S::Ref<'_>,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
         is_wanted: impl Fn(&V) -> bool,
     ) -> Result<Page<V>, Self::Error> {
         let prefix = table.prefix(self.keys(), scope);
-        self.scan(&prefix, after, most, |key, value| Ok(Some(decode(key, value)?).filter(&is_wanted)))
+        self.scan(&prefix, after, max, |key, value| Ok(Some(decode(key, value)?).filter(&is_wanted)))
     }
 
     /// Returns a page of the values that share the first part of their key, in key order.
@@ -103,9 +103,9 @@ pub trait Source {
         tenant: &TenantId,
         first: A::Ref<'_>,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Page<V>, Self::Error> {
-        self.scan(&table.under(self.keys(), tenant, first), after, most, |key, value| decode(key, value).map(Some))
+        self.scan(&table.under(self.keys(), tenant, first), after, max, |key, value| decode(key, value).map(Some))
     }
 
     /// Returns all values of a small table, in key order.
@@ -122,7 +122,7 @@ pub trait Source {
 pub(super) fn first_page<T>(
     rows: impl Iterator<Item = Result<RawRow, StoreError>>,
     prefix: &Key,
-    most: usize,
+    max: usize,
     item: impl Fn(&[u8], &[u8]) -> Result<Option<T>, StoreError>,
 ) -> Result<Page<T>, StoreError> {
     let mut items = Vec::new();
@@ -130,7 +130,7 @@ pub(super) fn first_page<T>(
     for row in rows {
         let (key, value) = row?;
         let Some(item) = item(&key, &value)? else { continue };
-        if items.len() == most {
+        if items.len() == max {
             return Ok(Page { items, next: last.map(|key| key[prefix.as_bytes().len()..].to_vec()) });
         }
         items.push(item);

@@ -41,8 +41,8 @@ pub struct Spilled<'a> {
 
 impl<'a> Spilled<'a> {
     /// Creates a reader for one evaluation, or for several on one thread, which then share interned names. Any overlay
-    /// applied to the reader must be `doubts`.
-    pub fn read(self, doubts: Option<&'a TenantOverlay>) -> Reading<'a> {
-        Reading::new(self, doubts)
+    /// applied to the reader must be `overlay`.
+    pub fn read(self, overlay: Option<&'a TenantOverlay>) -> Reading<'a> {
+        Reading::new(self, overlay)
     }
 }

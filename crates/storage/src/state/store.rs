@@ -97,10 +97,10 @@ pub(super) struct Shared {
     pub(super) versions: std::sync::Mutex<VecDeque<Arc<View>>>,
 }
 
-/// Appends to a queue that keeps the last `most` items.
-fn push_bounded<T>(queue: &std::sync::Mutex<VecDeque<T>>, item: T, most: usize) {
+/// Appends to a queue that keeps the last `max` items.
+fn push_bounded<T>(queue: &std::sync::Mutex<VecDeque<T>>, item: T, max: usize) {
     let mut queue = queue.lock().expect("INVARIANT: nothing panics while holding this lock");
-    if queue.len() == most {
+    if queue.len() == max {
         queue.pop_front();
     }
     queue.push_back(item);

@@ -159,9 +159,9 @@ impl Batch<'_> {
             Effect::Webhook { tenant, id, effect } => self.write_webhook(tenant, id, effect),
             // An alert is stored only in the change record and the audit leaf.
             Effect::Alert { .. } => Ok(()),
-            Effect::Remember { tenant, caller, key, remembered } => {
+            Effect::Remember { tenant, caller, key, idempotency_record } => {
                 let record = IdempotencyRecordKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
-                self.remember(&record, remembered)
+                self.remember(&record, idempotency_record)
             }
             Effect::Forget { tenant, caller, key, revision } => {
                 let record = IdempotencyRecordKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };

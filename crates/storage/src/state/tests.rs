@@ -217,19 +217,19 @@ fn answers(view: &View) -> Vec<(String, Bounds)> {
 /// Runs a check on a resident or spilled tenant, with an optional pending-write overlay.
 fn judge(
     stored: Stored<'_>,
-    doubts: Option<&TenantOverlay>,
+    overlay: Option<&TenantOverlay>,
     query: Query<'_>,
     clock: Option<Clock>,
 ) -> Result<Outcome, eval::Error> {
     let budget = Budget::new(&in_time);
-    match (stored, doubts) {
+    match (stored, overlay) {
         (Stored::Resident(index), None) => check(index, query, clock, &budget),
-        (Stored::Resident(index), Some(doubts)) => check(&index.with_overlay(doubts), query, clock, &budget),
-        (Stored::Spilled(spilled), doubts) => {
-            let reading = spilled.read(doubts);
-            let outcome = match doubts {
+        (Stored::Resident(index), Some(overlay)) => check(&index.with_overlay(overlay), query, clock, &budget),
+        (Stored::Spilled(spilled), overlay) => {
+            let reading = spilled.read(overlay);
+            let outcome = match overlay {
                 None => check(&reading, query, clock, &budget),
-                Some(doubts) => check(&reading.with_overlay(doubts), query, clock, &budget),
+                Some(overlay) => check(&reading.with_overlay(overlay), query, clock, &budget),
             };
             assert!(reading.failure().is_none(), "the rows cannot be read");
             outcome
@@ -258,8 +258,8 @@ fn newer_row_format_is_distinguished_from_corruption() {
         let elsewhere = folder();
         drop(std::mem::replace(&mut bench.store, open(elsewhere.path())));
         let Err(refused) = Store::open(&path, &Options::new(GroupId::FIRST), &mut |_| {}) else { panic!("it opened") };
-        let said = std::error::Error::source(&refused).map(ToString::to_string).unwrap_or_default();
-        assert!(said.ends_with(says), "{said}");
+        let text = std::error::Error::source(&refused).map(ToString::to_string).unwrap_or_default();
+        assert!(text.ends_with(says), "{text}");
         assert!(refused.to_string().contains(&path.display().to_string()), "{refused}");
         let db = rocksdb::DB::open_default(path.join("gen-1")).unwrap();
         db.put(row.as_bytes(), &whole).unwrap();

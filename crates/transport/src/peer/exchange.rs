@@ -56,7 +56,7 @@ impl Exchange {
                 continue;
             };
             let chunk = chunk.unwrap_or_default();
-            self.service.check_shown(self.certified, chunk.from).map_err(Status::permission_denied)?;
+            self.service.check_certificate(self.certified, chunk.from).map_err(Status::permission_denied)?;
             if self.body.len() + chunk.body.len() > PEER_MESSAGE_BYTES_MAX {
                 return Err(Status::resource_exhausted(format!("a message exceeds {PEER_MESSAGE_BYTES_MAX} bytes")));
             }

@@ -23,13 +23,13 @@ pub(crate) struct Account {
     /// Total size of the request messages of in-flight calls, in bytes.
     asked: AtomicUsize,
     /// Response bytes that the remote end has not read.
-    untaken: AtomicUsize,
+    unread: AtomicUsize,
     /// Total response bytes that the remote end has read.
     taken: AtomicU64,
     /// Guards of responses that were written but may not have been flushed to the operating system.
     written: Mutex<Vec<ResponseGuard>>,
     /// Whether a written response has failed revalidation.
-    spoilt: AtomicBool,
+    poisoned: AtomicBool,
     close_requested: Notify,
 }
 
@@ -39,7 +39,7 @@ pub(crate) enum Overdue {
     /// It has had no call for too long.
     Idle,
     /// The remote end is not reading its pending responses.
-    Untaken,
+    Unread,
 }
 
 /// The number of bytes that the remote end had read when it last made progress, and the time of that.
@@ -63,10 +63,10 @@ impl Account {
             rested_ms: AtomicU64::new(0),
             last_read_ms: AtomicU64::new(0),
             asked: AtomicUsize::new(0),
-            untaken: AtomicUsize::new(0),
+            unread: AtomicUsize::new(0),
             taken: AtomicU64::new(0),
             written: Mutex::default(),
-            spoilt: AtomicBool::new(false),
+            poisoned: AtomicBool::new(false),
             close_requested: Notify::new(),
         })
     }
@@ -95,15 +95,15 @@ impl Account {
     /// Returns the reason to close the connection as an error, or else the time of the next check.
     pub(crate) fn look(&self, now: Instant, progress: &mut Progress) -> Result<Instant, Overdue> {
         let taken = self.taken.load(Ordering::Relaxed);
-        let patience = self.limits.untaken_for;
-        if self.untaken.load(Ordering::Relaxed) == 0 || taken != progress.taken {
+        let patience = self.limits.unread_timeout;
+        if self.unread.load(Ordering::Relaxed) == 0 || taken != progress.taken {
             *progress = Progress { taken, since: now };
         } else if now.saturating_duration_since(progress.since) >= patience {
-            return Err(Overdue::Untaken);
+            return Err(Overdue::Unread);
         }
         let Some((has_called, rested)) = self.rests(now) else { return Ok(now + patience) };
-        let most = if has_called { self.limits.idle } else { self.limits.first_call_within };
-        match most.checked_sub(rested).filter(|left| !left.is_zero()) {
+        let max = if has_called { self.limits.idle } else { self.limits.first_call_within };
+        match max.checked_sub(rested).filter(|left| !left.is_zero()) {
             Some(left) => Ok(now + left.min(patience)),
             None => Err(Overdue::Idle),
         }
@@ -133,14 +133,14 @@ impl Account {
     }
 
     /// Registers the guard of a response that is being written.
-    pub(crate) fn write(&self, emission: &ResponseGuard) {
-        self.written().push(emission.clone());
+    pub(crate) fn write(&self, response_guard: &ResponseGuard) {
+        self.written().push(response_guard.clone());
     }
 
     /// Revalidates the unflushed responses, and blocks all further writes if any fails.
     pub(crate) fn revalidate(&self) {
         if !self.written().iter().all(ResponseGuard::may_send) {
-            self.spoilt.store(true, Ordering::Relaxed);
+            self.poisoned.store(true, Ordering::Relaxed);
         }
     }
 
@@ -154,28 +154,28 @@ impl Account {
     }
 
     pub(crate) fn is_poisoned(&self) -> bool {
-        self.spoilt.load(Ordering::Relaxed)
+        self.poisoned.load(Ordering::Relaxed)
     }
 
     /// Returns whether the unread response bytes exceed the limit.
     pub(crate) fn exceeds_unread_limit(&self) -> bool {
-        self.untaken.load(Ordering::Relaxed) > self.limits.untaken_bytes
+        self.unread.load(Ordering::Relaxed) > self.limits.unread_bytes
     }
 
     /// Adds response bytes to the unread total.
     pub(crate) fn wait(&self, bytes: usize) {
-        self.untaken.fetch_add(bytes, Ordering::Relaxed);
+        self.unread.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Records that response bytes were read.
     pub(crate) fn take(&self, bytes: usize) {
-        self.untaken.fetch_sub(bytes, Ordering::Relaxed);
+        self.unread.fetch_sub(bytes, Ordering::Relaxed);
         self.taken.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Records that unread response bytes were discarded.
     pub(crate) fn forget(&self, bytes: usize) {
-        self.untaken.fetch_sub(bytes, Ordering::Relaxed);
+        self.unread.fetch_sub(bytes, Ordering::Relaxed);
     }
 }
 
@@ -236,11 +236,11 @@ mod tests {
         let _call = account.begin_call();
         account.wait(10);
         assert!(account.look(Instant::now(), &mut progress).is_ok());
-        tokio::time::advance(account.limits.untaken_for).await;
+        tokio::time::advance(account.limits.unread_timeout).await;
         account.take(1);
         assert!(account.look(Instant::now(), &mut progress).is_ok(), "the client is reading");
-        tokio::time::advance(account.limits.untaken_for).await;
-        assert_eq!(account.look(Instant::now(), &mut progress), Err(Overdue::Untaken));
+        tokio::time::advance(account.limits.unread_timeout).await;
+        assert_eq!(account.look(Instant::now(), &mut progress), Err(Overdue::Unread));
         account.take(9);
         assert!(account.look(Instant::now(), &mut progress).is_ok(), "nothing waits");
     }
@@ -250,13 +250,13 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let _within = runtime.enter();
         let (account, _) = account();
-        let most = account.limits.asked_bytes;
+        let max = account.limits.asked_bytes;
         let (one, other) = (account.begin_call(), account.begin_call());
-        assert!(one.ask(most / 2) && other.ask(most / 2));
-        assert!(one.ask(most / 2), "only a stream's latest message is included");
-        assert!(!one.ask(most));
+        assert!(one.ask(max / 2) && other.ask(max / 2));
+        assert!(one.ask(max / 2), "only a stream's latest message is included");
+        assert!(!one.ask(max));
         drop(one);
-        assert!(other.ask(most));
+        assert!(other.ask(max));
         drop(other);
         assert_eq!(account.asked.load(Ordering::Relaxed), 0);
     }

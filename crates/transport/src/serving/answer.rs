@@ -26,7 +26,7 @@ const REVALIDATE_AFTER: Duration = Duration::from_millis(1);
 pub(crate) struct Answer {
     body: Body,
     /// Guard for the whole response; `emissions` guards individual messages instead.
-    emission: Option<ResponseGuard>,
+    response_guard: Option<ResponseGuard>,
     emissions: Option<StreamGuards>,
     stage: Stage,
     protocol: Protocol,
@@ -55,9 +55,9 @@ enum Stage {
 impl Answer {
     /// Wraps the response of a call.
     pub(crate) fn to(call: Arc<InFlightCall>, protocol: Protocol, mut response: Response<Body>) -> Response<Self> {
-        let emission = response.extensions_mut().remove::<ResponseGuard>();
+        let response_guard = response.extensions_mut().remove::<ResponseGuard>();
         let emissions = response.extensions_mut().remove::<StreamGuards>();
-        response.map(|body| Self { body, emission, emissions, stage: Stage::Waits, protocol, call })
+        response.map(|body| Self { body, response_guard, emissions, stage: Stage::Waits, protocol, call })
     }
 
     /// Returns a chunk without bytes, which can end the stream.
@@ -68,11 +68,11 @@ impl Answer {
     /// Returns the error that ends the response, if too much is unread or revalidation fails.
     fn refusal(&self) -> Option<Status> {
         if self.call.account.exceeds_unread_limit() {
-            return Some(untaken(self.call.account.limits().untaken_bytes));
+            return Some(unread(self.call.account.limits().unread_bytes));
         }
         // Frames after the first belong to the same response, which has already been revalidated.
-        let emission = self.emission.as_ref().filter(|_| self.stage == Stage::Waits)?;
-        (!emission.may_send()).then(response_guard::changed)
+        let response_guard = self.response_guard.as_ref().filter(|_| self.stage == Stage::Waits)?;
+        (!response_guard.may_send()).then(response_guard::changed)
     }
 }
 
@@ -96,18 +96,18 @@ impl http_body::Body for Answer {
         }
         self.stage = Stage::Leaves;
         let frame = std::task::ready!(Pin::new(&mut self.body).poll_frame(context));
-        let emission = self.emission.clone().or_else(|| self.emissions.as_ref()?.take());
+        let response_guard = self.response_guard.clone().or_else(|| self.emissions.as_ref()?.take());
         // HTTP/1 queues a chunk behind earlier bytes without reading it, so `Piece::chunk` may come too late.
-        if let (Protocol::Http1, Some(emission)) = (self.protocol, &emission) {
-            self.call.account.write(emission);
+        if let (Protocol::Http1, Some(response_guard)) = (self.protocol, &response_guard) {
+            self.call.account.write(response_guard);
         }
-        let piece = |bytes| Piece::new(bytes, emission, &self.call.account);
+        let piece = |bytes| Piece::new(bytes, response_guard, &self.call.account);
         Poll::Ready(frame.map(|frame| frame.map(|frame| frame.map_data(piece))))
     }
 
     fn is_end_stream(&self) -> bool {
         match self.stage {
-            Stage::Waits => self.emission.is_none() && self.body.is_end_stream(),
+            Stage::Waits => self.response_guard.is_none() && self.body.is_end_stream(),
             Stage::Leaves => self.body.is_end_stream(),
             Stage::Refused => true,
         }
@@ -121,7 +121,7 @@ impl http_body::Body for Answer {
 /// A chunk of a response. A slow reader may delay it, so it is revalidated when it is written.
 pub(crate) struct Piece {
     bytes: Bytes,
-    emission: Option<ResponseGuard>,
+    response_guard: Option<ResponseGuard>,
     /// Whether any of it has been written.
     is_written: Cell<bool>,
     /// When it was last revalidated.
@@ -130,11 +130,11 @@ pub(crate) struct Piece {
 }
 
 impl Piece {
-    fn new(bytes: Bytes, emission: Option<ResponseGuard>, account: &Arc<Account>) -> Self {
+    fn new(bytes: Bytes, response_guard: Option<ResponseGuard>, account: &Arc<Account>) -> Self {
         account.wait(bytes.len());
         Self {
             bytes,
-            emission,
+            response_guard,
             is_written: Cell::new(false),
             looked: Cell::new(Instant::now()),
             account: Arc::clone(account),
@@ -142,12 +142,12 @@ impl Piece {
     }
 
     pub(crate) fn is_guarded(&self) -> bool {
-        self.emission.is_some()
+        self.response_guard.is_some()
     }
 
     /// Returns whether the chunk may still be sent.
     pub(crate) fn revalidate(&self) -> bool {
-        let may_send = self.emission.as_ref().is_none_or(ResponseGuard::may_send);
+        let may_send = self.response_guard.as_ref().is_none_or(ResponseGuard::may_send);
         self.looked.set(Instant::now());
         may_send
     }
@@ -156,7 +156,7 @@ impl Piece {
     pub(crate) fn split_to(&mut self, count: usize) -> Self {
         Self {
             bytes: self.bytes.split_to(count),
-            emission: self.emission.clone(),
+            response_guard: self.response_guard.clone(),
             is_written: Cell::new(false),
             looked: self.looked.clone(),
             account: Arc::clone(&self.account),
@@ -164,11 +164,11 @@ impl Piece {
     }
 
     fn look(&self) {
-        let Some(emission) = &self.emission else { return };
+        let Some(response_guard) = &self.response_guard else { return };
         let now = Instant::now();
         let is_held_up = now.saturating_duration_since(self.looked.get()) > REVALIDATE_AFTER;
         if is_held_up || !self.is_written.replace(true) {
-            self.account.write(emission);
+            self.account.write(response_guard);
         }
         if is_held_up {
             self.looked.set(now);
@@ -199,9 +199,9 @@ impl Drop for Piece {
     }
 }
 
-fn untaken(most: usize) -> Status {
+fn unread(max: usize) -> Status {
     let message = format!(
-        "this connection has more than {most} bytes of unread responses: read them before sending more requests"
+        "this connection has more than {max} bytes of unread responses: read them before sending more requests"
     );
     error::status(Code::ResourceExhausted, "CONNECTION_CROWDED", message)
 }
@@ -226,9 +226,9 @@ mod tests {
         Account::open(Arc::new(Limits::of_clients()))
     }
 
-    async fn first_frame(account: &Arc<Account>, emission: ResponseGuard) -> Frame<Piece> {
+    async fn first_frame(account: &Arc<Account>, response_guard: ResponseGuard) -> Frame<Piece> {
         let mut response = Response::new(Body::new("allow".to_owned()));
-        response.extensions_mut().insert(emission);
+        response.extensions_mut().insert(response_guard);
         let mut body = Answer::to(Arc::new(account.begin_call()), Protocol::Grpc, response).into_body();
         let frame = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await.unwrap().unwrap();
         assert!(
@@ -252,11 +252,11 @@ mod tests {
     async fn an_allow_revoked_while_waiting_for_the_reader_is_not_sent() {
         let account = account();
         let holds = Arc::new(AtomicBool::new(true));
-        let emission = ResponseGuard::new({
+        let response_guard = ResponseGuard::new({
             let holds = Arc::clone(&holds);
             move || holds.load(Ordering::Relaxed)
         });
-        let piece = first_frame(&account, emission).await.into_data().ok().expect("the allow is still valid");
+        let piece = first_frame(&account, response_guard).await.into_data().ok().expect("the allow is still valid");
         holds.store(false, Ordering::Relaxed);
         let _ = piece.chunk();
         assert!(!account.is_poisoned(), "it was just revalidated");
@@ -269,7 +269,7 @@ mod tests {
     async fn responses_over_the_unread_limit_become_errors() {
         let account = account();
         let piece = first_frame(&account, ResponseGuard::new(|| true)).await;
-        account.wait(account.limits().untaken_bytes);
+        account.wait(account.limits().unread_bytes);
         let trailers = first_frame(&account, ResponseGuard::new(|| true)).await.into_trailers();
         assert_eq!(trailers.ok().expect("the unread limit is exceeded")["grpc-status"], "8");
         drop(piece);

@@ -15,7 +15,7 @@ const MAKES_ROOM: usize = 64;
 /// All connections of a listener.
 pub(crate) struct ConnectionTable {
     listener: &'static str,
-    most: usize,
+    max: usize,
     inside: Mutex<Inside>,
 }
 
@@ -27,21 +27,21 @@ struct Inside {
 
 /// A connection's slot in the table, released on drop.
 pub(crate) struct Slot {
-    crowd: Arc<ConnectionTable>,
+    table: Arc<ConnectionTable>,
     id: u64,
     pub(crate) account: Arc<Account>,
 }
 
 impl ConnectionTable {
-    pub(crate) fn new(listener: &'static str, most: usize) -> Arc<Self> {
-        Arc::new(Self { listener, most, inside: Mutex::default() })
+    pub(crate) fn new(listener: &'static str, max: usize) -> Arc<Self> {
+        Arc::new(Self { listener, max, inside: Mutex::default() })
     }
 
     /// Admits a connection. If the table is full, evicts connections that never made a call, then those idle longest.
     /// Returns `None` if every connection has a call in flight.
     pub(crate) fn admit(self: &Arc<Self>, account: Arc<Account>) -> Option<Slot> {
         let mut inside = self.inside();
-        if inside.accounts.len() >= self.most && inside.evict_idle(self.most / MAKES_ROOM + 1) == 0 {
+        if inside.accounts.len() >= self.max && inside.evict_idle(self.max / MAKES_ROOM + 1) == 0 {
             meter::connection_closed(self.listener, "refused");
             return None;
         }
@@ -49,7 +49,7 @@ impl ConnectionTable {
         inside.next += 1;
         inside.accounts.insert(id, Arc::clone(&account));
         meter::connections(self.listener, inside.accounts.len());
-        Some(Slot { crowd: Arc::clone(self), id, account })
+        Some(Slot { table: Arc::clone(self), id, account })
     }
 
     fn inside(&self) -> MutexGuard<'_, Inside> {
@@ -81,15 +81,15 @@ impl Inside {
 
 impl Slot {
     pub(crate) fn listener(&self) -> &'static str {
-        self.crowd.listener
+        self.table.listener
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut inside = self.crowd.inside();
+        let mut inside = self.table.inside();
         inside.accounts.remove(&self.id);
-        meter::connections(self.crowd.listener, inside.accounts.len());
+        meter::connections(self.table.listener, inside.accounts.len());
     }
 }
 
@@ -105,8 +105,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn idle_connections_are_evicted_when_the_table_is_full() {
         let limits = Arc::new(Limits::of_clients());
-        let crowd = ConnectionTable::new("test", 3);
-        let admit = || crowd.admit(Account::open(Arc::clone(&limits)));
+        let table = ConnectionTable::new("test", 3);
+        let admit = || table.admit(Account::open(Arc::clone(&limits)));
         let leaves = |place: &Slot| place.account.close_requested().now_or_never().is_some();
         let (busy, rested, new) = (admit().unwrap(), admit().unwrap(), admit().unwrap());
         let _call = busy.account.begin_call();

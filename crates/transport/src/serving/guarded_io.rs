@@ -99,13 +99,13 @@ mod tests {
         let (near, mut far) = tokio::io::duplex(4);
         let mut outlet = GuardedIo::new(near, Arc::clone(&account));
         let holds = Arc::new(AtomicBool::new(true));
-        let emission = ResponseGuard::new({
+        let response_guard = ResponseGuard::new({
             let holds = Arc::clone(&holds);
             move || holds.load(Ordering::Relaxed)
         });
         let mut read = [0; 4];
 
-        account.write(&emission);
+        account.write(&response_guard);
         let (written, _) = tokio::join!(outlet.write_all(b"allowed"), far.read_exact(&mut read));
         written.unwrap();
         far.read_exact(&mut read[..3]).await.unwrap();
@@ -114,7 +114,7 @@ mod tests {
         outlet.write_all(b"more").await.expect("flushed responses are not revalidated");
 
         holds.store(true, Ordering::Relaxed);
-        account.write(&emission);
+        account.write(&response_guard);
         let taken_away = async {
             holds.store(false, Ordering::Relaxed);
             far.read_exact(&mut read).await

@@ -61,7 +61,7 @@ where
         () = super::until_stopped(&mut stopped) => {}
     }
     served.as_mut().graceful_shutdown();
-    if let Ok(served) = tokio::time::timeout(place.account.limits().untaken_for, served).await {
+    if let Ok(served) = tokio::time::timeout(place.account.limits().unread_timeout, served).await {
         ended(&place, served);
     }
 }

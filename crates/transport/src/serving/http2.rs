@@ -142,9 +142,9 @@ async fn answer(mut services: Routes, call: Arc<InFlightCall>, mut request: Requ
 }
 
 /// Returns how long a call may take before its response starts.
-fn timeout(headers: &HeaderMap, most: Option<Duration>) -> Option<Duration> {
+fn timeout(headers: &HeaderMap, max: Option<Duration>) -> Option<Duration> {
     let asked = headers.get("grpc-timeout").and_then(|value| asked_timeout(value.to_str().ok()?));
-    [asked, most].into_iter().flatten().min()
+    [asked, max].into_iter().flatten().min()
 }
 
 fn late(timeout: Duration) -> Status {

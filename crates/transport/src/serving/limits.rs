@@ -56,7 +56,7 @@ pub(crate) struct Limits {
     /// Maximum total size of in-flight request messages per connection, in bytes.
     pub(crate) asked_bytes: usize,
     /// Maximum unread response bytes per connection.
-    pub(crate) untaken_bytes: usize,
+    pub(crate) unread_bytes: usize,
     /// Timeout for receiving one message, from its first byte to its last.
     pub(crate) message_within: Duration,
     /// Maximum time until a response starts, regardless of the caller's deadline.
@@ -67,7 +67,7 @@ pub(crate) struct Limits {
     pub(crate) idle: Duration,
     /// How long the remote end may leave pending responses unread. Only watches outlast this, and they have a shorter
     /// timeout of their own.
-    pub(crate) untaken_for: Duration,
+    pub(crate) unread_timeout: Duration,
     /// Keepalive ping interval and ping timeout.
     pub(crate) silent: (Duration, Duration),
 }
@@ -84,13 +84,13 @@ impl Limits {
             send_buffer_bytes: 256 * 1_024,
             message_bytes: limit::MESSAGE_BYTES_MAX,
             asked_bytes: 64 * MIB,
-            untaken_bytes: 64 * MIB,
+            unread_bytes: 64 * MIB,
             message_within: Duration::from_secs(30),
             // The maximum deadline, plus time for the node to report the timeout itself.
             answer_within: Some(DEADLINE_MAX + Duration::from_secs(1)),
             first_call_within: Duration::from_mins(1),
             idle: Duration::from_hours(1),
-            untaken_for: DEADLINE_MAX,
+            unread_timeout: DEADLINE_MAX,
             silent: (Duration::from_secs(20), Duration::from_secs(10)),
         }
     }
@@ -106,7 +106,7 @@ impl Limits {
             send_buffer_bytes: MIB,
             message_bytes: PEER_MESSAGE_BYTES_MAX,
             asked_bytes: 4 * PEER_MESSAGE_BYTES_MAX,
-            untaken_bytes: 4 * PEER_MESSAGE_BYTES_MAX,
+            unread_bytes: 4 * PEER_MESSAGE_BYTES_MAX,
             message_within: DEADLINE_MAX,
             // One-way messages use a single call that lasts as long as its connection.
             answer_within: None,
@@ -124,7 +124,7 @@ impl Limits {
             // Requests have no body, and responses are built from local data.
             answer_within: Some(Duration::from_secs(10)),
             idle: HTTP_HEAD_TIMEOUT,
-            untaken_for: Duration::from_secs(30),
+            unread_timeout: Duration::from_secs(30),
             ..Self::of_clients()
         }
     }

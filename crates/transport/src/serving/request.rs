@@ -166,14 +166,14 @@ impl Messages {
     }
 }
 
-fn too_large(length: usize, most: usize) -> Status {
-    let message = format!("the message is {length} bytes long, which exceeds the limit of {most}: split the request");
+fn too_large(length: usize, max: usize) -> Status {
+    let message = format!("the message is {length} bytes long, which exceeds the limit of {max}: split the request");
     error::status(Code::ResourceExhausted, "MESSAGE_TOO_LARGE", message)
 }
 
-fn no_room(most: usize) -> Status {
+fn no_room(max: usize) -> Status {
     let message = format!(
-        "the requests in flight on this connection exceed {most} bytes: wait for responses, or use more \
+        "the requests in flight on this connection exceed {max} bytes: wait for responses, or use more \
          connections"
     );
     error::status(Code::ResourceExhausted, "CONNECTION_CROWDED", message)

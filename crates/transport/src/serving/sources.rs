@@ -27,9 +27,9 @@ const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(50);
 /// A listener's connection counts per source.
 pub(crate) struct Sources {
     listener: &'static str,
-    most: usize,
+    max: usize,
     open: Arc<Mutex<Open>>,
-    told: LogLimiter,
+    log_limiter: LogLimiter,
 }
 
 /// An accepted connection.
@@ -55,9 +55,9 @@ struct Counts {
 struct Open(HashMap<Source, usize>);
 
 impl Sources {
-    /// Creates an empty table that allows `most` connections per source.
-    pub(crate) fn new(listener: &'static str, most: usize) -> Self {
-        Self { listener, most, open: Arc::default(), told: LogLimiter::default() }
+    /// Creates an empty table that allows `max` connections per source.
+    pub(crate) fn new(listener: &'static str, max: usize) -> Self {
+        Self { listener, max, open: Arc::default(), log_limiter: LogLimiter::default() }
     }
 
     /// Accepts the next connection whose source is within its limit.
@@ -80,14 +80,14 @@ impl Sources {
 
     fn admit(&self, from: IpAddr) -> Option<Counts> {
         let source = Source::of(from);
-        if lock(&self.open).enter(source, self.most) {
+        if lock(&self.open).enter(source, self.max) {
             return Some(Counts { open: Arc::clone(&self.open), source });
         }
         meter::connection_closed(self.listener, "source_full");
-        if self.told.may_log(Instant::now()) {
-            let (listener, most) = (self.listener, self.most);
+        if self.log_limiter.may_log(Instant::now()) {
+            let (listener, max) = (self.listener, self.max);
             tracing::warn!(
-                %from, listener, most,
+                %from, listener, max,
                 "closed a connection because its address has reached the `--source-connections` limit"
             );
         }
@@ -113,10 +113,10 @@ fn lock(open: &Mutex<Open>) -> MutexGuard<'_, Open> {
 }
 
 impl Open {
-    /// Increments a source's count unless it has reached `most`. Returns whether it did.
-    fn enter(&mut self, source: Source, most: usize) -> bool {
+    /// Increments a source's count unless it has reached `max`. Returns whether it did.
+    fn enter(&mut self, source: Source, max: usize) -> bool {
         let open = self.0.get(&source).copied().unwrap_or_default();
-        if open >= most {
+        if open >= max {
             return false;
         }
         self.0.insert(source, open + 1);

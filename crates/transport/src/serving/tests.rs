@@ -103,8 +103,8 @@ impl Frames {
 
     /// Opens the connection and stream windows to their maximum.
     fn room(self, stream: u32) -> Self {
-        let most = i32::MAX as u32 - 65_535;
-        self.and(WINDOW, 0, 0, &most.to_be_bytes()).and(WINDOW, 0, stream, &most.to_be_bytes())
+        let max = i32::MAX as u32 - 65_535;
+        self.and(WINDOW, 0, 0, &max.to_be_bytes()).and(WINDOW, 0, stream, &max.to_be_bytes())
     }
 }
 
@@ -170,12 +170,12 @@ impl RawClient {
         self.stream.write_all(&ping.0).await.is_ok() && self.until(is_answer).await.is_some()
     }
 
-    /// Sends frames up to `most` times without reading, until the connection closes or blocks.
-    async fn flood(self, frames: impl Fn(u32) -> Frames, most: u32) -> OwnedReadHalf {
+    /// Sends frames up to `max` times without reading, until the connection closes or blocks.
+    async fn flood(self, frames: impl Fn(u32) -> Frames, max: u32) -> OwnedReadHalf {
         let (read, mut write) = self.stream.into_split();
-        for nth in 0..most {
-            let said = tokio::time::timeout(Duration::from_millis(200), write.write_all(&frames(nth).0)).await;
-            if !matches!(said, Ok(Ok(()))) {
+        for nth in 0..max {
+            let received = tokio::time::timeout(Duration::from_millis(200), write.write_all(&frames(nth).0)).await;
+            if !matches!(received, Ok(Ok(()))) {
                 break;
             }
         }
@@ -235,8 +235,8 @@ async fn a_silent_connection_is_closed() {
     let limits = Limits { first_call_within: Duration::from_millis(50), ..Limits::of_clients() };
     let listener = Listener::of_nothing(limits).await;
     let mut silent = TcpStream::connect(listener.address).await.unwrap();
-    let mut said = Vec::new();
-    let ended = tokio::time::timeout(PATIENCE, silent.read_to_end(&mut said)).await;
+    let mut received = Vec::new();
+    let ended = tokio::time::timeout(PATIENCE, silent.read_to_end(&mut received)).await;
     let _ = ended.expect("the connection ends");
 }
 
@@ -352,7 +352,7 @@ async fn decompressed_bytes_count_towards_the_limit_of_the_connection() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_responses_are_limited() {
-    let limits = Limits { untaken_bytes: 4 * MEGABYTE, ..Limits::of_clients() };
+    let limits = Limits { unread_bytes: 4 * MEGABYTE, ..Limits::of_clients() };
     let listener = Listener::start(limits, megabytes(&Arc::new(AtomicBool::new(true)))).await;
     let calls = (0..64).map(nth_stream).fold(Frames::hello(0), Frames::megabyte);
     let mut stranger = RawClient::connect(&listener, calls).await;
@@ -367,8 +367,8 @@ async fn unread_responses_are_limited() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_ignores_pings_or_reads_nothing_is_disconnected() {
     let silent = Limits { silent: (Duration::from_millis(50), Duration::from_millis(50)), ..Limits::of_clients() };
-    let untaken = Limits { untaken_for: Duration::from_millis(50), ..Limits::of_clients() };
-    for limits in [silent, untaken] {
+    let unread = Limits { unread_timeout: Duration::from_millis(50), ..Limits::of_clients() };
+    for limits in [silent, unread] {
         let listener = Listener::start(limits, megabytes(&Arc::new(AtomicBool::new(true)))).await;
         let mut stranger = RawClient::connect(&listener, Frames::hello(0).megabyte(1)).await;
         assert!(stranger.until(|_| false).await.is_none());

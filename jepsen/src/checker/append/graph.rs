@@ -62,8 +62,8 @@ impl Graph {
         }
         for (call, (invoked_us, _)) in &self.calls {
             // The comparison is strict because events in the same microsecond are concurrent.
-            let behind = chain.partition_point(|(until_us, _)| until_us < invoked_us);
-            if let Some((_, last)) = behind.checked_sub(1).map(|last| chain[last]) {
+            let later = chain.partition_point(|(until_us, _)| until_us < invoked_us);
+            if let Some((_, last)) = later.checked_sub(1).map(|last| chain[last]) {
                 graph.add_edge(last, places[call], ());
             }
         }
@@ -134,9 +134,9 @@ mod tests {
 
     #[test]
     fn cycles_are_found_including_through_real_time_edges() {
-        let sorted = |mut circle: Vec<usize>| {
-            circle.sort_unstable();
-            circle
+        let sorted = |mut cycle: Vec<usize>| {
+            cycle.sort_unstable();
+            cycle
         };
         let found = circles(&[(0, 9), (0, 9), (0, 9), (0, 9)], &[(0, 1), (1, 2), (2, 3), (3, 0), (1, 0)]);
         assert_eq!(found.into_iter().map(sorted).collect::<Vec<_>>(), [[0, 1]], "a shortest one");

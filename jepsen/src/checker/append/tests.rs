@@ -19,7 +19,7 @@ fn read(lists: &[(u64, &[u64])], invoked_us: u64, completed_us: u64, revision: u
 }
 
 fn found(events: Vec<Event>) -> Vec<Rule> {
-    judge(&of_events(events)).violations.into_iter().map(|violation| violation.rule).collect()
+    analyse(&of_events(events)).violations.into_iter().map(|violation| violation.rule).collect()
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn an_unknown_write_may_apply_late_or_never() {
 fn acknowledged_writes_must_be_in_the_final_reads() {
     let mut history = of_events([append(&[1], 10, 0, 9, 1), read(&[(1, &[])], 20, 29, 2)]);
     history.phases.insert(crate::history::Phase::FinalReads, 15);
-    let rules: Vec<Rule> = judge(&history).violations.into_iter().map(|violation| violation.rule).collect();
+    let rules: Vec<Rule> = analyse(&history).violations.into_iter().map(|violation| violation.rule).collect();
     assert!(rules.contains(&Rule::Lost), "{rules:?}");
 }
 
@@ -99,8 +99,8 @@ fn elle_gets_lists_in_append_order() {
         event(&ClientAction::Txn(appended(&[1], 15)), 0, 3, lost()),
         read(&[(1, &[10, 15, 20])], 20, 29, 3),
     ]);
-    let told = serde_json::to_string(&in_order(&history)[3].came).unwrap();
-    assert!(told.contains("[20,10,15]"), "{told}");
+    let text = serde_json::to_string(&in_order(&history)[3].came).unwrap();
+    assert!(text.contains("[20,10,15]"), "{text}");
 }
 
 /// A planned transaction: the lists that it appends to or reads, and its timing.
@@ -166,10 +166,10 @@ fn has_order(events: &[Event], done: &mut Vec<usize>) -> bool {
 fn is_possible(events: &[Event], order: &[usize]) -> bool {
     let history = of_events([]);
     let history = History { events: events.to_vec(), ..history };
-    let told = history.told::<ClientAction>().unwrap();
+    let typed = history.told::<ClientAction>().unwrap();
     let mut held: BTreeMap<u64, BTreeSet<u64>> = BTreeMap::new();
     order.iter().all(|number| {
-        let txn = Txn::of(&told[*number]);
+        let txn = Txn::of(&typed[*number]);
         for (list, element) in &txn.appends {
             held.entry(*list).or_default().insert(*element);
         }

@@ -61,7 +61,7 @@ fn agreed() -> Vec<Event> {
 }
 
 fn found(events: impl IntoIterator<Item = Event>) -> Vec<Rule> {
-    judge(&of_events(events)).violations.into_iter().map(|violation| violation.rule).collect()
+    analyse(&of_events(events)).violations.into_iter().map(|violation| violation.rule).collect()
 }
 
 fn after_agreement(events: impl IntoIterator<Item = Event>) -> Vec<Rule> {
@@ -71,9 +71,9 @@ fn after_agreement(events: impl IntoIterator<Item = Event>) -> Vec<Rule> {
 #[test]
 fn an_approved_grant_is_active_until_it_ends() {
     let relinquished = end(Ending::Relinquish, 50, done());
-    let sound = [look(3, false), look(12, true), list(20, &[held(false, 900)]), look(48, true), relinquished];
+    let valid = [look(3, false), look(12, true), list(20, &[held(false, 900)]), look(48, true), relinquished];
     let after = [look(60, false), list(70, &[held(true, 900)]), stand(80, RequestState::Approved)];
-    assert_eq!(after_agreement(sound.into_iter().chain(after)), []);
+    assert_eq!(after_agreement(valid.into_iter().chain(after)), []);
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn rules_still_apply_under_large_clock_offsets() {
     let rules = |events: Vec<Event>| {
         let mut history = of_events(agreed().into_iter().chain(events));
         history.run.nemeses = vec!["clock-far".to_owned()];
-        judge(&history).violations.into_iter().map(|violation| violation.rule).collect::<Vec<_>>()
+        analyse(&history).violations.into_iter().map(|violation| violation.rule).collect::<Vec<_>>()
     };
     assert_eq!(rules(vec![list(20, &[held(false, 100)]), look(100, true)]), [Rule::AfterEnd]);
     assert_eq!(rules(vec![look(20, true), look(30, false), look(40, true)]), [Rule::CameBack]);
@@ -170,7 +170,7 @@ fn rules_still_apply_under_large_clock_offsets() {
 
 #[test]
 fn a_run_with_too_little_coverage_is_inconclusive() {
-    let lacks = |events: Vec<Event>| judge(&of_events(events)).untried.len();
+    let lacks = |events: Vec<Event>| analyse(&of_events(events)).untried.len();
     assert_eq!(lacks(vec![ask(0, lost())]), 5);
     let ended = [look(20, true), end(Ending::Revoke, 30, done()), look(40, false)];
     assert_eq!(lacks(agreed().into_iter().chain(ended).collect()), 3, "it was approved and ended");

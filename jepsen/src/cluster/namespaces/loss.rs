@@ -106,11 +106,11 @@ fn script(losses: &BTreeMap<(u64, u64), u8>) -> String {
 fn rules(old: &BTreeMap<(u64, u64), u8>, new: &BTreeMap<(u64, u64), u8>) -> Vec<(u64, String)> {
     let changed = |one: &BTreeMap<(u64, u64), u8>, other: &BTreeMap<(u64, u64), u8>, change: &str| {
         let differ = one.iter().filter(|(way, percent)| other.get(way) != Some(percent));
-        let told = differ.map(|((from, to), percent)| {
+        let text = differ.map(|((from, to), percent)| {
             let odds = format!("-m statistic --mode random --probability 0.{percent:02}");
             (*to, format!("iptables -w {change} INPUT -s {} {odds} -j DROP", host(*from)))
         });
-        told.collect::<Vec<_>>()
+        text.collect::<Vec<_>>()
     };
     [changed(old, new, "-D"), changed(new, old, "-A")].concat()
 }

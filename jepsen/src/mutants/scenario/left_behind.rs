@@ -26,7 +26,7 @@ pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Op
     stage.tell(if caught_up { "the node has caught up" } else { "the node has not caught up" });
     access.grant(&writer, &key).await?;
     let hashes = stage.cluster.state_hashes().await?;
-    let told: BTreeSet<&str> = hashes.iter().map(|hash| hash.hash.as_str()).collect();
-    stage.tell(&format!("{} nodes report {} distinct hashes", hashes.len(), told.len()));
-    Ok((told.len() > 1).then(|| "nodes that differ at the same revision".to_owned()))
+    let reported: BTreeSet<&str> = hashes.iter().map(|hash| hash.hash.as_str()).collect();
+    stage.tell(&format!("{} nodes report {} distinct hashes", hashes.len(), reported.len()));
+    Ok((reported.len() > 1).then(|| "nodes that differ at the same revision".to_owned()))
 }

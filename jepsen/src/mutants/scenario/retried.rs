@@ -5,12 +5,12 @@ use super::super::stage::{Access, Stage};
 
 pub(super) async fn play(stage: &mut Stage, access: Access) -> anyhow::Result<Option<String>> {
     let cast = stage.cast().await?;
-    let (hasty, key) = (stage.short_timeout_client(cast.leader)?, format!("key-{}", access.0));
+    let (impatient, key) = (stage.short_timeout_client(cast.leader)?, format!("key-{}", access.0));
     access.grant(&stage.writer(cast.leader)?, "").await?;
     stage.cut_off(cast.holder)?;
     let mut returned = false;
     for _ in 0..2 {
-        returned = access.revoke(&hasty, &key).await.is_ok();
+        returned = access.revoke(&impatient, &key).await.is_ok();
         stage.tell(if returned { "the revocation returned" } else { "the revocation did not return" });
     }
     let allowed = access.check(&stage.short_timeout_client(cast.holder)?).await == Some(true);

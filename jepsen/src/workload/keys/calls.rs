@@ -54,8 +54,8 @@ pub(super) async fn change(client: &Client, id: &str, deed: ClientAction) -> Res
 
 /// Calls as a service account and returns whether the call was accepted. A rejection is recorded as a response, except
 /// for a write, where it is a definite failure.
-pub(super) async fn run(own: &Client, key: u64, errand: CallKind) -> EventOutcome {
-    match errand {
+pub(super) async fn run(own: &Client, key: u64, call_kind: CallKind) -> EventOutcome {
+    match call_kind {
         CallKind::Name => told(own.who_am_i(v1::WhoAmIRequest::default()).await.map(|_| 0)),
         CallKind::Check => {
             let item = Some(may_view("user:somebody", "document:something"));

@@ -59,23 +59,23 @@ impl KeyPool {
     }
 
     /// Removes and returns a kept key to revoke, if enough are kept.
-    pub(super) fn take(&self, dice: &mut StdRng) -> Option<Access> {
+    pub(super) fn take(&self, rng: &mut StdRng) -> Option<Access> {
         let mut interests = self.lock();
         let count = interests.stock.len();
-        (count > STOCK_MIN).then(|| interests.stock.swap_remove(dice.random_range(0..count)))
+        (count > STOCK_MIN).then(|| interests.stock.swap_remove(rng.random_range(0..count)))
     }
 
     /// Picks a key to check, favoring those being revoked.
-    pub(super) fn choose_hot(&self, dice: &mut StdRng) -> Option<Access> {
+    pub(super) fn choose_hot(&self, rng: &mut StdRng) -> Option<Access> {
         let interests = self.lock();
-        let hot = interests.hot.iter().copied().choose(dice).filter(|_| dice.random_bool(HOT_SHARE));
-        hot.or_else(|| interests.recent.iter().copied().choose(dice))
+        let hot = interests.hot.iter().copied().choose(rng).filter(|_| rng.random_bool(HOT_SHARE));
+        hot.or_else(|| interests.recent.iter().copied().choose(rng))
     }
 
     /// Picks a key to check that is not being revoked.
-    pub(super) fn choose_settled(&self, dice: &mut StdRng) -> Option<Access> {
+    pub(super) fn choose_settled(&self, rng: &mut StdRng) -> Option<Access> {
         let interests = self.lock();
-        interests.recent.iter().copied().filter(|recent| !interests.hot.contains(recent)).choose(dice)
+        interests.recent.iter().copied().filter(|recent| !interests.hot.contains(recent)).choose(rng)
     }
 
     fn lock(&self) -> MutexGuard<'_, Interests> {
@@ -104,24 +104,24 @@ mod tests {
 
     #[test]
     fn keys_being_revoked_are_favored_or_avoided() {
-        let (board, mut dice) = (KeyPool::default(), StdRng::seed_from_u64(1));
-        assert_eq!((board.choose_hot(&mut dice), board.choose_settled(&mut dice)), (None, None));
+        let (board, mut rng) = (KeyPool::default(), StdRng::seed_from_u64(1));
+        assert_eq!((board.choose_hot(&mut rng), board.choose_settled(&mut rng)), (None, None));
         (0..100).for_each(|key| board.add(Access { key: Key(key) }));
         let hot = Access { key: Key(80) };
         board.heat(hot);
-        let asked = (0..1_000).filter(|_| board.choose_hot(&mut dice) == Some(hot)).count();
+        let asked = (0..1_000).filter(|_| board.choose_hot(&mut rng) == Some(hot)).count();
         assert!((600..800).contains(&asked), "{asked}");
-        assert!((0..1_000).all(|_| board.choose_settled(&mut dice).is_some_and(|access| access != hot)));
+        assert!((0..1_000).all(|_| board.choose_settled(&mut rng).is_some_and(|access| access != hot)));
         board.cool(hot);
-        assert!((0..1_000).all(|_| board.choose_hot(&mut dice).is_some_and(|access| access.key.0 >= 76)));
+        assert!((0..1_000).all(|_| board.choose_hot(&mut rng).is_some_and(|access| access.key.0 >= 76)));
     }
 
     #[test]
     fn a_kept_key_is_taken_only_once() {
-        let (board, mut dice) = (KeyPool::default(), StdRng::seed_from_u64(1));
-        assert_eq!(board.take(&mut dice), None);
+        let (board, mut rng) = (KeyPool::default(), StdRng::seed_from_u64(1));
+        assert_eq!(board.take(&mut rng), None);
         let kept = (0..100).filter(|key| board.keep(Access { key: Key(*key) })).count();
-        let taken: BTreeSet<u64> = std::iter::from_fn(|| board.take(&mut dice)).map(|access| access.key.0).collect();
+        let taken: BTreeSet<u64> = std::iter::from_fn(|| board.take(&mut rng)).map(|access| access.key.0).collect();
         assert_eq!((kept, taken.len()), (STOCK_MAX, STOCK_MAX - STOCK_MIN));
     }
 }

@@ -64,22 +64,22 @@ const WORDS: &[&str] = &[
 const MEANT_SHARE: f64 = 0.2;
 
 /// Returns the tokens of a schema, including whitespace, after one to three changes.
-pub(crate) fn damaged(dice: &mut StdRng, text: &str) -> Vec<String> {
+pub(crate) fn damaged(rng: &mut StdRng, text: &str) -> Vec<String> {
     let mut words = words(text);
-    if dice.random_bool(MEANT_SHARE) {
-        meant(dice, &mut words);
+    if rng.random_bool(MEANT_SHARE) {
+        meant(rng, &mut words);
         return words;
     }
-    for _ in 0..dice.random_range(1..=3) {
-        let at = dice.random_range(0..words.len());
+    for _ in 0..rng.random_range(1..=3) {
+        let at = rng.random_range(0..words.len());
         let other = || (*WORDS).to_vec();
-        match dice.random_range(0..6) {
+        match rng.random_range(0..6) {
             0 | 1 => drop(words.remove(at)),
             2 => words.insert(at, words[at].clone()),
-            3 => words[at] = format!(" {} ", other().choose(dice).expect("there are words")),
-            4 => words.insert(at, format!(" {} ", other().choose(dice).expect("there are words"))),
+            3 => words[at] = format!(" {} ", other().choose(rng).expect("there are words")),
+            4 => words.insert(at, format!(" {} ", other().choose(rng).expect("there are words"))),
             _ => {
-                let with = dice.random_range(0..words.len());
+                let with = rng.random_range(0..words.len());
                 words.swap(at, with);
             }
         }
@@ -91,21 +91,21 @@ pub(crate) fn damaged(dice: &mut StdRng, text: &str) -> Vec<String> {
 }
 
 /// Makes a change that only one implementation is known to accept.
-fn meant(dice: &mut StdRng, words: &mut Vec<String>) {
+fn meant(rng: &mut StdRng, words: &mut Vec<String>) {
     let places = |before: &str| -> Vec<usize> {
         let found = words.windows(2).enumerate().filter(|(_, pair)| pair[0].trim() == before);
         found.map(|(place, _)| place + 1).collect()
     };
     let (arrows, permissions) = (places("->"), places("permission"));
-    match dice.random_range(0..4) {
+    match rng.random_range(0..4) {
         0 => {
-            if let Some(place) = arrows.choose(dice) {
+            if let Some(place) = arrows.choose(rng) {
                 words.insert(place + 1, "->view".to_owned());
             }
         }
         1 => {
             // `permission name = …`, with blanks between.
-            if let Some(place) = permissions.choose(dice) {
+            if let Some(place) = permissions.choose(rng) {
                 let name = words[place + 1].clone();
                 if let Some(equals) = words[*place..].iter().position(|word| word == "=") {
                     words.insert(place + equals + 1, format!(" {name} + "));
@@ -113,8 +113,8 @@ fn meant(dice: &mut StdRng, words: &mut Vec<String>) {
             }
         }
         2 => {
-            let old = ["team", "viewer", "view", "user", "when0"].choose(dice).expect("there are names");
-            let new = ["ab", "tail_", "x"].choose(dice).expect("there are names");
+            let old = ["team", "viewer", "view", "user", "when0"].choose(rng).expect("there are names");
+            let new = ["ab", "tail_", "x"].choose(rng).expect("there are names");
             for word in words.iter_mut().filter(|word| *word == old) {
                 (*new).clone_into(word);
             }

@@ -21,10 +21,10 @@ const STRAY_SHARE: f64 = 0.04;
 const PAST: &str = "2020-01-01T00:00:00Z";
 const FUTURE: &str = "2099-01-01T00:00:00Z";
 
-pub(crate) fn random(dice: &mut StdRng, schema: &Schema, may_loop: bool) -> Vec<Tuple> {
+pub(crate) fn random(rng: &mut StdRng, schema: &Schema, may_loop: bool) -> Vec<Tuple> {
     // To avoid cycles, objects point only to objects later in this order.
     let mut order: Vec<String> = schema.definitions.iter().flat_map(|one| ids(&one.name)).collect();
-    order.shuffle(dice);
+    order.shuffle(rng);
     let place = |object: &str| order.iter().position(|one| one == object);
     // The map removes duplicate relationships.
     let mut tuples: BTreeMap<Relationship, Tuple> = BTreeMap::new();
@@ -33,13 +33,13 @@ pub(crate) fn random(dice: &mut StdRng, schema: &Schema, may_loop: bool) -> Vec<
             ids(&definition.name).flat_map(|id| definition.relations.iter().map(move |one| (id.clone(), one)))
         {
             for allowed in &relation.subjects {
-                for _ in 0..*[1, 2, 2, 3].choose(dice).expect("there are counts") {
-                    let id = IDS.choose(dice).expect("there are ids");
+                for _ in 0..*[1, 2, 2, 3].choose(rng).expect("there are counts") {
+                    let id = IDS.choose(rng).expect("there are ids");
                     let object = format!("{}:{id}", allowed.object_type);
                     if !may_loop && allowed.which != Which::Everyone && place(&object) <= place(&resource) {
                         continue;
                     }
-                    let text = text(dice, schema, &format!("{resource}#{}", relation.name), &object, allowed);
+                    let text = text(rng, schema, &format!("{resource}#{}", relation.name), &object, allowed);
                     let tuple: Tuple = text.parse().expect("it is written as relationships are");
                     tuples.insert(tuple.relationship.clone(), tuple);
                 }
@@ -47,23 +47,23 @@ pub(crate) fn random(dice: &mut StdRng, schema: &Schema, may_loop: bool) -> Vec<
         }
     }
     let mut tuples: Vec<Tuple> = tuples.into_values().collect();
-    tuples.shuffle(dice);
+    tuples.shuffle(rng);
     tuples.truncate(if may_loop { LOOPING_TUPLES_MAX } else { TUPLES_MAX });
-    if dice.random_bool(STRAY_SHARE) {
-        tuples.extend(stray(dice, schema, &tuples));
+    if rng.random_bool(STRAY_SHARE) {
+        tuples.extend(stray(rng, schema, &tuples));
     }
     tuples.sort();
     tuples
 }
 
 /// Returns a relationship with the subject of another one, which the schema may not allow.
-fn stray(dice: &mut StdRng, schema: &Schema, tuples: &[Tuple]) -> Option<Tuple> {
-    let (mut stray, other) = (tuples.choose(dice)?.clone(), tuples.choose(dice)?.clone());
+fn stray(rng: &mut StdRng, schema: &Schema, tuples: &[Tuple]) -> Option<Tuple> {
+    let (mut stray, other) = (tuples.choose(rng)?.clone(), tuples.choose(rng)?.clone());
     stray.relationship.subject = other.relationship.subject;
     stray.qualifier = other.qualifier;
-    if dice.random_bool(0.3) {
-        let definition = schema.definitions.choose(dice)?;
-        stray.relationship.relation = definition.relations.choose(dice)?.name.parse().ok()?;
+    if rng.random_bool(0.3) {
+        let definition = schema.definitions.choose(rng)?;
+        stray.relationship.relation = definition.relations.choose(rng)?.name.parse().ok()?;
     }
     let is_new = tuples.iter().all(|tuple| tuple.relationship != stray.relationship);
     // A cycle would add a second cause of mismatches.
@@ -74,7 +74,7 @@ fn ids(object_type: &str) -> impl Iterator<Item = String> {
     IDS.iter().map(move |id| format!("{object_type}:{id}"))
 }
 
-fn text(dice: &mut StdRng, schema: &Schema, userset: &str, object: &str, allowed: &Allowed) -> String {
+fn text(rng: &mut StdRng, schema: &Schema, userset: &str, object: &str, allowed: &Allowed) -> String {
     let subject = match &allowed.which {
         Which::One => object.to_owned(),
         Which::Userset(relation) => format!("{object}#{relation}"),
@@ -82,10 +82,10 @@ fn text(dice: &mut StdRng, schema: &Schema, userset: &str, object: &str, allowed
     };
     let caveat = allowed.caveat.as_ref().map(|name| {
         let known = schema.caveats.iter().find(|caveat| caveat.name == *name).expect("it allows caveats that it has");
-        let fields = condition::context(dice, &known.condition.parameters(), 0.4);
+        let fields = condition::context(rng, &known.condition.parameters(), 0.4);
         if fields.is_empty() { format!("[{name}]") } else { format!("[{name}:{}]", condition::json(&fields)) }
     });
-    let end = if dice.random_bool(0.3) { PAST } else { FUTURE };
+    let end = if rng.random_bool(0.3) { PAST } else { FUTURE };
     let expires = if allowed.expires { format!("[expiration:{end}]") } else { String::new() };
     format!("{userset}@{subject}{}{expires}", caveat.unwrap_or_default())
 }

@@ -7,20 +7,20 @@ use anyhow::{Result, ensure};
 /// Runs a seed in its own process and returns its output.
 fn run(seed: u64) -> Result<String> {
     let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(["--seed", &seed.to_string()]).output()?;
-    let told = String::from_utf8(output.stdout)?;
-    ensure!(output.status.success(), "seed {seed} failed: {told}{}", String::from_utf8_lossy(&output.stderr));
-    Ok(told)
+    let printed = String::from_utf8(output.stdout)?;
+    ensure!(output.status.success(), "seed {seed} failed: {printed}{}", String::from_utf8_lossy(&output.stderr));
+    Ok(printed)
 }
 
 #[test]
 fn a_seed_replays_a_run() -> Result<()> {
     for seed in [101, 102, 103] {
-        let told = run(seed)?;
+        let output = run(seed)?;
         assert!(
-            told.contains("; history "),
-            "the output includes the history digest and the nodes' state hash: {told}"
+            output.contains("; history "),
+            "the output includes the history digest and the nodes' state hash: {output}"
         );
-        assert_eq!(told, run(seed)?);
+        assert_eq!(output, run(seed)?);
     }
     Ok(())
 }
@@ -36,7 +36,7 @@ fn seeds_that_once_failed_pass() -> Result<()> {
 
 #[test]
 fn another_seed_is_another_run() -> Result<()> {
-    let last = |told: String| told.lines().find(|line| line.contains("; history ")).map(str::to_owned);
+    let last = |output: String| output.lines().find(|line| line.contains("; history ")).map(str::to_owned);
     assert_ne!(last(run(101)?), last(run(102)?));
     Ok(())
 }

@@ -53,8 +53,8 @@ fn the_largest_entry_gets_through_without_an_election() -> Result<()> {
             let (keys, first_term) = (bulk::grants(&mut run, 1)?, term(&run.world));
             bulk::slow_down(&mut run, link);
             run.world.hosts[&taken_by].order(Order::Import(largest));
-            let most = (transmission(largest.bytes(), link.mbit) + SLACK) * crossings;
-            run.until(&format!("the entry over {link:?}"), most, |world| imported(world, taken_by) == 1)?;
+            let max = (transmission(largest.bytes(), link.mbit) + SLACK) * crossings;
+            run.until(&format!("the entry over {link:?}"), max, |world| imported(world, taken_by) == 1)?;
             bulk::revoke(&mut run, 3, keys[0])?;
             assert_eq!(term(&run.world), first_term, "{link:?}");
         }
@@ -103,8 +103,8 @@ fn a_follower_catches_up_from_the_log_or_a_snapshot() -> Result<()> {
         run.pass(SLACK)?;
         let took = bulk::revoke(&mut run, 1, keys[0])?;
         assert!(took <= link.round_trip * 2, "a concurrent revocation took {took:?}");
-        let most = transmission(BATCHES.bytes() * copies, link.mbit) * 2;
-        run.until("node 3 to catch up", most, |world| visible(world, 3) >= goal)?;
+        let max = transmission(BATCHES.bytes() * copies, link.mbit) * 2;
+        run.until("node 3 to catch up", max, |world| visible(world, 3) >= goal)?;
         assert_eq!(run.world.hosts[&3].snapshots() > 0, snapshot_every != NEVER);
     }
     Ok(())

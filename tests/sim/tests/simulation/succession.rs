@@ -37,9 +37,9 @@ fn a_new_leader_sends_the_snapshot_that_its_majority_needs() -> Result<()> {
     let mut run = formed(7_884, Shape { learners: 1, snapshot_every: 10, ..Shape::plain() })?;
     run.begin(Fault::Crash(3));
     write(&mut run, 1, 60)?;
-    let shown = |world: &World| world.hosts[&2].node().map(|node| node.visible().0);
-    run.until("node 2 to publish the writes", PATIENCE, |world| shown(world) >= world.written().into_iter().max())?;
-    let before = shown(&run.world);
+    let visible = |world: &World| world.hosts[&2].node().map(|node| node.visible().0);
+    run.until("node 2 to publish the writes", PATIENCE, |world| visible(world) >= world.written().into_iter().max())?;
+    let before = visible(&run.world);
 
     // The learner's lease keeps a committed revocation from becoming visible.
     run.begin(Fault::Crash(4));
@@ -48,7 +48,7 @@ fn a_new_leader_sends_the_snapshot_that_its_majority_needs() -> Result<()> {
     run.begin(Fault::Crash(1));
     run.end(Fault::Crash(3));
     run.until("a snapshot to be installed", PATIENCE, |world| world.hosts[&3].snapshots() > 0)?;
-    assert_eq!(shown(&run.world), before, "the revocation has not been declared visible");
+    assert_eq!(visible(&run.world), before, "the revocation has not been declared visible");
     assert_eq!(run.world.hosts[&2].node().and_then(|node| node.group_status().applied), before);
 
     write(&mut run, 3, 1)?;

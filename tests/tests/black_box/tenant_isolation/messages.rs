@@ -38,10 +38,10 @@ pub(super) fn draw(descriptor: &MessageDescriptor, about: About<'_>, seed: u64) 
     message(descriptor, about, &mut StdRng::seed_from_u64(seed))
 }
 
-fn message(descriptor: &MessageDescriptor, about: About<'_>, dice: &mut StdRng) -> DynamicMessage {
+fn message(descriptor: &MessageDescriptor, about: About<'_>, rng: &mut StdRng) -> DynamicMessage {
     let mut message = DynamicMessage::new(descriptor.clone());
     for field in descriptor.fields() {
-        let Some(value) = value(&field, about, dice) else { continue };
+        let Some(value) = value(&field, about, rng) else { continue };
         let value = match field.name() {
             "roles" => Value::List(vec![value, Value::String("another".to_owned())]),
             _ if field.is_list() => Value::List(vec![value]),
@@ -52,7 +52,7 @@ fn message(descriptor: &MessageDescriptor, about: About<'_>, dice: &mut StdRng) 
     message
 }
 
-fn value(field: &FieldDescriptor, about: About<'_>, dice: &mut StdRng) -> Option<Value> {
+fn value(field: &FieldDescriptor, about: About<'_>, rng: &mut StdRng) -> Option<Value> {
     let chance = match (field.name(), field.kind()) {
         (name, _) if NEEDED.contains(&name) => 1.0,
         ("options" | "preconditions" | "validate_only", _) => 0.6,
@@ -61,35 +61,35 @@ fn value(field: &FieldDescriptor, about: About<'_>, dice: &mut StdRng) -> Option
         (_, Kind::String | Kind::Enum(_)) => 1.0,
         _ => 0.15,
     };
-    if !dice.random_bool(chance) {
+    if !rng.random_bool(chance) {
         return None;
     }
     Some(match field.kind() {
-        Kind::String => Value::String(text(field, about, dice)?),
+        Kind::String => Value::String(text(field, about, rng)?),
         Kind::Bool => Value::Bool(true),
         Kind::Uint32 => Value::U32(1),
         Kind::Uint64 => Value::U64(1),
         Kind::Int64 if field.parent_message().name() == "Timestamp" => Value::I64(4_000_000_000),
         Kind::Int64 => Value::I64(3_600),
         Kind::Enum(values) => {
-            Value::EnumNumber(values.values().nth(dice.random_range(1..values.values().len()))?.number())
+            Value::EnumNumber(values.values().nth(rng.random_range(1..values.values().len()))?.number())
         }
-        Kind::Message(inner) => Value::Message(message(&inner, about, dice)),
+        Kind::Message(inner) => Value::Message(message(&inner, about, rng)),
         _ => return None,
     })
 }
 
-fn text(field: &FieldDescriptor, about: About<'_>, dice: &mut StdRng) -> Option<String> {
+fn text(field: &FieldDescriptor, about: About<'_>, rng: &mut StdRng) -> Option<String> {
     let within = field.parent_message().name();
     // `@` is replaced with the word.
     let form = match field.name() {
         "tenant" => about.tenant,
         "id" if within.contains("Tenant") => about.tenant,
         "id" if within.contains("ApiKey") => about.key,
-        _ if dice.random_bool(0.02) => HOSTILE.choose(dice)?,
+        _ if rng.random_bool(0.02) => HOSTILE.choose(rng)?,
         "id" | "ids" | "role" | "roles" | "inherits" | "grant" | "grants" | "entitlement" | "resource_id"
         | "subject_id" => "@",
-        "idempotency_key" if dice.random_bool(0.3) => "@",
+        "idempotency_key" if rng.random_bool(0.3) => "@",
         "subject" | "who" | "reviewers" | "beneficiary" | "target" => "user:@",
         "sponsor" => "user:sponsor",
         "scope" | "resource" => "document:@",

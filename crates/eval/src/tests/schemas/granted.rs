@@ -36,7 +36,7 @@ fn granted_agrees_with_the_oracle() {
         facts.extend(tuples.iter().cloned().map(Fact::Tuple).chain(grants));
         let (last, earlier) = facts.split_last().unwrap();
         let (memory, mut pending, budget) = (load(&facts), load(earlier), Budget::new(&in_time));
-        pending.doubt(last);
+        pending.put_pending(last);
         let relationships: Vec<&Relationship> = tuples.iter().map(|tuple| &tuple.relationship).collect();
         for (subject, permission, resource) in
             questions().iter().filter(|(_, _, of)| of.object_type.as_str() == "document")

@@ -41,7 +41,7 @@ pub struct CompleteReview {
 
 impl EndReview {
     /// Completion covers all grants, because the undecided ones are known only at apply time.
-    pub(in crate::elevation) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(in crate::elevation) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         match self.how {
             ReviewEnd::Complete => WriteSet {
                 may_add: Vec::new(),
@@ -63,7 +63,7 @@ impl EndReview {
 }
 
 impl CompleteReview {
-    pub(in crate::elevation) fn footprint(&self, _tenant: &TenantId) -> WriteSet {
+    pub(in crate::elevation) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         let touch = Touch::Grants(self.tenant.clone(), self.filter.clone());
         WriteSet { may_add: Vec::new(), may_remove: vec![touch] }
     }

@@ -39,7 +39,7 @@ pub enum Due {
 impl CreateReview {
     /// Empty, because no access changes.
     #[expect(clippy::unused_self, reason = "every step has a footprint")]
-    pub(in crate::elevation) fn footprint(&self, _: &TenantId) -> WriteSet {
+    pub(in crate::elevation) fn write_set(&self, _: &TenantId) -> WriteSet {
         WriteSet::default()
     }
 
@@ -51,7 +51,7 @@ impl CreateReview {
         let due = self.due(clock.reading)?;
         self.check_reviewers(context)?;
         if state.open_access_reviews(tenant)? >= limit::OPEN_ACCESS_REVIEWS_MAX {
-            return Err(refused(Refusal::Full { most: limit::OPEN_ACCESS_REVIEWS_MAX as u64 }));
+            return Err(refused(Refusal::Full { max: limit::OPEN_ACCESS_REVIEWS_MAX as u64 }));
         }
         let grants = self.grants(context)?;
         let review = AccessReview {
@@ -90,9 +90,9 @@ impl CreateReview {
     }
 
     fn check_reviewers<S: State>(&self, context: &Context<'_, S>) -> Result<(), Stop> {
-        let (given, most) = (self.reviewers.len(), limit::ENTITLEMENT_ENTRIES_MAX);
-        if !(1..=most).contains(&given) {
-            let problem = format!("there are {given}: give 1 to {most}, or a group");
+        let (given, max) = (self.reviewers.len(), limit::ENTITLEMENT_ENTRIES_MAX);
+        if !(1..=max).contains(&given) {
+            let problem = format!("there are {given}: give 1 to {max}, or a group");
             return Err(refused(Refusal::ReviewersInvalid(problem)));
         }
         for reviewer in &self.reviewers {
@@ -109,10 +109,10 @@ impl CreateReview {
 
     /// Returns the matching live grants that have not expired.
     fn grants<S: State>(&self, context: &Context<'_, S>) -> Result<Vec<Grant>, Stop> {
-        let most = limit::REVIEWED_GRANTS_MAX;
-        let mut grants = context.state.live_grants(context.tenant, &self.filter, most + 1)?;
-        if grants.len() > most {
-            return Err(crate::Refusal::FilterTooWide { most: most as u64 }.into());
+        let max = limit::REVIEWED_GRANTS_MAX;
+        let mut grants = context.state.live_grants(context.tenant, &self.filter, max + 1)?;
+        if grants.len() > max {
+            return Err(crate::Refusal::FilterTooWide { max: max as u64 }.into());
         }
         grants.retain(|grant| grant.window.end.is_none_or(|end| context.clock.latest() < end));
         if grants.is_empty() {

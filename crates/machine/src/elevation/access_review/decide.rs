@@ -28,7 +28,7 @@ struct Party {
 }
 
 impl DecideReview {
-    pub(in crate::elevation) fn footprint(&self, tenant: &TenantId) -> WriteSet {
+    pub(in crate::elevation) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         match self.fate {
             Fate::Keep => WriteSet::default(),
             Fate::Revoke => {
@@ -40,8 +40,8 @@ impl DecideReview {
 
     pub(in crate::elevation) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         if self.grants.len() > limit::UPDATES_MAX {
-            let (given, most) = (self.grants.len() as u64, limit::UPDATES_MAX as u64);
-            return Err(crate::Refusal::TooMany { what: "grants to decide on".to_owned(), given, most }.into());
+            let (given, max) = (self.grants.len() as u64, limit::UPDATES_MAX as u64);
+            return Err(crate::Refusal::TooMany { what: "grants to decide on".to_owned(), given, max }.into());
         }
         let mut review = open(context, &self.review)?;
         let sides = Self::sides(context, &review)?;

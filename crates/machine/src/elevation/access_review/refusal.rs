@@ -31,10 +31,10 @@ pub enum Refusal {
     #[error("no live grant matches, so there is nothing to review: see `grants list`")]
     NothingToReview,
     /// Too many reviews are open.
-    #[error("the limit of {most} open access reviews is reached: complete or cancel one first")]
+    #[error("the limit of {max} open access reviews is reached: complete or cancel one first")]
     Full {
         /// The limit.
-        most: u64,
+        max: u64,
     },
     /// The review was completed or cancelled.
     #[error("access review `{review}` is already {state}")]

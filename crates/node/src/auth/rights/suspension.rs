@@ -99,12 +99,12 @@ impl Node {
     ) -> bool {
         let tenant = &request.tenant;
         holders(request, actor).all(|holder| {
-            let ground = || ReadContext::doubted(view, tenant, false);
+            let read_context = || ReadContext::with_pending(view, tenant, false);
             if holder.is_lockable {
                 // Membership of a locked group can depend on the time, so it is evaluated even if nothing was written.
-                self.locked(&ground(), tenant, holder.subject, &|| false).is_ok_and(|locked| !locked.upper)
+                self.locked(&read_context(), tenant, holder.subject, &|| false).is_ok_and(|locked| !locked.upper)
             } else {
-                !view.may_revoke(counted, tenant) || !ground().deactivated(tenant, holder.subject).upper
+                !view.may_revoke(counted, tenant) || !read_context().deactivated(tenant, holder.subject).upper
             }
         })
     }
@@ -159,16 +159,16 @@ impl Node {
         if served.counted.is_none() {
             return Ok(ReadContext::served(served).deactivated(tenant, subject).upper);
         }
-        let judge = |ground: &ReadContext<'_>| {
-            let value = ground.deactivated(tenant, subject).decided().ok_or(CheckError::Undecided)?;
+        let evaluate = |read_context: &ReadContext<'_>| {
+            let value = read_context.deactivated(tenant, subject).decided().ok_or(CheckError::Undecided)?;
             Ok(Evaluated { value, allows: !value })
         };
-        Ok(self.decide(Freshness::Linearizable, tenant, deadline, judge).await?.0)
+        Ok(self.decide(Freshness::Linearizable, tenant, deadline, evaluate).await?.0)
     }
 
     async fn is_locked(&self, subject: &Object, tenant: &TenantId, deadline: Instant) -> Result<bool, DecideError> {
-        let judge = |ground: &ReadContext<'_>| {
-            let value = match self.locked(ground, tenant, subject, &|| Instant::now() >= deadline) {
+        let evaluate = |read_context: &ReadContext<'_>| {
+            let value = match self.locked(read_context, tenant, subject, &|| Instant::now() >= deadline) {
                 Ok(locked) => locked.decided().ok_or(CheckError::Undecided)?,
                 Err(CheckError::TenantMissing(_)) => false,
                 Err(error @ (CheckError::DeadlineExceeded | CheckError::Unreadable | CheckError::Undecided)) => {
@@ -179,20 +179,21 @@ impl Node {
             };
             Ok(Evaluated { value, allows: !value })
         };
-        Ok(self.decide(Freshness::Linearizable, tenant, deadline, judge).await?.0)
+        Ok(self.decide(Freshness::Linearizable, tenant, deadline, evaluate).await?.0)
     }
 
     /// Returns whether a lock or a deactivation in the tenant covers the subject.
     fn locked(
         &self,
-        ground: &ReadContext<'_>,
+        read_context: &ReadContext<'_>,
         tenant: &TenantId,
         subject: &Object,
         is_late: &dyn Fn() -> bool,
     ) -> Result<Bounds, CheckError> {
         let resource: Object = NO_RESOURCE.parse().expect("INVARIANT: the name matches the grammar");
-        let (stored, doubts) = ground.tenant(tenant)?;
-        let (subject, clock, budget) = (Subject::Object(subject.clone()), Some(ground.now(self)), Budget::new(is_late));
-        over!(stored, doubts, |snapshot| eval::locked(snapshot, (&subject, &resource), clock, &budget))
+        let (stored, overlay) = read_context.tenant(tenant)?;
+        let (subject, clock, budget) =
+            (Subject::Object(subject.clone()), Some(read_context.now(self)), Budget::new(is_late));
+        over!(stored, overlay, |snapshot| eval::locked(snapshot, (&subject, &resource), clock, &budget))
     }
 }

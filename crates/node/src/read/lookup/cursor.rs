@@ -60,12 +60,12 @@ impl Cursor {
         }
         let bytes = (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16));
         let bytes: Vec<u8> = bytes.collect::<Result<_, _>>().map_err(|_| malformed())?;
-        let (said, given) = bytes.split_last_chunk::<SUM_BYTES>().ok_or_else(malformed)?;
-        let (head, after) = said.split_at_checked(HEAD_BYTES).ok_or_else(malformed)?;
+        let (payload, given) = bytes.split_last_chunk::<SUM_BYTES>().ok_or_else(malformed)?;
+        let (head, after) = payload.split_at_checked(HEAD_BYTES).ok_or_else(malformed)?;
         if head[0] != VERSION {
             return Err(malformed());
         }
-        if sum(said, tenant, sought) != *given {
+        if sum(payload, tenant, sought) != *given {
             return Err(CursorError::OfAnother(text.to_owned()));
         }
         let after =
@@ -85,7 +85,7 @@ impl Cursor {
 
 /// Computes the checksum that binds a cursor to its query. It catches mistakes and is not a security measure: a
 /// consistency token can read anything that a cursor can.
-fn sum(said: &[u8], tenant: &TenantId, sought: &LookupQuery) -> [u8; SUM_BYTES] {
+fn sum(payload: &[u8], tenant: &TenantId, sought: &LookupQuery) -> [u8; SUM_BYTES] {
     let question = match sought {
         LookupQuery::Resources { subject, permission, object_type, context } => {
             format!("resources {subject} {permission} {object_type} {context}")
@@ -96,7 +96,7 @@ fn sum(said: &[u8], tenant: &TenantId, sought: &LookupQuery) -> [u8; SUM_BYTES] 
         }
     };
     let digest =
-        Sha256::new().chain_update(said).chain_update(tenant.as_str()).chain_update([0]).chain_update(question);
+        Sha256::new().chain_update(payload).chain_update(tenant.as_str()).chain_update([0]).chain_update(question);
     *digest.finalize().first_chunk().expect("INVARIANT: a digest is longer")
 }
 

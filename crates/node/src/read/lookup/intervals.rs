@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     /// Maps the holders at each point, as `user:alice=path`, to intervals, as `user:alice 1-3 path`.
-    fn spells(moments: &[&str]) -> Vec<String> {
+    fn intervals(moments: &[&str]) -> Vec<String> {
         let at = |nth: usize| {
             let nth = u64::try_from(nth).unwrap();
             (nth > 0).then_some(Point { revision: Revision(nth), time: Timestamp(0) })
@@ -86,23 +86,29 @@ mod tests {
             };
             text.split_whitespace().map(one).collect()
         };
-        let mut spells = OpenIntervals::default();
-        let ended = moments.iter().enumerate().flat_map(|(nth, text)| spells.turn(at(nth), holders(text)));
+        let mut intervals = OpenIntervals::default();
+        let ended = moments.iter().enumerate().flat_map(|(nth, text)| intervals.turn(at(nth), holders(text)));
         let mut all: Vec<AccessInterval> = ended.collect();
-        all.extend(spells.finish());
+        all.extend(intervals.finish());
         let point = |point: Option<Point>| point.map(|point| point.revision.to_string()).unwrap_or_default();
-        let told = |spell: AccessInterval| {
-            format!("{} {}-{} {}", spell.subject, point(spell.since), point(spell.until), spell.held.steps.join(", "))
+        let render = |interval: AccessInterval| {
+            format!(
+                "{} {}-{} {}",
+                interval.subject,
+                point(interval.since),
+                point(interval.until),
+                interval.held.steps.join(", ")
+            )
         };
-        all.into_iter().map(told).collect()
+        all.into_iter().map(render).collect()
     }
 
     #[test]
     fn an_interval_lasts_while_subject_and_path_are_unchanged() {
-        let found = spells(&["user:a=x user:b=x", "user:a=x", "user:a=x user:b=y", "user:a=y user:b=y", "user:b=y"]);
+        let found = intervals(&["user:a=x user:b=x", "user:a=x", "user:a=x user:b=y", "user:a=y user:b=y", "user:b=y"]);
         assert_eq!(found, ["user:b -1 x", "user:a -3 x", "user:a 3-4 y", "user:b 2- y"]);
-        assert_eq!(spells(&["", "user:a=x", ""]), ["user:a 1-2 x"]);
-        assert_eq!(spells(&["user:a=x"]), ["user:a - x"]);
-        assert!(spells(&["", ""]).is_empty());
+        assert_eq!(intervals(&["", "user:a=x", ""]), ["user:a 1-2 x"]);
+        assert_eq!(intervals(&["user:a=x"]), ["user:a - x"]);
+        assert!(intervals(&["", ""]).is_empty());
     }
 }

@@ -33,7 +33,7 @@ use crate::watch::concerned;
 /// Limits on one read of change records.
 const PIECE: ReadLimits = ReadLimits { records: 1_000, bytes: 1_024 * 1_024 };
 /// The maximum number of access intervals per batch, since each may carry a long path.
-const SPELLS: usize = 16;
+const INTERVALS_PER_PIECE: usize = 16;
 
 /// A historical lookup query.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,12 +83,12 @@ pub enum LookbackError {
     },
     /// The interval contains too many relevant changes.
     #[error(
-        "more than {most} changes in the interval may affect the result: query from the start time until \
+        "more than {max} changes in the interval may affect the result: query from the start time until \
          {reached}, then continue from there"
     )]
     TooLong {
         /// The limit.
-        most: usize,
+        max: usize,
         /// The latest end time within the limit.
         reached: Timestamp,
     },
@@ -122,7 +122,7 @@ pub struct Lookback {
     /// The revision up to which changes were read.
     reached: Revision,
     looks: usize,
-    spells: OpenIntervals,
+    intervals: OpenIntervals,
     /// Access intervals that have ended and were not yet returned.
     ended: VecDeque<AccessInterval>,
     /// Set while the permission has been undefined at every point so far.
@@ -161,7 +161,7 @@ impl Node {
             changes: VecDeque::new(),
             reached: begin.revision,
             looks: 0,
-            spells: OpenIntervals::default(),
+            intervals: OpenIntervals::default(),
             ended: VecDeque::new(),
             unknown: None,
             is_done: false,
@@ -172,7 +172,7 @@ impl Node {
     }
 
     /// Returns the next access intervals, ordered by their end; `None` when done.
-    pub async fn spells(&self, lookback: &mut Lookback) -> Result<Option<Vec<AccessInterval>>, LookbackError> {
+    pub async fn intervals(&self, lookback: &mut Lookback) -> Result<Option<Vec<AccessInterval>>, LookbackError> {
         while lookback.ended.is_empty() && !lookback.is_done {
             if let Some(point) = self.next_point(lookback).await? {
                 self.look(lookback, Some(point)).await?;
@@ -182,12 +182,12 @@ impl Node {
             if let Some(unknown) = lookback.unknown.take() {
                 return Err(unknown.into());
             }
-            let open = lookback.spells.finish();
+            let open = lookback.intervals.finish();
             lookback.ended.extend(open);
         }
-        let most = lookback.ended.len().min(SPELLS);
-        let told: Vec<AccessInterval> = lookback.ended.drain(..most).collect();
-        Ok((!told.is_empty()).then_some(told))
+        let max = lookback.ended.len().min(INTERVALS_PER_PIECE);
+        let intervals: Vec<AccessInterval> = lookback.ended.drain(..max).collect();
+        Ok((!intervals.is_empty()).then_some(intervals))
     }
 
     /// Returns the version and time of the start, or of the tenant's creation if that is later.
@@ -325,7 +325,7 @@ impl Node {
         if lookback.looks == limit::LOOKS_MAX {
             // Every point before this one has been evaluated.
             let reached = lookback.now.reading.minus_ms(1);
-            return Err(LookbackError::TooLong { most: limit::LOOKS_MAX, reached });
+            return Err(LookbackError::TooLong { max: limit::LOOKS_MAX, reached });
         }
         lookback.looks += 1;
         let holders = match self.holders(lookback).await {
@@ -341,7 +341,7 @@ impl Node {
                 holders?
             }
         };
-        lookback.ended.extend(lookback.spells.turn(at, holders));
+        lookback.ended.extend(lookback.intervals.turn(at, holders));
         Ok(())
     }
 
@@ -356,7 +356,7 @@ impl Node {
             let budget = Budget { visited: limit::LOOKUP_VISITED_MAX, ..Budget::new(&is_late) };
             over!(stored, None, |snapshot| DependencySet::of(snapshot, &resource, &budget))
         };
-        lookback.basis = self.lane.run(tenant, deadline, basis).await??;
+        lookback.basis = self.pool.run(tenant, deadline, basis).await??;
         let kinds = match &asked.kind {
             Some(kind) => vec![kind.clone()],
             None => lookback.basis.types().iter().map(|object_type| (object_type.clone(), None)).collect(),

@@ -43,13 +43,13 @@ impl Blockers {
         self.kinds.is_empty()
     }
 
-    /// Returns a line for each of the first `most` references of each kind.
-    fn text(&self, most: usize) -> String {
+    /// Returns a line for each of the first `max` references of each kind.
+    fn text(&self, max: usize) -> String {
         let mut lines = Vec::new();
         for kind in &self.kinds {
-            lines.extend(kind.named.iter().take(most).map(|reference| format!("\n- {reference}")));
-            if kind.count > most {
-                lines.push(format!(" (and {} more of this kind)", kind.count - most));
+            lines.extend(kind.named.iter().take(max).map(|reference| format!("\n- {reference}")));
+            if kind.count > max {
+                lines.push(format!(" (and {} more of this kind)", kind.count - max));
             }
         }
         lines.concat()
@@ -58,8 +58,7 @@ impl Blockers {
 
 impl fmt::Display for Blockers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let fitting =
-            (2..=NAMED_MAX).rev().map(|most| self.text(most)).find(|text| encoded_len(text) <= TEXT_BYTES_MAX);
+        let fitting = (2..=NAMED_MAX).rev().map(|max| self.text(max)).find(|text| encoded_len(text) <= TEXT_BYTES_MAX);
         f.write_str(&fitting.unwrap_or_else(|| self.text(1)))?;
         if self.is_partial {
             f.write_str("\nthe deadline ended the search early: use a longer timeout to list the rest")?;

@@ -118,9 +118,9 @@ impl Peer {
     }
 
     fn distance_alarm(&mut self, now: Instant, timing: Timing, progress: &PeerProgress) -> Option<ReplicationAlarm> {
-        let most = timing.round_trip_max();
+        let max = timing.round_trip_max();
         // Hysteresis keeps the alarm from flapping when the round trip is near the limit.
-        let threshold = if self.too_far_since.is_some() { most * 9 / 10 } else { most };
+        let threshold = if self.too_far_since.is_some() { max * 9 / 10 } else { max };
         let round_trip = progress.round_trip.filter(|round_trip| *round_trip > threshold);
         self.too_far_since = round_trip.map(|_| self.too_far_since.unwrap_or(now));
         let round_trip = round_trip.filter(|_| self.too_far_since.is_some_and(|since| now - since >= GRACE))?;
@@ -128,7 +128,7 @@ impl Peer {
         let problem = format!(
             "the round trip to the leader is {} ms, and elections are reliable up to {} ms: {remedy}",
             round_trip.as_millis(),
-            most.as_millis()
+            max.as_millis()
         );
         Some(alarm(progress.id, "ROUND_TRIP_TOO_LONG", problem))
     }

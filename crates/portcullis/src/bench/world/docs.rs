@@ -44,10 +44,10 @@ impl Docs {
             |of: u32| u32::try_from(u64::from(of) * u64::from(size) / u64::from(SIZE)).unwrap_or(u32::MAX).max(2);
         let groups = part(GROUPS);
         let mut members: Vec<u32> = (0..groups * MEMBERS).collect();
-        let mut dice = SeededRng(PLACES);
+        let mut rng = SeededRng(PLACES);
         for last in (1..members.len()).rev() {
-            let most = u32::try_from(last + 1).expect("INVARIANT: users are counted in 32 bits");
-            members.swap(last, dice.below(most) as usize);
+            let max = u32::try_from(last + 1).expect("INVARIANT: users are counted in 32 bits");
+            members.swap(last, rng.below(max) as usize);
         }
         let mut group_of = vec![0; members.len()];
         for (place, user) in (0..).zip(&members) {
@@ -96,14 +96,14 @@ impl Docs {
 
     /// Returns the nth check. Every second one is allowed, mostly through a group on an ancestor folder.
     pub(super) fn question(&self, nth: u32) -> ExpectedCheck {
-        let mut dice = SeededRng(QUESTIONS << 40 | u64::from(nth) << 8);
+        let mut rng = SeededRng(QUESTIONS << 40 | u64::from(nth) << 8);
         let allowed = nth.is_multiple_of(2);
         loop {
-            let document = dice.below(self.documents);
+            let document = rng.below(self.documents);
             let user = match (allowed, nth / 2 % OWN) {
                 (true, 0) => self.viewer(document),
-                (true, _) => self.member_above(document, &mut dice),
-                (false, _) => dice.below(self.users()),
+                (true, _) => self.member_above(document, &mut rng),
+                (false, _) => rng.below(self.users()),
             };
             if self.is_allowed(user, document) == allowed {
                 return ExpectedCheck {
@@ -117,11 +117,11 @@ impl Docs {
 
     /// Picks a member of the group that the document's nearest shared folder is shared with, or of one of its
     /// subgroups.
-    fn member_above(&self, document: u32, dice: &mut SeededRng) -> u32 {
+    fn member_above(&self, document: u32, rng: &mut SeededRng) -> u32 {
         let shared = self.shared_above(document).next().expect("INVARIANT: the topmost folder is shared");
         let within = |group: &u32| outer(*group) == Some(shared);
-        let inner = (0..4).map(|_| dice.below(self.groups)).find(within);
-        self.members[(inner.unwrap_or(shared) * MEMBERS + dice.below(MEMBERS)) as usize]
+        let inner = (0..4).map(|_| rng.below(self.groups)).find(within);
+        self.members[(inner.unwrap_or(shared) * MEMBERS + rng.below(MEMBERS)) as usize]
     }
 
     fn is_allowed(&self, user: u32, document: u32) -> bool {

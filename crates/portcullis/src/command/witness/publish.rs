@@ -124,7 +124,7 @@ impl Publisher {
                 None => v1::WitnessHeadRequest { checkpoint: last.checkpoint.clone(), ..Default::default() },
             };
             request.public_keys = keys.iter().map(ToString::to_string).collect();
-            let shown = request.previous_checkpoint.clone();
+            let reported = request.previous_checkpoint.clone();
             return match (by.witness_head(request).await, kept) {
                 (Ok(_), _) => Ok(()),
                 (Err(error), _) if error.reason() == "WITNESSED_HEAD_MOVED" && tries < TRIES => {
@@ -134,7 +134,7 @@ impl Publisher {
                 (Err(error), Some(kept)) if error.reason() == "LOG_FORKED" => {
                     let (node, size, before) = (last.node.clone(), last.head.size, self.name.clone());
                     let alarm = Alarm::Forked { node, size, before, kept: kept.tree_size };
-                    Err(self.contradicted(alarm, shown, &kept))
+                    Err(self.contradicted(alarm, reported, &kept))
                 }
                 (Err(error), _) => Err(error.into()),
             };

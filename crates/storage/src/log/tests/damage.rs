@@ -57,7 +57,7 @@ fn original() -> Original {
 }
 
 /// Selects the bits to flip in a file of the given size.
-fn places(bytes: usize, is_read: bool, dice: &mut TestRng) -> Vec<usize> {
+fn places(bytes: usize, is_read: bool, rng: &mut TestRng) -> Vec<usize> {
     let bits = bytes * 8;
     if is_read && bits <= EXHAUSTIVE_BITS {
         return (0..bits).collect();
@@ -65,7 +65,7 @@ fn places(bytes: usize, is_read: bool, dice: &mut TestRng) -> Vec<usize> {
     let samples = if is_read { SAMPLES } else { SAMPLES_UNREAD };
     // One bit from each of `samples` equal parts, plus bits in the first and last bytes, which are often significant.
     let part = |nth: usize| nth * bits / samples;
-    let spread = (0..samples).map(|nth| part(nth) + dice.below(part(nth + 1) - part(nth)));
+    let spread = (0..samples).map(|nth| part(nth) + rng.below(part(nth + 1) - part(nth)));
     spread.chain([0, 7, bits - 8, bits - 1]).collect()
 }
 
@@ -127,13 +127,13 @@ fn kind(within: &Path) -> Option<&'static str> {
 #[test]
 fn a_flipped_bit_is_harmless_or_an_error() {
     let original = original();
-    let mut dice = TestRng(SEED);
+    let mut rng = TestRng(SEED);
     let mut all: BTreeMap<&str, Outcomes> = BTreeMap::new();
     for path in files(original.folder.path()) {
         let within = path.strip_prefix(original.folder.path()).unwrap().to_owned();
         let Some(kind) = kind(&within) else { continue };
         let bytes = usize::try_from(fs::metadata(&path).unwrap().len()).unwrap();
-        let bits = if kind == "ACKED" { slots(&mut dice) } else { places(bytes, !UNREAD.contains(&kind), &mut dice) };
+        let bits = if kind == "ACKED" { slots(&mut rng) } else { places(bytes, !UNREAD.contains(&kind), &mut rng) };
         for bit in bits {
             let one = try_bit(&original, &within, bit);
             let sum = all.entry(kind).or_default();
@@ -163,10 +163,10 @@ fn a_flipped_bit_is_harmless_or_an_error() {
 }
 
 /// Selects bits in both slots and in the unused padding.
-fn slots(dice: &mut TestRng) -> Vec<usize> {
+fn slots(rng: &mut TestRng) -> Vec<usize> {
     let slot_bits = 48 * 8;
-    let within = |start: usize, dice: &mut TestRng| start * 8 + dice.below(slot_bits);
-    (0..120).map(|nth| within(nth % 2 * 4_096, dice)).chain([1_000 * 8, 8_000 * 8]).collect()
+    let within = |start: usize, rng: &mut TestRng| start * 8 + rng.below(slot_bits);
+    (0..120).map(|nth| within(nth % 2 * 4_096, rng)).chain([1_000 * 8, 8_000 * 8]).collect()
 }
 
 /// Whole files are missing, for example because an operator deleted them.

@@ -46,29 +46,29 @@ enum Operation {
 }
 
 impl Operation {
-    fn draw(dice: &mut TestRng, model: &mut Model) -> Self {
+    fn draw(rng: &mut TestRng, model: &mut Model) -> Self {
         let (next, entries_kept) = (model.next(), model.kept.entries.len());
         // An index from slightly before the first entry to slightly after the last.
         let count = u64::try_from(entries_kept).unwrap();
-        let near = |dice: &mut TestRng| (next + 2).saturating_sub(u64::try_from(dice.below(entries_kept + 5)).unwrap());
-        match dice.below(12) {
+        let near = |rng: &mut TestRng| (next + 2).saturating_sub(u64::try_from(rng.below(entries_kept + 5)).unwrap());
+        match rng.below(12) {
             0..5 => {
-                model.term += u64::try_from(dice.below(8) / 7).unwrap();
-                let many = [1, 1, 2, 3, 20][dice.below(5)];
+                model.term += u64::try_from(rng.below(8) / 7).unwrap();
+                let many = [1, 1, 2, 3, 20][rng.below(5)];
                 Self::Append(entries(model.term, next..next + many))
             }
             5 => {
                 model.term += 1;
-                Self::Vote(vote(model.term, dice.below(3).try_into().unwrap(), dice.below(2) == 0))
+                Self::Vote(vote(model.term, rng.below(3).try_into().unwrap(), rng.below(2) == 0))
             }
             6..9 => {
                 // Entries that replace truncated ones have a different term.
                 model.term += 1;
-                Self::TruncateAfter(if dice.below(12) == 0 { None } else { Some(near(dice)) })
+                Self::TruncateAfter(if rng.below(12) == 0 { None } else { Some(near(rng)) })
             }
             9 if count < 30 => Self::Append(entries(model.term, next..next + 5)),
-            9..11 => Self::purge_at(model, near(dice).min(next.saturating_sub(1))),
-            _ if dice.below(6) == 0 => {
+            9..11 => Self::purge_at(model, near(rng).min(next.saturating_sub(1))),
+            _ if rng.below(6) == 0 => {
                 // Simulates installing a snapshot that extends past the end of the log.
                 model.term += 1;
                 Self::Purge(LogId { term: model.term, index: next + 3 })
@@ -104,11 +104,11 @@ impl Operation {
     }
 }
 
-fn compare(log: &Log, model: &Model, dice: &mut TestRng) {
+fn compare(log: &Log, model: &Model, rng: &mut TestRng) {
     assert_eq!(Kept::of(log).unwrap(), model.kept);
     let end = usize::try_from(model.next()).unwrap() + 4;
     for _ in 0..3 {
-        let (a, b) = (dice.below(end), dice.below(end));
+        let (a, b) = (rng.below(end), rng.below(end));
         let range = u64::try_from(a.min(b)).unwrap()..u64::try_from(a.max(b)).unwrap();
         assert_eq!(log.entries(range.clone()).unwrap(), model.range(&range), "{range:?}");
     }
@@ -119,28 +119,28 @@ fn options(points: Points) -> Options {
 }
 
 /// Runs a node from start to stop. It either shuts down cleanly or crashes during the last operation.
-fn life(path: &Path, model: &mut Model, dice: &mut TestRng, incarnation: &mut u64) {
+fn life(path: &Path, model: &mut Model, rng: &mut TestRng, incarnation: &mut u64) {
     let log = Log::open(path, &options(Points::default()), OWNER).unwrap();
     assert!(log.incarnation() > *incarnation);
     *incarnation = log.incarnation();
-    compare(&log, model, dice);
-    for _ in 0..dice.below(60) {
-        let operation = Operation::draw(dice, model);
+    compare(&log, model, rng);
+    for _ in 0..rng.below(60) {
+        let operation = Operation::draw(rng, model);
         operation.change(model);
-        if dice.below(3) == 0 {
+        if rng.below(3) == 0 {
             wait(|done| operation.ask(&log, done)).unwrap();
         } else {
             operation.ask(&log, Box::new(|written| written.unwrap()));
         }
-        compare(&log, model, dice);
+        compare(&log, model, rng);
     }
     drop(log);
-    if dice.below(2) == 0 {
+    if rng.below(2) == 0 {
         return;
     }
-    let point = dice.one_of(&[Point::LogBatchBeforeSync, Point::LogBatchSynced, Point::LogAckedWritten]);
+    let point = rng.one_of(&[Point::LogBatchBeforeSync, Point::LogBatchSynced, Point::LogAckedWritten]);
     let dying = Log::open(path, &options(failing_at(point)), OWNER).unwrap();
-    let operation = Operation::draw(dice, model);
+    let operation = Operation::draw(rng, model);
     if point != Point::LogBatchBeforeSync {
         operation.change(model);
     }
@@ -152,10 +152,10 @@ fn life(path: &Path, model: &mut Model, dice: &mut TestRng, incarnation: &mut u6
 fn log_matches_the_model() {
     for seed in rng::seeds("LOG_SEED", SEEDS) {
         println!("replay with LOG_SEED={seed}");
-        let (folder, mut dice) = (folder(), TestRng(seed));
+        let (folder, mut rng) = (folder(), TestRng(seed));
         let (mut model, mut incarnation) = (Model { term: 1, ..Model::default() }, 0);
         for _ in 0..LIVES {
-            life(folder.path(), &mut model, &mut dice, &mut incarnation);
+            life(folder.path(), &mut model, &mut rng, &mut incarnation);
         }
     }
 }

@@ -129,12 +129,12 @@ fn a_log_that_lost_a_vote_is_refused() {
 fn trailing_garbage_never_hides_acknowledged_data() {
     let history = History::make();
     let moment = &history.moments[3];
-    let mut dice = crate::rng::TestRng(1);
+    let mut rng = crate::rng::TestRng(1);
     let (mut opened, mut refused) = (0, 0);
     for bytes in [1_usize, 3, 7, 11, 64, 500, 4_096] {
         for zeros in [true, false] {
             let torn = history.torn(moment, moment.wal_bytes);
-            let mut random = || u8::try_from(dice.below(256)).unwrap();
+            let mut random = || u8::try_from(rng.below(256)).unwrap();
             let rubbish: Vec<u8> = (0..bytes).map(|_| if zeros { 0 } else { random() }).collect();
             let mut wal = fs::OpenOptions::new().append(true).open(only_file(torn.path(), ".log")).unwrap();
             wal.write_all(&rubbish).unwrap();

@@ -28,20 +28,20 @@ impl TestRng {
     }
 }
 
-fn turn(links: &mut Links, plain: &mut Plain, dice: &mut TestRng) {
-    if plain.types.len() < 2 || plain.types.len() < OBJECTS_MAX && dice.below(40) == 0 {
-        let object_type = TypeKey([0, 7, u32::MAX - 1][dice.below(3)]);
+fn turn(links: &mut Links, plain: &mut Plain, rng: &mut TestRng) {
+    if plain.types.len() < 2 || plain.types.len() < OBJECTS_MAX && rng.below(40) == 0 {
+        let object_type = TypeKey([0, 7, u32::MAX - 1][rng.below(3)]);
         assert_eq!(links.add(object_type).0 as usize, plain.types.len());
         plain.types.push(object_type);
     }
-    let side = [Side::Up, Side::Down][dice.below(2)];
+    let side = [Side::Up, Side::Down][rng.below(2)];
     // Half of all rows belong to the same two objects, so that some lists are long.
-    let objects = if dice.below(2) == 0 { 2 } else { plain.types.len() };
-    let (node, other) = (dice.node(objects), dice.node(OBJECTS_MAX));
+    let objects = if rng.below(2) == 0 { 2 } else { plain.types.len() };
+    let (node, other) = (rng.node(objects), rng.node(OBJECTS_MAX));
     let key = (side == Side::Up, node);
     let rows = plain.rows.entry(key).or_default();
     // Lists grow, and from time to time one is emptied.
-    if dice.below(200) == 0 {
+    if rng.below(200) == 0 {
         for (node_there, qualified) in std::mem::take(rows) {
             links.remove(side, node, Row { node: node_there, qualified });
         }
@@ -49,7 +49,7 @@ fn turn(links: &mut Links, plain: &mut Plain, dice: &mut TestRng) {
     if let Some(qualified) = rows.remove(&other) {
         links.remove(side, node, Row { node: other, qualified });
     } else {
-        let qualified = dice.below(4) == 0;
+        let qualified = rng.below(4) == 0;
         links.insert(side, node, Row { node: other, qualified });
         rows.insert(other, qualified);
     }
@@ -88,10 +88,10 @@ fn lists_match_plain_maps_and_old_versions_are_immutable() {
     let mut forms = (0, 0);
     for seed in rng::seeds("LINKS_SEED", SEEDS) {
         println!("replay with LINKS_SEED={seed}");
-        let (mut dice, mut links, mut plain) = (TestRng(seed), Links::default(), Plain::default());
+        let (mut rng, mut links, mut plain) = (TestRng(seed), Links::default(), Plain::default());
         let mut kept = Vec::new();
         for nth in 1..=TURNS {
-            turn(&mut links, &mut plain, &mut dice);
+            turn(&mut links, &mut plain, &mut rng);
             if nth % KEEP_EVERY == 0 {
                 kept.push((links.clone(), plain.clone()));
             }

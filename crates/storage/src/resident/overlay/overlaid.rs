@@ -18,8 +18,8 @@ pub trait IndexedSnapshot: Snapshot + Sized {
     fn index(&self) -> &TenantIndex;
 
     /// Applies a pending-write overlay, which must have been built for this tenant's index.
-    fn with_overlay<'a>(&'a self, doubts: &'a TenantOverlay) -> Overlaid<'a, Self> {
-        Overlaid { rows: self, doubts }
+    fn with_overlay<'a>(&'a self, overlay: &'a TenantOverlay) -> Overlaid<'a, Self> {
+        Overlaid { rows: self, overlay }
     }
 }
 
@@ -33,7 +33,7 @@ impl IndexedSnapshot for TenantIndex {
 #[derive(Clone, Copy, Debug)]
 pub struct Overlaid<'a, S> {
     rows: &'a S,
-    doubts: &'a TenantOverlay,
+    overlay: &'a TenantOverlay,
 }
 
 impl<S: IndexedSnapshot> Overlaid<'_, S> {
@@ -43,8 +43,8 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
 
     /// Returns the certainty of a relationship in the index.
     fn certainty(&self, subject: NodeKey, userset: NodeKey) -> Bounds {
-        let removed = &self.doubts.removed;
-        let in_doubt = self.doubts.whole
+        let removed = &self.overlay.removed;
+        let in_doubt = self.overlay.whole
             || removed.edges.contains(&(subject, userset))
             || !removed.relationships.is_empty() && {
                 let relationship = self.relationship(subject, userset);
@@ -59,7 +59,7 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
     }
 
     fn added_object(&self, name: &str) -> Option<ObjectKey> {
-        let place = self.doubts.added.objects.place(name)?;
+        let place = self.overlay.added.objects.place(name)?;
         Some(ObjectKey(self.index().objects_end() + place))
     }
 
@@ -69,8 +69,8 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
     }
 
     fn row(&self, row: GrantRow) -> GrantRow {
-        let removed = &self.doubts.removed;
-        let in_doubt = self.doubts.whole
+        let removed = &self.overlay.removed;
+        let in_doubt = self.overlay.whole
             || removed.grants.contains(&row.handle)
             || removed.filters.iter().any(|filter| filter.matches(&row))
             || (removed.all_strict_holders || removed.strict_holders.contains(&row.subject))
@@ -91,17 +91,17 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
 
     /// Whether a role's permissions may change, because a pending write affects it or a role that it inherits.
     fn is_role_in_doubt(&self, role: RoleKey) -> bool {
-        let doubts = self.doubts;
-        if doubts.whole {
+        let overlay = self.overlay;
+        if overlay.whole {
             return true;
         }
-        if doubts.roles.is_empty() {
+        if overlay.roles.is_empty() {
             return false;
         }
         let mut family = vec![self.role_id(role)];
         let mut position = 0;
         while let Some(role) = family.get(position) {
-            if doubts.roles.contains(role) {
+            if overlay.roles.contains(role) {
                 return true;
             }
             let inherits = self.index().role(role).map(|role| role.inherits.clone()).unwrap_or_default();
@@ -135,14 +135,14 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
 
     fn relation(&self, relation: &str) -> Option<RelationKey> {
         self.rows.relation(relation).or_else(|| {
-            let place = self.doubts.added.relations.place(relation)?;
+            let place = self.overlay.added.relations.place(relation)?;
             Some(RelationKey(self.index().relations_end() + place))
         })
     }
 
     fn type_of(&self, object: ObjectKey) -> TypeKey {
         let place = object.0.checked_sub(self.index().objects_end());
-        let added = place.and_then(|place| self.doubts.added.type_of(place));
+        let added = place.and_then(|place| self.overlay.added.type_of(place));
         added.unwrap_or_else(|| self.rows.type_of(object))
     }
 
@@ -153,21 +153,21 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     fn usersets_of(&self, subject: NodeKey, relation: RelationKey) -> impl Iterator<Item = Edge> {
         let known = self.rows.usersets_of(subject, relation);
         let known = known.map(move |edge| Edge { certainty: self.certainty(subject, edge.node), ..edge });
-        let added = Self::added(&self.doubts.added.up, subject, NodeKey::all_of(relation));
+        let added = Self::added(&self.overlay.added.up, subject, NodeKey::all_of(relation));
         known.chain(added.filter(move |edge| !self.is_known(edge.node, subject)))
     }
 
     fn subjects_of(&self, userset: NodeKey) -> impl Iterator<Item = Edge> {
         let known = self.rows.subjects_of(userset);
         let known = known.map(move |edge| Edge { certainty: self.certainty(edge.node, userset), ..edge });
-        let added = Self::added(&self.doubts.added.down, userset, [NodeKey::FIRST, NodeKey::LAST]);
+        let added = Self::added(&self.overlay.added.down, userset, [NodeKey::FIRST, NodeKey::LAST]);
         known.chain(added.filter(move |edge| !self.is_known(userset, edge.node)))
     }
 
     fn between(&self, userset: NodeKey, subject: NodeKey) -> impl Iterator<Item = Edge> {
         let known = self.rows.between(userset, subject);
         let known = known.map(move |edge| Edge { certainty: self.certainty(subject, userset), ..edge });
-        let added = Self::added(&self.doubts.added.down, userset, [subject, subject]);
+        let added = Self::added(&self.overlay.added.down, userset, [subject, subject]);
         known.chain(added.filter(move |edge| !self.is_known(userset, edge.node)))
     }
 
@@ -176,30 +176,30 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn has_grants(&self) -> bool {
-        self.rows.has_grants() || !self.doubts.added.grants.is_empty()
+        self.rows.has_grants() || !self.overlay.added.grants.is_empty()
     }
 
     fn grants_on(&self, scope: ObjectKey) -> impl Iterator<Item = GrantRow> {
-        let added = self.doubts.added.grants.iter().filter(move |row| row.scope == scope).copied();
+        let added = self.overlay.added.grants.iter().filter(move |row| row.scope == scope).copied();
         self.rows.grants_on(scope).map(|row| self.row(row)).chain(added)
     }
 
     fn grants_on_count(&self, scope: ObjectKey) -> usize {
-        self.rows.grants_on_count(scope) + self.doubts.added.grants.iter().filter(|row| row.scope == scope).count()
+        self.rows.grants_on_count(scope) + self.overlay.added.grants.iter().filter(|row| row.scope == scope).count()
     }
 
     fn grants_of(&self, subject: NodeKey) -> impl Iterator<Item = GrantRow> {
-        let added = self.doubts.added.grants.iter().filter(move |row| row.subject == subject).copied();
+        let added = self.overlay.added.grants.iter().filter(move |row| row.subject == subject).copied();
         self.rows.grants_of(subject).map(|row| self.row(row)).chain(added)
     }
 
     fn grants_of_count(&self, subject: NodeKey) -> usize {
-        let added = self.doubts.added.grants.iter().filter(|row| row.subject == subject).count();
+        let added = self.overlay.added.grants.iter().filter(|row| row.subject == subject).count();
         self.rows.grants_of_count(subject) + added
     }
 
     fn granted_usersets(&self) -> Vec<(TypeKey, RelationKey)> {
-        let added = self.doubts.added.grants.iter().map(|row| row.subject);
+        let added = self.overlay.added.grants.iter().map(|row| row.subject);
         let added = added.filter(|subject| subject.relation != RelationKey::NONE);
         let added = added.map(|subject| (self.type_of(subject.object), subject.relation));
         let all: BTreeSet<_> = self.rows.granted_usersets().into_iter().chain(added).collect();
@@ -207,29 +207,29 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn risk(&self, subject: &Object) -> Option<Scored> {
-        let in_doubt = self.doubts.whole || self.doubts.risks.contains(subject);
+        let in_doubt = self.overlay.whole || self.overlay.risks.contains(subject);
         if in_doubt { Some(Scored::InDoubt) } else { self.rows.risk(subject) }
     }
 
     fn has_locks(&self) -> bool {
-        self.rows.has_locks() || !self.doubts.added.locks.is_empty() || !self.doubts.deactivations.is_empty()
+        self.rows.has_locks() || !self.overlay.added.locks.is_empty() || !self.overlay.deactivations.is_empty()
     }
 
     fn deactivated(&self, subject: &Object) -> Bounds {
-        self.doubts.deactivated(subject, self.rows.deactivated(subject))
+        self.overlay.deactivated(subject, self.rows.deactivated(subject))
     }
 
     fn deactivations(&self) -> impl Iterator<Item = &Object> {
-        self.rows.deactivations().chain(&self.doubts.deactivations)
+        self.rows.deactivations().chain(&self.overlay.deactivations)
     }
 
     fn locks(&self, ends: [NodeKey; 2]) -> impl Iterator<Item = LockRow> {
         let known = self.rows.locks(ends).map(|row| {
-            let in_doubt = self.doubts.whole || self.doubts.removed.locks.contains(&row.handle);
+            let in_doubt = self.overlay.whole || self.overlay.removed.locks.contains(&row.handle);
             LockRow { certainty: if in_doubt { Bounds::MAYBE } else { row.certainty }, ..row }
         });
         let [first, last] = ends;
-        let added = self.doubts.added.locks.iter().copied();
+        let added = self.overlay.added.locks.iter().copied();
         known.chain(added.filter(move |row| (first..=last).contains(&row.target)))
     }
 
@@ -251,13 +251,13 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
 
     fn relation_name(&self, relation: RelationKey) -> Arc<str> {
         let place = relation.0.checked_sub(self.index().relations_end());
-        let added = place.and_then(|place| self.doubts.added.relations.name(place));
+        let added = place.and_then(|place| self.overlay.added.relations.name(place));
         added.map_or_else(|| self.rows.relation_name(relation), Arc::clone)
     }
 
     fn name(&self, node: NodeKey) -> Arc<str> {
         let place = node.object.0.checked_sub(self.index().objects_end());
-        let added = place.and_then(|place| self.doubts.added.objects.name(place));
+        let added = place.and_then(|place| self.overlay.added.objects.name(place));
         let object = added.map_or_else(|| self.rows.name(NodeKey::object(node.object)), Arc::clone);
         if node.relation == RelationKey::NONE {
             return object;
@@ -268,7 +268,7 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     fn grant_id(&self, grant: GrantHandle) -> GrantId {
         match grant.0.checked_sub(self.index().grants_end()) {
             None => self.rows.grant_id(grant),
-            Some(place) => self.doubts.added.ids[place as usize].clone(),
+            Some(place) => self.overlay.added.ids[place as usize].clone(),
         }
     }
 
@@ -279,7 +279,7 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     fn role_id(&self, role: RoleKey) -> RoleId {
         match role.0.checked_sub(self.index().roles_end()) {
             None => self.rows.role_id(role),
-            Some(place) => self.doubts.added.role_ids[place as usize].clone(),
+            Some(place) => self.overlay.added.role_ids[place as usize].clone(),
         }
     }
 

@@ -14,7 +14,7 @@ use crate::state::table::{Global, TableInfo};
 use crate::state::tables;
 use crate::state::tables::audit::{NAMED, SALT};
 use crate::state::tables::cluster::{ERASED, NOT_BEFORE};
-use crate::state::tables::idempotency::REMEMBERED;
+use crate::state::tables::idempotency::IDEMPOTENCY_RECORDS;
 
 impl Batch<'_> {
     /// Records the subject that a change erases, if any, because the change's own record and audit leaf must not
@@ -73,7 +73,7 @@ impl Batch<'_> {
 
     fn remove(&mut self, key: &Key, old: &[u8]) -> Result<(), StoreError> {
         let (tenant, table) = owner(key)?;
-        if let Some(tenant) = tenant.as_ref().filter(|_| table.tag == REMEMBERED.info.tag) {
+        if let Some(tenant) = tenant.as_ref().filter(|_| table.tag == IDEMPOTENCY_RECORDS.info.tag) {
             return self.forget_row(tenant, key.as_bytes(), old);
         }
         self.swap(tenant.as_ref(), table, key.clone(), Some(old), None)

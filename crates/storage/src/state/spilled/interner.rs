@@ -10,7 +10,7 @@ use crate::resident::{Names, TenantIndex, TenantOverlay};
 /// Maps names to keys for the duration of one evaluation.
 pub(super) struct Interner<'a> {
     index: &'a TenantIndex,
-    doubts: Option<&'a TenantOverlay>,
+    overlay: Option<&'a TenantOverlay>,
     objects: RefCell<Names>,
     /// The type of each of `objects`.
     types_of: RefCell<Vec<TypeKey>>,
@@ -27,16 +27,16 @@ struct First {
 }
 
 impl<'a> Interner<'a> {
-    pub(super) fn new(index: &'a TenantIndex, doubts: Option<&'a TenantOverlay>) -> Self {
-        let added = |count: fn(&TenantOverlay) -> u32| doubts.map_or(0, count);
+    pub(super) fn new(index: &'a TenantIndex, overlay: Option<&'a TenantOverlay>) -> Self {
+        let added = |count: fn(&TenantOverlay) -> u32| overlay.map_or(0, count);
         let first = First {
-            object: index.objects_end() + added(|doubts| doubts.added.objects.len()),
-            object_type: index.types_end() + added(|doubts| doubts.added.types.len()),
-            relation: index.relations_end() + added(|doubts| doubts.added.relations.len()),
+            object: index.objects_end() + added(|overlay| overlay.added.objects.len()),
+            object_type: index.types_end() + added(|overlay| overlay.added.types.len()),
+            relation: index.relations_end() + added(|overlay| overlay.added.relations.len()),
         };
         Self {
             index,
-            doubts,
+            overlay,
             objects: RefCell::default(),
             types_of: RefCell::default(),
             types: RefCell::default(),
@@ -52,7 +52,7 @@ impl<'a> Interner<'a> {
         if known.is_some() {
             return known;
         }
-        if let Some(place) = self.doubts.and_then(|doubts| doubts.added.objects.place(name)) {
+        if let Some(place) = self.overlay.and_then(|overlay| overlay.added.objects.place(name)) {
             return Some(ObjectKey(self.index.objects_end() + place));
         }
         let place = self.objects.borrow_mut().add(name);
@@ -77,7 +77,7 @@ impl<'a> Interner<'a> {
         if let Some(known) = self.index.type_named(name) {
             return known;
         }
-        if let Some(place) = self.doubts.and_then(|doubts| doubts.added.types.place(name)) {
+        if let Some(place) = self.overlay.and_then(|overlay| overlay.added.types.place(name)) {
             return TypeKey(self.index.types_end() + place);
         }
         TypeKey(self.first.object_type + self.types.borrow_mut().add(name))
@@ -87,7 +87,7 @@ impl<'a> Interner<'a> {
         if let Some(known) = self.index.relation(name) {
             return known;
         }
-        if let Some(place) = self.doubts.and_then(|doubts| doubts.added.relations.place(name)) {
+        if let Some(place) = self.overlay.and_then(|overlay| overlay.added.relations.place(name)) {
             return RelationKey(self.index.relations_end() + place);
         }
         RelationKey(self.first.relation + self.relations.borrow_mut().add(name))
@@ -98,7 +98,7 @@ impl<'a> Interner<'a> {
             return self.types_of.borrow()[place as usize];
         }
         let place = object.0.checked_sub(self.index.objects_end());
-        let in_doubt = self.doubts.zip(place).and_then(|(doubts, place)| doubts.added.type_of(place));
+        let in_doubt = self.overlay.zip(place).and_then(|(overlay, place)| overlay.added.type_of(place));
         in_doubt.unwrap_or_else(|| self.index.type_of(object))
     }
 
@@ -107,7 +107,7 @@ impl<'a> Interner<'a> {
             return met(&self.relations, place);
         }
         let place = relation.0.checked_sub(self.index.relations_end());
-        let in_doubt = self.doubts.zip(place).and_then(|(doubts, place)| doubts.added.relations.name(place));
+        let in_doubt = self.overlay.zip(place).and_then(|(overlay, place)| overlay.added.relations.name(place));
         in_doubt.map_or_else(|| self.index.relation_name(relation), Arc::clone)
     }
 
@@ -124,7 +124,7 @@ impl<'a> Interner<'a> {
             return met(&self.objects, place);
         }
         let place = object.0.checked_sub(self.index.objects_end());
-        let in_doubt = self.doubts.zip(place).and_then(|(doubts, place)| doubts.added.objects.name(place));
+        let in_doubt = self.overlay.zip(place).and_then(|(overlay, place)| overlay.added.objects.name(place));
         in_doubt.map_or_else(|| self.index.name(NodeKey::object(object)), Arc::clone)
     }
 }

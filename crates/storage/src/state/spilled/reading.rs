@@ -47,12 +47,12 @@ pub struct Reading<'a> {
 }
 
 impl<'a> Reading<'a> {
-    pub(super) fn new(of: Spilled<'a>, doubts: Option<&'a TenantOverlay>) -> Self {
+    pub(super) fn new(of: Spilled<'a>, overlay: Option<&'a TenantOverlay>) -> Self {
         let keys = of.snapshot.keys;
         Self {
             by_resource: TUPLE.prefix(keys, of.tenant),
             by_subject: TUPLE_BY_SUBJECT.prefix(keys, of.tenant),
-            met: Interner::new(of.index, doubts),
+            met: Interner::new(of.index, overlay),
             qualifiers: FrozenVec::new(),
             iterators: Iterators::new(of.snapshot),
             allowed: RefCell::default(),

@@ -36,9 +36,9 @@ impl<R: Source> TableReader<R> {
         tenant: &TenantId,
         is_wanted: &dyn Fn(&AccessReview) -> bool,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Page<AccessReview>, R::Error> {
-        self.rows.page_where(&ACCESS_REVIEW, tenant, after, most, is_wanted)
+        self.rows.page_where(&ACCESS_REVIEW, tenant, after, max, is_wanted)
     }
 
     /// Lists the grants that an access review covers, ordered by ID.
@@ -47,16 +47,16 @@ impl<R: Source> TableReader<R> {
         tenant: &TenantId,
         review: &AccessReviewId,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Page<ReviewedGrant>, R::Error> {
-        self.rows.page_under(&REVIEWED_GRANT, tenant, review, after, most)
+        self.rows.page_under(&REVIEWED_GRANT, tenant, review, after, max)
     }
 }
 
 impl Reads {
-    /// Returns up to `most` access reviews that were due at or before `by`.
-    pub(crate) fn due_access_reviews(&self, by: Timestamp, most: usize) -> Result<Vec<CompleteReview>, StoreError> {
-        self.due(&ACCESS_REVIEW_DUE, by, most, |tenant, id| {
+    /// Returns up to `max` access reviews that were due at or before `by`.
+    pub(crate) fn due_access_reviews(&self, by: Timestamp, max: usize) -> Result<Vec<CompleteReview>, StoreError> {
+        self.due(&ACCESS_REVIEW_DUE, by, max, |tenant, id| {
             let review = self.get(&ACCESS_REVIEW, &tenant, &id)?.filter(AccessReview::is_open);
             Ok(review.map(|review| CompleteReview { tenant, id, version: review.modified, filter: review.filter }))
         })

@@ -57,10 +57,10 @@ impl LatestReader {
         self.rows.require(&TREE_HASH, Global, place)
     }
 
-    /// Returns up to `most` audit log leaves starting at `from`, as the exact bytes that were hashed.
-    pub fn leaves(&self, from: u64, most: usize) -> Result<Vec<Vec<u8>>, StoreError> {
+    /// Returns up to `max` audit log leaves starting at `from`, as the exact bytes that were hashed.
+    pub fn leaves(&self, from: u64, max: usize) -> Result<Vec<Vec<u8>>, StoreError> {
         let before = from.checked_sub(1).map(u64::to_be_bytes);
-        Ok(self.rows.page(&LEAF, Global, before.as_ref().map(<[u8; 8]>::as_slice), most)?.items)
+        Ok(self.rows.page(&LEAF, Global, before.as_ref().map(<[u8; 8]>::as_slice), max)?.items)
     }
 
     /// Returns the opening of a commitment in a leaf, unless it was erased.

@@ -50,10 +50,10 @@ impl<R: Source> TableReader<R> {
         tenant: &TenantId,
         filter: &GrantFilter,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Page<Grant>, R::Error> {
         let keys = self.rows.keys();
-        self.rows.scan(&GRANT.prefix(keys, tenant), after, most, |key, value| {
+        self.rows.scan(&GRANT.prefix(keys, tenant), after, max, |key, value| {
             let grant: Grant = decode(key, value)?;
             if !filter.matches(&grant) || !grant.state.is_live() {
                 return Ok(None);

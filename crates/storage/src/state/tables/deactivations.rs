@@ -26,9 +26,9 @@ impl<R: Source> TableReader<R> {
         &self,
         tenant: &TenantId,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Page<Deactivation>, R::Error> {
-        self.rows.page(&DEACTIVATION, tenant, after, most)
+        self.rows.page(&DEACTIVATION, tenant, after, max)
     }
 }
 

@@ -32,9 +32,9 @@ impl<R: Source> TableReader<R> {
         &self,
         tenant: &TenantId,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Page<Entitlement>, R::Error> {
-        self.rows.page(&ENTITLEMENT, tenant, after, most)
+        self.rows.page(&ENTITLEMENT, tenant, after, max)
     }
 }
 
@@ -45,10 +45,10 @@ impl LatestReader {
         tenant: &TenantId,
         subjects: impl Iterator<Item = &'a Subject>,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Page<Entitlement>, StoreError> {
         let lists: Vec<Key> = subjects.map(|who| ENTITLEMENT_BY_WHO.under(self.rows.keys(), tenant, who)).collect();
-        self.page_of_lists(&lists, after, most, |id: &EntitlementId| self.entitlement(tenant, id))
+        self.page_of_lists(&lists, after, max, |id: &EntitlementId| self.entitlement(tenant, id))
     }
 }
 

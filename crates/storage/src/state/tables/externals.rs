@@ -24,8 +24,8 @@ impl<R: Source> TableReader<R> {
     }
 
     /// Lists a tenant's external subjects, ordered by subject.
-    pub fn externals(&self, tenant: &TenantId, after: Option<&[u8]>, most: usize) -> Result<Page<External>, R::Error> {
-        self.rows.page(&EXTERNAL, tenant, after, most)
+    pub fn externals(&self, tenant: &TenantId, after: Option<&[u8]>, max: usize) -> Result<Page<External>, R::Error> {
+        self.rows.page(&EXTERNAL, tenant, after, max)
     }
 }
 

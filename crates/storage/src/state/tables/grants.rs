@@ -42,20 +42,20 @@ impl<R: Source> TableReader<R> {
         filter: &GrantFilter,
         live_only: bool,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Page<Grant>, R::Error> {
         let is_wanted = |grant: &Grant| filter.matches(grant) && (!live_only || grant.state.is_live());
-        self.rows.page_where(&GRANT, tenant, after, most, is_wanted)
+        self.rows.page_where(&GRANT, tenant, after, max, is_wanted)
     }
 }
 
 impl Reads {
-    /// Returns up to `most` matching live grants, ordered by ID.
+    /// Returns up to `max` matching live grants, ordered by ID.
     pub(crate) fn grants_where(
         &self,
         tenant: &TenantId,
         filter: &GrantFilter,
-        most: usize,
+        max: usize,
     ) -> Result<Vec<Grant>, StoreError> {
         // Use the narrowest index that the filter allows. The rest of the filter is checked on each grant.
         let prefix = match filter {
@@ -70,7 +70,7 @@ impl Reads {
             if filter.matches(&grant) {
                 grants.push(grant);
             }
-            if grants.len() >= most {
+            if grants.len() >= max {
                 break;
             }
         }
@@ -78,14 +78,14 @@ impl Reads {
         Ok(grants)
     }
 
-    /// Returns up to `most` live grants that are due in `index` at or before `by`.
+    /// Returns up to `max` live grants that are due in `index` at or before `by`.
     pub(crate) fn due_grants(
         &self,
         index: &DueIndex<GrantId>,
         by: Timestamp,
-        most: usize,
+        max: usize,
     ) -> Result<Vec<(TenantId, Grant)>, StoreError> {
-        self.due(index, by, most, |tenant, id| {
+        self.due(index, by, max, |tenant, id| {
             Ok(self.get(&GRANT, &tenant, &id)?.filter(|grant| grant.state.is_live()).map(|grant| (tenant, grant)))
         })
     }

@@ -15,30 +15,30 @@ use crate::state::table::{Erase, Index, Kind, Table, tables};
 
 tables! {
     /// Idempotency records by caller and key.
-    REMEMBERED: Table<TenantId, (Subject, IdempotencyKey), IdempotencyRecord> =
+    IDEMPOTENCY_RECORDS: Table<TenantId, (Subject, IdempotencyKey), IdempotencyRecord> =
         Table::new(0x40, Kind::Hashed, Erase::With(erase)).on_rename(invalidate_oldest);
     /// Idempotency records by revision.
-    REMEMBERED_BY_AGE: Index<(Revision, Subject, IdempotencyKey)> = Table::index(0x41);
+    IDEMPOTENCY_RECORDS_BY_AGE: Index<(Revision, Subject, IdempotencyKey)> = Table::index(0x41);
 }
 
 impl Reads {
-    /// Returns up to `most` idempotency records of a tenant, oldest first.
+    /// Returns up to `max` idempotency records of a tenant, oldest first.
     pub(crate) fn oldest_records(
         &self,
         tenant: &TenantId,
-        most: usize,
+        max: usize,
     ) -> Result<Vec<(IdempotencyRecordKey, IdempotencyRecord)>, StoreError> {
         let cache = self.ahead.as_ref().map(|ahead| &ahead.oldest);
-        if most == 1
+        if max == 1
             && let Some(oldest) = cache.and_then(|cache| cache.get(tenant))
         {
             return Ok(vec![oldest]);
         }
         let mut oldest = Vec::new();
-        for row in self.rows(&REMEMBERED_BY_AGE.prefix(self.keys, tenant)).take(most) {
+        for row in self.rows(&IDEMPOTENCY_RECORDS_BY_AGE.prefix(self.keys, tenant)).take(max) {
             let record = record_key(tenant, &row?.0, size_of::<Revision>())?;
-            let remembered = self.require(&REMEMBERED, tenant, (&record.caller, &record.key))?;
-            oldest.push((record, remembered));
+            let idempotency_record = self.require(&IDEMPOTENCY_RECORDS, tenant, (&record.caller, &record.key))?;
+            oldest.push((record, idempotency_record));
         }
         if let Some((cache, first)) = cache.zip(oldest.first()) {
             cache.put(tenant, first.clone());
@@ -54,25 +54,31 @@ impl Batch<'_> {
         new: &IdempotencyRecord,
     ) -> Result<(), StoreError> {
         let IdempotencyRecordKey { tenant, caller, key: name } = record;
-        let key = REMEMBERED.key(self.keys, tenant, (caller, name));
+        let key = IDEMPOTENCY_RECORDS.key(self.keys, tenant, (caller, name));
         let old = self.reads.raw(&key)?.map(Cow::into_owned);
         match &old {
             Some(old) => {
                 self.ahead().oldest.changes(record);
                 self.index_age(record, decode::<IdempotencyRecord>(key.as_bytes(), old)?.revision, false);
             }
-            None => self.totals(tenant)?.remembered += 1,
+            None => self.totals(tenant)?.idempotency_record += 1,
         }
         self.index_age(record, new.revision, true);
-        self.replace(Some(tenant), &REMEMBERED.info, key, old.as_deref(), Some(row::encode(self.revision, new)))
+        self.replace(
+            Some(tenant),
+            &IDEMPOTENCY_RECORDS.info,
+            key,
+            old.as_deref(),
+            Some(row::encode(self.revision, new)),
+        )
     }
 
     pub(super) fn forget(&mut self, record: &IdempotencyRecordKey, revision: Revision) -> Result<(), StoreError> {
         self.ahead().oldest.changes(record);
         self.index_age(record, revision, false);
         let totals = self.totals(&record.tenant)?;
-        totals.remembered = totals.remembered.saturating_sub(1);
-        self.delete(&REMEMBERED, &record.tenant, (&record.caller, &record.key))
+        totals.idempotency_record = totals.idempotency_record.saturating_sub(1);
+        self.delete(&IDEMPOTENCY_RECORDS, &record.tenant, (&record.caller, &record.key))
     }
 
     /// Deletes an idempotency record, given its row.
@@ -81,7 +87,7 @@ impl Batch<'_> {
     }
 
     fn index_age(&mut self, record: &IdempotencyRecordKey, revision: Revision, present: bool) {
-        let key = REMEMBERED_BY_AGE.key(self.keys, &record.tenant, (revision, &record.caller, &record.key));
+        let key = IDEMPOTENCY_RECORDS_BY_AGE.key(self.keys, &record.tenant, (revision, &record.caller, &record.key));
         self.index(key, present);
     }
 }

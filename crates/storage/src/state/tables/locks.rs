@@ -27,15 +27,15 @@ impl<R: Source> TableReader<R> {
     }
 
     /// Lists a tenant's locks, ordered by ID.
-    pub fn locks(&self, tenant: &TenantId, after: Option<&[u8]>, most: usize) -> Result<Page<Lock>, R::Error> {
-        self.rows.page(&LOCK, tenant, after, most)
+    pub fn locks(&self, tenant: &TenantId, after: Option<&[u8]>, max: usize) -> Result<Page<Lock>, R::Error> {
+        self.rows.page(&LOCK, tenant, after, max)
     }
 }
 
 impl Reads {
-    /// Returns up to `most` locks that end at or before `by`.
-    pub(crate) fn due_locks(&self, by: Timestamp, most: usize) -> Result<Vec<DueLock>, StoreError> {
-        self.due(&LOCK_DUE, by, most, |tenant, id| {
+    /// Returns up to `max` locks that end at or before `by`.
+    pub(crate) fn due_locks(&self, by: Timestamp, max: usize) -> Result<Vec<DueLock>, StoreError> {
+        self.due(&LOCK_DUE, by, max, |tenant, id| {
             // The ID may have been reused by another lock.
             let lock = self.get(&LOCK, &tenant, &id)?.filter(|lock| lock.end.is_some_and(|end| end <= by));
             Ok(lock.map(|lock| DueLock { tenant, id, version: lock.created }))

@@ -61,9 +61,9 @@ impl<R: Source> TableReader<R> {
         tenant: &TenantId,
         filter: &TupleFilter,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Page<Tuple>, R::Error> {
-        self.rows.scan(&TUPLE.prefix(self.rows.keys(), tenant), after, most, |key, value| {
+        self.rows.scan(&TUPLE.prefix(self.rows.keys(), tenant), after, max, |key, value| {
             Ok(Some(whole_tuple(key, value)?).filter(|tuple| filter.matches(&tuple.relationship)))
         })
     }
@@ -86,12 +86,12 @@ impl Reads {
         Ok(Some(schema))
     }
 
-    /// Returns up to `most` tuples that match both `filter` and `is_wanted`, in order.
+    /// Returns up to `max` tuples that match both `filter` and `is_wanted`, in order.
     pub(crate) fn matching(
         &self,
         tenant: &TenantId,
         filter: &TupleFilter,
-        most: usize,
+        max: usize,
         is_wanted: &dyn Fn(&Tuple) -> bool,
     ) -> Result<Vec<Tuple>, StoreError> {
         let (all, of_subject) = (TUPLE.prefix(self.keys, tenant), TUPLE_BY_SUBJECT.prefix(self.keys, tenant));
@@ -126,7 +126,7 @@ impl Reads {
             if is_wanted(&tuple) {
                 tuples.push(tuple);
             }
-            if tuples.len() >= most {
+            if tuples.len() >= max {
                 break;
             }
         }
@@ -149,9 +149,9 @@ impl Reads {
         self.raw(&key)?.map(|value| qualifier(key.as_bytes(), &value)).transpose()
     }
 
-    /// Returns up to `most` relationships that expire at or before `by`.
-    pub(crate) fn due_relationships(&self, by: Timestamp, most: usize) -> Result<Vec<DueRelationship>, StoreError> {
-        self.due(&TUPLE_DUE, by, most, |tenant, relationship| {
+    /// Returns up to `max` relationships that expire at or before `by`.
+    pub(crate) fn due_relationships(&self, by: Timestamp, max: usize) -> Result<Vec<DueRelationship>, StoreError> {
+        self.due(&TUPLE_DUE, by, max, |tenant, relationship| {
             let qualifier = self.qualifier_of(&tenant, &relationship)?;
             let expires = qualifier.and_then(|qualifier| qualifier.expires).filter(|expires| *expires <= by);
             Ok(expires.map(|expires| DueRelationship { tenant, relationship, expires }))

@@ -91,10 +91,10 @@ impl HistoricalReader {
         filter: &RequestFilter,
         is_wanted: &dyn Fn(&AccessRequest) -> bool,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Page<AccessRequest>, HistoryError> {
         let wanted = |request: &AccessRequest| filter.matches(request) && is_wanted(request);
-        self.rows.page_where(&ACCESS_REQUEST, tenant, after, most, wanted)
+        self.rows.page_where(&ACCESS_REQUEST, tenant, after, max, wanted)
     }
 }
 
@@ -107,7 +107,7 @@ impl LatestReader {
         (filter, reviewers): (&RequestFilter, Option<&BTreeSet<Subject>>),
         is_wanted: &dyn Fn(&AccessRequest) -> bool,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Page<AccessRequest>, StoreError> {
         let keys = self.rows.keys();
         let wanted = |request: &AccessRequest| filter.matches(request) && is_wanted(request);
@@ -122,32 +122,32 @@ impl LatestReader {
             (RequestFilter { entitlement: Some(id), open: true, .. }, None) => vec![list(List::OpenBy(id))],
             (RequestFilter { entitlement: None, open: true, .. }, None) => vec![OPEN_REQUEST.prefix(keys, tenant)],
             (RequestFilter { open: false, .. }, None) => {
-                return self.rows.page_where(&ACCESS_REQUEST, tenant, after, most, wanted);
+                return self.rows.page_where(&ACCESS_REQUEST, tenant, after, max, wanted);
             }
         };
-        self.page_of_lists(&lists, after, most, |id: &RequestId| Ok(self.access_request(tenant, id)?.filter(wanted)))
+        self.page_of_lists(&lists, after, max, |id: &RequestId| Ok(self.access_request(tenant, id)?.filter(wanted)))
     }
 }
 
 impl Reads {
-    /// Returns up to `most` pending requests that expired at or before `by`.
-    pub(crate) fn due_requests(&self, by: Timestamp, most: usize) -> Result<Vec<DueRequest>, StoreError> {
-        self.due(&REQUEST_DUE, by, most, |tenant, id| {
+    /// Returns up to `max` pending requests that expired at or before `by`.
+    pub(crate) fn due_requests(&self, by: Timestamp, max: usize) -> Result<Vec<DueRequest>, StoreError> {
+        self.due(&REQUEST_DUE, by, max, |tenant, id| {
             let request = self.get(&ACCESS_REQUEST, &tenant, &id)?.filter(is_pending);
             Ok(request.map(|request| DueRequest { tenant, id, version: request.modified }))
         })
     }
 
-    /// Returns up to `most` open requests that satisfy `is_wanted`, ordered by ID.
+    /// Returns up to `max` open requests that satisfy `is_wanted`, ordered by ID.
     pub(crate) fn open_matching(
         &self,
         tenant: &TenantId,
-        most: usize,
+        max: usize,
         is_wanted: &dyn Fn(&AccessRequest) -> bool,
     ) -> Result<Vec<AccessRequest>, StoreError> {
         let mut found = Vec::new();
         for id in self.last_texts(&OPEN_REQUEST.prefix(self.keys, tenant)) {
-            if found.len() == most {
+            if found.len() == max {
                 break;
             }
             found.extend(self.get(&ACCESS_REQUEST, tenant, &id?)?.filter(|request| is_wanted(request)));

@@ -24,8 +24,8 @@ impl<R: Source> TableReader<R> {
     }
 
     /// Lists a tenant's risk scores, ordered by subject.
-    pub fn risks(&self, tenant: &TenantId, after: Option<&[u8]>, most: usize) -> Result<Page<Risk>, R::Error> {
-        self.rows.page(&RISK, tenant, after, most)
+    pub fn risks(&self, tenant: &TenantId, after: Option<&[u8]>, max: usize) -> Result<Page<Risk>, R::Error> {
+        self.rows.page(&RISK, tenant, after, max)
     }
 }
 

@@ -21,8 +21,8 @@ impl<R: Source> TableReader<R> {
     }
 
     /// Lists a tenant's roles, ordered by ID.
-    pub fn roles(&self, tenant: &TenantId, after: Option<&[u8]>, most: usize) -> Result<Page<Role>, R::Error> {
-        self.rows.page(&ROLE, tenant, after, most)
+    pub fn roles(&self, tenant: &TenantId, after: Option<&[u8]>, max: usize) -> Result<Page<Role>, R::Error> {
+        self.rows.page(&ROLE, tenant, after, max)
     }
 }
 

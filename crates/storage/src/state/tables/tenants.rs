@@ -27,8 +27,8 @@ impl LatestReader {
     }
 
     /// Lists tenants, ordered by ID.
-    pub fn tenants(&self, after: Option<&[u8]>, most: usize) -> Result<Page<Tenant>, StoreError> {
-        self.rows.page(&TENANT, Global, after, most)
+    pub fn tenants(&self, after: Option<&[u8]>, max: usize) -> Result<Page<Tenant>, StoreError> {
+        self.rows.page(&TENANT, Global, after, max)
     }
 }
 

@@ -38,9 +38,9 @@ impl LatestReader {
         tenant: &TenantId,
         webhook: &WebhookId,
         after: Option<&[u8]>,
-        most: usize,
+        max: usize,
     ) -> Result<Page<DeadLetter>, StoreError> {
-        self.rows.page_under(&DEAD_LETTER, tenant, webhook, after, most)
+        self.rows.page_under(&DEAD_LETTER, tenant, webhook, after, max)
     }
 }
 

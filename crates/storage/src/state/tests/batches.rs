@@ -26,7 +26,7 @@ struct Moment {
 fn batch_boundaries_do_not_affect_the_state() {
     for seed in rng::seeds("BATCH_SEED", SEEDS) {
         println!("replay with BATCH_SEED={seed}");
-        let mut dice = TestRng(seed ^ 0xbad);
+        let mut rng = TestRng(seed ^ 0xbad);
         let mut commands = Commands::new(seed);
         // One store is written after each entry. The other is batched at random and occasionally crashes in mid-batch.
         let (mut memory, mut single, mut cut) = (Memory::default(), Bench::empty(), Bench::empty());
@@ -41,17 +41,17 @@ fn batch_boundaries_do_not_affect_the_state() {
             let (sum, answers) = (single.store.sum, answers(&single.store.reader().view()));
             assert_eq!(cut.store.sum, sum, "hash at {index}");
             moments.insert(index, Moment { envelope, sum, answers });
-            if dice.below(9) == 0 {
+            if rng.below(9) == 0 {
                 // The apply path sees pending rows through every kind of read.
                 compare(&cut.store.reads, &memory);
             }
-            if dice.below(8) == 0 {
+            if rng.below(8) == 0 {
                 cut.store.publish().unwrap();
                 check(&cut.store, &moments);
             } else {
                 check_pending(&cut.store, index);
             }
-            if dice.below(60) == 0 {
+            if rng.below(60) == 0 {
                 crash(&mut cut, &moments);
             }
         }

@@ -14,7 +14,7 @@ const ALL: ReadLimits = ReadLimits { records: usize::MAX, bytes: usize::MAX };
 pub(super) fn fill(bench: &mut Bench, commands: &mut Commands, count: usize) -> Vec<Change> {
     let mut made = Vec::new();
     while made.len() < count {
-        if commands.dice.below(5) == 0 {
+        if commands.rng.below(5) == 0 {
             bench.store.apply_blank(at(bench.next)).unwrap();
             bench.next += 1;
         }
@@ -29,22 +29,22 @@ fn changes(records: Records) -> Vec<Change> {
 }
 
 /// Reads all changes after `after`, in bounded batches.
-fn in_pieces(reader: &Reader, mut after: Revision, upto: Revision, most: ReadLimits) -> Vec<Change> {
+fn in_pieces(reader: &Reader, mut after: Revision, upto: Revision, max: ReadLimits) -> Vec<Change> {
     let mut all = Vec::new();
     while after < upto {
-        let piece = reader.changes(after, upto, most).unwrap();
+        let piece = reader.changes(after, upto, max).unwrap();
         assert!(piece.reached > after && piece.reached <= upto, "{:?} behind {after:?}", piece.reached);
-        assert!(piece.records.len() <= most.records);
+        assert!(piece.records.len() <= max.records);
         let bytes: usize = piece.records.iter().map(|record| record.bytes).sum();
-        assert!(bytes <= most.bytes || piece.records.len() == 1, "{bytes} bytes");
+        assert!(bytes <= max.bytes || piece.records.len() == 1, "{bytes} bytes");
         after = piece.reached;
         all.extend(changes(piece));
     }
     all
 }
 
-fn below(commands: &mut Commands, most: u64) -> Revision {
-    let drawn = commands.dice.below(usize::try_from(most).unwrap());
+fn below(commands: &mut Commands, max: u64) -> Revision {
+    let drawn = commands.rng.below(usize::try_from(max).unwrap());
     Revision(u64::try_from(drawn).unwrap())
 }
 
@@ -66,10 +66,10 @@ fn records_are_read_in_order_once_and_without_a_gap() {
             let upto = Revision(after.0 + below(&mut commands, last - after.0 + 1).0);
             let expected = between(&made, after, upto);
             assert_eq!(changes(reader.changes(after, upto, ALL).unwrap()), expected, "{after:?} to {upto:?}");
-            for most in
+            for max in
                 [ReadLimits { records: 1, ..ALL }, ReadLimits { records: 7, ..ALL }, ReadLimits { bytes: 2_000, ..ALL }]
             {
-                assert_eq!(in_pieces(&reader, after, upto, most), expected, "{after:?} to {upto:?} by {most:?}");
+                assert_eq!(in_pieces(&reader, after, upto, max), expected, "{after:?} to {upto:?} by {max:?}");
             }
         }
     }

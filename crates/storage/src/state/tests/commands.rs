@@ -49,7 +49,7 @@ pub(super) const KINDS: usize = 33;
 
 /// A source of commands.
 pub(super) struct Commands {
-    pub(super) dice: TestRng,
+    pub(super) rng: TestRng,
     pub(super) deletes_tenants: bool,
     pub(super) now: Timestamp,
     /// How often each kind was drawn.
@@ -58,13 +58,13 @@ pub(super) struct Commands {
 
 impl Commands {
     pub(super) fn new(seed: u64) -> Self {
-        Self { dice: TestRng(seed), deletes_tenants: true, now: NOW, drawn: [0; KINDS] }
+        Self { rng: TestRng(seed), deletes_tenants: true, now: NOW, drawn: [0; KINDS] }
     }
 
     /// Generates the next command. `due` holds the items that the leader found to be due.
     pub(super) fn next(&mut self, due: &Due) -> Envelope {
-        self.now = self.now.plus_ms(u64::try_from(self.dice.below(3_000)).unwrap());
-        if self.dice.below(60) == 0 {
+        self.now = self.now.plus_ms(u64::try_from(self.rng.below(3_000)).unwrap());
+        if self.rng.below(60) == 0 {
             // Advance by a day, so that all idempotency records expire.
             self.now = self.now.plus_ms(limit::IDEMPOTENCY_RETENTION_MS.unsigned_abs());
         }
@@ -72,21 +72,21 @@ impl Commands {
         self.drawn[kind] += 1;
         let command = self.command(kind, due);
         // Most cluster-level commands go to the `system` tenant, where they belong.
-        let of_system = matches!(kind, 0..=5 | 12 | 13 | 15..=17 | 22..=27 | 30) && self.dice.below(6) > 0;
-        let tenant = if of_system { "system" } else { self.dice.one_of(&TENANTS) };
+        let of_system = matches!(kind, 0..=5 | 12 | 13 | 15..=17 | 22..=27 | 30) && self.rng.below(6) > 0;
+        let tenant = if of_system { "system" } else { self.rng.one_of(&TENANTS) };
         let mut envelope = envelope(&tenant.parse().unwrap(), command);
-        envelope.version = self.dice.one_of(&[1, VERSION_SUPPORTED, VERSION_SUPPORTED]);
+        envelope.version = self.rng.one_of(&[1, VERSION_SUPPORTED, VERSION_SUPPORTED]);
         // The leader's clock may go back; the state's does not.
-        let back = u64::try_from(self.dice.below(5_000)).unwrap();
+        let back = u64::try_from(self.rng.below(5_000)).unwrap();
         envelope.stamp.reading_ms = self.now.minus_ms(back).0;
-        envelope.actor.caller = self.dice.one_of(&CALLERS).parse().unwrap();
-        envelope.reason = (self.dice.below(4) == 0).then(|| "because".parse().unwrap());
-        if self.dice.below(2) == 0 {
-            let digest = [u8::try_from(self.dice.below(3)).unwrap(); 32];
-            let key = self.dice.one_of(&IDEMPOTENCY_KEYS).parse().unwrap();
+        envelope.actor.caller = self.rng.one_of(&CALLERS).parse().unwrap();
+        envelope.reason = (self.rng.below(4) == 0).then(|| "because".parse().unwrap());
+        if self.rng.below(2) == 0 {
+            let digest = [u8::try_from(self.rng.below(3)).unwrap(); 32];
+            let key = self.rng.one_of(&IDEMPOTENCY_KEYS).parse().unwrap();
             envelope.idempotency = Some(Idempotency { key, digest });
         }
-        if self.dice.below(8) == 0 {
+        if self.rng.below(8) == 0 {
             envelope.preconditions.push(self.precondition());
         }
         envelope
@@ -94,19 +94,19 @@ impl Commands {
 
     /// Picks a command kind, favoring those that affect checks.
     fn kind(&mut self) -> usize {
-        match self.dice.below(10) {
-            0..3 => self.dice.below(KINDS),
+        match self.rng.below(10) {
+            0..3 => self.rng.below(KINDS),
             3..5 => 9,
             5..8 => 14,
-            _ => self.dice.one_of(&[4, 6, 7, 10, 12, 13, 17]),
+            _ => self.rng.one_of(&[4, 6, 7, 10, 12, 13, 17]),
         }
     }
 
     fn command(&mut self, kind: usize, due: &Due) -> Command {
-        let node = NodeId(u64::try_from(self.dice.below(5)).unwrap());
+        let node = NodeId(u64::try_from(self.rng.below(5)).unwrap());
         match kind {
             0 => Command::Initialise(Initialise { cluster: ClusterId([3; 16]), node }),
-            1 => Command::RaiseVersion(RaiseVersion { version: u32::try_from(self.dice.below(4)).unwrap() }),
+            1 => Command::RaiseVersion(RaiseVersion { version: u32::try_from(self.rng.below(4)).unwrap() }),
             2 => Command::AdmitNode(AdmitNode { node }),
             3 => Command::RetireNode(RetireNode { node }),
             5 if self.deletes_tenants => Command::DeleteTenant(DeleteTenant { id: self.tenant() }),
@@ -119,57 +119,57 @@ impl Commands {
             8 => Command::DeleteRole(DeleteRole { id: self.role() }),
             9 => Command::CreateGrant(Box::new(self.create_grant())),
             10 => {
-                let ids = (0..=self.dice.below(2)).map(|_| self.dice.one_of(&GRANTS).parse().unwrap()).collect();
+                let ids = (0..=self.rng.below(2)).map(|_| self.rng.one_of(&GRANTS).parse().unwrap()).collect();
                 Command::RevokeGrants(RevokeGrants { ids })
             }
             11 => Command::RevokeByFilter(RevokeByFilter { filter: self.grant_filter() }),
             12 => {
                 let mut due = due.starts.clone();
                 for one in &mut due {
-                    one.version.0 += u64::from(self.dice.below(9) == 0);
+                    one.version.0 += u64::from(self.rng.below(9) == 0);
                 }
                 Command::StartGrants(StartGrants { due })
             }
             13 => {
                 let mut due = due.ends.clone();
                 for one in &mut due {
-                    one.version.0 += u64::from(self.dice.below(9) == 0);
+                    one.version.0 += u64::from(self.rng.below(9) == 0);
                 }
                 Command::ExpireGrants(ExpireGrants { due })
             }
             14 => {
-                let updates = (0..=self.dice.below(5)).map(|_| self.update()).collect();
+                let updates = (0..=self.rng.below(5)).map(|_| self.update()).collect();
                 Command::WriteRelationships(WriteRelationships { updates })
             }
             15 => Command::ConfigureLeases(self.leases(node)),
-            16 => Command::SettleLeases(SettleLeases { changed_at: self.dice.one_of(&[0, 20, 40]) }),
+            16 => Command::SettleLeases(SettleLeases { changed_at: self.rng.one_of(&[0, 20, 40]) }),
             17 => {
                 // Keep the floor low enough that most of the history remains.
                 let half = usize::try_from(self.drawn.iter().sum::<u32>() / 2).unwrap();
-                let floor = Revision(u64::try_from(self.dice.below(half + 2)).unwrap());
+                let floor = Revision(u64::try_from(self.rng.below(half + 2)).unwrap());
                 Command::CompactHistory(CompactHistory { floor })
             }
-            18 => Command::WriteSchema(WriteSchema { text: self.dice.one_of(&SCHEMAS).to_owned() }),
+            18 => Command::WriteSchema(WriteSchema { text: self.rng.one_of(&SCHEMAS).to_owned() }),
             19 => Command::ExpireRelationships(ExpireRelationships { due: due.relationships.clone() }),
             20 => Command::DeleteRelationships(DeleteRelationships { filter: self.filter() }),
             21 => {
                 // Partial deletes avoid subject filters, because which matches come first depends on the index that is
                 // scanned.
-                let (most, partly) = (self.dice.below(4) as u64, self.dice.below(2) == 0);
+                let (max, partly) = (self.rng.below(4) as u64, self.rng.below(2) == 0);
                 let filters = ["*", "group", "group:e…", "document:plan#viewer@user:…#…", "*@user:…", "*@user:alice#…"];
                 let filters = if partly { &filters[..4] } else { &filters[..] };
-                Command::DeleteTuples(DeleteTuples { filter: self.dice.one_of(filters).parse().unwrap(), most, partly })
+                Command::DeleteTuples(DeleteTuples { filter: self.rng.one_of(filters).parse().unwrap(), max, partly })
             }
             22..=26 => self.about_trust(kind, node),
             27 => {
-                let (quota, most) = (self.dice.one_of(&Quota::ALL), self.dice.one_of(&[None, Some(1), Some(300)]));
-                Command::ConfigureTenant(ConfigureTenant { id: self.tenant(), quotas: [(quota, most)].into() })
+                let (quota, max) = (self.rng.one_of(&Quota::ALL), self.rng.one_of(&[None, Some(1), Some(300)]));
+                Command::ConfigureTenant(ConfigureTenant { id: self.tenant(), quotas: [(quota, max)].into() })
             }
             28..=30 => self.about_locks(kind, due),
-            31 if self.dice.below(2) == 0 => self.about_offboarding(),
+            31 if self.rng.below(2) == 0 => self.about_offboarding(),
             31 => self.set_risk(),
             _ => {
-                let updates = (0..=self.dice.below(3)).map(|_| self.update()).collect();
+                let updates = (0..=self.rng.below(3)).map(|_| self.update()).collect();
                 let command = Box::new(Command::WriteRelationships(WriteRelationships { updates }));
                 Command::Annotated(Annotated { metadata: r#"{"by":"sync"}"#.parse().unwrap(), command })
             }
@@ -179,27 +179,27 @@ impl Commands {
     fn update_role(&mut self) -> Command {
         let (permissions, inherits) = self.holdings();
         let update = UpdateRole { id: self.role(), permissions, inherits };
-        if self.dice.below(4) > 0 {
+        if self.rng.below(4) > 0 {
             return Command::UpdateRole(update);
         }
-        let (role, elevated_only) = (RoleContents::Changed(update), self.dice.below(2) == 0);
+        let (role, elevated_only) = (RoleContents::Changed(update), self.rng.below(2) == 0);
         Command::Elevate(Elevation::WriteRole(WriteRole { role, elevated_only }))
     }
 
     fn leases(&mut self, node: NodeId) -> ConfigureLeases {
-        let length = Duration::from_secs(self.dice.one_of(&[0, 1, 2, 5]));
-        let roster = self.dice.one_of(&[Roster::Everyone, Roster::Only([node.0].into())]);
+        let length = Duration::from_secs(self.rng.one_of(&[0, 1, 2, 5]));
+        let roster = self.rng.one_of(&[Roster::Everyone, Roster::Only([node.0].into())]);
         ConfigureLeases { length: Some(length), roster: Some(roster), ..<_>::default() }
     }
 
     fn about_locks(&mut self, kind: usize, due: &Due) -> Command {
         match kind {
             28 => Command::CreateLock(self.create_lock()),
-            29 => Command::DeleteLock(DeleteLock { id: self.dice.one_of(&LOCKS).parse().unwrap() }),
+            29 => Command::DeleteLock(DeleteLock { id: self.rng.one_of(&LOCKS).parse().unwrap() }),
             _ => {
                 let mut due = due.locks.clone();
                 for one in &mut due {
-                    one.version.0 += u64::from(self.dice.below(9) == 0);
+                    one.version.0 += u64::from(self.rng.below(9) == 0);
                 }
                 Command::ExpireLocks(ExpireLocks { due })
             }
@@ -208,16 +208,16 @@ impl Commands {
 
     fn set_risk(&mut self) -> Command {
         Command::SetRisk(SetRisk {
-            subject: self.dice.one_of(&SCORED).parse().unwrap(),
-            score: self.dice.one_of(&[None, Some(10), Some(90)]).map(|score| score.try_into().unwrap()),
+            subject: self.rng.one_of(&SCORED).parse().unwrap(),
+            score: self.rng.one_of(&[None, Some(10), Some(90)]).map(|score| score.try_into().unwrap()),
         })
     }
 
     fn about_offboarding(&mut self) -> Command {
-        let subject = self.dice.one_of(&SCORED).parse().unwrap();
-        match self.dice.below(4) {
+        let subject = self.rng.one_of(&SCORED).parse().unwrap();
+        match self.rng.below(4) {
             0 => Command::DeactivateSubject(DeactivateSubject { subject }),
-            1 => Command::OffboardSubject(OffboardSubject { subject, most: self.dice.one_of(&[1, 100]) }),
+            1 => Command::OffboardSubject(OffboardSubject { subject, max: self.rng.one_of(&[1, 100]) }),
             _ => Command::ReactivateSubject(ReactivateSubject { subject }),
         }
     }
@@ -232,7 +232,7 @@ impl Commands {
             }
             23 => Command::DropAuthority(DropAuthority { fingerprint: self.fingerprint() }),
             24 => {
-                let expires = self.now.plus_ms(self.dice.one_of(&[0, 1_000, 100_000]));
+                let expires = self.now.plus_ms(self.rng.one_of(&[0, 1_000, 100_000]));
                 Command::CreateJoinToken(CreateJoinToken { id: self.token(), proof: [1; 32], expires })
             }
             25 => Command::RevokeJoinToken(RevokeJoinToken { id: self.token() }),
@@ -241,62 +241,62 @@ impl Commands {
     }
 
     fn fingerprint(&mut self) -> Fingerprint {
-        Fingerprint([self.dice.one_of(&[1, 2, 3]); 32])
+        Fingerprint([self.rng.one_of(&[1, 2, 3]); 32])
     }
 
     fn token(&mut self) -> JoinTokenId {
-        self.dice.one_of(&["t1", "t2", "t3"]).parse().unwrap()
+        self.rng.one_of(&["t1", "t2", "t3"]).parse().unwrap()
     }
 
     fn tenant(&mut self) -> TenantId {
-        tenant(self.dice.one_of(&TENANTS))
+        tenant(self.rng.one_of(&TENANTS))
     }
 
     fn role(&mut self) -> RoleId {
-        role(self.dice.one_of(&ROLES))
+        role(self.rng.one_of(&ROLES))
     }
 
     fn holdings<P: FromIterator<portcullis_model::PermissionPattern>, R: FromIterator<RoleId>>(&mut self) -> (P, R) {
         let patterns = ["document#view", "document#edit", "folder#*", "document#*"];
-        let permissions = (0..self.dice.below(3)).map(|_| self.dice.one_of(&patterns).parse().unwrap()).collect();
-        let inherits = (0..self.dice.below(3).saturating_sub(1)).map(|_| self.role()).collect();
+        let permissions = (0..self.rng.below(3)).map(|_| self.rng.one_of(&patterns).parse().unwrap()).collect();
+        let inherits = (0..self.rng.below(3).saturating_sub(1)).map(|_| self.role()).collect();
         (permissions, inherits)
     }
 
     fn create_grant(&mut self) -> CreateGrant {
-        let ms = u64::try_from(self.dice.below(20_000)).unwrap();
-        let start = [None, None, Some(self.now.plus_ms(ms))][self.dice.below(3)];
-        let end = match self.dice.below(4) {
+        let ms = u64::try_from(self.rng.below(20_000)).unwrap();
+        let start = [None, None, Some(self.now.plus_ms(ms))][self.rng.below(3)];
+        let end = match self.rng.below(4) {
             0 => End::Never,
             1 => End::At(self.now.plus_ms(ms + 7_000)),
             _ => End::After(NonZeroU64::new(ms + 1).unwrap()),
         };
         CreateGrant {
-            id: self.dice.one_of(&GRANTS).parse().unwrap(),
-            subject: self.dice.one_of(&SUBJECTS).parse().unwrap(),
+            id: self.rng.one_of(&GRANTS).parse().unwrap(),
+            subject: self.rng.one_of(&SUBJECTS).parse().unwrap(),
             role: self.role(),
-            scope: self.dice.one_of(&SCOPES).parse().unwrap(),
+            scope: self.rng.one_of(&SCOPES).parse().unwrap(),
             start,
             end,
         }
     }
 
     fn create_lock(&mut self) -> CreateLock {
-        let ms = u64::try_from(self.dice.below(20_000)).unwrap();
+        let ms = u64::try_from(self.rng.below(20_000)).unwrap();
         let targets = ["user:a", "user:ab", "group:g#member", "group:g1#member", "document:a", "folder:f1"];
         CreateLock {
-            id: self.dice.one_of(&LOCKS).parse().unwrap(),
-            target: self.dice.one_of(&targets).parse().unwrap(),
+            id: self.rng.one_of(&LOCKS).parse().unwrap(),
+            target: self.rng.one_of(&targets).parse().unwrap(),
             end: self
-                .dice
+                .rng
                 .one_of(&[End::At(self.now.plus_ms(ms + 5_000)), End::After(NonZeroU64::new(ms + 1).unwrap())]),
         }
     }
 
     fn update(&mut self) -> Update {
-        let relationship = self.dice.one_of(&relationships());
-        let expires = self.now.plus_ms(u64::try_from(self.dice.below(20_000)).unwrap());
-        let under = match self.dice.below(10) {
+        let relationship = self.rng.one_of(&relationships());
+        let expires = self.now.plus_ms(u64::try_from(self.rng.below(20_000)).unwrap());
+        let under = match self.rng.below(10) {
             0 => "[c]".to_owned(),
             1 => r#"[c:{"k":1}]"#.to_owned(),
             2 => format!("[expiration:{expires}]"),
@@ -304,7 +304,7 @@ impl Commands {
             _ => String::new(),
         };
         let tuple = format!("{relationship}{under}").parse().unwrap();
-        match self.dice.below(8) {
+        match self.rng.below(8) {
             0 => Update::create(tuple),
             1..5 => Update::touch(tuple),
             _ => Update::Delete(relationship),
@@ -312,23 +312,23 @@ impl Commands {
     }
 
     fn filter(&mut self) -> RelationshipFilter {
-        self.dice.one_of(&relationship_filters())
+        self.rng.one_of(&relationship_filters())
     }
 
     fn grant_filter(&mut self) -> GrantFilter {
-        self.dice.one_of(&grant_filters())
+        self.rng.one_of(&grant_filters())
     }
 
     fn precondition(&mut self) -> Precondition {
-        let target = match self.dice.below(3) {
+        let target = match self.rng.below(3) {
             0 => Target::Role(self.role()),
-            1 => Target::Grant(self.dice.one_of(&GRANTS).parse().unwrap()),
+            1 => Target::Grant(self.rng.one_of(&GRANTS).parse().unwrap()),
             _ => Target::Relationship(self.filter()),
         };
-        match self.dice.below(3) {
+        match self.rng.below(3) {
             0 => Precondition::Exists(target),
             1 => Precondition::Missing(target),
-            _ => Precondition::At(target, Revision(u64::try_from(self.dice.below(100)).unwrap())),
+            _ => Precondition::At(target, Revision(u64::try_from(self.rng.below(100)).unwrap())),
         }
     }
 }

@@ -61,7 +61,7 @@ fn compare_tenant(ours: &impl State, theirs: &impl State, tenant: &TenantId) {
         same("lock", ours.lock(tenant, &lock).unwrap(), theirs.lock(tenant, &lock).unwrap());
     }
     for filter in grant_filters() {
-        let read = |most| (ours.live_grants(tenant, &filter, most), theirs.live_grants(tenant, &filter, most));
+        let read = |max| (ours.live_grants(tenant, &filter, max), theirs.live_grants(tenant, &filter, max));
         let (ours, theirs) = read(ALL);
         same("grants", ours.unwrap(), theirs.unwrap());
         let (ours, theirs) = read(1);
@@ -76,18 +76,19 @@ fn compare_tenant(ours: &impl State, theirs: &impl State, tenant: &TenantId) {
     let wide = ["group:e…", "document:plan#viewer@user:…#…", "*@user:…", "*@user:*#…", "*@group:…#member"];
     let wide = wide.map(|filter| filter.parse().unwrap());
     for filter in relationship_filters().iter().map(TupleFilter::from).chain(wide) {
-        let read = |most| (ours.relationships(tenant, &filter, most), theirs.relationships(tenant, &filter, most));
+        let read = |max| (ours.relationships(tenant, &filter, max), theirs.relationships(tenant, &filter, max));
         let (ours, theirs) = read(ALL);
         same("relationships", ours.unwrap(), theirs.unwrap());
         let (ours, theirs) = read(2);
         same("as many relationships", ours.unwrap().len(), theirs.unwrap().len());
     }
     for key in memory_keys(tenant) {
-        same("remembered", ours.remembered(&key).unwrap(), theirs.remembered(&key).unwrap());
+        same("remembered", ours.idempotency_record(&key).unwrap(), theirs.idempotency_record(&key).unwrap());
     }
-    same("count", ours.remembered_count(tenant).unwrap(), theirs.remembered_count(tenant).unwrap());
-    for most in [1, 3, ALL] {
-        let (ours, theirs) = (ours.oldest_remembered(tenant, most), theirs.oldest_remembered(tenant, most));
+    same("count", ours.idempotency_record_count(tenant).unwrap(), theirs.idempotency_record_count(tenant).unwrap());
+    for max in [1, 3, ALL] {
+        let (ours, theirs) =
+            (ours.oldest_idempotency_records(tenant, max), theirs.oldest_idempotency_records(tenant, max));
         same("oldest", ours.unwrap(), theirs.unwrap());
     }
 }
@@ -230,15 +231,15 @@ fn catch_up(store: &mut Store, moments: &BTreeMap<u64, Moment>) {
 }
 
 /// Truncates the write-ahead log, as a power loss does to unsynced data.
-fn lose_power(path: &Path, dice: &mut TestRng) {
+fn lose_power(path: &Path, rng: &mut TestRng) {
     for item in fs::read_dir(path.join("gen-1")).unwrap() {
         let path = item.unwrap().path();
         if path.extension().is_some_and(|extension| extension == "log") {
             let bytes = fs::metadata(&path).unwrap().len();
-            let kept = u64::try_from(dice.below(usize::try_from(bytes).unwrap() + 1)).unwrap();
+            let kept = u64::try_from(rng.below(usize::try_from(bytes).unwrap() + 1)).unwrap();
             let mut contents = fs::read(&path).unwrap()[..usize::try_from(kept).unwrap()].to_vec();
             // Stale bytes left on the disk.
-            contents.extend((0..dice.below(40)).map(|_| u8::try_from(dice.below(256)).unwrap()));
+            contents.extend((0..rng.below(40)).map(|_| u8::try_from(rng.below(256)).unwrap()));
             fs::write(&path, contents).unwrap();
         }
     }
@@ -258,7 +259,7 @@ fn store_matches_the_in_memory_state() {
 
 fn sequence(seed: u64) -> [u32; KINDS] {
     let mut commands = Commands::new(seed);
-    let mut dice = TestRng(seed ^ 0xffff);
+    let mut rng = TestRng(seed ^ 0xffff);
     let (mut memory, mut bench) = (Memory::default(), Bench::empty());
     // A second store gets the same commands, and is occasionally reopened or loses power. It reads from disk the
     // relationships that the first keeps in memory.
@@ -297,25 +298,25 @@ fn sequence(seed: u64) -> [u32; KINDS] {
             compare_view(&bench.store.reader().view(), &memory);
             check_moment(&bench.store, &moments);
         }
-        if dice.below(40) == 0 {
-            follow(&mut other, &moments, &mut dice);
+        if rng.below(40) == 0 {
+            follow(&mut other, &moments, &mut rng);
         }
     }
-    follow(&mut other, &moments, &mut dice);
+    follow(&mut other, &moments, &mut rng);
     assert_eq!(rows(&other.store), rows(&bench.store));
     let refused_share = u64::from(refused) * 100 / COMMANDS;
     assert!((10..80).contains(&refused_share), "{refused_share} % were refused");
     commands.drawn
 }
 
-fn follow(other: &mut Bench, moments: &BTreeMap<u64, Moment>, dice: &mut TestRng) {
+fn follow(other: &mut Bench, moments: &BTreeMap<u64, Moment>, rng: &mut TestRng) {
     catch_up(&mut other.store, moments);
     check_moment(&other.store, moments);
     let path = other.folder.path().to_owned();
-    let loses_power = dice.below(2) == 0;
+    let loses_power = rng.below(2) == 0;
     replace(&mut other.store, || {
         if loses_power {
-            lose_power(&path, dice);
+            lose_power(&path, rng);
         }
         open_within(&path, 0)
     });

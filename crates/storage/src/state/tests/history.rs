@@ -215,14 +215,14 @@ fn compactable_history_is_found_in_bounded_steps() {
         at(&format!("group:g#member@user:u{nth}"), 2_000);
     }
     let reader = bench.store.reader();
-    let ripe = |after: Revision, ms: i64| reader.ripe(after, Timestamp(NOW.0 + ms)).unwrap();
-    assert_eq!(ripe(Revision(0), -1), None);
-    assert_eq!(ripe(Revision(0), 0), Some(CompactionRange { upto: Revision(1), replaces: false, more: false }));
-    assert_eq!(ripe(Revision(0), 1_999), Some(CompactionRange { upto: first, replaces: true, more: false }));
-    assert_eq!(ripe(first, 1_999), None);
-    let some = ripe(first, 2_000).unwrap();
+    let compactable = |after: Revision, ms: i64| reader.compactable(after, Timestamp(NOW.0 + ms)).unwrap();
+    assert_eq!(compactable(Revision(0), -1), None);
+    assert_eq!(compactable(Revision(0), 0), Some(CompactionRange { upto: Revision(1), replaces: false, more: false }));
+    assert_eq!(compactable(Revision(0), 1_999), Some(CompactionRange { upto: first, replaces: true, more: false }));
+    assert_eq!(compactable(first, 1_999), None);
+    let some = compactable(first, 2_000).unwrap();
     assert_eq!(some, CompactionRange { upto: Revision(second.0 + 999), replaces: true, more: true });
-    let rest = ripe(some.upto, 9_000).unwrap();
+    let rest = compactable(some.upto, 9_000).unwrap();
     assert_eq!(rest, CompactionRange { upto: Revision(second.0 + 1_500), replaces: true, more: false });
 }
 

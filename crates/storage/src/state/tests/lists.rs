@@ -7,14 +7,14 @@ use super::*;
 use crate::state::tables::grants::{END_DUE, GRANT_BY_ROLE, START_DUE};
 use crate::state::{Page, StoreError};
 
-/// Reads all pages of size `most`, asserting that every page but the last is full and that no cursor leads to an empty
+/// Reads all pages of size `max`, asserting that every page but the last is full and that no cursor leads to an empty
 /// page.
-pub(super) fn all_pages<T>(most: usize, page: impl Fn(Option<&[u8]>, usize) -> Result<Page<T>, StoreError>) -> Vec<T> {
+pub(super) fn all_pages<T>(max: usize, page: impl Fn(Option<&[u8]>, usize) -> Result<Page<T>, StoreError>) -> Vec<T> {
     let (mut items, mut after) = (Vec::new(), None::<Vec<u8>>);
     loop {
-        let page = page(after.as_deref(), most).unwrap();
+        let page = page(after.as_deref(), max).unwrap();
         let is_last = page.next.is_none();
-        assert!(if is_last { page.items.len() <= most } else { page.items.len() == most });
+        assert!(if is_last { page.items.len() <= max } else { page.items.len() == max });
         assert!(!page.items.is_empty() || (items.is_empty() && is_last), "a cursor led to an empty page");
         items.extend(page.items);
         if is_last {
@@ -61,28 +61,26 @@ fn pages_hold_each_item_once_in_order() {
     ids.sort();
     let reader = bench.store.reader();
     let mine = GrantFilter { subject: Some("user:a".parse().unwrap()), ..GrantFilter::default() };
-    for most in [1, 2, 5, 23, 24, 1_000] {
-        let tenants = all_pages(most, |after, most| reader.present().unwrap().tenants(after, most));
+    for max in [1, 2, 5, 23, 24, 1_000] {
+        let tenants = all_pages(max, |after, max| reader.present().unwrap().tenants(after, max));
         let mut expected: Vec<String> = ids.iter().cloned().chain(["default".into(), "system".into()]).collect();
         expected.sort();
         assert!(tenants.iter().map(|tenant| tenant.id.as_str()).eq(expected));
-        let roles = all_pages(most, |after, most| reader.present().unwrap().roles(&here, after, most));
+        let roles = all_pages(max, |after, max| reader.present().unwrap().roles(&here, after, max));
         let mut expected: Vec<String> = ids.iter().cloned().chain(["viewer".into()]).collect();
         expected.sort();
         assert!(roles.iter().map(|role| role.id.as_str()).eq(expected));
 
         let everything = GrantFilter::default();
-        let all =
-            all_pages(most, |after, most| reader.present().unwrap().grants(&here, &everything, false, after, most));
+        let all = all_pages(max, |after, max| reader.present().unwrap().grants(&here, &everything, false, after, max));
         assert!(all.iter().map(|grant| grant.id.as_str()).eq(&ids));
-        let live =
-            all_pages(most, |after, most| reader.present().unwrap().grants(&here, &everything, true, after, most));
+        let live = all_pages(max, |after, max| reader.present().unwrap().grants(&here, &everything, true, after, max));
         assert!(live.iter().eq(all.iter().filter(|grant| !revoked.contains(&grant.id))));
-        let of_one = all_pages(most, |after, most| reader.present().unwrap().grants(&here, &mine, true, after, most));
+        let of_one = all_pages(max, |after, max| reader.present().unwrap().grants(&here, &mine, true, after, max));
         assert!(of_one.iter().eq(live.iter().filter(|grant| mine.matches(grant))));
 
-        let all = all_pages(most, |after, most| {
-            reader.present().unwrap().relationships(&here, &TupleFilter::default(), after, most)
+        let all = all_pages(max, |after, max| {
+            reader.present().unwrap().relationships(&here, &TupleFilter::default(), after, max)
         });
         let mut expected: Vec<Tuple> = all.clone();
         expected.sort_by_key(|Tuple { relationship: one, .. }| {
@@ -91,10 +89,10 @@ fn pages_hold_each_item_once_in_order() {
         expected.dedup();
         assert_eq!((all.len(), &all), (2 * ids.len(), &expected));
         let of_one: TupleFilter = "*@user:a".parse().unwrap();
-        let one = all_pages(most, |after, most| reader.present().unwrap().relationships(&here, &of_one, after, most));
+        let one = all_pages(max, |after, max| reader.present().unwrap().relationships(&here, &of_one, after, max));
         assert!(one.iter().eq(all.iter().filter(|tuple| of_one.matches(&tuple.relationship))));
-        let none = all_pages(most, |after, most| {
-            reader.present().unwrap().relationships(&here, &"user".parse().unwrap(), after, most)
+        let none = all_pages(max, |after, max| {
+            reader.present().unwrap().relationships(&here, &"user".parse().unwrap(), after, max)
         });
         assert_eq!(none, []);
     }
@@ -133,8 +131,8 @@ fn due_starts_and_ends_are_ordered_by_time() {
         bench.done(create_grant(id, "user:a", start, end));
     }
     let reader = bench.store.reader();
-    let due = |start_ms, end_ms, most| {
-        let due = reader.due(NOW.plus_ms(start_ms), NOW.plus_ms(end_ms), most).unwrap();
+    let due = |start_ms, end_ms, max| {
+        let due = reader.due(NOW.plus_ms(start_ms), NOW.plus_ms(end_ms), max).unwrap();
         let starts: Vec<String> = due.starts.iter().map(|due| due.id.to_string()).collect();
         let ends: Vec<String> = due.ends.iter().map(|due| due.id.to_string()).collect();
         (starts.join(" "), ends.join(" "))

@@ -31,12 +31,12 @@ struct Counts {
 
 fn query_bounds(
     stored: Stored<'_>,
-    doubts: Option<&TenantOverlay>,
+    overlay: Option<&TenantOverlay>,
     (subject, permission, resource): Asked<'_>,
 ) -> Bounds {
     let query = Query { subject, permission, resource };
     let clock = Some(Clock { reading: NOW, error_ms: ERROR_MS });
-    judge(stored, doubts, query, clock).unwrap().bounds
+    judge(stored, overlay, query, clock).unwrap().bounds
 }
 
 type Asked<'a> = (&'a Subject, &'a PermissionName, &'a Object);
@@ -55,19 +55,19 @@ fn decisions_of_every_pending_version_lie_between_the_bounds() {
         let (mut bench, mut commands) = (Bench::within(budget), Commands::new(seed));
         bench.done(initialise());
         for _ in 0..ROUNDS {
-            for _ in 0..commands.dice.below(CERTAIN_MAX + 1) {
+            for _ in 0..commands.rng.below(CERTAIN_MAX + 1) {
                 let envelope = commands.next(&due(&bench, commands.now));
                 bench.apply(envelope);
             }
             let base = bench.store.reader().view().clone();
-            let (mut footprints, mut shown): (Vec<WriteSet>, Vec<_>) = (Vec::new(), vec![base.clone()]);
-            for _ in 0..=commands.dice.below(PENDING_MAX) {
+            let (mut write_sets, mut visible): (Vec<WriteSet>, Vec<_>) = (Vec::new(), vec![base.clone()]);
+            for _ in 0..=commands.rng.below(PENDING_MAX) {
                 let envelope = commands.next(&due(&bench, commands.now));
-                footprints.push(envelope.command.footprint(&envelope.tenant));
+                write_sets.push(envelope.command.write_set(&envelope.tenant));
                 bench.apply(envelope);
-                shown.push(bench.store.reader().view().clone());
+                visible.push(bench.store.reader().view().clone());
             }
-            compare(&footprints, &base, &shown, &mut counts);
+            compare(&write_sets, &base, &visible, &mut counts);
         }
     }
     println!("{counts:?}");
@@ -82,20 +82,20 @@ fn decisions_of_every_pending_version_lie_between_the_bounds() {
 }
 
 /// Checks the bounds at a base version against the decisions of all later versions.
-fn compare(footprints: &[WriteSet], base: &View, shown: &[std::sync::Arc<View>], counts: &mut Counts) {
+fn compare(write_sets: &[WriteSet], base: &View, visible: &[std::sync::Arc<View>], counts: &mut Counts) {
     for name in TENANTS {
         let tenant = tenant(name);
-        let doubts = PendingOverlay::new(&base.resident, &tenant, footprints.iter().map(Some));
+        let overlay = PendingOverlay::new(&base.resident, &tenant, write_sets.iter().map(Some));
         let (Some(index), Some(stored)) = (base.resident.tenant(&tenant), base.tenant(&tenant)) else {
-            let appears = shown.iter().any(|view| view.resident.tenant(&tenant).is_some());
-            assert!(!appears || doubts.in_tenant().is_some(), "{name} was created without an overlay entry");
+            let appears = visible.iter().any(|view| view.resident.tenant(&tenant).is_some());
+            assert!(!appears || overlay.in_tenant().is_some(), "{name} was created without an overlay entry");
             continue;
         };
-        let Some(in_doubt) = doubts.in_tenant() else {
+        let Some(in_doubt) = overlay.in_tenant() else {
             let stays = |view: &std::sync::Arc<View>| {
                 view.resident.tenant(&tenant).is_some_and(|later| std::sync::Arc::ptr_eq(later, index))
             };
-            assert!(shown.iter().all(stays), "{name} changed, but its overlay is empty");
+            assert!(visible.iter().all(stays), "{name} changed, but its overlay is empty");
             continue;
         };
         // No decision is made from such an overlay, whatever the bounds.
@@ -113,7 +113,7 @@ fn compare(footprints: &[WriteSet], base: &View, shown: &[std::sync::Arc<View>],
                         Some(stored) => query_bounds(stored, None, asked),
                         None => Bounds::NO,
                     };
-                    let answers: Vec<Bounds> = shown.iter().map(answer).collect();
+                    let answers: Vec<Bounds> = visible.iter().map(answer).collect();
                     for answer in &answers {
                         let within = bounds.lower <= answer.lower && answer.upper <= bounds.upper;
                         assert!(within, "{name}: {subject} {permission} {resource}: {bounds:?}, and {answers:?}");
@@ -143,7 +143,7 @@ impl portcullis_machine::script::Machine for Pending<'_> {
     type State = crate::state::reads::Reads;
 
     fn apply(&mut self, _: Revision, envelope: Envelope) -> Result<Applied, portcullis_machine::Fault> {
-        let (tenant, footprint) = (TenantId::default_tenant(), envelope.command.footprint(&envelope.tenant));
+        let (tenant, write_set) = (TenantId::default_tenant(), envelope.command.write_set(&envelope.tenant));
         // The spilled store also rebuilds its index from the rows before the last command.
         if self.0.store.options.memory_budget_bytes == 0 && self.0.next == 10 {
             self.0.reopen();
@@ -152,7 +152,7 @@ impl portcullis_machine::script::Machine for Pending<'_> {
         let applied = self.0.apply(envelope);
         assert!(applied.result.is_ok(), "{:?}", applied.result);
         let after = self.0.store.reader().view().clone();
-        let overlay = PendingOverlay::new(&base.resident, &tenant, std::iter::once(Some(&footprint)));
+        let overlay = PendingOverlay::new(&base.resident, &tenant, std::iter::once(Some(&write_set)));
         let mut undecided = Vec::new();
         for holder in ["user:ann", "user:bob", "user:cat"] {
             let (Some(before), Some(after)) = (base.tenant(&tenant), after.tenant(&tenant)) else { continue };

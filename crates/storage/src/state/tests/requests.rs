@@ -83,16 +83,15 @@ fn compare(store: &Store) {
     let (here, present) = (TenantId::default_tenant(), store.reader().present().unwrap());
     let (everything, open) = (RequestFilter::default(), RequestFilter { open: true, ..RequestFilter::default() });
     let all = present.access_requests(&here, (&everything, None), &|_| true, None, 100).unwrap().items;
-    for most in [1, 2, 100] {
+    for max in [1, 2, 100] {
         for of in [None, Some("user:a"), Some("user:b"), Some("user:x")] {
             for (entitlement, open) in [(None, false), (None, true), (Some("one"), false), (Some("one"), true)] {
                 let (of, entitlement) = (of.map(|of| of.parse().unwrap()), entitlement.map(|id| id.parse().unwrap()));
                 let filter = RequestFilter { entitlement, of, open };
-                let list = |after: Option<&[u8]>, most| {
-                    present.access_requests(&here, (&filter, None), &|_| true, after, most)
-                };
+                let list =
+                    |after: Option<&[u8]>, max| present.access_requests(&here, (&filter, None), &|_| true, after, max);
                 let expected = all.iter().filter(|request| filter.matches(request));
-                assert!(all_pages(most, list).iter().eq(expected), "{filter:?}");
+                assert!(all_pages(max, list).iter().eq(expected), "{filter:?}");
             }
         }
         for reviewers in ["user:b", "user:c", "group:g#member", "user:b group:g#member user:u7", "user:x"] {
@@ -102,9 +101,9 @@ fn compare(store: &Store) {
                 entitlement.is_some_and(|one| asked(request, &one).any(|reviewer| reviewers.contains(reviewer)))
             };
             let wanted = (&open, Some(&reviewers));
-            let list = |after: Option<&[u8]>, most| present.access_requests(&here, wanted, &is_asked, after, most);
+            let list = |after: Option<&[u8]>, max| present.access_requests(&here, wanted, &is_asked, after, max);
             let expected = all.iter().filter(|request| is_asked(request));
-            assert!(all_pages(most, list).iter().eq(expected), "{reviewers:?}");
+            assert!(all_pages(max, list).iter().eq(expected), "{reviewers:?}");
         }
     }
 }
@@ -137,10 +136,9 @@ fn page_is_filled_even_when_few_items_match() {
     let present = bench.store.reader().present().unwrap();
     let filter = RequestFilter { of: Some("user:m".parse().unwrap()), ..RequestFilter::default() };
     let is_wanted = |request: &AccessRequest| request.id.as_str().ends_with("49");
-    for most in [1, 2, 3, 4, 5] {
-        let list =
-            |after: Option<&[u8]>, most| present.access_requests(&here, (&filter, None), &is_wanted, after, most);
-        let found: Vec<String> = all_pages(most, list).iter().map(|request| request.id.to_string()).collect();
+    for max in [1, 2, 3, 4, 5] {
+        let list = |after: Option<&[u8]>, max| present.access_requests(&here, (&filter, None), &is_wanted, after, max);
+        let found: Vec<String> = all_pages(max, list).iter().map(|request| request.id.to_string()).collect();
         assert_eq!(found, ["m049", "m149", "m249", "m349", "m449"]);
     }
 }
@@ -162,8 +160,8 @@ fn entitlements_are_found_through_all_memberships() {
         apply_change(&mut bench, vec![Effect::Elevation { tenant: here.clone(), put }]);
     }
     let (present, who) = (bench.store.reader().present().unwrap(), subjects("user:a group:g#member"));
-    for most in 1..=5 {
-        let found = all_pages(most, |after, most| present.entitlements_of(&here, who.iter(), after, most));
+    for max in 1..=5 {
+        let found = all_pages(max, |after, max| present.entitlements_of(&here, who.iter(), after, max));
         assert!(found.iter().map(|one| one.id.as_str()).eq(["a", "a-", "b", "d"]));
     }
 }

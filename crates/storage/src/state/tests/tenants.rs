@@ -111,12 +111,12 @@ fn recreated_tenant_is_empty() {
     for round in 0..3 {
         bench.done(create_tenant("t1"));
         let (tenant, reads) = (tenant("t1"), &bench.store.reads);
-        assert_eq!(reads.remembered_count(&tenant).unwrap(), 0, "round {round}");
-        assert_eq!(reads.oldest_remembered(&tenant, 10).unwrap(), []);
+        assert_eq!(reads.idempotency_record_count(&tenant).unwrap(), 0, "round {round}");
+        assert_eq!(reads.oldest_idempotency_records(&tenant, 10).unwrap(), []);
         assert_eq!(reads.live_grants(&tenant, &GrantFilter::default(), 10).unwrap(), []);
         assert_eq!(reads.relationships(&tenant, &TupleFilter::default(), 10).unwrap(), []);
         furnish(&mut bench, "t1");
-        assert_eq!(bench.store.reads.remembered_count(&tenant).unwrap(), 2);
+        assert_eq!(bench.store.reads.idempotency_record_count(&tenant).unwrap(), 2);
         assert_eq!(sum_of_all(&bench.store), bench.store.sum);
         // The tenant deletes itself, in a command that also expires and writes idempotency records.
         let mut delete = envelope(&tenant, Command::DeleteTenant(DeleteTenant { id: tenant.clone() }));
@@ -175,6 +175,6 @@ fn tenant_can_be_deleted_and_recreated_in_one_change() {
     assert_eq!(tags, expected);
     assert_eq!(dues(&bench.store, "t1"), 1);
     let reads = &bench.store.reads;
-    assert_eq!(reads.remembered_count(&id).unwrap(), 0);
+    assert_eq!(reads.idempotency_record_count(&id).unwrap(), 0);
     assert_eq!(reads.live_grants(&id, &GrantFilter::default(), 10).unwrap(), [grant]);
 }
