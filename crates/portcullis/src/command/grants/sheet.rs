@@ -87,6 +87,13 @@ pub(super) fn parse(text: &str, options: &Options) -> anyhow::Result<Vec<Row>> {
         if header.is_none() || is_header(cells.iter().copied(), options) {
             header = Some(columns(&cells, options).with_context(|| format!("line {first_line}"))?);
         } else if let Some(columns) = &header {
+            let lacks_end =
+                columns.iter().skip(cells.len()).any(|column| matches!(column, Column::End | Column::Duration));
+            ensure!(
+                !lacks_end || raw.ends_with('\n'),
+                "line {first_line}: the file stops before this row's end column, and may be truncated: if the grant is \
+                 permanent, add a line break"
+            );
             rows.push(row(first_line, columns, &cells, options).with_context(|| format!("line {first_line}"))?);
         }
     }
@@ -239,6 +246,7 @@ mod tests {
     fn what_could_widen_a_grant_is_refused() {
         for (rest, expected) in [
             ("expries\n", "line 1: the column `expries` is unknown"),
+            ("end\nuser:a,r,n:n", "line 2: the file stops before this row's end column"),
             ("end,until\n", "line 1: the column `until` means the same"),
             ("\nuser:a,r,n:n,2090-01-01", "line 2: `2090-01-01` is in a column without a header"),
             ("reason\nuser:a,r,n:n,\"two\nlines\"\n\nuser:b,,n:n", "line 5: the role is empty"),
