@@ -49,7 +49,31 @@ fn message(descriptor: &MessageDescriptor, about: About<'_>, rng: &mut StdRng) -
         };
         message.set_field(&field, value);
     }
+    if descriptor.get_field_by_name("update_mask").is_some() {
+        set_mask(&mut message);
+    }
     message
+}
+
+/// Makes an edit valid, by naming in its mask the editable fields that are set.
+fn set_mask(edit: &mut DynamicMessage) {
+    let (edited, kept): (&mut DynamicMessage, &[&str]) = if edit.has_field_by_name("entitlement") {
+        let entitlement = edit.get_field_by_name_mut("entitlement").and_then(Value::as_message_mut);
+        (entitlement.expect("an entitlement is a message"), &["id", "role", "scope", "max_duration"])
+    } else {
+        (&mut *edit, &["tenant", "id", "options", "permissions", "inherits"])
+    };
+    let others: Vec<_> =
+        edited.fields().map(|(field, _)| field).filter(|field| !kept.contains(&field.name())).collect();
+    for field in &others {
+        edited.clear_field(field);
+    }
+    let editable =
+        kept.iter().filter(|name| !["tenant", "id", "options"].contains(name) && edited.has_field_by_name(name));
+    let paths = editable.map(|name| Value::String((*name).to_owned())).collect();
+    if let Some(Value::Message(mask)) = edit.get_field_by_name_mut("update_mask") {
+        mask.set_field_by_name("paths", Value::List(paths));
+    }
 }
 
 fn value(field: &FieldDescriptor, about: About<'_>, rng: &mut StdRng) -> Option<Value> {
