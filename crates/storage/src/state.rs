@@ -12,6 +12,7 @@ mod batch;
 mod changes;
 mod compaction;
 mod db_snapshot;
+mod due_floors;
 mod erasure;
 mod folder;
 mod historical;

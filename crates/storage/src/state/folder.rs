@@ -21,6 +21,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use portcullis_fault::{Point, Points};
 use rocksdb::DB;
 
+use super::due_floors::DueFloors;
+
 const CURRENT: &str = "GENERATION";
 const INCOMING: &str = "incoming";
 const GENERATION_PREFIX: &str = "gen-";
@@ -108,11 +110,12 @@ pub(super) struct Database {
     // Field order matters: the database must be closed before its directory is deleted.
     db: DB,
     removal: Removal,
+    pub(super) due_floors: DueFloors,
 }
 
 impl Database {
     pub(super) fn new(db: DB, path: PathBuf) -> Self {
-        Self { db, removal: Removal::new(path, false) }
+        Self { db, removal: Removal::new(path, false), due_floors: DueFloors::default() }
     }
 
     /// Marks the directory for deletion when the last user of the database drops it.

@@ -163,7 +163,7 @@ impl Reads {
         })
     }
 
-    /// Returns the items due at or before `by` among the first `max` rows of a due index. `find` looks up the current
+    /// Returns the items due at or before `by` among the first `max` stored rows of a due index. `find` looks up the current
     /// state of each item, because another batch may have ended it since the rows were listed.
     pub(super) fn due<I: KeyType + FromStr, T>(
         &self,
@@ -175,12 +175,16 @@ impl Reads {
         let prefix = index.prefix(self.keys, Global);
         let last = prefix.clone().time(by);
         let times_end = last.as_bytes().len();
+        let end = last.end_of_prefix();
+        let keys = self.db.due_floors.scan(&prefix, &end, |from| {
+            let mut options = ReadOptions::default();
+            options.set_iterate_upper_bound(end.clone());
+            let rows = self.db.iterator_opt(IteratorMode::From(from, Direction::Forward), options);
+            // An empty result must mean that there is no row.
+            rows.take(max.max(1)).map(|row| row.map(|(key, _)| key)).collect()
+        })?;
         let mut due = Vec::new();
-        for row in self.rows(&prefix).take(max) {
-            let (key, _) = row?;
-            if key[..times_end] > *last.as_bytes() {
-                break;
-            }
+        for key in keys.into_iter().take(max) {
             let [tenant, id] = texts(&key, times_end)[..] else { return Err(StoreError::malformed(&key)) };
             let (Ok(tenant), Ok(id)) = (tenant.parse(), id.parse()) else { return Err(StoreError::malformed(&key)) };
             due.extend(find(tenant, id)?);

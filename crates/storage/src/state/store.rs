@@ -214,6 +214,7 @@ impl Store {
         self.options.points.pass(Point::StateBatchWritten);
         let written = std::mem::take(&mut ahead.pending);
         ahead.hot.settle(&written);
+        self.reads.db.due_floors.written(written.rows().filter_map(|(key, value)| value.and(Some(key))));
         Ok(())
     }
 
