@@ -45,8 +45,8 @@ struct Round<'a> {
 struct Call<'a> {
     event: &'a Event,
     secret: u32,
-    call_kind: CallKind,
-    is_let_in: bool,
+    kind: CallKind,
+    is_accepted: bool,
 }
 
 /// Coverage counters, in calls.
@@ -106,8 +106,8 @@ fn keys<'a>(events: &'a [TypedEvent<'a, ClientAction>]) -> BTreeMap<u64, Key<'a>
             }
             ClientAction::Revoke { .. } | ClientAction::Give { .. } | ClientAction::Take { .. } => {}
             ClientAction::Call { key, secret, call_kind } => {
-                let call = is_let_in(event, answer.as_ref());
-                let call = call.map(|is_let_in| Call { event, secret, call_kind, is_let_in });
+                let call = is_accepted(event, answer.as_ref());
+                let call = call.map(|is_accepted| Call { event, secret, kind: call_kind, is_accepted });
                 keys.entry(key).or_default().calls.extend(call);
             }
         }
@@ -116,7 +116,7 @@ fn keys<'a>(events: &'a [TypedEvent<'a, ClientAction>]) -> BTreeMap<u64, Key<'a>
 }
 
 /// Returns whether a call was accepted, or `None` if that is unknown.
-fn is_let_in(event: &Event, answer: Option<&Answer>) -> Option<bool> {
+fn is_accepted(event: &Event, answer: Option<&Answer>) -> Option<bool> {
     match (&event.came, answer) {
         (EventOutcome::Ok { .. }, Some(Answer::LetIn)) => Some(true),
         (EventOutcome::Ok { .. }, Some(Answer::KeptOut(_))) => Some(false),
@@ -136,14 +136,14 @@ impl<'a> Key<'a> {
     }
 
     fn let_in_after_revoke(&self, call: &Call<'a>) -> Option<Violation> {
-        if !call.is_let_in {
+        if !call.is_accepted {
             return None;
         }
         let is_before = |revoked: &&Event| revoked.completed_us < call.event.invoked_us;
         if let Some(revoked) = self.revocation(call.secret).filter(is_before) {
             return Some(about(Rule::LetInAfterRevoke, &[revoked, call.event]));
         }
-        if !call.call_kind.needs_right() || self.rounds.values().any(|round| round.may_hold(call.event)) {
+        if !call.kind.needs_right() || self.rounds.values().any(|round| round.may_hold(call.event)) {
             return None;
         }
         let taken = self.rounds.values().rev().find_map(Round::first_taken);
@@ -157,10 +157,10 @@ impl<'a> Key<'a> {
         let is_of = |of: u32| of == 0 || of == call.secret;
         let may_be_revoked =
             self.revoked.iter().any(|(revoked, of)| is_of(*of) && revoked.invoked_us <= call.event.completed_us);
-        if call.is_let_in || may_be_revoked || made.completed_us >= call.event.invoked_us {
+        if call.is_accepted || may_be_revoked || made.completed_us >= call.event.invoked_us {
             return None;
         }
-        if !call.call_kind.needs_right() {
+        if !call.kind.needs_right() {
             return Some(about(Rule::KeptOut, &[made, call.event]));
         }
         let given = self.rounds.values().find_map(|round| round.surely_given(call.event))?;
@@ -169,7 +169,7 @@ impl<'a> Key<'a> {
 
     /// Returns how long an accepted call began before the revocation of its secret returned.
     fn margin_us(&self, call: &Call<'a>) -> Option<u64> {
-        let revoked_us = self.revocation(call.secret).filter(|_| call.is_let_in)?.completed_us;
+        let revoked_us = self.revocation(call.secret).filter(|_| call.is_accepted)?.completed_us;
         revoked_us.checked_sub(call.event.invoked_us)
     }
 }
@@ -198,7 +198,7 @@ impl<'a> Round<'a> {
 impl Seen {
     fn add(&mut self, key: &Key<'_>, call: &Call<'_>) {
         let is_before = |revoked: &Event| revoked.completed_us < call.event.invoked_us;
-        if call.is_let_in {
+        if call.is_accepted {
             self.let_in += 1;
         } else if key.revocation(call.secret).is_some_and(is_before) {
             self.without_key += 1;
@@ -248,9 +248,9 @@ mod tests {
         event(&ClientAction::Take { key: KEY, round }, invoked_us, invoked_us + 5, came)
     }
 
-    fn call(secret: u32, call_kind: CallKind, invoked_us: u64, is_let_in: bool) -> Event {
+    fn call(secret: u32, call_kind: CallKind, invoked_us: u64, is_accepted: bool) -> Event {
         let reason = "UNAUTHENTICATED".to_owned();
-        let came = match (call_kind, is_let_in) {
+        let came = match (call_kind, is_accepted) {
             (_, true) => ok(Answer::LetIn, 4),
             (CallKind::Write, false) => EventOutcome::Fail { reason, error: "no".to_owned() },
             (CallKind::Name | CallKind::Check, false) => ok(Answer::KeptOut(reason), 0),
@@ -280,12 +280,12 @@ mod tests {
 
     #[test]
     fn a_concurrent_revocation_permits_either_outcome() {
-        for is_let_in in [true, false] {
-            let during = |came| [revoke(0, 30, came), call(1, CallKind::Check, 32, is_let_in)];
+        for is_accepted in [true, false] {
+            let during = |came| [revoke(0, 30, came), call(1, CallKind::Check, 32, is_accepted)];
             assert_eq!(found(during(done())), []);
-            let after = |came| [revoke(0, 30, came), call(1, CallKind::Check, 90, is_let_in)];
+            let after = |came| [revoke(0, 30, came), call(1, CallKind::Check, 90, is_accepted)];
             assert_eq!(found(after(lost())), [], "it may take effect later, or never");
-            assert_eq!(found([take(1, 30, lost()), call(1, CallKind::Write, 90, is_let_in)]), []);
+            assert_eq!(found([take(1, 30, lost()), call(1, CallKind::Write, 90, is_accepted)]), []);
         }
         let refused = [revoke(0, 30, refused()), call(1, CallKind::Check, 90, false)];
         assert_eq!(found(refused), [Rule::KeptOut], "it never took effect");
@@ -308,7 +308,7 @@ mod tests {
         assert_eq!(found([taken(), call(1, CallKind::Check, 40, false), call(1, CallKind::Name, 40, true)]), []);
         assert_eq!(found([taken(), call(1, CallKind::Write, 40, true)]), [Rule::LetInAfterRevoke]);
         assert_eq!(found([taken(), call(1, CallKind::Name, 40, false)]), [Rule::KeptOut], "it needs no permission");
-        let back = |is_let_in| [taken(), give(2, 40, done()), call(1, CallKind::Check, 50, is_let_in)];
+        let back = |is_accepted| [taken(), give(2, 40, done()), call(1, CallKind::Check, 50, is_accepted)];
         assert_eq!(found(back(true)), []);
         assert_eq!(found(back(false)), [Rule::KeptOut]);
         assert_eq!(found([taken(), give(2, 40, lost()), call(1, CallKind::Check, 50, false)]), []);

@@ -80,18 +80,18 @@ async fn every_kind_of_call_passes_over_a_hung_node() -> anyhow::Result<()> {
     let relationships = vec!["group:staff#member@user:carol".to_owned()];
     let import = stream::iter([v1::ImportRelationshipsRequest { relationships, ..Default::default() }]);
     let mut watch = watcher.watch(v1::WatchRequest::default());
-    let (checked, _, found, first, imported) = tokio::try_join!(
+    let (answer, _, found, first, progress) = tokio::try_join!(
         checker.check(views("alice", "plan")),
         writer.create_grant(may_view("bob", "draft")),
         reader.lookup_resources(lookup),
         watch.message(),
         importer.import_relationships(import),
     )?;
-    assert_eq!(checked.decision(), v1::Decision::Allow);
+    assert_eq!(answer.decision(), v1::Decision::Allow);
     assert!(first.is_checkpoint);
     let found: Vec<_> = found.try_collect().await?;
     assert_eq!(found.iter().map(|page| page.resources.len()).sum::<usize>(), 1);
-    assert!(!imported.try_collect::<Vec<_>>().await?.is_empty());
+    assert!(!progress.try_collect::<Vec<_>>().await?.is_empty());
     cluster.finish()
 }
 

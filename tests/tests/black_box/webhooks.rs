@@ -189,8 +189,8 @@ async fn a_rejected_event_becomes_a_dead_letter_and_can_be_redelivered() -> anyh
 
     // The secret is shown only at creation.
     for args in [&["get", "hook"][..], &["list"], &["dead-letters", "hook"]] {
-        let text = run(&cluster, args).await?.done();
-        assert!(!text.contains(&secret), "{text}");
+        let printed = run(&cluster, args).await?.done();
+        assert!(!printed.contains(&secret), "{printed}");
     }
     let (_, metrics) = cluster.node(1).http("/metrics").await?;
     for metric in ["portcullis_webhook_deliveries_total", "portcullis_webhook_lag_seconds", "result=\"given-up\""] {

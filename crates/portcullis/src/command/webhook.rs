@@ -80,12 +80,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::Create(create) => self::create(client, output, create).await?,
         Command::List => {
             let webhooks = client.list_webhooks(v1::ListWebhooksRequest { tenant }).await?.webhooks;
-            // Programs read the CSV form, so it keeps its released wording.
-            let [delivered, dead] = match output {
-                Output::Csv => ["told up to", "given up"],
-                Output::Table | Output::Json => ["delivered up to", "dead letters"],
-            };
-            output::many(output, &webhooks, &["id", "url", "events", delivered, dead], |webhook| {
+            output::many(output, &webhooks, &header(output), |webhook| {
                 vec![
                     webhook.id.clone(),
                     webhook.url.clone(),
@@ -187,6 +182,14 @@ async fn dead_letters(client: &Client, id: &WebhookId) -> anyhow::Result<Vec<v1:
             return Ok(letters);
         }
         page_token = page.next_page_token;
+    }
+}
+
+/// Programs read the CSV form, so it keeps its released wording.
+fn header(output: Output) -> [&'static str; 5] {
+    match output {
+        Output::Csv => ["id", "url", "events", "told up to", "given up"],
+        Output::Table | Output::Json => ["id", "url", "events", "delivered up to", "dead letters"],
     }
 }
 

@@ -29,7 +29,7 @@ fn run(owner: &Weak<Authentication>, trusted: &Trusted) {
     let (issuer, started) = (&*trusted.issuer.issuer, Instant::now());
     let mut refresher = JwksRefresher::new(trusted.clone())
         .inspect_err(|problem| {
-            tracing::error!(issuer, why = describe(problem), "tokens from this issuer will be rejected")
+            tracing::error!(issuer, why = describe(problem), "tokens from this issuer will be rejected");
         })
         .ok();
     loop {
