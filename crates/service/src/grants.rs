@@ -134,7 +134,8 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
         let action = revoke(call.message.filter.as_ref())?;
-        let options = call.message.options.clone();
+        let (call, v1::RevokeGrantsByFilterRequest { options, .. }) = call.split();
+        let call = delegation::may_revoke_by_filter(call, &tenant).await?;
         let written = call.write(tenant, options.as_ref(), action).await?;
         let position = Some(position(&self.node, &written));
         let mut response =

@@ -255,6 +255,9 @@ async fn an_admin_manages_the_rights_over_its_tenant_and_a_holder_reads_its_gran
     ] {
         caller.attempt(&format!("--tenant system {line}")).await?.assert_refused(&["in tenant `system`: grant it"]);
     }
+    let by_filter = "--tenant system revoke --scope tenant:acme --subject";
+    gina.attempt(&format!("{by_filter} user:bea")).await?.assert_refused(&["may not `administer`"]);
+    assert!(bea.run(&format!("{by_filter} user:gina")).await?.contains("1 grant ended"));
     bea.run("--tenant system revoke reader-acme-user-rita").await?;
     rita.attempt("--tenant acme role list").await?.assert_refused(&["may not `read`"]);
 

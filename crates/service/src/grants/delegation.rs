@@ -11,7 +11,7 @@ use crate::{Error, error};
 
 /// The rights over a tenant with which a caller reads the rights granted over it.
 const MANAGES_RIGHTS: &[Right] = &[Right::Read, Right::Administer];
-/// The rights over a tenant with which a caller revokes those by id. They may be another administrator's.
+/// The rights over a tenant with which a caller revokes those. They may be another administrator's.
 const REVOKES_RIGHTS: &[Right] = &[Right::Revoke, Right::Administer];
 
 /// Why a caller may read grants.
@@ -94,6 +94,16 @@ pub(super) async fn may_revoke(call: Call<()>, tenant: &TenantId, ids: &[String]
     match over {
         Some(over) if call.has(REVOKES_RIGHTS, &over).await? => call.needing(REVOKES_RIGHTS, &over).await,
         Some(_) | None => call.needing(&[Right::Revoke], tenant).await,
+    }
+}
+
+/// Authorizes a revocation by filter in `tenant`. A caller that was admitted for the tenant in the filter's scope must
+/// administer it, or a `granter` could remove the tenant's administrators.
+pub(super) async fn may_revoke_by_filter(call: Call<()>, tenant: &TenantId) -> Result<Call<()>, Error> {
+    match call.admission.tenant().filter(|over| *over != tenant).cloned() {
+        Some(_) if call.has(&[Right::Revoke], tenant).await? => call.needing(&[Right::Revoke], tenant).await,
+        Some(over) => call.needing(REVOKES_RIGHTS, &over).await,
+        None => Ok(call),
     }
 }
 
