@@ -34,6 +34,9 @@ async fn calls_that_name_no_tenant_go_to_the_keys() -> anyhow::Result<()> {
     assert_eq!(run_by(&cluster, &key, &["relationship", "import", &tuples]).await?.status, Some(0));
     run(&cluster, &key, "role create viewer --permission page#view").await?;
     run(&cluster, &key, "grant user:bob viewer page:a").await?;
+    assert!(!run(&cluster, &key, "grants list --tag other").await?.contains("user:bob"));
+    assert!(!run(&cluster, &key, "grants list --session other").await?.contains("user:bob"));
+    assert!(run_by(&cluster, &key, &["revoke", "--role", "veiwer"]).await?.stderr.contains("no live grant matches"));
     assert!(run(&cluster, &key, "report standing").await?.contains("user:bob"));
     assert!(run(&cluster, &key, "whoami").await?.contains("permissions: check"));
     assert!(run(&cluster, &root, "--tenant acme relationship read doc").await?.contains("user:ann"));
@@ -45,6 +48,11 @@ async fn calls_that_name_no_tenant_go_to_the_keys() -> anyhow::Result<()> {
     for _ in 0..2 {
         assert_eq!(client.list_grants(v1::ListGrantsRequest::default()).await?.grants.len(), 1);
     }
+    let mut request = tonic::Request::new(v1::ListGrantsRequest::default());
+    request.metadata_mut().insert("authorization", format!("Bearer {}", root.trim()).parse()?);
+    request.metadata_mut().insert("portcullis-tenant", "acme".parse()?);
+    let listed = v1::grants_client::GrantsClient::new(client.channel()).list_grants(request).await?;
+    assert_eq!(listed.into_inner().grants.len(), 1);
     let mut schemas = authzed::schema_service_client::SchemaServiceClient::new(client.channel());
     for (tenant, is_read) in [(None, true), (Some("default"), false)] {
         let mut request = tonic::Request::new(authzed::ReadSchemaRequest {});

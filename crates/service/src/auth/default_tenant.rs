@@ -33,14 +33,14 @@ impl Service {
         Ok(())
     }
 
-    /// Returns the default tenant of the caller's API key, or an empty string if it has none.
+    /// Returns the tenant of a call whose message names none, or an empty string for `default`.
     pub(crate) async fn default_tenant<T>(&self, request: &Request<T>) -> Result<String, Error> {
         let mut tenant = String::new();
         self.fill_tenant(&mut tenant, &request.headers, request.connection.as_ref(), call::deadline(request)).await?;
         Ok(tenant)
     }
 
-    /// Replaces an empty `tenant` with the default tenant of the caller's API key, if it has one.
+    /// Replaces an empty `tenant` with the one in the metadata, or else with the default tenant of the caller's API key.
     pub(crate) async fn fill_tenant(
         &self,
         tenant: &mut String,
@@ -48,6 +48,11 @@ impl Service {
         connection: Option<&ConnectionInfo>,
         deadline: Instant,
     ) -> Result<(), Error> {
+        if tenant.is_empty()
+            && let Some(named) = headers.get(TENANT_HEADER)
+        {
+            tenant.push_str(&String::from_utf8_lossy(named.as_bytes()));
+        }
         if !tenant.is_empty() || !self.callers.are_authenticated() {
             return Ok(());
         }
