@@ -193,6 +193,7 @@ async fn all_tenants_are_locked_offboarded_and_erased() -> anyhow::Result<()> {
     run("audit erase user:zelda").await?.assert_refused(&blockers);
     run("lock remove out --all-tenants").await?.done();
 
+    assert!(run("offboard usr:zelda --dry-run").await?.stderr.contains("`usr:zelda` had no grants"));
     let ended = run("offboard user:zelda --all-tenants -o csv").await?.done();
     for row in ["system,deactivation,user:zelda", "acme,grant,hers", "default,relationship,group:eng#member@user:zelda"]
     {

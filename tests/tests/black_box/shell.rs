@@ -77,6 +77,7 @@ impl CommandOutput {
             "the grant ends ",
             "it is usable ",
             "warning: entitlement ",
+            "warning: no live grant matches ",
             "warning: the approval ",
             "warning: the update dropped ",
         ];

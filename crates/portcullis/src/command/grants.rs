@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use portcullis_client::{Client, v1};
-use portcullis_model::{Object, RoleId, Subject};
+use portcullis_model::{Label, Object, RoleId, Subject};
 use portcullis_wire::{timestamp, wire_timestamp};
 
 use super::{revision, write_options};
@@ -28,6 +28,12 @@ pub(crate) enum Command {
         /// Scope to filter by.
         #[arg(long)]
         scope: Option<Object>,
+        /// Session to filter by.
+        #[arg(long)]
+        session: Option<Label>,
+        /// Tag to filter by.
+        #[arg(long)]
+        tag: Option<Label>,
         /// Only grants that have not ended.
         #[arg(long)]
         active: bool,
@@ -52,10 +58,10 @@ pub(crate) enum Command {
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     let tenant = String::new();
     match command {
-        Command::List { subject, role, scope, active, standing, as_of } => {
+        Command::List { subject, role, scope, session, tag, active, standing, as_of } => {
             let mut request = v1::ListGrantsRequest {
                 tenant,
-                filter: Some(filter(subject.as_ref(), role.as_ref(), scope.as_ref())),
+                filter: Some(labelled(filter(subject.as_ref(), role.as_ref(), scope.as_ref()), session, tag)),
                 active_only: active,
                 standing_only: standing,
                 consistency: super::as_of(&as_of)?,
@@ -177,16 +183,16 @@ pub(crate) async fn revoke(client: &Client, output: Output, revoke: Revoke) -> a
         format!("{ended} ended at revision {}", revision(position))
     };
     if revoke.ids.is_empty() {
-        let filter = Some(v1::GrantFilter {
-            session: revoke.session.map(|session| session.to_string()).unwrap_or_default(),
-            tag: revoke.tag.map(|tag| tag.to_string()).unwrap_or_default(),
-            ..filter(revoke.subject.as_ref(), revoke.role.as_ref(), revoke.scope.as_ref())
-        });
+        let filter = filter(revoke.subject.as_ref(), revoke.role.as_ref(), revoke.scope.as_ref());
+        let filter = Some(labelled(filter, revoke.session, revoke.tag));
         let answer =
             client.revoke_grants_by_filter(v1::RevokeGrantsByFilterRequest { tenant, filter, options }).await?;
         output::one(output, &answer, |answer| {
             summary(answer.ids.len() as u64 + answer.ids_omitted, answer.position.as_ref())
         });
+        if answer.ids.is_empty() {
+            eprintln!("warning: no live grant matches the filter: check its spelling against `grants list --active`");
+        }
     } else {
         let answer = client.revoke_grants(v1::RevokeGrantsRequest { tenant, ids: revoke.ids, options }).await?;
         output::one(output, &answer, |answer| summary(answer.ids.len() as u64, answer.position.as_ref()));
@@ -201,6 +207,11 @@ pub(super) fn filter(subject: Option<&Subject>, role: Option<&RoleId>, scope: Op
         scope: scope.map(ToString::to_string).unwrap_or_default(),
         ..v1::GrantFilter::default()
     }
+}
+
+fn labelled(filter: v1::GrantFilter, session: Option<Label>, tag: Option<Label>) -> v1::GrantFilter {
+    let text = |label: Option<Label>| label.map(|label| label.to_string()).unwrap_or_default();
+    v1::GrantFilter { session: text(session), tag: text(tag), ..filter }
 }
 
 pub(super) fn wire_duration(duration: Duration) -> anyhow::Result<portcullis_wire::Duration> {

@@ -53,6 +53,9 @@ pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) ->
         return result;
     }
     output::rows(global.output, &["tenant", "kind", "id"], &ended.rows);
+    if result.is_ok() && ended.rows.iter().all(|row| ["deactivation", "tokens"].contains(&row[1].as_str())) {
+        eprintln!("warning: `{}` had no grants, relationships, requests or keys: check its spelling", ended.rows[0][2]);
+    }
     if dry_run {
         eprintln!("dry run: nothing was changed");
         return result;
