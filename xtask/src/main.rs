@@ -49,7 +49,7 @@ usage: cargo xtask COMMAND
   test --black-box [FILTER...]
                     rebuild `portcullis` and run only black-box tests
   interop [NAME]    test against other programs in pinned versions: authzed-python, spicedb, oidc-provider, keycloak,
-                    stock-clients
+                    stock-clients, zed, authzed-node
   failover [FAULT...]
                     measure failed checks and latency of the Rust, Python and Go clients during faults
   model [--deep] [SLICE [RULE]]

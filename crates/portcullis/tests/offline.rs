@@ -70,7 +70,7 @@ fn validate_fails_files_whose_assertions_would_not_be_tested() {
     for (rest, says) in [
         (expected(r#""[user:* - {user:kim}] is <note:a#reader>""#), None),
         (expected(r#""[user:*] is <note:a#reader>""#), Some("+ note:a#read: [user:* - {user:kim}]")),
-        (expected(""), Some("[user:*]")),
+        (expected(""), Some("+ note:a#read: [user:*")),
         ("assertions:\n  assertfalse: []\n".to_owned(), Some("assertfalse")),
         ("assertions:\nassertFalse: []\n".to_owned(), Some("assertFalse")),
         ("assertions:\n  assertFalse: [\"note:a#read@users:kim\"]\n".to_owned(), Some("no type `users`")),

@@ -200,7 +200,7 @@ async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<
         ("grant user:bob viewer folder:q3 --for=-5s", &["-5s", "is not a duration", "`2h`"]),
         ("grant user:bob viewer folder:q3 --for 0s", &["`0s` is too short", "`1ms`"]),
         ("grant user:bob viewer folder:q3 --for soon", &["`soon` is not a duration", "`2h`"]),
-        ("grant user:bob viewer folder:q3 --until tomorrow", &["tomorrow", "RFC 3339"]),
+        ("grant user:bob viewer folder:q3 --until tomorrow", &["tomorrow", "`2026-12-01T09:00:00Z`"]),
         ("grant user:bob viewer folder:q3 --until 2020-01-01T00:00:00Z", &["2020-01-01T00:00:00Z", "use a later end"]),
         (
             "grant user:bob viewer folder:q3 --from 2100-01-02T00:00:00Z --until 2100-01-01T00:00:00Z",

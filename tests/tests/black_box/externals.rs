@@ -72,7 +72,7 @@ async fn the_cli_registers_extends_and_removes_an_external_subject() -> anyhow::
     assert!(listed.contains("user:alice") && listed.contains("audit"), "{listed}");
     assert!(run("external get user:alice").await?.done().contains("external until"));
     let refused = run("external add user:bob --sponsor user:alice --until 30d").await?;
-    assert!(refused.stderr.contains("it is external itself"), "{refused:?}");
+    assert!(refused.stderr.contains("an external subject cannot be a sponsor"), "{refused:?}");
 
     client.create_grant(may_view("alice", "plan")).await?;
     let end = grant(client, "plan").await?.end.context("it does not end")?;

@@ -226,7 +226,7 @@ async fn the_cli_reads_at_a_revision_a_token_or_a_time() -> anyhow::Result<()> {
     assert_eq!(run(&["check", "user:alice", "view", "document:plan"]).await?.status, Some(1));
     for (at, says) in [
         ("yesterday", "`yesterday` is not a point in history: use a revision, a consistency token"),
-        ("2026-12-01", "such as `2026-12-01T09:00:00Z`"),
+        ("2026-13-01", "a date and a time of day that exist"),
         ("2026-12-01T09:00:00", "is not a point in history"),
         ("-5", "unexpected argument"),
         ("9999-01-01T00:00:00Z", "the time 9999-01-01T00:00:00Z has not passed yet"),

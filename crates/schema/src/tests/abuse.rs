@@ -44,7 +44,7 @@ fn an_oversized_schema_is_not_parsed() {
 
 #[test]
 fn deep_expressions_fail_with_a_nesting_error() {
-    let deep = "this expression is nested more than 200 levels deep: move parts of it into permissions of their own";
+    let deep = "this expression is nested more than 200 levels deep: move parts of it into separate permissions";
     let parens = |depth: usize| permission(&format!("{}a{}", "(".repeat(depth), ")".repeat(depth)));
     assert!(compiled(parens(200)).is_ok());
     assert_eq!(refused(parens(201)), [deep]);

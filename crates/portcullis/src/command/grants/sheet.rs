@@ -256,7 +256,7 @@ mod tests {
             ("end\nuser:a,r,n:n,in 2h", "is not a valid time"),
             ("for\nuser:a,r,n:n,30M", "is ambiguous"),
             ("end,for\nuser:a,r,n:n,2090-01-01,1h", "both an end and a duration"),
-            ("end\nkim,r,n:n", "`--subject-type user`"),
+            ("end\nkim,r,n:n,", "`--subject-type user`"),
         ] {
             let error = read(&format!("subject,role,scope,{rest}"), &Options::default());
             assert!(error.contains(expected), "{error}");
