@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use metrics_exporter_prometheus::PrometheusBuilder;
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use portcullis_client::{Client, Options, Trust, v1};
 use portcullis_consensus::Timing;
 use portcullis_model::{ClusterId, NodeId};
@@ -54,7 +54,7 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
     let (callers, webhooks) = (callers::get(&settings)?, webhooks(&settings)?);
     // This calibrates the CPU clock for up to 0.2 s. A node that had already requested its lease would block writes for
     // that time.
-    let metrics = PrometheusBuilder::new().install_recorder().context("cannot start the metrics recorder")?;
+    let metrics = install_recorder()?;
     logging::export_dropped_lines();
     let listeners = open_listeners(&settings).await?;
     let config = config(&settings, &listeners)?;
@@ -142,6 +142,21 @@ fn confine(settings: &Settings) -> anyhow::Result<()> {
     }
     hardening::open_many_files()?;
     settings.data_dir.value.as_deref().map_or(Ok(()), hardening::check_folder)
+}
+
+/// Installs the metrics recorder. It keeps every histogram sample until a scrape or its upkeep, so a node that nothing
+/// scrapes would grow with each write.
+fn install_recorder() -> anyhow::Result<PrometheusHandle> {
+    const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
+    let handle = PrometheusBuilder::new().install_recorder().context("cannot start the metrics recorder")?;
+    let recorder = handle.clone();
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(UPKEEP_INTERVAL).await;
+            recorder.run_upkeep();
+        }
+    });
+    Ok(handle)
 }
 
 /// Warns of settings that have no effect in combination with the others.
