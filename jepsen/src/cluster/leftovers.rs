@@ -133,6 +133,7 @@ fn started(pid: u32) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
     use std::process::{Command, Stdio};
 
     use super::*;
@@ -141,7 +142,12 @@ mod tests {
     const DEAD: &str = "4294967295-0";
 
     fn marked_process(mark: &str) -> std::process::Child {
-        Command::new("cat").env(VARIABLE, mark).stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap()
+        let mut child =
+            Command::new("cat").env(VARIABLE, mark).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        // `spawn` can return before the kernel shows the new environment. A process that echoes has one.
+        child.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        child
     }
 
     #[test]
