@@ -27,6 +27,7 @@ const USES: &[(&str, &[&str])] = &[
     ("portcullis-fault", &[]),
     ("portcullis-audit", &[]),
     ("portcullis-decisions", &["portcullis-model"]),
+    ("portcullis-backup", &["portcullis-storage"]),
     ("portcullis-signals", &["portcullis-model"]),
     (
         "portcullis-storage",
@@ -39,7 +40,7 @@ const USES: &[(&str, &[&str])] = &[
     ("portcullis-transport", &["portcullis-node", "portcullis-wire", "portcullis-pki", "portcullis-identity"]),
     ("portcullis-service", &["portcullis-transport", "portcullis-webhook", "portcullis-decisions"]),
     ("portcullis-api-grpc", &["portcullis-service"]),
-    ("portcullis-server", &["portcullis-api-grpc", "portcullis-signals"]),
+    ("portcullis-server", &["portcullis-api-grpc", "portcullis-signals", "portcullis-backup"]),
     ("portcullis-client", &["portcullis-wire", "portcullis-model"]),
     ("portcullis", &["portcullis-server", "portcullis-client"]),
     ("xtask", &[]),

@@ -1,0 +1,1 @@
+//! Backup files and change archives: their format, their encryption, and the folders and S3 buckets that hold them.
