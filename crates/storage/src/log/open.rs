@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, RwLock};
 
 use portcullis_fault::{Fault, Point};
-use rocksdb::{DB, DBRecoveryMode, Options as RocksOptions, WriteBatch, WriteOptions};
+use rocksdb::{BlockBasedOptions, Cache, DB, DBRecoveryMode, Options as RocksOptions, WriteBatch, WriteOptions};
 
 use super::acked::{Acked, AckedFile, Found};
 use super::identity::{self, ClusterBinder, Identity, Malformed, Owner};
@@ -17,6 +17,9 @@ use crate::wal::{self, CorruptRecord};
 
 /// The remedy that errors suggest for a corrupt store.
 const REMEDY: &str = "wipe the node's data folder and let it join again as a learner under a new node id";
+
+/// Recent entries are read from memory, and older ones once and in order, so a larger cache would save nothing.
+const BLOCK_CACHE_BYTES: usize = 4 * 1_024 * 1_024;
 
 /// Drops only an incomplete last record. `ACKED` shows whether that record was acknowledged.
 const RECOVERY: DBRecoveryMode = DBRecoveryMode::TolerateCorruptedTailRecords;
@@ -246,5 +249,8 @@ fn rocks_options(is_new: bool, recovery: DBRecoveryMode, options: &Options) -> R
     wal::limit_preallocation(&mut rocks, options.wal_bytes);
     rocks.set_max_background_jobs(2);
     rocks.set_keep_log_file_num(4);
+    let mut table = BlockBasedOptions::default();
+    table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
+    rocks.set_block_based_table_factory(&table);
     rocks
 }

@@ -30,7 +30,7 @@ use crate::resident::Resident;
 use crate::wal::{self, CorruptRecord};
 
 /// The size of the block cache.
-const BLOCK_CACHE_BYTES: usize = 64 * 1_024 * 1_024;
+const BLOCK_CACHE_BYTES: usize = 32 * 1_024 * 1_024;
 /// Gives a false positive rate of about 1%.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 /// The size of the memtable Bloom filter, as a fraction of the write buffer.
