@@ -133,9 +133,9 @@ fn candidates<S: State>(
     subjects: &BTreeSet<&Subject>,
 ) -> Read<BTreeMap<EntitlementId, Vec<Grant>>> {
     let Context { state, tenant, .. } = context;
-    let has_group = subjects.iter().any(|subject| !matches!(subject, Subject::Object(_)));
     let mut found: BTreeMap<EntitlementId, Vec<Grant>> = BTreeMap::new();
-    if has_group || subjects.len() > LOOKUPS_MAX {
+    let Some(members) = members(context, subjects)? else {
+        let has_group = subjects.iter().any(|subject| !matches!(subject, Subject::Object(_)));
         for id in state.strict_entitlements(tenant)? {
             for grant in state.grouped(tenant, &Group::Entitlement(id.clone()), usize::MAX)? {
                 if let Some(grant) =
@@ -146,9 +146,9 @@ fn candidates<S: State>(
             }
         }
         return Ok(found);
-    }
-    for subject in subjects {
-        let filter = GrantFilter { subject: Some((*subject).clone()), ..GrantFilter::default() };
+    };
+    for member in members {
+        let filter = GrantFilter { subject: Some(member), ..GrantFilter::default() };
         for grant in state.live_grants(tenant, &filter, usize::MAX)? {
             if let Some(id) = state.terms(tenant, &grant.id)?.and_then(|terms| terms.entitlement)
                 && state.is_strict(tenant, &id)?
@@ -158,6 +158,32 @@ fn candidates<S: State>(
         }
     }
     Ok(found)
+}
+
+/// Returns the objects among the subjects and their members before the command, or `None` for a wildcard or too many.
+fn members<S: State>(context: &Context<'_, S>, subjects: &BTreeSet<&Subject>) -> Read<Option<BTreeSet<Subject>>> {
+    let Some(mut budget) = LOOKUPS_MAX.checked_sub(subjects.len()) else { return Ok(None) };
+    let mut known: BTreeSet<Subject> = subjects.iter().copied().cloned().collect();
+    let mut pending: Vec<Subject> = known.iter().cloned().collect();
+    while let Some(subject) = pending.pop() {
+        let (object, relation) = match subject {
+            Subject::Object(_) => continue,
+            Subject::Wildcard(_) => return Ok(None),
+            Subject::Userset { object, relation } => (object, relation),
+        };
+        let filter = TupleFilter {
+            resource_type: Some(object.object_type),
+            resource_key: Some(object.key),
+            relation: Some(relation),
+            ..TupleFilter::default()
+        };
+        let below = context.state.relationships(context.tenant, &filter, budget + 1)?;
+        let Some(left) = budget.checked_sub(below.len()) else { return Ok(None) };
+        budget = left;
+        pending.extend(below.into_iter().map(|one| one.subject).filter(|subject| known.insert(subject.clone())));
+    }
+    known.retain(|subject| matches!(subject, Subject::Object(_)));
+    Ok(Some(known))
 }
 
 /// Returns whether a grant was made under the entitlement, and not under a deleted one with the same id.
