@@ -42,6 +42,36 @@ async fn a_nearly_full_disk_refuses_grants_and_accepts_revocations() -> anyhow::
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_learner_with_a_nearly_full_disk_blocks_no_grant_and_is_not_promoted() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    make_viewer(cluster.client(1)).await?;
+    cluster.launch_flagged(2, Some(1), &["--disk-reserve-mib", "1000000000000"])?;
+    cluster.until_ready(2).await?;
+    let client = cluster.client(1);
+    wait::until_true("the learner's alarm", WAIT_TIMEOUT, async || {
+        let status = client.status(v1::StatusRequest {}).await?;
+        Ok(status.nodes.iter().flat_map(|node| &node.alarms).any(|alarm| alarm.starts_with("DISK_RESERVE")))
+    })
+    .await?;
+    let refused = client.promote_node(v1::PromoteNodeRequest { id: 2 }).await.expect_err("it would block grants");
+    assert!(refused.to_string().contains("node 2 has less free disk space"), "{refused}");
+
+    // The leader reads its own disk and those of the members in one health check, so a change of the gauge shows that a
+    // check has ended. The second one began after the learner had joined.
+    for round in 0..2 {
+        let before = cluster.node(1).gauge("portcullis_disk_free_bytes").await?;
+        std::fs::write(cluster.folder().join(format!("filler-{round}")), vec![1; 1 << 20])?;
+        wait::until_true("the leader to check the disks", WAIT_TIMEOUT, async || {
+            Ok(cluster.node(1).gauge("portcullis_disk_free_bytes").await? != before)
+        })
+        .await?;
+    }
+    client.create_grant(may_view("alice", "plan")).await?;
+    cluster.client(2).create_grant(may_view("bob", "memo")).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_unsynchronized_clock_fails_readiness_if_sync_is_required() -> anyhow::Result<()> {
     // No clock is accurate to the millisecond, and some machines do not report their error.
     let require = ["--clock-sync", "require", "--max-clock-error-ms", "0"];

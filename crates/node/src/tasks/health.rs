@@ -1,8 +1,8 @@
 //! Health monitoring of the node's disk, memory and clock.
 //!
-//! When a disk is nearly full, additions are refused, so that revocations can still use the reserved space. One low
-//! disk is enough, because every member writes every entry. A leader whose wall clock deviates from the majority uses
-//! the confirmed time and transfers leadership.
+//! When a disk is nearly full, additions are refused, so that revocations can still use the reserved space. One
+//! voter's disk is enough, because every voter writes every entry. A learner only raises its alarm: no commit needs it.
+//! A leader whose wall clock deviates from the majority uses the confirmed time and transfers leadership.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use nix::sys::statvfs::statvfs;
-use portcullis_consensus::NodeStatus;
 use portcullis_consensus::clock::WallError;
+use portcullis_consensus::{NodeRole, NodeStatus};
 use portcullis_model::{NodeId, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -147,7 +147,7 @@ pub(crate) struct Health {
 #[derive(Clone, Copy, Debug, Default)]
 struct Seen {
     free_bytes: Option<u64>,
-    /// A member that is low on disk space. Set only on the leader.
+    /// A voter that is low on disk space. Set only on the leader.
     low_disk: Option<LowDisk>,
     /// The clock error reported by the OS.
     wall_error: WallError,
@@ -245,7 +245,7 @@ impl Node {
         }
     }
 
-    /// Returns a member that this leader knows to be low on disk space.
+    /// Returns a voter that this leader knows to be low on disk space.
     pub(crate) fn low_disk(&self) -> Option<LowDisk> {
         self.health.seen().low_disk
     }
@@ -307,6 +307,7 @@ fn clock_alarm(wall_error: WallError, most_ms: u64) -> Option<Alarm> {
 
 /// A member's reported status.
 struct Heard {
+    /// Its disk, if it is a voter.
     disk: Option<LowDisk>,
     /// The newest command version that it supports.
     command_version: Option<u32>,
@@ -315,7 +316,7 @@ struct Heard {
 async fn hear(node: &Arc<Node>, member: &NodeStatus) -> Heard {
     let about = node.fetch_status(member).await;
     Heard {
-        disk: about.as_ref().and_then(|about| {
+        disk: about.as_ref().filter(|_| member.role != NodeRole::Learner).and_then(|about| {
             let (free_bytes, reserve_bytes) = (about.disk_free_bytes?, about.disk_reserve_bytes);
             Some(LowDisk { node: member.id, free_bytes, reserve_bytes })
         }),

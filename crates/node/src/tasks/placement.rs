@@ -62,7 +62,14 @@ impl Node {
             let status = self.group.status();
             let learner = status.nodes.iter().find(|node| node.id == id && node.role == NodeRole::Learner);
             let Some(learner) = learner.filter(|_| status.leads) else { return Ok(()) };
-            let answers = self.fetch_status(learner).await.is_some();
+            let about = self.fetch_status(learner).await;
+            if about.as_ref().is_some_and(|about| about.disk_free_bytes.is_some_and(|free| free < about.disk_reserve_bytes)) {
+                return Err(format!(
+                    "node {id} has less free disk space than its reserve, so as a voter it would block all grants: \
+                     free some space before promoting it"
+                ));
+            }
+            let answers = about.is_some();
             has_answered |= answers;
             if answers && learner.matched >= needed {
                 return Ok(());
