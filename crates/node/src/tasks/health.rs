@@ -264,7 +264,9 @@ pub(crate) async fn monitor_health(node: Weak<Node>) {
         node.health.see(seen);
         node.uses.keep(node.wall().reading);
         recovery::go_on(&node).await;
-        if let Some(alarm) = node.clock_alarm().filter(|alarm| before.as_ref() != Some(alarm)) {
+        // The error grows at every check, so only a new kind of alarm is logged.
+        let kind_before = before.as_ref().map(std::mem::discriminant);
+        if let Some(alarm) = node.clock_alarm().filter(|alarm| kind_before != Some(std::mem::discriminant(alarm))) {
             tracing::warn!(%alarm, "this machine's clock is unreliable");
         }
         if let Some(by_ms) = node.clock_deviation_ms().filter(|_| node.group_status().leads) {
