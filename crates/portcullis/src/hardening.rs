@@ -1,16 +1,18 @@
 //! Process hardening: keeps other users of the machine from reading a node's files and memory.
 
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::{Context, bail};
 use nix::sys::prctl;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
-use nix::unistd::geteuid;
+use nix::unistd::{Gid, Group, User, getegid, geteuid, getgroups};
 
 /// The umask, which removes all group and other permissions.
 const OTHERS: Mode = Mode::S_IRWXG.union(Mode::S_IRWXO);
+/// All permission bits of the group.
+const GROUP: u32 = 0o070;
 /// The write bits for group and others.
 const WRITTEN_BY_OTHERS: u32 = 0o022;
 /// The read and execute bits for group and others.
@@ -42,46 +44,87 @@ pub(crate) fn open_many_files() -> anyhow::Result<()> {
 }
 
 /// Refuses a data folder that other users can write to, and warns if they can read it. The folder need not exist yet.
+///
+/// Kubernetes gives a volume to a pod through `fsGroup`: root stays the owner, and a group of the process may write.
 pub(crate) fn check_folder(folder: &Path) -> anyhow::Result<()> {
     let Ok(found) = std::fs::metadata(folder) else { return Ok(()) };
-    let (path, mode, me) = (folder.display(), found.permissions().mode(), geteuid().as_raw());
-    if found.uid() != me {
-        bail!(
-            "the data folder `{path}` belongs to user {}, and the node runs as user {me}: `chown {me} {path}`",
+    let (path, me) = (folder.display(), geteuid().as_raw());
+    match exposure(found.uid(), found.mode(), me, is_own_group(Gid::from_raw(found.gid()))) {
+        Exposure::ForeignOwner => bail!(
+            "the data folder `{path}` belongs to user {}, and the node runs as user {me}: `chown {me} {path}`, or \
+             set `fsGroup` in Kubernetes",
             found.uid()
-        );
-    }
-    if mode & WRITTEN_BY_OTHERS != 0 {
-        bail!(
+        ),
+        Exposure::Writable => bail!(
             "others can write to the data folder `{path}`, and could replace the node's keys and grants: \
              inspect its contents, then run `chmod 700 {path}`"
-        );
-    }
-    if mode & READ_BY_OTHERS != 0 {
-        tracing::warn!(folder = %path, "others can read the data folder, including all grants: run `chmod 700` on it");
+        ),
+        Exposure::Readable => {
+            tracing::warn!(folder = %path, "others can read the data folder, including all grants: run `chmod 700` on it");
+        }
+        Exposure::Private => {}
     }
     Ok(())
 }
 
+/// What other users can do with a folder.
+#[derive(Debug, PartialEq, Eq)]
+enum Exposure {
+    Private,
+    Readable,
+    Writable,
+    ForeignOwner,
+}
+
+fn exposure(owner: u32, mode: u32, me: u32, is_own_group: bool) -> Exposure {
+    let is_volume = owner == 0 && is_own_group && mode & GROUP == GROUP;
+    let granted = if is_own_group { mode & !GROUP } else { mode };
+    if owner != me && !is_volume {
+        Exposure::ForeignOwner
+    } else if granted & WRITTEN_BY_OTHERS != 0 {
+        Exposure::Writable
+    } else if granted & READ_BY_OTHERS != 0 && owner == me {
+        // The node cannot change the mode of a volume's root, and everything that it creates there is private.
+        Exposure::Readable
+    } else {
+        Exposure::Private
+    }
+}
+
+/// Returns whether this process is in a group, and the system lists no other member of it.
+fn is_own_group(group: Gid) -> bool {
+    if group != getegid() && !getgroups().is_ok_and(|groups| groups.contains(&group)) {
+        return false;
+    }
+    // A container's user and groups often have no entries.
+    let me = User::from_uid(geteuid()).ok().flatten().map(|user| user.name);
+    let members = Group::from_gid(group).ok().flatten().map(|group| group.mem).unwrap_or_default();
+    members.iter().all(|member| Some(member) == me.as_ref())
+}
+
 #[cfg(test)]
 mod tests {
-    use std::fs::{Permissions, set_permissions};
-
     use super::*;
 
     #[test]
-    fn a_folder_that_others_can_write_to_is_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        for (mode, is_refused) in
-            [(0o700, false), (0o750, false), (0o755, false), (0o770, true), (0o702, true), (0o777, true)]
-        {
-            set_permissions(folder.path(), Permissions::from_mode(mode)).unwrap();
-            let checked = check_folder(folder.path());
-            assert_eq!(checked.is_err(), is_refused, "{mode:o}: {checked:?}");
-            if let Err(error) = checked {
-                assert!(error.to_string().contains("chmod 700"), "{error}");
-            }
+    fn only_the_user_and_its_own_group_may_write_to_the_folder() {
+        const ME: u32 = 1_000;
+        for (owner, mode, is_own_group, expected) in [
+            (ME, 0o700, false, Exposure::Private),
+            (ME, 0o750, false, Exposure::Readable),
+            (ME, 0o755, true, Exposure::Readable),
+            (ME, 0o770, false, Exposure::Writable),
+            (ME, 0o2770, true, Exposure::Private),
+            (ME, 0o702, true, Exposure::Writable),
+            (0, 0o2775, true, Exposure::Private),
+            (0, 0o2777, true, Exposure::Writable),
+            (0, 0o2770, false, Exposure::ForeignOwner),
+            (0, 0o755, true, Exposure::ForeignOwner),
+            (ME + 1, 0o2770, true, Exposure::ForeignOwner),
+        ] {
+            assert_eq!(exposure(owner, mode, ME, is_own_group), expected, "{owner} {mode:o} {is_own_group}");
         }
-        assert!(check_folder(&folder.path().join("none")).is_ok());
+        assert!(!is_own_group(Gid::from_raw(u32::MAX - 1)));
+        assert!(check_folder(&tempfile::tempdir().unwrap().path().join("none")).is_ok());
     }
 }

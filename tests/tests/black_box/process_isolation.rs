@@ -108,5 +108,14 @@ async fn a_data_folder_that_others_can_write_to_is_refused() -> anyhow::Result<(
     fs::set_permissions(&data, Permissions::from_mode(0o755))?;
     cluster.restart(1).await?;
     assert!(cluster.node(1).log().contains("others can read the data folder"));
+
+    // What Kubernetes does to a volume with `fsGroup`.
+    cluster.kill(1)?;
+    fs::create_dir(data.join("lost+found"))?;
+    for path in all_below(&data)? {
+        fs::set_permissions(&path, Permissions::from_mode(if path.is_dir() { 0o2770 } else { 0o660 }))?;
+    }
+    cluster.restart(1).await?;
+    make_viewer(cluster.client(1)).await?;
     cluster.finish()
 }

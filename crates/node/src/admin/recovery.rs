@@ -41,10 +41,12 @@ pub struct Recovery {
 pub(crate) struct Pending(Mutex<Option<Recovery>>);
 
 impl Recovery {
-    /// Writes the request to a data folder, for the node's next start. The file gets the folder's owner, so that the
+    /// Writes the request to a data folder, for the node's next start. The file gets the data's owner, so that the
     /// node can read one that root wrote.
     pub fn write(&self, data_dir: &Path) -> io::Result<()> {
-        let (path, folder) = (data_dir.join(FILE), fs::metadata(data_dir)?);
+        // The root of a Kubernetes volume belongs to root, and the log to the node's user.
+        let folder = fs::symlink_metadata(data_dir.join("log")).or_else(|_| fs::metadata(data_dir))?;
+        let path = data_dir.join(FILE);
         // Always a new file: root must not follow a link that the folder's owner has put there.
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
