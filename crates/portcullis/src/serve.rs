@@ -4,6 +4,7 @@ mod address;
 mod fatal;
 mod folder;
 pub(crate) mod join_key;
+mod memory;
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -239,7 +240,7 @@ fn config(settings: &Settings, listeners: &Listeners) -> anyhow::Result<Config> 
         history_retention: Duration::from_secs(settings.history_retention_s.value),
         active_version_max: settings.active_version_max.value,
         disk_reserve_bytes: settings.disk_reserve_mib.value.saturating_mul(MIB),
-        memory_budget_bytes: settings.memory_budget_mib.value.saturating_mul(MIB),
+        memory_budget_bytes: memory::budget_bytes(&settings.memory_budget_mib),
         watchers_max: settings.watchers_max.value,
         watcher_patience: Duration::from_secs(settings.watcher_patience_s.value),
         timing: if settings.wide_area.value { Timing::WAN } else { Timing::LAN },

@@ -115,7 +115,8 @@ settings! {
     snapshot_every(value_name = "ENTRIES"): u64 => u64 = or(SNAPSHOT_EVERY);
     /// Disk space reserved for revocations, in MiB.
     disk_reserve_mib(value_name = "MIB"): u64 => u64 = or(DISK_RESERVE_MIB);
-    /// Memory for the data that checks read, in MiB. Tenants that do not fit are read from disk.
+    /// Memory for the data that checks read, in MiB. Tenants that do not fit are read from disk. Under a cgroup memory
+    /// limit, `serve` lowers the default to at most half of that limit.
     memory_budget_mib(value_name = "MIB"): u64 => u64 = or(MEMORY_BUDGET_MIB);
     /// Maximum client connections per source address or IPv6 /64 network.
     source_connections(value_name = "COUNT"): NonZeroUsize => NonZeroUsize = or(limit::SOURCE_CONNECTIONS);
@@ -173,6 +174,13 @@ impl FromStr for ClockSync {
 pub(crate) struct Setting<T> {
     pub value: T,
     source: &'static str,
+}
+
+impl<T> Setting<T> {
+    /// Returns whether no flag, variable or file gave the value.
+    pub(crate) fn is_default(&self) -> bool {
+        self.source == "default"
+    }
 }
 
 impl Settings {

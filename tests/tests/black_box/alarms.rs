@@ -60,7 +60,7 @@ async fn a_learner_with_a_nearly_full_disk_blocks_no_grant_and_is_not_promoted()
     // check has ended. The second one began after the learner had joined.
     for round in 0..2 {
         let before = cluster.node(1).gauge("portcullis_disk_free_bytes").await?;
-        std::fs::write(cluster.folder().join(format!("filler-{round}")), vec![1; 1 << 20])?;
+        std::fs::write(cluster.node(1).data_dir.join(format!("filler-{round}")), vec![1; 1 << 20])?;
         wait::until_true("the leader to check the disks", WAIT_TIMEOUT, async || {
             Ok(cluster.node(1).gauge("portcullis_disk_free_bytes").await? != before)
         })

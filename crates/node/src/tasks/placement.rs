@@ -63,7 +63,10 @@ impl Node {
             let learner = status.nodes.iter().find(|node| node.id == id && node.role == NodeRole::Learner);
             let Some(learner) = learner.filter(|_| status.leads) else { return Ok(()) };
             let about = self.fetch_status(learner).await;
-            if about.as_ref().is_some_and(|about| about.disk_free_bytes.is_some_and(|free| free < about.disk_reserve_bytes)) {
+            if about
+                .as_ref()
+                .is_some_and(|about| about.disk_free_bytes.is_some_and(|free| free < about.disk_reserve_bytes))
+            {
                 return Err(format!(
                     "node {id} has less free disk space than its reserve, so as a voter it would block all grants: \
                      free some space before promoting it"

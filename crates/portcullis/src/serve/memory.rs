@@ -1,0 +1,108 @@
+//! Fits the memory budget to the limit of the node's control group, beyond which the kernel kills it.
+
+use std::path::{Path, PathBuf};
+
+use super::MIB;
+use crate::settings::Setting;
+
+/// Memory left for caches, write buffers and connections under a small limit.
+const OVERHEAD_BYTES: u64 = 512 * MIB;
+
+/// Returns the memory budget in bytes. The default shrinks to fit the limit; an operator's value stands.
+pub(super) fn budget_bytes(budget_mib: &Setting<u64>) -> u64 {
+    let wanted = budget_mib.value.saturating_mul(MIB);
+    let limit = limit_bytes(&|path| std::fs::read_to_string(path).ok());
+    let Some(limit) = limit.filter(|limit| fitting_bytes(*limit) < wanted) else { return wanted };
+    let (limit_mib, fitting_mib) = (limit / MIB, fitting_bytes(limit) / MIB);
+    if budget_mib.is_default() {
+        tracing::info!(limit_mib, budget_mib = fitting_mib, "the memory budget follows the cgroup's memory limit");
+        return fitting_bytes(limit);
+    }
+    tracing::warn!(
+        limit_mib,
+        fitting_mib,
+        "`memory-budget-mib` leaves little of the cgroup's memory limit, so the kernel may kill the node: remove the \
+         setting, or raise the limit"
+    );
+    wanted
+}
+
+/// At most half of the limit, because the index has several versions while it changes.
+fn fitting_bytes(limit_bytes: u64) -> u64 {
+    limit_bytes.saturating_sub(OVERHEAD_BYTES).clamp(limit_bytes / 8, limit_bytes / 2)
+}
+
+/// Returns the lowest memory limit of this process's control group and its ancestors, in version 1 or 2.
+fn limit_bytes(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
+    let (groups, mounts) = (read(Path::new("/proc/self/cgroup"))?, read(Path::new("/proc/self/mountinfo"))?);
+    let mut limits: Vec<u64> = Vec::new();
+    for (mount_point, own) in mounts.lines().filter_map(|mount| locate(mount, &groups)) {
+        for folder in own.ancestors().take_while(|folder| folder.starts_with(&mount_point)) {
+            for file in ["memory.max", "memory.high", "memory.limit_in_bytes"] {
+                limits.extend(read(&folder.join(file)).and_then(|text| text.trim().parse::<u64>().ok()));
+            }
+        }
+        // Version 1 also reports the limits of ancestors that a container cannot see.
+        let statistics = read(&own.join("memory.stat")).unwrap_or_default();
+        let inherited = statistics.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+        limits.extend(inherited.and_then(|text| text.parse::<u64>().ok()));
+    }
+    limits.into_iter().min()
+}
+
+/// Returns the mount point and the folder of this process's group, if a line of `mountinfo` shows that group's memory
+/// controller.
+fn locate(mount: &str, groups: &str) -> Option<(PathBuf, PathBuf)> {
+    let (place, source) = mount.split_once(" - ")?;
+    let controller = match source.split(' ').collect::<Vec<_>>()[..] {
+        ["cgroup2", ..] => "",
+        ["cgroup", _, options] if options.split(',').any(|option| option == "memory") => "memory",
+        _ => return None,
+    };
+    let group = groups.lines().find_map(|line| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        controllers.split(',').any(|name| name == controller).then_some(group)
+    })?;
+    let mut paths = place.split(' ').skip(3).map(|path| path.replace(r"\040", " ").replace(r"\134", r"\"));
+    let (root, mount_point) = (paths.next()?, PathBuf::from(paths.next()?));
+    let own = mount_point.join(Path::new(group).strip_prefix(root).ok()?);
+    Some((mount_point, own))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const V1: &str = "cgroup cgroup rw,memory";
+    const V2: &str = "cgroup2 cgroup2 rw,nsdelegate";
+
+    fn limit(groups: &str, root: &str, source: &str, files: &[(&str, &str)]) -> Option<u64> {
+        let mounts = format!("1 0 8:1 / / rw - ext4 /dev/sda rw\n2 1 0:9 {root} /cg rw shared:4 - {source}\n");
+        let process = [("/proc/self/cgroup", groups), ("/proc/self/mountinfo", mounts.as_str())];
+        limit_bytes(&|path| {
+            process.iter().chain(files).find(|(name, _)| Path::new(name) == path).map(|(_, text)| format!("{text}\n"))
+        })
+    }
+
+    #[test]
+    fn the_lowest_limit_of_the_group_and_its_ancestors_applies() {
+        let nested = [("/cg/a/b/memory.max", "max"), ("/cg/a/memory.max", "700"), ("/cg/c/memory.max", "1")];
+        assert_eq!(limit("0::/a/b", "/", V2, &nested), Some(700));
+        assert_eq!(limit("0::/d", "/", V2, &nested), None);
+        assert_eq!(limit("0::/", "/", V2, &[("/cg/memory.max", "700"), ("/cg/memory.high", "600")]), Some(600));
+
+        let groups = "5:cpu,cpuacct:/c\n4:memory:/a\\x2d1/b\n0::/";
+        let host = [(r"/cg/a\x2d1/memory.limit_in_bytes", "700"), ("/cg/c/memory.limit_in_bytes", "1")];
+        assert_eq!(limit(groups, "/", V1, &host), Some(700));
+        let container =
+            [("/cg/memory.limit_in_bytes", "900"), ("/cg/memory.stat", "rss 1\nhierarchical_memory_limit 800")];
+        assert_eq!(limit(groups, r"/a\134x2d1/b", V1, &container), Some(800));
+        assert_eq!(limit(groups, "/other", V1, &container), None);
+    }
+
+    #[test]
+    fn the_budget_leaves_room_for_the_rest_of_the_node() {
+        let budgets = [256, 512, 768, 1_024, 4_096].map(|limit_mib| fitting_bytes(limit_mib * MIB) / MIB);
+        assert_eq!(budgets, [32, 64, 256, 512, 2_048]);
+    }
+}
