@@ -21,6 +21,7 @@ mod log_store;
 mod membership;
 mod network;
 mod octets;
+pub mod offline;
 pub mod peer;
 mod pipeline;
 mod propose;

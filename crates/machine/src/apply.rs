@@ -192,7 +192,7 @@ fn remember(
     }
 }
 
-fn is_expired(old: &IdempotencyRecord, clock: Clock) -> bool {
+pub(crate) fn is_expired(old: &IdempotencyRecord, clock: Clock) -> bool {
     clock.reading.0.saturating_sub(old.at.0) >= limit::IDEMPOTENCY_RETENTION_MS
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod configure_leases;
 pub(crate) mod initialise;
 pub(crate) mod raise_version;
 pub(crate) mod reset_time;
+pub(crate) mod restore_cluster;
 pub(crate) mod retire_node;
 pub(crate) mod set_leader_preference;
 pub(crate) mod settle_leases;

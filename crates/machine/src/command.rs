@@ -19,6 +19,7 @@ pub use crate::cluster::configure_leases::ConfigureLeases;
 pub use crate::cluster::initialise::Initialise;
 pub use crate::cluster::raise_version::RaiseVersion;
 pub use crate::cluster::reset_time::ResetTime;
+pub use crate::cluster::restore_cluster::{RestoreCluster, Succession};
 pub use crate::cluster::retire_node::RetireNode;
 pub use crate::cluster::set_leader_preference::SetLeaderPreference;
 pub use crate::cluster::settle_leases::SettleLeases;
@@ -159,6 +160,8 @@ pub enum Command {
     ReactivateSubject(ReactivateSubject),
     /// Deactivates a subject, and ends its requests, approvals, grants and relationships.
     OffboardSubject(OffboardSubject),
+    /// Gives a restored state a new cluster id and a single member.
+    RestoreCluster(Box<RestoreCluster>),
 }
 
 /// The inputs for deciding a command.
@@ -260,6 +263,7 @@ macro_rules! each {
             Command::OffboardSubject($command) => $body,
             Command::SetLeaderPreference($command) => $body,
             Command::ResetTime($command) => $body,
+            Command::RestoreCluster($command) => $body,
         }
     };
 }
@@ -302,6 +306,7 @@ impl Command {
             | Self::EraseSubject(_)
             | Self::SetLeaderPreference(_)
             | Self::ResetTime(_)
+            | Self::RestoreCluster(_)
             | Self::WitnessHead(_) => true,
             Self::CreateRole(_)
             | Self::UpdateRole(_)

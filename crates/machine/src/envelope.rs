@@ -69,6 +69,8 @@ pub mod since {
     pub const NO_SELF_SERVICE: u32 = 9;
     /// The last API key of the cluster's administrators is protected.
     pub const ADMINISTRATOR_KEYS: u32 = 9;
+    /// A state can take a new cluster id, by [`RestoreCluster`](crate::command::RestoreCluster).
+    pub const RESTORE: u32 = 9;
     /// Subjects can be deactivated and offboarded.
     pub const DEACTIVATIONS: u32 = 9;
     /// A write is refused if its caller's rights may have been suspended since it was authorized.

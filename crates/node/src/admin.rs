@@ -4,5 +4,7 @@ pub(crate) mod address;
 pub(crate) mod administer;
 pub(crate) mod handover;
 pub(crate) mod identity;
+pub(crate) mod lineage;
 pub(crate) mod quorum;
+pub(crate) mod rebuild;
 pub(crate) mod recovery;

@@ -25,6 +25,7 @@ mod golden_tests;
 
 pub use admin::address::Occupant;
 pub use admin::administer::{AdministerError, Newcomer};
+pub use admin::rebuild::{Contents, Rebuild, RebuildError};
 pub use admin::recovery::Recovery;
 pub use auth::refused_calls::RefusedCall;
 pub use auth::rights::{Admission, CachedAdmission, Credential, Holding, Request, RightsError};

@@ -38,6 +38,7 @@ use crate::write::write_budget::WriteBudget;
 pub struct Node {
     pub(crate) config: Config,
     pub(crate) identity: Identity,
+    pub(crate) lineage: std::sync::OnceLock<portcullis_storage::state::Lineage>,
     pub(crate) group: Arc<Group>,
     pub(crate) reader: Reader,
     pub(crate) clock: Arc<dyn Clock>,

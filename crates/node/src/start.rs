@@ -1,14 +1,14 @@
 //! Node startup and shutdown. Futures are boxed so that they are compiled here, and not again in the binary.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_consensus::clock::{Clock, SystemClock};
-use portcullis_consensus::{Group, Options, Parts, Transport};
+use portcullis_consensus::{Group, Options, Parts, Peer, Transport, offline};
 use portcullis_fault::Points;
 use portcullis_lease::Faults;
 use portcullis_model::{ClusterId, GroupId};
@@ -155,6 +155,7 @@ impl Node {
             let writers = FairQueue::new(propose::places(config.timing));
             let node = Arc::new(Self {
                 identity,
+                lineage: OnceLock::new(),
                 group,
                 reader,
                 clock,
@@ -253,15 +254,18 @@ fn open(
         inaccessible(path, source.to_string()).unwrap_or_else(|| error.into())
     })?;
     let applied = store.applied().map_or(0, |applied| applied.index);
-    match log.bounds().purged.map(|purged| purged.index).filter(|purged| *purged > applied) {
-        Some(purged) => Err(StartError::StateLost { path: state_folder, applied, purged }),
-        None => Ok((log, store)),
+    if let Some(purged) = log.bounds().purged.map(|purged| purged.index).filter(|purged| *purged > applied) {
+        return Err(StartError::StateLost { path: state_folder, applied, purged });
     }
+    let peer = Peer { peer: config.peer.clone(), client: config.client.clone(), region: config.region.clone() };
+    offline::register_address(&log, &store, config.id, peer)
+        .map_err(|source| StartError::Folder { path: log_folder, source })?;
+    Ok((log, store))
 }
 
 /// Returns the error for a failure that is known not to be corruption, so that operators are not advised to wipe intact
 /// data.
-fn inaccessible(path: &Path, cause: String) -> Option<StartError> {
+pub(crate) fn inaccessible(path: &Path, cause: String) -> Option<StartError> {
     let (_, remedy) = INTACT_FAILURES.into_iter().find(|(message, _)| cause.contains(message))?;
     Some(StartError::Inaccessible { path: path.to_owned(), cause, remedy })
 }

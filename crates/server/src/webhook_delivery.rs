@@ -192,7 +192,7 @@ impl DeliveryWorker {
     /// or its secret cannot be decrypted.
     async fn deliver(&self, asked: &mut watch::Receiver<Revision>) -> Result<(), ViewError> {
         let (Some(standing), Some(cluster)) =
-            (self.node.webhook_now(&self.tenant, &self.webhook.id).await?, self.node.cluster())
+            (self.node.webhook_now(&self.tenant, &self.webhook.id).await?, self.node.original_cluster())
         else {
             return Ok(());
         };

@@ -160,7 +160,8 @@ impl Service {
         consistency: Option<&v1::Consistency>,
     ) -> Result<Signed, Error> {
         call.source_of_now(consistency).await?;
-        let cluster = call.node.cluster().ok_or_else(|| error::administer(&AdministerError::NotInitialised))?;
+        let cluster =
+            call.node.original_cluster().ok_or_else(|| error::administer(&AdministerError::NotInitialised))?;
         let signing = Signing::new(self.credentials.as_ref(), cluster);
         let evidence = call.node.evidence().map_err(|problem| refused(&problem))?;
         let signer = signing.signer(evidence.signing_keys())?;

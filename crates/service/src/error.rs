@@ -268,6 +268,7 @@ pub(crate) fn view(error: &ViewError) -> Error {
         ViewError::NotFresh(_) => Error::new(Code::Unavailable, "NOT_FRESH", message),
         ViewError::OtherGroup { .. } => Error::new(Code::InvalidArgument, "TOKEN_OF_OTHER_GROUP", message),
         ViewError::NotRetained { .. } => Error::new(Code::OutOfRange, "REVISION_NOT_RETAINED", message),
+        ViewError::Lost { .. } => Error::new(Code::OutOfRange, "REVISION_LOST", message),
         ViewError::TimeNotOver { .. } => Error::new(Code::OutOfRange, "TIME_NOT_OVER", message),
         ViewError::TimeNotRetained { .. } => Error::new(Code::OutOfRange, "TIME_NOT_RETAINED", message),
         ViewError::TimeNotSettled { .. } => Error::new(Code::Unavailable, "TIME_NOT_SETTLED", message),

@@ -172,7 +172,7 @@ fn to_message(standing: &WebhookStatus) -> v1::Webhook {
     wire::wire_webhook(&standing.webhook, standing.progress, standing.letters.len())
 }
 
-/// Returns the cluster id, which exists whenever tenants do.
+/// Returns the original cluster id, which exists whenever tenants do.
 fn cluster<T>(call: &Call<T>) -> Result<ClusterId, Error> {
-    call.node.cluster().ok_or_else(|| error::administer(&AdministerError::NotInitialised))
+    call.node.original_cluster().ok_or_else(|| error::administer(&AdministerError::NotInitialised))
 }

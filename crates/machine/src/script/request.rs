@@ -81,6 +81,13 @@ fn digest(text: &str) -> [u8; 32] {
     digest
 }
 
+fn restore(cluster: portcullis_model::ClusterId, node: NodeId) -> Command {
+    let (last, first) = (portcullis_model::Revision(0), portcullis_model::Revision(1));
+    let succession = crate::command::Succession { previous: cluster, committed: last, last, first };
+    let restore = crate::command::RestoreCluster { cluster, node, succession, authorities: Vec::new() };
+    Command::RestoreCluster(Box::new(restore))
+}
+
 /// Parses a trust command, if the words are one.
 fn about_trust(words: &[&str]) -> Result<Option<Command>, LineError> {
     Ok(Some(match words {
@@ -118,6 +125,7 @@ fn about_trust(words: &[&str]) -> Result<Option<Command>, LineError> {
             let regions = regions.iter().map(|region| region.parse()).collect::<Result<_, _>>()?;
             Command::SetLeaderPreference(SetLeaderPreference { regions })
         }
+        ["restore-cluster", cluster, node] => restore(cluster.parse()?, NodeId(number(node)?)),
         ["reset-time"] => Command::ResetTime(ResetTime),
         ["install-authority", name] => Command::InstallAuthority(InstallAuthority { authority: authority(name) }),
         ["drop-authority", name] => Command::DropAuthority(DropAuthority { fingerprint: authority(name).fingerprint }),

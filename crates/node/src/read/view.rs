@@ -164,6 +164,17 @@ pub enum ViewError {
     /// This node is stopping.
     #[error("this node is stopping: try another node")]
     Stopping,
+    /// The revision belongs to the cluster that this one was restored from.
+    #[error(
+        "revision {asked} is from before this cluster was restored, and changes after revision {kept} may be lost: \
+         read the current state without the token or cursor, and continue from there"
+    )]
+    Lost {
+        /// The requested revision.
+        asked: Revision,
+        /// The last revision that the restore is known to have kept.
+        kept: Revision,
+    },
 }
 
 impl From<HistoryError> for ViewError {
@@ -225,6 +236,7 @@ impl Node {
     pub(crate) async fn at_least(&self, token: Token, deadline: Instant) -> Result<Served, ViewError> {
         let revision = self.check_group(token)?;
         self.group.unless_cut_off(self.group.wait_published(revision.0, deadline)).await?;
+        self.check_not_lost(revision)?;
         Ok(self.newest(ServedBy::Nothing))
     }
 

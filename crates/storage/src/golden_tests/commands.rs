@@ -10,8 +10,9 @@ use portcullis_machine::command::{
     DeleteRole, DeleteTenant, DeleteTuples, DeleteWebhook, Deliveries, DropAuthority, DueEnd, DueLock, DueRelationship,
     DueStart, End, EraseSubject, ExpireGrants, ExpireLocks, ExpireRelationships, Initialise, InstallAuthority,
     NoteDeliveries, OffboardSubject, RaiseAlert, RaiseVersion, ReactivateSubject, RedeliverEvents, ResetTime,
-    RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference, SetNotBefore,
-    SetRisk, SettleLeases, StartGrants, Update, UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
+    RestoreCluster, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference,
+    SetNotBefore, SetRisk, SettleLeases, StartGrants, Succession, Update, UpdateRole, WitnessHead, WriteRelationships,
+    WriteSchema,
 };
 use portcullis_machine::{Command, Idempotency, Precondition, Target};
 use portcullis_model::{ClusterId, EventKind, GrantFilter, NodeId, Quota, Revision, Timestamp};
@@ -181,8 +182,16 @@ pub(super) fn after(previous: Option<&Command>) -> Option<Command> {
         Some(Command::ReactivateSubject(_)) => {
             Command::OffboardSubject(OffboardSubject { subject: "user:a".parse().unwrap(), max: 300 })
         }
-        Some(Command::OffboardSubject(_)) => return None,
+        Some(Command::OffboardSubject(_)) => restore(),
+        Some(Command::RestoreCluster(_)) => return None,
     })
+}
+
+fn restore() -> Command {
+    let (committed, last, first) = (Revision(5), Revision(6), Revision(300));
+    let succession = Succession { previous: ClusterId([8; 16]), committed, last, first };
+    let restore = RestoreCluster { cluster: ClusterId([9; 16]), node: NodeId(7), succession, authorities: Vec::new() };
+    Command::RestoreCluster(Box::new(restore))
 }
 
 fn tuples() -> DeleteTuples {

@@ -77,6 +77,15 @@ pub enum OpenError {
 }
 
 impl Log {
+    /// Returns the owner of the log in a directory, or `None` if there is no log.
+    pub fn owner(folder: &Path) -> Result<Option<Owner>, OpenError> {
+        let path = folder.join("IDENTITY");
+        match identity::read(&path).map_err(|source| OpenError::Io { path: path.clone(), source })? {
+            None => Ok(None),
+            Some(found) => Ok(Some(found.map_err(|malformed| malformed.at(&path))?.owner)),
+        }
+    }
+
     /// Opens the log in an existing directory, creating a new log if there is none.
     pub fn open(folder: &Path, options: &Options, owner: Owner) -> Result<Self, OpenError> {
         let (identity_path, acked_path) = (folder.join("IDENTITY"), folder.join("ACKED"));
@@ -143,9 +152,16 @@ fn open_identity(path: &Path, owner: Owner, is_new: bool) -> Result<Option<Ident
     match found {
         Ok(found) if found.owner == owner => Ok(Some(found)),
         Ok(found) => Err(OpenError::OtherOwner { path: path.to_owned(), found: found.owner, wanted: owner }),
-        Err(Malformed::Version(found)) => Err(OpenError::Newer { path: path.to_owned(), found }),
-        Err(Malformed::Damaged) => {
-            Err(OpenError::Damaged { path: path.to_owned(), what: "its checksum does not match".to_owned() })
+        Err(malformed) => Err(malformed.at(path)),
+    }
+}
+
+impl Malformed {
+    fn at(self, path: &Path) -> OpenError {
+        let path = path.to_owned();
+        match self {
+            Self::Version(found) => OpenError::Newer { path, found },
+            Self::Damaged => OpenError::Damaged { path, what: "its checksum does not match".to_owned() },
         }
     }
 }

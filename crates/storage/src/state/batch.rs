@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_machine::Change;
 use portcullis_machine::erasure::Erasure;
+use portcullis_machine::{Change, Command};
 use portcullis_model::{Revision, TenantId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -68,6 +68,9 @@ impl<'a> Batch<'a> {
 
     /// Writes the rows of a change, its record included.
     pub(super) fn change(&mut self, change: &Change) -> Result<(), StoreError> {
+        if let (Command::RestoreCluster(restore), Ok(_)) = (&change.command, &change.result) {
+            self.succeed(restore)?;
+        }
         self.note_erasure(change)?;
         for (position, effect) in (0..).zip(&change.effects) {
             self.effect(effect)?;

@@ -237,6 +237,22 @@ impl Store {
         Snapshot::open(header, self.reads.keys, &path, &self.options)
     }
 
+    /// Makes everything applied so far durable.
+    pub fn sync(&mut self) -> Result<(), StoreError> {
+        self.flush()?;
+        self.reads.db.flush_wal(true)?;
+        Ok(self.reads.db.flush()?)
+    }
+
+    /// Creates a state directory with a copy of the replica. It shares the SST files by hard links.
+    pub fn copy_to(&mut self, root: &std::path::Path) -> io::Result<()> {
+        self.flush().map_err(io::Error::other)?;
+        let (folder, generation) = Folder::open(root, &self.options.points)?;
+        let checkpoint = Checkpoint::new(&self.reads.db).map_err(io::Error::other)?;
+        checkpoint.create_checkpoint(folder.generation(generation)).map_err(io::Error::other)?;
+        folder.sync()
+    }
+
     /// Fully compacts the database, so that its steady-state size can be measured. Blocks until done.
     pub fn merge_tables(&mut self) -> Result<(), StoreError> {
         self.flush()?;

@@ -24,6 +24,7 @@ pub(super) fn may_occur_in(change: &Change) -> bool {
             | Command::CreateWebhook(_)
             | Command::RotateSigningKey(_)
             | Command::EraseSubject(_)
+            | Command::RestoreCluster(_)
     ) || change.effects.iter().any(in_effect)
 }
 
@@ -36,6 +37,11 @@ fn blank_command(command: &mut Command) {
     match command {
         Command::Annotated(annotated) => blank_command(&mut annotated.command),
         Command::InstallAuthority(install) => install.authority.sealed_key.clear(),
+        Command::RestoreCluster(restore) => {
+            for authority in &mut restore.authorities {
+                authority.sealed_key.clear();
+            }
+        }
         Command::CreateJoinToken(create) => create.proof = [0; 32],
         Command::AdmitByToken(admit) => admit.proof = [0; 32],
         Command::CreateWebhook(create) => create.sealed_secret.clear(),

@@ -9,6 +9,7 @@ use portcullis_model::{ClusterId, NodeId, Object, Region, Revision, TenantId, Ti
 use super::InUse;
 use crate::state::erasure::{self, ErasureAction, Row};
 use crate::state::keys::{HISTORY_TAG, suffix};
+use crate::state::lineage::Lineage;
 use crate::state::moment::TimeResets;
 use crate::state::reader::Reader;
 use crate::state::reads::{RawRow, Reads, StoreError, decode};
@@ -49,6 +50,7 @@ pub(crate) static TRUST: Single<Trust> = CLUSTER.single("trust");
 pub(crate) static LEADER_PREFERENCE: Single<Vec<Region>> = CLUSTER.single("leader-preference");
 pub(crate) static HISTORY_FLOOR: Single<Revision> = CLUSTER.single("history");
 pub(crate) static TIME_RESETS: Single<TimeResets> = CLUSTER.single("time-resets");
+pub(crate) static LINEAGE: Single<Lineage> = CLUSTER.single("restores");
 pub(crate) static RIGHTS_REDUCED: Single<Revision> = CLUSTER.single("rights");
 pub(crate) static HOLDINGS_REDUCED: Table<TenantId, (), Revision> = CLUSTER.single("holdings");
 /// The revision at which the last erasure completed. The erased data must not remain on disk.

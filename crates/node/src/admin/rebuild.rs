@@ -1,0 +1,295 @@
+//! Builds the data folder of a new single-voter cluster from a backup, or from the data of a surviving node.
+//!
+//! The state is loaded, given a new identity, and committed, in that order. No node can open it before the commit, and
+//! dropping a [`Rebuild`] leaves the data folder as it was. Every function blocks on disk I/O.
+//!
+//! Tokens and cursors name only a revision. So that none of the previous cluster is taken for one of the new, revisions
+//! continue at the Unix time in microseconds: no cluster commits a million entries a second.
+
+mod staging;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use portcullis_consensus::clock::{Clock as _, SystemClock};
+use portcullis_consensus::{Peer, offline};
+use portcullis_machine::command::{RaiseVersion, RestoreCluster, Succession};
+use portcullis_machine::{Applied, Command, Envelope, Stamp, since};
+use portcullis_model::{Actor, Authority, ClusterId, GroupId, NodeId, Reason, Revision, TenantId, Timestamp, Verified};
+use portcullis_storage::log::{self, Log, LogId};
+use portcullis_storage::state::{self, Incoming, Store};
+
+use crate::entropy::{Entropy, SystemEntropy};
+use crate::start::{StartError, inaccessible};
+use staging::{Staging, folder_error};
+
+/// Limits the in-memory index, which a rebuild only needs for applying commands.
+const MEMORY_BUDGET_BYTES: u64 = 64 * 1_024 * 1_024;
+/// The number of revisions that are skipped if the clock cannot be right.
+const SKIPPED_WITHOUT_CLOCK: u64 = 1 << 40;
+/// The assumed error of this machine's clock, in milliseconds.
+const CLOCK_ERROR_MS: u64 = 1_000;
+
+/// A data folder that is being built.
+pub struct Rebuild {
+    // Field order matters: the databases must be closed before the staging folder is deleted.
+    store: Store,
+    /// The survivor's log, whose lock keeps its node from starting.
+    survivor: Option<Log>,
+    staging: Staging,
+    node: NodeId,
+    /// The revision after which the state may differ from what the previous cluster committed.
+    diverges_after: Option<Revision>,
+}
+
+/// What a rebuild has loaded.
+#[derive(Clone, Debug)]
+pub struct Contents {
+    /// The cluster that the state belongs to.
+    pub cluster: ClusterId,
+    /// The term of the last entry.
+    pub term: u64,
+    /// The revision of the last entry.
+    pub last: Revision,
+    /// The last revision that is known to be committed.
+    pub committed: Revision,
+    /// The time of the last change.
+    pub changed_at: Timestamp,
+    /// The members.
+    pub members: BTreeMap<NodeId, Peer>,
+    /// The certificate authorities. Empty without TLS.
+    pub authorities: Vec<Authority>,
+}
+
+/// Why a rebuild failed.
+#[derive(Debug, thiserror::Error)]
+pub enum RebuildError {
+    /// A file or folder cannot be used.
+    #[error("the data folder `{}` cannot be used", path.display())]
+    Folder {
+        /// The folder.
+        path: PathBuf,
+        /// The cause.
+        #[source]
+        source: io::Error,
+    },
+    /// The target of a restore has contents.
+    #[error("the data folder `{}` is not empty (it holds `{}`): restore into a new or empty folder", path.display(), found.display())]
+    NotEmpty {
+        /// The folder.
+        path: PathBuf,
+        /// One of its entries.
+        found: PathBuf,
+    },
+    /// Another process uses the folder.
+    #[error("the data folder `{}` is in use by another process: stop it, or wait until it has finished", .0.display())]
+    InUse(PathBuf),
+    /// The folder holds only part of a restore.
+    #[error("a restore into `{}` was interrupted: run `backup restore` again, or empty the folder", .0.display())]
+    Interrupted(PathBuf),
+    /// The folder has no log.
+    #[error("`{}` is not a node's data folder: specify the one that `serve` uses", .0.display())]
+    NoNode(PathBuf),
+    /// The state belongs to no cluster.
+    #[error("there is nothing to recover: this node has not received the state of any cluster")]
+    NoCluster,
+    /// A database cannot be opened.
+    #[error(transparent)]
+    Open(#[from] StartError),
+    /// The state cannot be read or changed.
+    #[error("the state cannot be rebuilt")]
+    State(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl Rebuild {
+    /// Begins a restore for `node` into a folder that is missing or empty.
+    pub fn empty(data_dir: &Path, node: NodeId) -> Result<Self, RebuildError> {
+        let staging = Staging::in_empty(data_dir)?;
+        Ok(Self { store: open_state(&staging.path())?, survivor: None, staging, node, diverges_after: None })
+    }
+
+    /// Begins with a copy of a stopped node's state, and applies the rest of its log.
+    pub fn of_survivor(data_dir: &Path) -> Result<Self, RebuildError> {
+        staging::recover(data_dir)?;
+        let owner = Log::owner(&data_dir.join("log")).map_err(StartError::from)?;
+        let node = NodeId(owner.ok_or_else(|| RebuildError::NoNode(data_dir.to_owned()))?.node);
+        let log = open_log(data_dir, node)?;
+        let staging = Staging::in_existing(data_dir)?;
+        open_state(data_dir)?.copy_to(&staging.path().join("state")).map_err(failed)?;
+        let mut store = open_state(&staging.path())?;
+        let applied = store.applied().map_or(0, |applied| applied.index);
+        if let Some(purged) = log.bounds().purged.map(|purged| purged.index).filter(|purged| *purged > applied) {
+            return Err(StartError::StateLost { path: data_dir.join("state"), applied, purged }.into());
+        }
+        // An entry that is not known to be committed may be a revocation that was acknowledged.
+        offline::apply_remaining(&log, &mut store).map_err(failed)?;
+        Ok(Self { store, survivor: Some(log), staging, node, diverges_after: Some(Revision(applied)) })
+    }
+
+    /// Completes or discards an interrupted rebuild. A node calls this before it reads its data folder.
+    pub fn recover(data_dir: &Path) -> Result<(), RebuildError> {
+        staging::recover(data_dir)
+    }
+
+    /// Exits the process, after removing the files of its rebuild unless they are committed.
+    pub fn abandon(status: u8) -> ! {
+        staging::abandon(status.into())
+    }
+
+    /// Returns the node that the folder is for.
+    pub fn node(&self) -> NodeId {
+        self.node
+    }
+
+    /// Returns the folder whose `tls` subfolder the commit moves into the data folder.
+    pub fn staged_dir(&self) -> PathBuf {
+        self.staging.path()
+    }
+
+    /// Returns the staged state.
+    pub fn store(&mut self) -> &mut Store {
+        &mut self.store
+    }
+
+    /// Verifies a completely received snapshot, and makes it the staged state.
+    pub fn install(&mut self, incoming: Incoming) -> Result<(), RebuildError> {
+        self.store.install(&incoming.finish().map_err(failed)?).map_err(failed)
+    }
+
+    /// Records that the staged state leaves out changes that the previous cluster made after `revision`.
+    pub fn diverges_after(&mut self, revision: Revision) {
+        self.diverges_after = Some(revision);
+    }
+
+    /// Describes the staged state.
+    pub fn contents(&mut self) -> Result<Contents, RebuildError> {
+        self.store.publish().map_err(failed)?;
+        let reader = self.store.reader();
+        let (applied, cluster) =
+            self.store.applied().zip(reader.cluster().map_err(failed)?).ok_or(RebuildError::NoCluster)?;
+        let last = Revision(applied.index);
+        Ok(Contents {
+            cluster,
+            term: applied.term,
+            last,
+            committed: self.diverges_after.unwrap_or(last),
+            changed_at: reader.last_stamp().map_err(failed)?,
+            members: offline::members(&self.store).map_err(failed)?,
+            authorities: reader.trust().map_err(failed)?.authorities,
+        })
+    }
+
+    /// Makes the state that of the new cluster `cluster`, and returns the index of the audit leaf that records this.
+    /// `authorities` are the current ones, encrypted for that cluster.
+    pub fn take_new_identity(
+        &mut self,
+        cluster: ClusterId,
+        authorities: Vec<Authority>,
+        reason: Option<Reason>,
+    ) -> Result<u64, RebuildError> {
+        let Contents { cluster: previous, term, last, committed, changed_at, .. } = self.contents()?;
+        let first = first_revision(last, changed_at, SystemClock.wall());
+        offline::make_sole_voter(&mut self.store, LogId { term: term + 1, index: first.0 }, self.node)
+            .map_err(failed)?;
+        let reader = self.store.reader();
+        if reader.active_version().map_err(failed)? < since::RESTORE {
+            let raise = Command::RaiseVersion(RaiseVersion { version: since::RESTORE });
+            self.apply(TenantId::system(), raise, None)?.result.map_err(failed)?;
+        }
+        let leaf = reader.present().and_then(|present| present.tree_size()).map_err(failed)?;
+        let succession = Succession { previous, committed, last, first };
+        let restore = RestoreCluster { cluster, node: self.node, succession, authorities };
+        self.apply(TenantId::system(), Command::RestoreCluster(Box::new(restore)), reason)?.result.map_err(failed)?;
+        Ok(leaf)
+    }
+
+    /// Applies a command of the node itself at the next revision. A refusal is part of the result.
+    pub fn apply(
+        &mut self,
+        tenant: TenantId,
+        command: Command,
+        reason: Option<Reason>,
+    ) -> Result<Applied, RebuildError> {
+        let caller = format!("node:{}", self.node).parse().expect("INVARIANT: a node id is a subject");
+        self.apply_envelope(Envelope {
+            version: self.store.reader().active_version().map_err(failed)?,
+            tenant,
+            actor: Actor { caller, on_behalf_of: None, verified: Verified::Internal },
+            reason,
+            idempotency: None,
+            preconditions: Vec::new(),
+            stamp: Stamp { reading_ms: SystemClock.wall().0, error_ms: CLOCK_ERROR_MS },
+            salt: SystemEntropy.bytes(),
+            command,
+        })
+    }
+
+    /// Applies a stamped command at the next revision, and publishes its effects.
+    pub fn apply_envelope(&mut self, envelope: Envelope) -> Result<Applied, RebuildError> {
+        let last = self.store.applied().ok_or(RebuildError::NoCluster)?;
+        let applied = self.store.apply(LogId { index: last.index + 1, ..last }, envelope).map_err(failed)?;
+        self.store.publish().map_err(failed)?;
+        Ok(applied)
+    }
+
+    /// Replaces the contents of the data folder.
+    pub fn commit(mut self) -> Result<(), RebuildError> {
+        let Contents { cluster, term, last, .. } = self.contents()?;
+        self.store.sync().map_err(failed)?;
+        let Self { store, survivor, staging, node, .. } = self;
+        drop(store);
+        let folder = staging.path();
+        fs::create_dir(folder.join("log")).map_err(folder_error(&folder))?;
+        let log = open_log(&folder, node)?;
+        log.adopter().adopt(cluster.0).map_err(folder_error(&folder))?;
+        offline::begin_log(&log, LogId { term, index: last.0 }, node).map_err(folder_error(&folder))?;
+        drop(log);
+        // From here on, the staging folder keeps the node from starting.
+        drop(survivor);
+        staging.commit()
+    }
+}
+
+/// Returns the first revision of a cluster that succeeds one whose last known change is `last`, made at `changed_at`.
+fn first_revision(last: Revision, changed_at: Timestamp, now: Timestamp) -> Revision {
+    let micros = u64::try_from(now.0).unwrap_or(0).saturating_mul(1_000);
+    Revision(if now >= changed_at && micros > last.0 { micros } else { micros.max(last.0) + SKIPPED_WITHOUT_CLOCK })
+}
+
+fn open_log(data_dir: &Path, node: NodeId) -> Result<Log, RebuildError> {
+    let owner = log::Owner { group: GroupId::FIRST.0, node: node.0 };
+    Log::open(&data_dir.join("log"), &log::Options::default(), owner).map_err(|error| {
+        let log::OpenError::RocksDb { path, source } = &error else { return StartError::from(error).into() };
+        if source.to_string().contains("While lock file") {
+            return RebuildError::InUse(data_dir.to_owned());
+        }
+        inaccessible(path, source.to_string()).unwrap_or_else(|| error.into()).into()
+    })
+}
+
+fn open_state(data_dir: &Path) -> Result<Store, StartError> {
+    let options = state::Options { memory_budget_bytes: MEMORY_BUDGET_BYTES, ..state::Options::new(GroupId::FIRST) };
+    Store::open(&data_dir.join("state"), &options, &mut |_| ()).map_err(|error| {
+        let state::OpenError::RocksDb { path, source } = &error else { return error.into() };
+        inaccessible(path, source.to_string()).unwrap_or_else(|| error.into())
+    })
+}
+
+fn failed(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> RebuildError {
+    RebuildError::State(error.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn revisions_skip_those_of_the_previous_cluster_even_if_the_clock_is_behind() {
+        let (changed_at, later) = (Timestamp(1_800_000_000_000), Timestamp(1_800_000_060_000));
+        assert_eq!(first_revision(Revision(7), changed_at, later), Revision(1_800_000_060_000_000));
+        assert!(first_revision(Revision(7), changed_at, Timestamp(5)).0 > 1 << 40);
+        let restored = Revision(1_900_000_000_000_000);
+        assert!(first_revision(restored, changed_at, later).0 >= restored.0 + (1 << 40));
+    }
+}
