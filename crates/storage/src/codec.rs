@@ -83,6 +83,17 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     }
 }
 
+/// Decodes a value that borrows its byte strings from the input.
+pub(crate) fn decode_borrowed<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, DecodeError> {
+    let payload = payload(bytes)?;
+    let (value, read) = bincode::serde::borrow_decode_from_slice(payload, standard().with_limit::<CLAIMED_MAX>())
+        .map_err(DecodeError::Malformed)?;
+    match payload.len() - read {
+        0 => Ok(value),
+        left_over => Err(DecodeError::TooLong(left_over)),
+    }
+}
+
 fn payload(bytes: &[u8]) -> Result<&[u8], DecodeError> {
     let (version, payload) = bytes.split_first().ok_or(DecodeError::Empty)?;
     if *version == VERSION { Ok(payload) } else { Err(DecodeError::Version { found: *version }) }

@@ -85,10 +85,14 @@ impl Reader {
     }
 
     /// Returns the revision of the last completed erasure, unless this replica's files have been rewritten since.
+    /// Returns `None` while a dump is open, because rewriting would keep the rows that it can see.
     pub fn unpurged_erasure(&self) -> Result<Option<Revision>, StoreError> {
         let reads = self.reads();
         let erased = reads.get(&ERASED, Global, ())?;
         let done = reads.get(&PURGED, Global, ())?;
+        if reads.db.open_dumps.load(std::sync::atomic::Ordering::SeqCst) > 0 {
+            return Ok(None);
+        }
         Ok(erased.filter(|erased| done.is_none_or(|done| done < *erased)))
     }
 

@@ -16,7 +16,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use portcullis_fault::{Point, Points};
 use rocksdb::DB;
@@ -111,11 +111,13 @@ pub(super) struct Database {
     db: DB,
     removal: Removal,
     pub(super) due_floors: DueFloors,
+    /// The number of open dumps, each of which keeps overwritten rows on disk.
+    pub(super) open_dumps: AtomicUsize,
 }
 
 impl Database {
     pub(super) fn new(db: DB, path: PathBuf) -> Self {
-        Self { db, removal: Removal::new(path, false), due_floors: DueFloors::default() }
+        Self { db, removal: Removal::new(path, false), due_floors: DueFloors::default(), open_dumps: AtomicUsize::new(0) }
     }
 
     /// Marks the directory for deletion when the last user of the database drops it.

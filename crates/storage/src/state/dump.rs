@@ -1,0 +1,173 @@
+//! Dumps: every replicated row as of one entry, read from the live database for a backup.
+//!
+//! A dump holds a RocksDB snapshot, so it costs no flush and no copy, and does not involve the task that applies the
+//! log. Its chunks are those of a [`Snapshot`](super::Snapshot). A [`Tally`] recomputes from them what the dump announced.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use portcullis_audit::{Hash, tree};
+use portcullis_model::{ClusterId, Timestamp};
+use rocksdb::{IteratorMode, ReadOptions};
+
+use super::db_snapshot::DbSnapshot;
+use super::folder::Database;
+use super::keys::{self, Key};
+use super::reader::Reader;
+use super::reads::StoreError;
+use super::row;
+use super::snapshot::{Chunk, Header};
+use super::sum::Sum;
+use super::table::{Global, TableInfo};
+use super::tables;
+use super::tables::audit::{LEAF, TREE_HASH, TREE_SIZE};
+use super::tables::cluster::{APPLIED, ID, MEMBERSHIP, META, STAMP, STATE_HASH, VERSION};
+use super::tables::relationships::TUPLE;
+use crate::codec::{self, DecodeError};
+
+/// The size in bytes at which a chunk ends.
+const CHUNK_BYTES: usize = 1_024 * 1_024;
+
+/// The state as of one entry. Space that later writes would free stays in use until the dump is dropped.
+pub struct Dump {
+    /// The position, membership and state hash.
+    pub header: Header,
+    /// The cluster, if it is initialised.
+    pub cluster: Option<ClusterId>,
+    /// The active cluster version.
+    pub cluster_version: u32,
+    /// The time of the last command.
+    pub changed_at: Timestamp,
+    /// The number of leaves in the audit log.
+    pub audit_size: u64,
+    /// The root of the audit log.
+    pub audit_root: Hash,
+    /// RocksDB's estimate of the number of rows.
+    pub rows_estimate: u64,
+    // Field order matters: the snapshot must be released before erased rows are purged.
+    rows: DbSnapshot,
+    _open: OpenDump,
+}
+
+/// Counts a dump in its database until it is dropped.
+struct OpenDump(Arc<Database>);
+
+/// Totals over rows that arrive in key order.
+#[derive(Debug, Default)]
+pub struct Tally {
+    /// The number of rows.
+    pub rows: u64,
+    /// The number of relationships.
+    pub relationships: u64,
+    /// The state hash.
+    pub sum: Sum,
+    leaves: tree::Span,
+}
+
+impl Reader {
+    /// Opens a dump of the latest state, which includes at least the published version.
+    pub fn dump(&self) -> Result<Dump, StoreError> {
+        let reads = self.reads();
+        let (db, keys) = (Arc::clone(&reads.db), reads.keys);
+        db.open_dumps.fetch_add(1, Ordering::SeqCst);
+        let open = OpenDump(Arc::clone(&db));
+        let rows_estimate = db.property_int_value("rocksdb.estimate-num-keys")?.unwrap_or_default();
+        let rows = DbSnapshot::now(db, keys);
+        let audit_size = rows.read(&TREE_SIZE.key(keys, Global, ()))?.unwrap_or_default();
+        let audit_root = tree::root(audit_size, |place| {
+            let key = TREE_HASH.key(keys, Global, place);
+            rows.read::<Hash>(&key)?.ok_or_else(|| StoreError::malformed(key.as_bytes()))
+        })?;
+        Ok(Dump {
+            header: Header {
+                applied: rows.read(&APPLIED.key(keys, Global, ()))?,
+                membership: rows.read(&MEMBERSHIP.key(keys, Global, ()))?,
+                sum: rows.read(&STATE_HASH.key(keys, Global, ()))?.unwrap_or_default(),
+            },
+            cluster: rows.read(&ID.key(keys, Global, ()))?,
+            cluster_version: rows.read(&VERSION.key(keys, Global, ()))?.unwrap_or(1),
+            changed_at: Timestamp(rows.read(&STAMP.key(keys, Global, ()))?.unwrap_or_default()),
+            audit_size,
+            audit_root,
+            rows_estimate,
+            rows,
+            _open: open,
+        })
+    }
+}
+
+impl Dump {
+    /// Returns the encoded rows of the chunk after a key, or `None` at the end. Blocks on disk I/O.
+    pub fn next_rows(&self, after: Option<&[u8]>) -> Result<Option<Vec<u8>>, StoreError> {
+        let group = Key::group(self.rows.keys.group);
+        let meta = META.prefix(self.rows.keys, Global);
+        let first = after.map_or_else(|| group.as_bytes().to_vec(), |after| [after, &[0][..]].concat());
+        let mut options = ReadOptions::default();
+        options.set_verify_checksums(true);
+        // A scan of everything would evict the blocks that checks of spilled tenants need.
+        options.fill_cache(false);
+        options.set_iterate_upper_bound(group.end_of_prefix());
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        for row in self.rows.iterate(IteratorMode::From(&first, rocksdb::Direction::Forward), options) {
+            let (key, value) = row?;
+            if key.starts_with(meta.as_bytes()) {
+                continue;
+            }
+            bytes += key.len() + value.len();
+            rows.push((key, value));
+            if bytes >= CHUNK_BYTES {
+                break;
+            }
+        }
+        if rows.is_empty() {
+            return Ok(None);
+        }
+        // Byte strings encode as lists of bytes do, but are copied at once.
+        let rows: Vec<_> =
+            rows.iter().map(|(key, value)| (serde_bytes::Bytes::new(key), serde_bytes::Bytes::new(value))).collect();
+        Ok(Some(codec::encode(&rows)))
+    }
+}
+
+impl Drop for OpenDump {
+    fn drop(&mut self) {
+        self.0.open_dumps.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+/// A key and its value, borrowed from a chunk.
+pub type BorrowedRow<'a> = (&'a [u8], &'a [u8]);
+
+impl Chunk {
+    /// Creates a chunk from rows that are already encoded.
+    pub fn of_encoded(after: Option<Vec<u8>>, rows: Vec<u8>, last: bool) -> Self {
+        Self { after, checksum: crc32c::crc32c(&rows), rows, last }
+    }
+
+    /// Returns the rows without copying them.
+    pub fn decode_rows(&self) -> Result<Vec<BorrowedRow<'_>>, DecodeError> {
+        codec::decode_borrowed(&self.rows)
+    }
+}
+
+impl Tally {
+    /// Adds the next row. Fails if it is an audit leaf that cannot be decoded.
+    pub fn add(&mut self, key: &[u8], value: &[u8]) -> Result<(), DecodeError> {
+        self.rows += 1;
+        if tables::of(key).is_some_and(TableInfo::is_hashed) {
+            self.sum = self.sum.plus(Sum::of_row(key, value));
+        }
+        let tag = keys::tag(key);
+        if tag == Some(TUPLE.info.tag) {
+            self.relationships += 1;
+        } else if tag == Some(LEAF.info.tag) {
+            self.leaves.push(tree::leaf_hash(&row::decode::<serde_bytes::ByteBuf>(value)?));
+        }
+        Ok(())
+    }
+
+    /// Returns the size and root of the audit log, computed from its leaves.
+    pub fn audit(&self) -> (u64, Hash) {
+        (self.leaves.size(), self.leaves.root(&[]).expect("INVARIANT: the span starts at the first leaf"))
+    }
+}
