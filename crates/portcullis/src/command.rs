@@ -4,6 +4,7 @@ pub(crate) mod access_review;
 mod all_tenants;
 pub(crate) mod audit;
 mod authority;
+pub(crate) mod backup;
 mod bypass;
 pub(crate) mod check;
 pub(crate) mod cluster;
@@ -70,6 +71,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         Command::Audit(audit::Command::Decisions(command)) => return decisions::run(output, &command),
         Command::Audit(audit::Command::Replay { decisions }) => return replay::run(global, &decisions).await,
         Command::Audit(audit::Command::Witness(flags)) => return witness::run(global, flags).await,
+        Command::Backup(command) => return backup::run(global, command).await,
         Command::Id(command) => return id::run(output, command).map(|()| ExitCode::SUCCESS),
         Command::Validate { files } => return validate::run(output, &files, now()),
         command => command,
@@ -125,6 +127,7 @@ async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::
         Command::Whoami => key::who_am_i(&client, output).await?,
         Command::Demo(_)
         | Command::Dev(_)
+        | Command::Backup(_)
         | Command::Id(_)
         | Command::Man { .. }
         | Command::Serve(_)

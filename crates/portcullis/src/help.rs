@@ -15,7 +15,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Request access", &["request", "review", "renew", "keepalive", "relinquish", "consume"]),
     ("Govern", &["entitlement", "sod", "external", "risk", "access-review", "report", "audit", "webhook"]),
     ("Authenticate", &["key", "not-before", "whoami", "id"]),
-    ("Operate", &["serve", "config", "cluster", "tenant", "bench"]),
+    ("Operate", &["serve", "config", "cluster", "tenant", "backup", "bench"]),
     ("Other", &["completion", "man", "version"]),
 ];
 
@@ -37,6 +37,8 @@ const EXAMPLES: &[&str] = &[
     "relationship create 'document:plan#parent@folder:q3'",
     "relationship read 'document:plan'",
     "audit tail",
+    "backup create ./backups/",
+    "backup verify ./backups/",
 ];
 
 /// Returns the command line parser with its help.

@@ -117,7 +117,12 @@ pub(super) struct Database {
 
 impl Database {
     pub(super) fn new(db: DB, path: PathBuf) -> Self {
-        Self { db, removal: Removal::new(path, false), due_floors: DueFloors::default(), open_dumps: AtomicUsize::new(0) }
+        Self {
+            db,
+            removal: Removal::new(path, false),
+            due_floors: DueFloors::default(),
+            open_dumps: AtomicUsize::new(0),
+        }
     }
 
     /// Marks the directory for deletion when the last user of the database drops it.

@@ -1,0 +1,116 @@
+//! The names of the backups in a store.
+//!
+//! A name carries the cluster, time and revision, so that backups can be listed and expired without their key.
+
+use std::num::NonZeroUsize;
+use std::path::Path;
+
+use portcullis_model::{ClusterId, Revision, Timestamp};
+
+use crate::store::{Entry, Store, StoreError};
+
+const PREFIX: &str = "backup-";
+const SUFFIX: &str = ".pcb";
+
+/// A backup in a store, as its name describes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// The name in the store.
+    pub name: String,
+    /// The cluster that was backed up.
+    pub cluster: ClusterId,
+    /// When the backup began, in whole seconds.
+    pub created_at: Timestamp,
+    /// The last entry that is included.
+    pub revision: Revision,
+    /// The size of the file.
+    pub bytes: u64,
+}
+
+/// Returns the name of a backup.
+pub fn name(cluster: ClusterId, created_at: Timestamp, revision: Revision) -> String {
+    let time = Timestamp(created_at.0 / 1_000 * 1_000).to_string().replace(['-', ':'], "");
+    format!("{PREFIX}{cluster}-{time}-{}{SUFFIX}", revision.0)
+}
+
+/// Lists the backups of all clusters, oldest first. Files with other names are ignored.
+pub fn list(store: &Store) -> Result<Vec<Listed>, StoreError> {
+    let mut found: Vec<Listed> = store.list(PREFIX)?.into_iter().filter_map(parse).collect();
+    found.sort_by_key(|backup| (backup.created_at, backup.revision));
+    Ok(found)
+}
+
+/// Lists the backups of one cluster by revision, which orders them even if a clock was wrong.
+pub fn list_of(store: &Store, cluster: ClusterId) -> Result<Vec<Listed>, StoreError> {
+    let mut found = list(store)?;
+    found.retain(|backup| backup.cluster == cluster);
+    found.sort_by_key(|backup| backup.revision);
+    Ok(found)
+}
+
+/// Splits the result of [`list_of`] into the backups to delete and those to keep.
+pub fn expired(backups: &[Listed], keep: NonZeroUsize) -> (&[Listed], &[Listed]) {
+    backups.split_at(backups.len().saturating_sub(keep.get()))
+}
+
+/// Whether a location names a folder, a bucket or a prefix that ends with `/`, rather than a file.
+pub fn is_container(location: &str) -> bool {
+    match location.strip_prefix("s3://") {
+        Some(path) => path.ends_with('/') || !path.contains('/'),
+        None => location.ends_with('/') || Path::new(location).is_dir(),
+    }
+}
+
+/// Returns the store and name of a backup: the given file, or the newest backup in the given folder or prefix.
+pub fn resolve(location: &str) -> Result<(Store, String), StoreError> {
+    if !is_container(location) {
+        let (store, name) = Store::of_object(location)?;
+        // S3 cannot tell a prefix without its final slash from a missing object, except by listing it.
+        if !location.starts_with("s3://") || name.ends_with(SUFFIX) || store.exists(&name)? {
+            return Ok((store, name));
+        }
+    }
+    let store = Store::open(location)?;
+    let mut found = list(&store)?;
+    if found.iter().any(|backup| backup.cluster != found[0].cluster) {
+        return Err(StoreError::SeveralClusters(store.to_string()));
+    }
+    found.sort_by_key(|backup| backup.revision);
+    let newest = found.pop().ok_or_else(|| StoreError::NoBackup(store.to_string()))?;
+    Ok((store, newest.name))
+}
+
+fn parse(entry: Entry) -> Option<Listed> {
+    let mut parts = entry.name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.split('-');
+    let (cluster, time, revision) = (parts.next()?.parse().ok()?, parts.next()?, Revision(parts.next()?.parse().ok()?));
+    let (year, month, day_and_hour) = (time.get(..4)?, time.get(4..6)?, time.get(6..11)?);
+    let created_at = format!("{year}-{month}-{day_and_hour}:{}:{}", time.get(11..13)?, time.get(13..)?).parse().ok()?;
+    let is_exact = name(cluster, created_at, revision) == entry.name;
+    is_exact.then_some(Listed { name: entry.name, cluster, created_at, revision, bytes: entry.bytes })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retention_orders_by_revision_and_ignores_other_clusters_and_files() {
+        let folder = tempfile::tempdir().unwrap();
+        let location = folder.path().to_str().unwrap();
+        let store = Store::open(location).unwrap();
+        let (own, other) = (ClusterId([1; 16]), ClusterId([2; 16]));
+        // The clock was ahead at revision 9.
+        let names = [(9, 1_900_000_000_000), (10, 1_800_000_000_123), (11, 1_800_000_001_000)]
+            .map(|(revision, time)| name(own, Timestamp(time), Revision(revision)));
+        assert_eq!(names[1], format!("backup-{own}-20270115T080000Z-10.pcb"));
+        for name in names.iter().chain([&format!("{}.copy.pcb", names[0]), &"backup-notes.pcb".to_owned()]) {
+            store.put(name, b"x").unwrap();
+        }
+        assert_eq!(resolve(location).unwrap().1, names[2]);
+        store.put(&name(other, Timestamp(0), Revision(1)), b"x").unwrap();
+        assert!(matches!(resolve(location), Err(StoreError::SeveralClusters(_))));
+        let backups = list_of(&store, own).unwrap();
+        let (deleted, kept) = expired(&backups, NonZeroUsize::new(2).unwrap());
+        assert_eq!((deleted.len(), &deleted[0].name, kept.len()), (1, &names[0], 2));
+    }
+}

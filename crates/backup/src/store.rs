@@ -1,0 +1,260 @@
+//! Where files are kept: a folder, or a prefix in an S3 bucket.
+//!
+//! INVARIANT: a name never refers to a partly written file.
+
+mod aws;
+mod folder;
+mod s3;
+
+use std::fmt;
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// A folder or an S3 prefix. Cheap to clone. Names are relative to it, and separated by `/`.
+#[derive(Clone)]
+pub struct Store(Backend);
+
+#[derive(Clone)]
+enum Backend {
+    Folder(PathBuf),
+    S3(Arc<s3::Prefix>),
+}
+
+/// A file in a store.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Entry {
+    /// Its name.
+    pub name: String,
+    /// Its size.
+    pub bytes: u64,
+}
+
+/// A file that is being written. Dropping it discards what was written.
+pub struct Upload(Box<dyn Pending>);
+
+trait Pending: Write + Send {
+    fn finish(&mut self, existing: Existing) -> Result<(), StoreError>;
+}
+
+/// What happens to a file that already has the name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Existing {
+    Keep,
+    Replace,
+}
+
+/// A failure of a store. Requests to S3 have already been retried.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    /// The location cannot be parsed.
+    #[error("`{0}` is not a location for backups: give a path, or `s3://BUCKET/KEY`")]
+    Location(String),
+    /// The environment does not configure S3 correctly.
+    #[error("S3 is not configured: {0}")]
+    Configuration(String),
+    /// The file or folder does not exist.
+    #[error("`{0}` does not exist")]
+    NotFound(String),
+    /// The name is taken.
+    #[error("`{0}` already exists: choose another name, or delete it first")]
+    Exists(String),
+    /// The store has no backup.
+    #[error("`{0}` has no backup: check the location, or give the path of a file")]
+    NoBackup(String),
+    /// The newest backup is ambiguous.
+    #[error("`{0}` has backups of several clusters: choose a file from `portcullis backup list`")]
+    SeveralClusters(String),
+    /// The file system or the network failed.
+    #[error("cannot {action} `{location}`: {cause}")]
+    Io {
+        /// What was attempted.
+        action: &'static str,
+        /// The file or folder.
+        location: String,
+        /// The failure.
+        cause: io::Error,
+    },
+    /// S3 refused a request.
+    #[error("cannot {action} `{location}`: S3 answered with status {status}{detail}")]
+    Refused {
+        /// What was attempted.
+        action: &'static str,
+        /// The object or prefix.
+        location: String,
+        /// The HTTP status.
+        status: u16,
+        /// The error code of S3 and the remedy, if known.
+        detail: String,
+    },
+}
+
+impl Store {
+    /// Parses a folder's path or `s3://BUCKET/PREFIX`. Reads the AWS environment variables, but does not access the
+    /// store.
+    pub fn open(location: &str) -> Result<Self, StoreError> {
+        if let Some(path) = location.strip_prefix("s3://") {
+            return Ok(Self(Backend::S3(Arc::new(s3::Prefix::new(path, &aws::Environment::read()?)?))));
+        }
+        if location.is_empty() || location == "-" || location.contains("://") {
+            return Err(StoreError::Location(location.to_owned()));
+        }
+        Ok(Self(Backend::Folder(location.into())))
+    }
+
+    /// Splits a file's path or `s3://BUCKET/KEY` into a store and a name.
+    pub fn of_object(location: &str) -> Result<(Self, String), StoreError> {
+        let (parent, name) = match location.rsplit_once('/') {
+            Some(("", name)) => ("/", name),
+            Some(parts) => parts,
+            None => (".", location),
+        };
+        if ["", ".", "..", "-"].contains(&name) || parent.ends_with(":/") {
+            return Err(StoreError::Location(location.to_owned()));
+        }
+        let store = Self::open(parent).map_err(|error| match error {
+            StoreError::Location(_) => StoreError::Location(location.to_owned()),
+            error => error,
+        })?;
+        Ok((store, name.to_owned()))
+    }
+
+    /// Returns the path of the store if it is a folder.
+    pub fn folder(&self) -> Option<&Path> {
+        match &self.0 {
+            Backend::Folder(root) => Some(root),
+            Backend::S3(_) => None,
+        }
+    }
+
+    /// Starts writing a file, and creates missing folders.
+    pub fn create(&self, name: &str) -> Result<Upload, StoreError> {
+        Ok(Upload(match &self.0 {
+            Backend::Folder(root) => Box::new(folder::Partial::create(root.join(name))?),
+            Backend::S3(prefix) => Box::new(s3::Multipart::new(Arc::clone(prefix), name)),
+        }))
+    }
+
+    /// Writes a whole file, and replaces any that has the name.
+    pub fn put(&self, name: &str, bytes: &[u8]) -> Result<(), StoreError> {
+        let mut upload = self.create(name)?;
+        upload.write_all(bytes).map_err(|cause| match cause.downcast() {
+            Ok(error) => error,
+            Err(cause) => StoreError::Io { action: "write", location: self.locate(name), cause },
+        })?;
+        upload.0.finish(Existing::Replace)
+    }
+
+    /// Opens a file.
+    pub fn get(&self, name: &str) -> Result<Box<dyn Read + Send>, StoreError> {
+        Ok(match &self.0 {
+            Backend::Folder(root) => Box::new(folder::open(&root.join(name))?),
+            Backend::S3(prefix) => Box::new(s3::Download::start(Arc::clone(prefix), name)?),
+        })
+    }
+
+    /// Whether a file exists.
+    pub fn exists(&self, name: &str) -> Result<bool, StoreError> {
+        match &self.0 {
+            Backend::Folder(root) => folder::exists(&root.join(name)),
+            Backend::S3(prefix) => prefix.exists(name),
+        }
+    }
+
+    /// Lists the files whose names start with `prefix`, at any depth, in order. A missing folder has none.
+    pub fn list(&self, prefix: &str) -> Result<Vec<Entry>, StoreError> {
+        let mut entries = match &self.0 {
+            Backend::Folder(root) => folder::list(root, prefix)?,
+            Backend::S3(bucket) => bucket.list(prefix)?,
+        };
+        entries.sort();
+        Ok(entries)
+    }
+
+    /// Deletes a file if it exists.
+    pub fn delete(&self, name: &str) -> Result<(), StoreError> {
+        match &self.0 {
+            Backend::Folder(root) => folder::delete(&root.join(name)),
+            Backend::S3(prefix) => prefix.delete(name),
+        }
+    }
+
+    /// Deletes what killed processes left in a folder. In S3, that is the job of a lifecycle rule.
+    pub fn remove_abandoned(&self) -> Result<(), StoreError> {
+        self.folder().map_or(Ok(()), folder::remove_abandoned)
+    }
+
+    /// Returns the path or URL of a file.
+    pub fn locate(&self, name: &str) -> String {
+        match &self.0 {
+            Backend::Folder(root) if root == Path::new(".") => name.to_owned(),
+            Backend::Folder(root) => root.join(name).display().to_string(),
+            Backend::S3(prefix) => prefix.locate(name),
+        }
+    }
+}
+
+impl fmt::Display for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Backend::Folder(root) => write!(f, "{}", root.display()),
+            Backend::S3(prefix) => f.write_str(&prefix.locate("")),
+        }
+    }
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Store({self})")
+    }
+}
+
+impl Upload {
+    /// Makes the file durable and visible. Fails with [`StoreError::Exists`] if the name is taken.
+    pub fn finish(mut self) -> Result<(), StoreError> {
+        self.0.finish(Existing::Keep)
+    }
+}
+
+impl Write for Upload {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_appears_only_when_it_is_finished_and_never_replaces_another() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = Store::open(folder.path().join("new").to_str().unwrap()).unwrap();
+        let names = |prefix| store.list(prefix).unwrap().into_iter().map(|entry| entry.name).collect::<Vec<_>>();
+        assert!(names("").is_empty());
+        let [mut first, second, abandoned] = ["a/b", "a/b", "a/c"].map(|name| store.create(name).unwrap());
+        first.write_all(b"first").unwrap();
+        assert!(names("").is_empty());
+        first.finish().unwrap();
+        assert!(matches!(second.finish(), Err(StoreError::Exists(_))));
+        drop(abandoned);
+        assert_eq!(std::fs::read_dir(folder.path().join("new/a")).unwrap().count(), 1);
+        assert_eq!(io::read_to_string(store.get("a/b").unwrap()).unwrap(), "first");
+        store.put("ab", b"").unwrap();
+        assert_eq!(names("a"), ["a/b", "ab"]);
+        assert_eq!(names("a/"), ["a/b"]);
+        store.delete("ab").unwrap();
+        assert!(matches!(store.get("ab"), Err(StoreError::NotFound(_))));
+    }
+
+    #[test]
+    fn other_schemes_are_not_mistaken_for_folders() {
+        for location in ["gs://bucket/key", "https://host/key", "s3://bucket", "-", "folder/.."] {
+            assert!(matches!(Store::of_object(location), Err(StoreError::Location(_))), "{location}");
+        }
+    }
+}

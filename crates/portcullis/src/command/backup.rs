@@ -1,0 +1,142 @@
+//! `portcullis backup`.
+
+use std::fs::{File, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, bail};
+use clap::{Args, Subcommand};
+use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use portcullis_audit::tree::hex;
+use portcullis_backup::{BackupReader, Identities, Store, catalog};
+use serde_json::json;
+
+use crate::args::{Global, Output};
+use crate::output;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Generates an age key for encrypting backups, and prints its recipient.
+    Keygen {
+        /// The new identity file. Keep it outside the cluster: an encrypted backup is useless without it.
+        file: PathBuf,
+    },
+    /// Checks a backup's checksums, state hash and audit root. Needs no cluster.
+    Verify {
+        /// The backup. For a folder or a prefix, its newest backup.
+        #[arg(value_name = "FILE|s3://…")]
+        source: String,
+        #[command(flatten)]
+        identity: IdentityFlag,
+    },
+    /// Lists the backups in a folder or under a prefix, oldest first. Needs no cluster and no key.
+    List {
+        /// The folder or prefix.
+        #[arg(value_name = "FOLDER|s3://…")]
+        location: String,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct IdentityFlag {
+    /// The age identity file that decrypts the backup, as `backup keygen` or `age-keygen` writes it.
+    #[arg(long, value_name = "FILE", env = "PORTCULLIS_BACKUP_IDENTITY_FILE")]
+    identity_file: Option<PathBuf>,
+}
+
+impl IdentityFlag {
+    /// Reads the identity file, if one is given.
+    pub(crate) fn read(&self) -> anyhow::Result<Identities> {
+        let Some(text) = super::read(self.identity_file.as_deref(), "--identity-file")? else {
+            return Ok(Identities::default());
+        };
+        Identities::parse(&text).context("--identity-file")
+    }
+}
+
+pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<ExitCode> {
+    let output = global.output;
+    match command {
+        Command::Keygen { file } => keygen(output, &file)?,
+        Command::Verify { source, identity } => verify(output, &source, &identity.read()?)?,
+        Command::List { location } => list(output, &location)?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn keygen(output: Output, path: &Path) -> anyhow::Result<()> {
+    let (identity, recipient) = portcullis_backup::generate_identity();
+    if portcullis_input::is_stdin(path) {
+        bail!("the key is not printed: give the path of a new file");
+    }
+    let write = |mut file: File| file.write_all(identity.as_bytes()).and_then(|()| file.sync_all());
+    let written = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).and_then(write);
+    written.with_context(|| format!("cannot create `{}`: give a new file in a writable folder", path.display()))?;
+    match output {
+        Output::Json => output::line(json!({ "recipient": recipient })),
+        Output::Table | Output::Csv => output::line(recipient),
+    }
+    Ok(())
+}
+
+fn verify(output: Output, source: &str, identities: &Identities) -> anyhow::Result<()> {
+    let (store, name) = catalog::resolve(source)?;
+    let (input, location) = (store.get(&name)?, store.locate(&name));
+    let failed = || format!("`{location}` cannot be verified");
+    let mut reader = BackupReader::new(input, identities).with_context(failed)?;
+    let bar = progress_bar(reader.manifest().rows_estimate);
+    while reader.next_chunk().with_context(failed)?.is_some() {
+        bar.set_position(reader.totals().rows);
+    }
+    drop(bar);
+    let (manifest, totals) = (reader.manifest(), reader.totals());
+    let facts = [
+        ("location", location.clone()),
+        ("cluster", manifest.cluster.to_string()),
+        ("revision", manifest.revision.to_string()),
+        ("created", manifest.created_at.to_string()),
+        ("last_change", manifest.changed_at.to_string()),
+        ("cluster_version", manifest.cluster_version.to_string()),
+        ("encrypted", reader.is_encrypted().to_string()),
+        ("secured", manifest.cluster_key.is_some().to_string()),
+        ("rows", totals.rows.to_string()),
+        ("relationships", totals.relationships.to_string()),
+        ("state_hash", hex(&manifest.state_hash)),
+        ("audit_size", manifest.audit_size.to_string()),
+        ("audit_root", hex(&manifest.audit_root)),
+    ];
+    if output == Output::Table {
+        output::line("the backup is intact: its checksums, state hash and audit root are correct");
+        for (name, value) in facts {
+            output::line(format!("{:<16} {value}", name.replace('_', " ")));
+        }
+    } else {
+        let (header, row): (Vec<_>, Vec<_>) = facts.into_iter().unzip();
+        output::rows(output, &header, &[row]);
+    }
+    Ok(())
+}
+
+fn list(output: Output, location: &str) -> anyhow::Result<()> {
+    let store = Store::open(location)?;
+    if store.folder().is_some_and(|folder| !folder.is_dir()) {
+        bail!("`{location}` is not a folder: give the folder that holds the backups");
+    }
+    let row = |backup: catalog::Listed| {
+        let size =
+            if output == Output::Table { HumanBytes(backup.bytes).to_string() } else { backup.bytes.to_string() };
+        let (created, revision) = (backup.created_at.to_string(), backup.revision.to_string());
+        vec![created, revision, size, backup.cluster.to_string(), store.locate(&backup.name)]
+    };
+    let rows: Vec<_> = catalog::list(&store)?.into_iter().map(row).collect();
+    output::rows(output, &["created", "revision", "size", "cluster", "location"], &rows);
+    Ok(())
+}
+
+/// Returns a bar that is shown only on a terminal, and cleared when it is dropped.
+pub(crate) fn progress_bar(rows_estimate: u64) -> ProgressBar {
+    let style = ProgressStyle::with_template("{bar:30} {human_pos} of about {human_len} rows, {elapsed} {msg}");
+    ProgressBar::new(rows_estimate).with_style(style.expect("INVARIANT: the template is valid"))
+}
