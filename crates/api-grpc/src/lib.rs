@@ -15,6 +15,8 @@ mod status;
 use portcullis_service::Service;
 use tonic::service::Routes;
 
+pub use reflection::methods;
+
 /// Adds both APIs and server reflection to `routes`. With `authzed_key`, `authzed.api.v1` requires that preshared key.
 pub fn add_to(routes: Routes, service: &Service, authzed_key: Option<&str>) -> Routes {
     native::add_to(reflection::add_to(authzed::add_to(routes, service, authzed_key)), service)

@@ -1,6 +1,6 @@
 //! Server reflection, in both versions of the protocol.
 
-use portcullis_wire::service_names;
+use portcullis_wire::{MethodName, method_names, service_names};
 use tonic::service::Routes;
 use tonic_reflection::pb;
 use tonic_reflection::server::Builder;
@@ -17,6 +17,12 @@ const DESCRIPTORS: [&[u8]; 5] = [
 const PEER_PACKAGE: &str = "portcullis.peer.v1";
 
 const VALID: &str = "INVARIANT: the build wrote these descriptors";
+
+/// Returns every method that a client can call.
+pub fn methods() -> Vec<MethodName> {
+    let methods = DESCRIPTORS.into_iter().flat_map(|set| method_names(set).expect(VALID));
+    methods.filter(|method| !method.service.starts_with(PEER_PACKAGE)).collect()
+}
 
 pub(crate) fn add_to(routes: Routes) -> Routes {
     let names = DESCRIPTORS.into_iter().flat_map(|set| service_names(set).expect(VALID));

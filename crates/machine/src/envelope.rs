@@ -59,6 +59,8 @@ pub mod since {
     pub const SINGLE_SCHEMA_SCAN: u32 = 9;
     /// The work of compiling the patterns of an entitlement is limited.
     pub const PATTERN_BUDGET: u32 = 9;
+    /// A forwarded write may name the span of a trace.
+    pub const TRACED_WRITES: u32 = 9;
     /// A schedule may name a time zone.
     pub const SCHEDULE_ZONES: u32 = 9;
     /// The cluster has a preference for the region of its leader.

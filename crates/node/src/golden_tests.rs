@@ -210,7 +210,11 @@ fn message_after(previous: Option<&Message>) -> Option<Message> {
         Some(Message::StateHash(_)) => Message::Replication,
         Some(Message::Replication) => Message::CallBack,
         Some(Message::CallBack) => Message::CompileSchema("t".parse().unwrap(), 9, "s".to_owned()),
-        Some(Message::CompileSchema(..)) => return None,
+        Some(Message::CompileSchema(..)) => {
+            let parent = crate::span::Context { trace: [1; 16], span: [2; 8] };
+            Message::TracedWrite(Box::new(write_request(Action::RaiseVersion(2))), None, parent)
+        }
+        Some(Message::TracedWrite(..)) => return None,
     })
 }
 

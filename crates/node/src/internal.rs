@@ -33,6 +33,8 @@ pub(crate) enum Message {
     CallBack,
     /// Asks the receiver to compile a tenant's schema for a cluster version, because it is about to be proposed.
     CompileSchema(TenantId, u32, String),
+    /// Like `Write`, as part of a trace. Carries the sender's span.
+    TracedWrite(Box<WriteRequest>, Option<Ticket>, crate::span::Context),
 }
 
 /// A membership or leadership change.

@@ -13,6 +13,7 @@ use portcullis_lease::Faults;
 use portcullis_model::{ClusterId, GroupId, IdempotencyKey, NodeId, Timestamp};
 use portcullis_storage::codec;
 use portcullis_storage::state::{Reader, Sum};
+use portcullis_storage::stats::{LogStats, Stats};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{SetOnce, watch};
 
@@ -41,6 +42,7 @@ pub struct Node {
     pub(crate) lineage: std::sync::OnceLock<portcullis_storage::state::Lineage>,
     pub(crate) group: Arc<Group>,
     pub(crate) reader: Reader,
+    pub(crate) log_stats: LogStats,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
     /// When the replica was last known to have published every acknowledged write.
@@ -212,6 +214,11 @@ impl Node {
         self.reader.history_floor().unwrap_or_default()
     }
 
+    /// Returns RocksDB's statistics, by the name of the database. It may wait for a lock of RocksDB.
+    pub fn database_stats(&self) -> [(&'static str, Stats); 2] {
+        [("log", self.log_stats.read()), ("state", self.reader.stats())]
+    }
+
     /// Returns this node's view of the group and each member's self-reported status. Not linearizable.
     pub async fn status(&self) -> (Status, Vec<MemberStatus>) {
         let status = self.group.status();
@@ -321,6 +328,9 @@ impl Node {
         match codec::decode(body) {
             Ok(Message::Write(write_request, ticket)) => {
                 self.write_as_leader(*write_request, ticket.map(|ticket| (from, ticket))).await
+            }
+            Ok(Message::TracedWrite(write_request, ticket, parent)) => {
+                self.write_in_trace(from, *write_request, ticket, parent).boxed().await
             }
             Ok(Message::Administer(change)) => self.administer_as_leader(change).await,
             Ok(Message::About) => Answer::About(self.about()),

@@ -137,7 +137,7 @@ impl Node {
             let Dependencies { transport, clock, entropy, writing, long, faults, points } = seams;
             let (log, store) = open(&config, writing, faults, &points)?;
             let cluster = log.cluster().map(ClusterId);
-            let adopter = log.adopter();
+            let (adopter, log_stats) = (log.adopter(), log.stats());
             let identity = Identity::new(
                 cluster,
                 Arc::new(move |cluster: ClusterId| adopter.adopt(cluster.0).map_err(|error| error.to_string())),
@@ -158,6 +158,7 @@ impl Node {
                 lineage: OnceLock::new(),
                 group,
                 reader,
+                log_stats,
                 clock,
                 entropy,
                 last_fresh,

@@ -4,5 +4,6 @@ mod dry_run;
 pub(crate) mod fair_queue;
 pub(crate) mod precompile;
 pub(crate) mod propose;
+mod traced;
 pub(crate) mod write_budget;
 pub(crate) mod write_request;

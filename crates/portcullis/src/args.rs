@@ -132,6 +132,9 @@ pub(crate) enum Command {
     /// Manage the cluster.
     #[command(subcommand)]
     Cluster(cluster::Command),
+    /// Inspect a node on this machine; needs no credential and no majority.
+    #[command(subcommand)]
+    Node(crate::command::node::Command),
     /// Manage tenants.
     #[command(subcommand)]
     Tenant(tenant::Command),

@@ -22,6 +22,7 @@ mod leader_preference;
 mod lease_config;
 pub(crate) mod lock;
 mod lookup;
+pub(crate) mod node;
 pub(crate) mod offboard;
 mod recover;
 pub(crate) mod relationship;
@@ -72,6 +73,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         Command::Audit(audit::Command::Replay { decisions }) => return replay::run(global, &decisions).await,
         Command::Audit(audit::Command::Witness(flags)) => return witness::run(global, flags).await,
         Command::Backup(command) => return backup::run(global, command).await,
+        Command::Node(command) => return node::run(output, &command).await.map(|()| ExitCode::SUCCESS),
         Command::Id(command) => return id::run(output, command).map(|()| ExitCode::SUCCESS),
         Command::Validate { files } => return validate::run(output, &files, now()),
         command => command,
@@ -129,6 +131,7 @@ async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::
         | Command::Dev(_)
         | Command::Backup(_)
         | Command::Id(_)
+        | Command::Node(_)
         | Command::Man { .. }
         | Command::Serve(_)
         | Command::Config(_)

@@ -15,7 +15,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Request access", &["request", "review", "renew", "keepalive", "relinquish", "consume"]),
     ("Govern", &["entitlement", "sod", "external", "risk", "access-review", "report", "audit", "webhook"]),
     ("Authenticate", &["key", "not-before", "whoami", "id"]),
-    ("Operate", &["serve", "config", "cluster", "tenant", "backup", "bench"]),
+    ("Operate", &["serve", "config", "cluster", "node", "tenant", "backup", "bench"]),
     ("Other", &["completion", "man", "version"]),
 ];
 
@@ -25,6 +25,7 @@ const EXAMPLES: &[&str] = &[
     "serve --node-id 1 --data-dir ./node-1",
     "cluster init",
     "cluster status",
+    "node status --data-dir ./node-1",
     "role create viewer --permission 'document#view'",
     "grant user:alice viewer folder:q3 --for 2h --reason 'quarterly close'",
     "grants import access.csv --dry-run",

@@ -5,6 +5,7 @@ mod fatal;
 mod folder;
 pub(crate) mod join_key;
 mod memory;
+mod observability;
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -60,6 +61,7 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
     let listeners = open_listeners(&settings).await?;
     let config = config(&settings, &listeners)?;
     let recorded = decisions::options(&settings, &config)?;
+    let monitoring = observability::start(&settings, &config, clients)?;
     let node_credentials = node_credentials::get(&settings, &config).await?;
     let credentials = node_credentials.clone().map(Credentials::new).transpose()?;
     let transport = match &credentials {
@@ -94,6 +96,7 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
         source_connections: settings.source_connections.value,
         decisions: decisions.clone(),
         signals: Signals::new(settings.signals.value.clone()),
+        monitoring,
     };
     let running = listeners.serve(&node, metrics, clients, &serving)?;
     tracing::info!(node = config.id.0, client = %config.client, peer = %config.peer, "serving");
@@ -208,6 +211,7 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     logging::check_level(&settings.log_level.value)?;
     webhooks(settings)?;
     decisions::policy(settings)?;
+    observability::check(settings)?;
     let insecure = settings.insecure.value;
     let lacks = (!settings.tls.value).then_some("has neither TLS nor authentication");
     check_insecure("client", settings.listen.value, lacks, insecure)?;

@@ -145,6 +145,13 @@ settings! {
     /// Bearer token required from `authzed.api.v1` callers; by default any token is accepted. Prefer the environment
     /// variable, which other users of the machine cannot see.
     authzed_key(value_name = "KEY"): Secret => Option<Secret> = Ok;
+    /// File containing a bearer token that may read `/metrics` and `/status`, without tenant data, even while the cluster has
+    /// no majority. Create it with `openssl rand -hex 32`.
+    monitoring_token_file(value_name = "FILE"): PathBuf => Option<PathBuf> = Ok;
+    /// OpenTelemetry collector that receives traces over OTLP/gRPC, as `http://HOST:PORT`. Without it, nothing is traced.
+    otlp_endpoint(value_name = "URL"): String => Option<String> = Ok;
+    /// Share of the calls without a `traceparent` header that are traced, from 0 to 1; 0.01 if unset.
+    trace_sample_ratio(value_name = "RATIO"): f64 => Option<f64> = Ok;
     /// Log level: error, warn, info, debug or trace.
     log_level(value_name = "LEVEL"): String => String = or("info".to_owned());
 }
@@ -241,7 +248,7 @@ macro_rules! from_variable_by_parsing {
     )+};
 }
 
-from_variable_by_parsing!(bool, u32, u64, usize, NonZeroUsize, String, PathBuf, ClockSync, Secret);
+from_variable_by_parsing!(bool, f64, u32, u64, usize, NonZeroUsize, String, PathBuf, ClockSync, Secret);
 
 impl FromVariable for Vec<String> {
     fn from_variable(text: &str) -> Option<Self> {

@@ -8,6 +8,10 @@ use clap::parser::ValueSource;
 const UNUSED_BY_DEMO: &[&str] =
     &["endpoint", "tenant", "output", "timeout", "ca_file", "api_key_file", "certificate_file", "certificate_key_file"];
 
+/// `node status` reaches its node through the data folder.
+const UNUSED_BY_NODE_STATUS: &[&str] =
+    &["endpoint", "tenant", "timeout", "ca_file", "api_key_file", "certificate_file", "certificate_key_file"];
+
 /// The options of other benchmarks. `bench revoke` also creates its own tenants.
 const UNUSED_BY_BENCH_REVOKE: &[&str] = &[
     "world",
@@ -28,6 +32,8 @@ pub(crate) fn refuse(matches: &ArgMatches) -> anyhow::Result<()> {
         |bench: &ArgMatches| bench.get_raw("what").is_some_and(|mut what| what.any(|what| what == "revoke"));
     let (command, given, unused) = match matches.subcommand() {
         Some(("demo", given)) => ("demo", given, UNUSED_BY_DEMO),
+        Some(("node", given)) if given.subcommand_name() == Some("metrics") => ("node metrics", given, UNUSED_BY_DEMO),
+        Some(("node", given)) => ("node status", given, UNUSED_BY_NODE_STATUS),
         Some(("bench", given)) if is_revoke(given) => ("bench revoke", given, UNUSED_BY_BENCH_REVOKE),
         _ if let Some(given) = with_all_tenants(matches) => ("--all-tenants", given, ["tenant"].as_slice()),
         _ => return Ok(()),

@@ -1,43 +1,58 @@
-//! The HTTP listener: liveness, readiness and metrics.
+//! The HTTP listener: liveness, readiness, status and metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
+use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use metrics_exporter_prometheus::PrometheusHandle;
 use portcullis_consensus::LeaseStatus;
 use portcullis_node::{Node, TypeErased};
-use portcullis_service::{Code, Request, Service};
+use portcullis_service::{Code, Request, Service, bearer};
 use tokio::sync::watch;
+use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
+use crate::monitoring::{Monitoring, help, resources, status};
 use crate::{ready, replication, tenant_metrics};
 
-/// Timeout for authorizing a metrics request.
+/// Timeout for authorizing a request.
 const ADMITTED_WITHIN: Duration = Duration::from_secs(1);
 
+/// A node under observation.
 #[derive(Clone)]
-struct Watched {
-    node: TypeErased<Arc<Node>>,
-    service: Service,
-    metrics: PrometheusHandle,
-    stopping: watch::Receiver<bool>,
+pub(crate) struct Watched {
+    pub(crate) node: TypeErased<Arc<Node>>,
+    pub(crate) service: Service,
+    pub(crate) recorded: PrometheusHandle,
+    pub(crate) monitoring: Monitoring,
+    /// The result of the last readiness check.
+    pub(crate) ready: watch::Receiver<bool>,
+    pub(crate) stopping: watch::Receiver<bool>,
 }
 
-pub(crate) fn router(
-    node: &Arc<Node>,
-    service: Service,
-    metrics: PrometheusHandle,
-    stopping: watch::Receiver<bool>,
-) -> Router {
+/// What a caller may see.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Access {
+    /// Only what concerns the node.
+    Node,
+    /// The names and usage of tenants as well.
+    Tenants,
+}
+
+type Refusal = (StatusCode, String);
+
+pub(crate) fn router(watched: Watched) -> Router {
     Router::new()
         .route("/livez", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
+        .route("/status", get(show_status))
         .route("/metrics", get(show_metrics))
-        .with_state(Watched { node: Arc::clone(node).into(), service, metrics, stopping })
+        .with_state(watched)
 }
 
 async fn ready(State(watched): State<Watched>) -> (StatusCode, String) {
@@ -47,19 +62,73 @@ async fn ready(State(watched): State<Watched>) -> (StatusCode, String) {
     }
 }
 
-/// Serves the metrics to callers with `read` on the `system` tenant.
-async fn show_metrics(State(watched): State<Watched>, headers: HeaderMap) -> Result<String, (StatusCode, String)> {
-    let request = Request { headers, connection: None, message: () };
-    let admitted = watched.service.authorize_monitoring(&request, Instant::now() + ADMITTED_WITHIN).await;
-    admitted.map_err(|error| {
-        let code = match error.details().code {
-            Code::Unauthenticated => StatusCode::UNAUTHORIZED,
-            Code::PermissionDenied => StatusCode::FORBIDDEN,
-            _ => StatusCode::SERVICE_UNAVAILABLE,
+async fn show_status(State(watched): State<Watched>, headers: HeaderMap) -> Result<Response, Refusal> {
+    watched.authorize(headers).await?;
+    Ok(([(CONTENT_TYPE, "application/json")], watched.status().await).into_response())
+}
+
+async fn show_metrics(State(watched): State<Watched>, headers: HeaderMap) -> Result<Response, Refusal> {
+    let metrics = watched.metrics(watched.authorize(headers).await? == Access::Tenants).await;
+    let metrics = metrics.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")))?;
+    Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], metrics).into_response())
+}
+
+impl Watched {
+    /// Admits the monitoring token, and callers with `read` on the `system` tenant.
+    async fn authorize(&self, headers: HeaderMap) -> Result<Access, Refusal> {
+        let mut hint = "";
+        if let (Some(token), Some(presented)) = (self.monitoring.token.clone(), bearer(&headers).map(str::to_owned)) {
+            match spawn_blocking(move || token.holds(&presented)).await {
+                Ok(Ok(true)) => return Ok(Access::Node),
+                Ok(Ok(false)) => hint = "; it is not this node's monitoring token either",
+                Ok(Err(_)) | Err(_) => {
+                    hint = "; this node's `monitoring-token-file` is unreadable or holds no valid token";
+                }
+            }
+        }
+        let request = Request { headers, connection: None, message: () };
+        let Err(error) = self.service.authorize_monitoring(&request, Instant::now() + ADMITTED_WITHIN).await else {
+            return Ok(Access::Tenants);
         };
-        (code, format!("{error}\n"))
-    })?;
-    Ok(metrics(&watched.node, &watched.metrics))
+        Err(match error.details().code {
+            Code::Unauthenticated => (StatusCode::UNAUTHORIZED, format!("{error}{hint}\n")),
+            Code::PermissionDenied => (StatusCode::FORBIDDEN, format!("{error}\n")),
+            Code::ResourceExhausted => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}{hint}\n")),
+            _ => {
+                let remedy = "the monitoring token and `portcullis node` work without a majority";
+                (StatusCode::SERVICE_UNAVAILABLE, format!("{error}; {remedy}\n"))
+            }
+        })
+    }
+
+    /// Returns the node's status as JSON.
+    pub(crate) async fn status(&self) -> String {
+        let unready = ready::look(&self.node, &self.stopping).await.err();
+        status::json(&self.node, unready.as_deref())
+    }
+
+    /// Renders the metrics on a thread that may block. Fails if the node is stopping.
+    pub(crate) async fn metrics(&self, with_tenants: bool) -> std::io::Result<String> {
+        let watched = self.clone();
+        Ok(spawn_blocking(move || watched.render(with_tenants)).await?)
+    }
+
+    fn render(&self, with_tenants: bool) -> String {
+        let node: &Node = &self.node;
+        let group = node.group_id().to_string();
+        metrics::gauge!("portcullis_ready", "group" => group.clone()).set(u8::from(*self.ready.borrow()));
+        metrics::gauge!("portcullis_build_info", "id" => node.id().to_string(), "version" => env!("CARGO_PKG_VERSION"))
+            .set(1);
+        let parts = [
+            metrics(node, &self.recorded),
+            status::render_alarms(node, &group),
+            portcullis_transport::render_calls(),
+            resources::render_databases(node, &group),
+            resources::render_process(self.monitoring.started),
+            if with_tenants { tenant_metrics::render(&group, node.all_tenant_usage()) } else { String::new() },
+        ];
+        help::add(&parts.concat())
+    }
 }
 
 fn metrics(node: &Node, recorded: &PrometheusHandle) -> String {
@@ -88,7 +157,7 @@ fn metrics(node: &Node, recorded: &PrometheusHandle) -> String {
     gauge("portcullis_visible_revision", node.visible().0);
     show_lease_metrics(node, &group);
     let replication = report.map(|report| replication::render(&group, &report)).unwrap_or_default();
-    recorded.render() + &replication + &tenant_metrics::render(&group, node.all_tenant_usage())
+    recorded.render() + &replication
 }
 
 fn show_lease_metrics(node: &Node, group: &str) {

@@ -7,11 +7,13 @@ mod health;
 mod http;
 mod listen;
 mod meter;
+pub mod monitoring;
 mod ready;
 pub mod renew;
 mod replication;
 mod signals;
 mod tenant_metrics;
+pub mod traces;
 mod webhook_delivery;
 
 pub use listen::{ListenError, Listeners, Running, Serving, check_insecure};

@@ -20,6 +20,7 @@ use tonic::service::Routes;
 use tonic_health::pb::health_server::HealthServer;
 
 use crate::health::Health;
+use crate::monitoring::{Monitoring, local};
 use crate::signals::Signals;
 use crate::{http, ready, webhook_delivery};
 
@@ -117,6 +118,8 @@ pub struct Serving {
     pub decisions: Log,
     /// The detection rules that raise alerts.
     pub signals: Signals,
+    /// Access to health and metrics that needs no majority.
+    pub monitoring: Monitoring,
 }
 
 impl Listeners {
@@ -155,17 +158,28 @@ impl Listeners {
         serving.signals.run_scanner(node);
         let (client, http) = (handed_over(self.client)?, handed_over(self.http)?);
         let (announce, stopping) = watch::channel(false);
+        let (reporter, ready) = watch::channel(false);
+        node.spawn_essential("readiness", Box::pin(ready::report(Arc::downgrade(node), reporter, stopping.clone())));
+        portcullis_transport::meter_calls(portcullis_api_grpc::methods());
         Ok(Running {
             stopping: announce,
             served: [
                 Served::start("client", |stopped| {
-                    let services = client_services(node, serving, &stopped, stopping.clone());
+                    let services = client_services(node, serving, &stopped, stopping.clone(), ready.clone());
                     serve_clients(client, callers, serving.source_connections, services, stopped)
                 }),
                 peer,
                 Served::start("http", |stopped| {
-                    let router = http::router(node, service(node, serving, &stopped), metrics, stopping);
-                    serve_http(http, watchers, router, stopped)
+                    let watched = http::Watched {
+                        node: Arc::clone(node).into(),
+                        service: service(node, serving, &stopped),
+                        recorded: metrics,
+                        monitoring: serving.monitoring.clone(),
+                        ready,
+                        stopping,
+                    };
+                    local::serve(&serving.monitoring.data_dir, watched.clone(), stopped.clone());
+                    serve_http(http, watchers, http::router(watched), stopped)
                 }),
             ],
         })
@@ -239,10 +253,9 @@ fn client_services(
     serving: &Serving,
     stopped: &watch::Receiver<bool>,
     stopping: watch::Receiver<bool>,
+    ready: watch::Receiver<bool>,
 ) -> Routes {
-    let (reporter, ready) = watch::channel(false);
-    let health_service = HealthServer::new(Health { ready, stopping: stopping.clone(), stopped: stopped.clone() });
-    node.spawn_essential("readiness", Box::pin(ready::report(Arc::downgrade(node), reporter, stopping)));
+    let health_service = HealthServer::new(Health { ready, stopping, stopped: stopped.clone() });
     let (service, authzed_key) = (service(node, serving, stopped), serving.authzed_key.as_deref());
     require_own_cluster(node, portcullis_api_grpc::add_to(Routes::new(health_service), &service, authzed_key))
 }

@@ -14,6 +14,7 @@ pub mod log;
 pub mod resident;
 pub mod sst;
 pub mod state;
+pub mod stats;
 mod wal;
 
 /// The default number of threads that open a database's SST files.

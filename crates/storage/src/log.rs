@@ -37,6 +37,7 @@ use writer::{Operation, Writer};
 
 use crate::OPENING_THREADS;
 use crate::sst::SstFiles;
+use crate::stats::LogStats;
 
 /// The position of an entry: the term of the leader that created it, and its log index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -236,6 +237,11 @@ impl Log {
     /// Returns a handle to the SST files, which may contain removed entries until they are compacted.
     pub fn tables(&self) -> SstFiles {
         SstFiles(Arc::downgrade(&self.shared.rows.db))
+    }
+
+    /// Returns a handle that reads RocksDB's statistics.
+    pub fn stats(&self) -> LogStats {
+        LogStats::new(&self.shared.rows.db)
     }
 
     /// Returns a handle that binds the store to a cluster.

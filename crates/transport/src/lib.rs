@@ -6,6 +6,7 @@
 //! INVARIANT: the value in a [`Guarded`] becomes a response only together with its revalidation, which the connection
 //! runs before it writes the response, over HTTP/1 and HTTP/2 alike.
 
+mod call_meter;
 mod cluster_identity;
 mod connection;
 pub mod empty;
@@ -20,6 +21,7 @@ mod serving;
 mod timeout;
 mod tls;
 
+pub use call_meter::{meter_calls, render_calls};
 pub use cluster_identity::require_own_cluster;
 pub use connection::{Connection, Dial};
 pub use listen::{serve_clients, serve_http, serve_peer_listener, serve_peers};

@@ -99,7 +99,11 @@ pub(crate) fn accept(
             }
             let (acceptor, accepted, limiter) = (acceptor.clone(), accepted.clone(), Arc::clone(&limiter));
             let handshake = tokio::spawn(async move {
-                match shake_hands(&acceptor, stream).await {
+                let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
+                if is_probe(&stream, deadline).await {
+                    return;
+                }
+                match shake_hands(&acceptor, stream, deadline).await {
                     // Sending fails only if the listener has stopped.
                     Ok(stream) => drop(accepted.send(Ok(Secured { stream })).await),
                     Err(error) => {
@@ -117,8 +121,13 @@ pub(crate) fn accept(
     ReceiverStream::new(connections)
 }
 
-async fn shake_hands(acceptor: &TlsAcceptor, stream: Counted) -> io::Result<TlsStream<Counted>> {
-    match tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
+/// Returns whether the remote end closed the connection or stayed silent without sending a byte, as a TCP probe does.
+async fn is_probe(stream: &Counted, deadline: Instant) -> bool {
+    !matches!(tokio::time::timeout_at(deadline, stream.socket().peek(&mut [0])).await, Ok(Ok(1)))
+}
+
+async fn shake_hands(acceptor: &TlsAcceptor, stream: Counted, deadline: Instant) -> io::Result<TlsStream<Counted>> {
+    match tokio::time::timeout_at(deadline, acceptor.accept(stream)).await {
         Ok(done) => done,
         Err(_) => {
             Err(io::Error::new(io::ErrorKind::TimedOut, format!("the handshake timed out after {HANDSHAKE_TIMEOUT:?}")))

@@ -58,6 +58,32 @@ pub fn service_names(descriptors: &[u8]) -> Option<Vec<String>> {
     Some(names)
 }
 
+/// A method of a gRPC service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MethodName {
+    /// The full name of the service.
+    pub service: String,
+    /// The name of the method.
+    pub method: String,
+    /// Whether the request or the response is a stream.
+    pub streams: bool,
+}
+
+/// Returns the methods in an encoded descriptor set, or `None` if it is malformed.
+pub fn method_names(descriptors: &[u8]) -> Option<Vec<MethodName>> {
+    let mut names = Vec::new();
+    for file in prost_types::FileDescriptorSet::decode(descriptors).ok()?.file {
+        for service in &file.service {
+            names.extend(service.method.iter().map(|method| MethodName {
+                service: format!("{}.{}", file.package(), service.name()),
+                method: method.name().to_owned(),
+                streams: method.client_streaming() || method.server_streaming(),
+            }));
+        }
+    }
+    Some(names)
+}
+
 #[cfg(test)]
 mod tests {
     use prost::Message;

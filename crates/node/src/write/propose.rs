@@ -15,9 +15,10 @@ use portcullis_model::{NodeId, Revision, TenantId, limit};
 use portcullis_storage::codec;
 use tokio::time::Instant;
 
-use crate::internal::{Answer, Message};
+use crate::internal::Answer;
 use crate::node::Node;
 use crate::quotas::quota::{Load, OverQuota};
+use crate::span::{Kind, Span, Value};
 use crate::tasks::health::LowDisk;
 use crate::write::fair_queue::{Overloaded, Place, Places};
 use crate::write::write_budget::{Permit, SMALL_WRITE_BYTES_MAX};
@@ -213,7 +214,9 @@ impl Node {
             Ack::Everywhere => self.group.await_direct(&peer, ticket),
             Ack::Quorum => None,
         };
-        let message = Message::Write(Box::new(write_request.clone()), awaited.as_ref().map(|_| ticket));
+        let mut span = Span::child("write.forward", Kind::Client);
+        span.set("portcullis.leader", Value::Number(leader.0));
+        let message = self.forwarding(write_request, awaited.as_ref().map(|_| ticket), &span);
         let timeout = deadline.saturating_duration_since(Instant::now());
         let message = codec::encode(&message);
         let called = if message.len() > SMALL_WRITE_BYTES_MAX {
@@ -300,7 +303,7 @@ impl Node {
         let envelope = write_request.stamp(version, clock, self.entropy.bytes(), self.entropy.bytes());
         self.points.wait(Point::WriteBeforePropose).await;
         let mut proposing = Proposing { group: &self.group, permit: Some(permit) };
-        let proposed = self.group.propose(&envelope, ack, taken_by).await;
+        let proposed = self.replicate(&envelope, ack, taken_by).await;
         let permit = proposing.permit.take().expect("INVARIANT: it was set above");
         self.points.wait(Point::WriteBeforeAnswer).await;
         match proposed {
@@ -320,6 +323,7 @@ impl Node {
 
     /// Waits until a write may be proposed. Only writes that add can be refused.
     async fn admit_write(&self, write_request: &WriteRequest) -> Result<(Option<Place>, Permit), Overloaded> {
+        let _span = Span::child("write.queue", Kind::Internal);
         let (tenant, turn, bytes) =
             (&write_request.tenant, write_request.action.turn(), codec::encode(write_request).len());
         if !turn.urgent {

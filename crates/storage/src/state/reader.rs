@@ -26,6 +26,7 @@ use super::tables::cluster::{CHANGE, LEADER_PREFERENCE};
 use super::tables::grants::{END_DUE, START_DUE};
 use super::tables::update;
 use crate::resident::Resident;
+use crate::stats::Stats;
 
 /// An immutable published version of the data that checks read.
 #[derive(Debug)]
@@ -107,6 +108,11 @@ impl Reader {
     /// Returns the rows of the current database generation.
     pub(super) fn reads(&self) -> Guard<Arc<Reads>> {
         self.shared.reads.load()
+    }
+
+    /// Returns RocksDB's statistics for the current database generation.
+    pub fn stats(&self) -> Stats {
+        Stats::of(&self.reads().db)
     }
 
     /// The newest published version. Held for the length of one evaluation; it takes no lock.

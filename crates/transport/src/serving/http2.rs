@@ -10,6 +10,7 @@ use futures::{FutureExt, Stream};
 use h2::server::SendResponse;
 use h2::{Ping, PingPong, RecvStream};
 use http::{HeaderMap, Request, Response};
+use portcullis_node::span::Span;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -26,6 +27,7 @@ use super::connection_table::Slot;
 use super::guarded_io::GuardedIo;
 use super::limits::Limits;
 use super::{gzip, request, respond};
+use crate::call_meter::{self, Methods};
 use crate::error;
 use crate::timeout::asked_timeout;
 
@@ -42,13 +44,19 @@ where
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let services = services.prepare();
+    let methods = call_meter::of_listener(name);
     super::serve(name, connections, limits, stopped, move |connection, place, stopped| {
-        serve_one(connection, place, services.clone(), stopped)
+        serve_one(connection, place, services.clone(), methods, stopped)
     })
 }
 
-async fn serve_one<I>(connection: I, place: Slot, services: Routes, mut stopped: watch::Receiver<bool>)
-where
+async fn serve_one<I>(
+    connection: I,
+    place: Slot,
+    services: Routes,
+    methods: Option<&'static Methods>,
+    mut stopped: watch::Receiver<bool>,
+) where
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let (account, arrived) = (&place.account, connection.connect_info());
@@ -70,7 +78,7 @@ where
             while let Some(accepted) = connection.accept().await {
                 let (mut request, respond) = accepted?;
                 request.extensions_mut().insert(arrived.clone());
-                tokio::spawn(serve_call(services.clone(), Arc::new(account.begin_call()), request, respond));
+                tokio::spawn(serve_call(services.clone(), methods, Arc::new(account.begin_call()), request, respond));
             }
             Ok::<(), h2::Error>(())
         };
@@ -113,17 +121,35 @@ async fn keep_alive(pings: Option<PingPong>, account: &Account) {
 
 async fn serve_call(
     services: Routes,
+    methods: Option<&'static Methods>,
     call: Arc<InFlightCall>,
     request: Request<RecvStream>,
     mut respond: SendResponse<Piece>,
 ) {
-    let response = tokio::select! {
-        biased;
-        response = answer(services, call, request) => response,
-        _ = poll_fn(|context| respond.poll_reset(context)) => return,
+    let measured = methods.map(|methods| {
+        let method = methods.find(request.uri().path());
+        let span = Span::of_call(method.name(), || request.headers().get("traceparent")?.to_str().ok());
+        (method, span, Instant::now())
+    });
+    let served = async move {
+        let response = tokio::select! {
+            biased;
+            response = answer(services, call, request) => response,
+            _ = poll_fn(|context| respond.poll_reset(context)) => return Code::Cancelled,
+        };
+        // The stream is the only place to report an error to.
+        respond::send(response, respond).await.unwrap_or_else(|ended| ended.0)
     };
-    // The stream is the only place to report an error to.
-    let _ = respond::send(response, respond).await;
+    let served = pin!(served);
+    let Some((method, mut span, begun)) = measured else {
+        served.await;
+        return;
+    };
+    let code = span.within(served).await;
+    method.record(code, begun.elapsed());
+    if span.context().is_some() {
+        call_meter::describe(&mut span, method.name(), code);
+    }
 }
 
 async fn answer(mut services: Routes, call: Arc<InFlightCall>, mut request: Request<RecvStream>) -> Response<Answer> {

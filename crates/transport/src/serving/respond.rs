@@ -11,44 +11,60 @@ use std::task::Poll;
 use bytes::Buf;
 use h2::server::SendResponse;
 use h2::{Reason, SendStream};
-use http::Response;
+use http::{HeaderMap, Response};
 use http_body::Body;
+use tonic::Code;
 
 use super::answer::{Answer, Piece, trailers};
 use crate::response_guard;
 
-/// The stream has ended early: either side has reset it, or the connection has failed.
-pub(super) struct Ended;
+/// The stream has ended early: either side has reset it, or the connection has failed. The code is the one that the call
+/// is counted under.
+pub(super) struct Ended(pub(super) Code);
 
 impl From<h2::Error> for Ended {
     fn from(error: h2::Error) -> Self {
         tracing::debug!(?error, "a response was not sent completely");
-        Self
+        Self(Code::Cancelled)
     }
 }
 
-pub(super) async fn send(response: Response<Answer>, mut respond: SendResponse<Piece>) -> Result<(), Ended> {
+/// Sends a response, and returns its status code.
+pub(super) async fn send(response: Response<Answer>, mut respond: SendResponse<Piece>) -> Result<Code, Ended> {
     let (head, mut body) = response.into_parts();
+    let early = code(&head.headers);
     let is_empty = body.is_end_stream();
     let mut stream = respond.send_response(Response::from_parts(head, ()), is_empty)?;
     if is_empty {
-        return Ok(());
+        return Ok(early);
     }
     loop {
         let next = poll_fn(|context| match stream.poll_reset(context) {
-            Poll::Ready(_) => Poll::Ready(Err(Ended)),
+            Poll::Ready(_) => Poll::Ready(Err(Ended(Code::Cancelled))),
             Poll::Pending => Pin::new(&mut body).poll_frame(context).map(Ok),
         });
-        let Some(frame) = next.await? else { return Ok(stream.send_data(body.empty_piece(), true)?) };
+        let Some(frame) = next.await? else {
+            stream.send_data(body.empty_piece(), true)?;
+            return Ok(early);
+        };
         let Ok(frame) = frame else {
             stream.send_reset(Reason::INTERNAL_ERROR);
-            return Err(Ended);
+            return Err(Ended(Code::Internal));
         };
         match frame.into_data() {
             Ok(piece) => send_piece(piece, &mut stream).await?,
-            Err(frame) => return Ok(stream.send_trailers(frame.into_trailers().unwrap_or_default())?),
+            Err(frame) => {
+                let trailers = frame.into_trailers().unwrap_or_default();
+                let code = code(&trailers);
+                stream.send_trailers(trailers)?;
+                return Ok(code);
+            }
         }
     }
+}
+
+fn code(headers: &HeaderMap) -> Code {
+    headers.get("grpc-status").map_or(Code::Unknown, |value| Code::from_bytes(value.as_bytes()))
 }
 
 /// Sends a chunk, which consists of whole gRPC messages.
@@ -58,7 +74,7 @@ async fn send_piece(mut piece: Piece, stream: &mut SendStream<Piece>) -> Result<
         stream.reserve_capacity(piece.remaining());
         let must_wait = stream.capacity() == 0;
         while stream.capacity() == 0 {
-            poll_fn(|context| stream.poll_capacity(context)).await.ok_or(Ended)??;
+            poll_fn(|context| stream.poll_capacity(context)).await.ok_or(Ended(Code::Cancelled))??;
         }
         if must_wait && !piece.revalidate() {
             match trailers(&response_guard::changed()) {
@@ -67,7 +83,7 @@ async fn send_piece(mut piece: Piece, stream: &mut SendStream<Piece>) -> Result<
                 // UNAVAILABLE, and its promise that a retry is safe holds: only reads are guarded.
                 _ => stream.send_reset(Reason::REFUSED_STREAM),
             }
-            return Err(Ended);
+            return Err(Ended(Code::Unavailable));
         }
         let count = if piece.is_guarded() { stream.capacity().min(piece.remaining()) } else { piece.remaining() };
         stream.send_data(piece.split_to(count), false)?;

@@ -65,6 +65,8 @@ impl Sources {
         loop {
             let (stream, from) = match listener.accept().await {
                 Ok(accepted) => accepted,
+                // A TCP probe may reset its connection before it is accepted.
+                Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
                 Err(error) => {
                     tracing::warn!(%error, listener = self.listener, "failed to accept a connection");
                     tokio::time::sleep(ACCEPT_AGAIN_AFTER).await;

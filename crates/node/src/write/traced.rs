@@ -1,0 +1,62 @@
+//! Follows a write's trace from the node that received it to the leader, and through replication.
+
+use std::pin::pin;
+
+use portcullis_consensus::{Ack, Acked, ProposeError, Proposed, Ticket};
+use portcullis_machine::{Envelope, since};
+use portcullis_model::NodeId;
+
+use crate::internal::{Answer, Message};
+use crate::node::Node;
+use crate::span::{Context, Kind, Span, Value};
+use crate::write::write_request::WriteRequest;
+
+impl Node {
+    /// Returns the message that forwards a write. It names `span` only if the leader can decode that.
+    pub(super) fn forwarding(&self, write_request: &WriteRequest, ticket: Option<Ticket>, span: &Span) -> Message {
+        let write_request = Box::new(write_request.clone());
+        match span.context() {
+            Some(parent) if self.active_version().is_some_and(|version| version >= since::TRACED_WRITES) => {
+                Message::TracedWrite(write_request, ticket, parent)
+            }
+            Some(_) | None => Message::Write(write_request, ticket),
+        }
+    }
+
+    /// Handles a forwarded write as part of the sender's trace.
+    pub(crate) async fn write_in_trace(
+        &self,
+        from: NodeId,
+        write_request: WriteRequest,
+        ticket: Option<Ticket>,
+        parent: Context,
+    ) -> Answer {
+        let mut span = Span::of_peer("write.lead", parent);
+        span.set("portcullis.from", Value::Number(from.0));
+        let written = pin!(self.write_as_leader(write_request, ticket.map(|ticket| (from, ticket))));
+        span.within(written).await
+    }
+
+    /// Proposes an entry, in a span that lasts until it is acknowledged.
+    pub(super) async fn replicate(
+        &self,
+        envelope: &Envelope,
+        ack: Ack,
+        taken_by: Option<(NodeId, Ticket)>,
+    ) -> Result<Proposed, ProposeError> {
+        let mut span = Span::child("write.replicate", Kind::Internal);
+        let proposed = self.group.propose(envelope, ack, taken_by).await;
+        match &proposed {
+            Ok(Proposed { reply, acked }) => {
+                span.set("portcullis.revision", Value::Number(reply.revision.0));
+                if let Acked::Everywhere { after_commit: Some(waited) } = acked {
+                    let waited_us = u64::try_from(waited.as_micros()).unwrap_or_default();
+                    span.set("portcullis.visible_after_commit_us", Value::Number(waited_us));
+                }
+            }
+            Err(ProposeError::NotLeader { .. }) => span.fail("this node is not the leader"),
+            Err(ProposeError::Unknown | ProposeError::Stopped) => span.fail("the outcome is unknown"),
+        }
+        proposed
+    }
+}

@@ -1,0 +1,57 @@
+//! What a node knows about its own health, without asking any other node.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+
+use portcullis_consensus::NodeRole;
+use portcullis_node::Node;
+use serde_json::json;
+
+const ALARM: &str = "portcullis_alarm";
+
+/// Returns the status as a line of JSON. It contains no tenant data.
+pub(crate) fn json(node: &Node, unready: Option<&str>) -> String {
+    let status = node.group_status();
+    let role = status.nodes.iter().find(|member| member.id == status.me).map(|member| match member.role {
+        NodeRole::Leader => "leader",
+        NodeRole::Follower => "follower",
+        NodeRole::Learner => "learner",
+    });
+    let voters: BTreeSet<u64> = status.voters.iter().flatten().map(|id| id.0).collect();
+    let document = json!({
+        "node": status.me.0,
+        "cluster": node.cluster().map(|cluster| cluster.to_string()),
+        "version": env!("CARGO_PKG_VERSION"),
+        "ready": unready.is_none(),
+        "unreadyReason": unready,
+        "role": role,
+        "leader": status.leader.map(|id| id.0),
+        "term": status.term,
+        "voters": voters,
+        "lastLogIndex": status.last_log,
+        "appliedRevision": status.applied,
+        "holdsLease": node.holds_lease(),
+        "diskFreeBytes": node.disk_free_bytes(),
+        "alarms": alarms(node),
+    });
+    format!("{document}\n")
+}
+
+/// Renders one series for each name of an active alarm. They bypass the recorder, which would keep those that have cleared.
+pub(crate) fn render_alarms(node: &Node, group: &str) -> String {
+    let alarms = alarms(node);
+    let names: BTreeSet<&str> = alarms.iter().filter_map(|alarm| alarm.split(':').next()).collect();
+    let mut text = format!("# TYPE {ALARM} gauge\n");
+    for name in names {
+        writeln!(text, "{ALARM}{{group=\"{group}\",alarm=\"{name}\"}} 1")
+            .expect("INVARIANT: writing to a string never fails");
+    }
+    text
+}
+
+/// Returns the node's alarms and, at the leader, those of replication, each as `NAME: description`.
+fn alarms(node: &Node) -> Vec<String> {
+    let replication = node.own_replication().into_iter().flat_map(|report| report.alarms);
+    let replication = replication.map(|alarm| format!("{alarm} (node {})", alarm.node));
+    node.alarms().iter().map(ToString::to_string).chain(replication).collect()
+}

@@ -1,0 +1,57 @@
+//! RocksDB's statistics, for monitoring.
+
+use std::sync::{Arc, Weak};
+
+use rocksdb::DB;
+
+/// The statistics of one database, read when they are asked for. Each is `None` if RocksDB does not report it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Stats {
+    /// The size of all SST files.
+    pub sst_bytes: Option<u64>,
+    /// The size of the memtables.
+    pub memtable_bytes: Option<u64>,
+    /// The memory used by the block cache.
+    pub block_cache_bytes: Option<u64>,
+    /// The memory used by indexes and filters outside the block cache.
+    pub table_reader_bytes: Option<u64>,
+    /// The estimated amount that compaction has yet to rewrite.
+    pub pending_compaction_bytes: Option<u64>,
+    /// The number of running compactions.
+    pub running_compactions: Option<u64>,
+    /// 1 if writes are delayed or stopped until compaction catches up, and otherwise 0.
+    pub write_stalled: Option<u64>,
+    /// The number of failed flushes and compactions since the database was opened.
+    pub background_errors: Option<u64>,
+}
+
+/// Reads the statistics of the log without keeping it open.
+pub struct LogStats(Weak<DB>);
+
+impl Stats {
+    pub(crate) fn of(db: &DB) -> Self {
+        let read = |name: &str| db.property_int_value(name).ok().flatten();
+        let stalls = read("rocksdb.is-write-stopped").zip(read("rocksdb.actual-delayed-write-rate"));
+        Self {
+            sst_bytes: read("rocksdb.total-sst-files-size"),
+            memtable_bytes: read("rocksdb.size-all-mem-tables"),
+            block_cache_bytes: read("rocksdb.block-cache-usage"),
+            table_reader_bytes: read("rocksdb.estimate-table-readers-mem"),
+            pending_compaction_bytes: read("rocksdb.estimate-pending-compaction-bytes"),
+            running_compactions: read("rocksdb.num-running-compactions"),
+            write_stalled: stalls.map(|(stopped, delayed_rate)| u64::from(stopped > 0 || delayed_rate > 0)),
+            background_errors: read("rocksdb.background-errors"),
+        }
+    }
+}
+
+impl LogStats {
+    pub(crate) fn new(db: &Arc<DB>) -> Self {
+        Self(Arc::downgrade(db))
+    }
+
+    /// Returns the current statistics, which are empty once the log is closed.
+    pub fn read(&self) -> Stats {
+        self.0.upgrade().map(|db| Stats::of(&db)).unwrap_or_default()
+    }
+}
