@@ -12,6 +12,7 @@ pub(crate) mod deactivation;
 pub(crate) mod decisions;
 pub(crate) mod entitlement;
 pub(crate) mod external;
+mod force_new;
 pub(crate) mod grants;
 pub(crate) mod held;
 pub(crate) mod id;
@@ -22,6 +23,7 @@ mod leader_preference;
 mod lease_config;
 pub(crate) mod lock;
 mod lookup;
+mod new_cluster;
 pub(crate) mod node;
 pub(crate) mod offboard;
 mod recover;
@@ -30,6 +32,7 @@ mod replay;
 pub(crate) mod report;
 pub(crate) mod request;
 mod reset_time;
+mod restore;
 pub(crate) mod risk;
 pub(crate) mod role;
 pub(crate) mod schema;
@@ -68,6 +71,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
             recover::run(&recover)?;
             return Ok(ExitCode::SUCCESS);
         }
+        Command::Cluster(cluster::Command::ForceNew(flags)) => return force_new::run(output, flags).await,
         Command::Audit(audit::Command::Verify(verify)) => return audit::verify(output, &verify),
         Command::Audit(audit::Command::Decisions(command)) => return decisions::run(output, &command),
         Command::Audit(audit::Command::Replay { decisions }) => return replay::run(global, &decisions).await,

@@ -52,6 +52,7 @@ pub(crate) async fn run(flags: Flags, clients: &Handle, long: &Handle) -> anyhow
 
 async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::Result<ExitCode> {
     confine(&settings).and_then(|()| check(&settings))?;
+    settings.data_dir.value.as_deref().map_or(Ok(()), portcullis_node::Rebuild::recover)?;
     warn_of_unused(&settings);
     let (callers, webhooks) = (callers::get(&settings)?, webhooks(&settings)?);
     // This calibrates the CPU clock for up to 0.2 s. A node that had already requested its lease would block writes for

@@ -31,6 +31,8 @@ pub(crate) enum Command {
         #[command(flatten)]
         identity: IdentityFlag,
     },
+    /// Builds the data folder of a new single-voter cluster from a backup. Needs no cluster.
+    Restore(super::restore::Flags),
     /// Lists the backups in a folder or under a prefix, oldest first. Needs no cluster and no key.
     List {
         /// The folder or prefix.
@@ -61,6 +63,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
     match command {
         Command::Keygen { file } => keygen(output, &file)?,
         Command::Verify { source, identity } => verify(output, &source, &identity.read()?)?,
+        Command::Restore(flags) => return super::restore::run(output, flags).await,
         Command::List { location } => list(output, &location)?,
     }
     Ok(ExitCode::SUCCESS)

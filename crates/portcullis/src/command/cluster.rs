@@ -5,7 +5,7 @@ use portcullis_client::{Client, v1};
 use portcullis_model::Object;
 use portcullis_wire::json::to_json;
 
-use super::{authority, join_token, leader_preference, lease_config, recover, reset_time};
+use super::{authority, force_new, join_token, leader_preference, lease_config, recover, reset_time};
 use crate::args::Output;
 use crate::output;
 
@@ -20,6 +20,8 @@ pub(crate) enum Command {
     },
     /// Restore administrator access to a cluster. Run it on every voter's machine while the nodes are stopped.
     Recover(recover::Recover),
+    /// Make a stopped node the only voter of a new cluster, after a majority was lost for good.
+    ForceNew(force_new::Flags),
     /// Show the cluster status as seen by the called node.
     Status,
     /// Add a node as a learner before it joins.
@@ -83,7 +85,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 }
             });
         }
-        Command::Recover(_) => unreachable!("INVARIANT: `recover` calls no node"),
+        Command::Recover(_) | Command::ForceNew(_) => unreachable!("INVARIANT: these commands call no node"),
         Command::Status => status(client, output).await?,
         Command::AddNode { id, peer, client: address, region } => {
             let answer = client.add_node(v1::AddNodeRequest { id, peer, client: address, region }).await?;

@@ -3,6 +3,7 @@
 
 mod folder;
 mod publish;
+mod restore;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -48,6 +49,9 @@ pub(crate) struct Flags {
     /// Time that a node or publish target may be unresponsive before an alarm is raised.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration)]
     silence: Duration,
+    /// Restore to accept, as printed by `backup restore` or `cluster force-new`. It clears the alarm that it caused.
+    #[arg(long, value_name = "LEAF:CLUSTER")]
+    accept_restore: Option<restore::Restore>,
 }
 
 /// A node, and a client connected only to it.
@@ -79,6 +83,9 @@ struct Watching {
 /// Runs the command.
 pub(super) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
     let mut watching = Watching::new(global, &flags, Folder::open(&flags.dir)?)?;
+    if let Some(restore) = flags.accept_restore {
+        watching.accept(restore).await?;
+    }
     if let Some(AuditReader { time, problem, node, shown, signed, .. }) = watching.folder.alarm()? {
         // An alarm persists until an operator clears it, unless it was caused by a missing key that has since been
         // supplied.

@@ -1,7 +1,7 @@
 //! A witness's store of heads: append-only files with one line of JSON per head.
 //!
-//! The tree only grows, so each file is named after the size of its first tree, and the last line of the last file is
-//! the newest head.
+//! Each file is named after the size of its first tree, or follows the previous name if a restore has shrunk the tree. The
+//! last line of the last file is the newest head.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{ErrorKind, Read as _, Write as _};
@@ -9,6 +9,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
+use portcullis_model::ClusterId;
 use serde::{Deserialize, Serialize};
 
 /// Size in bytes at which a new file is started: about a day of heads, at one every ten seconds.
@@ -113,6 +114,24 @@ impl Folder {
         Ok(fs::remove_file(self.alarm_path())?)
     }
 
+    /// Returns whether the restore that created a cluster has been accepted.
+    pub(super) fn has_accepted(&self, cluster: ClusterId) -> bool {
+        self.restore_path(cluster).exists()
+    }
+
+    /// Records that a restore is accepted. The record keeps the evidence of any alarm, which this clears.
+    pub(super) fn accept(&self, cluster: ClusterId) -> anyhow::Result<()> {
+        match fs::rename(self.alarm_path(), self.restore_path(cluster)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => fs::write(self.restore_path(cluster), "{}\n")?,
+            renamed => renamed?,
+        }
+        self.sync()
+    }
+
+    fn restore_path(&self, cluster: ClusterId) -> PathBuf {
+        self.path.join(format!("restore-{cluster}.json"))
+    }
+
     /// Stores a head, and syncs it before returning.
     pub(super) fn keep(&mut self, kept: &Kept) -> anyhow::Result<()> {
         let has_room = |file: &File| file.metadata().is_ok_and(|file| file.len() < FILE_BYTES);
@@ -128,7 +147,9 @@ impl Folder {
 
     /// Starts the next file.
     fn begin(&self, size: u64) -> anyhow::Result<File> {
-        let path = self.path.join(format!("{size:020}{HEADS}"));
+        let number = |path: &PathBuf| path.file_name()?.to_str()?.strip_suffix(HEADS)?.parse::<u64>().ok();
+        let number = files(&self.path)?.last().and_then(number).map_or(size, |last| size.max(last.saturating_add(1)));
+        let path = self.path.join(format!("{number:020}{HEADS}"));
         let file = appending().open(&path).with_context(|| format!("cannot create `{}`", path.display()))?;
         self.sync()?;
         self.prune()?;
@@ -150,12 +171,22 @@ impl Folder {
 
 /// Returns the newest head in a folder.
 pub(in crate::command) fn newest(folder: &Path) -> anyhow::Result<Option<Kept>> {
+    newest_within(folder, u64::MAX)
+}
+
+/// Returns the newest head that has at most `size` leaves.
+pub(super) fn newest_within(folder: &Path, size: u64) -> anyhow::Result<Option<Kept>> {
     for path in files(folder)?.iter().rev() {
         let text = fs::read_to_string(path).with_context(|| format!("cannot read `{}`", path.display()))?;
         // An unterminated line is still being written, or its witness was killed before reporting the head as stored.
         let Some((whole, _)) = text.rsplit_once('\n') else { continue };
-        let kept = serde_json::from_str(whole.lines().next_back().unwrap_or_default());
-        return kept.map(Some).with_context(|| format!("the last head in `{}` was modified", path.display()));
+        for line in whole.rsplit('\n') {
+            let kept: Kept = serde_json::from_str(line)
+                .with_context(|| format!("the last head in `{}` was modified", path.display()))?;
+            if kept.tree_size <= size {
+                return Ok(Some(kept));
+            }
+        }
     }
     Ok(None)
 }

@@ -1,0 +1,114 @@
+//! The steps that `backup restore` and `cluster force-new` share.
+
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::SystemTime;
+
+use anyhow::{Context, bail};
+use portcullis_model::{Authority, ClusterId, NodeId, Reason};
+use portcullis_node::{Contents, Rebuild};
+use portcullis_pki::{ClusterKey, NodeName, PendingKey, authority};
+use serde_json::{Value, json};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::values::now;
+use crate::{hardening, output};
+
+/// A staged state that has taken a new identity.
+pub(super) struct NewCluster {
+    id: ClusterId,
+    node: NodeId,
+    /// The state that was taken over.
+    pub(super) previous: Contents,
+    /// The index of the audit leaf that records the restore.
+    leaf: u64,
+    /// The cluster key, if the cluster has TLS.
+    key: Option<ClusterKey>,
+}
+
+/// Prepares the process for writing a node's files and handling its keys.
+pub(super) fn confine(data_dir: &Path) -> anyhow::Result<()> {
+    hardening::confine_files();
+    hardening::leave_no_dumps()?;
+    hardening::open_many_files()?;
+    hardening::check_folder(data_dir).context("run this command as the user that runs the node")
+}
+
+/// Runs blocking work on a [`Rebuild`]. A signal removes its uncommitted files and ends the process.
+pub(super) async fn interruptibly(work: Box<dyn FnOnce() -> anyhow::Result<()> + Send>) -> anyhow::Result<ExitCode> {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    tokio::select! {
+        done = tokio::task::spawn_blocking(work) => return done?.map(|()| ExitCode::SUCCESS),
+        _ = interrupt.recv() => {}
+        _ = terminate.recv() => {}
+    }
+    eprintln!("error: interrupted");
+    Rebuild::abandon(output::FAILED)
+}
+
+impl NewCluster {
+    /// Gives the staged state a new cluster id. `how` begins the reason in the audit record.
+    pub(super) fn found(rebuild: &mut Rebuild, key: Option<ClusterKey>, how: &str) -> anyhow::Result<Self> {
+        let (previous, id) = (rebuild.contents()?, ClusterId(rand::random()));
+        let authorities = match (&key, previous.authorities.as_slice()) {
+            (None, []) => Vec::new(),
+            (None, _) => bail!("the cluster has TLS, but its cluster key is missing, so no certificate can be issued"),
+            (Some(_), []) => bail!("the node has TLS, but its cluster has no certificate authority yet"),
+            (Some(key), all) => {
+                let resealed = all.iter().map(|authority| {
+                    let private = key.open(previous.cluster, &authority.sealed_key)?;
+                    anyhow::Ok(Authority { sealed_key: key.seal(id, &private), ..authority.clone() })
+                });
+                resealed.collect::<Result<_, _>>().context("cannot decrypt the key of the certificate authority")?
+            }
+        };
+        let Contents { cluster, last, changed_at, .. } = &previous;
+        if *changed_at > now() {
+            eprintln!(
+                "warning: the last change was made at {changed_at}, and this machine's clock shows {}: if the clock is \
+                 behind, correct it before you start the node, or access that has expired since may be allowed",
+                now()
+            );
+        }
+        let reason = Reason::new(&format!("{how} of cluster {cluster}, with its changes up to revision {last}"))?;
+        let leaf = rebuild.take_new_identity(id, authorities, Some(reason))?;
+        Ok(Self { id, node: rebuild.node(), previous, leaf, key })
+    }
+
+    /// Issues the node's credentials, and replaces the contents of the data folder.
+    pub(super) fn commit(&self, mut rebuild: Rebuild) -> anyhow::Result<()> {
+        let authorities = rebuild.contents()?.authorities;
+        if let (Some(key), Some(signer)) = (&self.key, authorities.last()) {
+            // The node adds its host names when it starts.
+            let (applicant, name) = (PendingKey::new()?, NodeName { cluster: self.id, node: self.node });
+            let certificate = authority::issue(signer, key, name, &[], &applicant.request, SystemTime::now())?;
+            applicant.admitted(name, certificate, &authorities, key.clone()).write(&rebuild.staged_dir())?;
+        }
+        Ok(rebuild.commit()?)
+    }
+
+    /// Returns the result for `-o json`.
+    pub(super) fn json(&self) -> Value {
+        json!({
+            "clusterId": self.id.to_string(),
+            "previousClusterId": self.previous.cluster.to_string(),
+            "nodeId": self.node.0,
+            "revision": self.previous.last.0,
+            "changedAt": self.previous.changed_at.to_string(),
+            "tls": self.key.is_some(),
+            "acceptRestore": format!("{}:{}", self.leaf, self.id),
+        })
+    }
+
+    /// Returns the new identity and the next steps.
+    pub(super) fn text(&self, data_dir: &Path) -> String {
+        let Self { id, node, leaf, .. } = self;
+        let tls = if self.key.is_some() { " --tls" } else { "" };
+        format!(
+            "node {node} is the only voter of the new cluster {id}\n\
+             start it with: portcullis serve --data-dir {} --node-id {node}{tls}\n\
+             restart audit witnesses with: --accept-restore {leaf}:{id}",
+            data_dir.display()
+        )
+    }
+}

@@ -1,0 +1,99 @@
+//! `portcullis backup restore`.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::Args;
+use portcullis_backup::{BackupReader, catalog};
+use portcullis_machine::Command;
+use portcullis_machine::command::DeleteWebhook;
+use portcullis_model::{NodeId, Reason};
+use portcullis_node::{Contents, Rebuild};
+use portcullis_pki::ClusterKey;
+
+use super::backup::{IdentityFlag, progress_bar};
+use super::new_cluster::{self, NewCluster};
+use crate::args::Output;
+use crate::output;
+
+/// `portcullis backup restore`.
+#[derive(Args, Debug)]
+pub(crate) struct Flags {
+    /// Backup to restore: a file, `s3://BUCKET/KEY`, or a folder or prefix, whose newest backup is used.
+    #[arg(value_name = "FILE|s3://…")]
+    source: String,
+    /// Data folder to create. If it exists, it must be empty.
+    #[arg(long, value_name = "DIR")]
+    data_dir: PathBuf,
+    /// Id of the node that will use the folder. It may be one that the backed-up cluster used.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    node_id: u64,
+    #[command(flatten)]
+    identity: IdentityFlag,
+    /// Delete all webhooks, so that a drill or a copy sends nothing to the receivers of the original cluster.
+    #[arg(long)]
+    without_webhooks: bool,
+}
+
+/// Runs the command.
+pub(super) async fn run(output: Output, flags: Flags) -> anyhow::Result<ExitCode> {
+    new_cluster::confine(&flags.data_dir)?;
+    new_cluster::interruptibly(Box::new(move || restore(output, &flags))).await
+}
+
+fn restore(output: Output, flags: &Flags) -> anyhow::Result<()> {
+    let identities = flags.identity.read()?;
+    let (store, name) = catalog::resolve(&flags.source)?;
+    let unreadable = || format!("cannot restore `{}`", store.locate(&name));
+    let mut backup = BackupReader::new(store.get(&name)?, &identities).with_context(unreadable)?;
+    let key = backup.manifest().cluster_key.as_ref().and_then(|secret| ClusterKey::from_bytes(&secret.0));
+    let mut rebuild = Rebuild::empty(&flags.data_dir, NodeId(flags.node_id))?;
+    load(&mut rebuild, &mut backup).with_context(unreadable)?;
+    // Replay
+    let cluster = NewCluster::found(&mut rebuild, key, "restored from a backup")?;
+    // Reapply
+    let webhooks = keep_or_delete_webhooks(&mut rebuild, flags.without_webhooks)?;
+    cluster.commit(rebuild)?;
+
+    if output == Output::Json {
+        let mut document = cluster.json();
+        document["webhooks"] = webhooks.into();
+        output::line(document);
+        return Ok(());
+    }
+    let Contents { cluster: previous, last, changed_at, .. } = &cluster.previous;
+    output::line(format!("restored cluster {previous} with its changes up to revision {last}, made at {changed_at}"));
+    output::line("later changes are missing: repeat later revocations before clients use the cluster");
+    if webhooks > 0 {
+        output::line(format!("webhooks that resume delivery when the node starts: {webhooks}"));
+    }
+    output::line(cluster.text(&flags.data_dir));
+    Ok(())
+}
+
+/// Makes the backup the staged state, and verifies it.
+fn load(rebuild: &mut Rebuild, backup: &mut BackupReader) -> anyhow::Result<()> {
+    let progress = progress_bar(backup.manifest().rows_estimate);
+    let mut incoming = rebuild.store().inbox().receive(0, &backup.manifest().header())?;
+    while let Some(chunk) = backup.next_chunk()? {
+        incoming.take(&chunk)?;
+        progress.set_position(backup.totals().rows);
+    }
+    progress.set_message("verifying");
+    rebuild.install(incoming)?;
+    Ok(())
+}
+
+/// Returns the number of webhooks that remain.
+fn keep_or_delete_webhooks(rebuild: &mut Rebuild, deletes: bool) -> anyhow::Result<usize> {
+    let webhooks: Vec<_> = rebuild.store().reader().view().resident.webhooks().keys().cloned().collect();
+    if !deletes {
+        return Ok(webhooks.len());
+    }
+    for (tenant, id) in webhooks {
+        let reason = Reason::new("restored without webhooks")?;
+        rebuild.apply(tenant, Command::DeleteWebhook(DeleteWebhook { id }), Some(reason))?.result?;
+    }
+    Ok(0)
+}

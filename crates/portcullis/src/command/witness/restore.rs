@@ -1,0 +1,111 @@
+//! Lets a witness accept an intentional restore, and no other change to the log's past.
+//!
+//! A restore from a backup drops the leaves that were appended since. The witness accepts this once, if the log proves the
+//! restore's leaf, and still extends the newest stored head that the restore did not drop.
+
+use std::str::FromStr;
+
+use anyhow::{Context as _, bail, ensure};
+use portcullis_audit::witness::{ReportedHead, Witness};
+use portcullis_audit::{Leaf, tree};
+use portcullis_client::{Client, v1};
+use portcullis_model::ClusterId;
+use serde_json::json;
+
+use super::{Watching, folder, path};
+use crate::args::Output;
+use crate::output;
+
+/// The name of the command in a restore's leaf.
+const COMMAND: &str = "RestoreCluster";
+
+/// Names a restore by the index of its leaf and the new cluster id.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Restore {
+    leaf: u64,
+    cluster: ClusterId,
+}
+
+impl FromStr for Restore {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parse =
+            |(leaf, cluster): (&str, &str)| Some(Self { leaf: leaf.parse().ok()?, cluster: cluster.parse().ok()? });
+        text.split_once(':')
+            .and_then(parse)
+            .ok_or("give the value that `backup restore` or `cluster force-new` printed")
+    }
+}
+
+impl Watching {
+    /// Continues from the restored log. Does nothing if this restore has been accepted before.
+    pub(super) async fn accept(&mut self, restore: Restore) -> anyhow::Result<()> {
+        let Restore { leaf, cluster } = restore;
+        if self.folder.has_accepted(cluster) {
+            return Ok(());
+        }
+        let head =
+            self.restored_head(restore).await.with_context(|| format!("cannot accept restore {leaf}:{cluster}"))?;
+        let dropped = self.witness.last().map_or(0, |last| last.head.size.saturating_sub(leaf));
+        self.witness = Witness::new(self.keys.clone())?;
+        self.witness.take(head, &[])?;
+        self.keep()?;
+        self.folder.accept(cluster)?;
+        let text = format!(
+            "accepted the restore as cluster {cluster} at leaf {leaf}, which dropped {dropped} witnessed leaves"
+        );
+        output::line(match self.output {
+            Output::Json => json!({"notice": text}).to_string(),
+            Output::Table | Output::Csv => text,
+        });
+        Ok(())
+    }
+
+    /// Returns the verified head that ends with the restore's leaf, from the first node that can prove it.
+    async fn restored_head(&self, restore: Restore) -> anyhow::Result<ReportedHead> {
+        let mut problems = Vec::new();
+        for node in &self.nodes {
+            match self.verify(&node.address, &node.client, restore).await {
+                Ok(head) => return Ok(head),
+                Err(problem) => problems.push(format!("{}: {problem:#}", node.address)),
+            }
+        }
+        bail!("{}", problems.join("; "))
+    }
+
+    async fn verify(&self, node: &str, client: &Client, restore: Restore) -> anyhow::Result<ReportedHead> {
+        let (index, size) = (restore.leaf, restore.leaf.saturating_add(1));
+        let request = v1::ProveInclusionRequest { index, tree_size: Some(size), consistency: None };
+        let proof = client.prove_inclusion(request).await?;
+        let shown = self.witness.open(node, &proof.head.unwrap_or_default().checkpoint)?;
+        let (bytes, tree) = (proof.leaf.as_bytes(), (size, shown.head.root));
+        let is_included = tree::is_included(&path(&proof.path)?, tree, (index, tree::leaf_hash(bytes)));
+        ensure!(is_included && shown.head.size == size, "the proof of leaf {index} is invalid");
+        let leaf = Leaf::from_bytes(bytes)?;
+        let is_restore = leaf.command == COMMAND && leaf.changes.contains(&format!("cluster {}", restore.cluster));
+        ensure!(is_restore, "leaf {index} is not that restore: see `audit tail --command {COMMAND}`");
+
+        let Some(kept) = folder::newest_within(self.folder.path(), index)? else {
+            eprintln!(
+                "warning: no stored head is as old as the backup, so the log before leaf {index} is not verified"
+            );
+            return Ok(shown);
+        };
+        let kept =
+            self.witness.open(&kept.node, &kept.checkpoint).context("also pass the keys that signed earlier heads")?;
+        let from = kept.head.size;
+        let proof = match from {
+            0 => Vec::new(),
+            _ => {
+                client
+                    .prove_consistency(v1::ProveConsistencyRequest { from, to: Some(size), consistency: None })
+                    .await?
+                    .path
+            }
+        };
+        let extends = tree::is_consistent(&path(&proof)?, tree, (from, kept.head.root));
+        ensure!(extends, "the restored log does not extend the stored head of {from} leaves: its past was rewritten");
+        Ok(shown)
+    }
+}
