@@ -38,7 +38,10 @@ const USES: &[(&str, &[&str])] = &[
     ("portcullis-wire", &["portcullis-model"]),
     ("portcullis-pki", &["portcullis-model"]),
     ("portcullis-transport", &["portcullis-node", "portcullis-wire", "portcullis-pki", "portcullis-identity"]),
-    ("portcullis-service", &["portcullis-transport", "portcullis-webhook", "portcullis-decisions", "portcullis-backup"]),
+    (
+        "portcullis-service",
+        &["portcullis-transport", "portcullis-webhook", "portcullis-decisions", "portcullis-backup"],
+    ),
     ("portcullis-api-grpc", &["portcullis-service"]),
     ("portcullis-server", &["portcullis-api-grpc", "portcullis-signals", "portcullis-backup"]),
     ("portcullis-client", &["portcullis-wire", "portcullis-model"]),

@@ -115,6 +115,11 @@ services! {
         fn lookup_permissions(v1::LookupPermissionsRequest) -> v1::LookupPermissionsResponse;
         fn explain(v1::ExplainRequest) -> v1::ExplainResponse;
     }
+    backups_server::{Backups, BackupsServer} {
+        type CreateBackupStream = CreateBackupResponse;
+        fn create_backup(v1::CreateBackupRequest) -> Messages<v1::CreateBackupResponse>;
+        fn get_backup_status(v1::GetBackupStatusRequest) -> v1::GetBackupStatusResponse;
+    }
     cluster_server::{Cluster, ClusterServer} {
         fn init(v1::InitRequest) -> v1::InitResponse;
         fn status(v1::StatusRequest) -> v1::StatusResponse;

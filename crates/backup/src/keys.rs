@@ -30,7 +30,7 @@ pub enum KeyError {
 }
 
 /// The public keys for which a file is encrypted. Without any, it is not encrypted.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Recipients(pub(crate) Vec<x25519::Recipient>);
 
 /// The secret keys with which a file may be decrypted.
@@ -66,6 +66,12 @@ impl Identities {
         let keys = keys.map(|(number, line)| line.parse().map_err(|_| KeyError::Identity(number)));
         let keys: Vec<x25519::Identity> = keys.collect::<Result<_, _>>()?;
         if keys.is_empty() { Err(KeyError::NoIdentity) } else { Ok(Self(keys)) }
+    }
+}
+
+impl fmt::Debug for Recipients {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
     }
 }
 

@@ -14,6 +14,7 @@ use portcullis_wire::v1::access_requests_client::AccessRequestsClient;
 use portcullis_wire::v1::access_reviews_client::AccessReviewsClient;
 use portcullis_wire::v1::audit_client::AuditClient;
 use portcullis_wire::v1::authorization_client::AuthorizationClient;
+use portcullis_wire::v1::backups_client::BackupsClient;
 use portcullis_wire::v1::cluster_client::ClusterClient;
 use portcullis_wire::v1::credentials_client::CredentialsClient;
 use portcullis_wire::v1::entitlements_client::EntitlementsClient;
@@ -444,6 +445,14 @@ impl Client {
     method!(
         /// Transfers leadership to another voter.
         transfer_leader: ClusterClient, TransferLeaderRequest => TransferLeaderResponse, call
+    );
+    method!(
+        /// Streams a backup file. Unlike other streams, it has no time limit.
+        create_backup: BackupsClient, CreateBackupRequest => stream CreateBackupResponse
+    );
+    method!(
+        /// Returns the status of scheduled backups.
+        get_backup_status: BackupsClient, GetBackupStatusRequest => GetBackupStatusResponse, call
     );
     method!(
         /// Returns each member's replication progress as the leader sees it.

@@ -163,6 +163,7 @@ impl Node {
         let translate = |alarm| match alarm {
             Alarm::TimeUnconfirmed { by_ms } if !is_understood => Some(Alarm::ClockDeviates { by_ms }),
             Alarm::TimeAhead { .. } | Alarm::JwksStale { .. } | Alarm::JwksUnavailable { .. } if !is_understood => None,
+            Alarm::BackupFailed { .. } if !is_understood => None,
             alarm => Some(alarm),
         };
         self.alarms().into_iter().filter_map(translate).collect()

@@ -1,6 +1,7 @@
 //! `portcullis serve`: one node.
 
 mod address;
+mod backups;
 mod fatal;
 mod folder;
 pub(crate) mod join_key;
@@ -91,6 +92,7 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
     let decisions = decisions::start(recorded, &node)?;
     let serving = Serving {
         authzed_key,
+        backups: backups::get(&settings)?,
         credentials,
         callers,
         webhooks,
@@ -211,6 +213,7 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     }
     logging::check_level(&settings.log_level.value)?;
     webhooks(settings)?;
+    backups::get(settings)?;
     decisions::policy(settings)?;
     observability::check(settings)?;
     let insecure = settings.insecure.value;

@@ -30,6 +30,9 @@ const DECISION_LOG: &str = "elevated";
 const DECISION_LOG_DAYS: u64 = 35;
 /// About fifty million decisions, compressed.
 const DECISION_LOG_MIB: u64 = 1_024;
+/// Daily backups for a week.
+const BACKUP_EVERY_S: u64 = 24 * 60 * 60;
+const BACKUP_KEEP: NonZeroUsize = NonZeroUsize::new(7).unwrap();
 
 /// Declares each setting once: `name(clap attributes): given type => resolved type = resolver;`. The resolver turns the value from
 /// the flag, the environment or the file, if there is one, into the effective value.
@@ -142,6 +145,14 @@ settings! {
     /// Detection rules for alerts, such as `denial-burst=100/1m,mass-revocation=off`; omitted rules keep their
     /// defaults, and `off` disables all. Use the same value on all nodes.
     signals(value_name = "RULES"): String => Rules = rules;
+    /// Folder or `s3://BUCKET/PREFIX` to which the leader writes scheduled backups. Use the same value on all nodes.
+    backup_to(value_name = "FOLDER|s3://…"): String => Option<String> = Ok;
+    /// Time between scheduled backups, in seconds.
+    backup_every_s(value_name = "SECONDS"): u64 => u64 = or(BACKUP_EVERY_S);
+    /// Number of scheduled backups that are kept.
+    backup_keep(value_name = "COUNT"): NonZeroUsize => NonZeroUsize = or(BACKUP_KEEP);
+    /// Public age keys for which backups are encrypted. Required for scheduled backups with `--tls`.
+    backup_recipient(value_name = "age1…,...", value_delimiter = ','): Vec<String> => Vec<String> = recipients;
     /// Bearer token required from `authzed.api.v1` callers; by default any token is accepted. Prefer the environment
     /// variable, which other users of the machine cannot see.
     authzed_key(value_name = "KEY"): Secret => Option<Secret> = Ok;
@@ -304,6 +315,13 @@ fn dns_names(given: Option<Vec<String>>) -> anyhow::Result<Vec<String>> {
         }
         None => Ok(names),
     }
+}
+
+/// Refuses a secret key before `config` can print it.
+fn recipients(given: Option<Vec<String>>) -> anyhow::Result<Vec<String>> {
+    let recipients = list(given)?;
+    portcullis_backup::Recipients::parse(&recipients)?;
+    Ok(recipients)
 }
 
 fn region(given: Option<String>) -> anyhow::Result<Option<Region>> {

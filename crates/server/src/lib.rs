@@ -3,6 +3,7 @@
 //! This crate is internal to Portcullis and has no stable API. The listeners are gRPC for clients, gRPC for peers, and
 //! HTTP for monitoring. The workers deliver webhooks, run the detection rules, renew certificates and report readiness.
 
+mod backup_schedule;
 mod health;
 mod http;
 mod listen;
@@ -18,6 +19,6 @@ mod webhook_delivery;
 
 pub use listen::{ListenError, Listeners, Running, Serving, check_insecure};
 pub use meter::set_dropped_log_lines;
-pub use portcullis_service::{Callers, Trusted, TrustedError, Webhooks};
+pub use portcullis_service::{BackupSchedule, Backups, Callers, Trusted, TrustedError, Webhooks};
 pub use portcullis_transport::{Connection, Dial, GrpcTransport, empty, serve_peers};
 pub use signals::Signals;

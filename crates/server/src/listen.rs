@@ -9,7 +9,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use portcullis_decisions::Log;
 use portcullis_node::Node;
 use portcullis_pki::tls::{Credentials, Members};
-use portcullis_service::{Callers, Dependencies, EventSender, Service, Webhooks};
+use portcullis_service::{Backups, Callers, Dependencies, EventSender, Service, Webhooks};
 use portcullis_transport::{require_own_cluster, serve_clients, serve_http, serve_peer_listener};
 use rustls::ServerConfig;
 use tokio::net::TcpListener;
@@ -114,6 +114,8 @@ pub struct Serving {
     pub webhooks: Webhooks,
     /// Maximum number of client connections per IPv4 address or IPv6 network.
     pub source_connections: NonZeroUsize,
+    /// Backup settings.
+    pub backups: Backups,
     /// The decision log.
     pub decisions: Log,
     /// The detection rules that raise alerts.
@@ -158,6 +160,7 @@ impl Listeners {
         serving.signals.run_scanner(node);
         let (client, http) = (handed_over(self.client)?, handed_over(self.http)?);
         let (announce, stopping) = watch::channel(false);
+        crate::backup_schedule::start(node, serving, stopping.clone());
         let (reporter, ready) = watch::channel(false);
         node.spawn_essential("readiness", Box::pin(ready::report(Arc::downgrade(node), reporter, stopping.clone())));
         portcullis_transport::meter_calls(portcullis_api_grpc::methods());
@@ -266,6 +269,7 @@ fn post(node: &Arc<Node>, serving: &Serving) -> EventSender {
 
 fn service(node: &Arc<Node>, serving: &Serving, stopped: &watch::Receiver<bool>) -> Service {
     let dependencies = Dependencies {
+        backups: serving.backups.clone(),
         callers: serving.callers.clone(),
         credentials: serving.credentials.clone(),
         decisions: serving.decisions.clone(),

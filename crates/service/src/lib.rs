@@ -22,6 +22,7 @@ mod access_requests;
 mod access_reviews;
 mod audit;
 mod authorization;
+mod backups;
 mod cluster;
 mod credentials;
 mod deactivations;
@@ -49,6 +50,8 @@ use portcullis_pki::tls::Credentials;
 
 pub use auth::required_permissions::{RequiresPermissions, TENANT_HEADER};
 pub use auth::{Callers, Trusted, TrustedError, bearer};
+pub use backups::job::{BackupJob, count as count_backup, in_background};
+pub use backups::{BackupSchedule, Backups};
 pub use call::{Call, asked_deadline, node_freshness};
 pub use check::Basis;
 pub use check::denials::{Denials, Denied};
@@ -70,6 +73,7 @@ pub use webhooks::post::{EventSender, Webhooks};
 #[derive(Clone)]
 pub struct Service {
     node: auth::Handle,
+    backups: Backups,
     callers: Callers,
     credentials: Option<Credentials>,
     decisions: Log,
@@ -80,6 +84,8 @@ pub struct Service {
 
 /// What a [`Service`] needs besides the node.
 pub struct Dependencies {
+    /// The backup settings.
+    pub backups: Backups,
     /// How callers are authenticated.
     pub callers: Callers,
     /// The node's TLS credentials, if TLS is enabled.
@@ -97,8 +103,8 @@ pub struct Dependencies {
 impl Service {
     /// Creates the services of `node`.
     pub fn new(node: &Arc<Node>, dependencies: Dependencies) -> Self {
-        let Dependencies { callers, credentials, decisions, denials, post, stopped } = dependencies;
+        let Dependencies { backups, callers, credentials, decisions, denials, post, stopped } = dependencies;
         callers.report_alarms_to(node);
-        Self { node: Arc::clone(node).into(), callers, credentials, decisions, denials, post, stopped }
+        Self { node: Arc::clone(node).into(), backups, callers, credentials, decisions, denials, post, stopped }
     }
 }

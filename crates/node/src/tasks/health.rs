@@ -122,6 +122,12 @@ pub enum Alarm {
         /// The issuer.
         issuer: String,
     },
+    /// The leader's last scheduled backup, or its retention, failed.
+    #[error("BACKUP_FAILED: the scheduled backup failed: {cause}")]
+    BackupFailed {
+        /// The error.
+        cause: String,
+    },
 }
 
 /// A member whose disk is nearly full.
@@ -142,6 +148,7 @@ pub(crate) struct Health {
     /// When the node's certificate expires, if it has one.
     certificate_ends: Mutex<Option<Timestamp>>,
     issuers: OnceLock<IssuerAlarms>,
+    backup_failure: Mutex<Option<String>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -200,11 +207,17 @@ impl Node {
         self.health.issuers.get_or_init(|| alarms);
     }
 
+    /// Raises or clears the alarm about scheduled backups.
+    pub fn set_backup_failure(&self, cause: Option<String>) {
+        *self.health.backup_failure.lock().expect("INVARIANT: nothing panics while holding it") = cause;
+    }
+
     /// Returns this node's active alarms.
     pub fn alarms(&self) -> Vec<Alarm> {
         let (seen, reserve_bytes) = (self.health.seen(), self.config.disk_reserve_bytes);
         let disk = seen.free_bytes.filter(|free| *free < reserve_bytes);
         let (used_bytes, budget_bytes) = (self.resident_bytes(), self.config.memory_budget_bytes);
+        let backup = self.health.backup_failure.lock().expect("INVARIANT: nothing panics while holding it").clone();
         [
             disk.map(|free_bytes| Alarm::DiskReserve { free_bytes, reserve_bytes }),
             (used_bytes > budget_bytes).then_some(Alarm::MemoryBudget { used_bytes, budget_bytes }),
@@ -213,6 +226,7 @@ impl Node {
                 .filter(|tenants| *tenants > 0)
                 .map(|tenants| Alarm::TenantsSpilled { tenants }),
             self.certificate_ends().and_then(|ends| certificate_alarm(ends, self.wall().reading)),
+            backup.map(|cause| Alarm::BackupFailed { cause }),
         ]
         .into_iter()
         .flatten()

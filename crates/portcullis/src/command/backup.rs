@@ -1,5 +1,7 @@
 //! `portcullis backup`.
 
+pub(crate) mod create;
+
 use std::fs::{File, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -11,6 +13,7 @@ use clap::{Args, Subcommand};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use portcullis_audit::tree::hex;
 use portcullis_backup::{BackupReader, Identities, Store, catalog};
+use portcullis_client::{Client, v1};
 use serde_json::json;
 
 use crate::args::{Global, Output};
@@ -18,6 +21,10 @@ use crate::output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
+    /// Backs up the running cluster at one revision, which includes every acknowledged write.
+    Create(create::Flags),
+    /// Shows the backup schedule and its newest backup. Fails if a backup failed or is overdue.
+    Status,
     /// Generates an age key for encrypting backups, and prints its recipient.
     Keygen {
         /// The new identity file. Keep it outside the cluster: an encrypted backup is useless without it.
@@ -61,12 +68,44 @@ impl IdentityFlag {
 pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<ExitCode> {
     let output = global.output;
     match command {
+        Command::Create(flags) => create::run(&connect(global).await?, output, flags).await?,
+        Command::Status => status(&connect(global).await?, output).await?,
         Command::Keygen { file } => keygen(output, &file)?,
         Command::Verify { source, identity } => verify(output, &source, &identity.read()?)?,
         Command::Restore(flags) => return super::restore::run(output, flags).await,
         Command::List { location } => list(output, &location)?,
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn connect(global: &Global) -> anyhow::Result<Client> {
+    let client = super::client(&global.endpoint, global)?;
+    super::verify_endpoints(&client).await?;
+    Ok(client)
+}
+
+async fn status(client: &Client, output: Output) -> anyhow::Result<()> {
+    let status = client.get_backup_status(v1::GetBackupStatusRequest {}).await?;
+    output::one(output, &status, |status| {
+        let Some(interval) = &status.interval else {
+            return "backups are not scheduled: start the nodes with `--backup-to`".to_owned();
+        };
+        let newest = status.newest.as_ref().map_or("-".to_owned(), |newest| {
+            let (time, size) = (newest.created_at.unwrap_or_default(), HumanBytes(newest.size_bytes));
+            format!("{time}, revision {}, {size}\nfile      {}", newest.revision, newest.location)
+        });
+        format!(
+            "location  {}\nevery     {}\nbackups   {} (keeping {})\nnewest    {newest}",
+            status.location,
+            super::duration_text(interval),
+            status.backups,
+            status.keep
+        )
+    });
+    if !status.problems.is_empty() {
+        bail!("{}", status.problems.join("; "));
+    }
+    Ok(())
 }
 
 fn keygen(output: Output, path: &Path) -> anyhow::Result<()> {

@@ -199,6 +199,9 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::RemoveNodeRequest: [Administer];
     v1::TransferLeaderRequest: [Administer];
     v1::StateHashRequest: [Audit];
+    // A backup holds all data, the audit log and the cluster key.
+    v1::CreateBackupRequest: [Administer, Audit, Escalate, Read];
+    v1::GetBackupStatusRequest: [Read];
     // The audit log covers all tenants.
     v1::GetTreeHeadRequest: [Audit];
     v1::ReadLeavesRequest: [Audit];

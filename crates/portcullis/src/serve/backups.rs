@@ -1,0 +1,41 @@
+//! The backup settings of a node.
+
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use portcullis_backup::{Recipients, Store};
+use portcullis_server::{BackupSchedule, Backups};
+
+use crate::settings::Settings;
+
+/// The longest interval, which is a year.
+const EVERY_S_MAX: u64 = 366 * 24 * 60 * 60;
+
+/// Builds the backup configuration, without accessing the destination.
+pub(crate) fn get(settings: &Settings) -> anyhow::Result<Backups> {
+    let recipients = Recipients::parse(&settings.backup_recipient.value).context("backup-recipient")?;
+    let Some(location) = &settings.backup_to.value else {
+        if !settings.backup_every_s.is_default() || !settings.backup_keep.is_default() {
+            bail!("`backup-every-s` and `backup-keep` need a destination: add `--backup-to FOLDER|s3://…`");
+        }
+        return Ok(Backups::new(recipients, None));
+    };
+    let every_s = settings.backup_every_s.value;
+    if !(1..=EVERY_S_MAX).contains(&every_s) {
+        bail!("backup-every-s: `{every_s}` is not allowed: use 1 to {EVERY_S_MAX}");
+    }
+    if settings.tls.value && recipients.is_empty() {
+        bail!(
+            "backup-to: a backup of a secured cluster contains the cluster key, so it must be encrypted: create a key \
+             with `portcullis backup keygen FILE`, and pass its output as `--backup-recipient`"
+        );
+    }
+    let store = Store::open(location).context("backup-to")?;
+    if let (Some(folder), Some(data_dir)) = (store.folder(), &settings.data_dir.value)
+        && std::path::absolute(folder)?.starts_with(std::path::absolute(data_dir)?)
+    {
+        bail!("backup-to: `{location}` is inside the data folder, and would be lost with it: choose another folder");
+    }
+    let schedule = BackupSchedule { store, every: Duration::from_secs(every_s), keep: settings.backup_keep.value };
+    Ok(Backups::new(recipients, Some(schedule)))
+}

@@ -1,0 +1,225 @@
+//! `portcullis.v1.Backups`.
+//!
+//! The node produces the finished file, so the cluster key leaves it only in encrypted form.
+
+pub(crate) mod job;
+
+use std::cell::Cell;
+use std::io::{self, BufWriter, Write};
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use portcullis_backup::{Recipients, Store, Totals, WriteError, catalog};
+use portcullis_model::Timestamp;
+use portcullis_node::Alarm;
+use portcullis_wire::{self as wire, v1};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio_stream::wrappers::ReceiverStream;
+
+use self::job::{BackupJob, in_background};
+use crate::call::Call;
+use crate::{Code, Error, Request, Service, Stream, error};
+
+/// The maximum number of bytes of the file in one message.
+const MESSAGE_BYTES: usize = 256 * 1_024;
+/// The maximum number of backups that a node streams at once.
+const STREAMS_MAX: usize = 2;
+/// How long a caller may leave a message unread. Meanwhile, the node cannot free the space of overwritten rows.
+const READ_TIMEOUT: Duration = Duration::from_mins(5);
+/// How long after its time a scheduled backup may be missing, in addition to one interval.
+const OVERDUE_AFTER: Duration = Duration::from_mins(1);
+
+/// A node's backup settings. Clones share the limit on streams.
+#[derive(Clone, Debug)]
+pub struct Backups {
+    /// The keys for which scheduled backups are encrypted, and others by default.
+    pub recipients: Recipients,
+    /// The schedule, if there is one.
+    pub schedule: Option<BackupSchedule>,
+    streams: Arc<Semaphore>,
+}
+
+/// Where and how often the leader backs up.
+#[derive(Clone, Debug)]
+pub struct BackupSchedule {
+    /// The destination.
+    pub store: Store,
+    /// The time between backups.
+    pub every: Duration,
+    /// How many backups are kept.
+    pub keep: NonZeroUsize,
+}
+
+type Part = Result<v1::CreateBackupResponse, Error>;
+
+/// Sends what is written to it as messages.
+struct PartWriter<'a> {
+    parts: &'a mpsc::Sender<Part>,
+    totals: &'a Cell<Totals>,
+}
+
+impl Backups {
+    /// Creates the settings.
+    pub fn new(recipients: Recipients, schedule: Option<BackupSchedule>) -> Self {
+        Self { recipients, schedule, streams: Arc::new(Semaphore::new(STREAMS_MAX)) }
+    }
+}
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn create_backup(
+        &self,
+        request: Request<v1::CreateBackupRequest>,
+    ) -> Result<Stream<v1::CreateBackupResponse>, Error> {
+        let call = Call::streamed(self, request).await?;
+        let given = Recipients::parse(&call.message.recipients)
+            .map_err(|problem| error::invalid("recipients", &problem.to_string()))?;
+        let recipients = if given.is_empty() { self.backups.recipients.clone() } else { given };
+        if recipients.is_empty() && self.credentials.is_some() {
+            let message = "a backup of a secured cluster contains the cluster key, so it must be encrypted: create a \
+                           key with `portcullis backup keygen FILE`, and pass its output as `--recipient`";
+            return Err(Error::new(Code::FailedPrecondition, "BACKUP_NEEDS_RECIPIENT", message.to_owned()));
+        }
+        let permit = Arc::clone(&self.backups.streams).try_acquire_owned().map_err(|_| {
+            let message = format!("this node is already streaming {STREAMS_MAX} backups: wait, or use another node");
+            Error::new(Code::ResourceExhausted, "TOO_MANY_BACKUPS", message)
+        })?;
+        let job = BackupJob::open(&call.node, self.credentials.as_ref(), recipients, call.deadline).await;
+        let job = job.map_err(|error| call.hinted(error))?;
+        let (caller, revision) = (&call.admission.actor.caller, job.manifest.revision.0);
+        tracing::info!(%caller, revision, recipients = ?job.recipients, "a backup was requested");
+        let (parts, produced) = mpsc::channel(1);
+        drop(in_background(move || {
+            let last = produce(job, &parts);
+            drop(permit);
+            // Sending fails only if the stream has ended.
+            let _ = parts.blocking_send(last);
+        })?);
+        Ok(call.while_admitted(forward(produced, self.stopped.clone())))
+    }
+
+    pub async fn get_backup_status(
+        &self,
+        request: Request<v1::GetBackupStatusRequest>,
+    ) -> Result<v1::GetBackupStatusResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let (Some(schedule), Some(cluster)) = (&self.backups.schedule, call.node.cluster()) else {
+            return Ok(v1::GetBackupStatusResponse::default());
+        };
+        let store = schedule.store.clone();
+        let listing = in_background(move || catalog::list_of(&store, cluster))?;
+        let (listed, (_, members)) = tokio::join!(tokio::time::timeout_at(call.deadline, listing), call.node.status());
+        let failures = members.iter().flat_map(|member| member.alarms.iter().map(|alarm| (member.node.id, alarm)));
+        let mut problems: Vec<String> = failures
+            .filter(|(_, alarm)| matches!(alarm, Alarm::BackupFailed { .. }))
+            .map(|(node, alarm)| format!("node {node}: {alarm}"))
+            .collect();
+        let listed = match listed {
+            Ok(Ok(listed)) => listed.map_err(|problem| problem.to_string()),
+            Ok(Err(_)) | Err(_) => Err(format!("`{}` was not listed in time", schedule.store)),
+        };
+        match listed.as_ref().map(|listed| listed.last()) {
+            Err(problem) => problems.push(problem.clone()),
+            Ok(None) => problems.push(format!("`{}` has no backup of this cluster yet", schedule.store)),
+            Ok(Some(newest)) => {
+                let age_ms = u64::try_from(call.node.wall().reading.0 - newest.created_at.0).unwrap_or_default();
+                if Duration::from_millis(age_ms) > 2 * schedule.every + OVERDUE_AFTER {
+                    problems.push("the newest backup is more than two intervals old".to_owned());
+                }
+            }
+        }
+        let listed = listed.unwrap_or_default();
+        Ok(v1::GetBackupStatusResponse {
+            location: schedule.store.to_string(),
+            interval: schedule.every.try_into().ok(),
+            keep: schedule.keep.get() as u64,
+            backups: listed.len() as u64,
+            newest: listed.last().map(|newest| v1::Backup {
+                size_bytes: newest.bytes,
+                location: schedule.store.locate(&newest.name),
+                ..describe(cluster.to_string(), newest.revision.0, newest.created_at)
+            }),
+            problems,
+        })
+    }
+}
+
+fn describe(cluster_id: String, revision: u64, created_at: Timestamp) -> v1::Backup {
+    v1::Backup { cluster_id, revision, created_at: Some(wire::wire_timestamp(created_at)), ..v1::Backup::default() }
+}
+
+/// Sends every message but the last, which it returns. Blocks.
+fn produce(job: BackupJob, parts: &mpsc::Sender<Part>) -> Part {
+    let (manifest, encrypted) = (&job.manifest, !job.recipients.is_empty());
+    let backup = describe(manifest.cluster.to_string(), manifest.revision.0, manifest.created_at);
+    let first = v1::CreateBackupResponse {
+        backup: Some(backup.clone()),
+        rows_estimate: manifest.rows_estimate,
+        encrypted,
+        ..v1::CreateBackupResponse::default()
+    };
+    // If the stream has ended, the first write fails too.
+    let _ = parts.blocking_send(Ok(first));
+    let totals = Cell::default();
+    let mut out = BufWriter::with_capacity(MESSAGE_BYTES, PartWriter { parts, totals: &totals });
+    let written = job.write(&mut out, &|now| {
+        totals.set(now);
+        !parts.is_closed()
+    });
+    job::count("request", written.is_ok());
+    let size_bytes = written.map_err(|problem| {
+        if let WriteError::Io(_) = problem {
+            tracing::warn!(revision = backup.revision, "a requested backup was interrupted");
+        } else {
+            tracing::error!(error = %problem, "a requested backup failed");
+        }
+        Error::internal(problem.to_string())
+    })?;
+    tracing::info!(revision = backup.revision, bytes = size_bytes, "a requested backup was sent");
+    let backup = Some(v1::Backup { size_bytes, ..backup });
+    Ok(v1::CreateBackupResponse { backup, encrypted, complete: true, ..progress(totals.get()) })
+}
+
+fn progress(Totals { rows, relationships }: Totals) -> v1::CreateBackupResponse {
+    v1::CreateBackupResponse { rows, relationships, ..v1::CreateBackupResponse::default() }
+}
+
+/// Relays messages until the caller stops reading or the node stops. Either ends the producer, which frees its dump.
+fn forward(mut produced: mpsc::Receiver<Part>, mut stopped: watch::Receiver<bool>) -> Stream<v1::CreateBackupResponse> {
+    let (parts, waiting) = mpsc::channel(1);
+    let (end, ended) = oneshot::channel();
+    tokio::spawn(async move {
+        let relay = async {
+            while let Some(part) = produced.recv().await {
+                if tokio::time::timeout(READ_TIMEOUT, parts.send(part)).await.ok()?.is_err() {
+                    break;
+                }
+            }
+            Some(())
+        };
+        let why = tokio::select! {
+            relayed = relay => relayed.is_none().then_some("the caller stopped reading the backup"),
+            _ = stopped.wait_for(|stopped| *stopped) => Some("the node is stopping"),
+        };
+        if let Some(why) = why {
+            let _ = end.send(Error::new(Code::Unavailable, "BACKUP_INTERRUPTED", format!("{why}: start it again")));
+        }
+    });
+    let end = stream::once(ended).filter_map(async |error| error.ok().map(Err));
+    Box::pin(ReceiverStream::new(waiting).chain(end))
+}
+
+impl Write for PartWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let data = bytes[..bytes.len().min(MESSAGE_BYTES)].to_vec();
+        let length = data.len();
+        let sent = self.parts.blocking_send(Ok(v1::CreateBackupResponse { data, ..progress(self.totals.get()) }));
+        sent.map(|()| length).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

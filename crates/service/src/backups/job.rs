@@ -1,0 +1,93 @@
+//! Writing one backup, for a caller or for the schedule.
+
+use std::io::{self, Write};
+
+use portcullis_backup::{BackupWriter, Manifest, Recipients, Secret, Totals, WriteError};
+use portcullis_node::{Dump, Node};
+use portcullis_pki::tls::Credentials;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::{Code, Error, error};
+
+/// Added to the niceness of a backup's thread. Under contention, other threads get nine times as much CPU time.
+const NICENESS: i32 = 10;
+
+/// A backup whose revision is fixed.
+pub struct BackupJob {
+    /// What it will contain.
+    pub manifest: Manifest,
+    pub(super) recipients: Recipients,
+    dump: Dump,
+}
+
+struct Counted<'a> {
+    out: &'a mut dyn Write,
+    bytes: u64,
+}
+
+impl BackupJob {
+    /// Fixes a revision that includes every acknowledged write.
+    pub async fn open(
+        node: &Node,
+        credentials: Option<&Credentials>,
+        recipients: Recipients,
+        deadline: Instant,
+    ) -> Result<Self, Error> {
+        let dump = node.dump(deadline).await.map_err(|problem| error::view(&problem))?;
+        let key = credentials.map(|credentials| Secret(*credentials.node_credentials().cluster_key.reveal()));
+        let manifest = Manifest::of(&dump, node.id().0, node.wall().reading, key).ok_or_else(|| {
+            Error::new(Code::Unavailable, "BACKUP_INTERRUPTED", "the cluster is still being initialised".to_owned())
+        })?;
+        Ok(Self { manifest, recipients, dump })
+    }
+
+    /// Writes the file and returns its size. `proceed` is called after each chunk, and may cancel. Blocks.
+    pub fn write(self, out: &mut dyn Write, proceed: &dyn Fn(Totals) -> bool) -> Result<u64, WriteError> {
+        let mut writer = BackupWriter::new(Counted { out, bytes: 0 }, self.dump, self.manifest, &self.recipients)?;
+        while writer.write_chunk()? {
+            if !proceed(writer.totals()) {
+                return Err(io::Error::other("the backup was interrupted").into());
+            }
+        }
+        let mut out = writer.finish()?;
+        out.flush()?;
+        Ok(out.bytes)
+    }
+}
+
+/// Runs blocking work on a thread of its own with a low priority, which cannot be raised again for a pool's thread.
+pub fn in_background<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<oneshot::Receiver<T>, Error> {
+    let (done, result) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("backup".to_owned()).spawn(move || {
+        // On Linux, priority is per thread. If it cannot be set, the backup takes more CPU time from checks.
+        let niceness = rustix::process::getpriority_process(None).unwrap_or_default() + NICENESS;
+        let _ = rustix::process::setpriority_process(None, niceness);
+        let _ = done.send(work());
+    });
+    thread
+        .map(|_| result)
+        .map_err(|problem| Error::internal(format!("cannot start a thread for the backup: {problem}")))
+}
+
+/// Counts a finished attempt.
+pub fn count(trigger: &'static str, is_ok: bool) {
+    for (result, happened) in [("ok", is_ok), ("failed", !is_ok)] {
+        metrics::counter!("portcullis_backups_total", "trigger" => trigger, "result" => result)
+            .increment(happened.into());
+    }
+}
+
+impl Write for Counted<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.out.write(bytes)?;
+        self.bytes += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+}
