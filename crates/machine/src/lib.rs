@@ -33,6 +33,7 @@ mod precondition;
 mod rbac;
 mod refusal;
 mod relationships;
+pub mod removal;
 mod restriction;
 mod rights;
 #[cfg(any(test, feature = "test-support"))]

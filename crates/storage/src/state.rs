@@ -7,6 +7,7 @@
 //!
 //! INVARIANT: the log is never purged beyond the position that this store has flushed (see [`Store::snapshot`]).
 
+mod archive;
 mod audit_record;
 mod batch;
 mod changes;
@@ -29,6 +30,7 @@ mod open;
 mod pending;
 mod reader;
 mod reads;
+mod replay;
 mod row;
 mod row_cache;
 mod schemas;
@@ -41,6 +43,7 @@ mod sum;
 mod table;
 mod tables;
 
+pub use archive::{ArchivedChange, Segment};
 pub use audit_record::{AuditRecord, Evidence};
 pub use changes::{ReadLimits, Record, Records};
 pub use compaction::CompactionRange;
@@ -55,6 +58,7 @@ pub use moment::{Moment, TimeResets};
 pub use open::{OpenError, Options, Progress};
 pub use reader::{Due, Reader, View};
 pub use reads::StoreError;
+pub use replay::ReapplyError;
 pub use snapshot::{Chunk, Header, Snapshot};
 pub use source::{Page, TableReader};
 pub use speculative::SpeculativeState;

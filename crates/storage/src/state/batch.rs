@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_machine::erasure::Erasure;
-use portcullis_machine::{Change, Command};
+use portcullis_machine::{Change, Command, since};
 use portcullis_model::{Revision, TenantId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -19,12 +19,12 @@ pub(super) use audit::is_listed_in_leaf;
 use super::audit_record::Previous;
 use super::keys::{Key, Keys};
 use super::moment::TimeResets;
-use super::reads::{Reads, StoreError, WriterState};
+use super::reads::{Reads, StoreError, WriterState, decode};
 use super::row;
 use super::source::Source;
 use super::sum::Sum;
 use super::table::{Global, KeyType, Meter, Scope, Single, Table, TableInfo};
-use super::tables::cluster::{CHANGE, STAMP, STATE_HASH, TIME_RESETS};
+use super::tables::cluster::{CHANGE, STAMP, STATE_HASH, TIME_RESETS, VERSION};
 use super::tables::tenants::TOTALS;
 use crate::resident::UsageDelta;
 
@@ -83,6 +83,13 @@ impl<'a> Batch<'a> {
         }
         let nameless = self.nameless(change);
         self.put(&CHANGE, Global, change.revision, nameless.as_ref().unwrap_or(change))
+    }
+
+    /// Keeps a change for the archive if its record is not enough to replay it: it is an erasure, or it was stamped
+    /// before the cluster version was raised, which selects the form of its audit leaf.
+    pub(super) fn keep_if_irregular(&mut self, change: &Change, version: u32) -> Result<(), StoreError> {
+        let is_outdated = version < since::PREVIOUS_VALUES && Some(version) < self.reads.get(&VERSION, Global, ())?;
+        if self.erasure.is_some() || is_outdated { self.keep_original(change, Some(version)) } else { Ok(()) }
     }
 
     /// Finishes the change by writing the tenant totals and the state hash.
@@ -189,6 +196,9 @@ impl<'a> Batch<'a> {
         old: Option<&[u8]>,
         value: Option<Vec<u8>>,
     ) -> Result<(), StoreError> {
+        if let Some(old) = old.filter(|_| self.erasure.is_some() && table.tag == CHANGE.info.tag) {
+            self.keep_original(&decode(key.as_bytes(), old)?, None)?;
+        }
         if table.is_hashed() {
             let gone = old.map(|old| Sum::of_row(key.as_bytes(), old)).unwrap_or_default();
             let new = value.as_ref().map(|new| Sum::of_row(key.as_bytes(), new)).unwrap_or_default();

@@ -93,7 +93,9 @@ impl Reader {
         if reads.db.open_dumps.load(std::sync::atomic::Ordering::SeqCst) > 0 {
             return Ok(None);
         }
-        Ok(erased.filter(|erased| done.is_none_or(|done| done < *erased)))
+        let unpurged = erased.filter(|erased| done.is_none_or(|done| done < *erased));
+        // The originals that the archive still needs contain the name.
+        Ok(if unpurged.is_some() && self.keeps_originals()? { None } else { unpurged })
     }
 
     /// Compacts every SST file to drop overwritten and deleted data. Blocks until done. The state remains readable and

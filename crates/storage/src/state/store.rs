@@ -143,15 +143,21 @@ impl Store {
     pub fn apply(&mut self, id: LogId, envelope: Envelope) -> Result<Applied, ApplyError> {
         let version = envelope.version;
         let applied = portcullis_machine::apply(&self.reads, Revision(id.index), envelope)?;
-        self.write(id, None, Some((&applied.change, version)))?;
+        self.record(id, &applied.change, version)?;
+        Ok(applied)
+    }
+
+    /// Writes a decided change, and updates the in-memory index.
+    pub(super) fn record(&mut self, id: LogId, change: &Change, version: u32) -> Result<(), ApplyError> {
+        self.write(id, None, Some((change, version)))?;
         let turnovers = self.reads.ahead.as_mut().map(|ahead| std::mem::take(&mut ahead.turnovers));
         let is_erasure = |effect: &Effect| matches!(effect, Effect::EraseSubject { .. });
-        if applied.change.effects.iter().any(is_erasure) {
+        if change.effects.iter().any(is_erasure) {
             // Do not rebuild versions from a retained one that contains the erased name and change records that do not.
             self.shared.versions.lock().expect("INVARIANT: nothing panics while holding the versions").clear();
         }
         let resident = self.resident_mut();
-        for effect in &applied.change.effects {
+        for effect in &change.effects {
             update(resident, effect);
         }
         for (tenant, turnover) in turnovers.into_iter().flatten() {
@@ -166,7 +172,7 @@ impl Store {
             let version = View::in_memory(self.resident().clone(), self.revision());
             push_bounded(&self.shared.versions, Arc::new(version), VERSIONS_KEPT);
         }
-        Ok(applied)
+        Ok(())
     }
 
     /// Spills tenants that exceed the memory budget, and drops the retained versions that still hold them so that the
@@ -322,6 +328,7 @@ impl Store {
         let mut batch = Batch::new(&mut self.reads, Revision(id.index), self.sum);
         if let Some((change, version)) = change {
             batch.change(change)?;
+            batch.keep_if_irregular(change, version)?;
             if self.options.faults.has(Broken::LeafOutsideBatch) {
                 if let Some(before) = self.leafless.replace(Box::new(change.clone())) {
                     batch.evidence(&before, version)?;

@@ -1,0 +1,291 @@
+//! Finds the changes that removed access after the point to which a cluster is restored.
+//!
+//! The later changes are read three times. A [`Survey`] collects what decides whether an addition takes access away.
+//! [`Removals::of`] then lists the removals, and [`Removals::reapplied`] turns the chosen ones into effects on the
+//! restored state. When in doubt, a change is listed.
+//!
+//! Expirations are left out: the restored cluster repeats them by its own clock.
+
+mod reapply;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use portcullis_model::{
+    Grant, GrantState, Lock, Object, RelationName, Relationship, RequestState, Revision, Role, RoleId, Subject,
+    TenantId, Terms, Timestamp, TypeName,
+};
+use portcullis_schema::{Edition, Schema, Shared};
+
+use crate::elevation::{Elevation, Put};
+use crate::{Change, Command, Effect, Read, State, WebhookEffect};
+pub use reapply::{Conflict, Reapplication};
+
+/// What the changes after the restore point contain.
+#[derive(Clone, Default)]
+pub struct Survey {
+    /// A relationship may be written before the schema that makes it an exclusion, so all of them count.
+    schemas: BTreeMap<TenantId, Vec<Schema>>,
+    locks: BTreeMap<TenantId, Vec<Lock>>,
+    /// The revision of each erased subject's last erasure record.
+    erased: BTreeMap<Object, Revision>,
+}
+
+/// One effect that removed access.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Removal {
+    /// The effect's position in its change.
+    position: usize,
+    /// For a role, its previous version.
+    role: Option<Role>,
+    /// A description for the operator.
+    pub text: String,
+}
+
+/// Classifies the changes after the restore point. It must be shown all of them, in order.
+pub struct Removals {
+    survey: Survey,
+    /// The latest version of each role that has changed.
+    roles: BTreeMap<(TenantId, RoleId), Role>,
+    /// Whether some schema subtracts a relation.
+    exclusions: BTreeMap<(TenantId, TypeName, RelationName), bool>,
+    /// The restored state's locks.
+    locks: BTreeMap<TenantId, Vec<Lock>>,
+    /// The latest version of each restored record that could block an erasure.
+    latest: BTreeMap<(TenantId, reapply::RecordId), Put>,
+}
+
+impl Survey {
+    /// Takes note of the next change.
+    pub fn add(&mut self, change: &Change) {
+        for effect in &change.effects {
+            if let Effect::PutSchema { tenant, schema } = effect {
+                let compiled = Shared::compile(Edition::LATEST, &schema.text).schema().ok();
+                self.schemas.entry(tenant.clone()).or_default().extend(compiled);
+            } else if let Effect::PutLock { tenant, lock } = effect {
+                self.locks.entry(tenant.clone()).or_default().push(Lock::clone(lock));
+            } else if let Effect::EraseSubject { subject, .. } = effect {
+                self.erased.insert(subject.clone(), change.revision);
+            }
+        }
+    }
+
+    /// Returns the erased subjects, each with the revision of its last erasure record.
+    pub fn erased(&self) -> &BTreeMap<Object, Revision> {
+        &self.erased
+    }
+}
+
+impl Removals {
+    /// Starts at the restore point.
+    pub fn new(survey: Survey) -> Self {
+        let (roles, exclusions, locks, latest) = Default::default();
+        Self { survey, roles, exclusions, locks, latest }
+    }
+
+    /// Returns the effects of the next change that removed access. `state` is the restored state.
+    pub fn of<S: State>(&mut self, state: &S, change: &Change) -> Read<Vec<Removal>> {
+        let mut removals = Vec::new();
+        for (position, effect) in change.effects.iter().enumerate() {
+            self.note_latest(state, effect)?;
+            let role = self.replaced_role(state, effect)?;
+            let text =
+                if is_expiry(&change.command) { None } else { self.describe(state, change, effect, role.as_ref())? };
+            removals.extend(text.map(|text| Removal { position, role, text }));
+        }
+        Ok(removals)
+    }
+
+    fn replaced_role<S: State>(&mut self, state: &S, effect: &Effect) -> Read<Option<Role>> {
+        let Effect::PutRole { tenant, role } = effect else { return Ok(None) };
+        match self.roles.insert((tenant.clone(), role.id.clone()), role.clone()) {
+            Some(before) => Ok(Some(before)),
+            None => state.role(tenant, &role.id),
+        }
+    }
+
+    fn describe<S: State>(
+        &mut self,
+        state: &S,
+        change: &Change,
+        effect: &Effect,
+        replaced: Option<&Role>,
+    ) -> Read<Option<String>> {
+        Ok(match effect {
+            Effect::DropTenant(tenant) => Some(format!("deleted tenant {tenant}")),
+            Effect::PutRole { role, .. } => replaced.and_then(|before| narrowed_role(before, role)),
+            Effect::DeleteRole { role, .. } => Some(format!("deleted role {role}")),
+            Effect::PutGrant { tenant, grant } => reduced_grant(state, tenant, grant)?,
+            Effect::DeleteRelationship { relationship, .. } => Some(format!("deleted {relationship}")),
+            Effect::PutRelationship { tenant, relationship } => self.addition(state, change, tenant, relationship)?,
+            Effect::PutTuple { tenant, tuple } => match state.qualifier(tenant, &tuple.relationship)? {
+                Some(old) if old != tuple.qualifier => {
+                    Some(format!("changed the conditions of {}", tuple.relationship))
+                }
+                Some(_) | None => self.addition(state, change, tenant, &tuple.relationship)?,
+            },
+            Effect::PutSchema { .. } => Some("replaced the schema".to_owned()),
+            Effect::PutNotBefore { subject, time } => {
+                Some(format!("invalidated credentials of {subject} before {time}"))
+            }
+            Effect::PutLock { lock, .. } => Some(format!("locked {}", lock.target.as_subject())),
+            Effect::PutDeactivation { deactivation, .. } => Some(format!("deactivated {}", deactivation.subject)),
+            Effect::PutRisk { risk, .. } => Some(format!("set the risk score of {} to {}", risk.subject, risk.score)),
+            Effect::DeleteRisk { subject, .. } => Some(format!("cleared the risk score of {subject}")),
+            Effect::Elevation { tenant, put } => elevation(state, change, tenant, put)?,
+            Effect::Webhook { id, effect: WebhookEffect::Delete, .. } => Some(format!("deleted webhook {id}")),
+            // A restore deletes the join tokens and forgets the nodes, so only authorities matter.
+            Effect::Trust(_) => matches!(change.command, Command::DropAuthority(_))
+                .then(|| "dropped a certificate authority (not reapplied: rotate the authority again)".to_owned()),
+            // Erasures are reapplied without a choice.
+            Effect::EraseSubject { .. }
+            | Effect::Cluster(_)
+            | Effect::ActiveVersion(_)
+            | Effect::AdmitNode(_)
+            | Effect::RetireNode(_)
+            | Effect::PutTenant(_)
+            | Effect::Remember { .. }
+            | Effect::Forget { .. }
+            | Effect::Leases(_)
+            | Effect::HistoryFloor(_)
+            | Effect::RightsReduced(_)
+            | Effect::HoldingsReduced(..)
+            | Effect::PutQuotas { .. }
+            | Effect::DeleteLock { .. }
+            | Effect::DeleteDeactivation { .. }
+            | Effect::Webhook { .. }
+            | Effect::SigningKeys(_)
+            | Effect::Alert { .. }
+            | Effect::WitnessHead(_)
+            | Effect::LeaderPreference(_) => None,
+        })
+    }
+
+    /// Describes an added relationship if it is an exclusion or may extend a lock.
+    fn addition<S: State>(
+        &mut self,
+        state: &S,
+        change: &Change,
+        tenant: &TenantId,
+        added: &Relationship,
+    ) -> Read<Option<String>> {
+        let (object_type, relation) = (&added.resource.object_type, &added.relation);
+        let key = (tenant.clone(), object_type.clone(), relation.clone());
+        if !self.exclusions.contains_key(&key) {
+            let restored = state.schema(tenant)?;
+            let mut schemas = restored.iter().chain(self.survey.schemas.get(tenant).into_iter().flatten());
+            self.exclusions
+                .insert(key.clone(), schemas.any(|schema| schema.takes_away(object_type, relation.as_str())));
+        }
+        if self.exclusions[&key] {
+            return Ok(Some(format!("added the exclusion {added}")));
+        }
+        if !self.locks.contains_key(tenant) {
+            self.locks.insert(tenant.clone(), state.locks(tenant)?);
+        }
+        let mut locks = self.locks[tenant].iter().chain(self.survey.locks.get(tenant).into_iter().flatten());
+        let extended = locks.find(|lock| may_extend(lock, added, change));
+        Ok(extended.map(|lock| format!("added {added}, which may extend the lock on {}", lock.target.as_subject())))
+    }
+}
+
+fn is_expiry(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::StartGrants(_)
+            | Command::ExpireGrants(_)
+            | Command::ExpireRelationships(_)
+            | Command::ExpireLocks(_)
+            | Command::Elevate(Elevation::ExpireRequests(_))
+    )
+}
+
+/// Whether an addition may put something under a lock. For a lock that came later, only additions next to its target
+/// count, or one lock would list every write.
+fn may_extend(lock: &Lock, added: &Relationship, change: &Change) -> bool {
+    let is_adjacent = match lock.target.as_subject() {
+        Subject::Userset { object, .. } => object.object_type == added.resource.object_type,
+        target @ (Subject::Object(_) | Subject::Wildcard(_)) => *target == added.subject,
+    };
+    let is_in_force = lock.created < change.revision && lock.end.is_none_or(|end| end > change.at);
+    lock.widens_by(&added.relation) && (is_in_force || is_adjacent)
+}
+
+fn narrowed_role(before: &Role, after: &Role) -> Option<String> {
+    let permissions = before.permissions.difference(&after.permissions).map(ToString::to_string);
+    let lost: BTreeSet<String> =
+        permissions.chain(before.inherits.difference(&after.inherits).map(ToString::to_string)).collect();
+    (!lost.is_empty()).then(|| format!("removed {} from role {}", Vec::from_iter(lost).join(", "), after.id))
+}
+
+fn reduced_grant<S: State>(state: &S, tenant: &TenantId, grant: &Grant) -> Read<Option<String>> {
+    let verb = match grant.state {
+        GrantState::Revoked { .. } => "revoked",
+        GrantState::Ended { .. }
+        | GrantState::Relinquished { .. }
+        | GrantState::Lapsed { .. }
+        | GrantState::Consumed { .. } => "ended",
+        _ if grant.created == grant.modified => return Ok(None),
+        GrantState::Dormant => "suspended",
+        GrantState::Scheduled | GrantState::Active => {
+            if state.grant(tenant, &grant.id)?.is_none_or(|old| !is_earlier(grant.window.end, old.window.end)) {
+                return Ok(None);
+            }
+            "shortened"
+        }
+    };
+    Ok(Some(format!("{verb} grant {} of {} on {} to {}", grant.id, grant.role, grant.scope, grant.subject)))
+}
+
+/// Compares two ends, where `None` is never.
+fn is_earlier(end: Option<Timestamp>, than: Option<Timestamp>) -> bool {
+    end.is_some_and(|end| than.is_none_or(|than| end < than))
+}
+
+/// Returns the restored terms with the limits of `later`, if those are tighter.
+fn tightened(restored: &Terms, later: &Terms) -> Option<Terms> {
+    let agreed_end =
+        if is_earlier(later.agreed_end, restored.agreed_end) { later.agreed_end } else { restored.agreed_end };
+    let uses_left = restored.uses_left.into_iter().chain(later.uses_left).min();
+    Some(Terms { agreed_end, uses_left, ..restored.clone() }).filter(|terms| terms != restored)
+}
+
+fn elevation<S: State>(state: &S, change: &Change, tenant: &TenantId, put: &Put) -> Read<Option<String>> {
+    let creates = || {
+        change.effects.iter().any(|effect| match effect {
+            Effect::PutRole { role, .. } => role.created == change.revision,
+            Effect::Elevation { put: Put::Entitlement(entitlement), .. } => entitlement.created == change.revision,
+            _ => false,
+        })
+    };
+    Ok(match put {
+        Put::Entitlement(entitlement) => (!creates()).then(|| format!("changed entitlement {}", entitlement.id)),
+        Put::NoEntitlement(id) => Some(format!("deleted entitlement {id}")),
+        Put::Strict(id, _) => (!creates()).then(|| format!("made entitlement {id} strict")),
+        Put::ElevatedOnly(role) => (!creates()).then(|| format!("made role {role} elevated-only")),
+        Put::Separation(separation) => Some(format!("created separation {}", separation.id)),
+        Put::External(external) => Some(format!("limited external subject {} to {}", external.subject, external.until)),
+        Put::Request(request) => match request.state {
+            RequestState::Denied { .. } | RequestState::Withdrawn { .. } | RequestState::Cancelled { .. } => {
+                Some(format!("closed access request {} of {}", request.id, request.beneficiary))
+            }
+            RequestState::Pending => {
+                (!matches!(change.command, Command::Elevate(Elevation::Review(_) | Elevation::ReviewRenewal(_)))
+                    && request.created < request.modified)
+                    .then(|| format!("changed the reviews of access request {}", request.id))
+            }
+            RequestState::Approved { .. } | RequestState::Expired { .. } => None,
+        },
+        Put::Terms(terms) => {
+            let tighter = state.terms(tenant, &terms.grant)?.and_then(|restored| tightened(&restored, terms));
+            tighter.map(|_| format!("reduced the uses or the duration of grant {}", terms.grant))
+        }
+        // The grants that these end are effects of their own.
+        Put::NoSeparation(_)
+        | Put::NotElevatedOnly(_)
+        | Put::NoExternal(_)
+        | Put::AccessReview(_)
+        | Put::ReviewedGrant(_)
+        | Put::NotStrict(_)
+        | Put::StrictRequest(_) => None,
+    })
+}

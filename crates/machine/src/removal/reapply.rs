@@ -1,0 +1,302 @@
+//! Turns removals into effects on the restored state.
+//!
+//! A removal is reapplied as far as it concerns what exists there, without the additions that came with it. Schemas,
+//! entitlements, risk scores and the conditions of a relationship have no smaller part, and are replaced whole.
+
+use portcullis_model::{
+    AccessRequest, AccessReviewId, Actor, Clock, Deactivation, Entitlement, EntitlementId, External, Grant, GrantId,
+    GrantState, Lock, Object, PermissionPattern, RequestId, RequestState, Revision, Role, RoleId, Separation, TenantId,
+    Timestamp, Tuple, Window,
+};
+
+use super::{Removal, Removals, is_earlier, tightened};
+use crate::command::{Context, DeleteRole, Stop, WriteSchema, check_storable};
+use crate::elevation::Put;
+use crate::{Change, Effect, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, WebhookEffect};
+
+/// The change record that reapplies a removal.
+#[derive(Clone, Debug)]
+pub struct Reapplication {
+    /// Its revision.
+    pub revision: Revision,
+    /// Its time.
+    pub at: Timestamp,
+    /// The node that restores.
+    pub actor: Actor,
+}
+
+/// Why a removal cannot be reapplied.
+#[derive(Debug, thiserror::Error)]
+pub enum Conflict {
+    /// The restored state does not allow it.
+    #[error(transparent)]
+    Refused(Box<Refusal>),
+    /// The state cannot be read.
+    #[error(transparent)]
+    Unreadable(#[from] Unreadable),
+}
+
+/// A record that may name a subject and has no generic way to end.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum RecordId {
+    Entitlement(EntitlementId),
+    Request(RequestId),
+    Review(AccessReviewId),
+    External(Object),
+}
+
+type Effects = Result<Vec<Effect>, Conflict>;
+
+impl From<Refusal> for Conflict {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(Box::new(refusal))
+    }
+}
+
+impl From<Stop> for Conflict {
+    fn from(stop: Stop) -> Self {
+        match stop {
+            Stop::Refused(refusal) => refusal.into(),
+            Stop::Unreadable(unreadable) => unreadable.into(),
+        }
+    }
+}
+
+impl Removals {
+    /// Returns the effects that reapply `removals`, which [`Removals::of`] returned for `change`.
+    pub fn reapplied<S: State>(state: &S, change: &Change, removals: &[Removal], new: &Reapplication) -> Effects {
+        let mut effects = Vec::new();
+        for removal in removals {
+            effects.extend(new.of(state, &change.effects[removal.position], removal.role.as_ref())?);
+        }
+        Ok(effects)
+    }
+
+    /// Returns the effects that give an entitlement its latest version, for an erasure.
+    pub fn latest_entitlement<S: State>(
+        &self,
+        state: &S,
+        tenant: &TenantId,
+        id: EntitlementId,
+        new: &Reapplication,
+    ) -> Effects {
+        let latest = self.latest.get(&(tenant.clone(), RecordId::Entitlement(id)));
+        latest.map_or(Ok(Vec::new()), |put| new.elevation(state, tenant, put))
+    }
+
+    /// Returns the effect that closes an access request, for an erasure.
+    pub fn closed_request<S: State>(
+        &self,
+        state: &S,
+        tenant: &TenantId,
+        id: RequestId,
+        new: &Reapplication,
+    ) -> Read<Option<Effect>> {
+        let Some(request) = state.access_request(tenant, &id)? else { return Ok(None) };
+        let closed = match (&request.state, self.latest.get(&(tenant.clone(), RecordId::Request(id)))) {
+            (RequestState::Pending, _) => RequestState::Cancelled { at: new.at, by: new.actor.clone(), reason: None },
+            (_, Some(Put::Request(latest))) => latest.state.clone(),
+            _ => return Ok(None),
+        };
+        let request = AccessRequest { state: closed, modified: new.revision, ..request };
+        Ok(Some(elevated(tenant, Put::Request(Box::new(request)))))
+    }
+
+    /// Returns the effect that gives an access review its latest version, for an erasure.
+    pub fn latest_review(&self, tenant: &TenantId, id: AccessReviewId) -> Option<Effect> {
+        self.latest.get(&(tenant.clone(), RecordId::Review(id))).map(|put| elevated(tenant, put.clone()))
+    }
+
+    /// Returns the effect that gives an external subject its latest version, for an erasure.
+    pub fn latest_external(&self, tenant: &TenantId, subject: Object) -> Option<Effect> {
+        self.latest.get(&(tenant.clone(), RecordId::External(subject))).map(|put| elevated(tenant, put.clone()))
+    }
+
+    pub(super) fn note_latest<S: State>(&mut self, state: &S, effect: &Effect) -> Read<()> {
+        let Effect::Elevation { tenant, put } = effect else { return Ok(()) };
+        let id = match put {
+            Put::Entitlement(entitlement) => RecordId::Entitlement(entitlement.id.clone()),
+            Put::NoEntitlement(id) => RecordId::Entitlement(id.clone()),
+            Put::Request(request) if state.access_request(tenant, &request.id)?.is_some() => {
+                RecordId::Request(request.id.clone())
+            }
+            Put::AccessReview(review) => RecordId::Review(review.id.clone()),
+            Put::External(external) => RecordId::External(external.subject.clone()),
+            Put::NoExternal(subject) => RecordId::External(subject.clone()),
+            _ => return Ok(()),
+        };
+        self.latest.insert((tenant.clone(), id), put.clone());
+        Ok(())
+    }
+}
+
+impl Reapplication {
+    /// Returns the effect that revokes a grant, for an erasure.
+    pub fn revoked<S: State>(&self, state: &S, tenant: &TenantId, id: &GrantId) -> Read<Option<Effect>> {
+        let revoked = GrantState::Revoked { at: self.at, by: self.actor.clone(), reason: None };
+        Ok(state.grant(tenant, id)?.map(|grant| self.put_grant(tenant, Grant { state: revoked, ..grant })))
+    }
+
+    fn of<S: State>(&self, state: &S, effect: &Effect, replaced: Option<&Role>) -> Effects {
+        let only_if = |applies: bool| Vec::from_iter(applies.then(|| effect.clone()));
+        Ok(match effect {
+            Effect::DropTenant(tenant) => only_if(state.has_tenant(tenant)?),
+            Effect::PutRole { tenant, role } => match (state.role(tenant, &role.id)?, replaced) {
+                (Some(restored), Some(before)) => Vec::from_iter(self.narrowed(tenant, &restored, before, role)),
+                _ => Vec::new(),
+            },
+            Effect::DeleteRole { tenant, role } if state.has_role(tenant, role)? => {
+                DeleteRole { id: role.clone() }.decide(&self.context(state, tenant))?.1
+            }
+            Effect::PutGrant { tenant, grant } => Vec::from_iter(self.grant(state, tenant, grant)?),
+            Effect::DeleteRelationship { tenant, relationship } => {
+                only_if(state.has_relationship(tenant, relationship)?)
+            }
+            Effect::PutRelationship { tenant, relationship } => {
+                only_if(is_new(state, tenant, &relationship.clone().into())?)
+            }
+            Effect::PutTuple { tenant, tuple } => only_if(is_new(state, tenant, tuple)?),
+            Effect::PutSchema { tenant, schema } if state.has_tenant(tenant)? => {
+                WriteSchema { text: schema.text.clone() }.decide(&self.context(state, tenant))?.1
+            }
+            Effect::PutNotBefore { subject, time } => only_if(state.not_before(subject)?.is_none_or(|old| old < *time)),
+            Effect::PutLock { tenant, lock } if state.has_tenant(tenant)? => {
+                // A lock that had the same id was deleted before this one was created.
+                let old = state.lock(tenant, &lock.id)?;
+                let delete =
+                    old.map(|old| Effect::DeleteLock { tenant: tenant.clone(), id: old.id, target: old.target });
+                let lock = Box::new(Lock { created: self.revision, ..Lock::clone(lock) });
+                delete.into_iter().chain([Effect::PutLock { tenant: tenant.clone(), lock }]).collect()
+            }
+            Effect::PutDeactivation { tenant, deactivation }
+                if state.has_tenant(tenant)? && state.deactivation(tenant, &deactivation.subject)?.is_none() =>
+            {
+                let deactivation =
+                    Box::new(Deactivation { created: self.revision, ..Deactivation::clone(deactivation) });
+                vec![Effect::PutDeactivation { tenant: tenant.clone(), deactivation }]
+            }
+            Effect::PutRisk { tenant, .. } => only_if(state.has_tenant(tenant)?),
+            Effect::DeleteRisk { tenant, subject } => only_if(state.risk(tenant, subject)?.is_some()),
+            Effect::Webhook { tenant, id, effect: WebhookEffect::Delete } => {
+                only_if(state.webhook(tenant, id)?.is_some())
+            }
+            Effect::Elevation { tenant, put } if state.has_tenant(tenant)? => self.elevation(state, tenant, put)?,
+            // The effect concerns nothing in the restored state, or `Removals::describe` does not list it.
+            _ => Vec::new(),
+        })
+    }
+
+    fn context<'a, S>(&'a self, state: &'a S, tenant: &'a TenantId) -> Context<'a, S> {
+        let clock = Clock { reading: self.at, error_ms: 0 };
+        Context {
+            state,
+            version: VERSION_SUPPORTED,
+            tenant,
+            actor: &self.actor,
+            reason: None,
+            revision: self.revision,
+            clock,
+        }
+    }
+
+    /// Takes from the restored role what it lost between `before` and `after`.
+    fn narrowed(&self, tenant: &TenantId, restored: &Role, before: &Role, after: &Role) -> Option<Effect> {
+        let mut role = restored.clone();
+        for lost in before.permissions.difference(&after.permissions) {
+            let is_wildcard = matches!(lost, PermissionPattern::All(_));
+            let is_covered = |other: &PermissionPattern| is_wildcard && other.object_type() == lost.object_type();
+            // `document#*` may have been narrowed to `document#view`.
+            if role.permissions.remove(lost) {
+                role.permissions.extend(after.permissions.iter().filter(|kept| is_covered(kept)).cloned());
+            }
+            role.permissions.retain(|held| !is_covered(held) || after.permissions.contains(held));
+            // The restored role may have the lost permission through a wildcard that a skipped change removed.
+            let wildcard = PermissionPattern::All(lost.object_type().clone());
+            if !after.permissions.contains(&wildcard) && role.permissions.remove(&wildcard) {
+                let kept = after.permissions.iter().filter(|kept| kept.object_type() == lost.object_type());
+                role.permissions.extend(kept.cloned());
+            }
+        }
+        role.inherits.retain(|parent| after.inherits.contains(parent) || !before.inherits.contains(parent));
+        (role != *restored)
+            .then(|| Effect::PutRole { tenant: tenant.clone(), role: Role { modified: self.revision, ..role } })
+    }
+
+    fn grant<S: State>(&self, state: &S, tenant: &TenantId, later: &Grant) -> Read<Option<Effect>> {
+        let is_same = |restored: &Grant| restored.created == later.created && restored.state.is_live();
+        let Some(restored) = state.grant(tenant, &later.id)?.filter(is_same) else { return Ok(None) };
+        let mut grant = restored.clone();
+        if !later.state.gives() {
+            grant.state = later.state.clone();
+        }
+        if is_earlier(later.window.end, restored.window.end) {
+            grant.window = Window { end: later.window.end, ..restored.window };
+        }
+        Ok((grant != restored).then(|| self.put_grant(tenant, grant)))
+    }
+
+    fn put_grant(&self, tenant: &TenantId, grant: Grant) -> Effect {
+        Effect::PutGrant { tenant: tenant.clone(), grant: Box::new(Grant { modified: self.revision, ..grant }) }
+    }
+
+    fn elevation<S: State>(&self, state: &S, tenant: &TenantId, put: &Put) -> Effects {
+        let (modified, has_entitlement) =
+            (self.revision, |id| state.entitlement(tenant, id).map(|found| found.is_some()));
+        let puts = match put {
+            Put::Entitlement(later) => match state.entitlement(tenant, &later.id)? {
+                Some(restored) => {
+                    require_role(state, tenant, &later.policy.role)?;
+                    let entitlement = Entitlement { policy: later.policy.clone(), modified, ..restored };
+                    vec![Put::Entitlement(Box::new(entitlement))]
+                }
+                None => Vec::new(),
+            },
+            Put::NoEntitlement(id) if has_entitlement(id)? => {
+                let unmark = state.is_strict(tenant, id)?.then(|| Put::NotStrict(id.clone()));
+                [put.clone()].into_iter().chain(unmark).collect()
+            }
+            Put::Strict(id, _) if has_entitlement(id)? => vec![put.clone()],
+            Put::ElevatedOnly(role) if state.has_role(tenant, role)? => vec![put.clone()],
+            Put::Separation(later) => {
+                vec![Put::Separation(Box::new(Separation { created: modified, ..Separation::clone(later) }))]
+            }
+            Put::External(later) => match state.external(tenant, &later.subject)? {
+                Some(restored) if restored.until <= later.until => Vec::new(),
+                Some(restored) => vec![Put::External(Box::new(External { until: later.until, modified, ..restored }))],
+                None => {
+                    vec![Put::External(Box::new(External { created: modified, modified, ..External::clone(later) }))]
+                }
+            },
+            Put::Request(later) => match state.access_request(tenant, &later.id)? {
+                Some(mut request) if request.state == RequestState::Pending => {
+                    request.reviews.retain(|review| later.reviews.contains(review));
+                    vec![Put::Request(Box::new(AccessRequest { state: later.state.clone(), modified, ..request }))]
+                }
+                Some(_) | None => Vec::new(),
+            },
+            Put::Terms(later) if state.grant(tenant, &later.grant)?.is_some_and(|grant| grant.state.is_live()) => {
+                let tighter = state.terms(tenant, &later.grant)?.and_then(|restored| tightened(&restored, later));
+                Vec::from_iter(tighter.map(|terms| Put::Terms(Box::new(terms))))
+            }
+            _ => Vec::new(),
+        };
+        Ok(puts.into_iter().map(|put| elevated(tenant, put)).collect())
+    }
+}
+
+fn elevated(tenant: &TenantId, put: Put) -> Effect {
+    Effect::Elevation { tenant: tenant.clone(), put }
+}
+
+fn require_role<S: State>(state: &S, tenant: &TenantId, role: &RoleId) -> Result<(), Conflict> {
+    if state.has_role(tenant, role)? { Ok(()) } else { Err(Refusal::RoleMissing(role.clone()).into()) }
+}
+
+/// Returns whether writing the tuple changes the restored state. Fails if the schema does not allow it.
+fn is_new<S: State>(state: &S, tenant: &TenantId, tuple: &Tuple) -> Result<bool, Conflict> {
+    if !state.has_tenant(tenant)? || state.qualifier(tenant, &tuple.relationship)?.as_ref() == Some(&tuple.qualifier) {
+        return Ok(false);
+    }
+    check_storable(state.schema(tenant)?.as_ref(), tuple)?;
+    Ok(true)
+}
