@@ -5,6 +5,7 @@
 //!
 //! This crate is internal: its API may change in any release. The file format is stable.
 
+pub mod archive;
 pub mod catalog;
 mod file;
 mod frames;

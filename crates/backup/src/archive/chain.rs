@@ -1,0 +1,190 @@
+//! Selects and reads the segments that continue a backup.
+
+use std::ops::ControlFlow;
+
+use portcullis_machine::VERSION_SUPPORTED;
+use portcullis_model::{Revision, Timestamp};
+use portcullis_storage::codec;
+use portcullis_storage::state::Segment;
+
+use super::{Archive, FORMAT, Range, SEGMENT};
+use crate::{FrameReader, Identities, ReadError, StoreError};
+
+/// The number of segments that are fetched at once. Most are small, so latency dominates.
+const FETCHED_AT_ONCE: usize = 8;
+
+/// Segments without a gap, from a backup's revision on.
+pub struct Chain {
+    archive: Archive,
+    identities: Identities,
+    pub(super) start: Revision,
+    ranges: Vec<Range>,
+    /// The gap at which the chain ends early.
+    gap: Option<(Revision, Revision)>,
+}
+
+/// Why an archive cannot be read to its end.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The store cannot be read.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// No segment covers some revisions.
+    #[error(
+        "the archive `{location}` has a gap: the changes after revision {after}, up to revision {upto}, are missing"
+    )]
+    Gap {
+        /// The archive.
+        location: String,
+        /// The last revision before the gap.
+        after: Revision,
+        /// The last revision of the gap.
+        upto: Revision,
+    },
+    /// A segment is damaged, or cannot be decrypted.
+    #[error("the archive segment `{location}` cannot be read")]
+    Segment {
+        /// The segment.
+        location: String,
+        /// The cause.
+        #[source]
+        source: ReadError,
+    },
+    /// A segment may contain records that this build does not know.
+    #[error("the archive segment `{0}` was written by a newer release, with cluster version {1}: use that release")]
+    Newer(String, u32),
+    /// A record was archived only after an erasure had rewritten it.
+    #[error(
+        "revision {0} cannot be replayed, because an erasure rewrote it before it was archived: use a later backup"
+    )]
+    Altered(Revision),
+}
+
+impl Archive {
+    /// Returns the segments that continue a backup at `start`, or `None` if the archive does not exist.
+    pub fn chain(&self, start: Revision, identities: &Identities) -> Result<Option<Chain>, StoreError> {
+        // The head is written after its segment, so it must be read first.
+        let (head, all) = (self.head()?, self.ranges()?);
+        let Some(end) = head.max(all.last().map(|range| range.upto)) else { return Ok(None) };
+        let (mut ranges, mut reached) = (Vec::new(), start);
+        for range in &all {
+            if range.after <= reached && reached < range.upto {
+                ranges.push(*range);
+                reached = range.upto;
+            }
+        }
+        let resumes = all.iter().filter(|range| range.upto > reached).map(|range| range.after).min();
+        let gap = (reached < end).then(|| (reached, resumes.unwrap_or(end)));
+        Ok(Some(Chain { archive: self.clone(), identities: identities.clone(), start, ranges, gap }))
+    }
+}
+
+impl Chain {
+    /// Returns the last revision that the chain covers.
+    pub fn end(&self) -> Revision {
+        self.ranges.last().map_or(self.start, |range| range.upto)
+    }
+
+    /// Reads every segment, and returns the number of changes and the time of the last.
+    pub fn verify(&self) -> Result<(u64, Option<Timestamp>), Error> {
+        let (mut changes, mut time) = (0, None);
+        self.each::<Error>(self.start, &mut |segment| {
+            changes += segment.records.len() as u64;
+            time = segment.records.last().map(|record| record.change.at).or(time);
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok((changes, time))
+    }
+
+    /// Ends the chain before its first gap or damaged segment, and returns that damage. A missing key or an
+    /// unreachable store is not damage.
+    pub fn cut_at_damage(&mut self) -> Result<Option<Error>, Error> {
+        let (gap, mut intact) = (self.take_gap(), 0);
+        let read = self.each::<Error>(self.start, &mut |_| {
+            intact += 1;
+            Ok(ControlFlow::Continue(()))
+        });
+        match read {
+            Ok(()) => Ok(gap),
+            Err(
+                damage @ (Error::Altered(_)
+                | Error::Segment {
+                    source: ReadError::Truncated | ReadError::Damaged(_) | ReadError::Foreign(_),
+                    ..
+                }),
+            ) => {
+                self.ranges.truncate(intact);
+                Ok(Some(damage))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Visits the segments after a revision, each without the records that came before it. Fails if there is a gap.
+    pub(super) fn each<E: From<Error>>(
+        &self,
+        mut after: Revision,
+        visit: &mut dyn FnMut(&Segment) -> Result<ControlFlow<()>, E>,
+    ) -> Result<(), E> {
+        if let Some(gap) = self.gap {
+            return Err(self.missing(gap).into());
+        }
+        let first = self.ranges.partition_point(|range| range.upto <= after);
+        for ranges in self.ranges[first..].chunks(FETCHED_AT_ONCE) {
+            for segment in self.fetch(ranges) {
+                let mut segment = segment?;
+                segment.records.retain(|record| record.change.revision > after);
+                if let Some(altered) = segment.records.iter().find(|record| record.is_altered) {
+                    return Err(Error::Altered(altered.change.revision).into());
+                }
+                after = segment.upto;
+                if visit(&segment)?.is_break() {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn take_gap(&mut self) -> Option<Error> {
+        self.gap.take().map(|gap| self.missing(gap))
+    }
+
+    fn missing(&self, (after, upto): (Revision, Revision)) -> Error {
+        Error::Gap { location: self.archive.location(), after, upto }
+    }
+
+    fn fetch(&self, ranges: &[Range]) -> Vec<Result<Segment, Error>> {
+        std::thread::scope(|scope| {
+            let threads: Vec<_> = ranges.iter().map(|range| scope.spawn(move || self.read(*range))).collect();
+            threads
+                .into_iter()
+                .map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+                .collect()
+        })
+    }
+
+    fn read(&self, range: Range) -> Result<Segment, Error> {
+        let (store, name) = (&self.archive.store, self.archive.name(range));
+        let unreadable = |source| Error::Segment { location: store.locate(&name), source };
+        let damaged = |what| unreadable(ReadError::Damaged(what));
+        let mut reader = FrameReader::new(store.get(&name)?, FORMAT, &self.identities).map_err(unreadable)?;
+        let (Some((SEGMENT, bytes)), None) =
+            (reader.next_frame().map_err(unreadable)?, reader.next_frame().map_err(unreadable)?)
+        else {
+            return Err(damaged("it does not hold exactly one segment"));
+        };
+        if let Ok(version) = codec::decode_first::<u32>(&bytes)
+            && version > VERSION_SUPPORTED
+        {
+            return Err(Error::Newer(store.locate(&name), version));
+        }
+        let segment: Segment = codec::decode(&bytes).map_err(|_| damaged("its records are malformed"))?;
+        let revisions = || segment.records.iter().map(|record| record.change.revision);
+        let is_as_named = (segment.cluster, segment.after, segment.upto)
+            == (self.archive.cluster, range.after, range.upto)
+            && revisions().is_sorted_by(|a, b| a < b)
+            && revisions().all(|revision| range.after < revision && revision <= range.upto);
+        if is_as_named { Ok(segment) } else { Err(damaged("it belongs to another cluster or to other revisions")) }
+    }
+}

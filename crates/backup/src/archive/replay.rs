@@ -1,0 +1,177 @@
+//! Replays an archive onto a restored state, and reapplies what was removed after the restore point.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use portcullis_machine::erasure::Erasure;
+use portcullis_machine::removal::{Removals, Survey};
+use portcullis_machine::{Change, Effect, Unreadable, VERSION_SUPPORTED};
+use portcullis_model::{Object, ObjectKey, Revision, TenantId, Timestamp};
+use portcullis_storage::state::{ApplyError, ReapplyError, Store};
+
+use super::{Chain, Error};
+
+/// The point at which a replay stops. Changes at the point are included.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// A revision.
+    Revision(Revision),
+    /// A time, by the clocks of the leaders.
+    Time(Timestamp),
+}
+
+/// The changes after the restore point.
+pub struct Later {
+    chain: Chain,
+    after: Revision,
+    survey: Survey,
+}
+
+/// A later change that removed access.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// Its revision.
+    pub revision: Revision,
+    /// Its time.
+    pub at: Timestamp,
+    /// The tenant of its command.
+    pub tenant: TenantId,
+    /// Its caller.
+    pub caller: String,
+    /// What it removed.
+    pub removals: Vec<String>,
+}
+
+/// What was reapplied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Reapplied {
+    /// The number of chosen changes that changed the restored state.
+    pub changes: usize,
+    /// The number of erased subjects.
+    pub erasures: usize,
+}
+
+/// Why a replay failed. The state must be discarded.
+#[derive(Debug, thiserror::Error)]
+pub enum ReplayError {
+    /// The archive cannot be read.
+    #[error(transparent)]
+    Archive(#[from] Error),
+    /// The result is not the state that the cluster had.
+    #[error(
+        "the state at revision {0} differs from the one that the cluster had: the archive does not continue this backup"
+    )]
+    Diverged(Revision),
+    /// A later change does not fit the restored state.
+    #[error("revision {0} cannot be reapplied")]
+    Reapply(Revision, #[source] Box<ReapplyError>),
+    /// A later erasure does not fit the restored state.
+    #[error("the erasure at revision {0} cannot be reapplied: restore to that revision or a later one")]
+    Erasure(Revision, #[source] Box<ReapplyError>),
+    /// The state cannot be written.
+    #[error(transparent)]
+    Apply(#[from] ApplyError),
+    /// The state cannot be read.
+    #[error(transparent)]
+    Unreadable(#[from] Unreadable),
+}
+
+impl Target {
+    fn includes(self, change: &Change) -> bool {
+        match self {
+            Self::Revision(revision) => change.revision <= revision,
+            Self::Time(time) => change.at <= time,
+        }
+    }
+}
+
+impl Chain {
+    /// Replays the changes up to the target, or all of them, onto the state of the backup. Returns the changes that
+    /// were left out, if there are any.
+    pub fn replay(self, store: &mut Store, target: Option<Target>) -> Result<Option<Later>, ReplayError> {
+        let (mut after, mut is_stopped) = (self.start, false);
+        self.each::<ReplayError>(self.start, &mut |segment| {
+            for record in &segment.records {
+                if target.is_some_and(|target| !target.includes(&record.change)) {
+                    is_stopped = true;
+                    return Ok(ControlFlow::Break(()));
+                }
+                store.replay(record)?;
+                after = record.change.revision;
+            }
+            if segment.state_hash.is_some_and(|hash| hash != store.state_hash()) {
+                return Err(ReplayError::Diverged(segment.upto));
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        if !is_stopped {
+            return Ok(None);
+        }
+        let (mut later, mut survey) = (Later { chain: self, after, survey: Survey::default() }, Survey::default());
+        later.each(&mut |change| {
+            survey.add(change);
+            Ok(())
+        })?;
+        later.survey = survey;
+        Ok(Some(later))
+    }
+}
+
+impl Later {
+    /// Shows each change that removed access, in order and without the names of erased subjects.
+    pub fn list(&self, store: &Store, show: &mut dyn FnMut(Listed)) -> Result<(), ReplayError> {
+        let masked = |subject: &Object| {
+            let stand_in = Object { key: ObjectKey::stand_in(&[0; 20]), ..subject.clone() };
+            Erasure::new(subject.clone(), stand_in, VERSION_SUPPORTED)
+        };
+        let erasures: Vec<Erasure> = self.survey.erased().keys().map(masked).collect();
+        let mask = |text: String| {
+            erasures.iter().fold(text, |text, erasure| {
+                let found = text.contains(erasure.subject().key.as_str()).then(|| erasure.of(&text)).flatten();
+                found.map_or(text, |text| text.replace(erasure.stand_in().key.as_str(), "(erased)"))
+            })
+        };
+        let mut removals = Removals::new(self.survey.clone());
+        self.each(&mut |change| {
+            let found: Vec<String> =
+                store.removals(&mut removals, change)?.into_iter().map(|one| mask(one.text)).collect();
+            if !found.is_empty() {
+                let (tenant, caller) = (change.tenant.clone(), mask(change.actor.caller.to_string()));
+                show(Listed { revision: change.revision, at: change.at, tenant, caller, removals: found });
+            }
+            Ok(())
+        })
+    }
+
+    /// Reapplies the removals of the chosen changes, and every erasure, in their original order. The store's last entry
+    /// must be the record of the restore.
+    pub fn reapply(&self, store: &mut Store, chosen: &BTreeSet<Revision>) -> Result<Reapplied, ReplayError> {
+        let erased: &BTreeMap<Object, Revision> = self.survey.erased();
+        let (mut removals, mut changes) = (Removals::new(self.survey.clone()), 0);
+        self.each(&mut |change| {
+            let (found, revision) = (store.removals(&mut removals, change)?, change.revision);
+            if chosen.contains(&revision) {
+                let reapplied = store.reapply(change, &found);
+                changes += usize::from(reapplied.map_err(|error| ReplayError::Reapply(revision, Box::new(error)))?);
+            }
+            for effect in &change.effects {
+                // One step does the work of all, so the earlier steps of an erasure are skipped.
+                if let Effect::EraseSubject { subject, last, .. } = effect
+                    && (*last || erased.get(subject) == Some(&revision))
+                {
+                    let erased = store.erase_again(change, subject, *last, &removals);
+                    erased.map_err(|error| ReplayError::Erasure(revision, Box::new(error)))?;
+                }
+            }
+            Ok(())
+        })?;
+        Ok(Reapplied { changes, erasures: erased.len() })
+    }
+
+    fn each(&self, visit: &mut dyn FnMut(&Change) -> Result<(), ReplayError>) -> Result<(), ReplayError> {
+        self.chain.each::<ReplayError>(self.after, &mut |segment| {
+            segment.records.iter().try_for_each(|record| visit(&record.change))?;
+            Ok(ControlFlow::Continue(()))
+        })
+    }
+}
