@@ -1,0 +1,141 @@
+# See docs/kubernetes.md. Unknown keys are refused.
+
+image:
+  # No image is published: build one with deploy/container/build.sh, and push it to your registry.
+  repository: localhost/portcullis
+  tag: latest
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Nodes of this release. All of them vote, so use an odd total.
+replicas: 3
+# Replaces the names of the resources. The default is the release's name, with `-portcullis` unless it contains that.
+fullnameOverride: ""
+# The DNS suffix of this Kubernetes cluster.
+clusterDomain: cluster.local
+
+bootstrap:
+  # The Secret with the files of `portcullis cluster bootstrap-files`. The default is FULLNAME-bootstrap.
+  existingSecret: ""
+  # Never form a new cluster. Set it once the cluster exists.
+  joinOnly: false
+  # For a cluster of several releases: the DNS name of every node, this release's included.
+  peers: []
+
+# The region of this release's nodes.
+region: ""
+
+# Other node settings, by the names of docs/reference/settings.md. Put no secrets here.
+settings:
+  # 35 days, as long as the decision log.
+  history-retention-s: 3024000
+
+# The contents of the callers file (docs/authentication.md). A change restarts the nodes.
+callers: ""
+
+tls:
+  # More names and addresses for the node certificates, such as those of a load balancer.
+  extraNames: []
+  # A Secret of type kubernetes.io/tls that clients see instead of the node certificate. Renewals need no restart.
+  existingSecret: ""
+
+service:
+  type: ClusterIP
+  port: 8620
+  annotations: {}
+
+# Kubernetes does not allow these to change after the installation.
+persistence:
+  size: 20Gi
+  storageClass: ""
+
+# The memory budget follows the memory limit. A CPU limit would stall lease renewals.
+resources:
+  requests:
+    cpu: "1"
+    memory: 2Gi
+  limits:
+    memory: 2Gi
+
+backup:
+  # `s3://BUCKET/PREFIX`, or a folder below /var/backups/portcullis with `existingClaim`. Empty turns backups off.
+  to: ""
+  # Public keys from `portcullis backup keygen`. Required with `to`.
+  recipients: []
+  everySeconds: 86400
+  keep: 7
+  # Also archive every change there, so that a restore does not bring back revoked access.
+  archive: true
+  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and optionally AWS_REGION and AWS_ENDPOINT_URL.
+  credentialsSecret: ""
+  # A ReadWriteMany claim, mounted at /var/backups/portcullis.
+  existingClaim: ""
+
+# Stops all nodes, and runs a Job on one node's volume.
+recovery:
+  # `restore`, `force-new`, `stop` (no Job), or empty for normal operation.
+  mode: ""
+  # The pod whose volume is used.
+  ordinal: 0
+  # The backup to restore. The default is the newest in `backup.to`.
+  from: ""
+  # A Secret whose key `identity` is the file of `portcullis backup keygen`. Required to restore.
+  identitySecret: ""
+  # More flags, such as `--to=TIME` or `--confirm-others-stopped`.
+  extraArgs: []
+
+monitoring:
+  # A Secret whose key `token` is the monitoring token. By default the chart generates FULLNAME-monitoring.
+  existingSecret: ""
+  # These need the Prometheus Operator.
+  podMonitor: false
+  # The contents of a rule file: `--set-file monitoring.rules=deploy/monitoring/alerts.yml`.
+  rules: ""
+  # The labels by which your Prometheus selects both.
+  labels: {}
+
+# Each list holds NetworkPolicy peers, and an empty list admits nobody. Outgoing connections are not restricted.
+networkPolicy:
+  enabled: true
+  clients:
+    - podSelector: {}
+  monitoring:
+    - podSelector: {}
+  # The nodes of other releases of the same cluster.
+  peers: []
+
+podDisruptionBudget:
+  enabled: true
+
+# How long a node may wait for its peers and load its data before it is restarted.
+startupTimeoutSeconds: 3600
+
+# The chart adds the label selector.
+topologySpreadConstraints:
+  - topologyKey: kubernetes.io/hostname
+    maxSkew: 1
+    whenUnsatisfiable: DoNotSchedule
+    nodeTaintsPolicy: Honor
+  - topologyKey: topology.kubernetes.io/zone
+    maxSkew: 1
+    whenUnsatisfiable: ScheduleAnyway
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+
+serviceAccountName: ""
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+affinity: {}
+podLabels: {}
+podAnnotations: {}
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []

@@ -1,0 +1,2 @@
+region: eu-west
+clusterDomain: eu-west.example.com

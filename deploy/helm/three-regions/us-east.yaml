@@ -1,0 +1,2 @@
+region: us-east
+clusterDomain: us-east.example.com

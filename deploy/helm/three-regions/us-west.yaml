@@ -1,0 +1,2 @@
+region: us-west
+clusterDomain: us-west.example.com
