@@ -1,0 +1,313 @@
+"""Tests deploy/: the image, the Helm chart and the Compose file. Usage: suite.py PORTCULLIS TOOLS [TEST...]
+
+TOOLS is a folder with kube-apiserver, kube-controller-manager, etcd, kubectl, helm and docker-compose.
+"""
+
+import base64
+import json
+import os
+import shutil
+import socket
+import ssl
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+
+import kubernetes
+from machines import Machine, Network, isolate, run, until
+
+DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
+CHART = DEPLOY / "helm/portcullis"
+REGIONS = ["us-east", "us-west", "eu-west"]
+SCHEMA = "definition user {}\ndefinition document {\n relation viewer: user\n permission view = viewer\n}\n"
+
+
+def build_image(binary, folder):
+    """Returns the image's configuration, and the folder with its files."""
+    storage = folder / "storage.conf"
+    storage.write_text(f'[storage]\ndriver = "vfs"\ngraphroot = "{folder}/graph"\nrunroot = "{folder}/run"\n')
+    environment = os.environ | {"CONTAINERS_STORAGE_CONF": str(storage), "BUILDER": "buildah"}
+    run(DEPLOY / "container/build.sh", binary, env=environment)
+    exported, files = folder / "exported", folder / "files"
+    run("buildah", "push", "--disable-compression", "localhost/portcullis:latest", f"dir:{exported}", env=environment)
+    manifest = json.loads((exported / "manifest.json").read_text())
+    files.mkdir()
+    for layer in manifest["layers"]:
+        run("tar", "--numeric-owner", "-xf", exported / layer["digest"].split(":")[1], "-C", files)
+    config = json.loads((exported / manifest["config"]["digest"].split(":")[1]).read_text())["config"]
+    shutil.rmtree(exported)
+    shutil.rmtree(folder / "graph")
+    return config, files
+
+
+def portcullis(*words, **options):
+    return run(PROGRAM, *words, **options)
+
+
+class Deployment(unittest.TestCase):
+    def setUp(self):
+        self.folder = FOLDER / self._testMethodName
+        self.folder.mkdir()
+        self.secrets = self.folder / "secrets"
+        portcullis("cluster", "bootstrap-files", self.secrets)
+
+    def start(self, machine):
+        self.addCleanup(machine.kill)
+        machine.start(NETWORK)
+        return machine
+
+    def call(self, machine, *words, **options):
+        access = ["--ca-file", self.secrets / "ca.crt", "--api-key-file", self.secrets / "admin.key"]
+        return portcullis("--endpoint", f"{machine.name}:8620", *access, *words, **options)
+
+    def get(self, machine, path, port=8622, token=None):
+        """Returns the status and the body of an HTTPS request, verified as the PodMonitor does."""
+        context = ssl.create_default_context(cafile=self.secrets / "ca.crt")
+        header = f"Authorization: Bearer {token}\r\n" if token else ""
+        with (
+            socket.create_connection((machine.name, port), timeout=5) as plain,
+            context.wrap_socket(plain, server_hostname="node.portcullis") as secured,
+        ):
+            secured.sendall(f"GET {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n{header}\r\n".encode())
+            answer = secured.makefile().read()
+        return int(answer.split()[1]), answer
+
+    def until_voters(self, machines):
+        """Waits until the machines are ready and are exactly the voters. Returns the status."""
+
+        def look():
+            status = json.loads(self.call(machines[0], "--output", "json", "cluster", "status"))
+            hosts = sorted(node["peer"].split(":")[0] for node in status["nodes"] if node["role"] != "LEARNER")
+            assert hosts == sorted(machine.name for machine in machines) and len(status["nodes"]) == len(hosts), status
+            return all(self.get(machine, "/readyz")[0] == 200 for machine in machines) and status
+
+        try:
+            return until("every node to vote", look)
+        except AssertionError:
+            for machine in machines:
+                print(f"-- {machine.name}", *machine.log.read_text().splitlines()[-15:], sep="\n")
+            raise
+
+    def write_example(self, machine):
+        schema = self.folder / "schema.zed"
+        schema.write_text(SCHEMA)
+        self.call(machine, "schema", "write", schema)
+        for user in ["alice", "bob"]:
+            self.call(machine, "relationship", "create", f"document:plan#viewer@user:{user}")
+
+    def assert_views(self, machines, user, allowed=True):
+        for machine in machines:
+            refusal = self.call(machine, "check", f"user:{user}", "view", "document:plan", succeeds=allowed)
+            self.assertNotIn("error", refusal)
+
+    def assert_secured(self, machine, token):
+        anonymous = ["--endpoint", f"{machine.name}:8620", "--ca-file", self.secrets / "ca.crt"]
+        self.assertIn("credential", portcullis(*anonymous, "check", "user:alice", "view", "document:plan", succeeds=False))
+        self.assertEqual(self.get(machine, "/metrics")[0], 401)
+        self.assertIn("portcullis_raft_term", self.get(machine, "/metrics", token=token)[1])
+
+    def replace_volume(self, machines, replacement):
+        """Kills the first node, and starts `replacement()` with an empty volume in its place."""
+        before = self.until_voters(machines)
+        machines[0].kill()
+        shutil.rmtree(machines[0].mounts["/var/lib/portcullis"])
+        machines[0] = self.start(replacement())
+        after = self.until_voters(machines)
+        self.assertEqual(after["clusterId"], before["clusterId"])
+        self.assertEqual(len({node["id"] for node in after["nodes"]} - {node["id"] for node in before["nodes"]}), 1)
+        self.assert_views(machines, "alice")
+
+    def test_image(self):
+        self.assertEqual((IMAGE["User"], IMAGE["Entrypoint"]), ("65532:65532", ["/usr/bin/portcullis"]))
+        self.assertEqual((FILES / "var/lib/portcullis").stat().st_uid, 65532)
+        self.assertEqual(list((FILES / "usr/bin").iterdir()), [PROGRAM])
+        (loader,) = FILES.rglob("ld-linux*")
+        folders = ":".join({str(library.parent) for library in FILES.rglob("lib*.so*")})
+        load = [loader, "--inhibit-cache", "--library-path", folders]
+        for line in run(*load, "--list", PROGRAM).splitlines():
+            self.assertTrue("=>" not in line or f"=> {FILES}/" in line, f"the image lacks {line}")
+        self.assertIn(IMAGE["Labels"]["org.opencontainers.image.version"], run(*load, PROGRAM, "--version"))
+
+    def test_compose(self):
+        shutil.copy(DEPLOY / "compose/compose.yaml", self.folder)
+        token = run("openssl", "rand", "-hex", "32")
+        (self.secrets / "monitoring.token").write_text(token)
+        project = json.loads(run("docker-compose", "config", "--format", "json", cwd=self.folder))
+
+        def machine_of(name):
+            service, mounts = project["services"][name], {IMAGE["Entrypoint"][0]: PROGRAM}
+            (volume,) = service["volumes"]
+            mounts[volume["target"]] = self.folder / volume["source"]
+            run("cp", "-a", FILES / volume["target"][1:], mounts[volume["target"]])
+            for secret in service["secrets"]:
+                source = project["secrets"][secret["source"]]["file"]
+                mounts[secret["target"]] = Path(shutil.copy(source, self.folder / f"{name}-{secret['source']}"))
+                mounts[secret["target"]].chmod(0o644)
+            user = tuple(map(int, IMAGE["User"].split(":")))
+            return Machine(name, IMAGE["Entrypoint"] + service["command"], user, [], mounts, self.folder / f"{name}.log")
+
+        machines = [self.start(machine_of(name)) for name in project["services"]]
+        self.until_voters(machines)
+        self.write_example(machines[0])
+        self.assert_secured(machines[1], token.strip())
+        self.replace_volume(machines, lambda: machine_of(machines[0].name))
+
+    def test_values(self):
+        for values, message in [
+            ("replica=5", "replica"),
+            ("replicas=0", "replicas"),
+            ("backup.to=s3://bucket", "backup.recipients"),
+            ("backup.to=/tmp/backups,backup.recipients={age1a}", "not shared"),
+            ("bootstrap.peers={a,b,c}", "bootstrap.peers lacks"),
+            ("settings.data-dir=/data", "settings.data-dir"),
+            ("recovery.mode=restore,recovery.from=s3://bucket", "recovery.identitySecret"),
+        ]:
+            self.assertIn(message, run("helm", "template", CHART, "--set", values, succeeds=False))
+        run("helm", "lint", "--strict", CHART)
+        rules = f"monitoring.rules={DEPLOY}/monitoring/alerts.yml"
+        rendered = run("helm", "template", CHART, "--set", "monitoring.podMonitor=true", "--set-file", rules)
+        for text in ["kind: PodMonitor", "kind: PrometheusRule", "alert: Portcullis"]:
+            self.assertIn(text, rendered)
+
+    def install(self, namespace, pods, *flags):
+        """Installs or upgrades the chart, and returns the objects that the control plane makes of it."""
+        run("helm", "upgrade", "--install", "-n", namespace, "portcullis", CHART, *flags)
+        # No controller of this control plane collects the pods of an earlier revision, and no kubelet runs them.
+        run("kubectl", "-n", namespace, "delete", "pods", "-l", "app.kubernetes.io/component=node")
+        return kubernetes.read(namespace, pods)
+
+    def install_all(self):
+        """Returns the objects of each stage by its name, so that the control plane can stop before any node starts."""
+        identity, stages = self.folder / "identity", {}
+        recipient = portcullis("backup", "keygen", identity).strip()
+        for namespace in ["single", "portcullis"]:
+            kubernetes.create_namespace(namespace)
+            create = ["kubectl", "-n", namespace, "create", "secret", "generic"]
+            run(*create, "portcullis-bootstrap", f"--from-file={self.secrets}")
+            run(*create, "backup-identity", f"--from-file=identity={identity}")
+        claim = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}
+        claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"}, "spec": claim}
+        run("kubectl", "-n", "single", "create", "-f", "-", input=json.dumps(claim))
+
+        def single(pods, values=""):
+            backup = f"backup.to=/var/backups/portcullis,backup.existingClaim=backups,backup.recipients={{{recipient}}}"
+            return self.install("single", pods, "--set", backup, *(["--set", values] if values else []))
+
+        stages["new"] = single(3)
+        stages["formed"] = single(3, "bootstrap.joinOnly=true")
+        stages["force-new"] = single(1, "recovery.mode=force-new,recovery.extraArgs={--confirm-others-stopped}")
+        single(1, "recovery.mode=stop")
+        run("kubectl", "-n", "single", "delete", "pods", "--all", "--wait=false")
+        # Finalizers are removed by controllers that do not run here.
+        unprotect = ["--type=merge", "-p", '{"metadata": {"finalizers": null}}']
+        run("kubectl", "-n", "single", "patch", "pvc/data-portcullis-0", *unprotect)
+        run("kubectl", "-n", "single", "delete", "pvc/data-portcullis-0")
+        kubernetes.read("single", 0)
+        stages["restore"] = single(1, "recovery.mode=restore,recovery.identitySecret=backup-identity")
+        example = DEPLOY / "helm/three-regions"
+        for region in REGIONS:
+            stages[region] = self.install("portcullis", 1, "-f", example / "common.yaml", "-f", example / f"{region}.yaml")
+        return stages
+
+    def machines_of(self, objects, domain="cluster.local"):
+        pods = kubernetes.pods_of(objects)
+        return [kubernetes.machine_of(pod, objects, PROGRAM, self.folder / domain, domain) for pod in pods]
+
+    def probe(self, objects, machine, kind):
+        (container,) = kubernetes.pods_of(objects)[0]["spec"]["containers"]
+        request = container[kind]["httpGet"]
+        (port,) = [port["containerPort"] for port in container["ports"] if port["name"] == request["port"]]
+        self.assertEqual(request["scheme"], "HTTPS")
+        return self.get(machine, request["path"], port)[0]
+
+    def test_helm(self):
+        with kubernetes.control_plane(self.folder / "control-plane"):
+            stages = self.install_all()
+        new, formed = stages["new"], stages["formed"]
+        labels = kubernetes.pods_of(new)[0]["metadata"]["labels"].items()
+        self.assertLessEqual(new["PodDisruptionBudget/portcullis"]["spec"]["selector"]["matchLabels"].items(), labels)
+        self.assertLessEqual(new["NetworkPolicy/portcullis"]["spec"]["podSelector"]["matchLabels"].items(), labels)
+        token = new["Secret/portcullis-monitoring"]["data"]["token"]
+        self.assertEqual(formed["Secret/portcullis-monitoring"]["data"]["token"], token, "an upgrade keeps the token")
+
+        machines = [self.start(machine) for machine in self.machines_of(new)]
+        self.until_voters(machines)
+        self.write_example(machines[0])
+        self.assert_secured(machines[1], base64.b64decode(token).decode())
+        for name in ["portcullis.single.svc", "localhost"]:
+            until(name, lambda name=name: self.call(machines[0], "--tls-server-name", name, "whoami"))
+        self.roll(machines, formed)
+        self.replace_volume(machines, lambda: self.machines_of(formed)[0])
+        machines = self.force_new(machines, stages)
+        self.restore(machines, stages)
+        self.three_regions(stages)
+
+    def roll(self, machines, objects):
+        """Updates the pods as the StatefulSet does: from the last, each after the one before it is ready."""
+        for at in reversed(range(len(machines))):
+            machines[at].stop()
+            machines[at] = self.start(self.machines_of(objects)[at])
+            for kind in ["startupProbe", "readinessProbe"]:
+                until(kind, lambda at=at, kind=kind: self.probe(objects, machines[at], kind) == 200)
+        self.assert_views(machines, "alice")
+
+    def recover(self, machines, stages, mode):
+        """Runs the recovery Job, and starts all pods again."""
+        (job,) = self.machines_of(stages[mode])
+        self.assertEqual(self.start(job).wait(), 0, job.log.read_text())
+        machines[:] = [self.start(machine) for machine in self.machines_of(stages["formed"])]
+        self.until_voters(machines)
+        self.assert_views(machines, "alice")
+
+    def force_new(self, machines, stages):
+        for machine in machines[1:]:
+            machine.kill()
+            shutil.rmtree(machine.mounts["/var/lib/portcullis"])
+        until("the survivor to be unready", lambda: self.probe(stages["formed"], machines[0], "readinessProbe") == 503)
+        self.assertEqual(self.probe(stages["formed"], machines[0], "livenessProbe"), 200)
+        machines[0].stop()
+        self.recover(machines, stages, "force-new")
+        return machines
+
+    def restore(self, machines, stages):
+        backups, cluster = machines[0].mounts["/var/backups/portcullis"], self.until_voters(machines)["clusterId"]
+        until("a backup of this cluster", lambda: cluster in portcullis("backup", "list", backups))
+        deleted = self.call(machines[0], "--output", "json", "relationship", "delete", "document:plan#viewer@user:bob")
+        revision = int(json.loads(deleted)["revision"])
+        token = (machines[0].mounts["/etc/portcullis/monitoring"] / "token").read_text()
+
+        def archived():
+            lines = [line for machine in machines for line in self.get(machine, "/metrics", token=token)[1].splitlines()]
+            return any(float(line.split()[-1]) >= revision for line in lines if line.startswith("portcullis_archive_revision"))
+
+        until("the deletion to be archived", archived)
+        for machine in machines:
+            machine.kill()
+            shutil.rmtree(machine.mounts["/var/lib/portcullis"])
+        self.recover(machines, stages, "restore")
+        self.assert_views(machines, "bob", allowed=False)
+        for machine in machines:
+            machine.kill()
+
+    def three_regions(self, stages):
+        machines = [self.start(self.machines_of(stages[region], f"{region}.example.com")[0]) for region in REGIONS]
+        self.assertCountEqual([node["region"] for node in self.until_voters(machines)["nodes"]], REGIONS)
+        self.write_example(machines[0])
+        self.assert_views(machines, "alice")
+
+
+if __name__ == "__main__":
+    isolate()
+    os.umask(0o022)
+    os.environ["PATH"] += os.pathsep + "/usr/sbin"
+    os.environ["PATH"] = os.path.abspath(sys.argv[2]) + os.pathsep + os.environ["PATH"]
+    binary = os.path.abspath(sys.argv[1])
+    with tempfile.TemporaryDirectory() as temporary:
+        FOLDER = Path(temporary)
+        FOLDER.chmod(0o755)
+        os.environ["HOME"] = temporary
+        NETWORK = Network(FOLDER)
+        IMAGE, FILES = build_image(binary, FOLDER)
+        PROGRAM = FILES / "usr/bin/portcullis"
+        unittest.main(argv=[sys.argv[0], *sys.argv[3:]], verbosity=2)

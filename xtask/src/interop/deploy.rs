@@ -1,0 +1,33 @@
+//! Builds the container image, and runs the command lines of the Helm chart and the Compose file.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use crate::cargo::{self, Cargo};
+
+const PACKAGES: [&str; 5] = [
+    "kubernetes-server=1.34.3",
+    "kubernetes-client=1.34.3",
+    "kubernetes-helm=4.2.0",
+    "etcd=3.4.16",
+    "docker-compose=5.5.1",
+];
+
+pub(super) fn run(cargo: &Cargo) -> Result<()> {
+    let folder = super::installed("deploy", PACKAGES.join(" ").as_bytes(), install)
+        .context("cannot install Kubernetes, Helm and Compose; they need `micromamba`, and access to conda-forge")?;
+    cargo.build(&["--bin", "portcullis"])?;
+    let mut tests = Command::new("python3");
+    tests.arg("-B").arg(cargo.root().join("tests/interop/deploy/suite.py"));
+    tests.arg(cargo.binary("portcullis")).arg(folder.join("tools/bin"));
+    cargo::finish(tests)
+}
+
+fn install(folder: &Path) -> Result<()> {
+    let mut create = Command::new("micromamba");
+    create.args(["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"]).arg(folder.join("tools"));
+    create.args(PACKAGES);
+    cargo::finish(create)
+}
