@@ -139,6 +139,7 @@ services! {
         fn list_join_tokens(v1::ListJoinTokensRequest) -> v1::ListJoinTokensResponse;
         fn revoke_join_token(v1::RevokeJoinTokenRequest) -> v1::RevokeJoinTokenResponse;
         fn rotate_authority(v1::RotateAuthorityRequest) -> v1::RotateAuthorityResponse;
+        fn import_authority(v1::ImportAuthorityRequest) -> v1::ImportAuthorityResponse;
         fn list_authorities(v1::ListAuthoritiesRequest) -> v1::ListAuthoritiesResponse;
         fn drop_authority(v1::DropAuthorityRequest) -> v1::DropAuthorityResponse;
     }

@@ -502,6 +502,10 @@ impl Client {
         rotate_authority: ClusterClient, RotateAuthorityRequest => RotateAuthorityResponse, write
     );
     method!(
+        /// Rotates to a certificate authority of the caller's. A retry may be refused because the first attempt succeeded.
+        import_authority: ClusterClient, ImportAuthorityRequest => ImportAuthorityResponse, write
+    );
+    method!(
         /// Lists the trusted certificate authorities.
         list_authorities: ClusterClient, ListAuthoritiesRequest => ListAuthoritiesResponse, call
     );

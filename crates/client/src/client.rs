@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use portcullis_model::Subject;
 use portcullis_wire::CLUSTER_HEADER;
+use rustls::pki_types::ServerName;
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
@@ -81,6 +82,21 @@ pub enum OptionsError {
     RunAs(String),
 }
 
+/// The reason [`Client::with_server_name`] failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ServerNameError {
+    /// The name is malformed.
+    #[error("`{0}` is not a TLS server name: give a DNS name or an IP address, without a port")]
+    Malformed(String),
+    /// The options have no trust bundle, so no name would be verified.
+    #[error("a TLS server name needs TLS: give the nodes' certificate authorities with `--ca-file`")]
+    WithoutTls,
+    /// The options are invalid.
+    #[error(transparent)]
+    Options(#[from] OptionsError),
+}
+
 /// A client for a cluster. It is cheap to clone and can be shared between tasks.
 #[derive(Clone)]
 pub struct Client {
@@ -99,14 +115,35 @@ impl Client {
     ///
     /// Panics if called outside a tokio runtime.
     pub fn new(options: Options) -> Result<Self, OptionsError> {
+        Self::build(options, None)
+    }
+
+    /// Like [`Client::new`], but requests and verifies certificates for `name` instead of each endpoint's host. Use it
+    /// behind a load balancer or a forwarded port.
+    ///
+    /// # Panics
+    ///
+    /// Panics if called outside a tokio runtime.
+    pub fn with_server_name(options: Options, name: &str) -> Result<Self, ServerNameError> {
+        let parsed = ServerName::try_from(name.to_owned()).map_err(|_| ServerNameError::Malformed(name.to_owned()))?;
+        if options.trust.is_none() {
+            return Err(ServerNameError::WithoutTls);
+        }
+        Ok(Self::build(options, Some(parsed))?)
+    }
+
+    fn build(options: Options, server_name: Option<ServerName<'static>>) -> Result<Self, OptionsError> {
         if options.endpoints.is_empty() {
             return Err(OptionsError::NoEndpoints);
         }
         if options.trust.is_none() && (options.credential.is_some() || options.certificate.is_some()) {
             return Err(OptionsError::CredentialWithoutTls);
         }
-        let connector =
+        let mut connector =
             options.trust.as_ref().map(|trust| trust.connector(options.certificate.as_ref())).transpose()?;
+        if let Some(connector) = &mut connector {
+            connector.server_name = server_name;
+        }
         let node = |address: &String| Node::new(address, connector.clone());
         let nodes = options.endpoints.iter().map(node).collect::<Result<_, _>>()?;
         let run_as = options.run_as.as_ref().map(name_of).transpose()?;

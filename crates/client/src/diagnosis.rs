@@ -21,11 +21,13 @@ pub(crate) enum ConnectionProblem {
     /// The node's certificate is signed by an untrusted authority.
     #[error(
         "the node's certificate is signed by an authority that is not trusted: use the `tls/ca.crt` of a node \
-         of this cluster"
+         of this cluster, or the CA that issued the node's `tls-cert-file`"
     )]
     UnknownAuthority,
     /// The certificate is for another host.
-    #[error("the node's certificate is not for the host of this address: {0}")]
+    #[error(
+        "the node's certificate is not for the host of this address: {0}; choose one of its names with `--tls-server-name`"
+    )]
     OtherHost(String),
     /// The certificate is invalid for another reason.
     #[error("the node's certificate is not accepted: {0}")]

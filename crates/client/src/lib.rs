@@ -40,7 +40,7 @@ mod watch;
 mod write;
 
 pub use calls::{Messages, STREAM_TIMEOUT};
-pub use client::{Client, Options, OptionsError};
+pub use client::{Client, Options, OptionsError, ServerNameError};
 pub use credential::{Certificate, Credential};
 pub use error::{Error, Kind};
 pub use portcullis_model::{ObjectKey, escape_id};

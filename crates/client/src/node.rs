@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::client::OptionsError;
 use crate::diagnosis::{ConnectionProblem, LastProblem};
+use crate::tls::Connector;
 use crate::{plain, tls};
 
 /// The timeout for opening a connection.
@@ -34,7 +34,7 @@ pub(crate) struct Node {
     /// The name that distinguishes this node from the client's others.
     pub(crate) label: String,
     pub(crate) channel: Channel,
-    connector: Option<TlsConnector>,
+    connector: Option<Connector>,
     troubles: Arc<LastProblem>,
     record: Mutex<Record>,
 }
@@ -50,7 +50,7 @@ struct Record {
 }
 
 impl Node {
-    pub(crate) fn new(endpoint: &str, connector: Option<TlsConnector>) -> Result<Self, OptionsError> {
+    pub(crate) fn new(endpoint: &str, connector: Option<Connector>) -> Result<Self, OptionsError> {
         Self::connect(endpoint, None, connector)
     }
 
@@ -72,7 +72,7 @@ impl Node {
     fn connect(
         endpoint: &str,
         address: Option<SocketAddr>,
-        connector: Option<TlsConnector>,
+        connector: Option<Connector>,
     ) -> Result<Self, OptionsError> {
         let invalid = || OptionsError::Endpoint(endpoint.to_owned());
         let (host, port) = endpoint.rsplit_once(':').ok_or_else(invalid)?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
-use portcullis_model::Fingerprint;
+use portcullis_model::{Fingerprint, NODE_CERTIFICATE_ALPN};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
@@ -58,6 +58,14 @@ pub enum TlsError {
     Own(String),
 }
 
+/// Opens TLS connections.
+#[derive(Clone)]
+pub(crate) struct Connector {
+    tls: TlsConnector,
+    /// The name to verify instead of the endpoint's host.
+    pub(crate) server_name: Option<ServerName<'static>>,
+}
+
 impl Certificate {
     fn parsed(&self) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
         let unusable = |error: pem::Error| TlsError::Own(error.to_string());
@@ -71,7 +79,7 @@ impl Certificate {
 }
 
 impl Trust {
-    pub(crate) fn connector(&self, own: Option<&Certificate>) -> Result<TlsConnector, TlsError> {
+    pub(crate) fn connector(&self, own: Option<&Certificate>) -> Result<Connector, TlsError> {
         let unusable = |error: Error| TlsError::Unusable(error.to_string());
         let builder =
             ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS13]);
@@ -101,22 +109,25 @@ impl Trust {
             }
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(TlsConnector::from(Arc::new(config)))
+        if matches!(self, Self::Fingerprint(_)) {
+            config.alpn_protocols.push(NODE_CERTIFICATE_ALPN.to_vec());
+        }
+        Ok(Connector { tls: Arc::new(config).into(), server_name: None })
     }
 }
 
 /// Returns a copy of a connector with session resumption disabled.
-pub(crate) fn without_sessions(connector: &TlsConnector) -> TlsConnector {
-    let mut config = ClientConfig::clone(connector.config());
+pub(crate) fn without_sessions(connector: &Connector) -> Connector {
+    let mut config = ClientConfig::clone(connector.tls.config());
     config.resumption = Resumption::disabled();
-    Arc::new(config).into()
+    Connector { tls: Arc::new(config).into(), server_name: connector.server_name.clone() }
 }
 
-/// Returns a channel that connects through `connector`. It verifies the endpoint's host, whatever the address.
+/// Returns a channel that connects through `connector`. It verifies the server name or the endpoint's host, whatever the address.
 pub(crate) fn channel(
     endpoint: &Endpoint,
     address: Option<SocketAddr>,
-    connector: TlsConnector,
+    connector: Connector,
     troubles: &Arc<LastProblem>,
 ) -> Channel {
     let troubles = Arc::clone(troubles);
@@ -131,11 +142,12 @@ pub(crate) fn channel(
     }))
 }
 
-async fn connect(connector: &TlsConnector, uri: &Uri, address: Option<SocketAddr>) -> io::Result<TlsStream<TcpStream>> {
+async fn connect(connector: &Connector, uri: &Uri, address: Option<SocketAddr>) -> io::Result<TlsStream<TcpStream>> {
     let stream = plain::connect(uri, address).await?;
     let host = uri.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']').to_owned();
-    let name = ServerName::try_from(host).map_err(io::Error::other)?;
-    connector.connect(name, stream).await
+    let name =
+        connector.server_name.clone().map_or_else(|| ServerName::try_from(host), Ok).map_err(io::Error::other)?;
+    connector.tls.connect(name, stream).await
 }
 
 /// A certificate authority pinned by fingerprint. The node sends the authority's certificate in its chain.

@@ -72,7 +72,7 @@ pub use signing_key::{SigningKey, SigningKeys};
 pub use tenant::Tenant;
 pub use terms::{Label, Renewal, Terms};
 pub use time::{Clock, Timestamp, Window, WindowError};
-pub use trust::{Authority, Fingerprint, JoinToken, JoinTokenId, Trust};
+pub use trust::{Authority, Fingerprint, JoinToken, JoinTokenId, NODE_CERTIFICATE_ALPN, Trust};
 pub use tuple::{CaveatUse, Qualifier, Tuple, TupleError};
 pub use value::{Context, ContextError, Double, Value};
 pub use webhook::{DeadLetter, EventKind, EventKindError, EventPlace, Webhook, WebhookId, WebhookProgress, WebhookUrl};

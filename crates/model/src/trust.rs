@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 pub use crate::name::JoinTokenId;
 use crate::{NameError, NodeId, Timestamp};
 
+/// The ALPN name that a client offers beside `h2` to get the node certificate, even if the operator provides another for clients.
+pub const NODE_CERTIFICATE_ALPN: &[u8] = b"portcullis-node-certificate";
+
 /// The SHA-256 digest of a certificate, written in hexadecimal.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Fingerprint(pub [u8; 32]);

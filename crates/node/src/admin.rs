@@ -9,3 +9,4 @@ pub(crate) mod lineage;
 pub(crate) mod quorum;
 pub(crate) mod rebuild;
 pub(crate) mod recovery;
+mod tls_migration;

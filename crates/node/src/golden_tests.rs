@@ -269,7 +269,10 @@ fn alarm_after(previous: Option<&Alarm>) -> Option<Alarm> {
         Some(Alarm::TimeUnconfirmed { .. }) => Alarm::TimeAhead { by_ms: 2 },
         Some(Alarm::TimeAhead { .. }) => Alarm::JwksStale { issuer: "a".to_owned(), minutes: 300 },
         Some(Alarm::JwksStale { .. }) => Alarm::JwksUnavailable { issuer: "a".to_owned() },
-        Some(Alarm::JwksUnavailable { .. }) => return None,
+        Some(Alarm::JwksUnavailable { .. }) => Alarm::BackupFailed { cause: "a".to_owned() },
+        Some(Alarm::BackupFailed { .. }) => Alarm::AuthorityEnds { days: 2 },
+        Some(Alarm::AuthorityEnds { .. }) => Alarm::ServingCertificateEnds { hours: 2 },
+        Some(Alarm::ServingCertificateEnds { .. }) => return None,
     })
 }
 

@@ -49,6 +49,7 @@ pub use read::lookup::{
 pub use read::trace::Traced;
 pub use read::view::{Freshness, Served, ServedBy, ViewError};
 pub use start::{Dependencies, StartError};
+pub use tasks::certificate_alarms::CertificateTimes;
 pub use tasks::erasure::{Blockers, Erasing, ErasureError, ErasureStep};
 pub use tasks::health::{Alarm, LowDisk};
 pub use tasks::issuer_alarms::IssuerAlarms;

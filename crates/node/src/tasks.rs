@@ -1,5 +1,6 @@
 //! Background tasks of a node.
 
+pub(crate) mod certificate_alarms;
 pub(crate) mod compare;
 pub(crate) mod erasure;
 pub(crate) mod health;

@@ -164,6 +164,7 @@ impl Node {
             Alarm::TimeUnconfirmed { by_ms } if !is_understood => Some(Alarm::ClockDeviates { by_ms }),
             Alarm::TimeAhead { .. } | Alarm::JwksStale { .. } | Alarm::JwksUnavailable { .. } if !is_understood => None,
             Alarm::BackupFailed { .. } if !is_understood => None,
+            Alarm::AuthorityEnds { .. } | Alarm::ServingCertificateEnds { .. } if !is_understood => None,
             alarm => Some(alarm),
         };
         self.alarms().into_iter().filter_map(translate).collect()

@@ -84,8 +84,12 @@ impl ClusterKey {
         [nonce.as_slice(), &sealed].concat()
     }
 
-    /// Decrypts a secret that was sealed for a cluster.
+    /// Decrypts a secret that was sealed for a cluster, with this key or before the cluster migrated to TLS.
     pub fn open(&self, cluster: ClusterId, sealed: &[u8]) -> Result<Vec<u8>, OpenError> {
+        self.decrypt(cluster, sealed).or_else(|_| Self::known(cluster).decrypt(cluster, sealed))
+    }
+
+    fn decrypt(&self, cluster: ClusterId, sealed: &[u8]) -> Result<Vec<u8>, OpenError> {
         let (nonce, sealed) = sealed.split_at_checked(NONCE_LEN).ok_or(OpenError::CutOff)?;
         let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| OpenError::CutOff)?;
         let mut opened = sealed.to_vec();

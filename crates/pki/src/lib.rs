@@ -15,10 +15,14 @@ pub mod tls;
 
 mod cluster_key;
 mod join_token;
+mod migration;
 mod node_credentials;
 mod node_name;
+mod validity;
 
 pub use cluster_key::{ClusterKey, OpenError};
 pub use join_token::{JoinSecret, JoinSecretError};
+pub use migration::Migration;
 pub use node_credentials::{NodeCredentials, NodeCredentialsError, PendingKey, pem};
 pub use node_name::{NodeName, NodeNameError};
+pub use validity::Validity;

@@ -1,6 +1,8 @@
 //! Node credentials, stored in the data directory in one file that only its owner can read.
 
+use std::collections::BTreeSet;
 use std::io::Write;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -12,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::authority::{self, NODE_VALID, SignError};
-use crate::{ClusterKey, NodeName};
+use crate::{ClusterKey, NodeName, Validity};
 
 /// The subdirectory of the node's data directory.
 const FOLDER: &str = "tls";
@@ -171,28 +173,33 @@ impl NodeCredentials {
     }
 
     /// Returns updated credentials with the cluster's current CAs, or `None` if nothing has changed. The node
-    /// certificate is reissued if it is about to expire, is not yet valid, was not signed by the last CA, or lacks a
-    /// host.
+    /// certificate is reissued if it is about to expire, is not yet valid, was not signed by the last CA, or has other
+    /// hosts. Until the cluster has a CA, the one that this node keeps for it signs.
     pub fn renewed(
         &self,
         authorities: &[Authority],
         hosts: &[String],
         now: SystemTime,
     ) -> Result<Option<Self>, NodeCredentialsError> {
+        let founding = self.founding.clone().filter(|_| authorities.is_empty());
+        let authorities = if authorities.is_empty() { founding.as_slice() } else { authorities };
         let trusted: Vec<Vec<u8>> = authorities.iter().map(|authority| authority.certificate.clone()).collect();
         let Some(signer) = authorities.last() else { return Ok(None) };
-        let is_signer_known = self.authorities.last() == Some(&signer.certificate);
+        let is_signer_known = self.authorities.last() == Some(&signer.certificate)
+            && authority::names_issuer(&self.certificate, &signer.certificate);
         let is_long = self.ends().is_some_and(|end| end > now + RENEW_WITHIN) && self.begins() <= Some(now);
-        if self.authorities == trusted && self.founding.is_none() && is_long && self.has_hosts(hosts) {
+        let is_current = is_signer_known && is_long && self.has_hosts(hosts);
+        if self.authorities == trusted && self.founding == founding && is_current {
             return Ok(None);
         }
-        let cross_certificate = signer.cross_certificate.clone();
-        let mut renewed = Self { authorities: trusted, cross_certificate, founding: None, ..self.clone() };
-        if !is_signer_known || !is_long || !self.has_hosts(hosts) {
+        let certificate = if is_current {
+            self.certificate.clone()
+        } else {
             let keys = KeyPair::try_from(self.private.0.as_slice()).map_err(SignError::from)?;
-            renewed.certificate = authority::issue(signer, &self.cluster_key, self.name, hosts, &request(&keys)?, now)?;
-        }
-        Ok(Some(renewed))
+            authority::issue(signer, &self.cluster_key, self.name, hosts, &request(&keys)?, now)?
+        };
+        let cross_certificate = signer.cross_certificate.clone();
+        Ok(Some(Self { certificate, authorities: trusted, cross_certificate, founding, ..self.clone() }))
     }
 
     /// Returns the node's private key, as PKCS#8 in DER, for use in handshakes.
@@ -202,33 +209,30 @@ impl NodeCredentials {
 
     /// Returns when the node's certificate expires, or `None` if it cannot be parsed.
     pub fn ends(&self) -> Option<SystemTime> {
-        let (_, certificate) = X509Certificate::from_der(&self.certificate).ok()?;
-        let seconds = u64::try_from(certificate.validity().not_after.timestamp()).ok()?;
-        Some(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds))
+        Some(Validity::of(&self.certificate)?.ends)
     }
 
     /// Returns when the node's certificate becomes valid, or `None` if it cannot be parsed.
     pub fn begins(&self) -> Option<SystemTime> {
-        let (_, certificate) = X509Certificate::from_der(&self.certificate).ok()?;
-        let seconds = u64::try_from(certificate.validity().not_before.timestamp()).ok()?;
-        Some(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds))
+        Some(Validity::of(&self.certificate)?.begins)
     }
 
+    /// Returns whether the certificate names exactly these hosts.
     fn has_hosts(&self, hosts: &[String]) -> bool {
         use x509_parser::prelude::GeneralName;
         let Ok((_, certificate)) = X509Certificate::from_der(&self.certificate) else { return false };
         let Ok(Some(names)) = certificate.subject_alternative_name() else { return false };
         let address = |bytes: &[u8]| match bytes.len() {
-            4 => <[u8; 4]>::try_from(bytes).ok().map(|bytes| std::net::IpAddr::from(bytes).to_string()),
-            _ => <[u8; 16]>::try_from(bytes).ok().map(|bytes| std::net::IpAddr::from(bytes).to_string()),
+            4 => <[u8; 4]>::try_from(bytes).ok().map(|bytes| IpAddr::from(bytes).to_string()),
+            _ => <[u8; 16]>::try_from(bytes).ok().map(|bytes| IpAddr::from(bytes).to_string()),
         };
-        hosts.iter().all(|host| {
-            names.value.general_names.iter().any(|name| match name {
-                GeneralName::DNSName(dns) => dns == host,
-                GeneralName::IPAddress(bytes) => address(bytes).as_ref() == Some(host),
-                _ => false,
-            })
-        })
+        let certified = names.value.general_names.iter().filter_map(|name| match name {
+            GeneralName::DNSName(dns) => Some((*dns).to_owned()),
+            GeneralName::IPAddress(bytes) => address(bytes),
+            _ => None,
+        });
+        let canonical = |host: &String| host.parse::<IpAddr>().map_or_else(|_| host.clone(), |ip| ip.to_string());
+        certified.collect::<BTreeSet<_>>() == hosts.iter().map(canonical).collect::<BTreeSet<_>>()
     }
 
     /// Returns whether a data directory contains credentials.

@@ -3,21 +3,23 @@
 //! A node's credentials can be replaced while connections are open; each new connection uses the current ones.
 
 mod peers;
+mod serving;
 
 use std::fmt;
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 
-use crate::NodeCredentials;
+use crate::{NodeCredentials, authority};
 
 pub use peers::{CLUSTERS_DIFFER, Members, PeerRefused};
+pub use serving::{ServingCertificate, ServingCertificateError};
 
 /// The ALPN protocol for gRPC.
 const H2: &[u8] = b"h2";
@@ -26,7 +28,7 @@ const HTTP1: &[u8] = b"http/1.1";
 
 /// A node's current TLS credentials.
 #[derive(Clone)]
-pub struct Credentials(Arc<ArcSwap<Held>>);
+pub struct Credentials(Arc<ArcSwap<Held>>, Arc<ArcSwapOption<ServingCertificate>>);
 
 /// Node credentials in the form that rustls uses.
 struct Held {
@@ -43,13 +45,23 @@ pub struct CredentialsError(#[from] rustls::Error);
 impl Credentials {
     /// Creates TLS credentials from stored node credentials.
     pub fn new(node_credentials: NodeCredentials) -> Result<Self, CredentialsError> {
-        Ok(Self(Arc::new(ArcSwap::from_pointee(Held::new(node_credentials)?))))
+        Ok(Self(Arc::new(ArcSwap::from_pointee(Held::new(node_credentials)?)), Arc::default()))
     }
 
     /// Replaces the credentials used by new connections.
     pub fn replace(&self, node_credentials: NodeCredentials) -> Result<(), CredentialsError> {
         self.0.store(Arc::new(Held::new(node_credentials)?));
         Ok(())
+    }
+
+    /// Replaces the certificate that new clients get. With `None`, they get the node certificate.
+    pub fn set_serving_certificate(&self, certificate: Option<ServingCertificate>) {
+        self.1.store(certificate.map(Arc::new));
+    }
+
+    /// Returns the operator's certificate for clients, if any.
+    pub fn serving_certificate(&self) -> Option<ServingCertificate> {
+        self.1.load().as_deref().cloned()
     }
 
     /// Returns a copy of the stored node credentials.
@@ -90,7 +102,7 @@ impl Credentials {
         } else {
             builder.with_client_cert_verifier(verifier(theirs)?)
         };
-        let mut config = builder.with_cert_resolver(Arc::new(self.clone()));
+        let mut config = builder.with_cert_resolver(Arc::new(serving::Resolver(self.clone())));
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
         Ok(Arc::new(config))
     }
@@ -106,8 +118,11 @@ impl Held {
         let private = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(node_credentials.reveal_private().to_vec()));
         // Send the CA twice: cross-signed, for peers that trust only its predecessor, and self-signed, for clients that
         // pin its fingerprint.
-        let chain = [&node_credentials.certificate, &node_credentials.cross_certificate]
-            .into_iter()
+        // OpenSSL follows the first issuer that it finds, so a cross-certificate would hide the root of an intermediate CA.
+        let is_obsolete = matches!(&node_credentials.authorities[..], [only] if !authority::names_issuer(only, only));
+        let cross = Some(&node_credentials.cross_certificate).filter(|_| !is_obsolete);
+        let chain = std::iter::once(&node_credentials.certificate)
+            .chain(cross)
             .chain(node_credentials.authorities.iter().rev());
         let chain = chain.filter(|der| !der.is_empty()).cloned().map(CertificateDer::from).collect();
         let certified = CertifiedKey::new(chain, provider.key_provider.load_private_key(private)?);
@@ -138,6 +153,16 @@ pub fn explain(error: &rustls::Error) -> String {
         rustls::Error::InvalidCertificate(CertificateError::Other(why)) => why.0.to_string(),
         error => error.to_string(),
     }
+}
+
+/// Returns whether one of `authorities` signed a client's certificate, and it is valid now.
+pub fn is_signed_by(
+    authorities: &[CertificateDer<'static>],
+    certificate: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+) -> bool {
+    verifier(authorities)
+        .is_ok_and(|verifier| verifier.verify_client_cert(certificate, intermediates, UnixTime::now()).is_ok())
 }
 
 /// Returns a verifier for optional client certificates.

@@ -56,6 +56,10 @@ pub(crate) struct Global {
     /// CA certificates (PEM) for verifying nodes, such as `tls/ca.crt` in a node's data folder. Enables TLS.
     #[arg(long, global = true, value_name = "FILE", env = "PORTCULLIS_CA_FILE")]
     pub ca_file: Option<PathBuf>,
+    /// Name to verify in the nodes' certificates instead of the endpoint's host, as behind a load balancer or a forwarded
+    /// port.
+    #[arg(long, global = true, value_name = "NAME", env = "PORTCULLIS_TLS_SERVER_NAME")]
+    pub tls_server_name: Option<String>,
     /// File containing the API key. Alternatively, set `PORTCULLIS_API_KEY` to the key itself.
     #[arg(long, global = true, value_name = "FILE", env = "PORTCULLIS_API_KEY_FILE")]
     pub api_key_file: Option<PathBuf>,

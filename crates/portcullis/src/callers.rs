@@ -21,7 +21,7 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
 }
 
 /// Returns `None` if callers are not authenticated.
-fn trusted(settings: &Settings) -> anyhow::Result<Option<Trusted>> {
+pub(crate) fn trusted(settings: &Settings) -> anyhow::Result<Option<Trusted>> {
     let file = settings.callers_file.value.as_deref();
     if !settings.tls.value || settings.insecure.value {
         if file.is_some() {

@@ -26,6 +26,7 @@ mod lookup;
 mod new_cluster;
 pub(crate) mod node;
 pub(crate) mod offboard;
+mod prepare_tls;
 mod recover;
 pub(crate) mod relationship;
 mod replay;
@@ -162,7 +163,14 @@ async fn verify_endpoints(client: &Client) -> anyhow::Result<()> {
 
 /// Creates a client for the given endpoints.
 pub(crate) fn client(endpoints: &[String], global: &Global) -> anyhow::Result<Client> {
-    Ok(Client::new(options(endpoints, global)?)?)
+    client_with(options(endpoints, global)?, global)
+}
+
+fn client_with(options: Options, global: &Global) -> anyhow::Result<Client> {
+    match global.tls_server_name.as_deref().filter(|name| !name.is_empty()) {
+        Some(name) => Client::with_server_name(options, name).context("--tls-server-name"),
+        None => Ok(Client::new(options)?),
+    }
 }
 
 fn options(endpoints: &[String], global: &Global) -> anyhow::Result<Options> {

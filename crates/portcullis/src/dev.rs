@@ -9,13 +9,14 @@ mod secured;
 mod socket_owner;
 
 use std::collections::BTreeSet;
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::args::{Global, Output};
 use crate::secret::Secret;
@@ -116,6 +117,7 @@ async fn run_cluster(output: Output, flags: &Flags) -> anyhow::Result<()> {
     hardening::confine_files();
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    let hangup = signal(SignalKind::hangup())?;
     let temporary;
     let folder = if let Some(folder) = &flags.data_dir {
         folder.as_path()
@@ -125,7 +127,7 @@ async fn run_cluster(output: Output, flags: &Flags) -> anyhow::Result<()> {
     };
     let mut cluster = Cluster::new(plan, folder);
     let ended = tokio::select! {
-        ended = start_and_watch(&mut cluster, output, flags) => ended,
+        ended = start_and_watch(&mut cluster, output, flags, hangup) => ended,
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
     };
@@ -161,8 +163,15 @@ pub(crate) fn node_count(requested: Option<u16>, regions: &[Region]) -> anyhow::
     Ok(nodes)
 }
 
-/// Starts the nodes, prints their addresses, and reports those that exit. Returns only on an error.
-async fn start_and_watch(cluster: &mut Cluster, output: Output, flags: &Flags) -> anyhow::Result<()> {
+/// Starts the nodes, prints their addresses, and reports those that exit. Returns only on an error, or if the terminal
+/// was closed.
+async fn start_and_watch(
+    cluster: &mut Cluster,
+    output: Output,
+    flags: &Flags,
+    mut hangup: Signal,
+) -> anyhow::Result<()> {
+    let had_terminal = std::io::stderr().is_terminal();
     cluster.start().await?;
     let ready = Ready { nodes: cluster.running().collect() };
     if output == Output::Json {
@@ -180,7 +189,18 @@ async fn start_and_watch(cluster: &mut Cluster, output: Output, flags: &Flags) -
     if let Some(file) = &flags.ready_file {
         write_atomically(file, &serde_json::to_string(&ready)?)?;
     }
-    cluster.report_exits().await
+    loop {
+        tokio::select! {
+            ended = cluster.report_exits() => return ended,
+            _ = hangup.recv() => {}
+        }
+        // Closing the terminal also sends SIGHUP.
+        if had_terminal && !std::io::stderr().is_terminal() {
+            return Ok(());
+        }
+        cluster.signal(nix::sys::signal::Signal::SIGHUP);
+        eprintln!("The nodes are reloading their settings; each reports the result in its node.log.");
+    }
 }
 
 fn announce(ready: &Ready<'_>) {

@@ -22,6 +22,7 @@ const QUEUED_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 static QUEUE: OnceLock<Sender<Item>> = OnceLock::new();
+static SET_FILTER: OnceLock<Box<dyn Fn(EnvFilter) -> bool + Send + Sync>> = OnceLock::new();
 static QUEUED_BYTES: AtomicUsize = AtomicUsize::new(0);
 static DROPPED_LINES: AtomicU64 = AtomicU64::new(0);
 
@@ -41,15 +42,34 @@ pub(crate) fn start(level: &str) -> anyhow::Result<()> {
     let writer = std::thread::Builder::new().name("log-output".to_owned()).spawn(move || write_queued(&receiver));
     writer.context("cannot start the thread that writes the log")?;
     QUEUE.set(sender).expect("INVARIANT: logging starts once");
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(format!("{level},{OPENRAFT}")));
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| filter(level));
     // The subscriber would report its own errors with `eprintln!`, which can block or panic.
     let logs = tracing_subscriber::fmt().log_internal_errors(false).with_env_filter(filter).with_writer(|| QueueWriter);
     if io::stderr().is_terminal() {
+        let logs = logs.with_filter_reloading();
+        let handle = logs.reload_handle();
+        SET_FILTER.get_or_init(|| Box::new(move |filter| handle.reload(filter).is_ok()));
         logs.init();
     } else {
-        logs.json().init();
+        let logs = logs.json().with_filter_reloading();
+        let handle = logs.reload_handle();
+        SET_FILTER.get_or_init(|| Box::new(move |filter| handle.reload(filter).is_ok()));
+        logs.init();
     }
     Ok(())
+}
+
+/// Changes the level, which [`check_level`] has accepted.
+pub(crate) fn set_level(level: &str) {
+    if EnvFilter::try_from_default_env().is_ok() {
+        tracing::warn!("`log-level` has no effect, because `RUST_LOG` is set");
+    } else if !SET_FILTER.get().is_some_and(|set| set(filter(level))) {
+        tracing::error!("cannot change the log level");
+    }
+}
+
+fn filter(level: &str) -> EnvFilter {
+    EnvFilter::new(format!("{level},{OPENRAFT}"))
 }
 
 /// Refuses an unknown level, which the filter would take for a module name, and then log nothing else. `module=level` is accepted.

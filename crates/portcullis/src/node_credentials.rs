@@ -26,6 +26,10 @@ pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<
         }
         return Ok(None);
     }
+    let names = [hosts(config), settings.tls_name.value.clone()].concat();
+    if let Some(path) = &settings.tls_migration_file.value {
+        return crate::serve::tls_migration::credentials(path, config, &names).map(Some).context("tls-migration-file");
+    }
     if let Some(node_credentials) = NodeCredentials::read(data_dir)? {
         if node_credentials.name.node != config.id {
             bail!(
@@ -46,7 +50,7 @@ pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<
     if data_dir.join("log").exists() && !retries_join {
         bail!(
             "the node in `{}` belongs to a cluster without TLS: start it without `--tls`, or join a TLS \
-             cluster with an unused id and an empty data folder",
+             cluster with an unused id and an empty data folder. To migrate the whole cluster, see `cluster prepare-tls`",
             data_dir.display()
         );
     }
@@ -63,7 +67,7 @@ pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<
             });
             let own = own.transpose()?;
             let node_credentials =
-                NodeCredentials::found(cluster, config.id, &hosts(config), own.as_deref(), SystemTime::now());
+                NodeCredentials::found(cluster, config.id, &names, own.as_deref(), SystemTime::now());
             let node_credentials = node_credentials.context("cannot create the certificate authority")?;
             tracing::info!(%cluster, "created the certificate authority for a new cluster, which is not yet initialised");
             node_credentials

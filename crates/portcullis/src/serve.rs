@@ -7,6 +7,9 @@ mod folder;
 pub(crate) mod join_key;
 mod memory;
 mod observability;
+mod reload;
+mod serving_certificate;
+pub(crate) mod tls_migration;
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -40,10 +43,11 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Runs a node until it receives a stop signal or fails. Clients are served on the `clients` runtime, and long
 /// evaluations run on `long`.
 pub(crate) async fn run(flags: Flags, clients: &Handle, long: &Handle) -> anyhow::Result<ExitCode> {
-    let settings = Settings::read(flags)?;
+    let settings = Settings::read(flags.clone())?;
+    let reloader = reload::Reloader::new(flags, &settings)?;
     logging::start(&settings.log_level.value)?;
     fatal::exit_on_panic();
-    let code = serve(settings, clients, long).await.unwrap_or_else(|error| {
+    let code = serve(settings, reloader, clients, long).await.unwrap_or_else(|error| {
         logging::print_error(&format!("{error:#}"));
         ExitCode::from(output::FAILED)
     });
@@ -51,7 +55,12 @@ pub(crate) async fn run(flags: Flags, clients: &Handle, long: &Handle) -> anyhow
     Ok(code)
 }
 
-async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::Result<ExitCode> {
+async fn serve(
+    settings: Settings,
+    reloader: reload::Reloader,
+    clients: &Handle,
+    long: &Handle,
+) -> anyhow::Result<ExitCode> {
     confine(&settings).and_then(|()| check(&settings))?;
     settings.data_dir.value.as_deref().map_or(Ok(()), portcullis_node::Rebuild::recover)?;
     warn_of_unused(&settings);
@@ -81,12 +90,8 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
     transport.identify(&node);
     let unverified = address::compare(&node, &config, &transport).await;
     prepare_join(&node, &config, &settings.join.value, node_credentials.as_ref())?;
-    if let (Some(credentials), Some(node_credentials)) = (&credentials, &node_credentials) {
-        if node_credentials.founding.is_none() {
-            node.adopt(node_credentials.name.cluster).map_err(|why| anyhow!(why))?;
-        }
-        let hosts = [node_credentials::hosts(&config), settings.tls_name.value.clone()].concat();
-        renew::keep(&node, credentials.clone(), config.data_dir.clone(), hosts);
+    if let Some(credentials) = &credentials {
+        start_tls(&node, credentials, (&settings, &config), &reloader)?;
     }
     let authzed_key = settings.authzed_key.value.as_ref().map(|key| key.reveal().to_owned());
     let decisions = decisions::start(recorded, &node)?;
@@ -108,6 +113,7 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
         tokio::select! {
             why = node.failed() => why,
             why = running.failed() => why,
+            why = reloader.run(&running, &serving) => why,
             Ok(why) = folder_lost => why,
             why = address::verify(&node, &config, &transport, unverified) => why,
         }
@@ -129,6 +135,25 @@ async fn serve(settings: Settings, clients: &Handle, long: &Handle) -> anyhow::R
     node.stop().await;
     decisions.stop();
     Ok(code)
+}
+
+/// Starts the workers that maintain the node's certificates.
+fn start_tls(
+    node: &Arc<Node>,
+    credentials: &Credentials,
+    (settings, config): (&Settings, &Config),
+    reloader: &reload::Reloader,
+) -> anyhow::Result<()> {
+    let node_credentials = credentials.node_credentials();
+    if node_credentials.founding.is_none() {
+        node.adopt(node_credentials.name.cluster).map_err(|why| anyhow!(why))?;
+    }
+    if settings.tls_migration_file.value.is_some() {
+        portcullis_server::tls_migration::start(node, credentials.clone());
+    }
+    let names = reloader.start_tls(credentials)?;
+    renew::keep(node, credentials.clone(), config.data_dir.clone(), node_credentials::hosts(config), names);
+    Ok(())
 }
 
 fn dependencies(transport: &Arc<GrpcTransport>, long: &Handle) -> anyhow::Result<Dependencies> {
@@ -211,6 +236,10 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     if !settings.tls.value && !settings.tls_name.value.is_empty() {
         bail!("tls-name: the node has no certificate without TLS: add `--tls`, or remove the name");
     }
+    if !settings.tls.value && settings.tls_migration_file.value.is_some() {
+        bail!("tls-migration-file: the node would not use TLS: add `--tls`, or remove the setting");
+    }
+    serving_certificate::read(settings)?;
     logging::check_level(&settings.log_level.value)?;
     webhooks(settings)?;
     backups::get(settings)?;

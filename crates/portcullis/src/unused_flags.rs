@@ -5,12 +5,29 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 
 /// The client options, which `demo` inherits although it calls only its own cluster.
-const UNUSED_BY_DEMO: &[&str] =
-    &["endpoint", "tenant", "output", "timeout", "ca_file", "api_key_file", "certificate_file", "certificate_key_file"];
+const UNUSED_BY_DEMO: &[&str] = &[
+    "endpoint",
+    "tenant",
+    "output",
+    "timeout",
+    "ca_file",
+    "tls_server_name",
+    "api_key_file",
+    "certificate_file",
+    "certificate_key_file",
+];
 
 /// `node status` reaches its node through the data folder.
-const UNUSED_BY_NODE_STATUS: &[&str] =
-    &["endpoint", "tenant", "timeout", "ca_file", "api_key_file", "certificate_file", "certificate_key_file"];
+const UNUSED_BY_NODE_STATUS: &[&str] = &[
+    "endpoint",
+    "tenant",
+    "timeout",
+    "ca_file",
+    "tls_server_name",
+    "api_key_file",
+    "certificate_file",
+    "certificate_key_file",
+];
 
 /// The options of other benchmarks. `bench revoke` also creates its own tenants.
 const UNUSED_BY_BENCH_REVOKE: &[&str] = &[
@@ -34,6 +51,7 @@ pub(crate) fn refuse(matches: &ArgMatches) -> anyhow::Result<()> {
         Some(("demo", given)) => ("demo", given, UNUSED_BY_DEMO),
         Some(("node", given)) if given.subcommand_name() == Some("metrics") => ("node metrics", given, UNUSED_BY_DEMO),
         Some(("node", given)) => ("node status", given, UNUSED_BY_NODE_STATUS),
+        Some(("serve", given)) => ("serve", given, ["tls_server_name"].as_slice()),
         Some(("bench", given)) if is_revoke(given) => ("bench revoke", given, UNUSED_BY_BENCH_REVOKE),
         _ if let Some(given) = with_all_tenants(matches) => ("--all-tenants", given, ["tenant"].as_slice()),
         _ => return Ok(()),

@@ -14,11 +14,12 @@ pub mod renew;
 mod replication;
 mod signals;
 mod tenant_metrics;
+pub mod tls_migration;
 pub mod traces;
 mod webhook_delivery;
 
 pub use listen::{ListenError, Listeners, Running, Serving, check_insecure};
-pub use meter::set_dropped_log_lines;
+pub use meter::{set_dropped_log_lines, set_reload_successful};
 pub use portcullis_service::{BackupSchedule, Backups, Callers, Trusted, TrustedError, Webhooks};
 pub use portcullis_transport::{Connection, Dial, GrpcTransport, empty, serve_peers};
 pub use signals::Signals;

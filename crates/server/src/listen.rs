@@ -9,7 +9,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use portcullis_decisions::Log;
 use portcullis_node::Node;
 use portcullis_pki::tls::{Credentials, Members};
-use portcullis_service::{Backups, Callers, Dependencies, EventSender, Service, Webhooks};
+use portcullis_service::{Backups, Callers, Dependencies, EventSender, Service, Trusted, Webhooks};
 use portcullis_transport::{require_own_cluster, serve_clients, serve_http, serve_peer_listener};
 use rustls::ServerConfig;
 use tokio::net::TcpListener;
@@ -79,6 +79,8 @@ pub struct Running {
     /// In shutdown order.
     served: [Served; 3],
     stopping: watch::Sender<bool>,
+    /// The TLS configuration of the client listener, if TLS is enabled.
+    client_tls: Option<watch::Sender<Arc<ServerConfig>>>,
 }
 
 /// One running listener.
@@ -152,7 +154,9 @@ impl Listeners {
         clients: &Handle,
         serving: &Serving,
     ) -> std::io::Result<Running> {
-        let secured = secured(node, serving)?;
+        let secured = secured(node, serving)?.map(|configs| configs.map(watch::Sender::new));
+        let client_tls = secured.as_ref().map(|[_, clients, _]| clients.clone());
+        let secured = secured.map(|configs| configs.map(|config| config.subscribe()));
         let (peers, callers, watchers) = secured.map_or((None, None, None), |[a, b, c]| (Some(a), Some(b), Some(c)));
         let peer = Served::start("peer", |stopped| serve_peer_listener(node, self.peer, peers, stopped));
         let _within = clients.enter();
@@ -166,6 +170,7 @@ impl Listeners {
         portcullis_transport::meter_calls(portcullis_api_grpc::methods());
         Ok(Running {
             stopping: announce,
+            client_tls,
             served: [
                 Served::start("client", |stopped| {
                     let services = client_services(node, serving, &stopped, stopping.clone(), ready.clone());
@@ -193,6 +198,16 @@ impl Running {
     /// Reports the node as not ready, so that clients and load balancers move on while it still answers.
     pub fn announce_stop(&self) {
         self.stopping.send_replace(true);
+    }
+
+    /// Replaces the trusted issuers of tokens and client certificates. Changes nothing if their files are invalid.
+    pub fn reload_callers(&self, serving: &Serving, trusted: &Trusted) -> std::io::Result<()> {
+        serving.callers.reload(trusted).map_err(std::io::Error::other)?;
+        if let (Some(client_tls), Some(credentials)) = (&self.client_tls, &serving.credentials) {
+            let config = credentials.accept_clients(&serving.callers.authorities()).map_err(std::io::Error::other)?;
+            client_tls.send_replace(config);
+        }
+        Ok(())
     }
 
     /// Waits until a listener exits unexpectedly, and returns a message that names it. The node must then stop.
@@ -244,7 +259,7 @@ fn secured(node: &Arc<Node>, serving: &Serving) -> std::io::Result<Option<[Arc<S
         Arc::new(move |id| node.upgrade().is_some_and(|node| node.is_excluded(id).is_ok_and(|is| !is)));
     let configs = [
         credentials.accept_peers(members),
-        credentials.accept_clients(serving.callers.authorities()),
+        credentials.accept_clients(&serving.callers.authorities()),
         credentials.accept_http(),
     ];
     let [peers, clients, http] = configs.map(|config| config.map_err(std::io::Error::other));

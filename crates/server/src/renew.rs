@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use portcullis_model::Timestamp;
-use portcullis_node::Node;
+use portcullis_node::{CertificateTimes, Node};
+use portcullis_pki::Validity;
 use portcullis_pki::tls::Credentials;
+use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 pub use portcullis_service::hosts;
@@ -15,22 +17,31 @@ pub use portcullis_service::hosts;
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// Keeps renewing a node's credentials until the node is dropped. New credentials are written to the data folder before
-/// any connection uses them.
+/// any connection uses them. The certificate is valid for `hosts` and the current `names`.
 ///
 /// # Panics
 ///
 /// If called outside a Tokio runtime.
-pub fn keep(node: &Arc<Node>, credentials: Credentials, data_dir: PathBuf, hosts: Vec<String>) {
+pub fn keep(
+    node: &Arc<Node>,
+    credentials: Credentials,
+    data_dir: PathBuf,
+    hosts: Vec<String>,
+    names: watch::Receiver<Vec<String>>,
+) {
     let node = Arc::downgrade(node);
     tokio::spawn(async move {
         let mut looks = tokio::time::interval(LOOK_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut had_serving = false;
         loop {
             looks.tick().await;
             let Some(node) = node.upgrade() else { return };
             if let Some(ends) = ends(&credentials) {
                 node.set_certificate_ends(ends);
             }
+            had_serving = report_times(&node, &credentials, had_serving);
+            let hosts = [hosts.clone(), names.borrow().clone()].concat();
             if let Err(why) = renew(&node, &credentials, &data_dir, &hosts) {
                 tracing::error!(%why, "failed to renew this node's certificate");
             }
@@ -50,6 +61,26 @@ fn renew(node: &Node, credentials: &Credentials, data_dir: &Path, hosts: &[Strin
     renewed.write(data_dir).map_err(|error| error.to_string())?;
     tracing::info!(authorities = renewed.authorities.len(), "renewed this node's certificates");
     credentials.replace(renewed).map_err(|error| error.to_string())
+}
+
+/// Reports when the CA and the operator's certificate expire, and returns whether there is such a certificate.
+fn report_times(node: &Node, credentials: &Credentials, had_serving: bool) -> bool {
+    let authority = credentials.node_credentials().authorities.last().and_then(|signer| Validity::of(signer));
+    let serving = credentials.serving_certificate().map(|serving| serving.validity());
+    node.set_certificate_times(CertificateTimes {
+        authority_ends: authority.and_then(|validity| timestamp(validity.ends)),
+        serving: serving.and_then(|validity| timestamp(validity.begins).zip(timestamp(validity.ends))),
+    });
+    let seconds =
+        |validity: Validity| validity.ends.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+    if let Some(authority) = authority {
+        metrics::gauge!("portcullis_authority_ends_timestamp_seconds").set(seconds(authority));
+    }
+    // A gauge cannot be removed, and no alert fires on NaN.
+    if serving.is_some() || had_serving {
+        metrics::gauge!("portcullis_serving_certificate_ends_timestamp_seconds").set(serving.map_or(f64::NAN, seconds));
+    }
+    serving.is_some()
 }
 
 /// Returns the expiry of the current certificate.

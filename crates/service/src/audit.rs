@@ -3,6 +3,7 @@
 mod erasure;
 mod records;
 mod signing;
+pub(crate) mod tls_migration;
 mod witnessing;
 
 use futures::{StreamExt, stream};

@@ -17,6 +17,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use arc_swap::ArcSwap;
 use http::HeaderMap;
 use portcullis_identity::api_key::{self, ApiKey};
 use portcullis_identity::certificate::{Names, Rules};
@@ -76,15 +77,17 @@ pub enum TrustedError {
         source: pem::Error,
     },
     /// The CA file contains no certificates.
-    #[error("client-ca-file: `{}` contains no CA certificate: provide a PEM file", .0.display())]
+    #[error("client-ca-file: `{}` contains no CA certificate, or a malformed one: provide a PEM file", .0.display())]
     NoAuthority(PathBuf),
 }
 
 /// How callers are authenticated.
 #[derive(Clone, Default)]
-pub struct Callers(Option<Arc<Authentication>>);
+pub struct Callers(Option<Arc<ArcSwap<Authentication>>>);
 
 struct Authentication {
+    /// The number of reloads that preceded this configuration.
+    generation: u64,
     authorities: Vec<CertificateDer<'static>>,
     certificates: Rules,
     tokens: Verifier,
@@ -111,27 +114,26 @@ impl Callers {
 
     /// Requires callers to authenticate. Dedicated threads refresh the issuers' keys until this value is dropped.
     pub fn authenticated(trusted: &Trusted) -> Result<Self, TrustedError> {
-        let authorities = trusted.client_ca_file.as_deref().map(authorities).transpose()?;
-        let authentication = Arc::new(Authentication {
-            authorities: authorities.unwrap_or_default(),
-            certificates: trusted.certificates.clone(),
-            tokens: Verifier::new(&trusted.issuers, CACHED_TOKENS),
-            alarms: IssuerAlarms::default(),
-            failures: Mutex::new(Limiter::new(FailureLimits::default())),
-            begun: Instant::now(),
-        });
-        jwks_refresh::start(&authentication);
-        Ok(Self(Some(authentication)))
+        Ok(Self(Some(Arc::new(ArcSwap::new(Authentication::new(trusted, None)?)))))
+    }
+
+    /// Replaces the configuration for all later calls, also on open connections. Changes nothing on an error, or if
+    /// authentication is disabled.
+    pub fn reload(&self, trusted: &Trusted) -> Result<(), TrustedError> {
+        if let Some(current) = &self.0 {
+            current.store(Authentication::new(trusted, Some(&current.load_full()))?);
+        }
+        Ok(())
     }
 
     /// Returns the certificate authorities that sign client certificates.
-    pub fn authorities(&self) -> &[CertificateDer<'static>] {
-        self.0.as_ref().map_or(&[], |authentication| &authentication.authorities)
+    pub fn authorities(&self) -> Vec<CertificateDer<'static>> {
+        self.current().map(|authentication| authentication.authorities.clone()).unwrap_or_default()
     }
 
     /// Makes the node report the alarms about issuers' keys.
     pub(crate) fn report_alarms_to(&self, node: &Node) {
-        if let Some(authentication) = &self.0 {
+        if let Some(authentication) = self.current() {
             node.set_issuer_alarms(authentication.alarms.clone());
         }
     }
@@ -139,6 +141,10 @@ impl Callers {
     /// Returns whether authentication is enabled.
     pub fn are_authenticated(&self) -> bool {
         self.0.is_some()
+    }
+
+    fn current(&self) -> Option<Arc<Authentication>> {
+        self.0.as_ref().map(|current| current.load_full())
     }
 }
 
@@ -151,11 +157,12 @@ impl Service {
         needed: impl Fn() -> Result<RequiredPermissions, Error>,
         deadline: Instant,
     ) -> Result<Admission, Error> {
-        let Some(authentication) = &self.callers.0 else {
+        let Some(authentication) = self.callers.current() else {
             let named = named(&request.headers)?;
             return Ok(Admission::assumed(named.map_or_else(default_caller, Subject::Object)));
         };
-        let (arrived, presented) = (request.connection.as_ref(), Presented::new(&request.headers));
+        let (arrived, presented) =
+            (request.connection.as_ref(), Presented::new(&request.headers, authentication.generation));
         let auth_cache = arrived.map(ConnectionInfo::state::<AuthCache>);
         if let Some(auth_cache) = auth_cache
             && let Some(admission) = auth_cache.admit(&self.node, &presented, &needed)?
@@ -216,6 +223,25 @@ pub(crate) fn default_caller() -> Subject {
 }
 
 impl Authentication {
+    fn new(trusted: &Trusted, previous: Option<&Self>) -> Result<Arc<Self>, TrustedError> {
+        let authorities = trusted.client_ca_file.as_deref().map(authorities).transpose()?;
+        let tokens = Verifier::new(&trusted.issuers, CACHED_TOKENS);
+        if let Some(previous) = previous {
+            tokens.inherit_keys(&previous.tokens);
+        }
+        let authentication = Arc::new(Self {
+            generation: previous.map_or(0, |previous| previous.generation + 1),
+            authorities: authorities.unwrap_or_default(),
+            certificates: trusted.certificates.clone(),
+            tokens,
+            alarms: previous.map(|previous| previous.alarms.clone()).unwrap_or_default(),
+            failures: Mutex::new(Limiter::new(FailureLimits::default())),
+            begun: Instant::now(),
+        });
+        jwks_refresh::start(&authentication);
+        Ok(authentication)
+    }
+
     /// Returns whether a cached admission may be reused. Tokens are verified on every call, because the issuer may have
     /// withdrawn a key.
     fn still_vouches_for(&self, admission: &Admission, headers: &HeaderMap, clock: &Clock) -> bool {
@@ -241,8 +267,13 @@ impl Authentication {
             let identity = self.tokens.verify(bearer, clock, |_| None).map_err(|problem| describe(&problem))?;
             return Ok(Some(proven(&identity)));
         }
-        let presented = arrived.and_then(|arrived| arrived.certificate.as_ref());
-        let Some(certificate) = presented else { return Ok(None) };
+        let Some(arrived) = arrived else { return Ok(None) };
+        let Some(certificate) = &arrived.certificate else { return Ok(None) };
+        // The handshake may have verified it against a CA that a reload has removed since.
+        let verify = || portcullis_pki::tls::is_signed_by(&self.authorities, certificate, &arrived.intermediates);
+        if !arrived.state::<AuthCache>().is_chain_trusted(self.generation, verify) {
+            return Err("the certificate has expired or its CA is no longer trusted: connect with a new one".to_owned());
+        }
         let names = Names::of(certificate).map_err(|problem| problem.to_string())?;
         let identity = self.certificates.identify(&names).map_err(|problem| describe(&problem))?;
         if identity.is_expired(clock) {
@@ -311,7 +342,8 @@ fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, TrustedError
     let text = text.map_err(|error| unreadable(pem::Error::Io(error)))?;
     let found = CertificateDer::pem_slice_iter(text.as_bytes());
     let found: Vec<_> = found.collect::<Result<_, _>>().map_err(unreadable)?;
-    if found.is_empty() { Err(TrustedError::NoAuthority(path.to_owned())) } else { Ok(found) }
+    let (usable, malformed) = rustls::RootCertStore::empty().add_parsable_certificates(found.iter().cloned());
+    if usable == 0 || malformed > 0 { Err(TrustedError::NoAuthority(path.to_owned())) } else { Ok(found) }
 }
 
 /// Formats an error with its chain of sources.

@@ -48,6 +48,7 @@ use portcullis_decisions::Log;
 use portcullis_node::Node;
 use portcullis_pki::tls::Credentials;
 
+pub use audit::tls_migration::complete_tls_migration;
 pub use auth::required_permissions::{RequiresPermissions, TENANT_HEADER};
 pub use auth::{Callers, Trusted, TrustedError, bearer};
 pub use backups::job::{BackupJob, count as count_backup, in_background};

@@ -27,7 +27,7 @@ use std::sync::{Arc, RwLock};
 use bytes::Bytes;
 use portcullis_fault::{Faults, Points};
 
-pub use identity::{ClusterBinder, Owner};
+pub use identity::{ClusterBinder, Owner, member_of};
 pub use open::OpenError;
 pub use turns::{WritePermit, Writing};
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use futures::{Stream, StreamExt};
 use portcullis_node::Node;
 use portcullis_wire::peer::peer_server::PeerServer;
-use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -15,12 +14,13 @@ use tonic::service::Routes;
 use crate::connection::{Accepted, Connection};
 use crate::peer_transport::PEER_MESSAGE_BYTES_MAX;
 use crate::serving::{self, Limits, Sources};
+use crate::tls::TlsConfig;
 use crate::{peer, tls};
 
 /// Serves gRPC to clients, with at most `source_connections` connections per IPv4 address or IPv6 network.
 pub fn serve_clients(
     listener: TcpListener,
-    secured: Option<Arc<ServerConfig>>,
+    secured: Option<TlsConfig>,
     source_connections: NonZeroUsize,
     services: Routes,
     stopped: watch::Receiver<bool>,
@@ -33,7 +33,7 @@ pub fn serve_clients(
 pub fn serve_peer_listener(
     node: &Arc<Node>,
     listener: TcpListener,
-    secured: Option<Arc<ServerConfig>>,
+    secured: Option<TlsConfig>,
     stopped: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
     let services = peer_services(node, secured.is_some(), stopped.clone());
@@ -55,7 +55,7 @@ where
 /// Serves `router` over HTTP/1.
 pub fn serve_http(
     listener: TcpListener,
-    secured: Option<Arc<ServerConfig>>,
+    secured: Option<TlsConfig>,
     router: axum::Router,
     stopped: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
@@ -69,7 +69,7 @@ pub fn serve_http(
 pub(crate) fn serve_grpc(
     name: &'static str,
     listener: TcpListener,
-    secured: Option<Arc<ServerConfig>>,
+    secured: Option<TlsConfig>,
     limits: Limits,
     services: Routes,
     stopped: watch::Receiver<bool>,

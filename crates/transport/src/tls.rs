@@ -18,7 +18,7 @@ use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tokio_rustls::server::TlsStream;
@@ -42,6 +42,9 @@ const ACCEPTED_MAX: usize = 64;
 /// The server name used when dialing a peer. The peer's identity is verified from its certificate.
 const PEER_NAME: &str = "node.portcullis";
 
+/// The TLS configuration of a listener. Each handshake uses the latest.
+pub type TlsConfig = watch::Receiver<Arc<ServerConfig>>;
+
 /// A connection that has completed its TLS handshake.
 pub(crate) struct Secured {
     stream: TlsStream<Counted>,
@@ -56,6 +59,8 @@ pub struct ConnectionInfo {
     pub is_local: bool,
     /// The client certificate, if any. Its chain has been verified.
     pub certificate: Option<CertificateDer<'static>>,
+    /// The other certificates that the client sent.
+    pub intermediates: Arc<[CertificateDer<'static>]>,
     /// The node id in the certificate, if it is a node certificate.
     pub(crate) node: Option<NodeId>,
     state: Arc<OnceLock<Box<dyn Any + Send + Sync>>>,
@@ -78,11 +83,10 @@ pub(crate) fn accept(
     name: &'static str,
     listener: TcpListener,
     sources: Sources,
-    config: Arc<ServerConfig>,
+    config: TlsConfig,
 ) -> impl Stream<Item = io::Result<Secured>> + Send + 'static {
     let (accepted, connections) = mpsc::channel(ACCEPTED_MAX);
     tokio::spawn(async move {
-        let acceptor = TlsAcceptor::from(config);
         let mut under_way: VecDeque<AbortHandle> = VecDeque::new();
         let limiter = Arc::new(LogLimiter::default());
         loop {
@@ -97,7 +101,8 @@ pub(crate) fn accept(
                 meter::handshake(name, "crowded_out");
                 oldest.abort();
             }
-            let (acceptor, accepted, limiter) = (acceptor.clone(), accepted.clone(), Arc::clone(&limiter));
+            let acceptor = TlsAcceptor::from(Arc::clone(&config.borrow()));
+            let (accepted, limiter) = (accepted.clone(), Arc::clone(&limiter));
             let handshake = tokio::spawn(async move {
                 let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
                 if is_probe(&stream, deadline).await {
@@ -175,7 +180,8 @@ impl Connected for Secured {
         let from = stream.peer_addr().map(|from| from.ip()).ok();
         let to = stream.local_addr().map(|to| to.ip()).ok();
         let is_local = from.is_some_and(|from| from.is_loopback() || to == Some(from));
-        ConnectionInfo { from, is_local, certificate, node, state: Arc::default() }
+        let intermediates = session.peer_certificates().unwrap_or_default().iter().skip(1).cloned().collect();
+        ConnectionInfo { from, is_local, certificate, intermediates, node, state: Arc::default() }
     }
 }
 

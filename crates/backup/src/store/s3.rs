@@ -19,6 +19,8 @@ const PART_BYTES: usize = 8 * 1_024 * 1_024;
 /// The number of parts after which they are eight times as large, so that S3's 10,000 parts hold 500 GiB.
 const SMALL_PARTS: usize = 2_000;
 const RESPONSE_BYTES_MAX: u64 = 4 * PART_BYTES as u64;
+/// How much of its end identifies a file.
+const TAIL_BYTES: usize = 1_024;
 const ATTEMPTS: u32 = 6;
 /// The pause before the second attempt, which doubles with each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
@@ -51,6 +53,7 @@ pub(super) struct Multipart {
     prefix: Arc<Prefix>,
     name: String,
     buffer: Vec<u8>,
+    written: u64,
     /// The id of a multipart upload that has not been completed.
     id: Option<String>,
     etags: Vec<String>,
@@ -225,7 +228,7 @@ fn header<'a>(response: &'a Response, name: &str) -> Option<&'a str> {
 
 impl Multipart {
     pub(super) fn new(prefix: Arc<Prefix>, name: &str) -> Self {
-        Self { prefix, name: name.to_owned(), buffer: Vec::new(), id: None, etags: Vec::new() }
+        Self { prefix, name: name.to_owned(), buffer: Vec::new(), written: 0, id: None, etags: Vec::new() }
     }
 
     fn send(
@@ -261,28 +264,13 @@ impl Multipart {
         Ok(())
     }
 
-    fn part_bytes(&self) -> usize {
-        if self.etags.len() < SMALL_PARTS { PART_BYTES } else { 8 * PART_BYTES }
-    }
-}
-
-impl Write for Multipart {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.buffer.len() == self.part_bytes() && !bytes.is_empty() {
-            self.send_part().map_err(io::Error::other)?;
-        }
-        let taken = bytes.len().min(self.part_bytes() - self.buffer.len());
-        self.buffer.extend_from_slice(&bytes[..taken]);
-        Ok(taken)
+    /// Whether the object has this upload's size and last bytes, which include a checksum of the whole file.
+    fn is_stored(&self, tail: &[u8]) -> bool {
+        let range = format!("bytes={}-{}", self.written - tail.len() as u64, self.written);
+        !tail.is_empty() && self.prefix.get(&self.name, &range).is_ok_and(|response| response.body() == tail)
     }
 
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl Pending for Multipart {
-    fn finish(&mut self, existing: Existing) -> Result<(), StoreError> {
+    fn complete(&mut self, existing: Existing) -> Result<(), StoreError> {
         let headers: &[_] = if existing == Existing::Keep { &[("if-none-match", "*")] } else { &[] };
         let prefix = Arc::clone(&self.prefix);
         let Some(id) = self.id.clone() else {
@@ -297,6 +285,36 @@ impl Pending for Multipart {
         })?;
         self.id = None;
         Ok(())
+    }
+
+    fn part_bytes(&self) -> usize {
+        if self.etags.len() < SMALL_PARTS { PART_BYTES } else { 8 * PART_BYTES }
+    }
+}
+
+impl Write for Multipart {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.buffer.len() == self.part_bytes() && !bytes.is_empty() {
+            self.send_part().map_err(io::Error::other)?;
+        }
+        let taken = bytes.len().min(self.part_bytes() - self.buffer.len());
+        self.buffer.extend_from_slice(&bytes[..taken]);
+        self.written += taken as u64;
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Pending for Multipart {
+    fn finish(&mut self, existing: Existing) -> Result<(), StoreError> {
+        let tail = self.buffer[self.buffer.len().saturating_sub(TAIL_BYTES)..].to_vec();
+        let Err(error) = self.complete(existing) else { return Ok(()) };
+        // If a response was lost, the retry finds the name taken or the upload gone.
+        let is_ambiguous = matches!(error, StoreError::Exists(_) | StoreError::Refused { status: 404, .. });
+        if is_ambiguous && self.is_stored(&tail) { Ok(()) } else { Err(error) }
     }
 }
 

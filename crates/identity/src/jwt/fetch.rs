@@ -132,6 +132,11 @@ impl JwksRefresher {
         Ok(Self { trusted, source, schedule: Schedule::default(), fetched_at: None, defects: Vec::new() })
     }
 
+    /// Treats the keys that the issuer already has as fetched at `elapsed` zero, so that they reach their maximum age.
+    pub fn adopt_keys(&mut self) {
+        self.fetched_at = Some(Duration::ZERO);
+    }
+
     /// Returns the issuer whose keys are refreshed.
     pub fn trusted(&self) -> &Trusted {
         &self.trusted

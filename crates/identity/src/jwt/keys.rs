@@ -60,8 +60,13 @@ impl Keys {
         changed
     }
 
+    /// Starts with the keys of `other`, and the time at which they were fetched.
+    pub(super) fn copy_from(&self, other: &Self) {
+        self.current.store(other.current());
+    }
+
     /// Stops trusting all keys until the next successful fetch.
-    pub(super) fn clear(&self) {
+    pub fn clear(&self) {
         if let Some(fetched) = self.fetched() {
             self.replace(KeySet::default(), fetched);
         }

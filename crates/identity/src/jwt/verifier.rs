@@ -40,6 +40,17 @@ impl Verifier {
         Self { trusted: trusted.collect(), cache: Cache::new(cached_tokens) }
     }
 
+    /// Copies the keys of each issuer that `previous` fetched from the same source, so that its tokens stay valid until the
+    /// next fetch.
+    pub fn inherit_keys(&self, previous: &Self) {
+        for new in &self.trusted {
+            let is_same = |old: &&Trusted| old.issuer.issuer == new.issuer.issuer && old.issuer.keys == new.issuer.keys;
+            if let Some(old) = previous.trusted.iter().find(is_same) {
+                new.keys.copy_from(&old.keys);
+            }
+        }
+    }
+
     /// Returns the issuers, so that their keys can be fetched.
     pub fn trusted(&self) -> &[Trusted] {
         &self.trusted

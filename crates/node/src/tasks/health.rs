@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use crate::admin::recovery;
 use crate::config::ClockSync;
 use crate::node::Node;
+use crate::tasks::certificate_alarms::CertificateTimes;
 use crate::tasks::issuer_alarms::IssuerAlarms;
 
 /// Interval between health checks.
@@ -128,6 +129,21 @@ pub enum Alarm {
         /// The error.
         cause: String,
     },
+    /// The signing CA is about to expire.
+    #[error(
+        "AUTHORITY_ENDS: the certificate authority expires in {days} days, and clients then reject every node: run \
+         `cluster authority rotate`"
+    )]
+    AuthorityEnds {
+        /// Days until expiry; negative once expired.
+        days: i64,
+    },
+    /// The operator's certificate for clients is about to expire.
+    #[error("SERVING_CERTIFICATE_ENDS: the certificate in `tls-cert-file` expires in {hours} hours: replace it")]
+    ServingCertificateEnds {
+        /// Hours until expiry; negative once expired.
+        hours: i64,
+    },
 }
 
 /// A member whose disk is nearly full.
@@ -147,6 +163,7 @@ pub(crate) struct Health {
     seen: Mutex<Seen>,
     /// When the node's certificate expires, if it has one.
     certificate_ends: Mutex<Option<Timestamp>>,
+    certificate_times: Mutex<CertificateTimes>,
     issuers: OnceLock<IssuerAlarms>,
     backup_failure: Mutex<Option<String>>,
 }
@@ -202,6 +219,11 @@ impl Node {
         *self.health.certificate_ends.lock().expect("INVARIANT: nothing panics while holding it") = Some(ends);
     }
 
+    /// Records the validity of the certificates that only an operator can replace.
+    pub fn set_certificate_times(&self, times: CertificateTimes) {
+        *self.health.certificate_times.lock().expect("INVARIANT: nothing panics while holding it") = times;
+    }
+
     /// Adds the issuers' alarms to this node's. Only the first call has an effect: all listeners share their issuers.
     pub fn set_issuer_alarms(&self, alarms: IssuerAlarms) {
         self.health.issuers.get_or_init(|| alarms);
@@ -215,6 +237,7 @@ impl Node {
     /// Returns this node's active alarms.
     pub fn alarms(&self) -> Vec<Alarm> {
         let (seen, reserve_bytes) = (self.health.seen(), self.config.disk_reserve_bytes);
+        let certificates = *self.health.certificate_times.lock().expect("INVARIANT: nothing panics while holding it");
         let disk = seen.free_bytes.filter(|free| *free < reserve_bytes);
         let (used_bytes, budget_bytes) = (self.resident_bytes(), self.config.memory_budget_bytes);
         let backup = self.health.backup_failure.lock().expect("INVARIANT: nothing panics while holding it").clone();
@@ -231,6 +254,7 @@ impl Node {
         .into_iter()
         .flatten()
         .chain(self.time_alarms())
+        .chain(certificates.alarms(self.wall().reading))
         .chain(self.health.issuers.get().into_iter().flat_map(IssuerAlarms::raised))
         .collect()
     }

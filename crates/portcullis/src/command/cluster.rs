@@ -5,7 +5,7 @@ use portcullis_client::{Client, v1};
 use portcullis_model::Object;
 use portcullis_wire::json::to_json;
 
-use super::{authority, force_new, join_token, leader_preference, lease_config, recover, reset_time};
+use super::{authority, force_new, join_token, leader_preference, lease_config, prepare_tls, recover, reset_time};
 use crate::args::Output;
 use crate::output;
 
@@ -54,6 +54,8 @@ pub(crate) enum Command {
     /// Manage the certificate authorities that sign node certificates.
     #[command(subcommand)]
     Authority(authority::Command),
+    /// Create the secrets with which a cluster without TLS migrates to it, and print the CA certificate for its clients.
+    PrepareTls(prepare_tls::PrepareTls),
     /// Show or change the read lease configuration.
     #[command(subcommand)]
     LeaseConfig(lease_config::Command),
@@ -101,6 +103,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
         Command::JoinToken(command) => join_token::run(client, output, command).await?,
         Command::Authority(command) => authority::run(client, output, command).await?,
+        Command::PrepareTls(flags) => prepare_tls::run(client, output, &flags).await?,
         Command::LeaseConfig(command) => lease_config::run(client, output, command).await?,
         Command::ResetTime(command) => reset_time::run(client, output, command).await?,
         Command::LeaderPreference(command) => leader_preference::run(client, output, command).await?,

@@ -81,7 +81,7 @@ struct Replay {
 pub(super) async fn run(global: &Global, path: &Path) -> anyhow::Result<ExitCode> {
     // A historical decision does not become stale, however long the call takes.
     let options = Options { max_decision_age: global.timeout, ..super::options(&global.endpoint, global)? };
-    let replay = Replay { client: Client::new(options)?, output: global.output, reached: Cell::new(0) };
+    let replay = Replay { client: super::client_with(options, global)?, output: global.output, reached: Cell::new(0) };
     let (mut verifier, mut tally) = (Verifier::default(), Tally::default());
     let mut flaw = None;
     let end = if path.is_dir() { End::Open } else { End::Sealed };

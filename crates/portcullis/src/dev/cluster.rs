@@ -188,12 +188,17 @@ impl Cluster {
         }
     }
 
-    /// Asks all nodes to stop, and kills those that do not.
-    pub(crate) async fn stop(&mut self) {
+    /// Sends a signal to all running nodes.
+    pub(super) fn signal(&self, signal: Signal) {
         for pid in self.nodes.iter().filter_map(|node| i32::try_from(node.process.as_ref()?.id()?).ok()) {
             // A node that has just exited needs no signal.
-            let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
+            let _ = kill(Pid::from_raw(pid), signal);
         }
+    }
+
+    /// Asks all nodes to stop, and kills those that do not.
+    pub(crate) async fn stop(&mut self) {
+        self.signal(Signal::SIGTERM);
         for node in &mut self.nodes {
             let Some(mut process) = node.process.take() else { continue };
             if tokio::time::timeout(STOP_TIMEOUT, process.wait()).await.is_err() {

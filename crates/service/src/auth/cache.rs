@@ -1,6 +1,7 @@
 //! Per-connection auth cache. Most calls on a connection present the same credential and require the same permissions,
 //! so only the changes since the last call need to be checked.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use http::{HeaderMap, HeaderValue};
@@ -15,6 +16,8 @@ pub(crate) struct AuthCache {
     last: Mutex<Option<Last>>,
     /// The last API key whose default tenant was looked up, as it was presented, and that tenant. It never changes.
     default_tenant: Mutex<Option<(HeaderValue, Option<TenantId>)>>,
+    /// The generation of the configuration that last accepted the connection's certificate chain.
+    chain_generation: AtomicU64,
 }
 
 #[derive(Clone)]
@@ -29,11 +32,13 @@ struct Last {
 pub(crate) struct Presented {
     credential: Option<HeaderValue>,
     on_behalf_of: Option<HeaderValue>,
+    /// The generation of the configuration that interprets them.
+    generation: u64,
 }
 
 impl Presented {
-    pub(crate) fn new(headers: &HeaderMap) -> Self {
-        Self { credential: headers.get(AUTHORIZATION).cloned(), on_behalf_of: headers.get(AS).cloned() }
+    pub(crate) fn new(headers: &HeaderMap, generation: u64) -> Self {
+        Self { credential: headers.get(AUTHORIZATION).cloned(), on_behalf_of: headers.get(AS).cloned(), generation }
     }
 }
 
@@ -59,6 +64,16 @@ impl AuthCache {
     /// Caches a successful authorization.
     pub(crate) fn remember(&self, presented: Presented, needed: RequiredPermissions, admission: &Admission) {
         *self.last() = admission.cached().map(|found| Last { presented, needed, found });
+    }
+
+    /// Returns whether a configuration accepts the connection's certificate chain. A success of `verify` is cached, and
+    /// the handshake stands for it until the first reload.
+    pub(crate) fn is_chain_trusted(&self, generation: u64, verify: impl FnOnce() -> bool) -> bool {
+        let is_trusted = self.chain_generation.load(Ordering::Relaxed) == generation || verify();
+        if is_trusted {
+            self.chain_generation.store(generation, Ordering::Relaxed);
+        }
+        is_trusted
     }
 
     /// Returns the cached default tenant of an API key.

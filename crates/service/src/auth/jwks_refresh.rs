@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use portcullis_identity::jwt::{JwksRefresher, Trusted};
 use portcullis_model::Timestamp;
-use portcullis_node::Alarm;
+use portcullis_node::{Alarm, IssuerAlarms};
 
 use super::{Authentication, describe};
 
@@ -15,34 +15,48 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Starts one thread per issuer. Fetching blocks, and a slow issuer must not delay the withdrawal of another's keys.
 pub(super) fn start(authentication: &Arc<Authentication>) {
     for trusted in authentication.tokens.trusted() {
-        let (owner, own) = (Arc::downgrade(authentication), trusted.clone());
-        if let Err(problem) = std::thread::Builder::new().name("issuer".to_owned()).spawn(move || run(&owner, &own)) {
+        let (owner, own, alarms) = (Arc::downgrade(authentication), trusted.clone(), authentication.alarms.clone());
+        if let Err(problem) =
+            std::thread::Builder::new().name("issuer".to_owned()).spawn(move || run(&owner, &own, &alarms))
+        {
             let issuer = &trusted.issuer.issuer;
             tracing::error!(%issuer, %problem, "cannot start the thread that fetches issuer keys");
+            trusted.keys.clear();
             authentication.alarms.set(issuer, Some(Alarm::JwksUnavailable { issuer: issuer.to_string() }));
         }
     }
 }
 
 /// Runs until the owner is dropped.
-fn run(owner: &Weak<Authentication>, trusted: &Trusted) {
+fn run(owner: &Weak<Authentication>, trusted: &Trusted, alarms: &IssuerAlarms) {
     let (issuer, started) = (&*trusted.issuer.issuer, Instant::now());
     let mut refresher = JwksRefresher::new(trusted.clone())
         .inspect_err(|problem| {
             tracing::error!(issuer, why = describe(problem), "tokens from this issuer will be rejected");
         })
         .ok();
+    // Keys that were inherited in a reload keep their age.
+    let inherited = trusted.keys.fetched().map(|at| u64::try_from(now().0.saturating_sub(at.0)).unwrap_or_default());
+    if let (Some(refresher), Some(_)) = (&mut refresher, inherited) {
+        refresher.adopt_keys();
+    }
+    if refresher.is_none() {
+        trusted.keys.clear();
+    }
     loop {
-        let elapsed = started.elapsed();
+        let elapsed = started.elapsed() + Duration::from_millis(inherited.unwrap_or_default());
         if let Some(refresher) = &mut refresher {
             refresh(refresher, elapsed);
         }
         let alarm = alarm(issuer, refresher.as_ref(), elapsed);
         let gauge = metrics::gauge!("portcullis_jwks_stale", "issuer" => issuer.to_owned());
+        // If a reload kept the issuer, its new thread raises the alarm again.
+        let is_replaced = owner.strong_count() == 0;
+        let alarm = alarm.filter(|_| !is_replaced);
         gauge.set(f64::from(u8::from(alarm.is_some())));
-        match owner.upgrade() {
-            Some(authentication) => authentication.alarms.set(issuer, alarm),
-            None => return,
+        alarms.set(issuer, alarm);
+        if is_replaced {
+            return;
         }
         std::thread::sleep(POLL_INTERVAL);
     }

@@ -10,6 +10,9 @@ use crate::call::{Call, position};
 use crate::cluster::join_tokens::trust;
 use crate::{Error, error};
 
+/// Keeps the chain that nodes present well within the size of a TLS handshake message.
+const PEM_BYTES_MAX: usize = 16 * 1_024;
+
 pub(crate) async fn rotate(
     call: Call<v1::RotateAuthorityRequest>,
     credentials: Option<&Credentials>,
@@ -31,6 +34,28 @@ pub(crate) async fn rotate(
     let written = call.write(TenantId::system(), options.as_ref(), action).await?;
     let position = Some(position(&node, &written));
     Ok(v1::RotateAuthorityResponse { authority: Some(self::wire(&made)), position })
+}
+
+pub(crate) async fn import(
+    call: Call<v1::ImportAuthorityRequest>,
+    credentials: Option<&Credentials>,
+) -> Result<v1::ImportAuthorityResponse, Error> {
+    let trust = trust(&call).await?;
+    let (Some(credentials), Some(before)) = (credentials, trust.authorities.last()) else {
+        return Err(error::tls_required("there is no certificate authority"));
+    };
+    if call.message.pem.len() > PEM_BYTES_MAX {
+        let problem = format!("it exceeds {PEM_BYTES_MAX} bytes: give only the CA's certificate and private key");
+        return Err(error::invalid("pem", &problem));
+    }
+    let (own, now) = (credentials.node_credentials(), crate::cluster::time::confirmed(&call.node)?);
+    let given = authority::import(&call.message.pem, own.name.cluster, &own.cluster_key, Some(before), now);
+    let given = given.map_err(|problem| error::invalid("pem", &problem.to_string()))?;
+    let (node, options) = (call.node.clone(), call.message.options.clone());
+    let action = Action::InstallAuthority(Box::new(given.clone()));
+    let written = call.write(TenantId::system(), options.as_ref(), action).await?;
+    let position = Some(position(&node, &written));
+    Ok(v1::ImportAuthorityResponse { authority: Some(self::wire(&given)), position })
 }
 
 pub(crate) async fn list(call: Call<v1::ListAuthoritiesRequest>) -> Result<v1::ListAuthoritiesResponse, Error> {

@@ -65,6 +65,12 @@ impl ClusterBinder {
     }
 }
 
+/// Returns the owner and the cluster of the log in `folder` without opening it, or `None` if there is no intact log of a cluster.
+pub fn member_of(folder: &Path) -> io::Result<Option<(Owner, [u8; 16])>> {
+    let identity = read(&folder.join("IDENTITY"))?.and_then(Result::ok);
+    Ok(identity.and_then(|identity| Some((identity.owner, identity.cluster?))))
+}
+
 /// Reads the file. Returns `None` if it does not exist.
 pub(super) fn read(path: &Path) -> io::Result<Option<Result<Identity, Malformed>>> {
     match std::fs::read(path) {

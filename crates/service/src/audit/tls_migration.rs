@@ -1,0 +1,25 @@
+//! The writes that complete a migration to TLS.
+
+use portcullis_node::Node;
+use portcullis_pki::tls::Credentials;
+use tokio::time::Instant;
+
+use super::signing::Signing;
+
+/// Key derivation context of the signing key that a migration installs.
+const PURPOSE: &str = "portcullis: audit signing key after a migration to TLS";
+
+/// Installs the CA that a migrated node holds. It first replaces the audit signing key, which anyone could derive while the
+/// cluster had no cluster key. Repeating it after a failure is safe.
+pub async fn complete_tls_migration(node: &Node, credentials: &Credentials, deadline: Instant) -> Result<(), String> {
+    let own = credentials.node_credentials();
+    let trust = node.trust(deadline).await.map_err(|error| error.to_string())?;
+    let Some(authority) = own.founding.filter(|_| trust.authorities.is_empty()) else { return Ok(()) };
+    let cluster = node.original_cluster().ok_or("the cluster is not initialised")?;
+    let seed = own.cluster_key.derive(own.name.cluster, PURPOSE);
+    let mut rotation = Signing::new(Some(credentials), cluster).rotation(&seed);
+    rotation.first = Signing::new(None, cluster).rotation(&seed).first;
+    let log = node.evidence().map_err(|error| error.to_string())?;
+    let is_rotated = log.signing_keys().keys.iter().any(|key| key.public == rotation.public);
+    node.complete_tls_migration((!is_rotated).then_some(rotation), authority, deadline).await
+}
