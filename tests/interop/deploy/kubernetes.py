@@ -39,14 +39,19 @@ def control_plane(folder: Path) -> Iterator[None]:
             log = stack.enter_context((folder / f"{words[0]}.log").open("wb"))
             stack.callback(stack.enter_context(subprocess.Popen(words, cwd=folder, stdout=log, stderr=log)).kill)
 
-        start("etcd --data-dir=etcd --listen-client-urls=http://127.0.0.1:2379 --advertise-client-urls=http://127.0.0.1:2379")
+        start(
+            "etcd --data-dir=etcd --listen-client-urls=http://127.0.0.1:2379 --advertise-client-urls=http://127.0.0.1:2379"
+        )
         start(
             "kube-apiserver --etcd-servers=http://127.0.0.1:2379 --bind-address=127.0.0.1 --advertise-address=127.0.0.1 "
             "--endpoint-reconciler-type=none --cert-dir=certs --token-auth-file=tokens.csv --authorization-mode=RBAC "
             "--service-account-issuer=https://localhost --service-account-key-file=accounts.key "
             "--service-account-signing-key-file=accounts.key"
         )
-        until("kube-apiserver", lambda: (folder / "certs/apiserver.crt").exists() and run("kubectl", "get", "--raw=/readyz"))
+        until(
+            "kube-apiserver",
+            lambda: (folder / "certs/apiserver.crt").exists() and run("kubectl", "get", "--raw=/readyz"),
+        )
         start(
             "kube-controller-manager --kubeconfig=kubeconfig --leader-elect=false --secure-port=0 "
             "--controllers=statefulset,job,serviceaccount"
@@ -92,7 +97,9 @@ def prepare_volume(volume: Object, objects: dict[str, Object], group: int, claim
     folder = scratch / volume["name"]
     folder.mkdir(parents=True, exist_ok=True)
     if source := volume.get("secret"):
-        data = {key: base64.b64decode(value) for key, value in objects[f"Secret/{source['secretName']}"]["data"].items()}
+        data = {
+            key: base64.b64decode(value) for key, value in objects[f"Secret/{source['secretName']}"]["data"].items()
+        }
     elif source := volume.get("configMap"):
         data = {key: value.encode() for key, value in objects[f"ConfigMap/{source['name']}"]["data"].items()}
     else:

@@ -42,7 +42,9 @@ def isolate() -> None:
     if os.geteuid() != 0:
         sys.exit("this suite needs root, to create network namespaces and to run nodes as another user")
     environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
-    os.execvpe("unshare", ["unshare", "--net", "--mount", sys.executable, "-B", *sys.argv], environment | {ISOLATED: "1"})
+    os.execvpe(
+        "unshare", ["unshare", "--net", "--mount", sys.executable, "-B", *sys.argv], environment | {ISOLATED: "1"}
+    )
 
 
 class Network:

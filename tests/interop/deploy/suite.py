@@ -103,7 +103,9 @@ class Deployment(unittest.TestCase):
 
     def assert_secured(self, machine, token):
         anonymous = ["--endpoint", f"{machine.name}:8620", "--ca-file", self.secrets / "ca.crt"]
-        self.assertIn("credential", portcullis(*anonymous, "check", "user:alice", "view", "document:plan", succeeds=False))
+        self.assertIn(
+            "credential", portcullis(*anonymous, "check", "user:alice", "view", "document:plan", succeeds=False)
+        )
         self.assertEqual(self.get(machine, "/metrics")[0], 401)
         self.assertIn("portcullis_raft_term", self.get(machine, "/metrics", token=token)[1])
 
@@ -145,7 +147,9 @@ class Deployment(unittest.TestCase):
                 mounts[secret["target"]] = Path(shutil.copy(source, self.folder / f"{name}-{secret['source']}"))
                 mounts[secret["target"]].chmod(0o644)
             user = tuple(map(int, IMAGE["User"].split(":")))
-            return Machine(name, IMAGE["Entrypoint"] + service["command"], user, [], mounts, self.folder / f"{name}.log")
+            return Machine(
+                name, IMAGE["Entrypoint"] + service["command"], user, [], mounts, self.folder / f"{name}.log"
+            )
 
         machines = [self.start(machine_of(name)) for name in project["services"]]
         self.until_voters(machines)
@@ -207,7 +211,9 @@ class Deployment(unittest.TestCase):
         stages["restore"] = single(1, "recovery.mode=restore,recovery.identitySecret=backup-identity")
         example = DEPLOY / "helm/three-regions"
         for region in REGIONS:
-            stages[region] = self.install("portcullis", 1, "-f", example / "common.yaml", "-f", example / f"{region}.yaml")
+            stages[region] = self.install(
+                "portcullis", 1, "-f", example / "common.yaml", "-f", example / f"{region}.yaml"
+            )
         return stages
 
     def machines_of(self, objects, domain="cluster.local"):
@@ -278,8 +284,12 @@ class Deployment(unittest.TestCase):
         token = (machines[0].mounts["/etc/portcullis/monitoring"] / "token").read_text()
 
         def archived():
-            lines = [line for machine in machines for line in self.get(machine, "/metrics", token=token)[1].splitlines()]
-            return any(float(line.split()[-1]) >= revision for line in lines if line.startswith("portcullis_archive_revision"))
+            lines = [
+                line for machine in machines for line in self.get(machine, "/metrics", token=token)[1].splitlines()
+            ]
+            return any(
+                float(line.split()[-1]) >= revision for line in lines if line.startswith("portcullis_archive_revision")
+            )
 
         until("the deletion to be archived", archived)
         for machine in machines:
