@@ -32,7 +32,7 @@ for file in /etc/ssl/certs/ca-certificates.crt /usr/share/doc/libc6/copyright /u
     if [ -f "$file" ]; then install -D -m 644 "$file" "$rootfs$file"; fi
 done
 
-mkdir -p "$rootfs/etc" "$context/volume"
+mkdir -p "$rootfs/etc" "$rootfs/var/lib" "$context/volume"
 echo 'portcullis:x:65532:65532::/var/lib/portcullis:/sbin/nologin' >"$rootfs/etc/passwd"
 echo 'portcullis:x:65532:' >"$rootfs/etc/group"
 printf 'passwd: files\ngroup: files\nhosts: files dns\n' >"$rootfs/etc/nsswitch.conf"

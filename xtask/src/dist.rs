@@ -19,8 +19,18 @@ const CARGO_DEB_VERSION: &str = "3.8.0";
 /// Each shell, and the name under which it looks for completions.
 const COMPLETIONS: &[(&str, &str)] = &[("bash", "portcullis"), ("zsh", "_portcullis"), ("fish", "portcullis.fish")];
 /// Files and folders of the checkout that the tarball contains.
-const DOCUMENTS: &[&str] =
-    &["README.md", "CHANGELOG.md", "SECURITY.md", "LICENSE", "docs", "deploy/portcullis.service", "deploy/node.toml", "deploy/container", "deploy/compose/compose.yaml", "deploy/helm"];
+const DOCUMENTS: &[&str] = &[
+    "README.md",
+    "CHANGELOG.md",
+    "SECURITY.md",
+    "LICENSE",
+    "docs",
+    "deploy/portcullis.service",
+    "deploy/node.toml",
+    "deploy/container",
+    "deploy/compose/compose.yaml",
+    "deploy/helm",
+];
 
 /// The files in `target/dist`.
 pub(crate) struct Packages {

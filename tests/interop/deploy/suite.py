@@ -21,6 +21,12 @@ DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 CHART = DEPLOY / "helm/portcullis"
 REGIONS = ["us-east", "us-west", "eu-west"]
 SCHEMA = "definition user {}\ndefinition document {\n relation viewer: user\n permission view = viewer\n}\n"
+CALLERS = """[[issuers]]
+issuer = "https://localhost"
+audiences = ["portcullis"]
+algorithms = ["ES256"]
+subject = "user:{sub}"
+"""
 
 
 def build_image(binary, folder):
@@ -181,6 +187,25 @@ class Deployment(unittest.TestCase):
         run("kubectl", "-n", namespace, "delete", "pods", "-l", "app.kubernetes.io/component=node")
         return kubernetes.read(namespace, pods)
 
+    def create_serving_certificate(self, namespace):
+        """The cluster's CA signs it, so that clients need no other CA file."""
+        names = f"subjectAltName=DNS:api.example.com,DNS:*.portcullis-peers.{namespace}.svc.cluster.local"
+        request = "req -x509 -newkey rsa:2048 -noenc -subj /CN=api -keyout tls.key -out tls.crt"
+        signer = "-CA secrets/ca.crt -CAkey secrets/authority.pem -addext basicConstraints=CA:FALSE"
+        run("openssl", *request.split(), *signer.split(), "-addext", names, cwd=self.folder)
+        run(
+            "kubectl",
+            "-n",
+            namespace,
+            "create",
+            "secret",
+            "tls",
+            "serving",
+            "--cert=tls.crt",
+            "--key=tls.key",
+            cwd=self.folder,
+        )
+
     def install_all(self):
         """Returns the objects of each stage by its name, so that the control plane can stop before any node starts."""
         identity, stages = self.folder / "identity", {}
@@ -190,16 +215,18 @@ class Deployment(unittest.TestCase):
             create = ["kubectl", "-n", namespace, "create", "secret", "generic"]
             run(*create, "portcullis-bootstrap", f"--from-file={self.secrets}")
             run(*create, "backup-identity", f"--from-file=identity={identity}")
+        self.create_serving_certificate("single")
         claim = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}
         claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"}, "spec": claim}
         run("kubectl", "-n", "single", "create", "-f", "-", input=json.dumps(claim))
 
-        def single(pods, values=""):
+        def single(pods, values="", callers=""):
             backup = f"backup.to=/var/backups/portcullis,backup.existingClaim=backups,backup.recipients={{{recipient}}}"
-            return self.install("single", pods, "--set", backup, *(["--set", values] if values else []))
+            return self.install("single", pods, "--set", f"{backup},{values}", "--set-literal", f"callers={callers}")
 
         stages["new"] = single(3)
         stages["formed"] = single(3, "bootstrap.joinOnly=true")
+        stages["larger"] = single(4, "bootstrap.joinOnly=true,replicas=4,tls.existingSecret=serving", CALLERS)
         stages["force-new"] = single(1, "recovery.mode=force-new,recovery.extraArgs={--confirm-others-stopped}")
         single(1, "recovery.mode=stop")
         run("kubectl", "-n", "single", "delete", "pods", "--all", "--wait=false")
@@ -243,15 +270,27 @@ class Deployment(unittest.TestCase):
         self.assert_secured(machines[1], base64.b64decode(token).decode())
         for name in ["portcullis.single.svc", "localhost"]:
             until(name, lambda name=name: self.call(machines[0], "--tls-server-name", name, "whoami"))
-        self.roll(machines, formed)
+        self.scale(machines, stages)
         self.replace_volume(machines, lambda: self.machines_of(formed)[0])
-        machines = self.force_new(machines, stages)
+        self.force_new(machines, stages)
         self.restore(machines, stages)
         self.three_regions(stages)
 
+    def scale(self, machines, stages):
+        machines.append(self.start(self.machines_of(stages["larger"])[3]))
+        until("the new pod", lambda: self.probe(stages["larger"], machines[3], "readinessProbe") == 200)
+        self.roll(machines, stages["larger"])
+        nodes = self.until_voters(machines)["nodes"]
+        self.call(machines[0], "--tls-server-name", "api.example.com", "whoami")
+        self.assertIn("https://localhost", machines[0].log.read_text(), "the node reads the callers file")
+        last = machines.pop()
+        last.stop()
+        self.roll(machines, stages["formed"])
+        self.call(machines[0], "cluster", "remove-node", *[node["id"] for node in nodes if last.name in node["peer"]])
+
     def roll(self, machines, objects):
-        """Updates the pods as the StatefulSet does: from the last, each after the one before it is ready."""
-        for at in reversed(range(len(machines))):
+        """Updates three pods as the StatefulSet does: from the last, each after the one before it is ready."""
+        for at in reversed(range(3)):
             machines[at].stop()
             machines[at] = self.start(self.machines_of(objects)[at])
             for kind in ["startupProbe", "readinessProbe"]:
@@ -274,7 +313,6 @@ class Deployment(unittest.TestCase):
         self.assertEqual(self.probe(stages["formed"], machines[0], "livenessProbe"), 200)
         machines[0].stop()
         self.recover(machines, stages, "force-new")
-        return machines
 
     def restore(self, machines, stages):
         backups, cluster = machines[0].mounts["/var/backups/portcullis"], self.until_voters(machines)["clusterId"]

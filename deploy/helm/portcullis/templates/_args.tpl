@@ -54,9 +54,7 @@
       {{- fail (printf "backup.to `%s` is not shared by the nodes: use s3://BUCKET/PREFIX, or backup.existingClaim and a folder below /var/backups/portcullis" .to) -}}
     {{- end -}}
     {{- $_ := merge $flags (dict "backup-to" .to "backup-recipient" .recipients "backup-every-s" .everySeconds "backup-keep" .keep) -}}
-    {{- if .archive -}}
-      {{- $_ := set $flags "archive-to" .to -}}
-    {{- end -}}
+    {{- $_ := set $flags "archive-changes" .archive -}}
   {{- else if .recipients -}}
     {{- fail "backup.recipients has no effect without backup.to" -}}
   {{- end -}}
