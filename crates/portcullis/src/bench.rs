@@ -4,6 +4,7 @@
 //! client and messages against a no-op service, and writes with a bare `fdatasync` loop. The evaluator is measured
 //! in-process, and each of its results is verified against the dataset's expected decision.
 
+mod backup;
 mod calls;
 mod churn;
 mod drive;
@@ -105,6 +106,8 @@ enum Benchmark {
     Revoke,
     /// Short-lived grants for new subjects, and the memory of the nodes, which must be on this machine.
     Churn,
+    /// Backup and restore, their effect on the first endpoint, which must be on this machine, and the archive's lag.
+    Backup,
 }
 
 /// A measurement and its baseline.
@@ -125,27 +128,25 @@ struct Report {
 /// Runs a benchmark and prints its results.
 pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
     check_flags(&flags)?;
-    if flags.what == Benchmark::Revoke {
-        revoke::run(global, &flags).await?;
-        return Ok(ExitCode::SUCCESS);
+    match flags.what {
+        Benchmark::Revoke => revoke::run(global, &flags).await?,
+        Benchmark::Churn => churn::run(global, &flags).await?,
+        Benchmark::Backup => backup::run(global, &flags).await?,
+        Benchmark::Neighbour => print::beside(global.output, &neighbour::run(global, &flags).await?)?,
+        Benchmark::Elevation => print::elevated(global.output, &elevation::run(global, &flags).await?)?,
+        Benchmark::Evaluate => {
+            print::evaluated(global.output, &evaluate::run(&Dataset::new(flags.world, flags.size), flags.period)?)?;
+        }
+        Benchmark::Check | Benchmark::Write | Benchmark::Mixed | Benchmark::Load | Benchmark::Lookup => {
+            compare(global, flags).await?;
+        }
     }
-    if flags.what == Benchmark::Churn {
-        churn::run(global, &flags).await?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    if flags.what == Benchmark::Neighbour {
-        print::beside(global.output, &neighbour::run(global, &flags).await?)?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    if flags.what == Benchmark::Elevation {
-        print::elevated(global.output, &elevation::run(global, &flags).await?)?;
-        return Ok(ExitCode::SUCCESS);
-    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Measures one kind of call against its reference.
+async fn compare(global: &Global, flags: Flags) -> anyhow::Result<()> {
     let world = Dataset::new(flags.world, flags.size);
-    if flags.what == Benchmark::Evaluate {
-        print::evaluated(global.output, &evaluate::run(&world, flags.period)?)?;
-        return Ok(ExitCode::SUCCESS);
-    }
     let clients = clients(&global.endpoint, global)?;
     let clients = loaded(&world, &clients).await?;
     let load = Load { concurrency: flags.concurrency, rate: flags.rate, warm_up: WARM_UP, period: flags.period };
@@ -157,8 +158,8 @@ pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
         Benchmark::Mixed => (calls::mixed(&world), 1),
         Benchmark::Load => (calls::loads(), calls::LOADED),
         Benchmark::Lookup => (calls::lookups(&world), 1),
-        Benchmark::Evaluate | Benchmark::Neighbour | Benchmark::Elevation | Benchmark::Revoke | Benchmark::Churn => {
-            unreachable!("INVARIANT: these were handled above")
+        Benchmark::Evaluate | Benchmark::Neighbour | Benchmark::Elevation | Benchmark::Revoke | Benchmark::Churn | Benchmark::Backup => {
+            unreachable!("INVARIANT: these have no reference")
         }
     };
     let mut measured = load.drive(&clients, &global.endpoint, call).await;
@@ -174,7 +175,8 @@ pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
         | Benchmark::Neighbour
         | Benchmark::Elevation
         | Benchmark::Revoke
-        | Benchmark::Churn => {
+        | Benchmark::Churn
+        | Benchmark::Backup => {
             let reference = reference::sync_loop(flags.period)?;
             let ratio = measured.rate / reference.rate;
             measured.rate *= f64::from(per_call);
@@ -188,8 +190,7 @@ pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
         }
     };
     let report = Report { measured, world: world.parts(), per_call, reference, ratio_to_reference };
-    print::report(global.output, &report)?;
-    Ok(ExitCode::SUCCESS)
+    print::report(global.output, &report)
 }
 
 fn check_flags(flags: &Flags) -> anyhow::Result<()> {

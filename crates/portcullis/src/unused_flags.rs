@@ -43,16 +43,19 @@ const UNUSED_BY_BENCH_REVOKE: &[&str] = &[
     "tenant",
 ];
 
+/// The options of other benchmarks.
+const UNUSED_BY_BENCH_BACKUP: &[&str] = &["batch", "new_connections", "reference", "entitlements", "requests", "tenant"];
+
 /// Checks the command line only, because the environment also configures other commands.
 pub(crate) fn refuse(matches: &ArgMatches) -> anyhow::Result<()> {
-    let is_revoke =
-        |bench: &ArgMatches| bench.get_raw("what").is_some_and(|mut what| what.any(|what| what == "revoke"));
+    let is = |bench: &ArgMatches, name: &str| bench.get_raw("what").is_some_and(|mut what| what.any(|what| what == name));
     let (command, given, unused) = match matches.subcommand() {
         Some(("demo", given)) => ("demo", given, UNUSED_BY_DEMO),
         Some(("node", given)) if given.subcommand_name() == Some("metrics") => ("node metrics", given, UNUSED_BY_DEMO),
         Some(("node", given)) => ("node status", given, UNUSED_BY_NODE_STATUS),
         Some(("serve", given)) => ("serve", given, ["tls_server_name"].as_slice()),
-        Some(("bench", given)) if is_revoke(given) => ("bench revoke", given, UNUSED_BY_BENCH_REVOKE),
+        Some(("bench", given)) if is(given, "revoke") => ("bench revoke", given, UNUSED_BY_BENCH_REVOKE),
+        Some(("bench", given)) if is(given, "backup") => ("bench backup", given, UNUSED_BY_BENCH_BACKUP),
         _ if let Some(given) = with_all_tenants(matches) => ("--all-tenants", given, ["tenant"].as_slice()),
         _ => return Ok(()),
     };
