@@ -3,6 +3,7 @@
 //! Each suite installs pinned versions into the cache, and fails if it cannot.
 
 mod authzed_node;
+mod backup;
 mod deploy;
 mod oidc;
 pub(crate) mod stock_clients;
@@ -29,6 +30,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "oidc-provider", run: oidc::oidc_provider },
     Suite { name: "keycloak", run: oidc::keycloak },
     Suite { name: "stock-clients", run: stock_clients::run },
+    Suite { name: "backup", run: backup::run },
     Suite { name: "deploy", run: deploy::run },
 ];
 

@@ -10,6 +10,7 @@ mod authzed_conformance;
 mod authzed_fresh;
 mod authzed_tools;
 mod authzed_traces;
+mod backups;
 mod callers;
 mod checks;
 mod churn;

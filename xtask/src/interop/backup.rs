@@ -1,0 +1,27 @@
+//! Backs up to the S3 gateway of `SeaweedFS`, and exchanges encrypted files with the `age` command line.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use crate::cargo::{self, Cargo};
+
+const PACKAGES: [&str; 2] = ["seaweedfs=4.18", "age=1.3.1"];
+
+pub(super) fn run(cargo: &Cargo) -> Result<()> {
+    let folder = super::installed("backup", PACKAGES.join(" ").as_bytes(), install)
+        .context("cannot install SeaweedFS and age; they need `micromamba`, and access to conda-forge")?;
+    cargo.build(&["--bin", "portcullis"])?;
+    let mut tests = Command::new("python3");
+    tests.arg(cargo.root().join("tests/interop/backup.py")).arg(cargo.binary("portcullis"));
+    tests.arg(folder.join("tools/bin"));
+    cargo::finish(tests)
+}
+
+fn install(folder: &Path) -> Result<()> {
+    let mut create = Command::new("micromamba");
+    create.args(["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"]).arg(folder.join("tools"));
+    create.args(PACKAGES);
+    cargo::finish(create)
+}
