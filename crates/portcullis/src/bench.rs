@@ -158,7 +158,12 @@ async fn compare(global: &Global, flags: Flags) -> anyhow::Result<()> {
         Benchmark::Mixed => (calls::mixed(&world), 1),
         Benchmark::Load => (calls::loads(), calls::LOADED),
         Benchmark::Lookup => (calls::lookups(&world), 1),
-        Benchmark::Evaluate | Benchmark::Neighbour | Benchmark::Elevation | Benchmark::Revoke | Benchmark::Churn | Benchmark::Backup => {
+        Benchmark::Evaluate
+        | Benchmark::Neighbour
+        | Benchmark::Elevation
+        | Benchmark::Revoke
+        | Benchmark::Churn
+        | Benchmark::Backup => {
             unreachable!("INVARIANT: these have no reference")
         }
     };

@@ -44,11 +44,13 @@ const UNUSED_BY_BENCH_REVOKE: &[&str] = &[
 ];
 
 /// The options of other benchmarks.
-const UNUSED_BY_BENCH_BACKUP: &[&str] = &["batch", "new_connections", "reference", "entitlements", "requests", "tenant"];
+const UNUSED_BY_BENCH_BACKUP: &[&str] =
+    &["batch", "new_connections", "reference", "entitlements", "requests", "tenant"];
 
 /// Checks the command line only, because the environment also configures other commands.
 pub(crate) fn refuse(matches: &ArgMatches) -> anyhow::Result<()> {
-    let is = |bench: &ArgMatches, name: &str| bench.get_raw("what").is_some_and(|mut what| what.any(|what| what == name));
+    let is =
+        |bench: &ArgMatches, name: &str| bench.get_raw("what").is_some_and(|mut what| what.any(|what| what == name));
     let (command, given, unused) = match matches.subcommand() {
         Some(("demo", given)) => ("demo", given, UNUSED_BY_DEMO),
         Some(("node", given)) if given.subcommand_name() == Some("metrics") => ("node metrics", given, UNUSED_BY_DEMO),
