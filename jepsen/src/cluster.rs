@@ -3,6 +3,7 @@
 pub mod binary;
 pub mod cgroups;
 pub mod clocks;
+mod disaster;
 pub mod disks;
 pub mod duplicate;
 pub mod facility;

@@ -25,6 +25,7 @@ use crate::report;
 use crate::schedule::{self, Nemesis, Step};
 use crate::traffic::{CHECK_TIMEOUT, Connections, FINAL_TIMEOUT, SHORT_TIMEOUT, SharedState, Traffic, WRITE_TIMEOUT};
 use crate::verdict::{Assessment, Verdict, analyse};
+use crate::workload::backup::{self, Backups};
 use crate::workload::{Kind, Workload};
 use crate::{hashes, workload};
 
@@ -121,7 +122,12 @@ async fn torment(
     let observer = Observer::start(recorder, looks);
     recorder.phase(Phase::Traffic);
     let traffic = Traffic::start(workload, desk, plan.clients, plan.seed);
+    let backups =
+        (plan.workload.name == backup::KIND.name).then(|| Backups::start(cluster, desk, &plan.binary, &plan.folder));
     Injector::new(cluster, recorder, &observer).run(schedule, plan.time).await?;
+    if let Some(backups) = &backups {
+        backups.stop();
+    }
     cluster.finish_upgrade().await?;
     recorder.phase(Phase::Healed);
     tokio::time::sleep(AFTERMATH).await;
@@ -134,6 +140,12 @@ async fn torment(
     join_all(running.map(|at| workload.last_reads(at))).await;
     for hash in cluster.state_hashes().await? {
         recorder.record(&Record::StateHash(hash));
+    }
+    if let Some(backups) = backups {
+        eprintln!("destroying the cluster, and restoring its backups");
+        drop(observer);
+        backups.restore(cluster).await?;
+        join_all(desk.nodes.iter().map(|at| workload.last_reads(at))).await;
     }
     Ok(())
 }

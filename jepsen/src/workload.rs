@@ -6,6 +6,7 @@
 
 pub mod append;
 pub mod audit;
+pub mod backup;
 pub mod bulk;
 pub mod elevation;
 pub mod exact;
@@ -58,6 +59,9 @@ impl Kind {
             );
         }
         let lets_in = matches!(nemesis, Nemesis::Membership | Nemesis::Corrupt);
+        if lets_in && self.name == backup::KIND.name {
+            return Some("it retires nodes, and the restored cluster is rebuilt from all of the original ones");
+        }
         (lets_in && self.callers() == AuthMode::Proven)
             .then_some("it adds nodes, each of which needs a join token in an authenticated cluster")
     }
@@ -81,6 +85,7 @@ pub const ALL: &[Kind] = &[
     keys::KIND,
     audit::KIND,
     bulk::KIND,
+    backup::KIND,
 ];
 
 /// A workload instance for one run.

@@ -22,6 +22,10 @@ pub(crate) const DEFAULT: Plan =
 pub(crate) const FIVE_NODES: Plan =
     Plan { name: "5-nodes", args: "--nodes 5 --nemesis partition,kill --seed 8 --time 20" };
 pub(crate) const BULK: Plan = Plan { name: "bulk", args: "--nodes 3 --workload bulk --nemesis wan --seed 1 --time 36" };
+pub(crate) const BACKUP: Plan = Plan {
+    name: "backup",
+    args: "--nodes 3 --workload backup --nemesis partition,pause,kill --seed 7 --time 40 --clients 12",
+};
 /// With this seed, each operator mistake is injected once.
 pub(crate) const OPERATOR: Plan = Plan { name: "operator", args: "--nodes 3 --nemesis operator --seed 103 --time 58" };
 /// The seed aims half of the faults at the leader.

@@ -102,6 +102,7 @@ impl Run<'_> {
             steps.check("mutants", || cargo::finish(sim::command(self.cargo, &["--mutants"])));
             steps.run("jepsen-5", || self.harness(&jepsen::FIVE_NODES, None));
             steps.run("bulk", || self.harness(&jepsen::BULK, None));
+            steps.run("backup", || self.harness(&jepsen::BACKUP, None));
             steps.run("operator", || self.harness(&jepsen::OPERATOR, None));
             steps.run("clocks", || self.harness(&jepsen::CLOCKS, None));
             steps.run("upgrade", || self.harness(&jepsen::UPGRADE, Some(&previous_release::binary(self.checkout)?)));
