@@ -115,11 +115,15 @@ impl Backups {
         backups.push(tool.back_up(1, &cluster.client_address(1), "last", PATIENCE).await?);
         let (original, mut expected) = (cluster.client(1, FINAL_TIMEOUT)?, Vec::new());
         for backup in &backups {
-            let verified = tool.run(&["backup", "verify", &backup.file.display().to_string(), "-o", "json"], PATIENCE).await?;
+            let verified =
+                tool.run(&["backup", "verify", &backup.file.display().to_string(), "-o", "json"], PATIENCE).await?;
             let verified: serde_json::Value = serde_json::from_str(&verified)?;
             let revision: u64 = verified["revision"].as_str().context("`backup verify` shows no revision")?.parse()?;
             if revision < backup.includes {
-                cluster.alarm(backup.node, format!("its backup of revision {revision} lacks revision {}", backup.includes));
+                cluster.alarm(
+                    backup.node,
+                    format!("its backup of revision {revision} lacks revision {}", backup.includes),
+                );
             }
             expected.push((revision, contents(&original, Some(exactly(revision))).await?));
         }
@@ -175,7 +179,8 @@ impl Tool {
     /// Runs the binary, and returns its standard output, which must be short.
     async fn run(&self, arguments: &[&str], timeout: Duration) -> anyhow::Result<String> {
         let mut command = Command::new(&self.binary);
-        let mut child = command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        let mut child =
+            command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let deadline = tokio::time::Instant::now() + timeout;
         while child.try_wait()?.is_none() {
             if tokio::time::Instant::now() > deadline {
@@ -202,22 +207,36 @@ async fn contents(client: &Client, consistency: Option<v1::Consistency>) -> Resu
     let mut contents = Contents::default();
     let mut next = Some(String::new());
     while let Some(page_token) = next {
-        let request = v1::ListRolesRequest { consistency: consistency.clone(), page_size: PAGE_SIZE, page_token, ..<_>::default() };
+        let request = v1::ListRolesRequest {
+            consistency: consistency.clone(),
+            page_size: PAGE_SIZE,
+            page_token,
+            ..<_>::default()
+        };
         let page = client.list_roles(request).await?;
         contents.roles.extend(page.roles);
         next = Some(page.next_page_token).filter(|token| !token.is_empty());
     }
     next = Some(String::new());
     while let Some(page_token) = next {
-        let request = v1::ListGrantsRequest { consistency: consistency.clone(), page_size: PAGE_SIZE, page_token, ..<_>::default() };
+        let request = v1::ListGrantsRequest {
+            consistency: consistency.clone(),
+            page_size: PAGE_SIZE,
+            page_token,
+            ..<_>::default()
+        };
         let page = client.list_grants(request).await?;
         contents.grants.extend(page.grants.into_iter().map(|grant| (grant.id, grant.state)));
         next = Some(page.next_page_token).filter(|token| !token.is_empty());
     }
     next = Some(String::new());
     while let Some(page_token) = next {
-        let request =
-            v1::ReadRelationshipsRequest { consistency: consistency.clone(), page_size: PAGE_SIZE, page_token, ..<_>::default() };
+        let request = v1::ReadRelationshipsRequest {
+            consistency: consistency.clone(),
+            page_size: PAGE_SIZE,
+            page_token,
+            ..<_>::default()
+        };
         let page = client.read_relationships(request).await?;
         contents.relationships.extend(page.relationships);
         next = Some(page.next_page_token).filter(|token| !token.is_empty());

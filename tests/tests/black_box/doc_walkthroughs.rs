@@ -6,8 +6,8 @@ use std::process::Stdio;
 
 use anyhow::{Context, ensure};
 use portcullis_tests::{Cluster, binary};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::process::Command;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::process::{ChildStdin, ChildStdout, Command};
 
 const ELEVATION: &str = include_str!("../../../docs/elevation.md");
 const ACCESS_REVIEWS: &str = include_str!("../../../docs/access-reviews.md");
@@ -21,12 +21,12 @@ const KILL: &str = "kill -9 \"$NODE_1\"";
 
 /// A command and its expected output.
 #[derive(Debug)]
-struct Line<'a> {
-    command: &'a str,
-    prints: String,
+pub(crate) struct Line<'a> {
+    pub(crate) command: &'a str,
+    pub(crate) prints: String,
 }
 
-fn lines(text: &str) -> Vec<Line<'_>> {
+pub(crate) fn lines(text: &str) -> Vec<Line<'_>> {
     let mut lines: Vec<Line<'_>> = Vec::new();
     for block in text.split("\n```console\n").skip(1) {
         for line in block.split("\n```").next().unwrap_or_default().lines() {
@@ -96,16 +96,7 @@ async fn play(story: &str, least: usize) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let endpoints: Vec<&str> = (1..=3).map(|id| cluster.node(id).client_address.as_str()).collect();
     let endpoints = endpoints.join(",");
-    let binaries = binary::portcullis()?.parent().context("the binary lies somewhere")?.to_owned();
-    let path = format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap_or_default());
-    let mut shell = Command::new("bash");
-    let folder = tempfile::tempdir()?;
-    shell.current_dir(folder.path()).env("PATH", path).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-    // A page that does not set the endpoint must not reach a cluster on the default port.
-    shell.env("PORTCULLIS_ENDPOINT", &endpoints);
-    let mut shell = shell.spawn()?;
-    let mut input = shell.stdin.take().context("the shell listens")?;
-    let mut output = BufReader::new(shell.stdout.take().context("the shell prints")?).lines();
+    let mut shell = Shell::start(&endpoints)?;
     let lines = lines(story);
     ensure!(lines.len() >= least, "the document has fewer commands than expected");
     let mut differs = Vec::new();
@@ -119,10 +110,38 @@ async fn play(story: &str, least: usize) -> anyhow::Result<()> {
             Some(_) => format!("export PORTCULLIS_ENDPOINT={endpoints}"),
             None => command.to_owned(),
         };
-        input.write_all(format!("{{ {command}\n}} 2>&1; echo \"{MARK}$?\"\n").as_bytes()).await?;
+        differs.extend(shell.expect(&command, &prints).await.err().map(|error| error.to_string()));
+    }
+    ensure!(differs.is_empty(), "{}", differs.join("\n"));
+    cluster.finish()
+}
+
+/// A shell in an empty folder. It exits when this is dropped, which closes its input.
+pub(crate) struct Shell {
+    input: ChildStdin,
+    output: Lines<BufReader<ChildStdout>>,
+    _folder: tempfile::TempDir,
+}
+
+impl Shell {
+    pub(crate) fn start(endpoints: &str) -> anyhow::Result<Self> {
+        let binaries = binary::portcullis()?.parent().context("the binary lies somewhere")?.to_owned();
+        let path = format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap_or_default());
+        let (mut shell, folder) = (Command::new("bash"), tempfile::tempdir()?);
+        shell.current_dir(folder.path()).env("PATH", path).stdin(Stdio::piped()).stdout(Stdio::piped());
+        // A page that does not set the endpoint must not reach a cluster on the default port.
+        let mut shell = shell.env("PORTCULLIS_ENDPOINT", endpoints).spawn()?;
+        let input = shell.stdin.take().context("the shell listens")?;
+        let output = BufReader::new(shell.stdout.take().context("the shell prints")?).lines();
+        Ok(Self { input, output, _folder: folder })
+    }
+
+    /// Runs a command, which must succeed and print the expected text.
+    pub(crate) async fn expect(&mut self, command: &str, prints: &str) -> anyhow::Result<()> {
+        self.input.write_all(format!("{{ {command}\n}} 2>&1; echo \"{MARK}$?\"\n").as_bytes()).await?;
         let mut printed = String::new();
         let status = loop {
-            let line = output.next_line().await?.with_context(|| format!("the shell ended at `{command}`"))?;
+            let line = self.output.next_line().await?.with_context(|| format!("the shell ended at `{command}`"))?;
             match line.split_once(MARK) {
                 Some((before, status)) => {
                     printed.push_str(before);
@@ -133,10 +152,8 @@ async fn play(story: &str, least: usize) -> anyhow::Result<()> {
                 None => printed.extend([line.as_str(), "\n"]),
             }
         };
-        if status != "0" || !is_as_written(&printed, &prints) {
-            differs.push(format!("`{command}` ended with {status} and printed\n{printed}and not\n{prints}"));
-        }
+        let is_expected = status == "0" && is_as_written(&printed, prints);
+        ensure!(is_expected, "`{command}` ended with {status} and printed\n{printed}and not\n{prints}");
+        Ok(())
     }
-    ensure!(differs.is_empty(), "{}", differs.join("\n"));
-    cluster.finish()
 }

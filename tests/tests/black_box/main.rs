@@ -23,6 +23,7 @@ mod credentials;
 mod decision_log;
 mod default_tenant;
 mod dev_regions;
+mod disaster_recovery;
 mod doc_walkthroughs;
 mod elevated_only;
 mod endpoint;
