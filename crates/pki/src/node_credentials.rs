@@ -217,6 +217,11 @@ impl NodeCredentials {
         Some(Validity::of(&self.certificate)?.begins)
     }
 
+    /// Returns whether the certificate names no host, as after a restore.
+    pub fn lacks_hosts(&self) -> bool {
+        self.has_hosts(&[])
+    }
+
     /// Returns whether the certificate names exactly these hosts.
     fn has_hosts(&self, hosts: &[String]) -> bool {
         use x509_parser::prelude::GeneralName;

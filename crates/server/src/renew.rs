@@ -29,6 +29,12 @@ pub fn keep(
     hosts: Vec<String>,
     names: watch::Receiver<Vec<String>>,
 ) {
+    // No client accepts the certificate of a restored node until it names the hosts, so this precedes serving.
+    if credentials.node_credentials().lacks_hosts()
+        && let Err(why) = renew(node, &credentials, &data_dir, &[hosts.clone(), names.borrow().clone()].concat())
+    {
+        tracing::error!(%why, "failed to add this node's hosts to its certificate");
+    }
     let node = Arc::downgrade(node);
     tokio::spawn(async move {
         let mut looks = tokio::time::interval(LOOK_EVERY);
@@ -55,6 +61,7 @@ fn renew(node: &Node, credentials: &Credentials, data_dir: &Path, hosts: &[Strin
     // that would confirm the time.
     let (clock, begins) = (node.wall(), credentials.node_credentials().begins().and_then(timestamp));
     let is_invalid = ends(credentials).is_some_and(|ends| ends <= clock.earliest()) || begins > Some(clock.latest());
+    let is_invalid = is_invalid || credentials.node_credentials().lacks_hosts();
     let Some(now) = node.confirmed_time().or_else(|| is_invalid.then(SystemTime::now)) else { return Ok(()) };
     let renewed = credentials.node_credentials().renewed(&trust.authorities, hosts, now);
     let Some(renewed) = renewed.map_err(|error| error.to_string())? else { return Ok(()) };
