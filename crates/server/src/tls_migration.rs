@@ -7,8 +7,8 @@ use portcullis_node::Node;
 use portcullis_pki::tls::Credentials;
 use tokio::time::Instant;
 
-/// Until the migration is complete, audit heads are signed by no published key, so this is short.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The audit log cannot be read until the migration is complete, so this is short.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs until the replicated state has a CA, which this node installs if it leads.
@@ -33,8 +33,6 @@ pub fn start(node: &Arc<Node>, credentials: Credentials) {
             let deadline = Instant::now() + WRITE_TIMEOUT;
             if let Err(why) = portcullis_service::complete_tls_migration(&node, &credentials, deadline).await {
                 tracing::warn!(%why, "cannot complete the migration to TLS yet");
-                drop(node);
-                tokio::time::sleep_until(deadline).await;
             }
         }
     });

@@ -163,6 +163,12 @@ impl Service {
         call.source_of_now(consistency).await?;
         let cluster =
             call.node.original_cluster().ok_or_else(|| error::administer(&AdministerError::NotInitialised))?;
+        // During a migration to TLS, the new cluster key would derive a signing key that was never published.
+        if self.credentials.is_some() && call.node.trust_here().map_err(|why| error::view(&why))?.authorities.is_empty()
+        {
+            let message = "the cluster has not installed its certificate authority yet: retry";
+            return Err(Error::new(Code::Unavailable, "NOT_INITIALISED", message.to_owned()));
+        }
         let signing = Signing::new(self.credentials.as_ref(), cluster);
         let evidence = call.node.evidence().map_err(|problem| refused(&problem))?;
         let signer = signing.signer(evidence.signing_keys())?;

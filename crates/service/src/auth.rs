@@ -21,7 +21,7 @@ use arc_swap::ArcSwap;
 use http::HeaderMap;
 use portcullis_identity::api_key::{self, ApiKey};
 use portcullis_identity::certificate::{Names, Rules};
-use portcullis_identity::jwt::{CACHED_TOKENS, Issuers, Verifier};
+use portcullis_identity::jwt::{CACHED_TOKENS, FetchError, Issuers, JwksRefresher, Verifier};
 use portcullis_identity::limiter::{FailureLimits, Limiter};
 use portcullis_identity::{Identity, Method};
 use portcullis_model::{Clock, Object, Right, Subject, TenantId, Verified};
@@ -79,6 +79,14 @@ pub enum TrustedError {
     /// The CA file contains no certificates.
     #[error("client-ca-file: `{}` contains no CA certificate, or a malformed one: provide a PEM file", .0.display())]
     NoAuthority(PathBuf),
+    /// An issuer's CA file or proxy is unusable.
+    #[error("the keys of `{issuer}` could not be fetched with these settings")]
+    Issuer {
+        /// The issuer.
+        issuer: String,
+        /// The underlying error.
+        source: Box<FetchError>,
+    },
 }
 
 /// How callers are authenticated.
@@ -227,6 +235,12 @@ impl Authentication {
         let authorities = trusted.client_ca_file.as_deref().map(authorities).transpose()?;
         let tokens = Verifier::new(&trusted.issuers, CACHED_TOKENS);
         if let Some(previous) = previous {
+            // A start tolerates this so that API keys work. A reload has a working configuration to keep.
+            for new in tokens.trusted() {
+                let issuer = new.issuer.issuer.to_string();
+                JwksRefresher::new(new.clone())
+                    .map_err(|why| TrustedError::Issuer { issuer, source: Box::new(why) })?;
+            }
             tokens.inherit_keys(&previous.tokens);
         }
         let authentication = Arc::new(Self {

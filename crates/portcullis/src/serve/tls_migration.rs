@@ -12,7 +12,8 @@ use portcullis_pki::{Migration, NodeCredentials};
 pub(crate) fn credentials(path: &Path, config: &Config, hosts: &[String]) -> anyhow::Result<NodeCredentials> {
     let (file, folder) = (path.display(), config.data_dir.display());
     let text = portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX);
-    let text = text.with_context(|| format!("cannot read `{file}`"))?;
+    let text =
+        text.with_context(|| format!("cannot read `{file}`; if the migration is complete, remove the setting"))?;
     let migration = Migration::parse(&text)
         .with_context(|| format!("`{file}` is not a complete file from `cluster prepare-tls`: copy it again"))?;
     let member = portcullis_storage::log::member_of(&config.data_dir.join("log"));
