@@ -60,6 +60,11 @@ impl Dev {
         Ok(dev)
     }
 
+    /// Returns the process id of `portcullis dev`.
+    pub fn pid(&self) -> u32 {
+        self.process.id()
+    }
+
     /// A temporary folder that is removed with the cluster. Its file `dev.out` has the standard output.
     pub fn folder(&self) -> &Path {
         self.folder.path()

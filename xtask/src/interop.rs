@@ -29,6 +29,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "zed", run: zed::run },
     Suite { name: "oidc-provider", run: oidc::oidc_provider },
     Suite { name: "keycloak", run: oidc::keycloak },
+    Suite { name: "openssl", run: openssl },
     Suite { name: "stock-clients", run: stock_clients::run },
     Suite { name: "backup", run: backup::run },
     Suite { name: "deploy", run: deploy::run },
@@ -119,6 +120,14 @@ fn authzed_python(cargo: &Cargo) -> Result<()> {
             )?;
     let mut tests = test::black_box(cargo, &["secured_walkthrough::", "quickstart"])?;
     tests.env("PORTCULLIS_INTEROP_PYTHON", python(&folder));
+    cargo::finish(tests)
+}
+
+/// Verifies the certificates of a real node with the system's OpenSSL.
+fn openssl(cargo: &Cargo) -> Result<()> {
+    cargo.build(&["--bin", "portcullis"])?;
+    let mut tests = Command::new("bash");
+    tests.arg(cargo.root().join("tests/interop/openssl.sh")).arg(cargo.binary("portcullis"));
     cargo::finish(tests)
 }
 

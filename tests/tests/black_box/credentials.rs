@@ -61,14 +61,14 @@ fn now() -> i64 {
 }
 
 /// Creates a certificate authority.
-fn authority() -> anyhow::Result<CertifiedIssuer<'static, KeyPair>> {
+pub(crate) fn authority() -> anyhow::Result<CertifiedIssuer<'static, KeyPair>> {
     let mut params = CertificateParams::new(Vec::new())?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     Ok(CertifiedIssuer::self_signed(params, KeyPair::generate()?)?)
 }
 
 /// The certificate of a workload.
-fn certificate(authority: &CertifiedIssuer<'_, KeyPair>, spiffe: &str) -> anyhow::Result<Certificate> {
+pub(crate) fn certificate(authority: &CertifiedIssuer<'_, KeyPair>, spiffe: &str) -> anyhow::Result<Certificate> {
     let mut params = CertificateParams::new(Vec::new())?;
     params.subject_alt_names = vec![SanType::URI(Ia5String::try_from(spiffe)?)];
     let key = KeyPair::generate()?;

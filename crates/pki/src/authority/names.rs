@@ -57,3 +57,32 @@ fn encode(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
     }
     [&[tag], length.as_slice(), &content].concat()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use portcullis_model::{ClusterId, NodeId};
+    use rcgen::{BasicConstraints, CertificateParams, IsCa};
+
+    use super::*;
+    use crate::{NodeCredentials, pem, tls};
+
+    #[test]
+    fn an_authority_with_a_repeated_attribute_issues_valid_certificates() {
+        let domain_component = |text: &str| {
+            let oid = b"\x06\x0a\x09\x92\x26\x89\x93\xf2\x2c\x64\x01\x19";
+            encode(0x31, &[&encode(SEQUENCE, &[oid, &encode(0x16, &[text.as_bytes()])])])
+        };
+        // The lengths cross the limits of the short and the one-byte form.
+        for length in [7, 127, 128, 256] {
+            let name = encode(SEQUENCE, &[&domain_component("com"), &domain_component(&"a".repeat(length))]);
+            let (mut params, keys) = (CertificateParams::default(), KeyPair::generate().unwrap());
+            params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+            let authority = replace(params.self_signed(&keys).unwrap().der(), &name, Some(&name), &keys).unwrap();
+            let own = pem(&authority) + &keys.serialize_pem();
+            let node = NodeCredentials::found(ClusterId([1; 16]), NodeId(1), &[], Some(&own), SystemTime::now());
+            assert!(tls::is_signed_by(&[authority.into()], &node.unwrap().certificate.into(), &[]), "{length}");
+        }
+    }
+}
