@@ -115,7 +115,7 @@ class Backups(unittest.TestCase):
         filer = f"-filer=127.0.0.1:{ports['filer.port']}.{ports['filer.port.grpc']}"
         until("SeaweedFS", lambda: cls.listens(cls.s3_port))
         cls.run_program(TOOLS / "weed", "shell", master, filer, input="s3.bucket.create -name bucket\n")
-        cls.run_program(TOOLS / "age-keygen", "-o", "identity")
+        cls.run_program(TOOLS / "age-keygen", "-pq", "-o", "identity")
         cls.recipient = cls.run_program(TOOLS / "age-keygen", "-y", "identity").stdout.strip()
         cls.endpoint = cls.start_node("large")
         # Random names do not compress, so a backup has several parts.

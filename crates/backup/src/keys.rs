@@ -1,9 +1,9 @@
-//! The age keys that encrypt and decrypt files.
+//! The age keys that encrypt and decrypt files. They are of the post-quantum hybrid kind, ML-KEM-768 with X25519.
 
 use std::fmt;
 
+use age::pq;
 use age::secrecy::ExposeSecret;
-use age::x25519;
 
 /// The maximum number of recipients of a file.
 const RECIPIENTS_MAX: usize = 32;
@@ -12,8 +12,11 @@ const IDENTITY_PREFIX: &str = "AGE-SECRET-KEY-";
 /// A key that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// The text is not an X25519 recipient.
-    #[error("`{0}` is not an X25519 age recipient: give the `age1…` key that `portcullis backup keygen` prints")]
+    /// The text is not a post-quantum recipient. It is abbreviated.
+    #[error(
+        "`{0}` is not a post-quantum age recipient: give the `age1pq1…` key from `portcullis backup keygen` or \
+         `age-keygen -pq`"
+    )]
     Recipient(String),
     /// A secret key was given in place of a public one. It is not repeated.
     #[error("a secret age key was given as a recipient: give its public key, which starts with `age1`")]
@@ -21,8 +24,8 @@ pub enum KeyError {
     /// There are too many recipients.
     #[error("{0} recipients were given, and the limit is {RECIPIENTS_MAX}")]
     TooMany(usize),
-    /// A line of an identity file is not an X25519 identity.
-    #[error("line {0} is not an X25519 age identity: give the file that `portcullis backup keygen` wrote")]
+    /// A line of an identity file is not a post-quantum identity.
+    #[error("line {0} is not a post-quantum age identity: give the file that `portcullis backup keygen` wrote")]
     Identity(usize),
     /// An identity file has only comments.
     #[error("the file has no age identity: give the file that `portcullis backup keygen` wrote")]
@@ -31,14 +34,14 @@ pub enum KeyError {
 
 /// The public keys for which a file is encrypted. Without any, it is not encrypted.
 #[derive(Clone, Default)]
-pub struct Recipients(pub(crate) Vec<x25519::Recipient>);
+pub struct Recipients(pub(crate) Vec<pq::Recipient>);
 
 /// The secret keys with which a file may be decrypted.
 #[derive(Clone, Default)]
-pub struct Identities(pub(crate) Vec<x25519::Identity>);
+pub struct Identities(pub(crate) Vec<pq::Identity>);
 
 impl Recipients {
-    /// Parses `age1…` keys.
+    /// Parses `age1pq1…` keys.
     pub fn parse(texts: &[String]) -> Result<Self, KeyError> {
         if texts.len() > RECIPIENTS_MAX {
             return Err(KeyError::TooMany(texts.len()));
@@ -47,7 +50,7 @@ impl Recipients {
             if text.to_ascii_uppercase().contains(IDENTITY_PREFIX) {
                 return Err(KeyError::SecretAsRecipient);
             }
-            text.trim().parse().map_err(|_| KeyError::Recipient(text.clone()))
+            text.trim().parse().map_err(|_| KeyError::Recipient(abbreviate(text)))
         };
         texts.iter().map(parse).collect::<Result<_, _>>().map(Self)
     }
@@ -64,14 +67,14 @@ impl Identities {
         let lines = (1..).zip(text.lines().map(str::trim));
         let keys = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
         let keys = keys.map(|(number, line)| line.parse().map_err(|_| KeyError::Identity(number)));
-        let keys: Vec<x25519::Identity> = keys.collect::<Result<_, _>>()?;
+        let keys: Vec<pq::Identity> = keys.collect::<Result<_, _>>()?;
         if keys.is_empty() { Err(KeyError::NoIdentity) } else { Ok(Self(keys)) }
     }
 }
 
 impl fmt::Debug for Recipients {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
+        f.write_str(&self.0.iter().map(|key| abbreviate(&key.to_string())).collect::<Vec<_>>().join(","))
     }
 }
 
@@ -81,9 +84,14 @@ impl fmt::Debug for Identities {
     }
 }
 
+/// Shortens a recipient, which has about 2,000 characters, for a message.
+fn abbreviate(text: &str) -> String {
+    text.char_indices().nth(32).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}
+
 /// Generates a key pair, and returns the text of its identity file and its recipient.
 pub fn generate_identity() -> (String, String) {
-    let identity = x25519::Identity::generate();
+    let identity = pq::Identity::generate();
     let recipient = identity.to_public().to_string();
     (format!("# public key: {recipient}\n{}\n", identity.to_string().expose_secret()), recipient)
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod address;
 pub(crate) mod administer;
+mod archive;
 mod backup;
 pub(crate) mod handover;
 pub(crate) mod identity;

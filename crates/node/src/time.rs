@@ -162,9 +162,17 @@ impl Node {
         let is_understood = self.active_version().is_some_and(|version| version >= since::TIME_RESET);
         let translate = |alarm| match alarm {
             Alarm::TimeUnconfirmed { by_ms } if !is_understood => Some(Alarm::ClockDeviates { by_ms }),
-            Alarm::TimeAhead { .. } | Alarm::JwksStale { .. } | Alarm::JwksUnavailable { .. } if !is_understood => None,
-            Alarm::BackupFailed { .. } if !is_understood => None,
-            Alarm::AuthorityEnds { .. } | Alarm::ServingCertificateEnds { .. } if !is_understood => None,
+            Alarm::TimeAhead { .. }
+            | Alarm::JwksStale { .. }
+            | Alarm::JwksUnavailable { .. }
+            | Alarm::ArchiveFailed { .. }
+            | Alarm::BackupFailed { .. }
+            | Alarm::AuthorityEnds { .. }
+            | Alarm::ServingCertificateEnds { .. }
+                if !is_understood =>
+            {
+                None
+            }
             alarm => Some(alarm),
         };
         self.alarms().into_iter().filter_map(translate).collect()

@@ -26,6 +26,7 @@ mod lookup;
 mod new_cluster;
 pub(crate) mod node;
 pub(crate) mod offboard;
+mod point_in_time;
 mod prepare_tls;
 mod recover;
 pub(crate) mod relationship;

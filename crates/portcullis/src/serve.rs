@@ -98,6 +98,7 @@ async fn serve(
     let serving = Serving {
         authzed_key,
         backups: backups::get(&settings)?,
+        archives: settings.archive_changes.value,
         credentials,
         callers,
         webhooks,

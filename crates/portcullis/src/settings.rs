@@ -157,6 +157,9 @@ settings! {
     backup_every_s(value_name = "SECONDS"): u64 => u64 = or(BACKUP_EVERY_S);
     /// Number of scheduled backups that are kept.
     backup_keep(value_name = "COUNT"): NonZeroUsize => NonZeroUsize = or(BACKUP_KEEP);
+    /// Copy every change to `backup-to` within seconds, so that a restore includes the changes after the backup. Use
+    /// the same value on all nodes.
+    archive_changes(num_args = 0, default_missing_value = "true"): bool => bool = or(false);
     /// Public age keys for which backups are encrypted. Required for scheduled backups with `--tls`.
     backup_recipient(value_name = "age1…,...", value_delimiter = ','): Vec<String> => Vec<String> = recipients;
     /// Bearer token required from `authzed.api.v1` callers; by default any token is accepted. Prefer the environment

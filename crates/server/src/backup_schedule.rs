@@ -9,6 +9,7 @@ use std::error::Error;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use portcullis_backup::archive::Archive;
 use portcullis_backup::catalog::{self, Listed};
 use portcullis_model::ClusterId;
 use portcullis_node::Node;
@@ -34,14 +35,22 @@ struct Scheduler {
     schedule: BackupSchedule,
     credentials: Option<Credentials>,
     stopping: watch::Receiver<bool>,
+    /// False if change records are pruned from the state, because the archive is then their only copy.
+    prunes_archive: bool,
 }
 
 /// Starts the schedule, if there is one.
 pub(crate) fn start(node: &Arc<Node>, serving: &Serving, stopping: watch::Receiver<bool>) {
     let Some(schedule) = serving.backups.schedule.clone() else { return };
     metrics::gauge!("portcullis_backup_interval_seconds").set(schedule.every);
-    let scheduler =
-        Scheduler { backups: serving.backups.clone(), schedule, credentials: serving.credentials.clone(), stopping };
+    let prunes_archive = serving.archives;
+    let scheduler = Scheduler {
+        backups: serving.backups.clone(),
+        schedule,
+        credentials: serving.credentials.clone(),
+        stopping,
+        prunes_archive,
+    };
     node.spawn_essential("backup schedule", Box::pin(scheduler.run(Arc::downgrade(node))));
 }
 
@@ -118,10 +127,13 @@ impl Scheduler {
         );
         export(written);
         metrics::gauge!("portcullis_backup_last_duration_seconds").set(began.elapsed());
-        let (expired, _) = catalog::expired(&listed, self.schedule.keep);
+        let (expired, kept) = catalog::expired(&listed, self.schedule.keep);
         for backup in expired.iter().filter(|backup| backup.name != name) {
             store.delete(&backup.name)?;
             tracing::info!(location = store.locate(&backup.name), "deleted an expired backup");
+        }
+        if let Some(oldest) = kept.first().filter(|_| self.prunes_archive) {
+            Archive::new(store.clone(), cluster).prune(oldest.revision.min(written.revision))?;
         }
         Ok(())
     }

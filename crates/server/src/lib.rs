@@ -3,6 +3,7 @@
 //! This crate is internal to Portcullis and has no stable API. The listeners are gRPC for clients, gRPC for peers, and
 //! HTTP for monitoring. The workers deliver webhooks, run the detection rules, renew certificates and report readiness.
 
+mod archive;
 mod backup_schedule;
 mod health;
 mod http;

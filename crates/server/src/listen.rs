@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -79,6 +79,8 @@ pub struct Running {
     /// In shutdown order.
     served: [Served; 3],
     stopping: watch::Sender<bool>,
+    /// The node, if it archives its changes.
+    archiving: Weak<Node>,
     /// The TLS configuration of the client listener, if TLS is enabled.
     client_tls: Option<watch::Sender<Arc<ServerConfig>>>,
 }
@@ -118,6 +120,8 @@ pub struct Serving {
     pub source_connections: NonZeroUsize,
     /// Backup settings.
     pub backups: Backups,
+    /// Whether changes are archived beside the scheduled backups.
+    pub archives: bool,
     /// The decision log.
     pub decisions: Log,
     /// The detection rules that raise alerts.
@@ -164,12 +168,14 @@ impl Listeners {
         serving.signals.run_scanner(node);
         let (client, http) = (handed_over(self.client)?, handed_over(self.http)?);
         let (announce, stopping) = watch::channel(false);
+        crate::archive::start(node, serving);
         crate::backup_schedule::start(node, serving, stopping.clone());
         let (reporter, ready) = watch::channel(false);
         node.spawn_essential("readiness", Box::pin(ready::report(Arc::downgrade(node), reporter, stopping.clone())));
         portcullis_transport::meter_calls(portcullis_api_grpc::methods());
         Ok(Running {
             stopping: announce,
+            archiving: if serving.archives { Arc::downgrade(node) } else { Weak::new() },
             client_tls,
             served: [
                 Served::start("client", |stopped| {
@@ -227,6 +233,7 @@ impl Running {
         for served in self.served {
             served.stop().await;
         }
+        crate::archive::drain(&self.archiving).await;
     }
 }
 

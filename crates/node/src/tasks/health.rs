@@ -144,6 +144,12 @@ pub enum Alarm {
         /// Hours until expiry; negative once expired.
         hours: i64,
     },
+    /// The change archive cannot be read or written.
+    #[error("ARCHIVE_FAILED: changes cannot be archived: {cause}")]
+    ArchiveFailed {
+        /// The error.
+        cause: String,
+    },
 }
 
 /// A member whose disk is nearly full.
@@ -166,6 +172,7 @@ pub(crate) struct Health {
     certificate_times: Mutex<CertificateTimes>,
     issuers: OnceLock<IssuerAlarms>,
     backup_failure: Mutex<Option<String>>,
+    archive_failure: Mutex<Option<String>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -234,12 +241,18 @@ impl Node {
         *self.health.backup_failure.lock().expect("INVARIANT: nothing panics while holding it") = cause;
     }
 
+    /// Raises or clears the alarm about the change archive.
+    pub fn set_archive_failure(&self, cause: Option<String>) {
+        *self.health.archive_failure.lock().expect("INVARIANT: nothing panics while holding it") = cause;
+    }
+
     /// Returns this node's active alarms.
     pub fn alarms(&self) -> Vec<Alarm> {
         let (seen, reserve_bytes) = (self.health.seen(), self.config.disk_reserve_bytes);
         let certificates = *self.health.certificate_times.lock().expect("INVARIANT: nothing panics while holding it");
         let disk = seen.free_bytes.filter(|free| *free < reserve_bytes);
         let (used_bytes, budget_bytes) = (self.resident_bytes(), self.config.memory_budget_bytes);
+        let archive = self.health.archive_failure.lock().expect("INVARIANT: nothing panics while holding it").clone();
         let backup = self.health.backup_failure.lock().expect("INVARIANT: nothing panics while holding it").clone();
         [
             disk.map(|free_bytes| Alarm::DiskReserve { free_bytes, reserve_bytes }),
@@ -250,6 +263,7 @@ impl Node {
                 .map(|tenants| Alarm::TenantsSpilled { tenants }),
             self.certificate_ends().and_then(|ends| certificate_alarm(ends, self.wall().reading)),
             backup.map(|cause| Alarm::BackupFailed { cause }),
+            archive.map(|cause| Alarm::ArchiveFailed { cause }),
         ]
         .into_iter()
         .flatten()

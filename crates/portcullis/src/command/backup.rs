@@ -16,6 +16,7 @@ use portcullis_backup::{BackupReader, Identities, Store, catalog};
 use portcullis_client::{Client, v1};
 use serde_json::json;
 
+use super::point_in_time::ArchiveFlags;
 use crate::args::{Global, Output};
 use crate::output;
 
@@ -30,13 +31,15 @@ pub(crate) enum Command {
         /// The new identity file. Keep it outside the cluster: an encrypted backup is useless without it.
         file: PathBuf,
     },
-    /// Checks a backup's checksums, state hash and audit root. Needs no cluster.
+    /// Checks a backup's checksums, state hash and audit root, and the archived changes after it. Needs no cluster.
     Verify {
         /// The backup. For a folder or a prefix, its newest backup.
         #[arg(value_name = "FILE|s3://…")]
         source: String,
         #[command(flatten)]
         identity: IdentityFlag,
+        #[command(flatten)]
+        archive: ArchiveFlags,
     },
     /// Builds the data folder of a new single-voter cluster from a backup. Needs no cluster.
     Restore(super::restore::Flags),
@@ -50,7 +53,7 @@ pub(crate) enum Command {
 
 #[derive(Args, Debug)]
 pub(crate) struct IdentityFlag {
-    /// The age identity file that decrypts the backup, as `backup keygen` or `age-keygen` writes it.
+    /// The age identity file that decrypts the backup, as `backup keygen` or `age-keygen -pq` writes it.
     #[arg(long, value_name = "FILE", env = "PORTCULLIS_BACKUP_IDENTITY_FILE")]
     identity_file: Option<PathBuf>,
 }
@@ -71,7 +74,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         Command::Create(flags) => create::run(&connect(global).await?, output, flags).await?,
         Command::Status => status(&connect(global).await?, output).await?,
         Command::Keygen { file } => keygen(output, &file)?,
-        Command::Verify { source, identity } => verify(output, &source, &identity.read()?)?,
+        Command::Verify { source, identity, archive } => verify(output, &source, &identity.read()?, &archive)?,
         Command::Restore(flags) => return super::restore::run(output, flags).await,
         Command::List { location } => list(output, &location)?,
     }
@@ -123,7 +126,7 @@ fn keygen(output: Output, path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn verify(output: Output, source: &str, identities: &Identities) -> anyhow::Result<()> {
+fn verify(output: Output, source: &str, identities: &Identities, archive: &ArchiveFlags) -> anyhow::Result<()> {
     let (store, name) = catalog::resolve(source)?;
     let (input, location) = (store.get(&name)?, store.locate(&name));
     let failed = || format!("`{location}` cannot be verified");
@@ -134,7 +137,7 @@ fn verify(output: Output, source: &str, identities: &Identities) -> anyhow::Resu
     }
     drop(bar);
     let (manifest, totals) = (reader.manifest(), reader.totals());
-    let facts = [
+    let mut facts = vec![
         ("location", location.clone()),
         ("cluster", manifest.cluster.to_string()),
         ("revision", manifest.revision.to_string()),
@@ -149,6 +152,7 @@ fn verify(output: Output, source: &str, identities: &Identities) -> anyhow::Resu
         ("audit_size", manifest.audit_size.to_string()),
         ("audit_root", hex(&manifest.audit_root)),
     ];
+    facts.extend(archive.verify(&store, manifest, identities)?);
     if output == Output::Table {
         output::line("the backup is intact: its checksums, state hash and audit root are correct");
         for (name, value) in facts {

@@ -14,6 +14,7 @@ use portcullis_pki::ClusterKey;
 
 use super::backup::{IdentityFlag, progress_bar};
 use super::new_cluster::{self, NewCluster};
+use super::point_in_time::ReplayFlags;
 use crate::args::Output;
 use crate::output;
 
@@ -31,6 +32,8 @@ pub(crate) struct Flags {
     node_id: u64,
     #[command(flatten)]
     identity: IdentityFlag,
+    #[command(flatten)]
+    replay: ReplayFlags,
     /// Delete all webhooks, so that a drill or a copy sends nothing to the receivers of the original cluster.
     #[arg(long)]
     without_webhooks: bool,
@@ -48,23 +51,25 @@ fn restore(output: Output, flags: &Flags) -> anyhow::Result<()> {
     let unreadable = || format!("cannot restore `{}`", store.locate(&name));
     let mut backup = BackupReader::new(store.get(&name)?, &identities).with_context(unreadable)?;
     let key = backup.manifest().cluster_key.as_ref().and_then(|secret| ClusterKey::from_bytes(&secret.0));
+    let archive = flags.replay.open(&store, backup.manifest(), &identities)?;
     let mut rebuild = Rebuild::empty(&flags.data_dir, NodeId(flags.node_id))?;
     load(&mut rebuild, &mut backup).with_context(unreadable)?;
-    // Replay
-    let cluster = NewCluster::found(&mut rebuild, key, "restored from a backup")?;
-    // Reapply
+    let mut replay = flags.replay.replay(output, archive, &mut rebuild)?;
+    let cluster = NewCluster::found(&mut rebuild, key, &replay.origin())?;
+    replay.reapply(&mut rebuild)?;
     let webhooks = keep_or_delete_webhooks(&mut rebuild, flags.without_webhooks)?;
     cluster.commit(rebuild)?;
 
     if output == Output::Json {
         let mut document = cluster.json();
         document["webhooks"] = webhooks.into();
+        document["archive"] = replay.json();
         output::line(document);
         return Ok(());
     }
     let Contents { cluster: previous, last, changed_at, .. } = &cluster.previous;
     output::line(format!("restored cluster {previous} with its changes up to revision {last}, made at {changed_at}"));
-    output::line("later changes are missing: repeat later revocations before clients use the cluster");
+    output::line(replay.text());
     if webhooks > 0 {
         output::line(format!("webhooks that resume delivery when the node starts: {webhooks}"));
     }

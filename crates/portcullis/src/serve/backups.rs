@@ -18,6 +18,9 @@ pub(crate) fn get(settings: &Settings) -> anyhow::Result<Backups> {
         if !settings.backup_every_s.is_default() || !settings.backup_keep.is_default() {
             bail!("`backup-every-s` and `backup-keep` need a destination: add `--backup-to FOLDER|s3://…`");
         }
+        if settings.archive_changes.value {
+            bail!("`archive-changes` needs a destination: add `--backup-to FOLDER|s3://…`");
+        }
         return Ok(Backups::new(recipients, None));
     };
     let every_s = settings.backup_every_s.value;
