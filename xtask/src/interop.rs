@@ -6,6 +6,7 @@ mod authzed_node;
 mod backup;
 mod deploy;
 mod oidc;
+mod prometheus;
 pub(crate) mod stock_clients;
 mod zed;
 
@@ -30,6 +31,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "oidc-provider", run: oidc::oidc_provider },
     Suite { name: "keycloak", run: oidc::keycloak },
     Suite { name: "openssl", run: openssl },
+    Suite { name: "prometheus", run: prometheus::run },
     Suite { name: "stock-clients", run: stock_clients::run },
     Suite { name: "backup", run: backup::run },
     Suite { name: "deploy", run: deploy::run },

@@ -5,6 +5,8 @@ use std::fmt::Write;
 use portcullis_consensus::PeerProgress;
 use portcullis_node::ReplicationReport;
 
+const ALARM: &str = "portcullis_replication_alarm";
+
 /// The name of a gauge, and its value for a peer if it has one.
 type Gauge = (&'static str, fn(&PeerProgress) -> Option<String>);
 
@@ -27,10 +29,10 @@ pub(crate) fn render(group: &str, report: &ReplicationReport) -> String {
             line(format_args!("{name}{{group=\"{group}\",peer=\"{id}\"}} {value}"));
         }
     }
-    line(format_args!("# TYPE portcullis_replication_alarm gauge"));
+    line(format_args!("# TYPE {ALARM} gauge"));
     for alarm in &report.alarms {
         let (name, node) = (&alarm.name, alarm.node);
-        line(format_args!("portcullis_replication_alarm{{group=\"{group}\",alarm=\"{name}\",node=\"{node}\"}} 1"));
+        line(format_args!("{ALARM}{{group=\"{group}\",alarm=\"{name}\",node=\"{node}\"}} 1"));
     }
     text
 }

@@ -145,7 +145,7 @@ fn the_api_reference_is_current() -> anyhow::Result<()> {
 }
 
 /// Returns the Rust sources below a folder.
-fn sources(folder: &Path) -> anyhow::Result<String> {
+pub(crate) fn sources(folder: &Path) -> anyhow::Result<String> {
     let mut text = String::new();
     for entry in std::fs::read_dir(folder)? {
         let path = entry?.path();

@@ -1,0 +1,161 @@
+# Alert rules for Portcullis. Each `runbook` names an entry of the documentation.
+# The latency thresholds are starting points: set them to your own objectives.
+groups:
+  - name: portcullis
+    rules:
+      - alert: PortcullisDown
+        expr: up{job=~".*portcullis.*"} == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}."
+          runbook: "docs/runbook.md#portcullisdown"
+      - alert: PortcullisAllNodesDown
+        expr: max by (namespace, job) (up{job=~".*portcullis.*"}) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Prometheus cannot scrape any node of {{ $labels.job }}."
+          runbook: "docs/runbook.md#portcullisallnodesdown"
+      - alert: PortcullisNotReady
+        expr: portcullis_ready == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot answer linearizable checks."
+          runbook: "docs/runbook.md#portcullisnotready"
+      - alert: PortcullisNoReadyNode
+        expr: max by (namespace, job) (portcullis_ready) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No node of {{ $labels.job }} can answer linearizable checks."
+          runbook: "docs/runbook.md#portcullisnoreadynode"
+      - alert: PortcullisFrequentElections
+        expr: max by (namespace, job) (changes(portcullis_raft_term[15m])) > 5
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has had more than five elections in 15 minutes."
+          runbook: "docs/runbook.md#portcullisfrequentelections"
+      - alert: PortcullisCriticalAlarm
+        expr: portcullis_alarm{alarm=~"DISK_RESERVE|COMMITS_STALLED|LOG_REVERTED|TIME_UNCONFIRMED|TIME_AHEAD|JWKS_UNAVAILABLE|CERTIFICATE_ENDS|SERVING_CERTIFICATE_ENDS"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has raised {{ $labels.alarm }}."
+          runbook: "docs/runbook.md#{{ $labels.alarm | toLower }}"
+      - alert: PortcullisAlarm
+        expr: portcullis_alarm{alarm!~"DISK_RESERVE|COMMITS_STALLED|LOG_REVERTED|TIME_UNCONFIRMED|TIME_AHEAD|JWKS_UNAVAILABLE|CERTIFICATE_ENDS|SERVING_CERTIFICATE_ENDS"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has raised {{ $labels.alarm }}."
+          runbook: "docs/runbook.md#{{ $labels.alarm | toLower }}"
+      - alert: PortcullisServerErrors
+        expr: |
+          sum by (namespace, job) (rate(portcullis_rpc_requests_total{type="unary",code=~"UNKNOWN|DEADLINE_EXCEEDED|INTERNAL|UNAVAILABLE|DATA_LOSS"}[5m]))
+            / sum by (namespace, job) (rate(portcullis_rpc_requests_total{type="unary",service!~"grpc[.].*"}[5m])) > 0.05
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "More than 5% of the calls to {{ $labels.job }} fail on the server."
+          runbook: "docs/runbook.md#portcullisservererrors"
+      - alert: PortcullisSlowChecks
+        expr: |
+          histogram_quantile(0.99, sum by (namespace, job, instance, le) (
+            rate(portcullis_rpc_duration_seconds_bucket{method=~"Check|CheckPermission"}[5m]))) > 0.1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The p99 of checks at {{ $labels.instance }} exceeds 100 ms."
+          runbook: "docs/runbook.md#portcullisslowchecks"
+      - alert: PortcullisSlowWrites
+        expr: rate(portcullis_write_seconds_sum[5m]) / rate(portcullis_write_seconds_count[5m]) > 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Writes at {{ $labels.instance }} take more than a second on average."
+          runbook: "docs/runbook.md#portcullisslowwrites"
+      - alert: PortcullisDiskFilling
+        expr: predict_linear(portcullis_disk_free_bytes[6h], 24 * 3600) < 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within a day at the current rate."
+          runbook: "docs/runbook.md#portcullisdiskfilling"
+      - alert: PortcullisFileDescriptors
+        expr: process_open_fds / process_max_fds > 0.8 and on (job, instance) portcullis_build_info
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} uses more than 80% of its file descriptors."
+          runbook: "docs/runbook.md#portcullisfiledescriptors"
+      - alert: PortcullisStorageErrors
+        expr: portcullis_rocksdb_background_errors_total > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "A flush or compaction of the {{ $labels.db }} database has failed at {{ $labels.instance }}."
+          runbook: "docs/runbook.md#portcullisstorageerrors"
+      - alert: PortcullisStorageStalled
+        expr: avg_over_time(portcullis_rocksdb_write_stalled[5m]) > 0.5
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "RocksDB is delaying writes to the {{ $labels.db }} database at {{ $labels.instance }}."
+          runbook: "docs/runbook.md#portcullisstoragestalled"
+      - alert: PortcullisBackupOverdue
+        expr: |
+          time() - max by (namespace, job) (portcullis_backup_last_success_timestamp_seconds)
+            > 2 * max by (namespace, job) (portcullis_backup_interval_seconds)
+        for: 15m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The newest backup of {{ $labels.job }} is older than two intervals."
+          runbook: "docs/runbook.md#portcullisbackupoverdue"
+      - alert: PortcullisArchiveLagging
+        expr: portcullis_archive_lag_seconds > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The change archive of {{ $labels.job }} is more than a minute behind."
+          runbook: "docs/runbook.md#portcullisarchivelagging"
+      - alert: PortcullisReloadFailed
+        expr: portcullis_config_last_reload_successful == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} could not reload its configuration, and still uses the previous one."
+          runbook: "docs/runbook.md#portcullisreloadfailed"
+      - alert: PortcullisWebhookLagging
+        expr: portcullis_webhook_lag_seconds > 300
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A webhook event of {{ $labels.job }} has waited for more than five minutes."
+          runbook: "docs/runbook.md#portculliswebhooklagging"
+      - alert: PortcullisDecisionsDropped
+        expr: increase(portcullis_decision_log_dropped_total[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has dropped decisions from its decision log."
+          runbook: "docs/runbook.md#portcullisdecisionsdropped"
