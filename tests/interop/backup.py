@@ -208,6 +208,22 @@ class Backups(unittest.TestCase):
         until("it to expire", lambda: first not in self.backup("list", "s3://bucket/scheduled"))
         self.assertIn(self.backup("status", endpoint=node)[0]["backups"], ("2", "3"))
 
+    def test_a_restore_replays_the_archive(self):
+        location, identity = "s3://bucket/archived", ("--identity-file", "identity")
+        node = self.start_node("archived", f"--backup-to={location}", "--archive-changes", "--backup-recipient", self.recipient)
+        until("a backup", lambda: self.backup("list", location))
+        relationship = [PORTCULLIS, "--endpoint", node, "relationship"]
+        created, deleted = (
+            int(self.run_program(*relationship, verb, "group:eng#member@user:eve").stdout.split()[-1])
+            for verb in ("create", "delete")
+        )
+        until("the archive", lambda: int(self.backup("verify", location, *identity)[0].get("archive_revision", 0)) >= deleted)
+        restore = ["restore", location, *identity, "--node-id=1"]
+        self.assertGreaterEqual(self.backup(*restore, "--data-dir=end")[0]["revision"], deleted)
+        listed, restored = self.backup(*restore, "--data-dir=earlier", f"--to={created}", f"--reapply={deleted}")
+        self.assertEqual(listed["laterChange"]["removals"], ["deleted group:eng#member@user:eve"])
+        self.assertEqual((restored["revision"], restored["archive"]["reapplied"]), (created, [deleted]))
+
     def test_age_decrypts_a_backup_and_its_output_is_accepted(self):
         recipient = self.backup("keygen", "own-identity")[0]["recipient"]
         self.backup("create", "encrypted", "--recipient", recipient, "--recipient", self.recipient)

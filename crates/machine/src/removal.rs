@@ -115,6 +115,11 @@ impl Removals {
             Effect::PutRole { role, .. } => replaced.and_then(|before| narrowed_role(before, role)),
             Effect::DeleteRole { role, .. } => Some(format!("deleted role {role}")),
             Effect::PutGrant { tenant, grant } => reduced_grant(state, tenant, grant)?,
+            Effect::DeleteRelationship { tenant, relationship }
+                if self.is_exclusion(state, tenant, relationship)? =>
+            {
+                Some(format!("deleted the exclusion {relationship}, which may also add access"))
+            }
             Effect::DeleteRelationship { relationship, .. } => Some(format!("deleted {relationship}")),
             Effect::PutRelationship { tenant, relationship } => self.addition(state, change, tenant, relationship)?,
             Effect::PutTuple { tenant, tuple } => match state.qualifier(tenant, &tuple.relationship)? {
@@ -160,6 +165,18 @@ impl Removals {
         })
     }
 
+    fn is_exclusion<S: State>(&mut self, state: &S, tenant: &TenantId, relationship: &Relationship) -> Read<bool> {
+        let (object_type, relation) = (&relationship.resource.object_type, &relationship.relation);
+        let key = (tenant.clone(), object_type.clone(), relation.clone());
+        if !self.exclusions.contains_key(&key) {
+            let restored = state.schema(tenant)?;
+            let mut schemas = restored.iter().chain(self.survey.schemas.get(tenant).into_iter().flatten());
+            self.exclusions
+                .insert(key.clone(), schemas.any(|schema| schema.takes_away(object_type, relation.as_str())));
+        }
+        Ok(self.exclusions[&key])
+    }
+
     /// Describes an added relationship if it is an exclusion or may extend a lock.
     fn addition<S: State>(
         &mut self,
@@ -168,15 +185,7 @@ impl Removals {
         tenant: &TenantId,
         added: &Relationship,
     ) -> Read<Option<String>> {
-        let (object_type, relation) = (&added.resource.object_type, &added.relation);
-        let key = (tenant.clone(), object_type.clone(), relation.clone());
-        if !self.exclusions.contains_key(&key) {
-            let restored = state.schema(tenant)?;
-            let mut schemas = restored.iter().chain(self.survey.schemas.get(tenant).into_iter().flatten());
-            self.exclusions
-                .insert(key.clone(), schemas.any(|schema| schema.takes_away(object_type, relation.as_str())));
-        }
-        if self.exclusions[&key] {
+        if self.is_exclusion(state, tenant, added)? {
             return Ok(Some(format!("added the exclusion {added}")));
         }
         if !self.locks.contains_key(tenant) {

@@ -51,6 +51,7 @@ mod misreads;
 mod monitoring;
 mod offboarding;
 mod placement;
+mod point_in_time;
 mod process_isolation;
 mod quotas;
 mod races;

@@ -12,6 +12,7 @@ mod lists;
 mod moments;
 mod overlay;
 mod releases;
+mod replays;
 mod requests;
 mod schemas;
 mod scripts;

@@ -20,7 +20,7 @@ fn newest(tenant: &TenantId, command: Command) -> Envelope {
 }
 
 /// Scans and erases until no row matches, as a node does. Returns the live references that were found.
-fn erase(bench: &mut Bench, subject: &Object) -> Vec<InUse> {
+pub(super) fn erase(bench: &mut Bench, subject: &Object) -> Vec<InUse> {
     let mut in_use = Vec::new();
     loop {
         let (mut after, mut has_found) = (None, false);

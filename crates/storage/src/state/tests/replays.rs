@@ -1,0 +1,138 @@
+//! Replays and reapplies the changes of the state machine's scripts, which cover every command.
+
+use std::collections::BTreeMap;
+
+use portcullis_machine::removal::{Conflict, Removals, Survey};
+use portcullis_machine::script::{Machine, play};
+use portcullis_machine::{Effect, Fault, State, VERSION_SUPPORTED};
+use portcullis_model::GrantState;
+
+use super::erasures::erase;
+use super::scripts::scripts;
+use super::*;
+use crate::codec;
+use crate::state::reads::Reads;
+use crate::state::{ArchivedChange, ReadLimits, ReapplyError, Segment};
+
+const CLUSTER: ClusterId = ClusterId([9; 16]);
+
+/// Salts each command, and records it with its version, which scripts set without raising the cluster's.
+struct Recording<'a>(&'a mut Bench, &'a mut BTreeMap<Revision, ArchivedChange>);
+
+impl Machine for Recording<'_> {
+    type State = Reads;
+
+    fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+        let version = envelope.version;
+        let applied = Machine::apply(self.0, revision, Envelope { salt: [7; 16], ..envelope })?;
+        self.1.insert(
+            revision,
+            ArchivedChange { change: applied.change.clone(), version: Some(version), is_altered: false },
+        );
+        self.0.next = revision.0 + 1;
+        Ok(applied)
+    }
+
+    fn state(&self) -> &Reads {
+        &self.0.store.reads
+    }
+}
+
+/// Plays a script and erases its subjects while the archive lags, and then returns what it archives.
+fn archived(script: &str) -> (Bench, Vec<ArchivedChange>) {
+    let (mut bench, mut applied) = (Bench::empty(), BTreeMap::new());
+    bench.store.reader().mark_archived(Some((CLUSTER, Revision(0)))).unwrap();
+    play(script, || Recording(&mut bench, &mut applied)).unwrap();
+    bench.store.publish().unwrap();
+    let (reader, subject) = (bench.store.reader(), "user:alice".parse().unwrap());
+    let found = reader.named_in(&subject, None).unwrap();
+    if reader.cluster().unwrap().is_some() && found.in_use.is_empty() && found.deactivated_in.is_empty() {
+        erase(&mut bench, &subject);
+        assert_eq!(reader.unpurged_erasure().unwrap(), None, "the originals contain the name");
+    }
+    // A node prunes only what it has archived.
+    let mut after = reader.pruned().unwrap();
+    let mut records: Vec<ArchivedChange> = applied.range(..=after).map(|(_, record)| record.clone()).collect();
+    while let Some(segment) = reader.segment(CLUSTER, after, ReadLimits { records: 7, bytes: usize::MAX }).unwrap() {
+        after = segment.upto;
+        records.extend(segment.records);
+        reader.mark_archived(Some((CLUSTER, after))).unwrap();
+    }
+    assert!(!reader.keeps_originals().unwrap());
+    for record in &mut records {
+        assert!(!record.is_altered);
+        record.version =
+            applied.get(&record.change.revision).map_or(Some(VERSION_SUPPORTED), |applied| applied.version);
+    }
+    (bench, records)
+}
+
+fn replayed(records: &[ArchivedChange]) -> Bench {
+    let mut bench = Bench::empty();
+    records.iter().for_each(|record| bench.store.replay(record).unwrap());
+    bench.store.publish().unwrap();
+    bench
+}
+
+/// Reapplies everything after `records[..point]`, and returns the number of changes that had an effect.
+fn reapply_all(records: &[ArchivedChange], point: usize) -> usize {
+    let (mut bench, mut survey, mut count) = (replayed(&records[..point]), Survey::default(), 0);
+    let later = || records[point..].iter().map(|record| &record.change);
+    later().for_each(|change| survey.add(change));
+    let mut removals = Removals::new(survey);
+    for change in later() {
+        let found = bench.store.removals(&mut removals, change).unwrap();
+        match bench.store.reapply(change, &found) {
+            Ok(has_effect) => count += usize::from(has_effect),
+            Err(ReapplyError::Conflict(Conflict::Refused(_))) => continue,
+            Err(error) => panic!("{error}"),
+        }
+        for effect in &change.effects {
+            let state = &bench.store.reads;
+            match effect {
+                Effect::PutGrant { tenant, grant } if matches!(grant.state, GrantState::Revoked { .. }) => {
+                    assert!(state.grant(tenant, &grant.id).unwrap().is_none_or(|grant| !grant.state.is_live()));
+                }
+                Effect::PutLock { tenant, lock } if state.has_tenant(tenant).unwrap() => {
+                    assert!(state.lock(tenant, &lock.id).unwrap().is_some());
+                }
+                Effect::EraseSubject { subject, last: true, .. } => {
+                    bench.store.erase_again(change, subject, true, &removals).unwrap();
+                    bench.store.publish().unwrap();
+                    assert!(bench.store.reader().named_in(subject, None).unwrap().rows.is_empty());
+                }
+                _ => {}
+            }
+        }
+    }
+    bench.store.publish().unwrap();
+    assert_eq!(bench.store.sum, sum_of_all(&bench.store));
+    let written = answers(&bench.store.reader().view());
+    bench.reopen();
+    assert_eq!(answers(&bench.store.reader().view()), written);
+    count
+}
+
+#[test]
+fn a_replay_writes_the_same_rows_and_later_removals_can_be_reapplied() {
+    let mut reapplied = 0;
+    // The script of the limits would take most of the time, and has no other kind of change.
+    for (name, script) in scripts("machine").into_iter().filter(|(name, _)| !name.ends_with("/limits.txt")) {
+        println!("{name}");
+        let (original, records) = archived(&script);
+        assert!(rows(&replayed(&records).store) == rows(&original.store), "{name}");
+        reapplied += reapply_all(&records, records.len().div_ceil(2));
+    }
+    assert!(reapplied > 20, "{reapplied}");
+}
+
+/// Archives outlive releases. The encoding of a change has golden bytes of its own.
+#[test]
+fn the_encoding_of_a_segment_is_frozen() {
+    let change = Bench::empty().apply(initialise()).change;
+    let golden = [&[1, 9][..], &[9; 16], &[2, 3, 1], &[4; 32], &[1], &codec::encode(&change)[1..], &[1, 8, 0]].concat();
+    let records = vec![ArchivedChange { change, version: Some(8), is_altered: false }];
+    let (after, upto) = (Revision(2), Revision(3));
+    let segment = Segment { version: 9, cluster: CLUSTER, after, upto, state_hash: Some([4; 32]), records };
+    assert_eq!(codec::encode(&segment), golden);
+}

@@ -1,0 +1,124 @@
+//! The change archive, and restores that replay it.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use portcullis_tests::cluster::WAIT_TIMEOUT;
+use portcullis_tests::{Cluster, ports, schedule, wait};
+
+use crate::doc_walkthroughs::{Shell, lines};
+use crate::shell::{CommandOutput, run_in};
+
+const PROCEDURE: &str = include_str!("../../../docs/point-in-time-recovery.md");
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_documented_procedure_works() -> anyhow::Result<()> {
+    let _machine = schedule::shared().await;
+    // A reserved port number makes the loopback network unique.
+    let [high, low] = ports::free()?.to_be_bytes();
+    let network = format!("127.{high}.{low}.");
+    let mut shell = Shell::start(&format!("{network}1:8620"))?;
+    shell.expect("trap 'kill -9 $(jobs -p) 2> /dev/null' EXIT", "").await?;
+    let lines = lines(PROCEDURE);
+    ensure!(lines.len() >= 19, "the document has fewer commands than expected");
+    for line in lines {
+        let command = line.command.replace("127.0.0.", &network);
+        let ran = tokio::time::timeout(WAIT_TIMEOUT, shell.expect(&command, &line.prints)).await;
+        ran.with_context(|| format!("`{command}` did not end"))??;
+    }
+    Ok(())
+}
+
+async fn run(endpoint: &str, line: &str) -> anyhow::Result<CommandOutput> {
+    run_in(&[("PORTCULLIS_ENDPOINT", endpoint)], &line.split_whitespace().collect::<Vec<_>>()).await
+}
+
+async fn offline(line: &str) -> anyhow::Result<CommandOutput> {
+    run("127.0.0.1:1", line).await
+}
+
+fn children(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let mut paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<anyhow::Result<Vec<_>>>()?;
+    paths.sort();
+    Ok(paths)
+}
+
+async fn until_archived(cluster: &Cluster) -> anyhow::Result<()> {
+    let (leader, (revision, _)) = (cluster.node(cluster.leader().await?), cluster.agreed_hash().await?);
+    let is_archived = async || Ok(leader.gauge("portcullis_archive_revision").await.is_ok_and(|upto| upto >= revision));
+    wait::until_true("the archive", WAIT_TIMEOUT, is_archived).await
+}
+
+/// Removes or damages the last segment, which holds a revocation, and puts it back.
+async fn damage_is_refused(archive: &Path, source: &str, target: &Path) -> anyhow::Result<()> {
+    let restore = format!("backup restore {source} --node-id 1 --data-dir {}", target.display());
+    let last = children(archive)?.into_iter().rfind(|path| path.extension().is_some()).context("no segment")?;
+    let bytes = fs::read(&last)?;
+    ensure!(bytes.starts_with(b"age-encryption.org"));
+    fs::write(&last, &bytes[..bytes.len() - 1])?;
+    offline(&restore).await?.assert_refused(&["segment", "--stop-at-damage"]);
+    fs::remove_file(&last)?;
+    offline(&restore).await?.assert_refused(&["has a gap"]);
+    offline(&format!("backup verify {source}")).await?.assert_refused(&["has a gap"]);
+    ensure!(!target.exists());
+    let partial = offline(&format!("{restore} --stop-at-damage")).await?;
+    ensure!(partial.status == Some(0) && partial.stderr.contains("are lost"), "{partial:?}");
+    fs::remove_dir_all(target)?;
+    fs::write(&last, bytes)?;
+    offline(&format!("{restore} --to 1")).await?.assert_refused(&["before this backup"]);
+    offline(&format!("{restore} --to 99999")).await?.assert_refused(&["after the archive"]);
+    offline(&format!("{restore} --archive {}", archive.display())).await?.assert_refused(&["does not exist"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_archive_survives_an_outage_with_an_erasure_and_a_leader_change() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let [key, backups, away] = ["key", "backups", "away"].map(|name| folder.path().join(name).display().to_string());
+    let recipient = offline(&format!("backup keygen {key}")).await?.done();
+    let flags = ["--backup-to", &backups, "--backup-recipient", recipient.trim(), "--archive-changes"];
+    let mut cluster = Cluster::start_with(3, &flags).await?;
+    let (leader, follower) = (cluster.leader().await?, cluster.followers().await?[0]);
+    let endpoint = cluster.node(follower).client_address.clone();
+    let has_backup = async || Ok(run(&endpoint, "backup status").await?.status == Some(0));
+    wait::until_true("the first backup", WAIT_TIMEOUT, has_backup).await?;
+    run(&endpoint, "role create viewer --permission document#view").await?.done();
+    run(&endpoint, "grant group:eng#member viewer document:plan").await?.done();
+    run(&endpoint, "relationship create group:eng#member@user:eve").await?.done();
+    run(&endpoint, "relationship create group:eng#member@user:bob").await?.done();
+    until_archived(&cluster).await?;
+
+    // A file in place of the folder makes every access fail.
+    let archives = Path::new(&backups).join("archive");
+    fs::rename(&archives, &away)?;
+    fs::write(&archives, "")?;
+    run(&endpoint, "offboard user:eve").await?.done();
+    run(&endpoint, "audit erase user:eve").await?.done();
+    let is_reported =
+        async || Ok(cluster.node(leader).http("/metrics").await?.1.contains("alarm=\"ARCHIVE_FAILED\"} 1"));
+    wait::until_true("the alarm", WAIT_TIMEOUT, is_reported).await?;
+    cluster.kill(leader)?;
+    fs::remove_file(&archives)?;
+    fs::rename(&away, &archives)?;
+    let delete = async || Ok(run(&endpoint, "relationship delete group:eng#member@user:bob").await?.status == Some(0));
+    wait::until_true("a new leader", WAIT_TIMEOUT, delete).await?;
+    until_archived(&cluster).await?;
+    let audit = run(&endpoint, "audit tail -n 1000 -o json").await?.done();
+    for id in cluster.up() {
+        cluster.kill(id)?;
+    }
+
+    let (source, target) = (format!("{backups} --identity-file {key}"), cluster.node(1).data_dir.clone());
+    cluster.wipe(1)?;
+    damage_is_refused(&children(&archives)?[0], &source, &folder.path().join("partial")).await?;
+    offline(&format!("backup restore {source} --node-id 1 --data-dir {}", target.display())).await?.done();
+    cluster.restart(1).await?;
+    let endpoint = cluster.node(1).client_address.clone();
+    assert!(run(&endpoint, "audit tail -n 1000 -o json").await?.done().starts_with(&audit));
+    for user in ["eve", "bob"] {
+        assert_eq!(run(&endpoint, &format!("check user:{user} view document:plan")).await?.status, Some(1));
+    }
+    wait::until_true("a second archive", WAIT_TIMEOUT, async || Ok(children(&archives)?.len() == 2)).await?;
+    cluster.finish()
+}
