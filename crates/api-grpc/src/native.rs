@@ -236,6 +236,9 @@ services! {
         fn delete_separation(v1::DeleteSeparationRequest) -> v1::DeleteSeparationResponse;
     }
     tenants_server::{Tenants, TenantsServer} {
+        type ExportTenantStream = ExportTenantResponse;
+        fn export_tenant(v1::ExportTenantRequest) -> Messages<v1::ExportTenantResponse>;
+        fn import_tenant(v1::ImportTenantRequest) -> v1::ImportTenantResponse;
         fn create_tenant(v1::CreateTenantRequest) -> v1::CreateTenantResponse;
         fn list_tenants(v1::ListTenantsRequest) -> v1::ListTenantsResponse => tenants;
         fn get_tenant(v1::GetTenantRequest) -> v1::GetTenantResponse;

@@ -419,6 +419,14 @@ impl Client {
         delete_tenant: TenantsClient, DeleteTenantRequest => DeleteTenantResponse, write, key
     );
     method!(
+        /// Streams all of a tenant's data at one revision.
+        export_tenant: TenantsClient, ExportTenantRequest => stream ExportTenantResponse
+    );
+    method!(
+        /// Imports the next records of an exported tenant. A retry imports nothing twice.
+        import_tenant: TenantsClient, ImportTenantRequest => ImportTenantResponse, call
+    );
+    method!(
         /// Initializes a new cluster on the called node.
         init: ClusterClient, InitRequest => InitResponse, call
     );

@@ -47,17 +47,22 @@ pub fn open(path: &Path) -> io::Result<Decoder<Box<dyn Read>>> {
 }
 
 /// Returns the lines of a text with their numbers, which start at 1. Items after an error are meaningless.
-pub fn lines(mut text: impl BufRead) -> impl Iterator<Item = io::Result<(u64, String)>> {
-    (1_u64..).map_while(move |number| Some(line(&mut text, number).transpose()?.map(|line| (number, line))))
+pub fn lines(text: impl BufRead) -> impl Iterator<Item = io::Result<(u64, String)>> {
+    lines_up_to(text, LINE_BYTES_MAX)
 }
 
-fn line(text: &mut impl BufRead, number: u64) -> io::Result<Option<String>> {
+/// Like [`lines`], with another limit on the length of a line.
+pub fn lines_up_to(mut text: impl BufRead, bytes_max: usize) -> impl Iterator<Item = io::Result<(u64, String)>> {
+    (1_u64..).map_while(move |number| Some(line(&mut text, number, bytes_max).transpose()?.map(|line| (number, line))))
+}
+
+fn line(text: &mut impl BufRead, number: u64, bytes_max: usize) -> io::Result<Option<String>> {
     let mut bytes = Vec::new();
-    if text.by_ref().take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', &mut bytes)? == 0 {
+    if text.by_ref().take(bytes_max as u64 + 1).read_until(b'\n', &mut bytes)? == 0 {
         return Ok(None);
     }
-    if bytes.len() > LINE_BYTES_MAX {
-        return Err(invalid(format!("line {number} is longer than {LINE_BYTES_MAX} bytes: put one item on each line")));
+    if bytes.len() > bytes_max {
+        return Err(invalid(format!("line {number} is longer than {bytes_max} bytes: put one item on each line")));
     }
     let line = String::from_utf8(bytes).map_err(|_| not_utf8(number))?;
     // Files that were concatenated keep their byte order marks.

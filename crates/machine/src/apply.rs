@@ -5,7 +5,7 @@ use portcullis_model::{Clock, Revision, TenantId, Verified, limit};
 use crate::command::{Context, Stop};
 use crate::{
     Change, Effect, Envelope, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Outcome, Read, Refusal, State,
-    Unreadable, VERSION_SUPPORTED, administrators, diagnostics, restriction, rights, since,
+    Unreadable, VERSION_SUPPORTED, administrators, diagnostics, import, restriction, rights, since,
 };
 
 /// Maximum number of idempotency records that one command evicts, which bounds its latency.
@@ -131,6 +131,7 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
     if envelope.version >= since::SYSTEM_ONLY && command.is_system_command() && *tenant != TenantId::system() {
         return Err(Stop::Refused(Refusal::TenantNotSystem(tenant.clone())));
     }
+    import::check_complete(context, command)?;
     for precondition in &envelope.preconditions {
         precondition.check(state, tenant, command)?;
     }
@@ -138,7 +139,10 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
     let write_set = command.write_set(tenant);
     let undeclared = write_set.first_not_covered(&effects);
     assert!(undeclared.is_none(), "INVARIANT: {command:?} touches what it did not declare: {undeclared:?}");
-    restriction::check(context, &effects)?;
+    // An imported tenant had no restrictions before its import.
+    if !matches!(command, crate::Command::ImportRecords(_)) {
+        restriction::check(context, &effects)?;
+    }
     let ineligible = crate::elevation::end_ineligible(context, &write_set, &effects)?;
     effects.extend(ineligible);
     if *version >= since::CALLERS {

@@ -17,6 +17,7 @@ pub use crate::cluster::admit_node::AdmitNode;
 pub use crate::cluster::compact_history::CompactHistory;
 pub use crate::cluster::configure_leases::ConfigureLeases;
 pub use crate::cluster::initialise::Initialise;
+pub use crate::cluster::prune_changes::PruneChanges;
 pub use crate::cluster::raise_version::RaiseVersion;
 pub use crate::cluster::reset_time::ResetTime;
 pub use crate::cluster::restore_cluster::{RestoreCluster, Succession};
@@ -29,6 +30,7 @@ pub use crate::credentials::drop_authority::DropAuthority;
 pub use crate::credentials::install_authority::InstallAuthority;
 pub use crate::credentials::revoke_join_token::RevokeJoinToken;
 pub use crate::credentials::set_not_before::SetNotBefore;
+pub use crate::import::{BeginImport, ImportRecords};
 pub use crate::locks::create_lock::CreateLock;
 pub use crate::locks::delete_lock::DeleteLock;
 pub use crate::locks::expire_locks::{DueLock, ExpireLocks};
@@ -162,6 +164,12 @@ pub enum Command {
     OffboardSubject(OffboardSubject),
     /// Gives a restored state a new cluster id and a single member.
     RestoreCluster(Box<RestoreCluster>),
+    /// Begins to import a tenant.
+    BeginImport(BeginImport),
+    /// Imports the next records of a tenant.
+    ImportRecords(ImportRecords),
+    /// Deletes old change records.
+    PruneChanges(PruneChanges),
 }
 
 /// The inputs for deciding a command.
@@ -257,6 +265,9 @@ macro_rules! each {
             Command::EraseSubject($command) => $body,
             Command::RaiseAlert($command) => $body,
             Command::WitnessHead($command) => $body,
+            Command::BeginImport($command) => $body,
+            Command::ImportRecords($command) => $body,
+            Command::PruneChanges($command) => $body,
             Command::SetRisk($command) => $body,
             Command::DeactivateSubject($command) => $body,
             Command::ReactivateSubject($command) => $body,
@@ -291,6 +302,8 @@ impl Command {
             | Self::ExpireGrants(_)
             | Self::ConfigureLeases(_)
             | Self::SettleLeases(_)
+            | Self::BeginImport(_)
+            | Self::PruneChanges(_)
             | Self::CompactHistory(_)
             | Self::ExpireRelationships(_)
             | Self::InstallAuthority(_)
@@ -326,6 +339,7 @@ impl Command {
             | Self::CreateWebhook(_)
             | Self::DeleteWebhook(_)
             | Self::RedeliverEvents(_)
+            | Self::ImportRecords(_)
             | Self::RaiseAlert(_)
             | Self::SetRisk(_) => false,
             Self::Annotated(annotated) => annotated.command.is_system_command(),

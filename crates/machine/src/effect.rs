@@ -204,6 +204,20 @@ pub enum Effect {
         /// The subject.
         subject: Object,
     },
+    /// Records the progress of a tenant's import.
+    Import {
+        /// The tenant.
+        tenant: TenantId,
+        /// The progress.
+        progress: Box<crate::import::Progress>,
+    },
+    /// Deletes the change records up to a revision.
+    PruneChanges {
+        /// The last revision to prune.
+        upto: Revision,
+        /// The records that are not deleted.
+        kept: Vec<Revision>,
+    },
 }
 
 impl Effect {

@@ -81,6 +81,10 @@ pub mod since {
     pub const CREATE_IF_ABSENT: u32 = 9;
     /// A relationship that is written after its expiration is not stored.
     pub const EXPIRED_ON_WRITE: u32 = 9;
+    /// Tenants can be imported.
+    pub const TENANT_IMPORT: u32 = 9;
+    /// Change records can be pruned.
+    pub const CHANGE_PRUNING: u32 = 9;
     /// Entitlements can be strict, and weakening their approval rules raises an alert.
     pub const STRICT_ENTITLEMENTS: u32 = 9;
     /// Single fields of roles and entitlements can be changed, and reviews can be retracted.

@@ -23,6 +23,7 @@ mod envelope;
 pub mod erasure;
 mod escaped_ids;
 mod expansion;
+pub mod import;
 mod locked;
 mod locks;
 #[cfg(any(test, feature = "test-support"))]

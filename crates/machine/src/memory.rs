@@ -46,6 +46,7 @@ struct Contents {
     relationships: BTreeMap<Relationship, Qualifier>,
     schema: Option<(StoredSchema, Schema)>,
     quotas: Quotas,
+    import: Option<crate::import::Progress>,
     holdings_reduced: Revision,
     entitlements: BTreeMap<EntitlementId, Entitlement>,
     requests: BTreeMap<RequestId, AccessRequest>,
@@ -84,7 +85,11 @@ impl Memory {
             Effect::RightsReduced(revision) => self.rights_reduced = *revision,
             Effect::HoldingsReduced(tenant, revision) => self.contents_mut(tenant).holdings_reduced = *revision,
             // No command reads the data that these change.
-            Effect::Alert { .. } | Effect::EraseSubject { last: false, .. } | Effect::LeaderPreference(_) => {}
+            Effect::Alert { .. }
+            | Effect::EraseSubject { last: false, .. }
+            | Effect::LeaderPreference(_)
+            | Effect::PruneChanges { .. } => {}
+            Effect::Import { tenant, progress } => self.contents_mut(tenant).import = Some(**progress),
             Effect::PutNotBefore { subject, time } => drop(self.not_before.insert(subject.clone(), *time)),
             Effect::HistoryFloor(floor) => self.history_floor = *floor,
             Effect::EraseSubject { subject, last: true, .. } => drop(self.not_before.remove(subject)),
@@ -166,6 +171,7 @@ impl Contents {
             relationships: BTreeMap::new(),
             schema: None,
             quotas: Quotas::new(),
+            import: None,
             holdings_reduced: Revision::default(),
             entitlements: BTreeMap::new(),
             requests: BTreeMap::new(),
@@ -299,6 +305,18 @@ impl State for Memory {
 
     fn holdings_reduced(&self, tenant: &TenantId) -> Read<Revision> {
         Ok(self.contents(tenant).map(|contents| contents.holdings_reduced).unwrap_or_default())
+    }
+
+    fn has_contents(&self, tenant: &TenantId) -> Read<bool> {
+        let Some(mut rest) = self.contents(tenant).cloned() else { return Ok(false) };
+        (rest.quotas, rest.import, rest.holdings_reduced) = (Quotas::new(), None, Revision(0));
+        rest.idempotency_record.clear();
+        rest.idempotency_records_by_age.clear();
+        Ok(rest != Contents::new(rest.tenant.clone()))
+    }
+
+    fn import(&self, tenant: &TenantId) -> Read<Option<crate::import::Progress>> {
+        Ok(self.contents(tenant).and_then(|contents| contents.import))
     }
 
     fn history_floor(&self) -> Read<Revision> {

@@ -69,4 +69,11 @@ pub enum Outcome {
     Deactivation(Box<Deactivation>),
     /// What was ended in offboarding a subject.
     Offboarded(Box<Offboarded>),
+    /// The progress of an import.
+    Imported {
+        /// The number of records imported so far.
+        records: u64,
+        /// The number that this command added.
+        added: u64,
+    },
 }

@@ -472,6 +472,9 @@ pub enum Refusal {
         "a lock cannot target `{0}`, which the schema computes from `granted`: lock a relation, a subject or an object"
     )]
     LockOnGrants(LockTarget),
+    /// An import, or a write during one, was refused.
+    #[error(transparent)]
+    Import(crate::import::Refusal),
 }
 
 impl From<elevation::Refusal> for Refusal {
@@ -560,6 +563,7 @@ impl Refusal {
             Self::WebhookMissing(_) => "WEBHOOK_NOT_FOUND",
             Self::DeadLetterMissing { .. } => "DEAD_LETTER_NOT_FOUND",
             Self::Witnessed(refusal) => refusal.reason(),
+            Self::Import(refusal) => refusal.reason(),
         }
     }
 

@@ -152,6 +152,8 @@ impl Removals {
             | Effect::Forget { .. }
             | Effect::Leases(_)
             | Effect::HistoryFloor(_)
+            | Effect::PruneChanges { .. }
+            | Effect::Import { .. }
             | Effect::RightsReduced(_)
             | Effect::HoldingsReduced(..)
             | Effect::PutQuotas { .. }

@@ -74,6 +74,10 @@ pub trait State {
     fn has_tenant(&self, tenant: &TenantId) -> Read<bool> {
         Ok(self.tenant(tenant)?.is_some())
     }
+    /// Whether a tenant holds any data other than its quotas.
+    fn has_contents(&self, tenant: &TenantId) -> Read<bool>;
+    /// The progress of a tenant's import, if it was imported.
+    fn import(&self, tenant: &TenantId) -> Read<Option<crate::import::Progress>>;
     /// A tenant's quotas.
     fn quotas(&self, tenant: &TenantId) -> Read<Quotas>;
     /// A role.

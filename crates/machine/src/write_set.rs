@@ -302,6 +302,8 @@ fn is_declared<'a>(effect: &Effect, adds: &mut Declared<'a>, removes: &mut Decla
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
         | Effect::LeaderPreference(_)
+        | Effect::Import { .. }
+        | Effect::PruneChanges { .. }
         | Effect::WitnessHead(_)
         | Effect::RightsReduced(_)
         | Effect::HoldingsReduced(..)

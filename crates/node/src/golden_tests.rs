@@ -11,6 +11,7 @@ use portcullis_machine::command::{
     SetLeaderPreference, SetNotBefore, SetRisk, Update, WitnessHead,
 };
 use portcullis_machine::elevation::{DeleteEntitlement, Elevation};
+use portcullis_machine::import;
 use portcullis_machine::{Outcome, Precondition, Target};
 use portcullis_model::{
     Actor, Alert, AlertRule, Authority, ClusterId, EventKind, Fingerprint, GrantFilter, KeyId, NodeId, Quota, Revision,
@@ -170,9 +171,17 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
         Some(Action::ReactivateSubject(_)) => {
             Action::OffboardSubject(OffboardSubject { subject: "user:a".parse().unwrap(), max: 300 })
         }
-        Some(Action::OffboardSubject(_)) => return None,
+        Some(Action::OffboardSubject(_)) => {
+            Action::BeginImport(import::BeginImport { id: "t".parse().unwrap(), content: IMPORTED })
+        }
+        Some(Action::BeginImport(_)) => {
+            Action::ImportRecords(import::ImportRecords { content: IMPORTED, offset: 7, records: Vec::new() })
+        }
+        Some(Action::ImportRecords(_)) => return None,
     })
 }
+
+const IMPORTED: import::Content = import::Content { checksum: [6; 32], records: 300 };
 
 fn change_after(previous: Option<&Change>) -> Option<Change> {
     let (id, peer, client) = (NodeId(300), "p:1".to_owned(), "c:2".to_owned());

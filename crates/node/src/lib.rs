@@ -41,6 +41,7 @@ pub use read::audit_records::{RecordFilter, SelectedRecord};
 pub use read::check::{Answer, CheckError, CheckQuery, Decision, ExplainedDecision, Pair, Permissions};
 pub use read::decide::DecideError;
 pub use read::elevation::{Concern, MembershipError, Origin, Reviewer};
+pub use read::export::TenantExport;
 pub use read::list::{Listed, Source};
 pub use read::lookup::{
     AccessInterval, Asked, Beginning, Cursor, CursorError, Found, Held, Lookback, LookbackError, Lookup, LookupQuery,
@@ -53,6 +54,7 @@ pub use tasks::certificate_alarms::CertificateTimes;
 pub use tasks::erasure::{Blockers, Erasing, ErasureError, ErasureStep};
 pub use tasks::health::{Alarm, LowDisk};
 pub use tasks::issuer_alarms::IssuerAlarms;
+pub use tasks::pruning::HasEvent;
 pub use tasks::replication::{ReplicationAlarm, ReplicationReport};
 pub use tasks::webhooks::{Confirmation, WebhookStatus};
 pub use time::{TimeFinding, TimeReport};

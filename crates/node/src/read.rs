@@ -8,6 +8,7 @@ pub(crate) mod deactivations;
 pub(crate) mod decide;
 pub(crate) mod elevation;
 pub(crate) mod expand;
+pub(crate) mod export;
 pub(crate) mod list;
 pub(crate) mod lookup;
 pub(crate) mod moment;

@@ -103,6 +103,7 @@ async fn serve(
         callers,
         webhooks,
         source_connections: settings.source_connections.value,
+        change_retention: settings.change_retention_s.value.map(Duration::from_secs),
         decisions: decisions.clone(),
         signals: Signals::new(settings.signals.value.clone()),
         monitoring,

@@ -117,6 +117,9 @@ settings! {
     clock_sync(value_name = "WHAT"): ClockSync => ClockSync = or(ClockSync::Warn);
     /// Retention period for historical reads, in seconds. The leader's value applies, so use the same on all nodes.
     history_retention_s(value_name = "SECONDS"): u64 => u64 = or(limit::HISTORY_RETENTION_S);
+    /// Age in seconds after which archived change records are pruned; by default they are kept. Needs `archive-changes`. The
+    /// leader's value applies, so use the same on all nodes.
+    change_retention_s(value_name = "SECONDS"): u64 => Option<u64> = Ok;
     /// Highest cluster version that this node activates as leader, which keeps a rollback to the previous build
     /// possible. Use the same value on all nodes.
     active_version_max(value_name = "VERSION"): u32 => Option<u32> = Ok;

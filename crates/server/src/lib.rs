@@ -10,6 +10,7 @@ mod http;
 mod listen;
 mod meter;
 pub mod monitoring;
+mod pruning;
 mod ready;
 pub mod renew;
 mod replication;
@@ -21,6 +22,8 @@ mod webhook_delivery;
 
 pub use listen::{ListenError, Listeners, Running, Serving, check_insecure};
 pub use meter::{set_dropped_log_lines, set_reload_successful};
-pub use portcullis_service::{BackupSchedule, Backups, Callers, Trusted, TrustedError, Webhooks};
+pub use portcullis_service::{
+    BackupSchedule, Backups, Callers, RECORD_BYTES_MAX, Trusted, TrustedError, Webhooks, parse_record,
+};
 pub use portcullis_transport::{Connection, Dial, GrpcTransport, empty, serve_peers};
 pub use signals::Signals;

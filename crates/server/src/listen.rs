@@ -122,6 +122,8 @@ pub struct Serving {
     pub backups: Backups,
     /// Whether changes are archived beside the scheduled backups.
     pub archives: bool,
+    /// How long change records are kept once they are archived; `None` keeps them for ever.
+    pub change_retention: Option<std::time::Duration>,
     /// The decision log.
     pub decisions: Log,
     /// The detection rules that raise alerts.
@@ -165,6 +167,9 @@ impl Listeners {
         let peer = Served::start("peer", |stopped| serve_peer_listener(node, self.peer, peers, stopped));
         let _within = clients.enter();
         webhook_delivery::start_delivery(node, &post(node, serving));
+        if let Some(retention) = serving.change_retention {
+            crate::pruning::start(node, retention);
+        }
         serving.signals.run_scanner(node);
         let (client, http) = (handed_over(self.client)?, handed_over(self.http)?);
         let (announce, stopping) = watch::channel(false);

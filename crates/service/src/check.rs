@@ -227,6 +227,7 @@ fn check_error(node: &Node, tenant: &TenantId, error: &CheckError) -> Error {
         CheckError::DepthExceeded { .. } | CheckError::NestingExceeded { .. } => Some(Cause::TooDeep),
         CheckError::Caveat { .. } => Some(Cause::Caveat),
         CheckError::TenantMissing(_)
+        | CheckError::TenantImporting(_)
         | CheckError::VisitedExceeded { .. }
         | CheckError::ExclusionCycle
         | CheckError::DeadlineExceeded

@@ -269,6 +269,7 @@ pub(crate) fn view(error: &ViewError) -> Error {
         ViewError::OtherGroup { .. } => Error::new(Code::InvalidArgument, "TOKEN_OF_OTHER_GROUP", message),
         ViewError::NotRetained { .. } => Error::new(Code::OutOfRange, "REVISION_NOT_RETAINED", message),
         ViewError::Lost { .. } => Error::new(Code::OutOfRange, "REVISION_LOST", message),
+        ViewError::Pruned { .. } => Error::new(Code::OutOfRange, "CHANGES_PRUNED", message),
         ViewError::TimeNotOver { .. } => Error::new(Code::OutOfRange, "TIME_NOT_OVER", message),
         ViewError::TimeNotRetained { .. } => Error::new(Code::OutOfRange, "TIME_NOT_RETAINED", message),
         ViewError::TimeNotSettled { .. } => Error::new(Code::Unavailable, "TIME_NOT_SETTLED", message),
@@ -306,7 +307,9 @@ pub(crate) fn check(error: &CheckError) -> Error {
         CheckError::DepthExceeded { .. } | CheckError::VisitedExceeded { .. } | CheckError::NestingExceeded { .. } => {
             Code::ResourceExhausted
         }
-        CheckError::PermissionUnknown { .. } | CheckError::ExclusionCycle => Code::FailedPrecondition,
+        CheckError::PermissionUnknown { .. } | CheckError::ExclusionCycle | CheckError::TenantImporting(_) => {
+            Code::FailedPrecondition
+        }
         CheckError::Caveat { .. } => Code::InvalidArgument,
         CheckError::DeadlineExceeded => Code::DeadlineExceeded,
         CheckError::Undecided | CheckError::Overtaken | CheckError::Unreadable => Code::Unavailable,

@@ -38,6 +38,7 @@ mod risk_scores;
 mod roles;
 mod schemas;
 mod separations;
+mod tenant_export;
 mod tenants;
 mod watch;
 mod webhooks;
@@ -67,6 +68,8 @@ pub use portcullis_transport::Guarded;
 pub use relationships::Transaction;
 pub use relationships::reading::{Cursors, Place, Reading};
 pub use request::{Request, Stream, Streamed};
+pub use tenant_export::RECORD_BYTES_MAX;
+pub use tenant_export::format::from_line as parse_record;
 pub use webhooks::event::{About, Event, event, events};
 pub use webhooks::post::{EventSender, Webhooks};
 

@@ -173,6 +173,6 @@ fn to_message(standing: &WebhookStatus) -> v1::Webhook {
 }
 
 /// Returns the original cluster id, which exists whenever tenants do.
-fn cluster<T>(call: &Call<T>) -> Result<ClusterId, Error> {
+pub(crate) fn cluster<T>(call: &Call<T>) -> Result<ClusterId, Error> {
     call.node.original_cluster().ok_or_else(|| error::administer(&AdministerError::NotInitialised))
 }

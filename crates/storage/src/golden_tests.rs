@@ -11,6 +11,7 @@ mod access_reviews;
 mod commands;
 mod effects;
 pub(crate) mod elevation;
+mod imports;
 mod refusals;
 
 pub(crate) use effects::deactivation;

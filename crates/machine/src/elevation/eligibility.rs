@@ -186,6 +186,21 @@ fn members<S: State>(context: &Context<'_, S>, subjects: &BTreeSet<&Subject>) ->
     Ok(Some(known))
 }
 
+/// Returns the revocation of a live grant whose holder is not eligible under its strict entitlement.
+pub(crate) fn end_if_ineligible<S: State>(
+    context: &Context<'_, S>,
+    entitlement: &Entitlement,
+    grant: &Grant,
+) -> Read<Vec<Effect>> {
+    let Subject::Object(holder) = &grant.subject else { return Ok(Vec::new()) };
+    let must_end = grant.state.is_live()
+        && is_under(grant, entitlement)
+        && grant.role == entitlement.policy.role
+        && context.state.is_strict(context.tenant, &entitlement.id)?
+        && !is_eligible(context, entitlement, holder, &Written::new())?;
+    Ok(if must_end { end(context, &entitlement.id, vec![grant.clone()]) } else { Vec::new() })
+}
+
 /// Returns whether a grant was made under the entitlement, and not under a deleted one with the same id.
 pub(super) fn is_under(grant: &Grant, entitlement: &Entitlement) -> bool {
     grant.created > entitlement.created

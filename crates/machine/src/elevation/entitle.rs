@@ -137,7 +137,21 @@ impl DeleteEntitlement {
 /// Refuses a policy that is inconsistent or refers to something that does not exist.
 fn check<S: State>(context: &Context<'_, S>, policy: &Policy, old: Option<&Policy>) -> Result<(), Stop> {
     let Context { state, tenant, .. } = context;
-    let wrong = |problem: wording::Phrase| Err(Refusal::EntitlementInvalid(problem.text(context.version)).into());
+    check_policy(context.version, policy, old)?;
+    if !state.has_role(tenant, &policy.role)? {
+        return Err(crate::Refusal::RoleMissing(policy.role.clone()).into());
+    }
+    let reviewers = policy.steps.iter().flat_map(|step| &step.alternatives).flat_map(|one| &one.reviewers);
+    for subject in policy.who.iter().chain(reviewers) {
+        check_subject(context, subject)?;
+        check_is_relation(context, subject)?;
+    }
+    Ok(())
+}
+
+/// Validates the parts of a policy that do not depend on the state.
+pub(crate) fn check_policy(version: u32, policy: &Policy, old: Option<&Policy>) -> Result<(), Stop> {
+    let wrong = |problem: wording::Phrase| Err(Refusal::EntitlementInvalid(problem.text(version)).into());
     let span = policy.duration;
     if !(1..=span.usual_ms).contains(&span.least_ms) || span.usual_ms > span.most_ms {
         return wrong(wording::DURATIONS_UNORDERED);
@@ -168,15 +182,7 @@ fn check<S: State>(context: &Context<'_, S>, policy: &Policy, old: Option<&Polic
             return wrong(wording::EMERGENCY_TOO_LONG);
         }
     }
-    condition::check_all(policy, old, context.version)?;
-    if !state.has_role(tenant, &policy.role)? {
-        return Err(crate::Refusal::RoleMissing(policy.role.clone()).into());
-    }
-    let reviewers = policy.steps.iter().flat_map(|step| &step.alternatives).flat_map(|one| &one.reviewers);
-    for subject in policy.who.iter().chain(reviewers) {
-        check_subject(context, subject)?;
-        check_is_relation(context, subject)?;
-    }
+    condition::check_all(policy, old, version)?;
     Ok(())
 }
 

@@ -65,7 +65,7 @@ impl CreateSeparation {
         let set = Separation { id, roles, most: max, kind, created: *revision };
         for role in with_heirs(context, set.roles.iter().cloned())? {
             for grant in granted(context, &GrantFilter { role: Some(role), ..GrantFilter::default() })? {
-                enforce(context, std::slice::from_ref(&set), &grant)?;
+                enforce(context, std::slice::from_ref(&set), &grant, &[])?;
             }
         }
         Ok((Outcome::Done, vec![effect(context, Put::Separation(Box::new(set)))]))
@@ -93,7 +93,19 @@ fn effect<S>(context: &Context<'_, S>, put: Put) -> Effect {
 
 /// Refuses a grant that would violate a separation.
 pub(crate) fn check_grant<S: State>(context: &Context<'_, S>, grant: &Grant) -> Result<(), Stop> {
-    enforce(context, &context.state.separations(context.tenant)?, grant)
+    enforce(context, &context.state.separations(context.tenant)?, grant, &[])
+}
+
+/// Like [`check_grant`], for a grant that may be over, and that is written together with the live grants `beside`.
+pub(crate) fn check_grant_beside<S: State>(
+    context: &Context<'_, S>,
+    grant: &Grant,
+    beside: &[Grant],
+) -> Result<(), Stop> {
+    if is_over(grant, context.clock) {
+        return Ok(());
+    }
+    enforce(context, &context.state.separations(context.tenant)?, grant, beside)
 }
 
 /// Refuses a role that would inherit a separated role while it has live grants.
@@ -120,7 +132,12 @@ pub(crate) fn separates<S: State>(context: &Context<'_, S>, id: &SeparationId, w
     Ok(context.state.separations(context.tenant)?.iter().any(|set| set.id == *id && !set.roles.is_disjoint(&held)))
 }
 
-fn enforce<S: State>(context: &Context<'_, S>, sets: &[Separation], grant: &Grant) -> Result<(), Stop> {
+fn enforce<S: State>(
+    context: &Context<'_, S>,
+    sets: &[Separation],
+    grant: &Grant,
+    beside: &[Grant],
+) -> Result<(), Stop> {
     if sets.is_empty() {
         return Ok(());
     }
@@ -131,7 +148,9 @@ fn enforce<S: State>(context: &Context<'_, S>, sets: &[Separation], grant: &Gran
         return Err(Refusal::SeparatedFromGroups { set, role, who }.into());
     }
     let mut held = vec![(grant.clone(), given)];
-    for other in granted(context, &GrantFilter { subject: Some(grant.subject.clone()), ..GrantFilter::default() })? {
+    let stored = granted(context, &GrantFilter { subject: Some(grant.subject.clone()), ..GrantFilter::default() })?;
+    let beside = beside.iter().filter(|other| other.subject == grant.subject && !is_over(other, context.clock));
+    for other in stored.into_iter().chain(beside.cloned()) {
         if other.id != grant.id {
             let roles = included(context, [other.role.clone()])?;
             held.push((other, roles));

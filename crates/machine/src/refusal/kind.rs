@@ -104,6 +104,7 @@ impl Refusal {
             Self::OwnRestriction { .. } => RefusalKind::NotAllowed,
             Self::Elevation(refusal) => refusal.kind(),
             Self::Witnessed(refusal) => refusal.kind(),
+            Self::Import(refusal) => refusal.kind(),
         }
     }
 }

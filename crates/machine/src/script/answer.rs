@@ -56,6 +56,7 @@ fn outcome(outcome: &Outcome) -> String {
             listed(&ended.relationships, " "),
             if ended.more { "; more remain" } else { "" }
         ),
+        Outcome::Imported { records, added } => format!("{added} added, {records} imported"),
         Outcome::Redelivered { events } => format!("{events} told again"),
     }
 }
@@ -75,6 +76,8 @@ pub(super) fn effect(effect: &Effect) -> String {
         Effect::DeleteRelationship { tenant, relationship } => format!("{tenant}: delete {relationship}"),
         Effect::PutTuple { tenant, tuple } => format!("{tenant}: put {tuple}"),
         Effect::PutSchema { tenant, schema } => format!("{tenant}: put schema of {}", schema.written),
+        Effect::Import { tenant, progress } => format!("{tenant}: {} records imported", progress.imported),
+        Effect::PruneChanges { upto, .. } => format!("changes pruned up to {upto}"),
         Effect::HistoryFloor(floor) => format!("history from {floor}"),
         Effect::EraseSubject { subject, rows, last } => {
             format!("erase {subject} in {} rows{}", rows.len(), if *last { ", the last" } else { "" })

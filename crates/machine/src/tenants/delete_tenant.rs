@@ -1,4 +1,4 @@
-use portcullis_model::{EventKind, GrantFilter, Right, TenantId, Webhook, WebhookId, limit};
+use portcullis_model::{EventKind, GrantFilter, Right, Tenant, TenantId, Webhook, WebhookId, limit};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
@@ -16,7 +16,8 @@ pub struct DeleteTenant {
 impl DeleteTenant {
     pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         let rights = Touch::Grants(TenantId::system(), self.rights());
-        WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Tenant(self.id.clone()), rights] }
+        let may_add = (self.id == TenantId::default_tenant()).then(|| Touch::Tenant(self.id.clone()));
+        WriteSet { may_add: may_add.into_iter().collect(), may_remove: vec![Touch::Tenant(self.id.clone()), rights] }
     }
 
     /// Selects the grants of rights over the tenant. A later tenant with the same name must not inherit them.
@@ -25,6 +26,13 @@ impl DeleteTenant {
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        // The default tenant must always exist, so discarding its import leaves it empty.
+        if self.id == TenantId::default_tenant()
+            && context.state.import(&self.id)?.is_some_and(|progress| progress.is_incomplete())
+        {
+            let empty = Tenant { id: self.id.clone(), created: context.revision };
+            return Ok((Outcome::Done, vec![Effect::DropTenant(self.id.clone()), Effect::PutTenant(empty)]));
+        }
         if self.id == TenantId::default_tenant() || self.id == TenantId::system() {
             return Err(Refusal::TenantBuiltIn(self.id.clone()).into());
         }

@@ -104,6 +104,7 @@ fn agree(outcome: &Outcome, effects: &[&Effect], tenant: &TenantId, after: &Memo
         Outcome::Entitlement(entitlement) => {
             prop_assert_eq!(after.entitlement(tenant, &entitlement.id).unwrap(), Some((**entitlement).clone()));
         }
+        Outcome::Imported { records, added } => prop_assert!(added <= records),
         Outcome::Deactivation(made) => prop_assert!(after.deactivation(tenant, &made.subject).unwrap().is_some()),
         Outcome::Offboarded(ended) => {
             prop_assert!(after.deactivation(tenant, &ended.deactivation.subject).unwrap().is_some());

@@ -63,7 +63,7 @@ pub enum AuditLogError {
 
 impl From<StoreError> for AuditLogError {
     fn from(error: StoreError) -> Self {
-        Self::View(ViewError::failed(&error))
+        Self::View(portcullis_storage::state::HistoryError::Store(error).into())
     }
 }
 

@@ -117,6 +117,12 @@ pub enum CheckError {
     /// The tenant does not exist.
     #[error("tenant `{0}` does not exist: create it with `tenant create {0}`, or use another tenant")]
     TenantMissing(TenantId),
+    /// The tenant's import is incomplete.
+    #[error(
+        "the import of tenant `{0}` is incomplete at this revision: wait for it, repeat `tenant import`, or discard it \
+         with `tenant delete {0}`"
+    )]
+    TenantImporting(TenantId),
     /// A chain of groups or scopes is too long.
     #[error("the check exceeds the maximum depth of {max}: flatten the group or folder hierarchy")]
     DepthExceeded {
@@ -175,10 +181,19 @@ pub enum CheckError {
 }
 
 impl CheckError {
+    /// Returns why a view has no data to evaluate for a tenant.
+    pub(crate) fn unusable(view: &portcullis_storage::state::View, tenant: &TenantId) -> Self {
+        match view.resident.tenant(tenant) {
+            Some(_) => Self::TenantImporting(tenant.clone()),
+            None => Self::TenantMissing(tenant.clone()),
+        }
+    }
+
     /// Returns the machine-readable reason, documented in `docs/errors.md`.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::TenantMissing(_) => "TENANT_NOT_FOUND",
+            Self::TenantImporting(_) => "TENANT_IMPORTING",
             Self::DepthExceeded { .. } => "DEPTH_EXCEEDED",
             Self::VisitedExceeded { .. } => "VISITED_EXCEEDED",
             Self::NestingExceeded { .. } => "NESTING_EXCEEDED",

@@ -124,7 +124,7 @@ impl<'a> ReadContext<'a> {
         match self.state.tenant(tenant) {
             Some(stored) => Ok((stored, pending_overlay)),
             None if pending_overlay.is_some() => Err(CheckError::Undecided),
-            None => Err(CheckError::TenantMissing(tenant.clone())),
+            None => Err(CheckError::unusable(self.state, tenant)),
         }
     }
 }

@@ -22,7 +22,7 @@ impl Node {
     ) -> Result<(Option<Expanded>, Served), DecideError> {
         self.charge(tenant, Load::Checks(1))?;
         let served = self.standing(freshness, tenant, deadline).await?;
-        let missing = || CheckError::TenantMissing(tenant.clone());
+        let missing = || CheckError::unusable(&served.view, tenant);
         let stored = served.view.tenant(tenant).ok_or_else(missing)?;
         let is_late = || Instant::now() >= deadline;
         let budget = Budget::new(&is_late);

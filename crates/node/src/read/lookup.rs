@@ -186,8 +186,8 @@ impl Node {
         sought: LookupQuery,
         deadline: Instant,
     ) -> Result<Lookup, DecideError> {
-        if served.view.resident.tenant(tenant).is_none() {
-            return Err(CheckError::TenantMissing(tenant.clone()).into());
+        if served.view.tenant(tenant).is_none() {
+            return Err(CheckError::unusable(&served.view, tenant).into());
         }
         let mut lookup = Lookup {
             tenant: tenant.clone(),

@@ -119,6 +119,15 @@ pub enum ViewError {
         /// The oldest retained revision.
         floor: Revision,
     },
+    /// The change records have been pruned.
+    #[error(
+        "the change records up to revision {upto} have been pruned, and only their audit leaves remain: start after \
+         that revision, and raise the setting `change-retention-s` to keep more in future"
+    )]
+    Pruned {
+        /// The last pruned revision.
+        upto: Revision,
+    },
     /// The requested time has not passed yet.
     #[error(
         "the time {asked} has not passed yet: it is {now} on this node; request an earlier time, or the latest \
@@ -183,6 +192,7 @@ impl From<HistoryError> for ViewError {
             HistoryError::Compacted { asked, floor } => Self::NotRetained { asked, floor },
             HistoryError::TooLarge => Self::PastTooLarge(error.to_string()),
             HistoryError::Late => Self::Late,
+            HistoryError::Store(portcullis_storage::state::StoreError::Pruned { upto }) => Self::Pruned { upto },
             HistoryError::Store(error) => Self::failed(&error),
         }
     }

@@ -69,6 +69,8 @@ pub(crate) fn concerned(effect: &Effect) -> Option<&TenantId> {
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
         | Effect::LeaderPreference(_)
+        | Effect::Import { .. }
+        | Effect::PruneChanges { .. }
         | Effect::WitnessHead(_)
         | Effect::RightsReduced(_)
         | Effect::HoldingsReduced(..)
@@ -117,6 +119,8 @@ impl WatchFilter {
                 | Effect::Trust(_)
                 | Effect::SigningKeys(_)
                 | Effect::LeaderPreference(_)
+                | Effect::Import { .. }
+                | Effect::PruneChanges { .. }
                 | Effect::WitnessHead(_)
                 | Effect::RightsReduced(_)
                 | Effect::HoldingsReduced(..)

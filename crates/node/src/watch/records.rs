@@ -1,7 +1,7 @@
 //! Reads a tenant's change records for internal consumers, such as webhook delivery.
 //!
 //! Like a watcher, a reader pulls the published records after its position. Unlike one, it may start at any revision,
-//! because change records are kept, and it does not count against the watcher limits.
+//! and it does not count against the watcher limits. It skips pruned records, which hold no event that a webhook awaits.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl Node {
     /// Returns the next changes of all tenants after a revision, in order, and the revision up to which they are
     /// complete.
     pub async fn changes(&self, after: Revision) -> Result<(VecDeque<Arc<Change>>, Revision), ViewError> {
-        let upto = self.visible();
+        let (after, upto) = (after.max(self.pruned()?), self.visible());
         if after >= upto {
             return Ok((VecDeque::new(), after));
         }
@@ -61,6 +61,7 @@ impl Records {
         }
         self.ear.forget();
         let view = Arc::clone(&reader.view());
+        self.reached = self.reached.max(self.node.pruned()?);
         if self.reached >= view.revision {
             self.ear.catch_up();
             return Ok(VecDeque::new());

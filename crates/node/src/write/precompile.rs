@@ -12,6 +12,7 @@ use futures::future::join_all;
 use portcullis_consensus::Traffic;
 use portcullis_machine::command::WriteSchema;
 use portcullis_machine::elevation::precompile_conditions;
+use portcullis_machine::import::Record;
 use portcullis_model::TenantId;
 use portcullis_schema::Shared;
 use portcullis_storage::codec;
@@ -75,7 +76,11 @@ impl Node {
             Action::Annotated(_, action) => &**action,
             action => action,
         };
-        let Action::WriteSchema(text) = action else { return Ok(None) };
+        let text = match action {
+            Action::WriteSchema(text) => text,
+            Action::ImportRecords(import) if let [Record::Schema(schema)] = &import.records[..] => &schema.text,
+            _ => return Ok(None),
+        };
         // Proposing reports why there is no version.
         let Some(version) = self.version_to_propose().ok().flatten() else { return Ok(None) };
         let tenant = &request.tenant;

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use portcullis_consensus::Ack;
 use portcullis_machine::command::{
-    AdmitByToken, AdmitNode, Annotated, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken, CreateLock,
-    CreateRole, CreateTenant, CreateWebhook, DeactivateSubject, DeleteLock, DeleteRelationships, DeleteRole,
-    DeleteTenant, DeleteTuples, DeleteWebhook, DropAuthority, End, EraseSubject, Initialise, InstallAuthority,
-    OffboardSubject, RaiseAlert, RaiseVersion, ReactivateSubject, RedeliverEvents, ResetTime, RetireNode,
-    RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference, SetNotBefore, SetRisk,
-    SettleLeases, Update, UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
+    AdmitByToken, AdmitNode, Annotated, BeginImport, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
+    CreateLock, CreateRole, CreateTenant, CreateWebhook, DeactivateSubject, DeleteLock, DeleteRelationships,
+    DeleteRole, DeleteTenant, DeleteTuples, DeleteWebhook, DropAuthority, End, EraseSubject, ImportRecords, Initialise,
+    InstallAuthority, OffboardSubject, RaiseAlert, RaiseVersion, ReactivateSubject, RedeliverEvents, ResetTime,
+    RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference, SetNotBefore,
+    SetRisk, SettleLeases, Update, UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
 };
 use portcullis_machine::elevation::{Elevation, RoleContents, WriteRole};
 use portcullis_machine::{Command, Envelope, Idempotency, Precondition, Stamp, Target, since};
@@ -178,6 +178,10 @@ pub enum Action {
     ReactivateSubject(ReactivateSubject),
     /// Deactivates a subject, and ends its requests, approvals, grants and relationships.
     OffboardSubject(OffboardSubject),
+    /// Begins to import a tenant.
+    BeginImport(BeginImport),
+    /// Imports the next records of a tenant.
+    ImportRecords(ImportRecords),
 }
 
 /// Whether an action adds data.
@@ -248,6 +252,7 @@ impl WriteRequest {
                 since::DEACTIVATIONS
             }
             Action::SetLeaderPreference(_) => since::LEADER_PREFERENCE,
+            Action::BeginImport(_) | Action::ImportRecords(_) => since::TENANT_IMPORT,
             Action::ResetTime => since::TIME_RESET,
             _ => 1,
         };
@@ -345,7 +350,7 @@ impl Action {
             }
             Self::Elevate { step, .. } => elevates(step),
             // A schema or risk score change may allow either less or more.
-            Self::WriteSchema(_) | Self::SetRisk(_) => Adds::Also,
+            Self::WriteSchema(_) | Self::SetRisk(_) | Self::BeginImport(_) | Self::ImportRecords(_) => Adds::Also,
             Self::Annotated(_, action) => action.adds(),
             // A role update may remove permissions.
             Self::UpdateRole { .. }
@@ -392,6 +397,7 @@ impl Action {
             Self::WriteRelationships(updates) => {
                 Turn { places: 1 + updates.len() / UPDATES_IN_PLACE, urgent: self.adds() == Adds::Not }
             }
+            Self::ImportRecords(import) => Turn { places: 1 + import.records.len() / UPDATES_IN_PLACE, urgent: false },
             _ => Turn { places: 1, urgent: self.adds() == Adds::Not },
         }
     }
@@ -458,6 +464,8 @@ impl Action {
             Self::ReactivateSubject(command) => Command::ReactivateSubject(command),
             Self::OffboardSubject(command) => Command::OffboardSubject(command),
             Self::SetLeaderPreference(command) => Command::SetLeaderPreference(command),
+            Self::BeginImport(command) => Command::BeginImport(command),
+            Self::ImportRecords(command) => Command::ImportRecords(command),
             Self::ResetTime => Command::ResetTime(ResetTime),
         }
     }

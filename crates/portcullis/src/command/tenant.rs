@@ -1,5 +1,9 @@
 //! `portcullis tenant`.
 
+mod export;
+mod file;
+mod import;
+
 use std::array;
 
 use clap::{Args, Subcommand};
@@ -38,6 +42,10 @@ pub(crate) enum Command {
         #[command(flatten)]
         write: Write,
     },
+    /// Write all of a tenant's data, at one revision, to a readable file.
+    Export(export::Export),
+    /// Create a tenant from an export, or continue an interrupted import.
+    Import(import::Import),
 }
 
 /// `portcullis tenant quota`.
@@ -103,6 +111,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             });
         }
         Command::Get { id } => output::one(output, &get(client, &id, None).await?, describe),
+        Command::Export(export) => export::run(client, output, export).await?,
+        Command::Import(import) => import::run(client, output, import).await?,
         Command::Quota(quota) => {
             let id = quota.id.clone();
             let position = client.configure_tenant(quota.request()).await?.position.unwrap_or_default();

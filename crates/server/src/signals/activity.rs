@@ -7,7 +7,10 @@ use portcullis_signals::{Activity, ActivityKind};
 
 /// Returns the activity events of a change. Changes that the cluster makes itself have none.
 pub(super) fn activities(change: &Change, expansion: Option<Object>) -> Vec<Activity> {
-    if change.actor.verified == Verified::Internal {
+    // Imported records describe what happened in another cluster.
+    if change.actor.verified == Verified::Internal
+        || matches!(change.command, portcullis_machine::Command::ImportRecords(_))
+    {
         return Vec::new();
     }
     let revoked = change.effects.iter().filter(|effect| is_revocation(effect)).count() as u64;

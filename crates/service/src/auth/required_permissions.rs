@@ -180,6 +180,7 @@ needs! { |message, _| Cow::Borrowed(if message.tenant.is_empty() { SYSTEM } else
 
 needs! { |message, _| Cow::Borrowed(&message.id) =>
     v1::GetTenantRequest: [Read];
+    v1::ExportTenantRequest: [Read];
 }
 
 needs! { |_, _| Cow::Borrowed(SYSTEM), |message| Some(&mut message.tenant) =>
@@ -189,6 +190,8 @@ needs! { |_, _| Cow::Borrowed(SYSTEM), |message| Some(&mut message.tenant) =>
 needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::CreateTenantRequest: [Administer];
     v1::DeleteTenantRequest: [Administer];
+    // An import creates grants and approvals in any name, as the holder of a new API key could.
+    v1::ImportTenantRequest: [Administer, Escalate];
     v1::ListTenantsRequest: [Read];
     v1::ConfigureTenantRequest: [Administer];
 

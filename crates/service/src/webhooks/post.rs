@@ -72,7 +72,7 @@ impl EventSender {
         Self { node: Arc::downgrade(node), webhooks, credentials }
     }
 
-    pub(super) fn sender(&self) -> &Sender {
+    pub(crate) fn sender(&self) -> &Sender {
         &self.webhooks.sender
     }
 
@@ -82,7 +82,7 @@ impl EventSender {
     }
 
     /// Encrypts a secret, so that it is never stored in plaintext in the log or the state.
-    pub(super) fn seal(&self, cluster: ClusterId, secret: &Secret) -> Vec<u8> {
+    pub(crate) fn seal(&self, cluster: ClusterId, secret: &Secret) -> Vec<u8> {
         self.key(cluster).seal(cluster, secret.as_bytes())
     }
 

@@ -183,7 +183,10 @@ pub(super) fn after(previous: Option<&Command>) -> Option<Command> {
             Command::OffboardSubject(OffboardSubject { subject: "user:a".parse().unwrap(), max: 300 })
         }
         Some(Command::OffboardSubject(_)) => restore(),
-        Some(Command::RestoreCluster(_)) => return None,
+        Some(Command::RestoreCluster(_)) => super::imports::begin(),
+        Some(Command::BeginImport(_)) => super::imports::records(),
+        Some(Command::ImportRecords(_)) => super::imports::prune(),
+        Some(Command::PruneChanges(_)) => return None,
     })
 }
 

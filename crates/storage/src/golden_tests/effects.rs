@@ -111,7 +111,11 @@ fn effect_after(previous: Option<&Effect>) -> Option<Effect> {
         Some(Effect::HoldingsReduced(..)) => Effect::LeaderPreference(vec!["a".parse().unwrap()]),
         Some(Effect::LeaderPreference(_)) => Effect::PutDeactivation { tenant, deactivation: Box::new(deactivation()) },
         Some(Effect::PutDeactivation { .. }) => Effect::DeleteDeactivation { tenant, subject: deactivation().subject },
-        Some(Effect::DeleteDeactivation { .. }) => return None,
+        Some(Effect::DeleteDeactivation { .. }) => {
+            Effect::Import { tenant, progress: Box::new(super::imports::progress()) }
+        }
+        Some(Effect::Import { .. }) => Effect::PruneChanges { upto: Revision(300), kept: vec![Revision(7)] },
+        Some(Effect::PruneChanges { .. }) => return None,
     })
 }
 
@@ -127,7 +131,7 @@ fn offboarded() -> portcullis_machine::command::Offboarded {
     portcullis_machine::command::Offboarded { deactivation, requests, approvals, grants, relationships, more: true }
 }
 
-fn risk() -> Risk {
+pub(super) fn risk() -> Risk {
     let (subject, score) = ("user:a".parse().unwrap(), 80.try_into().unwrap());
     Risk { subject, score, scored_at: Timestamp(2_000) }
 }
@@ -229,6 +233,7 @@ fn outcome_after(previous: Option<&Outcome>) -> Option<Outcome> {
         }
         Some(Outcome::AccessReview(_)) => Outcome::Deactivation(Box::new(deactivation())),
         Some(Outcome::Deactivation(_)) => Outcome::Offboarded(Box::new(offboarded())),
-        Some(Outcome::Offboarded(_)) => return None,
+        Some(Outcome::Offboarded(_)) => Outcome::Imported { records: 300, added: 7 },
+        Some(Outcome::Imported { .. }) => return None,
     })
 }

@@ -116,7 +116,7 @@ fn state_after(previous: Option<&RequestState>) -> Option<RequestState> {
     })
 }
 
-fn terms() -> Terms {
+pub(super) fn terms() -> Terms {
     Terms {
         grant: grant(),
         entitlement: Some(id()),
@@ -129,7 +129,7 @@ fn terms() -> Terms {
     }
 }
 
-fn separation() -> Separation {
+pub(super) fn separation() -> Separation {
     Separation {
         id: "s".parse().unwrap(),
         roles: [role().id].into(),

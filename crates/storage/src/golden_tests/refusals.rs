@@ -165,7 +165,8 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::LastAdministratorKey) => Refusal::DeactivationMissing("user:a".parse().unwrap()),
         Some(Refusal::DeactivationMissing(_)) => Refusal::Deactivated("user:a".parse().unwrap()),
         Some(Refusal::Deactivated(_)) => Refusal::LockOnGrants(lock().target),
-        Some(Refusal::LockOnGrants(_)) => return None,
+        Some(Refusal::LockOnGrants(_)) => super::imports::refusal(),
+        Some(Refusal::Import(_)) => return None,
     })
 }
 

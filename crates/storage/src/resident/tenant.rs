@@ -65,6 +65,8 @@ pub struct TenantIndex {
     risks: Map<Object, RiskScore>,
     roles: Roles,
     pub(crate) strict: StrictRoles,
+    /// Whether the tenant's import is incomplete, so that nothing may be evaluated on it.
+    pub(crate) is_importing: bool,
     relationships: u64,
     /// Whether the tenant's relationships are only on disk.
     spilled: bool,
@@ -116,6 +118,7 @@ impl TenantIndex {
             program: self.program.clone(),
             roles: self.roles.clone(),
             strict: self.strict.clone(),
+            is_importing: self.is_importing,
             risks: self.risks.clone(),
             deactivations: self.deactivations.clone(),
             spilled: true,

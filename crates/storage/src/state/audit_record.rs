@@ -22,7 +22,7 @@ use super::row;
 use super::source::Source;
 use super::table::Global;
 use super::tables::audit::PREVIOUS;
-use super::tables::cluster::CHANGE;
+use super::tables::cluster::{CHANGE, PRUNED};
 use crate::codec;
 
 /// The values that a change replaced, ordered by the position of the replacing effect. Each is the effect that would
@@ -64,7 +64,10 @@ impl LatestReader {
     pub fn audit_record(&self, leaf: &Leaf) -> Result<(AuditRecord, Evidence), StoreError> {
         let revision = Revision(leaf.revision);
         let key = CHANGE.key(self.rows.keys(), Global, revision);
-        let stored = self.rows.raw(&key)?.ok_or_else(|| StoreError::malformed(key.as_bytes()))?;
+        let Some(stored) = self.rows.raw(&key)? else {
+            let upto = self.rows.get(&PRUNED, Global, ())?.filter(|upto| revision <= *upto);
+            return Err(upto.map_or_else(|| StoreError::malformed(key.as_bytes()), |upto| StoreError::Pruned { upto }));
+        };
         let mut change: Change = decode(key.as_bytes(), &stored)?;
         let previous = self.rows.get(&PREVIOUS, Global, revision)?;
         let is_committed = |bytes: &[u8]| tree::hex(&Sha256::digest(bytes)) == leaf.record;

@@ -188,7 +188,7 @@ impl<'a> Batch<'a> {
     }
 
     /// Replaces a row without keeping the old version in the history.
-    fn swap(
+    pub(super) fn swap(
         &mut self,
         tenant: Option<&TenantId>,
         table: &TableInfo,

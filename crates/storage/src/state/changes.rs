@@ -1,7 +1,7 @@
 //! Reads change records in order, in bounded batches.
 //!
-//! Records are never deleted and a snapshot includes all of them, so the changes between two revisions are the same on
-//! every replica and at any time.
+//! Only a command [prunes](super::pruning) records, and a snapshot includes all others, so the changes between two revisions are
+//! the same on every replica.
 
 use portcullis_machine::Change;
 use portcullis_model::Revision;
@@ -44,7 +44,7 @@ impl Reader {
     pub fn changes(&self, after: Revision, upto: Revision, max: ReadLimits) -> Result<Records, StoreError> {
         let reads = self.reads();
         let last = CHANGE.key(reads.keys, Global, upto);
-        let (mut records, mut bytes): (Vec<Record>, usize) = (Vec::new(), 0);
+        let (mut records, mut bytes, mut reached): (Vec<Record>, usize, _) = (Vec::new(), 0, upto);
         for row in reads.change_rows(after) {
             let (key, value) = row?;
             if *key > *last.as_bytes() {
@@ -54,11 +54,12 @@ impl Reader {
             if let Some(before) = records.last()
                 && (records.len() == max.records || bytes > max.bytes)
             {
-                let reached = before.change.revision;
-                return Ok(Records { records, reached });
+                reached = before.change.revision;
+                break;
             }
             records.push(Record { change: decode(&key, &value)?, bytes: value.len() });
         }
-        Ok(Records { records, reached: upto })
+        reads.check_not_pruned(after)?;
+        Ok(Records { records, reached })
     }
 }

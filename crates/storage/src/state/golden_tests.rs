@@ -82,6 +82,7 @@ fn tenant_keys() -> Vec<(&'static str, Key)> {
         ("Terms", constraints::TERMS.key(KEYS, tenant, grant)),
         ("GrantByGroup", constraints::GRANT_BY_GROUP.key(KEYS, tenant, (session, grant))),
         ("LastHeld", constraints::LAST_HELD.key(KEYS, tenant, ((entitlement, object), (AT, grant)))),
+        ("Import", tables::imports::IMPORT.key(KEYS, tenant, ())),
         ("Separation", constraints::SEPARATION.key(KEYS, tenant, &"s".parse().unwrap())),
         ("ElevatedOnly", constraints::ELEVATED_ONLY.key(KEYS, tenant, role)),
         ("Strict", strict::STRICT.key(KEYS, tenant, entitlement)),
@@ -109,7 +110,7 @@ fn table_kinds_never_change() {
     let tags = |kind| tables::all().filter(|table| table.kind == kind).map(|table| table.tag).collect::<BTreeSet<_>>();
     let hashed = [0x02, 0x03, 0x04, 0x05, 0x08, 0x0a, 0x0c, 0x40, 0x43, 0x70, 0x71, 0x72, 0x7a, 0x80, 0x82, 0x8a];
     let versioned =
-        [0x10, 0x20, 0x24, 0x25, 0x26, 0x30, 0x32, 0x5a, 0x5b, 0x60, 0x62, 0x65, 0x68, 0x69, 0x6a, 0x6c, 0x6e];
+        [0x10, 0x20, 0x24, 0x25, 0x26, 0x30, 0x32, 0x44, 0x5a, 0x5b, 0x60, 0x62, 0x65, 0x68, 0x69, 0x6a, 0x6c, 0x6e];
     assert_eq!((tags(Kind::Hashed), tags(Kind::Versioned)), (hashed.into(), versioned.into()));
 }
 

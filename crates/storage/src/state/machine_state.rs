@@ -36,6 +36,14 @@ impl State for Reads {
         Ok(self.get(&cluster::VERSION, Global, ())?.unwrap_or(1))
     }
 
+    fn has_contents(&self, tenant: &TenantId) -> Read<bool> {
+        Ok(self.has_exported_rows(tenant)?)
+    }
+
+    fn import(&self, tenant: &TenantId) -> Read<Option<portcullis_machine::import::Progress>> {
+        Ok(self.get(&super::tables::imports::IMPORT, tenant, ())?)
+    }
+
     fn last_stamp(&self) -> Read<Timestamp> {
         Ok(self.get(&cluster::STAMP, Global, ())?.map_or(Timestamp(0), Timestamp))
     }

@@ -56,7 +56,8 @@ impl Reader {
         let reads = self.reads();
         let resets = TimeResets::read(&reads)?;
         // INVARIANT: the last change made at or before `time` has a revision in `low..=high`.
-        let (mut low, mut high) = (0, upto.0);
+        // A time before the last pruned record maps to that record, which is before the start of history.
+        let (mut low, mut high) = (reads.pruned()?.0.min(upto.0), upto.0);
         while low < high {
             let middle = low.midpoint(high);
             match next(&reads, Revision(middle), upto)? {

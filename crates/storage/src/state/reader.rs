@@ -70,9 +70,9 @@ impl View {
         Some(Self::in_memory(resident, revision))
     }
 
-    /// A tenant, if it exists.
+    /// A tenant, unless it does not exist or its import is incomplete. Every evaluation gets its data here.
     pub fn tenant<'a>(&'a self, tenant: &'a TenantId) -> Option<Stored<'a>> {
-        let index = self.resident.tenant(tenant)?;
+        let index = self.resident.tenant(tenant).filter(|index| !index.is_importing)?;
         if !index.is_spilled() {
             return Some(Stored::Resident(index));
         }
@@ -142,15 +142,21 @@ impl Reader {
         if kept.revision == revision {
             return Ok(Some(kept));
         }
-        let mut resident = kept.resident.clone();
+        let mut changes = Vec::new();
         let last = CHANGE.key(reads.keys, Global, revision);
         for row in reads.change_rows(kept.revision) {
             let (key, value) = row?;
             if *key > *last.as_bytes() {
                 break;
             }
-            decode::<Change>(&key, &value)?.effects.iter().for_each(|effect| update(&mut resident, effect));
+            changes.push(decode::<Change>(&key, &value)?);
         }
+        // Checked after reading, because pruning runs concurrently, and before applying, because a gap breaks the index.
+        if reads.pruned()? > kept.revision {
+            return Ok(None);
+        }
+        let mut resident = kept.resident.clone();
+        changes.iter().flat_map(|change| &change.effects).for_each(|effect| update(&mut resident, effect));
         Ok(Some(Arc::new(View::in_memory(resident, revision))))
     }
 

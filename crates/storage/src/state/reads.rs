@@ -40,6 +40,12 @@ pub enum StoreError {
         #[source]
         source: DecodeError,
     },
+    /// A reader asked for change records that have been pruned. The replica is intact.
+    #[error("the change records up to revision {upto} have been pruned, as the setting `change-retention-s` asks")]
+    Pruned {
+        /// The last pruned revision.
+        upto: portcullis_model::Revision,
+    },
 }
 
 /// Describes an undecodable row and the remedy.

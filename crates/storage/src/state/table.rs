@@ -48,6 +48,8 @@ pub(crate) struct TableInfo {
     /// The byte that identifies the table in keys. Tags are stored on disk and must never be reused.
     pub(super) tag: u8,
     pub(super) kind: Kind,
+    #[cfg(test)]
+    pub(super) is_per_tenant: bool,
     pub(super) meter: Meter,
     pub(super) is_written_once: bool,
     pub(super) is_cached: bool,
@@ -102,6 +104,8 @@ impl<S: Scope, K: KeyType, V: Serialize + DeserializeOwned> Table<S, K, V> {
         let info = TableInfo {
             tag,
             kind,
+            #[cfg(test)]
+            is_per_tenant: S::IS_TENANT,
             meter: Meter::Free,
             is_written_once: false,
             is_cached: false,
@@ -208,6 +212,9 @@ impl TableInfo {
 
 /// The owner of a table's rows.
 pub trait Scope {
+    /// Whether the owner is a tenant.
+    #[cfg(test)]
+    const IS_TENANT: bool;
     /// The argument that selects the owner.
     type Ref<'a>: Copy;
     /// Returns the tenant, if the owner is one.
@@ -219,6 +226,8 @@ pub trait Scope {
 pub(crate) struct Global;
 
 impl Scope for Global {
+    #[cfg(test)]
+    const IS_TENANT: bool = false;
     type Ref<'a> = Self;
     fn tenant(_: Self::Ref<'_>) -> Option<&TenantId> {
         None
@@ -226,6 +235,8 @@ impl Scope for Global {
 }
 
 impl Scope for TenantId {
+    #[cfg(test)]
+    const IS_TENANT: bool = true;
     type Ref<'a> = &'a Self;
     fn tenant(tenant: Self::Ref<'_>) -> Option<&TenantId> {
         Some(tenant)

@@ -12,6 +12,7 @@ pub(super) mod entitlements;
 pub(super) mod externals;
 pub(super) mod grants;
 pub(super) mod idempotency;
+pub(super) mod imports;
 pub(super) mod locks;
 pub(super) mod relationships;
 pub(super) mod requests;
@@ -43,6 +44,7 @@ static FEATURES: &[&[&TableInfo]] = &[
     externals::TABLES,
     grants::TABLES,
     idempotency::TABLES,
+    imports::TABLES,
     locks::TABLES,
     relationships::TABLES,
     requests::TABLES,
@@ -132,6 +134,8 @@ impl Batch<'_> {
             Effect::AdmitNode(node) => self.put(&cluster::ADMITTED_NODE, Global, *node, &()),
             Effect::RetireNode(node) => self.put(&cluster::RETIRED_NODE, Global, *node, &()),
             Effect::HistoryFloor(floor) => self.compact_history(*floor),
+            Effect::PruneChanges { upto, kept } => self.prune_changes(*upto, kept),
+            Effect::Import { tenant, progress } => self.put(&imports::IMPORT, tenant, (), progress),
             Effect::SigningKeys(keys) => self.set(&audit::SIGNING_KEYS, keys),
             Effect::WitnessHead(head) => self.put(&audit::WITNESSED_HEAD, Global, &head.log, head),
             Effect::EraseSubject { subject, rows, last } => self.erase(subject, rows, *last),
@@ -207,6 +211,7 @@ pub(super) fn replaced(keys: Keys, effect: &Effect) -> Option<Key> {
         }
         Effect::PutTuple { tenant, tuple } => relationships::TUPLE.key(keys, tenant, &tuple.relationship),
         Effect::PutSchema { tenant, .. } => relationships::SCHEMA.key(keys, tenant, ()),
+        Effect::Import { tenant, .. } => imports::IMPORT.key(keys, tenant, ()),
         Effect::DeleteLock { tenant, id, .. } => locks::LOCK.key(keys, tenant, id),
         Effect::DeleteDeactivation { tenant, subject } => deactivations::DEACTIVATION.key(keys, tenant, subject),
         Effect::PutRisk { tenant, risk } => risk::RISK.key(keys, tenant, &risk.subject),
@@ -225,6 +230,7 @@ pub(super) fn replaced(keys: Keys, effect: &Effect) -> Option<Key> {
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
         | Effect::LeaderPreference(_)
+        | Effect::PruneChanges { .. }
         | Effect::WitnessHead(_)
         | Effect::RightsReduced(_)
         | Effect::HoldingsReduced(..)
@@ -287,6 +293,9 @@ pub(super) fn update(resident: &mut Resident, effect: &Effect) {
         Effect::Elevation { tenant, put: Put::NotStrict(id) } => {
             resident.change(tenant, |index| index.strict.delete(id));
         }
+        Effect::Import { tenant, progress } => {
+            resident.change(tenant, |index| index.is_importing = progress.is_incomplete());
+        }
         Effect::PutQuotas { tenant, quotas } => resident.put_quotas(tenant, quotas),
         Effect::PutNotBefore { subject, time } => resident.put_not_before(subject, *time),
         Effect::EraseSubject { subject, last: true, .. } => resident.remove_not_before(subject),
@@ -305,6 +314,7 @@ pub(super) fn update(resident: &mut Resident, effect: &Effect) {
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
         | Effect::LeaderPreference(_)
+        | Effect::PruneChanges { .. }
         | Effect::WitnessHead(_)
         | Effect::RightsReduced(_)
         | Effect::HoldingsReduced(..)

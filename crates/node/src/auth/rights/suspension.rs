@@ -170,7 +170,7 @@ impl Node {
         let evaluate = |read_context: &ReadContext<'_>| {
             let value = match self.locked(read_context, tenant, subject, &|| Instant::now() >= deadline) {
                 Ok(locked) => locked.decided().ok_or(CheckError::Undecided)?,
-                Err(CheckError::TenantMissing(_)) => false,
+                Err(CheckError::TenantMissing(_) | CheckError::TenantImporting(_)) => false,
                 Err(error @ (CheckError::DeadlineExceeded | CheckError::Unreadable | CheckError::Undecided)) => {
                     return Err(error);
                 }

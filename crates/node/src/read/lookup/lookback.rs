@@ -351,7 +351,7 @@ impl Node {
         let (now, deadline) = (*now, *deadline);
         let (of, resource, seen) = (tenant.clone(), asked.resource.clone(), Arc::clone(view));
         let basis = async move {
-            let Some(stored) = seen.tenant(&of) else { return Err(CheckError::TenantMissing(of)) };
+            let Some(stored) = seen.tenant(&of) else { return Err(CheckError::unusable(&seen, &of)) };
             let is_late = || Instant::now() >= deadline;
             let budget = Budget { visited: limit::LOOKUP_VISITED_MAX, ..Budget::new(&is_late) };
             over!(stored, None, |snapshot| DependencySet::of(snapshot, &resource, &budget))
@@ -401,6 +401,7 @@ fn matters(basis: &DependencySet, effect: &Effect) -> bool {
         Effect::PutTuple { tuple, .. } => basis.holds(&tuple.relationship.resource),
         Effect::PutGrant { grant, .. } => basis.holds(&grant.scope),
         Effect::PutRole { .. }
+        | Effect::Import { .. }
         | Effect::DeleteRole { .. }
         | Effect::PutSchema { .. }
         | Effect::PutLock { .. }
@@ -422,6 +423,7 @@ fn matters(basis: &DependencySet, effect: &Effect) -> bool {
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
         | Effect::LeaderPreference(_)
+        | Effect::PruneChanges { .. }
         | Effect::WitnessHead(_)
         | Effect::RightsReduced(_)
         | Effect::HoldingsReduced(..)

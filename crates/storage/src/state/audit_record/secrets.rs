@@ -2,6 +2,7 @@
 //!
 //! INVARIANT: the result is hashed into audit leaves, so what is blanked in an existing command or effect never changes.
 
+use portcullis_machine::import::Record;
 use portcullis_machine::{Change, Command, Effect, WebhookEffect};
 
 /// Returns whether [`blank`] may modify the change. Much cheaper than copying it.
@@ -25,7 +26,8 @@ pub(super) fn may_occur_in(change: &Change) -> bool {
             | Command::RotateSigningKey(_)
             | Command::EraseSubject(_)
             | Command::RestoreCluster(_)
-    ) || change.effects.iter().any(in_effect)
+    ) || matches!(command, Command::ImportRecords(import) if matches!(import.records.last(), Some(Record::Webhook(_))))
+        || change.effects.iter().any(in_effect)
 }
 
 pub(super) fn blank(change: &mut Change) {
@@ -45,6 +47,13 @@ fn blank_command(command: &mut Command) {
         Command::CreateJoinToken(create) => create.proof = [0; 32],
         Command::AdmitByToken(admit) => admit.proof = [0; 32],
         Command::CreateWebhook(create) => create.sealed_secret.clear(),
+        Command::ImportRecords(import) => {
+            for record in &mut import.records {
+                if let Record::Webhook(create) = record {
+                    create.sealed_secret.clear();
+                }
+            }
+        }
         Command::RotateSigningKey(rotate) => rotate.sealed.clear(),
         Command::EraseSubject(erase) => erase.rows.clear(),
         _ => {}

@@ -133,6 +133,11 @@ fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreEr
             format!("leader preference [{}]", regions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
         }
         Effect::HistoryFloor(revision) => format!("history before {revision} deleted"),
+        Effect::PruneChanges { upto, .. } => format!("change records up to {upto} pruned"),
+        Effect::Import { tenant, progress } => {
+            let (imported, content) = (progress.imported, progress.content);
+            format!("import {} into {tenant}: {imported} of {} records", tree::hex(&content.checksum), content.records)
+        }
         Effect::Trust(_) => "authorities and join tokens".to_owned(),
         Effect::SigningKeys(keys) => {
             let signs = keys.keys.last().map(|key| tree::hex(&key.public));

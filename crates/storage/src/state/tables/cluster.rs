@@ -49,6 +49,8 @@ pub(crate) static LEASES: Single<Configuration> = CLUSTER.single("leases");
 pub(crate) static TRUST: Single<Trust> = CLUSTER.single("trust");
 pub(crate) static LEADER_PREFERENCE: Single<Vec<Region>> = CLUSTER.single("leader-preference");
 pub(crate) static HISTORY_FLOOR: Single<Revision> = CLUSTER.single("history");
+/// The revision up to which change records have been pruned.
+pub(crate) static PRUNED: Single<Revision> = CLUSTER.single("pruned");
 pub(crate) static TIME_RESETS: Single<TimeResets> = CLUSTER.single("time-resets");
 pub(crate) static LINEAGE: Single<Lineage> = CLUSTER.single("restores");
 pub(crate) static RIGHTS_REDUCED: Single<Revision> = CLUSTER.single("rights");

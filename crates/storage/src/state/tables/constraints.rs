@@ -93,10 +93,14 @@ impl Reads {
 
 impl Batch<'_> {
     pub(super) fn put_terms(&mut self, tenant: &TenantId, terms: &Terms) -> Result<(), StoreError> {
-        if self.reads.get(&GRANT, tenant, &terms.grant)?.is_some_and(|grant| grant.state.is_live()) {
-            self.index_groups(tenant, terms, true);
+        self.put(&TERMS, tenant, &terms.grant, terms)?;
+        match self.reads.get(&GRANT, tenant, &terms.grant)? {
+            Some(grant) if grant.state.is_live() => self.index_groups(tenant, terms, true),
+            // An imported grant may have ended before its constraints are stored, and its cool-down still applies.
+            Some(grant) => self.leave_groups(tenant, &grant)?,
+            None => {}
         }
-        self.put(&TERMS, tenant, &terms.grant, terms)
+        Ok(())
     }
 
     /// Removes an ended grant from its group indexes, and records when its holder last held the entitlement that it was

@@ -32,6 +32,15 @@ impl LatestReader {
         self.rows.all(&WEBHOOK, tenant)
     }
 
+    /// Returns the IDs of the webhooks of all tenants.
+    pub fn all_webhooks(&self) -> Result<Vec<(TenantId, WebhookId)>, StoreError> {
+        let mut all = Vec::new();
+        for tenant in self.tenants(None, usize::MAX)?.items {
+            all.extend(self.webhooks(&tenant.id)?.into_iter().map(|webhook| (tenant.id.clone(), webhook.id)));
+        }
+        Ok(all)
+    }
+
     /// Lists a webhook's dead-lettered events, in log order.
     pub fn dead_letters(
         &self,

@@ -1,0 +1,131 @@
+//! The records that make up a tenant. Revisions have no meaning in another cluster, so an import ignores and replaces them.
+
+use portcullis_model::{
+    AccessRequest, AccessReview, Deactivation, Entitlement, External, Grant, Lock, Quotas, ReviewedGrant, Risk, Role,
+    Separation, Terms, Tuple,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::command::{CreateWebhook, WriteSchema};
+use crate::elevation::StrictRequest;
+
+/// The maximum total [weight](Record::weight) of the records in one command.
+pub const WEIGHT_MAX: usize = 1_000;
+
+/// One item of a tenant, with everything that is stored beside it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::EnumDiscriminants)]
+#[strum_discriminants(
+    name(RecordKind),
+    doc = "The kind of a record. Kinds are imported in this order, so that a record depends only on earlier ones.",
+    derive(PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr, strum::EnumString),
+    strum(serialize_all = "snake_case")
+)]
+pub enum Record {
+    /// The schema.
+    Schema(WriteSchema),
+    /// A role, and whether it is elevated-only.
+    Role(Box<Role>, bool),
+    /// A separation of duty.
+    Separation(Box<Separation>),
+    /// An entitlement, and whether it is strict.
+    Entitlement(Box<Entitlement>, bool),
+    /// A lock.
+    Lock(Box<Lock>),
+    /// A deactivation.
+    Deactivation(Box<Deactivation>),
+    /// An external subject.
+    External(Box<External>),
+    /// A risk score.
+    Risk(Box<Risk>),
+    /// A relationship.
+    Relationship(Box<Tuple>),
+    /// A grant, live or not.
+    Grant(Box<GrantRecord>),
+    /// An access request, open or not.
+    Request(Box<RequestRecord>),
+    /// A grant under an access review. It precedes the review, which may become due during the import.
+    ReviewedGrant(Box<ReviewedGrant>),
+    /// An access review, open or not.
+    AccessReview(Box<AccessReview>),
+    /// The quotas. They follow the data, which may exceed them.
+    Quotas(Quotas),
+    /// A webhook. Webhooks come last, so that they deliver no event of an import that is abandoned.
+    Webhook(Box<CreateWebhook>),
+}
+
+/// A grant and its constraints.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GrantRecord {
+    /// The grant.
+    pub grant: Grant,
+    /// Its constraints, if it has any.
+    pub terms: Option<Terms>,
+    /// Whether it was made under an entitlement that has been deleted, although another may have the same ID.
+    pub entitlement_deleted: bool,
+}
+
+/// An access request and its additional state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestRecord {
+    /// The request.
+    pub request: AccessRequest,
+    /// Its state under a strict entitlement, if it has any.
+    pub strict: Option<StrictRequest>,
+    /// Whether its entitlement has been changed or deleted since it was made.
+    pub entitlement_changed: bool,
+}
+
+impl Record {
+    /// Returns the kind.
+    pub fn kind(&self) -> RecordKind {
+        self.into()
+    }
+
+    /// Returns what distinguishes the record from the others of its kind.
+    pub fn key(&self) -> String {
+        match self {
+            Self::Schema(_) | Self::Quotas(_) => String::new(),
+            Self::Role(role, _) => role.id.to_string(),
+            Self::Separation(separation) => separation.id.to_string(),
+            Self::Entitlement(entitlement, _) => entitlement.id.to_string(),
+            Self::Lock(lock) => lock.id.to_string(),
+            Self::Deactivation(deactivation) => deactivation.subject.to_string(),
+            Self::External(external) => external.subject.to_string(),
+            Self::Risk(risk) => risk.subject.to_string(),
+            Self::Relationship(tuple) => tuple.relationship.to_string(),
+            Self::Grant(record) => record.grant.id.to_string(),
+            Self::Request(record) => record.request.id.to_string(),
+            Self::ReviewedGrant(item) => format!("{} {}", item.review, item.grant),
+            Self::AccessReview(review) => review.id.to_string(),
+            Self::Webhook(webhook) => webhook.id.to_string(),
+        }
+    }
+
+    /// Returns the cost of importing the record, where a relationship costs 1.
+    pub fn weight(&self) -> usize {
+        match self {
+            Self::Relationship(_) | Self::Risk(_) | Self::Deactivation(_) | Self::External(_) => 1,
+            // The groups of the holder may have to be resolved.
+            Self::Grant(record) if record.terms.is_some() && record.grant.state.is_live() => 20,
+            Self::Grant(_) | Self::ReviewedGrant(_) | Self::Lock(_) => 4,
+            Self::Role(..) | Self::Request(_) | Self::Webhook(_) => 10,
+            Self::Schema(_) | Self::Separation(_) | Self::Entitlement(..) | Self::AccessReview(_) | Self::Quotas(_) => {
+                WEIGHT_MAX
+            }
+        }
+    }
+
+    /// Returns whether the record can follow `earlier` in one command, which is validated against the state before it.
+    pub fn can_follow(&self, earlier: &[Self]) -> bool {
+        let is_inherited = |other: &Self| matches!((self, other), (Self::Role(role, _), Self::Role(other, _)) if role.inherits.contains(&other.id));
+        earlier.last().is_none_or(|last| last.kind() == self.kind())
+            && (self.kind() != RecordKind::Role || !earlier.iter().any(is_inherited))
+    }
+}
+
+impl RecordKind {
+    /// Returns the name in exports.
+    pub fn name(self) -> &'static str {
+        self.into()
+    }
+}

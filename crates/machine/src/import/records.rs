@@ -1,0 +1,66 @@
+use std::collections::BTreeSet;
+
+use portcullis_model::TenantId;
+use serde::{Deserialize, Serialize};
+
+use super::validate::Importer;
+use super::{Content, Defect, Record, RecordKind, Refusal, WEIGHT_MAX};
+use crate::command::{Context, Decided, Stop};
+use crate::{Effect, Outcome, State, Touch, WriteSet};
+
+/// Adds the next records of an import. They are of one kind, and do not depend on each other.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportRecords {
+    /// What is imported.
+    pub content: Content,
+    /// The number of records before these.
+    pub offset: u64,
+    /// The records.
+    pub records: Vec<Record>,
+}
+
+impl ImportRecords {
+    /// Declares the schema, which stands for every check of the tenant: the last record makes all its data take effect.
+    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
+        let deactivations = self.records.iter().filter_map(|record| match record {
+            Record::Deactivation(record) => Some(Touch::Deactivation(tenant.clone(), record.subject.clone())),
+            _ => None,
+        });
+        let may_add = vec![Touch::Tenant(tenant.clone()), Touch::Schema(tenant.clone())];
+        WriteSet { may_remove: may_add.iter().cloned().chain(deactivations).collect(), may_add }
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        let tenant = context.tenant;
+        let (added, out_of_step) = (self.records.len() as u64, || Refusal::OutOfStep(tenant.clone()));
+        let progress = context.state.import(tenant)?.filter(|progress| progress.content == self.content);
+        let progress = progress.ok_or_else(out_of_step)?;
+        let end = self.offset.saturating_add(added);
+        if end <= progress.imported {
+            return Ok((Outcome::Imported { records: progress.imported, added: 0 }, Vec::new()));
+        }
+        if self.offset != progress.imported || end > self.content.records {
+            return Err(out_of_step().into());
+        }
+        let mut importer = Importer::new(context, progress)?;
+        let (mut keys, mut weight) = (BTreeSet::new(), 0);
+        for (nth, record) in self.records.iter().enumerate() {
+            let (kind, earlier) = (record.kind(), &self.records[..nth]);
+            let is_ordered = importer.progress.last_kind <= Some(kind)
+                && record.can_follow(earlier)
+                && (kind != RecordKind::Webhook || end == self.content.records);
+            weight += record.weight();
+            importer.progress.imported += 1;
+            importer.progress.last_kind = Some(kind);
+            importer.require(is_ordered, Defect::OutOfOrder)?;
+            importer.require(weight <= WEIGHT_MAX, Defect::TooLarge)?;
+            importer.require(keys.insert(record.key()), Defect::Repeated)?;
+            importer.add(record)?;
+        }
+        let progress = importer.progress;
+        importer.require(progress.is_incomplete() || progress.awaiting_review == 0, Defect::ReviewMismatch)?;
+        let mut effects = importer.effects;
+        effects.push(Effect::Import { tenant: tenant.clone(), progress: Box::new(progress) });
+        Ok((Outcome::Imported { records: end, added }, effects))
+    }
+}

@@ -1,0 +1,52 @@
+//! Reads a whole tenant at one revision.
+
+use portcullis_machine::import::Record;
+use portcullis_model::{Revision, TenantId};
+use portcullis_storage::state::{ExportCursor, LatestReader};
+use tokio::time::Instant;
+
+use crate::node::Node;
+use crate::read::check::CheckError;
+use crate::read::decide::DecideError;
+use crate::read::past::blocking;
+use crate::read::view::ViewError;
+use crate::type_erased::TypeErased;
+
+/// An export in progress. It holds a database snapshot, so it is independent of the history retention.
+pub struct TenantExport {
+    rows: TypeErased<LatestReader>,
+    tenant: TenantId,
+    cursor: ExportCursor,
+}
+
+impl Node {
+    /// Begins an export that includes every write acknowledged before the call.
+    pub async fn export_tenant(&self, tenant: TenantId, deadline: Instant) -> Result<TenantExport, DecideError> {
+        self.prove_fresh(deadline).await?;
+        let failed = |error| ViewError::failed(&error);
+        let rows = self.reader.present().map_err(failed)?;
+        if rows.tenant(&tenant).map_err(failed)?.is_none() {
+            return Err(CheckError::TenantMissing(tenant).into());
+        }
+        if rows.is_importing(&tenant).map_err(failed)? {
+            return Err(CheckError::TenantImporting(tenant).into());
+        }
+        Ok(TenantExport { rows: rows.into(), tenant, cursor: ExportCursor::default() })
+    }
+}
+
+impl TenantExport {
+    /// Returns the revision that is exported.
+    pub fn revision(&self) -> Revision {
+        self.rows.revision()
+    }
+
+    /// Returns the next records, or none at the end.
+    pub async fn read(mut self) -> Result<(Self, Vec<Record>), ViewError> {
+        blocking(move || {
+            let records = self.rows.export(&self.tenant, &mut self.cursor)?;
+            Ok((self, records))
+        })
+        .await
+    }
+}

@@ -1,0 +1,156 @@
+//! `Tenants.ExportTenant` and `Tenants.ImportTenant`.
+
+pub(crate) mod format;
+mod json;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use portcullis_machine::Outcome;
+use portcullis_machine::command::{BeginImport, CreateWebhook, ImportRecords};
+use portcullis_machine::import::{Content, Record, WEIGHT_MAX};
+use portcullis_model::{EventKind, TenantId, limit};
+use portcullis_node::Action;
+use portcullis_webhook::Secret;
+use portcullis_wire::{self as wire, v1};
+
+use crate::call::{Call, position};
+use crate::{Code, Error, Request, Service, Stream, error};
+
+/// The size of the records in a message or a command, which only a single record exceeds.
+const BATCH_BYTES: usize = 256 * 1_024;
+/// The longest record that fits in a request.
+pub const RECORD_BYTES_MAX: usize = limit::MESSAGE_BYTES_MAX - 2 * limit::REASON_BYTES_MAX;
+
+#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
+impl Service {
+    pub async fn export_tenant(
+        &self,
+        request: Request<v1::ExportTenantRequest>,
+    ) -> Result<Stream<v1::ExportTenantResponse>, Error> {
+        let (call, message) = Call::streamed(self, request).await?.split();
+        let id = movable(&message.id)?;
+        let export = call.node.export_tenant(id, call.deadline).await;
+        let export = export.map_err(|problem| call.hinted(error::decide(&problem)))?;
+        let position = Some(wire::position(call.node.group_id(), export.revision()));
+        let first = v1::ExportTenantResponse { records: Vec::new(), position };
+        let pages = stream::try_unfold(export, |export| async move {
+            let (export, records) = export.read().await.map_err(|problem| error::view(&problem))?;
+            let messages = stream::iter(messages(&records)?).map(Ok::<_, Error>);
+            Ok::<_, Error>((!records.is_empty()).then_some((messages, export)))
+        });
+        Ok(call.while_admitted(stream::iter([Ok(first)]).chain(pages.try_flatten()).boxed()))
+    }
+
+    pub async fn import_tenant(
+        &self,
+        request: Request<v1::ImportTenantRequest>,
+    ) -> Result<v1::ImportTenantResponse, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        let id = movable(&message.id)?;
+        let checksum = message.checksum.as_slice().try_into();
+        let checksum = checksum.map_err(|_| error::invalid("checksum", "give the 32 bytes of the export's SHA-256"))?;
+        let content = Content { checksum, records: message.total_records };
+        let options = v1::WriteOptions { reason: message.reason, ..v1::WriteOptions::default() };
+        if message.records.is_empty() {
+            if message.offset != 0 {
+                return Err(error::invalid("offset", "a request without records begins the import: omit the field"));
+            }
+            return Ok(write(&call, TenantId::system(), &options, Action::BeginImport(BeginImport { id, content }))
+                .await?
+                .0);
+        }
+        let (mut response, mut offset) = (v1::ImportTenantResponse::default(), message.offset);
+        for mut records in batches(&message.records)? {
+            let (count, mut secrets) = (records.len() as u64, Vec::new());
+            for record in &mut records {
+                if let Record::Webhook(webhook) = record {
+                    secrets.push(self.new_webhook_secret(&call, webhook)?);
+                }
+            }
+            let action = Action::ImportRecords(ImportRecords { content, offset, records });
+            let is_new;
+            (response, is_new) = write(&call, id.clone(), &options, action).await?;
+            if is_new {
+                response.webhook_secrets = secrets;
+            }
+            offset = offset.saturating_add(count);
+        }
+        Ok(response)
+    }
+
+    /// Validates a webhook as its creation would, and gives it a secret.
+    fn new_webhook_secret(&self, call: &Call<()>, webhook: &mut CreateWebhook) -> Result<v1::WebhookSecret, Error> {
+        let CreateWebhook { id, url, events, confirms, sealed_secret } = webhook;
+        if *confirms && !events.is_empty() && !events.contains(&EventKind::GrantCreated) {
+            let problem = format!("webhook `{id}` confirms grants, so it must subscribe to `grant.created`");
+            return Err(error::invalid("records", &problem));
+        }
+        self.post.sender().check(url).map_err(|problem| error::webhook_url(&problem))?;
+        let secret = Secret::generate(call.node.secret());
+        *sealed_secret = self.post.seal(crate::webhooks::cluster(call)?, &secret);
+        Ok(v1::WebhookSecret { webhook: id.to_string(), secret: secret.reveal() })
+    }
+}
+
+/// Parses the ID of a tenant that can be exported and imported.
+fn movable(id: &str) -> Result<TenantId, Error> {
+    let id: TenantId = wire::field("id", id).map_err(error::field)?;
+    if id == TenantId::system() {
+        let problem = "`system` holds this cluster's rights and API keys, and cannot be moved: use `backup create`";
+        return Err(error::invalid("id", problem));
+    }
+    Ok(id)
+}
+
+/// Executes a command of an import. Also returns whether it added records.
+async fn write(
+    call: &Call<()>,
+    tenant: TenantId,
+    options: &v1::WriteOptions,
+    action: Action,
+) -> Result<(v1::ImportTenantResponse, bool), Error> {
+    let mut request = call.write_request(tenant, Some(options), action).await?;
+    // The key covers a leader change.
+    request.idempotency_key = Some(call.node.new_key());
+    let written = call.execute(request).await.map_err(|problem| call.hinted(error::write(&problem)))?;
+    let Outcome::Imported { records, added } = written.outcome else { return Err(error::unexpected(&written.outcome)) };
+    let position = Some(position(&call.node, &written));
+    Ok((v1::ImportTenantResponse { imported_records: records, webhook_secrets: Vec::new(), position }, added > 0))
+}
+
+/// Parses records and divides them into commands.
+fn batches(lines: &[String]) -> Result<Vec<Vec<Record>>, Error> {
+    let (mut batches, mut batch, mut weight, mut bytes) = (Vec::new(), Vec::new(), 0, 0);
+    for (nth, line) in lines.iter().enumerate() {
+        let record = format::from_line(line).map_err(|problem| error::invalid(&format!("records[{nth}]"), &problem))?;
+        (weight, bytes) = (weight + record.weight(), bytes + line.len());
+        if !batch.is_empty() && (weight > WEIGHT_MAX || bytes > BATCH_BYTES || !record.can_follow(&batch)) {
+            batches.push(std::mem::take(&mut batch));
+            (weight, bytes) = (record.weight(), line.len());
+        }
+        batch.push(record);
+    }
+    batches.push(batch);
+    Ok(batches)
+}
+
+/// Packs records into messages.
+fn messages(records: &[Record]) -> Result<Vec<v1::ExportTenantResponse>, Error> {
+    let (mut messages, mut bytes) = (Vec::<v1::ExportTenantResponse>::new(), 0);
+    for record in records {
+        let line = format::to_line(record);
+        if line.len() > RECORD_BYTES_MAX {
+            let (kind, key, length) = (record.kind().name(), record.key(), line.len());
+            let message =
+                format!("{kind} `{key}` takes {length} bytes, and an import accepts {RECORD_BYTES_MAX}: shorten it");
+            return Err(Error::new(Code::ResourceExhausted, "TOO_MANY", message));
+        }
+        bytes += line.len();
+        if let Some(message) = messages.last_mut().filter(|_| bytes <= BATCH_BYTES) {
+            message.records.push(line);
+        } else {
+            bytes = line.len();
+            messages.push(v1::ExportTenantResponse { records: vec![line], position: None });
+        }
+    }
+    Ok(messages)
+}
