@@ -26,6 +26,6 @@ pub use cluster_identity::require_own_cluster;
 pub use connection::{Connection, Dial};
 pub use listen::{serve_clients, serve_http, serve_peer_listener, serve_peers};
 pub use peer_transport::GrpcTransport;
-pub use response_guard::{Guarded, grpc_stream, http_stream};
+pub use response_guard::{Guarded, Replacement, grpc_stream, http_stream};
 pub use timeout::{DEADLINE_MAX, asked_timeout};
 pub use tls::{ConnectionInfo, TlsConfig};

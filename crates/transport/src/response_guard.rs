@@ -32,6 +32,12 @@ impl<T> Guarded<T> {
         Self { value, guard: None }
     }
 
+    /// Joins values into one that may be sent only while all of them may.
+    pub fn all(parts: Vec<Self>) -> Guarded<Vec<T>> {
+        let (values, guards): (Vec<T>, Vec<_>) = parts.into_iter().map(|part| (part.value, part.guard)).unzip();
+        Guarded::new(values, move || guards.iter().flatten().all(ResponseGuard::may_send))
+    }
+
     /// Converts the value and keeps its revalidation.
     pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Guarded<U> {
         Guarded { value: convert(self.value), guard: self.guard }
@@ -61,6 +67,10 @@ impl<T: IntoResponse> IntoResponse for Guarded<T> {
         response
     }
 }
+
+/// An extension of an HTTP response that builds the error to send if the revalidation fails.
+#[derive(Clone, Copy)]
+pub struct Replacement(pub fn(Status) -> axum::response::Response);
 
 /// Builds a streamed gRPC response. A message that a slow reader delays is revalidated before it is written.
 pub fn grpc_stream<T: 'static>(

@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::http::StatusCode;
@@ -18,6 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::body::Body;
+use tonic::transport::server::Connected;
 use tower::ServiceExt;
 
 use super::account::InFlightCall;
@@ -25,10 +25,8 @@ use super::answer::{Answer, Protocol};
 use super::connection_table::Slot;
 use super::guarded_io::GuardedIo;
 use super::limits::Limits;
-use crate::response_guard::{self, ResponseGuard};
-
-/// Maximum lifetime of a connection. One with an unread response is closed soon afterwards.
-const CONNECTION_MAX: Duration = Duration::from_mins(5);
+use crate::response_guard::{self, Replacement, ResponseGuard};
+use crate::timeout::DEADLINE_MAX;
 
 /// Serves connections as [`serve`](super::serve) does.
 pub(crate) fn serve<C, I>(
@@ -39,7 +37,7 @@ pub(crate) fn serve<C, I>(
 ) -> JoinHandle<()>
 where
     C: Stream<Item = io::Result<I>> + Send + 'static,
-    I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     super::serve(name, connections, Limits::of_http(), stopped, move |connection, place, stopped| {
         serve_one(connection, place, router.clone(), stopped)
@@ -48,16 +46,18 @@ where
 
 async fn serve_one<I>(connection: I, place: Slot, router: Router, mut stopped: watch::Receiver<bool>)
 where
-    I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let account = Arc::clone(&place.account);
+    let (account, arrived) = (Arc::clone(&place.account), connection.connect_info());
     let connection = TokioIo::new(GuardedIo::new(connection, Arc::clone(&account)));
-    let service = service_fn(move |request| answer(router.clone(), Arc::new(account.begin_call()), request));
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(arrived.clone());
+        answer(router.clone(), Arc::new(account.begin_call()), request)
+    });
     let mut served = pin!(Limits::http1().serve_connection(connection, service));
     tokio::select! {
         served = &mut served => return ended(&place, served),
         () = super::overdue(&place) => return,
-        () = tokio::time::sleep(CONNECTION_MAX) => {}
         () = super::until_stopped(&mut stopped) => {}
     }
     served.as_mut().graceful_shutdown();
@@ -72,7 +72,7 @@ async fn answer(
     request: Request<Incoming>,
 ) -> Result<Response<Answer>, Infallible> {
     let answered = router.oneshot(request.map(axum::body::Body::new));
-    let within = call.account.limits().answer_within.unwrap_or(CONNECTION_MAX);
+    let within = call.account.limits().answer_within.unwrap_or(DEADLINE_MAX);
     let mut response = match tokio::time::timeout(within, answered).await {
         Ok(answered) => answered?,
         Err(_) => StatusCode::SERVICE_UNAVAILABLE.into_response(),
@@ -81,8 +81,11 @@ async fn answer(
     match response.extensions().get::<ResponseGuard>() {
         Some(guard) if guard.may_send() => call.account.write(guard),
         Some(_) => {
-            let message = format!("{}\n", response_guard::changed().message());
-            response = (StatusCode::SERVICE_UNAVAILABLE, message).into_response();
+            let changed = response_guard::changed();
+            response = match response.extensions().get::<Replacement>() {
+                Some(Replacement(replace)) => replace(changed),
+                None => (StatusCode::SERVICE_UNAVAILABLE, format!("{}\n", changed.message())).into_response(),
+            };
         }
         None => {}
     }

@@ -19,8 +19,10 @@ const CLIENTS_MAX: usize = 10_000;
 const CLIENTS_SHARE: usize = 2;
 /// Maximum number of peer connections. Each peer has up to four, and reconnects when one fails.
 const PEERS_MAX: usize = 1_024;
-/// Maximum number of HTTP connections, which serve probes and metrics scrapers.
-const HTTP_MAX: usize = 256;
+/// Maximum number of HTTP connections, if the open-file limit allows it. Each carries one call at a time.
+const HTTP_MAX: usize = 4_096;
+/// HTTP clients may use one in this many file descriptors.
+const HTTP_SHARE: usize = 4;
 
 /// Maximum header size of one call, in bytes: enough for a signed token. Larger headers are rejected before they are
 /// buffered.
@@ -115,14 +117,13 @@ impl Limits {
         }
     }
 
-    /// Returns the limits for the HTTP/1 monitoring listener.
+    /// Returns the limits for the HTTP/1 listener.
     pub(crate) fn of_http() -> Self {
+        let connections = HTTP_MAX.min(files() / HTTP_SHARE);
         Self {
-            connections: HTTP_MAX,
-            // The total is small, and when it is reached new connections evict idle ones.
-            of_source: usize::MAX,
-            // Requests have no body, and responses are built from local data.
-            answer_within: Some(Duration::from_secs(10)),
+            connections,
+            // One busy client leaves room for probes and other clients.
+            of_source: connections / 2,
             idle: HTTP_HEAD_TIMEOUT,
             unread_timeout: Duration::from_secs(30),
             ..Self::of_clients()
