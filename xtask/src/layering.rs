@@ -43,7 +43,8 @@ const USES: &[(&str, &[&str])] = &[
         &["portcullis-transport", "portcullis-webhook", "portcullis-decisions", "portcullis-backup"],
     ),
     ("portcullis-api-grpc", &["portcullis-service"]),
-    ("portcullis-server", &["portcullis-api-grpc", "portcullis-signals", "portcullis-backup"]),
+    ("portcullis-api-http", &["portcullis-api-grpc"]),
+    ("portcullis-server", &["portcullis-api-http", "portcullis-signals", "portcullis-backup"]),
     ("portcullis-client", &["portcullis-wire", "portcullis-model"]),
     ("portcullis", &["portcullis-server", "portcullis-client"]),
     ("xtask", &[]),
@@ -62,6 +63,7 @@ const USES: &[(&str, &[&str])] = &[
 const DENIED: &[(&str, &[&str])] = &[
     // An adapter that reached the node could skip authorization, the decision log or the response guard.
     ("portcullis-api-grpc", &["portcullis-node", "portcullis-consensus", "portcullis-storage"]),
+    ("portcullis-api-http", &["portcullis-node", "portcullis-consensus", "portcullis-storage"]),
     // The service layer is shared by all protocols.
     ("portcullis-service", &["tonic*"]),
 ];
@@ -121,8 +123,9 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("librocksdb-sys", &["portcullis-storage"]),
     ("openraft*", &["portcullis-consensus"]),
     ("tonic-prost*", &["portcullis-wire"]),
-    // Fuzz targets decode raw messages without a listener, and one test calls every RPC method.
-    ("prost*", &["portcullis-wire", "portcullis-fuzz", "portcullis-tests"]),
+    // Fuzz targets decode raw messages without a listener, and one test calls every RPC method. The JSON API converts
+    // messages by their descriptors.
+    ("prost*", &["portcullis-wire", "portcullis-api-http", "portcullis-fuzz", "portcullis-tests"]),
     ("protox*", &["portcullis-wire"]),
     // The harness calls another system, which the client library does not support.
     (
@@ -131,6 +134,7 @@ const OWNERS: &[(&str, &[&str])] = &[
             "portcullis-wire",
             "portcullis-transport",
             "portcullis-api-grpc",
+            "portcullis-api-http",
             "portcullis-server",
             "portcullis-client",
             "portcullis-tests",

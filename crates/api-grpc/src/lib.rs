@@ -16,8 +16,14 @@ use portcullis_service::Service;
 use tonic::service::Routes;
 
 pub use reflection::methods;
+pub use status::of as to_status;
 
 /// Adds both APIs and server reflection to `routes`. With `authzed_key`, `authzed.api.v1` requires that preshared key.
 pub fn add_to(routes: Routes, service: &Service, authzed_key: Option<&str>) -> Routes {
     native::add_to(reflection::add_to(authzed::add_to(routes, service, authzed_key)), service)
+}
+
+/// Returns both APIs without server reflection, for callers in the same process.
+pub fn apis(service: &Service, authzed_key: Option<&str>) -> Routes {
+    native::add_to(authzed::add_to(Routes::default(), service, authzed_key), service)
 }

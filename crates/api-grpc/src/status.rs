@@ -11,7 +11,8 @@ use tonic_types::{ErrorDetails, StatusExt};
 /// clients refuse more than 8 KiB of metadata.
 const TEXT_BYTES_MAX: usize = 1_800;
 
-pub(crate) fn of(error: Error) -> Status {
+/// Converts an error of the service layer.
+pub fn of(error: Error) -> Status {
     let Details { code, reason, domain, message, metadata, retry_after, is_retry_unsafe, field, leader, cause } =
         error.into_details();
     if let Some(Cause::Receive(cause)) = cause {

@@ -1,0 +1,88 @@
+//! The AuthZEN Authorization API 1.0. `docs/authzen.md` describes the mapping.
+
+mod evaluate;
+mod query;
+mod search;
+
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::http::uri::Authority;
+use axum::response::Response;
+use portcullis_service::TENANT_HEADER;
+use portcullis_transport::ConnectionInfo;
+use serde_json::json;
+
+use crate::failure::Failure;
+use crate::{Api, JSON, body, transcode};
+use query::Query;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Endpoint {
+    Evaluation,
+    Evaluations,
+    SearchSubject,
+    SearchResource,
+    SearchAction,
+}
+
+/// Each endpoint with its path and its name in the discovery document.
+const ENDPOINTS: [(Endpoint, &str, &str); 5] = [
+    (Endpoint::Evaluation, "/access/v1/evaluation", "access_evaluation_endpoint"),
+    (Endpoint::Evaluations, "/access/v1/evaluations", "access_evaluations_endpoint"),
+    (Endpoint::SearchSubject, "/access/v1/search/subject", "search_subject_endpoint"),
+    (Endpoint::SearchResource, "/access/v1/search/resource", "search_resource_endpoint"),
+    (Endpoint::SearchAction, "/access/v1/search/action", "search_action_endpoint"),
+];
+
+/// A request without its message.
+type Caller = portcullis_service::Request<()>;
+
+impl Endpoint {
+    pub(crate) fn of(path: &str) -> Option<Self> {
+        ENDPOINTS.iter().find(|(_, known, _)| *known == path).map(|(endpoint, ..)| *endpoint)
+    }
+}
+
+pub(crate) async fn call(api: &Api, endpoint: Endpoint, request: Request) -> Result<Response, Failure> {
+    let (mut head, body) = request.into_parts();
+    body::content_type(&head.headers, &[JSON]).map_err(|failure| failure.with_http(StatusCode::BAD_REQUEST))?;
+    transcode::convert_timeout(&mut head.headers)?;
+    let (body, _charge) = api.budget.read(&head.headers, body).await?;
+    let caller = Caller { headers: head.headers, connection: head.extensions.remove(), message: () };
+    let (service, size) = (&api.service, body.len());
+    // Only the native request outlives the conversion, because it is much smaller than the parsed JSON.
+    match endpoint {
+        Endpoint::Evaluation | Endpoint::Evaluations => {
+            let plan = move || evaluate::Plan::of(&Query::parse(&body)?, endpoint == Endpoint::Evaluations);
+            api.budget.convert(size, plan).await?.run(service, caller).await
+        }
+        Endpoint::SearchSubject => {
+            let lookup = api.budget.convert(size, move || search::subject_lookup(&Query::parse(&body)?)).await?;
+            search::subjects(service, caller, lookup).await
+        }
+        Endpoint::SearchResource => {
+            let lookup = api.budget.convert(size, move || search::resource_lookup(&Query::parse(&body)?)).await?;
+            search::resources(service, caller, lookup).await
+        }
+        Endpoint::SearchAction => {
+            let lookup = api.budget.convert(size, move || search::action_lookup(&Query::parse(&body)?)).await?;
+            search::actions(service, caller, lookup).await
+        }
+    }
+}
+
+/// Returns the metadata of the decision point that the request addresses.
+pub(crate) fn discovery(host: &Authority, request: &Request) -> Response {
+    let scheme = if request.extensions().get::<ConnectionInfo>().is_some() { "https" } else { "http" };
+    let tenant = request.headers().get(TENANT_HEADER).and_then(|tenant| tenant.to_str().ok());
+    let base = format!("{scheme}://{host}{}", tenant.map(|tenant| format!("/t/{tenant}")).unwrap_or_default());
+    let mut document = json!({"policy_decision_point": base});
+    for (_, path, name) in ENDPOINTS {
+        document[name] = format!("{base}{path}").into();
+    }
+    crate::json(document.to_string())
+}
+
+fn with<T>(caller: Caller, message: T) -> portcullis_service::Request<T> {
+    portcullis_service::Request { headers: caller.headers, connection: caller.connection, message }
+}

@@ -1,0 +1,201 @@
+//! The body of an AuthZEN request, and its mapping to objects, permissions and a caveat context.
+//!
+//! Unknown fields are ignored, as the specification requires.
+
+use portcullis_model::{ObjectKey, PermissionName, TypeName};
+use portcullis_wire::{self as wire, FieldError, v1};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::body;
+use crate::failure::Failure;
+
+type Properties = Map<String, Value>;
+
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct Query {
+    subject: Option<Entity>,
+    action: Option<Action>,
+    resource: Option<Entity>,
+    context: Option<Properties>,
+    /// Parsed one at a time, so that a malformed one fails alone.
+    pub(super) evaluations: Option<Vec<Value>>,
+    pub(super) options: Option<Options>,
+    pub(super) page: Option<Page>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+struct Entity {
+    #[serde(rename = "type")]
+    kind: String,
+    id: Option<String>,
+    properties: Option<Properties>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+struct Action {
+    name: String,
+    properties: Option<Properties>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Options {
+    pub(super) evaluations_semantic: Option<Semantic>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Semantic {
+    #[default]
+    ExecuteAll,
+    DenyOnFirstDeny,
+    PermitOnFirstPermit,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Page {
+    /// Drafts of the specification called it `next_token`.
+    #[serde(alias = "next_token")]
+    pub(super) token: Option<String>,
+    pub(super) limit: Option<u32>,
+}
+
+/// Why a query cannot be evaluated.
+#[derive(Debug)]
+pub(super) enum Problem {
+    /// It does not follow the specification.
+    Malformed(FieldError),
+    /// It has a name that nothing here can have, so no access follows from it.
+    Unknown(FieldError),
+}
+
+/// The parts of one evaluation or search.
+#[derive(Clone, Copy)]
+pub(super) struct Parts<'a> {
+    subject: Option<&'a Entity>,
+    action: Option<&'a Action>,
+    resource: Option<&'a Entity>,
+    context: Option<&'a Properties>,
+}
+
+impl Query {
+    pub(super) fn parse(body: &[u8]) -> Result<Self, Failure> {
+        let mut parser = serde_json::Deserializer::from_slice(body::json_text(body));
+        let query = serde_path_to_error::deserialize(&mut parser).map_err(|problem| body::malformed(&problem))?;
+        parser.end().map_err(|problem| portcullis_service::error::invalid("body", &problem.to_string()))?;
+        Ok(query)
+    }
+
+    /// Returns the parts of this query. Each one that is absent comes whole from `defaults`.
+    pub(super) fn or<'a>(&'a self, defaults: &'a Self) -> Parts<'a> {
+        Parts {
+            subject: self.subject.as_ref().or(defaults.subject.as_ref()),
+            action: self.action.as_ref().or(defaults.action.as_ref()),
+            resource: self.resource.as_ref().or(defaults.resource.as_ref()),
+            context: self.context.as_ref().or(defaults.context.as_ref()),
+        }
+    }
+
+    /// Returns the size of the parts that evaluations inherit.
+    pub(super) fn default_bytes(&self) -> usize {
+        serde_json::to_vec(&(&self.subject, &self.action, &self.resource, &self.context)).map_or(0, |text| text.len())
+    }
+
+    pub(super) fn parts(&self) -> Parts<'_> {
+        self.or(self)
+    }
+}
+
+impl Parts<'_> {
+    pub(super) fn item(self) -> Result<v1::CheckItem, Problem> {
+        let [subject, permission, resource, context] =
+            all([self.subject(), self.permission(), self.resource(), self.context()])?;
+        Ok(v1::CheckItem { subject, permission, resource, context })
+    }
+
+    pub(super) fn subject(self) -> Result<String, Problem> {
+        object("subject", self.subject)
+    }
+
+    pub(super) fn resource(self) -> Result<String, Problem> {
+        object("resource", self.resource)
+    }
+
+    pub(super) fn subject_type(self) -> Result<String, Problem> {
+        object_type("subject", self.subject)
+    }
+
+    pub(super) fn resource_type(self) -> Result<String, Problem> {
+        object_type("resource", self.resource)
+    }
+
+    /// Returns the action's name in lower case, so that an HTTP method can be a permission.
+    pub(super) fn permission(self) -> Result<String, Problem> {
+        let name = self.action.ok_or_else(|| missing("action"))?.name.to_ascii_lowercase();
+        wire::field::<PermissionName>("action.name", &name).map_err(Problem::Unknown)?;
+        Ok(name)
+    }
+
+    /// Returns the caveat context: the request's context, and one parameter for each part that has properties.
+    pub(super) fn context(self) -> Result<String, Problem> {
+        let mut context = self.context.cloned().unwrap_or_default();
+        for (name, properties) in [
+            ("subject_properties", self.subject.and_then(|subject| subject.properties.as_ref())),
+            ("action_properties", self.action.and_then(|action| action.properties.as_ref())),
+            ("resource_properties", self.resource.and_then(|resource| resource.properties.as_ref())),
+        ] {
+            // An application may copy its user's input into the context, which must not pass for properties.
+            if context.contains_key(name) {
+                let problem = FieldError::new(format!("context.{name}"), "the name is reserved: use `properties`");
+                return Err(Problem::Malformed(problem));
+            }
+            context.extend(properties.map(|properties| (name.to_owned(), Value::Object(properties.clone()))));
+        }
+        if context.is_empty() {
+            return Ok(String::new());
+        }
+        let text = Value::Object(context).to_string();
+        wire::context("context", &text).map_err(Problem::Malformed)?;
+        Ok(text)
+    }
+}
+
+impl Problem {
+    pub(super) fn into_failure(self) -> Failure {
+        let (Self::Malformed(problem) | Self::Unknown(problem)) = self;
+        portcullis_service::error::field(problem).into()
+    }
+}
+
+/// Returns all values, or else a problem: a malformed part before an unknown name.
+pub(super) fn all<const N: usize>(parts: [Result<String, Problem>; N]) -> Result<[String; N], Problem> {
+    let mut worst = None;
+    let values = parts.map(|part| {
+        part.unwrap_or_else(|problem| {
+            if !matches!(worst, Some(Problem::Malformed(_))) {
+                worst = Some(problem);
+            }
+            String::new()
+        })
+    });
+    worst.map_or(Ok(values), Err)
+}
+
+fn object(field: &str, entity: Option<&Entity>) -> Result<String, Problem> {
+    let id = entity.ok_or_else(|| missing(field))?.id.as_deref().filter(|id| !id.is_empty());
+    let id = id.ok_or_else(|| missing(&format!("{field}.id")))?;
+    let unknown = |problem| Problem::Unknown(FieldError::new(format!("{field}.id"), problem));
+    Ok(format!("{}:{}", object_type(field, entity)?, ObjectKey::escape(id).map_err(unknown)?))
+}
+
+fn object_type(field: &str, entity: Option<&Entity>) -> Result<String, Problem> {
+    let kind = &entity.ok_or_else(|| missing(field))?.kind;
+    match TypeName::new(kind) {
+        Ok(_) => Ok(kind.clone()),
+        Err(problem) => Err(Problem::Unknown(FieldError::new(format!("{field}.type"), problem))),
+    }
+}
+
+fn missing(field: &str) -> Problem {
+    Problem::Malformed(FieldError::new(field, "a value is required"))
+}

@@ -1,0 +1,160 @@
+//! Reads request bodies within limits. A body is read before its sender is authenticated.
+
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody};
+use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use axum::http::{HeaderMap, StatusCode};
+use bytes::{Bytes, BytesMut};
+use futures::TryStreamExt;
+use portcullis_model::limit;
+use portcullis_service::{Code, error};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::failure::Failure;
+
+/// A body up to this size is not charged to the budget, so large requests cannot crowd out checks. It is also converted
+/// on the thread that serves the connection.
+const SMALL_BYTES_MAX: usize = 16 * 1_024;
+/// The total size of the larger bodies of all requests in progress.
+const BUDGET_BYTES: usize = 64 * 1_024 * 1_024;
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The memory that request bodies may use.
+pub(crate) struct Budget {
+    bytes: Semaphore,
+    /// Parsed JSON is many times larger than its text, so few large bodies are parsed at once.
+    parsers: Semaphore,
+}
+
+/// A share of the budget, which is returned when this is dropped.
+pub(crate) type Charge<'a> = Option<SemaphorePermit<'a>>;
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self { bytes: Semaphore::new(BUDGET_BYTES), parsers: Semaphore::new(2) }
+    }
+}
+
+impl Budget {
+    /// Reads a whole body.
+    pub(crate) async fn read(&self, headers: &HeaderMap, body: Body) -> Result<(Bytes, Charge<'_>), Failure> {
+        for name in [CONTENT_ENCODING.as_str(), "connect-content-encoding"] {
+            if let Some(encoding) = headers.get(name).filter(|encoding| *encoding != "identity") {
+                let encoding = String::from_utf8_lossy(encoding.as_bytes());
+                return Err(unsupported(format!("the encoding `{encoding:.40}` is not supported: do not compress")));
+            }
+        }
+        if body.size_hint().lower() > limit::MESSAGE_BYTES_MAX as u64 {
+            return Err(too_large("the body"));
+        }
+        tokio::time::timeout(RECEIVE_TIMEOUT, self.receive(body)).await.unwrap_or_else(|_| {
+            let message = format!("the body did not arrive within {RECEIVE_TIMEOUT:?}: send a smaller one");
+            Err(Failure::new(Code::DeadlineExceeded, "MESSAGE_LATE", message).with_http(StatusCode::REQUEST_TIMEOUT))
+        })
+    }
+
+    /// Converts a message of this size. A large one is converted on another thread, so that it delays no check.
+    pub(crate) async fn convert<T: Send + 'static>(
+        &self,
+        bytes: usize,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        if bytes <= SMALL_BYTES_MAX {
+            return work();
+        }
+        let _turn = self.parsers.acquire().await;
+        blocking(work).await
+    }
+
+    async fn receive(&self, body: Body) -> Result<(Bytes, Charge<'_>), Failure> {
+        let (mut chunks, mut whole, mut charge) = (body.into_data_stream(), BytesMut::new(), Charge::None);
+        let broken = |problem| error::invalid("body", &format!("it is incomplete ({problem}): send it again"));
+        while let Some(chunk) = chunks.try_next().await.map_err(broken)? {
+            let size = whole.len() + chunk.len();
+            if size > limit::MESSAGE_BYTES_MAX {
+                return Err(too_large("the body"));
+            }
+            if size > SMALL_BYTES_MAX {
+                let more = u32::try_from(chunk.len()).ok().and_then(|more| self.bytes.try_acquire_many(more).ok());
+                let more = more.ok_or_else(crowded)?;
+                match &mut charge {
+                    Some(charge) => charge.merge(more),
+                    None => charge = Some(more),
+                }
+            }
+            whole.extend_from_slice(&chunk);
+        }
+        Ok((whole.freeze(), charge))
+    }
+}
+
+/// Runs a computation on a thread that serves no connection.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(done) => done,
+        Err(failed) if failed.is_panic() => std::panic::resume_unwind(failed.into_panic()),
+        // The runtime is shutting down, and drops this task too.
+        Err(_) => std::future::pending().await,
+    }
+}
+
+/// Returns the position of the request's content type among the accepted ones.
+pub(crate) fn content_type(headers: &HeaderMap, accepted: &[&str]) -> Result<usize, Failure> {
+    let given = headers.get(CONTENT_TYPE).map(|given| String::from_utf8_lossy(given.as_bytes())).unwrap_or_default();
+    let mut parts = given.split(';').map(str::trim);
+    let media_type = parts.next().unwrap_or_default();
+    let is_utf8 = parts.filter_map(|parameter| parameter.split_once('=')).all(|(name, value)| {
+        !name.eq_ignore_ascii_case("charset") || value.trim_matches('"').eq_ignore_ascii_case("utf-8")
+    });
+    accepted.iter().position(|one| is_utf8 && one.eq_ignore_ascii_case(media_type)).ok_or_else(|| {
+        let accepted = accepted.join("` or `");
+        unsupported(format!("the Content-Type `{given:.100}` is not supported here: send `{accepted}`, in UTF-8"))
+    })
+}
+
+/// Removes the byte order mark that some Windows tools write.
+pub(crate) fn json_text(body: &[u8]) -> &[u8] {
+    body.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(body)
+}
+
+/// Returns the error for JSON that does not match its schema.
+pub(crate) fn malformed(problem: &serde_path_to_error::Error<serde_json::Error>) -> Failure {
+    let path = problem.path().to_string();
+    let field = if path == "." || path == "?" { "body" } else { &path };
+    error::invalid(field, &problem.inner().to_string()).into()
+}
+
+pub(crate) fn too_large(what: &str) -> Failure {
+    let message = format!("{what} exceeds the limit of {} bytes: split the request", limit::MESSAGE_BYTES_MAX);
+    Failure::new(Code::ResourceExhausted, "MESSAGE_TOO_LARGE", message).with_http(StatusCode::PAYLOAD_TOO_LARGE)
+}
+
+fn unsupported(message: String) -> Failure {
+    Failure::new(Code::InvalidArgument, "MEDIA_TYPE_UNSUPPORTED", message).with_http(StatusCode::UNSUPPORTED_MEDIA_TYPE)
+}
+
+fn crowded() -> Failure {
+    let message = format!("the HTTP requests in progress exceed {BUDGET_BYTES} bytes: retry later");
+    Failure::new(Code::ResourceExhausted, "CONNECTION_CROWDED", message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn large_bodies_share_a_budget_that_small_ones_do_not_need() {
+        let (budget, headers) = (Budget::default(), HeaderMap::new());
+        let read = |bytes: usize| budget.read(&headers, Body::from(vec![0; bytes]));
+        let mut held = Vec::new();
+        for _ in 0..BUDGET_BYTES / limit::MESSAGE_BYTES_MAX {
+            held.push(read(limit::MESSAGE_BYTES_MAX).await.unwrap().1);
+        }
+        assert_eq!(read(SMALL_BYTES_MAX + 1).await.unwrap_err().http, StatusCode::TOO_MANY_REQUESTS);
+        assert!(read(SMALL_BYTES_MAX).await.is_ok());
+        held.clear();
+        assert!(read(SMALL_BYTES_MAX + 1).await.is_ok());
+        assert_eq!(read(limit::MESSAGE_BYTES_MAX + 1).await.unwrap_err().http, StatusCode::PAYLOAD_TOO_LARGE);
+    }
+}

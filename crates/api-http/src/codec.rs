@@ -1,0 +1,203 @@
+//! Converts between the bodies of an HTTP call and gRPC's length-prefixed protobuf messages.
+
+use axum::http::HeaderMap;
+use bytes::{BufMut, Bytes};
+use portcullis_service::error;
+use prost::Message;
+use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, MethodDescriptor, SerializeOptions};
+use serde_json::{Value, json};
+use tonic::Status;
+
+use crate::failure::{Failure, Style};
+use crate::{JSON, body, route};
+
+const PROTO: &str = "application/proto";
+const ENVELOPED_JSON: &str = "application/connect+json";
+const ENVELOPED_PROTO: &str = "application/connect+proto";
+pub(crate) const JSON_LINES: &str = "application/jsonl";
+
+/// The size of an envelope's flags and length, in gRPC and in Connect.
+const PREFIX_BYTES: usize = 5;
+/// Connect's flag for the envelope that ends a stream.
+const END_OF_STREAM: u8 = 2;
+
+/// The encoding of one call.
+#[derive(Clone, Copy)]
+pub(crate) struct Codec {
+    pub(crate) method: &'static MethodDescriptor,
+    pub(crate) style: Style,
+    media_type: &'static str,
+}
+
+impl Codec {
+    /// Chooses the encoding by the request's content type.
+    pub(crate) fn of(method: &'static MethodDescriptor, style: Style, headers: &HeaderMap) -> Result<Self, Failure> {
+        let accepted: &[&str] = match style {
+            Style::Gateway => &[JSON],
+            Style::Connect if method.is_client_streaming() || method.is_server_streaming() => {
+                &[JSON, JSON_LINES, ENVELOPED_JSON, ENVELOPED_PROTO]
+            }
+            Style::Connect => &[JSON, PROTO],
+        };
+        Ok(Self { method, style, media_type: accepted[body::content_type(headers, accepted)?] })
+    }
+
+    pub(crate) fn is_enveloped(self) -> bool {
+        matches!(self.media_type, ENVELOPED_JSON | ENVELOPED_PROTO)
+    }
+
+    /// Returns whether the response is a sequence of messages that ends with the call's status.
+    pub(crate) fn is_streamed(self) -> bool {
+        self.is_enveloped() || self.method.is_server_streaming()
+    }
+
+    pub(crate) fn response_type(self) -> &'static str {
+        match self.media_type {
+            JSON | JSON_LINES if self.is_streamed() && self.style == Style::Connect => JSON_LINES,
+            JSON_LINES => JSON,
+            same => same,
+        }
+    }
+
+    /// Converts a request body to that of a gRPC request. No message may name another tenant than `tenant`.
+    pub(crate) fn request(self, body: &[u8], tenant: &[u8]) -> Result<Vec<u8>, Failure> {
+        let (mut framed, mut count) = (Vec::with_capacity(body.len() + PREFIX_BYTES), 0);
+        let mut add = |message: DynamicMessage| {
+            let named = message.get_field_by_name("tenant");
+            let named = named.as_ref().and_then(|named| named.as_str()).unwrap_or_default().as_bytes();
+            if !tenant.is_empty() && !named.is_empty() && named != tenant {
+                return Err(route::two_tenants(tenant, named));
+            }
+            envelop(&mut framed, 0, &message.encode_to_vec());
+            count += 1;
+            Ok(())
+        };
+        match self.media_type {
+            PROTO => add(self.decode(body)?)?,
+            ENVELOPED_JSON | ENVELOPED_PROTO => {
+                let problem = "it is not a sequence of whole, uncompressed envelopes: see the Connect protocol";
+                for message in envelopes(body).ok_or_else(|| error::invalid("body", problem))? {
+                    if self.media_type == ENVELOPED_PROTO {
+                        add(self.decode(message)?)?;
+                    } else {
+                        self.parse_each(message, &mut add)?;
+                    }
+                }
+            }
+            _ => self.parse_each(body::json_text(body), &mut add)?,
+        }
+        match count {
+            0 if !self.method.is_client_streaming() => envelop(&mut framed, 0, &[]),
+            2.. if !self.method.is_client_streaming() => {
+                return Err(error::invalid("body", &format!("it has {count} messages: send one")).into());
+            }
+            _ => {}
+        }
+        Ok(framed)
+    }
+
+    /// Converts a chunk of a gRPC response body, which must consist of whole messages.
+    pub(crate) fn response(self, framed: &[u8]) -> Result<Bytes, Status> {
+        let mut converted = Vec::with_capacity(framed.len() * 2);
+        for message in envelopes(framed).ok_or_else(|| Status::internal("a response ended inside a message"))? {
+            match self.media_type {
+                PROTO => converted.put_slice(message),
+                ENVELOPED_PROTO => envelop(&mut converted, 0, message),
+                ENVELOPED_JSON => envelop(&mut converted, 0, &self.print(message)?),
+                _ if self.is_streamed() => {
+                    converted.put_slice(b"{\"result\":");
+                    converted.put_slice(&self.print(message)?);
+                    converted.put_slice(b"}\n");
+                }
+                _ => {
+                    converted.put_slice(&self.print(message)?);
+                    converted.push(b'\n');
+                }
+            }
+        }
+        Ok(converted.into())
+    }
+
+    /// Returns the bytes that end a streamed response.
+    pub(crate) fn end(self, failure: Option<&Failure>) -> Bytes {
+        let end = failure.map(|failure| json!({"error": failure.to_json(self.style)}));
+        if !self.is_enveloped() {
+            return end.map(|end| format!("{end}\n").into()).unwrap_or_default();
+        }
+        let mut enveloped = Vec::new();
+        envelop(&mut enveloped, END_OF_STREAM, end.unwrap_or_else(|| json!({})).to_string().as_bytes());
+        enveloped.into()
+    }
+
+    fn decode(self, message: &[u8]) -> Result<DynamicMessage, Failure> {
+        let decoded = DynamicMessage::decode(self.method.input(), message);
+        decoded.map_err(|problem| error::invalid("body", &problem.to_string()).into())
+    }
+
+    /// Parses a sequence of JSON messages.
+    fn parse_each(
+        self,
+        text: &[u8],
+        add: &mut dyn FnMut(DynamicMessage) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let mut parser = serde_json::Deserializer::from_slice(text);
+        // `end` consumes only whitespace.
+        while parser.end().is_err() {
+            let mut track = serde_path_to_error::Track::new();
+            let tracked = serde_path_to_error::Deserializer::new(&mut parser, &mut track);
+            let parsed = DynamicMessage::deserialize(self.method.input(), tracked);
+            add(parsed.map_err(|problem| body::malformed(&serde_path_to_error::Error::new(track.path(), problem)))?)?;
+        }
+        Ok(())
+    }
+
+    fn print(self, message: &[u8]) -> Result<Vec<u8>, Status> {
+        let failed = |problem: &dyn std::error::Error| {
+            Status::internal(format!("the response cannot be represented in JSON ({problem}): use gRPC"))
+        };
+        let message = DynamicMessage::decode(self.method.output(), message).map_err(|problem| failed(&problem))?;
+        let (options, mut text) = (SerializeOptions::new().skip_default_fields(false), Vec::new());
+        let printed = match self.style {
+            Style::Connect => message.serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options),
+            Style::Gateway => {
+                message.serialize_with_options(serde_json::value::Serializer, &options).and_then(|mut value| {
+                    add_nulls(&self.method.output(), &mut value);
+                    serde_json::to_writer(&mut text, &value)
+                })
+            }
+        };
+        printed.map(|()| text).map_err(|problem| failed(&problem))
+    }
+}
+
+/// Adds `null` for each absent message outside a `oneof`, as SpiceDB's gateway does.
+fn add_nulls(message: &MessageDescriptor, value: &mut Value) {
+    let Some(object) = value.as_object_mut().filter(|_| message.package_name() != "google.protobuf") else { return };
+    for field in message.fields().filter(|field| !field.is_map()) {
+        let Kind::Message(inner) = field.kind() else { continue };
+        match object.get_mut(field.json_name()) {
+            Some(Value::Array(items)) => items.iter_mut().for_each(|item| add_nulls(&inner, item)),
+            Some(value) => add_nulls(&inner, value),
+            None if field.containing_oneof().is_none() => drop(object.insert(field.json_name().into(), Value::Null)),
+            None => {}
+        }
+    }
+}
+
+fn envelop(out: &mut Vec<u8>, flags: u8, message: &[u8]) {
+    out.push(flags);
+    out.put_u32(u32::try_from(message.len()).expect("INVARIANT: messages are far smaller than 4 GiB"));
+    out.put_slice(message);
+}
+
+/// Splits envelopes without flags. Returns `None` if one has a flag or is incomplete.
+fn envelopes(mut bytes: &[u8]) -> Option<Vec<&[u8]>> {
+    let mut messages = Vec::new();
+    while !bytes.is_empty() {
+        let ([0, length @ ..], rest) = bytes.split_first_chunk::<PREFIX_BYTES>()? else { return None };
+        let (message, rest) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+        messages.push(message);
+        bytes = rest;
+    }
+    Some(messages)
+}

@@ -1,0 +1,96 @@
+//! The HTTP adapters: the JSON API by the Connect protocol, SpiceDB's gateway routes, and AuthZEN.
+//!
+//! This crate is internal to Portcullis and has no stable API. The first two adapters are derived from the protobuf
+//! descriptors and call the gRPC services in process, so a new RPC needs no code here. AuthZEN calls the service layer.
+//!
+//! INVARIANT: a converted response keeps the extensions of the gRPC response, which hold its revalidation, and a
+//! streamed message leaves in the poll that produced it.
+
+mod authzen;
+mod body;
+mod browser;
+mod codec;
+mod failure;
+mod methods;
+mod openapi;
+mod route;
+mod transcode;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use portcullis_service::{Code, Service};
+use portcullis_transport::Replacement;
+use tonic::service::Routes;
+
+pub use browser::Hosts;
+
+use body::Budget;
+use failure::{Failure, Style};
+use route::{Route, Target};
+
+const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+const JSON: &str = "application/json";
+
+struct Api {
+    service: Service,
+    grpc: Routes,
+    hosts: Hosts,
+    budget: Budget,
+}
+
+/// Returns a router that serves the HTTP APIs as its fallback. `grpc` must contain the services of both gRPC APIs.
+pub fn router(service: Service, grpc: Routes, hosts: Hosts) -> Router {
+    let api = Api { service, grpc: grpc.prepare(), hosts, budget: Budget::default() };
+    Router::new().fallback(serve).with_state(Arc::new(api))
+}
+
+async fn serve(State(api): State<Arc<Api>>, request: Request) -> Response {
+    let id = request.headers().get(REQUEST_ID).cloned();
+    let mut response = match Route::of(request.uri().path()) {
+        Ok(route) => {
+            let style = route.target.style();
+            let mut response = api.answer(route, request).await.unwrap_or_else(|failure| failure.respond(style));
+            response.extensions_mut().insert(Replacement(match style {
+                Style::Connect => |status| Failure::from(status).respond(Style::Connect),
+                Style::Gateway => |status| Failure::from(status).respond(Style::Gateway),
+            }));
+            response
+        }
+        Err((failure, style)) => failure.respond(style),
+    };
+    let headers = response.headers_mut();
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.extend(id.map(|id| (REQUEST_ID, id)));
+    response
+}
+
+impl Api {
+    async fn answer(&self, route: Route, mut request: Request) -> Result<Response, Failure> {
+        let host = self.hosts.admit(request.headers())?;
+        let method = route.target.http_method();
+        if request.method() != method {
+            let message = format!("this route does not accept {}: use {method}", request.method());
+            let failure = Failure::new(Code::InvalidArgument, "METHOD_NOT_ALLOWED", message);
+            let response = failure.with_http(StatusCode::METHOD_NOT_ALLOWED).respond(route.target.style());
+            return Ok(([(ALLOW, method.as_str())], response).into_response());
+        }
+        route.prepare(&mut request)?;
+        match route.target {
+            Target::Method(method, style) => transcode::call((&self.grpc, &self.budget), method, style, request).await,
+            Target::Authzen(endpoint) => authzen::call(self, endpoint, request).await,
+            Target::AuthzenDiscovery => Ok(authzen::discovery(&host, &request)),
+            Target::OpenApi => Ok(json(body::blocking(openapi::document).await)),
+        }
+    }
+}
+
+fn json(body: impl Into<Bytes>) -> Response {
+    ([(CONTENT_TYPE, HeaderValue::from_static(JSON))], body.into()).into_response()
+}

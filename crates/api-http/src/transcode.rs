@@ -1,0 +1,187 @@
+//! Serves an HTTP call by calling the gRPC service of the same node.
+
+use std::convert::Infallible;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use axum::http::{HeaderMap, HeaderValue};
+use axum::response::Response;
+use bytes::Bytes;
+use futures::{Stream, StreamExt, future, stream};
+use http_body_util::BodyExt;
+use portcullis_service::{TENANT_HEADER, error};
+use prost_reflect::MethodDescriptor;
+use tonic::service::Routes;
+use tonic::{Code, Status};
+use tower::ServiceExt;
+
+use crate::body::Budget;
+use crate::codec::Codec;
+use crate::failure::{Failure, Style};
+use crate::methods;
+
+const CONNECT_TIMEOUT: &str = "connect-timeout-ms";
+
+pub(crate) async fn call(
+    (grpc, budget): (&Routes, &Budget),
+    method: &'static MethodDescriptor,
+    style: Style,
+    request: Request,
+) -> Result<Response, Failure> {
+    let codec = Codec::of(method, style, request.headers())?;
+    match converted(grpc, budget, codec, request).await {
+        // Connect's streams report every error in their last envelope.
+        Err(failure) if codec.is_enveloped() => Ok(response(codec, codec.end(Some(&failure)).into())),
+        Err(failure) if codec.is_streamed() && style == Style::Gateway => {
+            Ok(failure.respond_with(&serde_json::json!({"error": failure.to_json(style)})))
+        }
+        other => other,
+    }
+}
+
+/// Copies the metadata of a gRPC response that means something over HTTP.
+pub(crate) fn copy_metadata(from: &HeaderMap, to: &mut HeaderMap) {
+    let is_kept = |name: &str| {
+        name.starts_with("portcullis-") || name.starts_with("io.spicedb.") || name == "grpc-retry-pushback-ms"
+    };
+    let kept = from.iter().filter(|(name, _)| is_kept(name.as_str()));
+    to.extend(kept.map(|(name, value)| (name.clone(), value.clone())));
+}
+
+/// Converts Connect's timeout header to gRPC's, which the service layer reads.
+pub(crate) fn convert_timeout(headers: &mut HeaderMap) -> Result<(), Failure> {
+    let Some(given) = headers.get(CONNECT_TIMEOUT) else { return Ok(()) };
+    let given = String::from_utf8_lossy(given.as_bytes());
+    let Ok(millis) = given.parse::<u64>() else {
+        let problem = format!("`{given:.40}` is not a timeout: give a number of milliseconds");
+        return Err(error::invalid("Connect-Timeout-Ms", &problem).into());
+    };
+    let timeout = HeaderValue::try_from(format!("{millis}m")).expect("INVARIANT: a number is printable ASCII");
+    headers.insert("grpc-timeout", timeout);
+    Ok(())
+}
+
+async fn converted(grpc: &Routes, budget: &Budget, codec: Codec, request: Request) -> Result<Response, Failure> {
+    let (mut head, body) = request.into_parts();
+    convert_timeout(&mut head.headers)?;
+    let (body, _charge) = budget.read(&head.headers, body).await?;
+    let tenant = head.headers.get(TENANT_HEADER).cloned();
+    let size = body.len();
+    let convert = move || codec.request(&body, tenant.as_ref().map_or(&[], HeaderValue::as_bytes));
+    let framed = budget.convert(size, convert).await?;
+
+    head.uri = methods::grpc_path(codec.method).try_into().expect("INVARIANT: a method's name is a valid path");
+    head.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    for name in [CONTENT_LENGTH.as_str(), "grpc-encoding", "grpc-accept-encoding"] {
+        head.headers.remove(name);
+    }
+    let Ok(answer) = grpc.clone().oneshot(Request::from_parts(head, Body::from(framed))).await;
+    let (head, body) = answer.into_parts();
+    check_status(&head.headers)?;
+
+    let mut converted = if codec.is_streamed() {
+        response(codec, Body::from_stream(streamed(codec, body)))
+    } else {
+        let whole = body.collect().await?;
+        whole.trailers().map(check_status).transpose()?;
+        let whole = whole.to_bytes();
+        response(codec, budget.convert(whole.len(), move || codec.response(&whole)).await?.into())
+    };
+    copy_metadata(&head.headers, converted.headers_mut());
+    *converted.extensions_mut() = head.extensions;
+    Ok(converted)
+}
+
+/// Converts each chunk of a gRPC body as it is polled, and ends with the call's status.
+fn streamed(codec: Codec, body: tonic::body::Body) -> impl Stream<Item = Result<Bytes, Infallible>> {
+    let chunks = stream::unfold(Some(body), move |body| async move {
+        let mut body = body?;
+        let ended = match body.frame().await {
+            Some(Ok(frame)) => match frame.into_data() {
+                Ok(data) => match codec.response(&data) {
+                    Ok(chunk) => return Some((chunk, Some(body))),
+                    Err(status) => Err(status),
+                },
+                Err(frame) => frame.trailers_ref().map_or(Ok(()), check_status),
+            },
+            Some(Err(status)) => Err(status),
+            None => Ok(()),
+        };
+        Some((codec.end(ended.err().map(Failure::from).as_ref()), None))
+    });
+    chunks.filter(|chunk| future::ready(!chunk.is_empty())).map(Ok)
+}
+
+fn check_status(headers: &HeaderMap) -> Result<(), Status> {
+    Status::from_header_map(headers).filter(|status| status.code() != Code::Ok).map_or(Ok(()), Err)
+}
+
+fn response(codec: Codec, body: Body) -> Response {
+    let mut response = Response::new(body);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(codec.response_type()));
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::Router;
+    use axum::response::IntoResponse;
+    use portcullis_transport::{Guarded, http_stream, serve_http};
+    use portcullis_wire::{Message, v1};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    /// More than the buffers of a loopback connection hold.
+    const READ_BYTES_MAX: u64 = 128 << 20;
+
+    fn framed(message: &impl Message) -> Bytes {
+        let message = message.encode_to_vec();
+        [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), &message].concat().into()
+    }
+
+    /// Calls a method that allows access, or streams results without end, and returns what the client can read.
+    async fn received(method: &str, (media_type, body): (&str, &str), still_holds: bool) -> Vec<u8> {
+        let allow = framed(&v1::CheckResponse { decision: v1::Decision::Allow.into(), ..Default::default() });
+        let found = framed(&v1::LookupResourcesResponse { next_page_token: "x".repeat(1 << 20), ..Default::default() });
+        let path = format!("/portcullis.v1.Authorization/{method}");
+        let method = methods::at(&path).unwrap();
+        let grpc = Routes::from(Router::new().fallback(move || async move {
+            if !method.is_server_streaming() {
+                return Guarded::new(allow, move || still_holds).into_response();
+            }
+            let next = move || Ok::<_, Infallible>(Guarded::new(found.clone(), move || still_holds));
+            http_stream(stream::repeat_with(next))
+        }));
+        let router = Router::new().fallback(move |request: Request| async move {
+            call((&grpc, &Budget::default()), method, Style::Connect, request).await.unwrap()
+        });
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (_stop, stopped) = tokio::sync::watch::channel(false);
+        serve_http(listener, None, router, stopped);
+        let head = format!("POST {path} HTTP/1.0\r\ncontent-type: {media_type}\r\ncontent-length: {}", body.len());
+        client.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
+        let mut received = Vec::new();
+        client.take(READ_BYTES_MAX).read_to_end(&mut received).await.unwrap();
+        received
+    }
+
+    #[tokio::test]
+    async fn a_converted_allow_is_revalidated() {
+        let check = async |holds| String::from_utf8(received("Check", (crate::JSON, "{}"), holds).await).unwrap();
+        assert!(check(true).await.contains("DECISION_ALLOW"));
+        let revoked = check(false).await;
+        assert!(revoked.contains(" 503 ") && !revoked.contains("ALLOW"), "{revoked}");
+    }
+
+    /// The runtime has one thread, so the server fills the connection before the client reads.
+    #[tokio::test]
+    async fn converted_results_that_wait_for_their_reader_are_revalidated() {
+        let request = ("application/connect+proto", "\0\0\0\0\0");
+        assert_eq!(received("LookupResources", request, true).await.len() as u64, READ_BYTES_MAX);
+        assert!((received("LookupResources", request, false).await.len() as u64) < READ_BYTES_MAX);
+    }
+}
