@@ -284,9 +284,9 @@ class Deployment(unittest.TestCase):
         self.call(machines[0], "--tls-server-name", "api.example.com", "whoami")
         self.assertIn("https://localhost", machines[0].log.read_text(), "the node reads the callers file")
         last = machines.pop()
-        last.stop()
-        self.roll(machines, stages["formed"])
         self.call(machines[0], "cluster", "remove-node", *[node["id"] for node in nodes if last.name in node["peer"]])
+        last.kill()
+        self.roll(machines, stages["formed"])
 
     def roll(self, machines, objects):
         """Updates three pods as the StatefulSet does: from the last, each after the one before it is ready."""
