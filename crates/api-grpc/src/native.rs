@@ -127,6 +127,7 @@ services! {
         fn join(v1::JoinRequest) -> v1::JoinResponse;
         fn add_node(v1::AddNodeRequest) -> v1::AddNodeResponse;
         fn promote_node(v1::PromoteNodeRequest) -> v1::PromoteNodeResponse;
+        fn update_node(v1::UpdateNodeRequest) -> v1::UpdateNodeResponse;
         fn remove_node(v1::RemoveNodeRequest) -> v1::RemoveNodeResponse;
         fn transfer_leader(v1::TransferLeaderRequest) -> v1::TransferLeaderResponse;
         fn state_hash(v1::StateHashRequest) -> v1::StateHashResponse;

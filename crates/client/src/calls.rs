@@ -447,6 +447,10 @@ impl Client {
         promote_node: ClusterClient, PromoteNodeRequest => PromoteNodeResponse, call
     );
     method!(
+        /// Changes the addresses or the region of a node.
+        update_node: ClusterClient, UpdateNodeRequest => UpdateNodeResponse, call
+    );
+    method!(
         /// Removes a node permanently.
         remove_node: ClusterClient, RemoveNodeRequest => RemoveNodeResponse, call
     );

@@ -36,6 +36,7 @@ use crate::membership::{self, MembershipError};
 use crate::network::{self, Network};
 use crate::peer::{ReadIndexAnswer, Request, Response, Transfer, TransferAnswer};
 use crate::read_index::{self, ReadError, ReadIndex};
+use crate::routes::Routes;
 use crate::snapshot::Receiver;
 use crate::speculate::Speculator;
 use crate::state_machine::{self, StateMachine};
@@ -120,7 +121,7 @@ pub struct Group {
     tiebreak: Arc<Tiebreak>,
     published: watch::Receiver<u64>,
     receiver: Arc<Receiver>,
-    transport: Arc<dyn Transport>,
+    pub(crate) routes: Arc<Routes>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) speculator: Arc<Speculator>,
     pub(crate) followers: Arc<Followers>,
@@ -136,6 +137,8 @@ impl Group {
         let started = async move {
             let Parts { log, store, transport, clock, seed: _, faults, points } = parts;
             let me = options.me.0;
+            let routes = Routes::new(transport);
+            let transport: Arc<dyn Transport> = routes.clone();
             // All lease code must share one clock.
             let clock: Arc<dyn Clock> = if faults.has(Fault::LeaseByWallClock) {
                 Arc::new(WallAsElapsed(clock))
@@ -167,11 +170,12 @@ impl Group {
             let raft = Raft::build(me, Arc::new(config), network, log_store, machine).await;
             let raft = raft.map_err(|error| StartError::Raft(error.to_string()))?;
             hold_elections(&raft, Arc::clone(&gate));
+            routes.follow(&raft);
             raft.run();
             let confirmer = Arc::new(Confirmer {
                 me,
                 raft: raft.clone(),
-                transport: Arc::clone(&transport),
+                transport,
                 clock,
                 leases: Arc::clone(&leases),
                 rounds: AtomicU64::new(1),
@@ -188,7 +192,7 @@ impl Group {
                 tiebreak,
                 published: shown,
                 receiver,
-                transport,
+                routes,
                 leases,
                 speculator,
                 followers,
@@ -281,7 +285,7 @@ impl Group {
     ) -> BoxFuture<'static, Result<Vec<u8>, CallError>> {
         let message = codec::encode(&Request::Application(body));
         self.leases.points.pass(Point::TransportApplicationBeforeSend);
-        self.transport.call(to, &peer.peer, message, timeout).map(application_reply).boxed()
+        self.routes.call(to, &peer.peer, message, timeout).map(application_reply).boxed()
     }
 
     /// Like [`Self::call`], for messages that must not delay lease messages; see [`Transport::enqueue`].
@@ -295,7 +299,7 @@ impl Group {
     ) -> BoxFuture<'static, Result<Vec<u8>, CallError>> {
         let message = codec::encode(&Request::Application(body));
         self.leases.points.pass(Point::TransportApplicationBeforeSend);
-        let called = tokio::time::timeout(timeout, self.transport.enqueue(to, &peer.peer, traffic, message));
+        let called = tokio::time::timeout(timeout, self.routes.enqueue(to, &peer.peer, traffic, message));
         let timed_out = TransportError::TimedOut { to, waited: timeout };
         called.map(|reply| application_reply(reply.unwrap_or(Err(timed_out)))).boxed()
     }
@@ -560,7 +564,7 @@ pub(crate) fn origin(me: NodeId, log: &Log, store: &Store, faults: Faults) -> io
     })
 }
 
-fn application_reply(reply: Result<Vec<u8>, TransportError>) -> Result<Vec<u8>, CallError> {
+pub(crate) fn application_reply(reply: Result<Vec<u8>, TransportError>) -> Result<Vec<u8>, CallError> {
     match codec::decode(&reply?).map_err(|error| CallError::Confused(error.to_string()))? {
         Response::Application(body) => Ok(body),
         _ => Err(CallError::Confused("unexpected reply type".to_owned())),

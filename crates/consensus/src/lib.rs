@@ -29,6 +29,7 @@ mod purge;
 mod raft_read;
 pub mod read_index;
 mod replication;
+mod routes;
 mod snapshot;
 mod speculate;
 mod state_machine;

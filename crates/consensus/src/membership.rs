@@ -82,6 +82,14 @@ pub(crate) async fn remove(raft: &Raft, node: NodeId) -> Result<(), MembershipEr
     changed(raft.change_membership(ChangeMembers::RemoveNodes(gone), false).await)
 }
 
+/// Replaces a member's addresses and region.
+pub(crate) async fn update(raft: &Raft, node: NodeId, peer: Peer) -> Result<(), MembershipError> {
+    if !nodes(raft).contains_key(&node.0) {
+        return Err(MembershipError::NotMember(node));
+    }
+    changed(raft.change_membership(ChangeMembers::SetNodes(BTreeMap::from([(node.0, peer)])), true).await)
+}
+
 /// Returns the members and their addresses.
 pub(crate) fn nodes(raft: &Raft) -> BTreeMap<u64, Peer> {
     let metrics = raft.server_metrics();

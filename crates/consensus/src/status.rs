@@ -71,6 +71,15 @@ impl Group {
         });
         members.map(Result::unwrap_or_default).boxed()
     }
+
+    /// Like [`Self::members`], for the voters: one set, or the old and the new one during a change.
+    pub fn voters(&self) -> BoxFuture<'_, Vec<BTreeSet<NodeId>>> {
+        let voters = self.raft.with_raft_state(|state| {
+            let sets = state.membership_state.effective().membership().get_joint_config();
+            sets.iter().map(|set| set.iter().copied().map(NodeId).collect()).collect::<Vec<BTreeSet<_>>>()
+        });
+        voters.map(Result::unwrap_or_default).boxed()
+    }
 }
 
 /// Whether the committed membership excludes a node. A membership that is only in the log may still be truncated.

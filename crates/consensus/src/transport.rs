@@ -60,6 +60,17 @@ pub trait Transport: Send + Sync + 'static {
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>>;
 
+    /// Like [`Self::call`], but also works while the transport holds back this node's other messages.
+    fn probe(
+        &self,
+        to: NodeId,
+        address: &str,
+        message: Vec<u8>,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
+        self.call(to, address, message, timeout)
+    }
+
     /// Queues a message of any size and waits for the reply. The call has no deadline: it fails when the link stops
     /// making progress.
     ///

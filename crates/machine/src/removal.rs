@@ -4,7 +4,8 @@
 //! [`Removals::of`] then lists the removals, and [`Removals::reapplied`] turns the chosen ones into effects on the
 //! restored state. When in doubt, a change is listed.
 //!
-//! Expirations are left out: the restored cluster repeats them by its own clock.
+//! Expirations are left out: the restored cluster repeats them by its own clock. So are imports, which fill a new
+//! tenant.
 
 mod reapply;
 
@@ -89,7 +90,7 @@ impl Removals {
             self.note_latest(state, effect)?;
             let role = self.replaced_role(state, effect)?;
             let text =
-                if is_expiry(&change.command) { None } else { self.describe(state, change, effect, role.as_ref())? };
+                if is_left_out(&change.command) { None } else { self.describe(state, change, effect, role.as_ref())? };
             removals.extend(text.map(|text| Removal { position, role, text }));
         }
         Ok(removals)
@@ -199,13 +200,14 @@ impl Removals {
     }
 }
 
-fn is_expiry(command: &Command) -> bool {
+fn is_left_out(command: &Command) -> bool {
     matches!(
         command,
         Command::StartGrants(_)
             | Command::ExpireGrants(_)
             | Command::ExpireRelationships(_)
             | Command::ExpireLocks(_)
+            | Command::ImportRecords(_)
             | Command::Elevate(Elevation::ExpireRequests(_))
     )
 }

@@ -19,6 +19,7 @@ use portcullis_model::{
 };
 use portcullis_storage::golden::GoldenFile;
 
+use crate::admin::address::{Announced, Announcement, Verdict};
 use crate::admin::recovery::Recovery;
 use crate::auth::credential_status::CredentialStatus;
 use crate::internal::{About, Answer, Change, Message};
@@ -204,7 +205,9 @@ fn change_after(previous: Option<&Change>) -> Option<Change> {
             key: "k".parse().ok(),
             admission: AdmitByToken { node: id, token: "t".parse().unwrap(), proof: [7; 32], applicant: [8; 32] },
         },
-        Some(Change::JoinByToken { .. }) => return None,
+        Some(Change::JoinByToken { .. }) => Change::UpdateNode { id, peer: portcullis_consensus::Peer { peer, client, region } },
+Some(Change::UpdateNode { .. }) => Change::AutoPromote { id, voters: 3, replace_after: Duration::from_secs(7) },
+Some(Change::AutoPromote { .. }) => return None,
     })
 }
 
@@ -223,7 +226,9 @@ fn message_after(previous: Option<&Message>) -> Option<Message> {
             let parent = crate::span::Context { trace: [1; 16], span: [2; 8] };
             Message::TracedWrite(Box::new(write_request(Action::RaiseVersion(2))), None, parent)
         }
-        Some(Message::TracedWrite(..)) => return None,
+        Some(Message::TracedWrite(..)) => Message::Process,
+Some(Message::Process) => Message::Announce(Announcement { address: "p:1".to_owned(), process: 7, is_agreed: true }),
+Some(Message::Announce(_)) => return None,
     })
 }
 
@@ -281,7 +286,8 @@ fn alarm_after(previous: Option<&Alarm>) -> Option<Alarm> {
         Some(Alarm::JwksUnavailable { .. }) => Alarm::BackupFailed { cause: "a".to_owned() },
         Some(Alarm::BackupFailed { .. }) => Alarm::AuthorityEnds { days: 2 },
         Some(Alarm::AuthorityEnds { .. }) => Alarm::ServingCertificateEnds { hours: 2 },
-        Some(Alarm::ServingCertificateEnds { .. }) => return None,
+        Some(Alarm::ServingCertificateEnds { .. }) => Alarm::ArchiveFailed { cause: "a".to_owned() },
+        Some(Alarm::ArchiveFailed { .. }) => return None,
     })
 }
 
@@ -316,7 +322,9 @@ fn answer_after(previous: Option<&Answer>) -> Option<Answer> {
         Some(Answer::StateHash(_)) => Answer::Replication(Some(replication_report())),
         Some(Answer::Replication(_)) => Answer::Reaches(true),
         Some(Answer::Reaches(_)) => Answer::SchemaCompiled,
-        Some(Answer::SchemaCompiled) => return None,
+        Some(Answer::SchemaCompiled) => Answer::Process(7),
+Some(Answer::Process(_)) => Answer::Announced(Announced { verdict: Verdict::Occupied("p:1".to_owned()), leader: Some(NodeId(2)), routes: vec![(NodeId(3), "p:1".to_owned())] }),
+Some(Answer::Announced(_)) => return None,
     })
 }
 

@@ -1,10 +1,13 @@
 //! Messages between nodes above the consensus layer.
 
-use portcullis_consensus::{Proposed, Ticket};
+use std::time::Duration;
+
+use portcullis_consensus::{Peer, Proposed, Ticket};
 use portcullis_machine::command::AdmitByToken;
 use portcullis_model::{ClusterId, IdempotencyKey, NodeId, Region, Revision, TenantId};
 use serde::{Deserialize, Serialize};
 
+use crate::admin::address::{Announced, Announcement};
 use crate::auth::credential_status::CredentialStatus;
 use crate::node::Lease;
 use crate::quotas::quota::OverQuota;
@@ -35,6 +38,10 @@ pub(crate) enum Message {
     CompileSchema(TenantId, u32, String),
     /// Like `Write`, as part of a trace. Carries the sender's span.
     TracedWrite(Box<WriteRequest>, Option<Ticket>, crate::span::Context),
+    /// Asks which process the receiver is.
+    Process,
+    /// Says where the sender runs.
+    Announce(Announcement),
 }
 
 /// A membership or leadership change.
@@ -81,6 +88,16 @@ pub(crate) enum Change {
         key: Option<IdempotencyKey>,
         admission: AdmitByToken,
     },
+    UpdateNode {
+        id: NodeId,
+        peer: Peer,
+    },
+    /// A learner asks to become one of `voters` voters.
+    AutoPromote {
+        id: NodeId,
+        voters: u32,
+        replace_after: Duration,
+    },
 }
 
 /// A response to a message.
@@ -120,6 +137,10 @@ pub(crate) enum Answer {
     Reaches(bool),
     /// The request to compile a schema was handled.
     SchemaCompiled,
+    /// The random number of this process.
+    Process(u64),
+    /// The reply to an announcement.
+    Announced(Announced),
 }
 
 /// A node's self-reported status.

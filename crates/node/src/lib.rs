@@ -24,7 +24,8 @@ mod write;
 #[cfg(test)]
 mod golden_tests;
 
-pub use admin::address::Occupant;
+pub use admin::address::{Occupant, Replies};
+pub use admin::bootstrap::{ATTEMPT_LIFETIME, Applicant};
 pub use admin::administer::{AdministerError, Newcomer};
 pub use admin::rebuild::{Contents, Rebuild, RebuildError};
 pub use admin::recovery::Recovery;

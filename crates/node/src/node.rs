@@ -1,7 +1,7 @@
 //! The node itself.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -19,6 +19,7 @@ use tokio::sync::{SetOnce, watch};
 
 use crate::admin::identity::Identity;
 use crate::admin::recovery::Pending;
+use crate::admin::silence::Silences;
 use crate::auth::credential_status::Uses;
 use crate::auth::refused_calls::RefusedCalls;
 use crate::config::Config;
@@ -79,8 +80,12 @@ pub struct Node {
     pub(crate) fatal_error: SetOnce<String>,
     /// Whether it was started to join an existing cluster, and so must not create one.
     pub(crate) must_join: AtomicBool,
-    /// Whether a call from its own id has arrived; see [`Self::probe_own_address`].
-    pub(crate) was_called_by_own_id: AtomicBool,
+    /// A random number that tells this process from one on a copy of the data folder.
+    pub(crate) process: u64,
+    /// How long members that are being moved or replaced have been silent.
+    pub(crate) silences: Silences,
+    /// Held during an automatic promotion.
+    pub(crate) promotion: tokio::sync::Mutex<()>,
     /// Held from the quorum check of a removal until its end, so that two removals do not count on each other's voters.
     pub(crate) removal: tokio::sync::Mutex<()>,
 }
@@ -306,7 +311,9 @@ impl Node {
 
     /// Answers a message from another node of the cluster.
     pub async fn answer(self: &Arc<Self>, from: NodeId, message: &[u8]) -> Result<Vec<u8>, AnswerError> {
-        self.replication_alarms.links.record_call(from);
+        if from != self.id() {
+            self.replication_alarms.links.record_call(from);
+        }
         let node = Arc::clone(self);
         let application: portcullis_consensus::Application = Arc::new(move |from, body| {
             let node = Arc::clone(&node);
@@ -322,9 +329,6 @@ impl Node {
     }
 
     async fn handle_message(&self, from: NodeId, body: &[u8]) -> Answer {
-        if from == self.id() {
-            self.was_called_by_own_id.store(true, Ordering::Release);
-        }
         match codec::decode(body) {
             Ok(Message::Write(write_request, ticket)) => {
                 self.write_as_leader(*write_request, ticket.map(|ticket| (from, ticket))).await
@@ -341,6 +345,8 @@ impl Node {
                 self.precompiler.compile(&tenant, version, &text).await;
                 Answer::SchemaCompiled
             }
+            Ok(Message::Process) => Answer::Process(self.process),
+            Ok(Message::Announce(announcement)) => self.answer_announcement(from, announcement).boxed().await,
             Ok(Message::CallBack) => self.reaches(from).await,
             Ok(Message::Replication) => Answer::Replication(self.own_replication()),
             Err(error) => Answer::Failed(error.to_string()),

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::admin::identity::Identity;
 use crate::admin::recovery::Pending;
+use crate::admin::silence::Silences;
 use crate::auth::credential_status::Uses;
 use crate::auth::refused_calls::RefusedCalls;
 use crate::config::{Config, Databases};
@@ -136,10 +137,9 @@ impl Node {
         async move {
             let Dependencies { transport, clock, entropy, writing, long, faults, points } = seams;
             let (log, store) = open(&config, writing, faults, &points)?;
-            let cluster = log.cluster().map(ClusterId);
             let (adopter, log_stats) = (log.adopter(), log.stats());
             let identity = Identity::new(
-                cluster,
+                log.cluster().map(ClusterId),
                 Arc::new(move |cluster: ClusterId| adopter.adopt(cluster.0).map_err(|error| error.to_string())),
             );
             let reader = store.reader();
@@ -180,7 +180,9 @@ impl Node {
                 faults,
                 fatal_error: SetOnce::new(),
                 must_join: AtomicBool::new(false),
-                was_called_by_own_id: AtomicBool::new(false),
+                process: seed,
+silences: Silences::default(),
+promotion: tokio::sync::Mutex::new(()),
                 removal: tokio::sync::Mutex::new(()),
             });
             node.spawn_essential("lease settlement", settle_leases(Arc::downgrade(&node)).boxed());

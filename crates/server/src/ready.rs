@@ -26,6 +26,9 @@ pub(crate) async fn look(node: &Node, stopping: &watch::Receiver<bool>) -> Resul
     let timeout = if node.holds_lease() { LEASED_TIMEOUT } else { TIMEOUT };
     match node.prove_fresh(Instant::now() + timeout).await {
         Err(error) if !node.holds_lease() => Err(error.to_string()),
+        Ok(_) if !node.holds_lease() && !node.is_reached() => {
+            Err("the leader does not reach this node: compare its peer address with `cluster status`".to_owned())
+        }
         Ok(_) | Err(_) => Ok(()),
     }
 }

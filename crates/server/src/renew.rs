@@ -47,7 +47,11 @@ pub fn keep(
                 node.set_certificate_ends(ends);
             }
             had_serving = report_times(&node, &credentials, had_serving);
-            let hosts = [hosts.clone(), names.borrow().clone()].concat();
+            // `cluster update-node` may have given the node other addresses than those that it advertises.
+            let registered = node.registered().map(|own| self::hosts([own.peer.as_str(), &own.client]));
+            let mut hosts = [hosts.clone(), names.borrow().clone()].concat();
+            let missing: Vec<String> = registered.into_iter().flatten().filter(|host| !hosts.contains(host)).collect();
+            hosts.extend(missing);
             if let Err(why) = renew(&node, &credentials, &data_dir, &hosts) {
                 tracing::error!(%why, "failed to renew this node's certificate");
             }

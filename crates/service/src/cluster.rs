@@ -5,6 +5,7 @@ pub(crate) mod join_tokens;
 mod leader_preference;
 mod lease_config;
 mod time;
+mod update_node;
 
 use portcullis_consensus::{NodeRole, PeerProgress};
 use portcullis_machine::Outcome;
@@ -118,6 +119,10 @@ impl Service {
         let promoted = call.node.promote(node_id(call.message.id)?, call.deadline).await;
         promoted.map_err(|error| error::administer(&error))?;
         Ok(v1::PromoteNodeResponse {})
+    }
+
+    pub async fn update_node(&self, request: Request<v1::UpdateNodeRequest>) -> Result<v1::UpdateNodeResponse, Error> {
+        update_node::update(Call::new(self, request).await?).await
     }
 
     pub async fn remove_node(&self, request: Request<v1::RemoveNodeRequest>) -> Result<v1::RemoveNodeResponse, Error> {

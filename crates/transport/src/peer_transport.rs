@@ -122,7 +122,7 @@ impl GrpcTransport {
         let _ = self.node.set(Arc::downgrade(node));
     }
 
-    /// While muted, nothing is sent to other nodes: calls fail, and one-way messages are dropped.
+    /// While muted, nothing is sent to other nodes: calls other than probes fail, and one-way messages are dropped.
     pub fn set_muted(&self, is_muted: bool) {
         self.is_muted.store(is_muted, Ordering::Release);
     }
@@ -130,7 +130,7 @@ impl GrpcTransport {
     fn check_unmuted(&self, to: NodeId) -> Result<(), String> {
         if to != self.me && self.is_muted.load(Ordering::Acquire) {
             return Err(format!(
-                "node {} does not contact its peers until it runs at its registered address: see its log",
+                "node {} does not contact its peers until they have accepted its address: see its log",
                 self.me
             ));
         }
@@ -145,6 +145,10 @@ impl GrpcTransport {
     /// Returns the control connection to a node.
     fn channel(&self, node: NodeId, address: &str) -> Result<Channel, String> {
         self.check_unmuted(node)?;
+        self.channel_for_probes(node, address)
+    }
+
+    fn channel_for_probes(&self, node: NodeId, address: &str) -> Result<Channel, String> {
         let key = (node, address.to_owned());
         let mut channels = self.channels.lock().expect("INVARIANT: nothing panics while holding the channels");
         if let Some(channel) = channels.get(&key) {
@@ -200,6 +204,33 @@ impl GrpcTransport {
         CallRequest { cluster: self.cluster(), group: GroupId::FIRST.0, from: self.me.0, to: to.0, body }
     }
 
+    fn call_on(
+        &self,
+        channel: Result<Channel, String>,
+        to: NodeId,
+        address: &str,
+        message: Vec<u8>,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
+        let address = address.to_owned();
+        meter::called();
+        let request = self.request(to, message);
+        let node = self.node.get().cloned();
+        async move {
+            let channel = channel.map_err(|why| TransportError::Unreachable { to, address: address.clone(), why })?;
+            let mut request = Request::new(request);
+            request.set_timeout(timeout);
+            match tokio::time::timeout(timeout, client(channel).call(request)).await {
+                Ok(Ok(answer)) => Ok(answer.into_inner().body),
+                Ok(Err(status)) if !matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled) => {
+                    Err(failure(node, to, address, &status))
+                }
+                Ok(Err(_)) | Err(_) => Err(TransportError::TimedOut { to, waited: timeout }),
+            }
+        }
+        .boxed()
+    }
+
     /// Returns the queue of one-way messages to a peer, opening the stream if necessary.
     fn post(&self, node: NodeId, address: &str) -> Option<mpsc::Sender<CallRequest>> {
         self.check_unmuted(node).ok()?;
@@ -237,23 +268,17 @@ impl Transport for GrpcTransport {
         message: Vec<u8>,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
-        let address = address.to_owned();
-        meter::called();
-        let request = self.request(to, message);
-        let (channel, node) = (self.channel(to, &address), self.node.get().cloned());
-        async move {
-            let channel = channel.map_err(|why| TransportError::Unreachable { to, address: address.clone(), why })?;
-            let mut request = Request::new(request);
-            request.set_timeout(timeout);
-            match tokio::time::timeout(timeout, client(channel).call(request)).await {
-                Ok(Ok(answer)) => Ok(answer.into_inner().body),
-                Ok(Err(status)) if !matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled) => {
-                    Err(failure(node, to, address, &status))
-                }
-                Ok(Err(_)) | Err(_) => Err(TransportError::TimedOut { to, waited: timeout }),
-            }
-        }
-        .boxed()
+        self.call_on(self.channel(to, address), to, address, message, timeout)
+    }
+
+    fn probe(
+        &self,
+        to: NodeId,
+        address: &str,
+        message: Vec<u8>,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
+        self.call_on(self.channel_for_probes(to, address), to, address, message, timeout)
     }
 
     fn enqueue(

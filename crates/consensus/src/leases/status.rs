@@ -135,6 +135,11 @@ impl Leases {
         }
     }
 
+    /// Returns how long a lease from any applied configuration may last, by this node's clock.
+    pub(crate) fn length_max(&self) -> Duration {
+        self.core().configuration.terms().fence()
+    }
+
     /// Returns the configured lease length.
     pub(crate) fn length(&self) -> Duration {
         self.core().configuration.parameters().length()

@@ -140,7 +140,7 @@ impl Reapplication {
     fn of<S: State>(&self, state: &S, effect: &Effect, replaced: Option<&Role>) -> Effects {
         let only_if = |applies: bool| Vec::from_iter(applies.then(|| effect.clone()));
         Ok(match effect {
-            Effect::DropTenant(tenant) => only_if(state.has_tenant(tenant)?),
+            Effect::DropTenant(tenant) | Effect::PutRisk { tenant, .. } => only_if(state.has_tenant(tenant)?),
             Effect::PutRole { tenant, role } => match (state.role(tenant, &role.id)?, replaced) {
                 (Some(restored), Some(before)) => Vec::from_iter(self.narrowed(tenant, &restored, before, role)),
                 _ => Vec::new(),
@@ -175,7 +175,6 @@ impl Reapplication {
                     Box::new(Deactivation { created: self.revision, ..Deactivation::clone(deactivation) });
                 vec![Effect::PutDeactivation { tenant: tenant.clone(), deactivation }]
             }
-            Effect::PutRisk { tenant, .. } => only_if(state.has_tenant(tenant)?),
             Effect::DeleteRisk { tenant, subject } => only_if(state.risk(tenant, subject)?.is_some()),
             Effect::Webhook { tenant, id, effect: WebhookEffect::Delete } => {
                 only_if(state.webhook(tenant, id)?.is_some())

@@ -1,14 +1,29 @@
-//! Finds out which process answers at this node's registered peer address.
+//! Moves a member to another address.
+//!
+//! Members call a node only at one address. Two processes under one id, on copies of a data folder, could each be part of another
+//! majority. A member therefore follows a node to a new address in two steps. It agrees once the old address has been silent for
+//! longer than a lease and the new one reaches the announcing process. It redirects its calls only when the node reports that enough
+//! members have agreed. The leader then commits the address.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use portcullis_consensus::Peer;
+use futures::future::{BoxFuture, join};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use portcullis_consensus::{MembershipError, Peer};
 use portcullis_model::NodeId;
 use portcullis_storage::codec;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
-use crate::internal::Message;
+use crate::admin::administer::{AdministerError, LEADER_PAUSE};
+use crate::admin::quorum::is_quorum;
+use crate::internal::{Answer, Change, Message};
 use crate::node::Node;
+
+/// The age of a replica above which its node has probably lost contact with the leader.
+const CONTACT_AGE_MAX: Duration = Duration::from_secs(4);
 
 /// The process that answers at an address under this node's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,22 +36,286 @@ pub enum Occupant {
     Nobody,
 }
 
+/// A node's statement of where it runs. It is always about its authenticated sender.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Announcement {
+    pub(crate) address: String,
+    pub(crate) process: u64,
+    /// Whether enough members have agreed to the move.
+    pub(crate) is_agreed: bool,
+}
+
+/// A member's reply to an [`Announcement`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Announced {
+    pub(crate) verdict: Verdict,
+    /// The leader, if the member is in contact with one.
+    pub(crate) leader: Option<NodeId>,
+    /// The addresses at which the member calls the others.
+    pub(crate) routes: Vec<(NodeId, String)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Verdict {
+    /// The member calls the node at the announced address.
+    Known,
+    /// The member calls the node at another address, which reaches the same process.
+    Reaches,
+    /// The member agrees to the move.
+    Agrees,
+    /// The old address has not been silent for long enough.
+    Waits,
+    /// The announced address does not reach the process.
+    Unreachable,
+    /// Another process answers as the node at this address.
+    Occupied(String),
+}
+
+/// The members' replies to one announcement of this node.
+#[derive(Debug, Default)]
+pub struct Replies {
+    voters: Vec<BTreeSet<NodeId>>,
+    replies: BTreeMap<NodeId, Announced>,
+}
+
 impl Node {
     /// Returns the members according to this node's log. Unlike the status, it is accurate right after the start.
     pub async fn members(&self) -> BTreeMap<NodeId, Peer> {
         self.group.members().await
     }
 
-    /// Calls this node's id at its registered address. Such calls go nowhere else, so the process that receives one is there.
-    pub async fn probe_own_address(&self, registered: &Peer) -> Occupant {
-        let (message, timeout) = (codec::encode(&Message::MayLead), self.config.timing.query_timeout());
-        let answered = self.group.call(self.id(), registered, message, timeout).await.is_ok();
-        if self.was_called_by_own_id.load(Ordering::Acquire) {
-            Occupant::ThisProcess
-        } else if answered {
-            Occupant::OtherProcess
-        } else {
-            Occupant::Nobody
+    /// Returns this node's addresses as the membership lists them.
+    pub fn registered(&self) -> Option<Peer> {
+        self.group.status().nodes.into_iter().find(|member| member.id == self.id()).map(|member| member.peer)
+    }
+
+    /// Returns whether this node has recently proven its replica fresh, which takes messages in both directions.
+    pub fn is_in_contact(&self) -> bool {
+        self.age() <= CONTACT_AGE_MAX
+    }
+
+    /// Calls this node's id at an address.
+    pub async fn probe_own_address(&self, address: &str) -> Occupant {
+        match self.process_at(self.id(), address).await {
+            Some(process) if process == self.process => Occupant::ThisProcess,
+            Some(_) => Occupant::OtherProcess,
+            None => Occupant::Nobody,
+        }
+    }
+
+    /// Tells the other members that this node runs at `address`. Each is also called at the addresses that `hints` has for it.
+    /// Unless `waits_for_all`, returns as soon as a majority calls this node there.
+    pub fn announce<'a>(
+        &'a self,
+        (address, is_agreed): (&'a str, bool),
+        hints: &'a [(NodeId, String)],
+        waits_for_all: bool,
+    ) -> BoxFuture<'a, Replies> {
+        async move {
+            let announcement = Announcement { address: address.to_owned(), process: self.process, is_agreed };
+            let message = codec::encode(&Message::Announce(announcement));
+            let targets: BTreeSet<_> = self.routes().await.into_iter().chain(hints.iter().cloned()).collect();
+            let mut calls = FuturesUnordered::new();
+            for (id, address) in targets.into_iter().filter(|(id, _)| *id != self.id()) {
+                let call = self.group.probe(id, &address, message.clone(), 2 * self.config.timing.query_timeout());
+                calls.push(async move { (id, call.await) });
+            }
+            let mut replies = Replies { voters: self.group.voters().await, replies: BTreeMap::new() };
+            while waits_for_all || !replies.is_settled(self.id()) {
+                let Some((id, answer)) = calls.next().await else { break };
+                if let Ok(Ok(Answer::Announced(reply))) = answer.map(|answer| codec::decode(&answer)) {
+                    replies.replies.insert(id, reply);
+                }
+            }
+            replies
+        }
+        .boxed()
+    }
+
+    /// Replaces a member's addresses and region.
+    pub fn update_node(&self, id: NodeId, peer: Peer, deadline: Instant) -> BoxFuture<'_, Result<(), AdministerError>> {
+        async move { self.administer(Change::UpdateNode { id, peer }, deadline).await.map(drop) }.boxed()
+    }
+
+    pub(crate) async fn answer_announcement(&self, from: NodeId, announcement: Announcement) -> Answer {
+        let routes = self.routes().await;
+        let Some((_, old)) = routes.iter().find(|(id, _)| *id == from) else {
+            return Answer::Failed(MembershipError::NotMember(from).to_string());
+        };
+        let verdict =
+            if *old == announcement.address { Verdict::Known } else { self.follow(from, old, &announcement).await };
+        Answer::Announced(Announced { verdict, leader: self.leader().filter(|_| self.is_in_contact()), routes })
+    }
+
+    async fn follow(&self, id: NodeId, old: &str, announcement: &Announcement) -> Verdict {
+        let Announcement { address, process, is_agreed } = announcement;
+        let (at_old, at_new) = join(self.process_at(id, old), self.process_at(id, address)).await;
+        let silent_for = self.silences.observe(id, at_old.is_some());
+        match at_old {
+            Some(found) if found == *process => Verdict::Reaches,
+            Some(_) => Verdict::Occupied(old.to_owned()),
+            None if at_new != Some(*process) => Verdict::Unreachable,
+            // The new process would release a lease that a process at the old address may still use.
+            None if silent_for <= self.group.lease_length_max() => Verdict::Waits,
+            None if *is_agreed => {
+                tracing::info!(node = id.0, from = old, to = address, "a member has moved");
+                self.group.redirect(id, address);
+                self.silences.observe(id, true);
+                Verdict::Known
+            }
+            None => Verdict::Agrees,
+        }
+    }
+
+    pub(crate) async fn update_as_leader(&self, id: NodeId, peer: Peer) -> Answer {
+        // A change that raced with a removal would add the node again.
+        let _exclusive = self.removal.lock().await;
+        if !self.group.status().leads {
+            return Answer::NotLeader;
+        }
+        let Some(registered) = self.members().await.remove(&id) else {
+            return Answer::Failed(MembershipError::NotMember(id).to_string());
+        };
+        let checked = self.check_move(id, &self.group.route(id, &registered), &peer.peer).await;
+        match checked.and(self.check_quorum(None).await) {
+            Ok(()) => self.administered(self.group.update(id, peer).await),
+            Err(why) => Answer::Failed(why),
+        }
+    }
+
+    /// Refuses a peer address that would cut off a running node, or give its id to another process.
+    async fn check_move(&self, id: NodeId, old: &str, new: &str) -> Result<(), String> {
+        // A sole voter has no member that could confirm its move.
+        let is_sole_voter = id == self.id() && is_quorum(&self.group.voters().await, &[id].into());
+        if old == new || is_sole_voter && new == self.config.peer {
+            return Ok(());
+        }
+        let deadline = Instant::now() + 2 * self.group.lease_length_max();
+        loop {
+            let (at_old, at_new) = join(self.process_at(id, old), self.process_at(id, new)).await;
+            match (if id == self.id() { Some(self.process) } else { at_old }, at_new) {
+                (Some(old), Some(new)) if old == new => return Ok(()),
+                (Some(_), Some(_)) => {
+                    return Err(format!(
+                        "two processes answer as node {id}, at `{old}` and at `{new}`: stop the one on a copy of the data folder"
+                    ));
+                }
+                (Some(_), None) => {
+                    return Err(format!(
+                        "node {id} is running, and does not answer at `{new}`: correct the address, or stop the node first"
+                    ));
+                }
+                (None, _) if !self.group.may_hold_lease(id) => return Ok(()),
+                (None, _) if Instant::now() >= deadline => {
+                    return Err(format!("node {id} does not answer at `{old}` but may hold a lease: stop it first"));
+                }
+                (None, _) => tokio::time::sleep(LEADER_PAUSE).await,
+            }
+        }
+    }
+
+    /// Identifies the process that answers as a node at an address.
+    async fn process_at(&self, id: NodeId, address: &str) -> Option<u64> {
+        let (message, timeout) = (codec::encode(&Message::Process), self.config.timing.query_timeout());
+        match codec::decode(&self.group.probe(id, address, message, timeout).await.ok()?) {
+            Ok(Answer::Process(process)) => Some(process),
+            // An older node does not know the message.
+            _ => Some(0),
+        }
+    }
+
+    async fn routes(&self) -> Vec<(NodeId, String)> {
+        self.members().await.iter().map(|(id, peer)| (*id, self.group.route(*id, peer))).collect()
+    }
+}
+
+impl Replies {
+    /// Returns the address at which a member has found another process under this node's id.
+    pub fn occupied(&self) -> Option<&str> {
+        self.replies.values().find_map(|reply| match &reply.verdict {
+            Verdict::Occupied(address) => Some(address.as_str()),
+            Verdict::Known | Verdict::Reaches | Verdict::Agrees | Verdict::Waits | Verdict::Unreachable => None,
+        })
+    }
+
+    /// Returns whether a member reaches this process at another address than the announced one.
+    pub fn is_reached(&self) -> bool {
+        self.replies.values().any(|reply| reply.verdict == Verdict::Reaches)
+    }
+
+    /// Returns whether a member still calls this node at another, silent address.
+    pub fn is_contested(&self) -> bool {
+        self.replies.values().any(|reply| matches!(reply.verdict, Verdict::Agrees | Verdict::Waits))
+    }
+
+    /// Returns whether node `me` may move. A process at its old address must be unable to form a majority with the voters that
+    /// have not agreed. If the operator has confirmed that there is no such process, any majority is enough.
+    pub fn allow_move(&self, me: NodeId, is_confirmed: bool) -> bool {
+        let agreeing = self.agreeing(me);
+        if is_quorum(&self.voters, &[me].into()) {
+            return true;
+        }
+        if is_confirmed {
+            return is_quorum(&self.voters, &agreeing);
+        }
+        // A leader that has not agreed could still renew the lease of such a process.
+        let has_leader = self.replies.values().filter_map(|reply| reply.leader).all(|id| agreeing.contains(&id));
+        has_leader && !is_quorum(&self.voters, &self.undecided(me).into_iter().chain([me]).collect())
+    }
+
+    /// Returns the other voters that have not agreed.
+    pub fn undecided(&self, me: NodeId) -> BTreeSet<NodeId> {
+        let agreeing = self.agreeing(me);
+        self.voters.iter().flatten().copied().filter(|id| !agreeing.contains(id)).collect()
+    }
+
+    /// Returns whether a member is only waiting for the old address to stay silent.
+    pub fn is_waiting(&self) -> bool {
+        self.replies.values().any(|reply| reply.verdict == Verdict::Waits)
+    }
+
+    /// Returns the addresses at which the members call each other.
+    pub fn routes(&self) -> Vec<(NodeId, String)> {
+        self.replies.values().flat_map(|reply| reply.routes.iter().cloned()).collect()
+    }
+
+    fn is_settled(&self, me: NodeId) -> bool {
+        !self.voters.is_empty() && !self.is_contested() && is_quorum(&self.voters, &self.agreeing(me))
+    }
+
+    fn agreeing(&self, me: NodeId) -> BTreeSet<NodeId> {
+        let agrees = |reply: &Announced| matches!(reply.verdict, Verdict::Known | Verdict::Reaches | Verdict::Agrees);
+        self.replies.iter().filter(|(_, reply)| agrees(reply)).map(|(id, _)| *id).chain([me]).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ids(digits: &str) -> BTreeSet<NodeId> {
+        digits.bytes().map(|digit| NodeId((digit - b'0').into())).collect()
+    }
+
+    #[test]
+    fn a_move_leaves_no_majority_to_a_process_at_the_old_address() {
+        for (voters, agreeing, leader, is_confirmed, is_allowed) in [
+            ("1", "", None, false, true),
+            ("12", "", None, true, false),
+            ("12", "2", None, false, true),
+            ("123", "2", None, false, false),
+            ("123", "2", None, true, true),
+            ("123", "23", Some(2), false, true),
+            ("12345", "23", None, false, false),
+            ("12345", "234", Some(2), false, true),
+            ("12345", "234", Some(5), false, false),
+            ("234", "2", None, false, false),
+            ("234", "23", Some(2), false, true),
+        ] {
+            let reply = Announced { verdict: Verdict::Agrees, leader: leader.map(NodeId), routes: Vec::new() };
+            let replies = ids(agreeing).into_iter().map(|id| (id, reply.clone())).collect();
+            let replies = Replies { voters: vec![ids(voters)], replies };
+            assert_eq!(replies.allow_move(NodeId(1), is_confirmed), is_allowed, "{agreeing} of {voters}");
         }
     }
 }

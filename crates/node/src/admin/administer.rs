@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::FutureExt;
 use portcullis_consensus::{Ack, MembershipError, NodeRole, Peer};
 use portcullis_fault::Point;
 use portcullis_machine::Refusal;
@@ -222,6 +223,8 @@ impl Node {
                 | Answer::MayLead(_)
                 | Answer::Reaches(_)
                 | Answer::SchemaCompiled
+| Answer::Process(_)
+| Answer::Announced(_)
                 | Answer::Proofs(_)
                 | Answer::LowDisk(_)
                 | Answer::OverQuota(_)
@@ -260,20 +263,25 @@ impl Node {
                 None => self.group.add_learner(id, Peer { peer, client, region }).await,
                 Some(failed) => return failed,
             },
-            Change::Promote { id } => {
-                let (quorum, promotable) =
-                    futures::future::join(self.check_quorum(None), self.check_promotable(id)).await;
-                if let Err(why) = quorum.and(promotable) {
-                    return Answer::Failed(why);
-                }
-                let promoted = self.group.promote(id).await;
-                self.points.wait(Point::MembershipPromoted).await;
-                promoted
+            Change::Promote { id } => return self.promote_as_leader(id).await,
+            Change::AutoPromote { id, voters, replace_after } => {
+                return self.auto_promote_as_leader(id, voters, replace_after).boxed().await;
             }
+            Change::UpdateNode { id, peer } => return self.update_as_leader(id, peer).boxed().await,
             Change::Remove { id } => return self.remove_as_leader(id).await,
             Change::TransferLeader { to } => return self.transfer_as_leader(to).await,
         };
         self.administered(done)
+    }
+
+    pub(crate) async fn promote_as_leader(&self, id: NodeId) -> Answer {
+        let (quorum, promotable) = futures::future::join(self.check_quorum(None), self.check_promotable(id)).await;
+        if let Err(why) = quorum.and(promotable) {
+            return Answer::Failed(why);
+        }
+        let promoted = self.group.promote(id).await;
+        self.points.wait(Point::MembershipPromoted).await;
+        self.administered(promoted)
     }
 
     /// Idempotency keys are scoped to the caller. Joins have a fixed one, so that a retry is recognised by the next leader too.
@@ -344,7 +352,7 @@ impl Node {
     }
 
     /// Retires the id before removing the member, so that the node can never rejoin with it.
-    async fn remove_as_leader(&self, id: NodeId) -> Answer {
+    pub(crate) async fn remove_as_leader(&self, id: NodeId) -> Answer {
         if !self.group.status().nodes.iter().any(|node| node.id == id) {
             return Answer::Failed(MembershipError::NotMember(id).to_string());
         }
@@ -397,7 +405,7 @@ impl Node {
         }
     }
 
-    fn administered(&self, done: Result<(), MembershipError>) -> Answer {
+    pub(crate) fn administered(&self, done: Result<(), MembershipError>) -> Answer {
         match done {
             Ok(()) => Answer::Administered(self.id()),
             Err(MembershipError::NotLeader { .. }) => Answer::NotLeader,
@@ -433,7 +441,7 @@ pub(crate) fn administrator(admin: Object) -> Action {
     }
 }
 
-fn not_written(error: WriteError) -> AdministerError {
+pub(crate) fn not_written(error: WriteError) -> AdministerError {
     match error {
         WriteError::NoLeader => AdministerError::NoLeader,
         WriteError::NoCluster => AdministerError::NoCluster,

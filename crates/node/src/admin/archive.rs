@@ -19,14 +19,14 @@ impl Node {
     /// Returns the visible changes after a revision, up to the limits of a segment, or `None` if there are none.
     pub async fn archive_segment(&self, cluster: ClusterId, after: Revision) -> Result<Option<Segment>, ViewError> {
         let reader = self.reader.clone();
-        blocking(move || Ok(reader.segment(cluster, after, SEGMENT)?)).await
+        blocking(move || Ok(reader.segment(cluster, after.max(reader.pruned()?), SEGMENT)?)).await
     }
 
     /// Returns the time of the oldest visible change that the archive is not known to have.
     pub async fn oldest_unarchived(&self) -> Result<Option<Timestamp>, ViewError> {
         let (reader, visible) = (self.reader.clone(), self.visible());
         blocking(move || {
-            let after = reader.archived()?.unwrap_or_default();
+            let after = reader.archived()?.unwrap_or_default().max(reader.pruned()?);
             let first = reader.changes(after, visible, ReadLimits { records: 1, bytes: 0 })?;
             Ok(first.records.first().map(|record| record.change.at))
         })

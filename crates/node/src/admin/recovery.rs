@@ -59,6 +59,18 @@ impl Recovery {
         file.write_all(serde_json::to_string(self)?.as_bytes())?;
         file.sync_all()
     }
+
+    /// Returns the action that makes the API key valid.
+    pub(crate) fn key_grant(&self) -> Action {
+    Action::CreateGrant {
+        id: key_id(&self.key),
+        subject: Subject::Object(self.key.clone()),
+        role: BuiltInRole::Admin.id(),
+        scope: self.admin.clone(),
+        start: None,
+        end: End::Never,
+    }
+}
 }
 
 impl Pending {
@@ -126,16 +138,8 @@ fn is_made(node: &Node, recovery: &Recovery) -> bool {
 }
 
 async fn make(node: &Arc<Node>, recovery: &Recovery) {
-    let key = Action::CreateGrant {
-        id: key_id(&recovery.key),
-        subject: Subject::Object(recovery.key.clone()),
-        role: BuiltInRole::Admin.id(),
-        scope: recovery.admin.clone(),
-        start: None,
-        end: End::Never,
-    };
     // The key's grant comes last, because nodes use it to detect completion.
-    for action in [administrator(recovery.admin.clone()), key] {
+    for action in [administrator(recovery.admin.clone()), recovery.key_grant()] {
         let reason = Reason::new("recovered from the data folders of a majority of voters").ok();
         let write_request = WriteRequest { reason, ..node.internal_write_request(action) };
         if let Err(error) = node.write(write_request, Instant::now() + WRITE_TIMEOUT).await {

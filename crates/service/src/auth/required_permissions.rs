@@ -199,6 +199,7 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::GetReplicationStatusRequest: [Read];
     v1::AddNodeRequest: [Administer];
     v1::PromoteNodeRequest: [Administer];
+    v1::UpdateNodeRequest: [Administer];
     v1::RemoveNodeRequest: [Administer];
     v1::TransferLeaderRequest: [Administer];
     v1::StateHashRequest: [Audit];

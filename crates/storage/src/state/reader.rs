@@ -182,6 +182,11 @@ impl Reader {
         self.reads().last_stamp()
     }
 
+    /// Whether a node has joined under this ID.
+    pub fn is_admitted(&self, node: NodeId) -> Read<bool> {
+        self.reads().is_admitted(node)
+    }
+
     /// Whether a node ID has been retired.
     pub fn is_retired(&self, node: NodeId) -> Read<bool> {
         self.reads().is_retired(node)

@@ -38,13 +38,16 @@ pub(crate) struct Links(Mutex<Shared>);
 struct Shared {
     /// The nodes that called since the last round.
     callers: BTreeSet<NodeId>,
+    last_call: Option<Instant>,
     alarms: Vec<ReplicationAlarm>,
 }
 
 impl Links {
     /// Records a call or a one-way message from another node.
     pub(crate) fn record_call(&self, from: NodeId) {
-        self.lock().callers.insert(from);
+        let mut shared = self.lock();
+        shared.callers.insert(from);
+        shared.last_call = Some(Instant::now());
     }
 
     pub(super) fn alarms(&self) -> Vec<ReplicationAlarm> {
@@ -87,6 +90,13 @@ pub(crate) async fn monitor_links(node: Weak<Node>) {
 }
 
 impl Node {
+    /// Whether this node leads, or has recently been called as a leader calls its followers. On an idle cluster, a node that only
+    /// makes calls can prove itself fresh, but would miss the next write.
+    pub fn is_reached(&self) -> bool {
+        let last_call = self.replication_alarms.links.lock().last_call;
+        self.leader() == Some(self.id()) || last_call.is_some_and(|at| at.elapsed() <= CALL_PAUSE_MAX)
+    }
+
     /// Whether a call from this node reaches another member.
     pub(crate) async fn reaches(&self, id: NodeId) -> Answer {
         let Some(member) = self.group.status().nodes.into_iter().find(|member| member.id == id) else {

@@ -69,7 +69,9 @@ fn archived(script: &str) -> (Bench, Vec<ArchivedChange>) {
 
 fn replayed(records: &[ArchivedChange]) -> Bench {
     let mut bench = Bench::empty();
-    records.iter().for_each(|record| bench.store.replay(record).unwrap());
+    for record in records {
+        bench.store.replay(record).unwrap();
+    }
     bench.store.publish().unwrap();
     bench
 }

@@ -1,0 +1,113 @@
+//! Sends each message to the address at which its receiver runs now.
+//!
+//! openraft keeps a member's address for as long as a replication stream lasts, and a member that has moved may be needed for the
+//! majority that commits its new address. Both cases are handled by a table in memory that overrides the caller's address.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, RwLock};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use openraft::async_runtime::watch::WatchReceiver;
+use portcullis_model::NodeId;
+use portcullis_storage::codec;
+
+use crate::group::{CallError, Group, application_reply};
+use crate::membership::{self, MembershipError};
+use crate::peer::Request;
+use crate::transport::{Traffic, Transport, TransportError};
+use crate::types::{Peer, Raft};
+
+type Reply = BoxFuture<'static, Result<Vec<u8>, TransportError>>;
+
+/// A transport that knows the members that have moved since this node started.
+pub(crate) struct Routes {
+    transport: Arc<dyn Transport>,
+    moved: RwLock<BTreeMap<NodeId, Arc<str>>>,
+}
+
+impl Routes {
+    pub(crate) fn new(transport: Arc<dyn Transport>) -> Arc<Self> {
+        Arc::new(Self { transport, moved: RwLock::default() })
+    }
+
+    /// Applies each change of a member's peer address, until consensus stops.
+    pub(crate) fn follow(self: &Arc<Self>, raft: &Raft) {
+        let (routes, mut metrics) = (Arc::clone(self), raft.server_metrics());
+        tokio::spawn(async move {
+            let mut known = BTreeMap::new();
+            loop {
+                let membership = metrics.borrow_watched().membership_config.clone();
+                for (id, peer) in membership.nodes() {
+                    if known.insert(*id, peer.peer.clone()).is_some_and(|before| before != peer.peer) {
+                        routes.set(NodeId(*id), &peer.peer);
+                    }
+                }
+                if metrics.changed().await.is_err() {
+                    return;
+                }
+            }
+        });
+    }
+
+    fn set(&self, id: NodeId, address: &str) {
+        self.moved.write().expect("INVARIANT: nothing panics while holding the routes").insert(id, address.into());
+    }
+
+    fn get(&self, id: NodeId) -> Option<Arc<str>> {
+        self.moved.read().expect("INVARIANT: nothing panics while holding the routes").get(&id).cloned()
+    }
+}
+
+impl Transport for Routes {
+    fn call(&self, to: NodeId, address: &str, message: Vec<u8>, timeout: Duration) -> Reply {
+        self.transport.call(to, self.get(to).as_deref().unwrap_or(address), message, timeout)
+    }
+
+    fn enqueue(&self, to: NodeId, address: &str, traffic: Traffic, message: Vec<u8>) -> Reply {
+        self.transport.enqueue(to, self.get(to).as_deref().unwrap_or(address), traffic, message)
+    }
+
+    fn connect(&self, to: NodeId, address: &str) {
+        self.transport.connect(to, self.get(to).as_deref().unwrap_or(address));
+    }
+
+    fn send(&self, to: NodeId, address: &str, note: Vec<u8>) {
+        self.transport.send(to, self.get(to).as_deref().unwrap_or(address), note);
+    }
+}
+
+impl Group {
+    /// Returns the address to which this node sends the messages for a member.
+    pub fn route(&self, id: NodeId, registered: &Peer) -> String {
+        self.routes.get(id).map_or_else(|| registered.peer.clone(), |address| address.to_string())
+    }
+
+    /// Sends all messages for a member to `address`, until its registered address changes or this node restarts.
+    pub fn redirect(&self, id: NodeId, address: &str) {
+        self.routes.set(id, address);
+    }
+
+    /// Sends a small application-layer message to exactly this address; see [`Transport::probe`].
+    pub fn probe(
+        &self,
+        to: NodeId,
+        address: &str,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<Vec<u8>, CallError>> {
+        let message = codec::encode(&Request::Application(body));
+        self.routes.transport.probe(to, address, message, timeout).map(application_reply).boxed()
+    }
+
+    /// Replaces a member's addresses and region. Leader only.
+    pub fn update(&self, node: NodeId, peer: Peer) -> BoxFuture<'_, Result<(), MembershipError>> {
+        async move { membership::update(&self.raft, node, peer).await }.boxed()
+    }
+
+    /// Returns the longest time for which a lease that was granted now, or under the previous configuration, may be used.
+    pub fn lease_length_max(&self) -> Duration {
+        self.leases.length_max()
+    }
+}
