@@ -11,5 +11,5 @@ pub(crate) mod lineage;
 pub(crate) mod quorum;
 pub(crate) mod rebuild;
 pub(crate) mod recovery;
-mod tls_migration;
 pub(crate) mod silence;
+mod tls_migration;

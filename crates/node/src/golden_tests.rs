@@ -205,9 +205,11 @@ fn change_after(previous: Option<&Change>) -> Option<Change> {
             key: "k".parse().ok(),
             admission: AdmitByToken { node: id, token: "t".parse().unwrap(), proof: [7; 32], applicant: [8; 32] },
         },
-        Some(Change::JoinByToken { .. }) => Change::UpdateNode { id, peer: portcullis_consensus::Peer { peer, client, region } },
-Some(Change::UpdateNode { .. }) => Change::AutoPromote { id, voters: 3, replace_after: Duration::from_secs(7) },
-Some(Change::AutoPromote { .. }) => return None,
+        Some(Change::JoinByToken { .. }) => {
+            Change::UpdateNode { id, peer: portcullis_consensus::Peer { peer, client, region } }
+        }
+        Some(Change::UpdateNode { .. }) => Change::AutoPromote { id, voters: 3, replace_after: Duration::from_secs(7) },
+        Some(Change::AutoPromote { .. }) => return None,
     })
 }
 
@@ -227,8 +229,10 @@ fn message_after(previous: Option<&Message>) -> Option<Message> {
             Message::TracedWrite(Box::new(write_request(Action::RaiseVersion(2))), None, parent)
         }
         Some(Message::TracedWrite(..)) => Message::Process,
-Some(Message::Process) => Message::Announce(Announcement { address: "p:1".to_owned(), process: 7, is_agreed: true }),
-Some(Message::Announce(_)) => return None,
+        Some(Message::Process) => {
+            Message::Announce(Announcement { address: "p:1".to_owned(), process: 7, is_agreed: true })
+        }
+        Some(Message::Announce(_)) => return None,
     })
 }
 
@@ -323,8 +327,12 @@ fn answer_after(previous: Option<&Answer>) -> Option<Answer> {
         Some(Answer::Replication(_)) => Answer::Reaches(true),
         Some(Answer::Reaches(_)) => Answer::SchemaCompiled,
         Some(Answer::SchemaCompiled) => Answer::Process(7),
-Some(Answer::Process(_)) => Answer::Announced(Announced { verdict: Verdict::Occupied("p:1".to_owned()), leader: Some(NodeId(2)), routes: vec![(NodeId(3), "p:1".to_owned())] }),
-Some(Answer::Announced(_)) => return None,
+        Some(Answer::Process(_)) => Answer::Announced(Announced {
+            verdict: Verdict::Occupied("p:1".to_owned()),
+            leader: Some(NodeId(2)),
+            routes: vec![(NodeId(3), "p:1".to_owned())],
+        }),
+        Some(Answer::Announced(_)) => return None,
     })
 }
 

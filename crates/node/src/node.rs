@@ -17,6 +17,7 @@ use portcullis_storage::stats::{LogStats, Stats};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{SetOnce, watch};
 
+use crate::admin::address::AnnouncedAddresses;
 use crate::admin::identity::Identity;
 use crate::admin::recovery::Pending;
 use crate::admin::silence::Silences;
@@ -82,6 +83,8 @@ pub struct Node {
     pub(crate) must_join: AtomicBool,
     /// A random number that tells this process from one on a copy of the data folder.
     pub(crate) process: u64,
+    /// The addresses that other members have announced.
+    pub(crate) announced: AnnouncedAddresses,
     /// How long members that are being moved or replaced have been silent.
     pub(crate) silences: Silences,
     /// Held during an automatic promotion.

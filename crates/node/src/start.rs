@@ -17,6 +17,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{SetOnce, watch};
 use tokio::time::Instant;
 
+use crate::admin::address::AnnouncedAddresses;
 use crate::admin::identity::Identity;
 use crate::admin::recovery::Pending;
 use crate::admin::silence::Silences;
@@ -181,8 +182,9 @@ impl Node {
                 fatal_error: SetOnce::new(),
                 must_join: AtomicBool::new(false),
                 process: seed,
-silences: Silences::default(),
-promotion: tokio::sync::Mutex::new(()),
+                announced: AnnouncedAddresses::default(),
+                silences: Silences::default(),
+                promotion: tokio::sync::Mutex::new(()),
                 removal: tokio::sync::Mutex::new(()),
             });
             node.spawn_essential("lease settlement", settle_leases(Arc::downgrade(&node)).boxed());

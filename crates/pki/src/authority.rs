@@ -79,6 +79,14 @@ pub fn found(
     Ok(Authority { fingerprint: fingerprint(&certificate), certificate, cross_certificate, sealed_key })
 }
 
+/// Creates a CA before its cluster exists. Returns its certificate and its private key in PEM, which [`take`] imports.
+pub fn generate_pem(now: SystemTime) -> Result<(String, String), SignError> {
+    let (cluster, key) = (ClusterId(random()), ClusterKey::generate());
+    let authority = found(cluster, &key, None, now)?;
+    let keys = KeyPair::try_from(key.open(cluster, &authority.sealed_key)?.as_slice())?;
+    Ok((crate::pem(&authority.certificate), keys.serialize_pem()))
+}
+
 /// Imports an existing CA from its certificate and private key in PEM.
 pub fn take(pem: &str, cluster: ClusterId, key: &ClusterKey) -> Result<Authority, SignError> {
     let certificate = CertificateDer::from_pem_slice(pem.as_bytes());

@@ -2,6 +2,7 @@
 //!
 //! A node's credentials can be replaced while connections are open; each new connection uses the current ones.
 
+mod bootstrap;
 mod peers;
 mod serving;
 
@@ -18,6 +19,7 @@ use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 
 use crate::{NodeCredentials, authority};
 
+pub use bootstrap::{BootstrapSecretError, BootstrapTls};
 pub use peers::{CLUSTERS_DIFFER, Members, PeerRefused};
 pub use serving::{ServingCertificate, ServingCertificateError};
 

@@ -5,6 +5,7 @@ mod all_tenants;
 pub(crate) mod audit;
 mod authority;
 pub(crate) mod backup;
+mod bootstrap_files;
 mod bypass;
 pub(crate) mod check;
 pub(crate) mod cluster;
@@ -72,6 +73,9 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         Command::Cluster(cluster::Command::Recover(recover)) => {
             recover::run(&recover)?;
             return Ok(ExitCode::SUCCESS);
+        }
+        Command::Cluster(cluster::Command::BootstrapFiles { folder }) => {
+            return bootstrap_files::run(&folder).map(|()| ExitCode::SUCCESS);
         }
         Command::Cluster(cluster::Command::ForceNew(flags)) => return force_new::run(output, flags).await,
         Command::Audit(audit::Command::Verify(verify)) => return audit::verify(output, &verify),

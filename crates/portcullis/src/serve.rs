@@ -1,17 +1,20 @@
 //! `portcullis serve`: one node.
 
 mod address;
+mod advertise;
 mod backups;
+mod bootstrap;
 mod fatal;
 mod folder;
 pub(crate) mod join_key;
 mod memory;
 mod observability;
+mod problem;
 mod reload;
 mod serving_certificate;
 pub(crate) mod tls_migration;
 
-use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +22,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use portcullis_client::{Client, Options, Trust, v1};
-use portcullis_consensus::Timing;
+use portcullis_consensus::{Peer, Timing};
 use portcullis_model::{ClusterId, NodeId};
 use portcullis_node::{ClockSync, Config, Databases, Dependencies, Node};
 use portcullis_pki::NodeCredentials;
@@ -31,6 +34,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::settings::{self, Flags, Settings};
 use crate::{callers, decisions, failpoints, hardening, logging, mutants, node_credentials, output};
+use address::Addresses;
+use bootstrap::Bootstrap;
 
 const MIB: u64 = 1_024 * 1_024;
 /// Timeout of one join attempt.
@@ -70,7 +75,8 @@ async fn serve(
     let metrics = install_recorder()?;
     logging::export_dropped_lines();
     let listeners = open_listeners(&settings).await?;
-    let config = config(&settings, &listeners)?;
+    let bootstrap = Bootstrap::start(&settings, &listeners).await?;
+    let config = config(&settings, &listeners, bootstrap.as_ref())?;
     let recorded = decisions::options(&settings, &config)?;
     let monitoring = observability::start(&settings, &config, clients)?;
     let node_credentials = node_credentials::get(&settings, &config).await?;
@@ -88,7 +94,7 @@ async fn serve(
     let node = Node::start(config.clone(), dependencies).await.context("cannot start the node")?;
     let folder_lost = folder::watch(&config.data_dir)?;
     transport.identify(&node);
-    let unverified = address::compare(&node, &config, &transport).await;
+    let addresses = Addresses::new((&node, &config), &settings, &transport, bootstrap.as_ref()).await?;
     prepare_join(&node, &config, &settings.join.value, node_credentials.as_ref())?;
     if let Some(credentials) = &credentials {
         start_tls(&node, credentials, (&settings, &config), &reloader)?;
@@ -117,7 +123,8 @@ async fn serve(
             why = running.failed() => why,
             why = reloader.run(&running, &serving) => why,
             Ok(why) = folder_lost => why,
-            why = address::verify(&node, &config, &transport, unverified) => why,
+            why = Box::pin(addresses.maintain()) => why,
+            Some(why) = Bootstrap::run(bootstrap.as_ref(), &node, &serving) => why,
         }
     };
     let code = tokio::select! {
@@ -241,6 +248,9 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     if !settings.tls.value && settings.tls_migration_file.value.is_some() {
         bail!("tls-migration-file: the node would not use TLS: add `--tls`, or remove the setting");
     }
+    advertise::hosts(settings)?;
+    address::hints(settings)?;
+    bootstrap::check(settings)?;
     serving_certificate::read(settings)?;
     logging::check_level(&settings.log_level.value)?;
     webhooks(settings)?;
@@ -255,21 +265,23 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn config(settings: &Settings, listeners: &Listeners) -> anyhow::Result<Config> {
-    let id = settings.node_id.value.ok_or_else(|| anyhow!("there is no node id: set one with `--node-id N`"))?;
-    let data_dir = settings.data_dir.value.clone();
-    let data_dir = data_dir.ok_or_else(|| anyhow!("there is no data folder: set one with `--data-dir DIR`"))?;
-    let (client, peer) = listeners.addresses()?;
-    let advertise = |address: SocketAddr| match &settings.advertise.value {
-        Some(host) => format!("{host}:{}", address.port()),
-        None => address.to_string(),
+fn data_dir(settings: &Settings) -> anyhow::Result<PathBuf> {
+    settings.data_dir.value.clone().ok_or_else(|| anyhow!("there is no data folder: set one with `--data-dir DIR`"))
+}
+
+fn config(settings: &Settings, listeners: &Listeners, bootstrap: Option<&Bootstrap>) -> anyhow::Result<Config> {
+    let id = settings.node_id.value.map(NodeId).or(bootstrap.map(|bootstrap| bootstrap.id));
+    let id = id.ok_or_else(|| anyhow!("there is no node id: set one with `--node-id N`"))?;
+    let Peer { peer, client, region } = match bootstrap {
+        Some(bootstrap) => bootstrap.advertised.clone(),
+        None => advertise::own(settings, listeners, None)?,
     };
     Ok(Config {
-        id: NodeId(id),
-        data_dir,
-        region: settings.region.value.clone(),
-        peer: advertise(peer),
-        client: advertise(client),
+        id,
+        data_dir: data_dir(settings)?,
+        region,
+        peer,
+        client,
         max_clock_error_ms: settings.max_clock_error_ms.value,
         clock_sync: match settings.clock_sync.value {
             settings::ClockSync::Ignore => ClockSync::Ignore,

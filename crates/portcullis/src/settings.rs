@@ -34,6 +34,9 @@ const DECISION_LOG_MIB: u64 = 1_024;
 const BACKUP_EVERY_S: u64 = 24 * 60 * 60;
 const BACKUP_KEEP: NonZeroUsize = NonZeroUsize::new(7).unwrap();
 
+/// Longer than a restart or a short partition.
+const REPLACE_AFTER_S: u64 = 60;
+
 /// Declares each setting once: `name(clap attributes): given type => resolved type = resolver;`. The resolver turns the value from
 /// the flag, the environment or the file, if there is one, into the effective value.
 macro_rules! settings {
@@ -83,8 +86,34 @@ settings! {
     peer_listen(value_name = "ADDRESS"): String => SocketAddr = address("127.0.0.1:8621");
     /// Listen address for HTTP health checks and metrics.
     http_listen(value_name = "ADDRESS"): String => SocketAddr = address("127.0.0.1:8622");
-    /// Host at which other machines reach this node, if different from the listen addresses.
+    /// Host at which other machines reach this node, if different from the listen addresses. In `HOST:PORT`, the port is
+    /// the one for clients.
     advertise(value_name = "HOST"): String => Option<String> = Ok;
+    /// Address at which clients reach this node; overrides `advertise`.
+    advertise_client(value_name = "HOST[:PORT]"): String => Option<String> = Ok;
+    /// Address at which other nodes reach this node; overrides `advertise`.
+    advertise_peer(value_name = "HOST[:PORT]"): String => Option<String> = Ok;
+    /// New peer addresses of other members, for a start after all nodes have moved.
+    peer_hints(value_name = "ID=HOST:PORT,...", value_delimiter = ','): Vec<String> => Vec<String> = list;
+    /// Confirm that no other copy of this data folder will run. The node may then move on copied files, or while another
+    /// voter is down.
+    confirm_move(num_args = 0, default_missing_value = "true"): bool => bool = or(false);
+    /// Number of voters of a secured cluster that forms itself and assigns the node ids. Use the same value on all nodes.
+    bootstrap_expect(value_name = "COUNT"): u32 => Option<u32> = Ok;
+    /// Names or addresses of all nodes of a cluster that forms itself, including this one. A name may have several addresses.
+    bootstrap_peers(value_name = "HOST[:PORT],...", value_delimiter = ','): Vec<String> => Vec<String> = list;
+    /// Listen address for nodes that form or join the cluster; by default port 8623 at the IP address of `peer-listen`.
+    bootstrap_listen(value_name = "ADDRESS"): String => Option<String> = Ok;
+    /// File containing the secret that admits a node to a cluster that forms itself: at least 32 random characters.
+    bootstrap_secret_file(value_name = "FILE"): PathBuf => Option<PathBuf> = Ok;
+    /// First administrator of a cluster that forms itself; `user:root` by default.
+    bootstrap_admin(value_name = "SUBJECT"): String => Option<String> = Ok;
+    /// File containing the first administrator's API key, from `cluster bootstrap-files`.
+    bootstrap_admin_key_file(value_name = "FILE"): PathBuf => Option<PathBuf> = Ok;
+    /// Never create a cluster, even if all nodes are empty.
+    bootstrap_join_only(num_args = 0, default_missing_value = "true"): bool => bool = or(false);
+    /// Time that a voter must be silent before this node replaces it, in seconds. One at the same address is replaced at once.
+    bootstrap_replace_after_s(value_name = "SECONDS"): u64 => u64 = or(REPLACE_AFTER_S);
     /// Client addresses of the cluster to join.
     join(value_name = "ADDRESS,...", value_delimiter = ','): Vec<String> => Vec<String> = list;
     /// Allow unauthenticated access on non-loopback addresses: callers' claimed identities are trusted and, without

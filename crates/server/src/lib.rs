@@ -25,5 +25,5 @@ pub use meter::{set_dropped_log_lines, set_reload_successful};
 pub use portcullis_service::{
     BackupSchedule, Backups, Callers, RECORD_BYTES_MAX, Trusted, TrustedError, Webhooks, parse_record,
 };
-pub use portcullis_transport::{Connection, Dial, GrpcTransport, empty, serve_peers};
+pub use portcullis_transport::{Connection, Dial, GrpcTransport, bootstrap, empty, serve_peers};
 pub use signals::Signals;

@@ -6,6 +6,7 @@
 //! INVARIANT: the value in a [`Guarded`] becomes a response only together with its revalidation, which the connection
 //! runs before it writes the response, over HTTP/1 and HTTP/2 alike.
 
+pub mod bootstrap;
 mod call_meter;
 mod cluster_identity;
 mod connection;

@@ -6,6 +6,7 @@
 //! members have agreed. The leader then commits the address.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join};
@@ -51,7 +52,7 @@ pub(crate) struct Announced {
     pub(crate) verdict: Verdict,
     /// The leader, if the member is in contact with one.
     pub(crate) leader: Option<NodeId>,
-    /// The addresses at which the member calls the others.
+    /// The addresses at which the member calls the others, and those that they have announced to it.
     pub(crate) routes: Vec<(NodeId, String)>,
 }
 
@@ -70,6 +71,10 @@ pub(crate) enum Verdict {
     /// Another process answers as the node at this address.
     Occupied(String),
 }
+
+/// The latest address that each member has announced. Nodes that have all moved find each other through these.
+#[derive(Debug, Default)]
+pub(crate) struct AnnouncedAddresses(Mutex<BTreeMap<NodeId, String>>);
 
 /// The members' replies to one announcement of this node.
 #[derive(Debug, Default)]
@@ -114,7 +119,8 @@ impl Node {
         async move {
             let announcement = Announcement { address: address.to_owned(), process: self.process, is_agreed };
             let message = codec::encode(&Message::Announce(announcement));
-            let targets: BTreeSet<_> = self.routes().await.into_iter().chain(hints.iter().cloned()).collect();
+            let known = [self.routes().await, self.announced.all()].concat();
+            let targets: BTreeSet<_> = known.into_iter().chain(hints.iter().cloned()).collect();
             let mut calls = FuturesUnordered::new();
             for (id, address) in targets.into_iter().filter(|(id, _)| *id != self.id()) {
                 let call = self.group.probe(id, &address, message.clone(), 2 * self.config.timing.query_timeout());
@@ -142,12 +148,17 @@ impl Node {
         let Some((_, old)) = routes.iter().find(|(id, _)| *id == from) else {
             return Answer::Failed(MembershipError::NotMember(from).to_string());
         };
-        let verdict =
-            if *old == announcement.address { Verdict::Known } else { self.follow(from, old, &announcement).await };
+        let verdict = if *old == announcement.address {
+            Verdict::Known
+        } else {
+            self.follow_move(from, old, &announcement).await
+        };
+        self.announced.lock().insert(from, announcement.address);
+        let routes = [routes, self.announced.all()].concat();
         Answer::Announced(Announced { verdict, leader: self.leader().filter(|_| self.is_in_contact()), routes })
     }
 
-    async fn follow(&self, id: NodeId, old: &str, announcement: &Announcement) -> Verdict {
+    async fn follow_move(&self, id: NodeId, old: &str, announcement: &Announcement) -> Verdict {
         let Announcement { address, process, is_agreed } = announcement;
         let (at_old, at_new) = join(self.process_at(id, old), self.process_at(id, address)).await;
         let silent_for = self.silences.observe(id, at_old.is_some());
@@ -229,6 +240,16 @@ impl Node {
     }
 }
 
+impl AnnouncedAddresses {
+    fn all(&self) -> Vec<(NodeId, String)> {
+        self.lock().clone().into_iter().collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, String>> {
+        self.0.lock().expect("INVARIANT: nothing panics while holding the addresses")
+    }
+}
+
 impl Replies {
     /// Returns the address at which a member has found another process under this node's id.
     pub fn occupied(&self) -> Option<&str> {
@@ -274,7 +295,7 @@ impl Replies {
         self.replies.values().any(|reply| reply.verdict == Verdict::Waits)
     }
 
-    /// Returns the addresses at which the members call each other.
+    /// Returns the addresses that the members know for each other.
     pub fn routes(&self) -> Vec<(NodeId, String)> {
         self.replies.values().flat_map(|reply| reply.routes.iter().cloned()).collect()
     }

@@ -223,8 +223,8 @@ impl Node {
                 | Answer::MayLead(_)
                 | Answer::Reaches(_)
                 | Answer::SchemaCompiled
-| Answer::Process(_)
-| Answer::Announced(_)
+                | Answer::Process(_)
+                | Answer::Announced(_)
                 | Answer::Proofs(_)
                 | Answer::LowDisk(_)
                 | Answer::OverQuota(_)

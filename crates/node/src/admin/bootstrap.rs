@@ -55,7 +55,11 @@ enum Step {
 
 impl Node {
     /// Registers the first administrator's API key. Repeating the call changes nothing.
-    pub fn register_first_key(&self, first: &Recovery, deadline: Instant) -> BoxFuture<'_, Result<(), AdministerError>> {
+    pub fn register_first_key(
+        &self,
+        first: &Recovery,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(), AdministerError>> {
         let write_request = self.internal_write_request(first.key_grant());
         async move {
             match self.write(write_request, deadline).await {
@@ -68,7 +72,11 @@ impl Node {
 
     /// Adds an applicant as a learner under an id that was never used, and returns the id. If two nodes choose the same id, the state
     /// machine refuses one applicant, which asks again.
-    pub fn admit(&self, applicant: Applicant, deadline: Instant) -> BoxFuture<'_, Result<NodeId, AdministerError>> {
+    pub fn admit_applicant(
+        &self,
+        applicant: Applicant,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<NodeId, AdministerError>> {
         async move {
             let Applicant { attempt, key, peer: Peer { peer, client, region }, command_version } = applicant;
             let digits = attempt[..8].iter().fold(0, |digits: u64, byte| digits << 8 | u64::from(*byte));

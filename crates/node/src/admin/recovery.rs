@@ -62,15 +62,15 @@ impl Recovery {
 
     /// Returns the action that makes the API key valid.
     pub(crate) fn key_grant(&self) -> Action {
-    Action::CreateGrant {
-        id: key_id(&self.key),
-        subject: Subject::Object(self.key.clone()),
-        role: BuiltInRole::Admin.id(),
-        scope: self.admin.clone(),
-        start: None,
-        end: End::Never,
+        Action::CreateGrant {
+            id: key_id(&self.key),
+            subject: Subject::Object(self.key.clone()),
+            role: BuiltInRole::Admin.id(),
+            scope: self.admin.clone(),
+            start: None,
+            end: End::Never,
+        }
     }
-}
 }
 
 impl Pending {

@@ -19,7 +19,8 @@ impl Silences {
     pub(crate) fn observe(&self, id: NodeId, has_answered: bool) -> Duration {
         let mut silences = self.0.lock().expect("INVARIANT: nothing panics while holding the silences");
         let now = Instant::now();
-        let since = silences.remove(&id).filter(|(_, latest)| now - *latest <= PAUSE_MAX).map_or(now, |(since, _)| since);
+        let since =
+            silences.remove(&id).filter(|(_, latest)| now - *latest <= PAUSE_MAX).map_or(now, |(since, _)| since);
         if has_answered {
             return Duration::ZERO;
         }

@@ -404,8 +404,8 @@ fn attempt(answer: Answer) -> Attempt {
         | Answer::Proofs(_)
         | Answer::StateHash(_)
         | Answer::SchemaCompiled
-| Answer::Process(_)
-| Answer::Announced(_)
+        | Answer::Process(_)
+        | Answer::Announced(_)
         | Answer::Replication(_) => Attempt::Unknown("the leader sent an unexpected response".to_owned()),
     }
 }

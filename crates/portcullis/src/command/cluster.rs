@@ -18,6 +18,12 @@ pub(crate) enum Command {
         #[arg(long, value_name = "SUBJECT")]
         admin: Option<Object>,
     },
+    /// Create the secret, the first API key and the certificate authority for a cluster that forms itself. Calls no node.
+    BootstrapFiles {
+        /// Folder for the files `secret`, `admin.key`, `authority.pem` and `ca.crt`.
+        #[arg(value_name = "DIR")]
+        folder: std::path::PathBuf,
+    },
     /// Restore administrator access to a cluster. Run it on every voter's machine while the nodes are stopped.
     Recover(recover::Recover),
     /// Make a stopped node the only voter of a new cluster, after a majority was lost for good.
@@ -42,6 +48,21 @@ pub(crate) enum Command {
     Promote {
         /// Node id.
         id: u64,
+    },
+    /// Change the addresses or the region of a member.
+    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+    UpdateNode {
+        /// Node id.
+        id: u64,
+        /// Address of the node's peer listener.
+        #[arg(long, value_name = "HOST:PORT", group = "change")]
+        peer: Option<String>,
+        /// Address of the node's client listener.
+        #[arg(long, value_name = "HOST:PORT", group = "change")]
+        client: Option<String>,
+        /// Region of the node.
+        #[arg(long, group = "change")]
+        region: Option<String>,
     },
     /// Remove a node permanently; its id cannot be reused.
     RemoveNode {
@@ -88,6 +109,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             });
         }
         Command::Recover(_) | Command::ForceNew(_) => unreachable!("INVARIANT: these commands call no node"),
+        Command::BootstrapFiles { .. } => unreachable!("INVARIANT: `bootstrap-files` calls no node"),
         Command::Status => status(client, output).await?,
         Command::AddNode { id, peer, client: address, region } => {
             let answer = client.add_node(v1::AddNodeRequest { id, peer, client: address, region }).await?;
@@ -96,6 +118,11 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::Promote { id } => {
             let answer = client.promote_node(v1::PromoteNodeRequest { id }).await?;
             output::one(output, &answer, |_| format!("node {id} votes"));
+        }
+        Command::UpdateNode { id, peer, client: address, region } => {
+            let [peer, address, region] = [peer, address, region].map(Option::unwrap_or_default);
+            let answer = client.update_node(v1::UpdateNodeRequest { id, peer, client: address, region }).await?;
+            output::one(output, &answer, |_| format!("node {id} is updated"));
         }
         Command::RemoveNode { id } => {
             let answer = client.remove_node(v1::RemoveNodeRequest { id }).await?;

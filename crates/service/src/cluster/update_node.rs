@@ -15,13 +15,17 @@ pub(super) async fn update(call: Call<v1::UpdateNodeRequest>) -> Result<v1::Upda
     let (peer, client) = (address("peer", &call.message.peer)?, address("client", &call.message.client)?);
     let region: Option<Region> = wire::optional("region", &call.message.region).map_err(error::field)?;
     if peer.is_none() && client.is_none() && region.is_none() {
-        return Err(error::invalid("peer", "there is nothing to change: give a peer address, a client address or a region"));
+        return Err(error::invalid(
+            "peer",
+            "there is nothing to change: give a peer address, a client address or a region",
+        ));
     }
     // Omitted fields keep their values, so those must be current.
     call.node.prove_fresh(call.deadline).await.map_err(|problem| call.hinted(error::view(&problem)))?;
     let unknown = || error::administer(&AdministerError::Refused(MembershipError::NotMember(id).to_string()));
     let old = call.node.members().await.remove(&id).ok_or_else(unknown)?;
-    let new = Peer { peer: peer.unwrap_or(old.peer), client: client.unwrap_or(old.client), region: region.or(old.region) };
+    let new =
+        Peer { peer: peer.unwrap_or(old.peer), client: client.unwrap_or(old.client), region: region.or(old.region) };
     call.node.update_node(id, new, call.deadline).await.map_err(|problem| error::administer(&problem))?;
     Ok(v1::UpdateNodeResponse {})
 }
