@@ -18,7 +18,7 @@ use portcullis_machine::command::{RaiseVersion, RestoreCluster, Succession};
 use portcullis_machine::{Applied, Command, Envelope, Stamp, since};
 use portcullis_model::{Actor, Authority, ClusterId, GroupId, NodeId, Reason, Revision, TenantId, Timestamp, Verified};
 use portcullis_storage::log::{self, Log, LogId};
-use portcullis_storage::state::{self, Incoming, Store};
+use portcullis_storage::state::{self, Store};
 
 use crate::entropy::{Entropy, SystemEntropy};
 use crate::start::{StartError, inaccessible};
@@ -150,11 +150,6 @@ impl Rebuild {
     /// Returns the staged state.
     pub fn store(&mut self) -> &mut Store {
         &mut self.store
-    }
-
-    /// Verifies a completely received snapshot, and makes it the staged state.
-    pub fn install(&mut self, incoming: Incoming) -> Result<(), RebuildError> {
-        self.store.install(&incoming.finish().map_err(failed)?).map_err(failed)
     }
 
     /// Records that the staged state leaves out changes that the previous cluster made after `revision`.

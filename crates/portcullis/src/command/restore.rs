@@ -18,6 +18,9 @@ use super::point_in_time::ReplayFlags;
 use crate::args::Output;
 use crate::output;
 
+/// The number of chunks, of about 1 MiB each, that are read ahead of the thread that writes the state.
+const CHUNKS_AHEAD: usize = 8;
+
 /// `portcullis backup restore`.
 #[derive(Args, Debug)]
 pub(crate) struct Flags {
@@ -80,25 +83,29 @@ fn restore(output: Output, flags: &Flags) -> anyhow::Result<()> {
 /// Makes the backup the staged state, and verifies it.
 fn load(rebuild: &mut Rebuild, backup: &mut BackupReader) -> anyhow::Result<()> {
     let progress = progress_bar(backup.manifest().rows_estimate);
-    let mut incoming = rebuild.store().inbox().receive(0, &backup.manifest().header())?;
-    while let Some(chunk) = backup.next_chunk()? {
-        incoming.take(&chunk)?;
-        progress.set_position(backup.totals().rows);
-    }
-    progress.set_message("verifying");
-    rebuild.install(incoming)?;
-    Ok(())
+    let (inbox, header) = (rebuild.store().inbox(), backup.manifest().header());
+    let (sender, chunks) = std::sync::mpsc::sync_channel(CHUNKS_AHEAD);
+    let received = std::thread::scope(|scope| {
+        let writer = scope.spawn(move || inbox.load(&header, &mut chunks.into_iter()));
+        // The reader verifies the state hash before it reports the end. Sending fails only if the writer has.
+        while let Some(chunk) = backup.next_chunk()? {
+            if sender.send(chunk).is_err() {
+                break;
+            }
+            progress.set_position(backup.totals().rows);
+        }
+        drop(sender);
+        anyhow::Ok(writer.join().expect("INVARIANT: writing the state does not panic")?)
+    })?;
+    Ok(rebuild.store().install(&received)?)
 }
 
 /// Returns the number of webhooks that remain.
 fn keep_or_delete_webhooks(rebuild: &mut Rebuild, deletes: bool) -> anyhow::Result<usize> {
     let webhooks: Vec<_> = rebuild.store().reader().view().resident.webhooks().keys().cloned().collect();
-    if !deletes {
-        return Ok(webhooks.len());
-    }
-    for (tenant, id) in webhooks {
+    for (tenant, id) in webhooks.into_iter().filter(|_| deletes) {
         let reason = Reason::new("restored without webhooks")?;
         rebuild.apply(tenant, Command::DeleteWebhook(DeleteWebhook { id }), Some(reason))?.result?;
     }
-    Ok(0)
+    Ok(rebuild.store().reader().view().resident.webhooks().len())
 }

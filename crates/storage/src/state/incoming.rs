@@ -5,11 +5,11 @@ use std::io;
 use std::path::Path;
 
 use portcullis_fault::{Failed, Fault, Faults, Point, Points};
-use rocksdb::{DB, IteratorMode, Options as RocksOptions, WriteBatch};
+use rocksdb::{DB, IngestExternalFileOptions, IteratorMode, Options as RocksOptions, SstFileWriter, WriteBatch};
 
 use super::folder::{Folder, Removal};
 use super::keys::{Keys, tag};
-use super::open::Options;
+use super::open::{Options, rocks_options};
 use super::reads::StoreError;
 use super::row;
 use super::snapshot::{Chunk, Header, Row, sum_of};
@@ -22,6 +22,8 @@ use crate::wal;
 
 /// The name of the row that identifies the snapshot being received.
 const MARK: &str = "incoming";
+/// The size at which [`Inbox::load`] begins the next SST file, in bytes.
+const SST_BYTES: u64 = 64 * 1_024 * 1_024;
 
 /// An error from receiving a snapshot chunk or verifying a snapshot.
 #[derive(Debug, thiserror::Error)]
@@ -107,6 +109,28 @@ impl Inbox {
         let (folder, faults) = (self.folder.clone(), self.options.faults);
         Ok(Incoming { db, keys, header: header.clone(), last_key, folder, faults, points })
     }
+
+    /// Writes all chunks of a snapshot directly to compressed SST files. The caller must verify the state hash before it
+    /// installs the result. Blocks on disk I/O.
+    pub fn load(&self, header: &Header, chunks: &mut dyn Iterator<Item = Chunk>) -> Result<Received, ReceiveError> {
+        let (path, rocks) = (self.folder.incoming(), rocks_options(&self.options));
+        clear(&path)?;
+        let db = DB::open(&rocks, &path)?;
+        let mut ingestion = IngestExternalFileOptions::default();
+        ingestion.set_move_files(true);
+        let (mut chunks, file) = (chunks.peekable(), path.join("loading"));
+        while chunks.peek().is_some() {
+            let mut writer = SstFileWriter::create(&rocks);
+            writer.open(&file)?;
+            while let Some(chunk) = chunks.next_if(|_| writer.file_size() < SST_BYTES) {
+                chunk.decode_rows()?.into_iter().try_for_each(|(key, value)| writer.put(key, value))?;
+            }
+            writer.finish()?;
+            db.ingest_external_file_opts(&ingestion, vec![&file])?;
+        }
+        write_position(&db, Keys { group: self.options.group }, header)?;
+        Ok(Received { header: header.clone(), removal: Removal::new(path, true) })
+    }
 }
 
 impl Received {
@@ -160,23 +184,28 @@ impl Incoming {
         if faults.has(Fault::SnapshotForgetsOutcomes) {
             forget_outcomes(&db)?;
         }
-        let revision = header.revision();
-        let mut batch = WriteBatch::default();
-        batch.delete(META.key(keys, Global, MARK).as_bytes());
-        if let Some(applied) = &header.applied {
-            batch.put(APPLIED.key(keys, Global, ()).as_bytes(), row::encode(revision, applied));
-        }
-        batch.put(STATE_HASH.key(keys, Global, ()).as_bytes(), row::encode(revision, &header.sum));
-        if let Some(membership) = &header.membership {
-            batch.put(MEMBERSHIP.key(keys, Global, ()).as_bytes(), row::encode(revision, membership));
-        }
-        db.write(batch)?;
-        db.flush_wal(true)?;
-        db.flush()?;
+        write_position(&db, keys, &header)?;
         drop(db);
         points.pass(Point::SnapshotReceiveFinished);
         Ok(Received { header, removal: Removal::new(path, true) })
     }
+}
+
+/// Completes a received database with the rows that the header stands for, and makes it durable.
+fn write_position(db: &DB, keys: Keys, header: &Header) -> Result<(), rocksdb::Error> {
+    let revision = header.revision();
+    let mut batch = WriteBatch::default();
+    batch.delete(META.key(keys, Global, MARK).as_bytes());
+    if let Some(applied) = &header.applied {
+        batch.put(APPLIED.key(keys, Global, ()).as_bytes(), row::encode(revision, applied));
+    }
+    batch.put(STATE_HASH.key(keys, Global, ()).as_bytes(), row::encode(revision, &header.sum));
+    if let Some(membership) = &header.membership {
+        batch.put(MEMBERSHIP.key(keys, Global, ()).as_bytes(), row::encode(revision, membership));
+    }
+    db.write(batch)?;
+    db.flush_wal(true)?;
+    db.flush()
 }
 
 /// Deletes the idempotency records after the state hash has been verified, for the `SnapshotForgetsOutcomes` mutant.

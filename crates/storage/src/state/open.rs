@@ -217,7 +217,7 @@ fn cut_damaged_wals(path: &Path) -> io::Result<Option<CorruptRecord>> {
     Ok(None)
 }
 
-fn rocks_options(options: &Options) -> RocksOptions {
+pub(super) fn rocks_options(options: &Options) -> RocksOptions {
     let mut rocks = RocksOptions::default();
     rocks.create_if_missing(true);
     rocks.set_paranoid_checks(true);

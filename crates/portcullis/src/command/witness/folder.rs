@@ -119,11 +119,12 @@ impl Folder {
         self.restore_path(cluster).exists()
     }
 
-    /// Records that a restore is accepted. The record keeps the evidence of any alarm, which this clears.
-    pub(super) fn accept(&self, cluster: ClusterId) -> anyhow::Result<()> {
-        match fs::rename(self.alarm_path(), self.restore_path(cluster)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => fs::write(self.restore_path(cluster), "{}\n")?,
-            renamed => renamed?,
+    /// Records that a restore is accepted. If it explains an alarm, this clears it and keeps its evidence as the record.
+    pub(super) fn accept(&self, cluster: ClusterId, explains_alarm: bool) -> anyhow::Result<()> {
+        if explains_alarm && self.alarm_path().exists() {
+            fs::rename(self.alarm_path(), self.restore_path(cluster))?;
+        } else {
+            fs::write(self.restore_path(cluster), "{}\n")?;
         }
         self.sync()
     }

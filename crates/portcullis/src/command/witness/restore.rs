@@ -47,11 +47,15 @@ impl Watching {
         }
         let head =
             self.restored_head(restore).await.with_context(|| format!("cannot accept restore {leaf}:{cluster}"))?;
+        if self.has_followed(&head).await {
+            // Recorded, so that the flag cannot excuse a later rollback.
+            return self.folder.accept(cluster, false);
+        }
         let dropped = self.witness.last().map_or(0, |last| last.head.size.saturating_sub(leaf));
         self.witness = Witness::new(self.keys.clone())?;
         self.witness.take(head, &[])?;
         self.keep()?;
-        self.folder.accept(cluster)?;
+        self.folder.accept(cluster, true)?;
         let text = format!(
             "accepted the restore as cluster {cluster} at leaf {leaf}, which dropped {dropped} witnessed leaves"
         );
@@ -72,6 +76,16 @@ impl Watching {
             }
         }
         bail!("{}", problems.join("; "))
+    }
+
+    /// Returns whether the last stored head already includes the restore, which therefore dropped nothing that was witnessed.
+    async fn has_followed(&self, restored: &ReportedHead) -> bool {
+        let node = self.nodes.iter().find(|node| node.address == restored.node);
+        let Some((last, node)) = self.witness.last().zip(node) else { return false };
+        let (old, new) = ((restored.head.size, restored.head.root), (last.head.size, last.head.root));
+        let request = v1::ProveConsistencyRequest { from: old.0, to: Some(new.0), consistency: None };
+        let proof = node.client.prove_consistency(request).await.ok().and_then(|proof| path(&proof.path).ok());
+        proof.is_some_and(|proof| tree::is_consistent(&proof, new, old))
     }
 
     async fn verify(&self, node: &str, client: &Client, restore: Restore) -> anyhow::Result<ReportedHead> {
