@@ -9,6 +9,7 @@ use std::error::Error;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use portcullis_backup::StoreError;
 use portcullis_backup::archive::Archive;
 use portcullis_backup::catalog::{self, Listed};
 use portcullis_model::ClusterId;
@@ -69,8 +70,8 @@ impl Scheduler {
                 continue;
             }
             match self.back_up_if_due(&node, cluster).await {
-                Ok(next) => {
-                    node.set_backup_failure(None);
+                Ok((next, retention_failure)) => {
+                    node.set_backup_failure(retention_failure);
                     due = next;
                 }
                 Err(error) if self.is_responsible(&node) => {
@@ -88,8 +89,8 @@ impl Scheduler {
         node.group_status().leads && !*self.stopping.borrow()
     }
 
-    /// Returns when the next backup is due.
-    async fn back_up_if_due(&self, node: &Node, cluster: ClusterId) -> Result<Instant, Failure> {
+    /// Returns when the next backup is due, and why the retention failed if it did. That is retried with the next backup.
+    async fn back_up_if_due(&self, node: &Node, cluster: ClusterId) -> Result<(Instant, Option<String>), Failure> {
         let (store, every) = (self.schedule.store.clone(), self.schedule.every);
         let listed = in_background(move || catalog::list_of(&store, cluster))?.await??;
         if let Some(newest) = listed.last() {
@@ -97,27 +98,31 @@ impl Scheduler {
             // The clock of the previous leader may be ahead, but must not postpone the backup by more than an interval.
             let age = Duration::from_millis(node.wall().reading.0.abs_diff(newest.created_at.0));
             if let Some(left) = every.checked_sub(age).filter(|left| !left.is_zero()) {
-                return Ok(Instant::now() + left);
+                return Ok((Instant::now() + left, None));
             }
         }
         let (began, recipients) = (Instant::now(), self.backups.recipients.clone());
         let job = BackupJob::open(node, self.credentials.as_ref(), recipients, began + OPEN_TIMEOUT).await?;
         let scheduler = self.clone();
-        in_background(move || scheduler.back_up(job))?.await??;
+        let written = in_background(move || scheduler.back_up(job))?.await??;
         count_backup("schedule", true);
-        Ok(began + every)
+        let scheduler = self.clone();
+        let retention_failure = in_background(move || scheduler.expire(&written))?.await?.err().map(|error| {
+            tracing::warn!(%error, "cannot delete expired backups");
+            format!("it was written, but older ones cannot be expired: {error}")
+        });
+        Ok((began + every, retention_failure))
     }
 
-    /// Writes a backup and applies the retention. Blocks.
-    fn back_up(&self, job: BackupJob) -> Result<(), Failure> {
+    /// Writes a backup. Blocks.
+    fn back_up(&self, job: BackupJob) -> Result<Listed, Failure> {
         let (store, cluster, began) = (&self.schedule.store, job.manifest.cluster, std::time::Instant::now());
         let name = catalog::name(cluster, job.manifest.created_at, job.manifest.revision);
-        store.remove_abandoned()?;
         let mut upload = store.create(&name)?;
         let bytes = job.write(&mut upload, &|_| !*self.stopping.borrow())?;
         upload.finish()?;
         let listed = catalog::list_of(store, cluster)?;
-        let written = listed.iter().find(|backup| backup.name == name && backup.bytes == bytes);
+        let written = listed.into_iter().find(|backup| backup.name == name && backup.bytes == bytes);
         let written = written.ok_or_else(|| format!("`{}` is not listed with its size", store.locate(&name)))?;
         tracing::info!(
             location = store.locate(&name),
@@ -125,17 +130,24 @@ impl Scheduler {
             bytes,
             "wrote a scheduled backup"
         );
-        export(written);
+        export(&written);
         metrics::gauge!("portcullis_backup_last_duration_seconds").set(began.elapsed());
+        Ok(written)
+    }
+
+    /// Deletes what the retention no longer covers, now that `written` is complete. Blocks.
+    fn expire(&self, written: &Listed) -> Result<(), StoreError> {
+        let (store, cluster) = (&self.schedule.store, written.cluster);
+        let listed = catalog::list_of(store, cluster)?;
         let (expired, kept) = catalog::expired(&listed, self.schedule.keep);
-        for backup in expired.iter().filter(|backup| backup.name != name) {
+        for backup in expired.iter().filter(|backup| backup.name != written.name) {
             store.delete(&backup.name)?;
             tracing::info!(location = store.locate(&backup.name), "deleted an expired backup");
         }
         if let Some(oldest) = kept.first().filter(|_| self.prunes_archive) {
             Archive::new(store.clone(), cluster).prune(oldest.revision.min(written.revision))?;
         }
-        Ok(())
+        store.remove_abandoned()
     }
 }
 

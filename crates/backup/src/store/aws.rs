@@ -10,9 +10,9 @@ use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig};
 use super::StoreError;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 /// The time limit of one request, including the transfer of a part.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// How S3 is reached.
 pub(super) struct Environment {
