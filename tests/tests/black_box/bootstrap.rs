@@ -36,7 +36,9 @@ async fn one_cluster_forms_despite_crashes_and_replaces_a_lost_founder() -> anyh
     fleet.start('b', 2, FLAGS)?;
     fleet.start('c', 3, &FLAGS.replace("secrets/secret", "other"))?;
     for name in ['a', 'b'] {
-        fleet.until_logged(name, "2 of 3 nodes answer, and a new cluster needs all; `NET.3:8623`: it has another").await?;
+        fleet
+            .until_logged(name, "2 of 3 nodes answer, and a new cluster needs all; `NET.3:8623`: it has another")
+            .await?;
     }
     assert!(!NODES.iter().any(|(name, _)| has_credentials(&fleet, *name)));
 
@@ -94,7 +96,8 @@ async fn empty_nodes_join_a_restored_cluster_and_follow_new_addresses() -> anyho
     }
     fleet.until_logged('a', "all nodes are empty, and").await?;
     fleet.kill('a')?;
-    let restored = fleet.run(1, "backup restore DIR/backup --data-dir DIR/a --node-id 7 --identity-file DIR/identity").await?;
+    let restored =
+        fleet.run(1, "backup restore DIR/backup --data-dir DIR/a --node-id 7 --identity-file DIR/identity").await?;
     assert_eq!(restored.status, Some(0), "{restored:?}");
     fleet.start('a', 1, FLAGS)?;
     let joined = fleet.until_voters(&[1, 2, 3]).await?;
@@ -126,7 +129,8 @@ async fn bad_settings_are_refused_before_a_cluster_exists() -> anyhow::Result<()
     let fleet = fleet().await?;
     fleet.run(1, "cluster bootstrap-files DIR/secrets").await?.assert_refused(&["exists"]);
     std::fs::write(fleet.expand("DIR/weak"), "x".repeat(40))?;
-    let serve = format!("serve --data-dir DIR/a --listen NET.1:8620 --peer-listen NET.1:8621 --http-listen NET.1:8622 {FLAGS}");
+    let serve =
+        format!("serve --data-dir DIR/a --listen NET.1:8620 --peer-listen NET.1:8621 --http-listen NET.1:8622 {FLAGS}");
     for (old, new, says) in [
         ("--tls", "", "add `--tls`"),
         ("--tls", "--tls --node-id 1", "remove `--node-id`"),

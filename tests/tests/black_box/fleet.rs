@@ -106,9 +106,8 @@ impl Fleet {
     /// Waits for a text in the log of a node's latest start.
     pub(crate) async fn until_logged(&self, name: char, text: &str) -> anyhow::Result<()> {
         let (path, text) = (format!("DIR/{name}.log"), self.expand(text));
-        let logged = wait::until_true(&text, WAIT_TIMEOUT, async || {
-            Ok(self.read(&path).is_some_and(|log| log.contains(&text)))
-        });
+        let logged =
+            wait::until_true(&text, WAIT_TIMEOUT, async || Ok(self.read(&path).is_some_and(|log| log.contains(&text))));
         logged.await.with_context(|| self.logs())
     }
 
