@@ -74,6 +74,7 @@ impl Memory {
         }
     }
 
+    #[expect(clippy::too_many_lines, reason = "every effect has an arm")]
     fn apply_effect(&mut self, effect: &Effect) {
         match effect {
             Effect::Cluster(cluster) => self.cluster = Some(*cluster),

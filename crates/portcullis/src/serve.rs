@@ -233,6 +233,14 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     if settings.node_id.value == Some(0) {
         bail!("`0` is not a node id: use one above 0");
     }
+    if settings.change_retention_s.value == Some(0) {
+        bail!("change-retention-s: `0` is not allowed: use at least 1, or omit the setting to keep all change records");
+    }
+    if settings.change_retention_s.value.is_some() && !settings.archive_changes.value {
+        bail!(
+            "change-retention-s: only archived change records are pruned: also set `archive-changes` and `backup-to`"
+        );
+    }
     if settings.history_retention_s.value == 0 {
         bail!(
             "history-retention-s: `0` is not allowed, because a revision must stay readable briefly after it \

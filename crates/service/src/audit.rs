@@ -246,6 +246,7 @@ fn refused(problem: &AuditLogError) -> Error {
     match problem {
         AuditLogError::LeafMissing { .. } => error::not_found("LEAF_NOT_FOUND", problem.to_string()),
         AuditLogError::TreeSmaller { .. } => Error::new(Code::OutOfRange, "TREE_SMALLER", problem.to_string()),
+        AuditLogError::Pruned { .. } => Error::new(Code::OutOfRange, "CHANGES_PRUNED", problem.to_string()),
         AuditLogError::Backwards { .. } => error::invalid("from", &problem.to_string()),
         AuditLogError::View(problem) => error::view(problem),
     }

@@ -202,6 +202,9 @@ fn command(text: &str) -> Result<Command, LineError> {
     if let Some(command) = about_trust(&words)?.or(about_locks(&words)?).or(role(&words)?) {
         return Ok(command);
     }
+    if let Some(command) = super::import::command(&words)? {
+        return Ok(command);
+    }
     if let Some(step) = elevation::step(&words)?.or(access_review::step(&words)?) {
         return Ok(Command::Elevate(step));
     }

@@ -40,6 +40,15 @@ pub enum AuditLogError {
         /// The tree size.
         size: u64,
     },
+    /// The read needs a change record that has been pruned.
+    #[error(
+        "the whole records before leaf {first} have been pruned, and only their leaves remain: start at leaf {first} \
+         (`audit tail --since`, `audit export --from`), and raise the setting `change-retention-s` to keep more in future"
+    )]
+    Pruned {
+        /// The first leaf from which all records remain.
+        first: u64,
+    },
     /// The requested size exceeds the tree size.
     #[error("the tree has {size} leaves, fewer than the requested {asked}: request a smaller size")]
     TreeSmaller {
@@ -63,7 +72,7 @@ pub enum AuditLogError {
 
 impl From<StoreError> for AuditLogError {
     fn from(error: StoreError) -> Self {
-        Self::View(portcullis_storage::state::HistoryError::Store(error).into())
+        Self::View(ViewError::failed(&error))
     }
 }
 

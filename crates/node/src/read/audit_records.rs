@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use portcullis_audit::{Leaf, standing};
 use portcullis_model::{Revision, Subject, TenantId};
-use portcullis_storage::state::{AuditRecord, Evidence};
+use portcullis_storage::state::{AuditRecord, Evidence, StoreError};
 
-use crate::read::audit_log::{AuditLog, AuditLogError};
+use crate::read::audit_log::{AuditLog, AuditLogError, Since};
 use crate::read::past::blocking;
 use crate::read::view::ViewError;
 
@@ -119,7 +119,12 @@ impl AuditLog {
         if !is_whole && foreign.is_none() && filter.subject.is_none() {
             return Ok(Some(SelectedRecord { leaf, whole: None }));
         }
-        let (record, evidence): (AuditRecord, Evidence) = self.rows.audit_record(&leaf)?;
+        let (record, evidence): (AuditRecord, Evidence) = match self.rows.audit_record(&leaf) {
+            Err(StoreError::Pruned { upto }) => {
+                return Err(AuditLogError::Pruned { first: self.first(Since::Revision(Revision(upto.0 + 1)))? });
+            }
+            read => read?,
+        };
         if let Some(tenant) = foreign {
             let positions = record.positions_in(tenant);
             if positions.is_empty() {

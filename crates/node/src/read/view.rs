@@ -121,7 +121,7 @@ pub enum ViewError {
     },
     /// The change records have been pruned.
     #[error(
-        "the change records up to revision {upto} have been pruned, and only their audit leaves remain: start after \
+        "the change records up to revision {upto} have been pruned: start after \
          that revision, and raise the setting `change-retention-s` to keep more in future"
     )]
     Pruned {

@@ -53,6 +53,8 @@ pub(crate) fn concerned(effect: &Effect) -> Option<&TenantId> {
         | Effect::DeleteDeactivation { tenant, .. }
         | Effect::PutRisk { tenant, .. }
         | Effect::DeleteRisk { tenant, .. }
+        // Not delivered, but lookups in the past follow it.
+        | Effect::Import { tenant, .. }
         // Delivered only to webhooks.
         | Effect::Alert { tenant, .. }
         | Effect::DropTenant(tenant) => Some(tenant),
@@ -69,7 +71,6 @@ pub(crate) fn concerned(effect: &Effect) -> Option<&TenantId> {
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
         | Effect::LeaderPreference(_)
-        | Effect::Import { .. }
         | Effect::PruneChanges { .. }
         | Effect::WitnessHead(_)
         | Effect::RightsReduced(_)

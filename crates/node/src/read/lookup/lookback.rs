@@ -336,6 +336,7 @@ impl Node {
                 }
                 BTreeMap::new()
             }
+            Err(DecideError::Check(CheckError::TenantImporting(_))) => BTreeMap::new(),
             holders => {
                 lookback.unknown = None;
                 holders?
@@ -401,11 +402,11 @@ fn matters(basis: &DependencySet, effect: &Effect) -> bool {
         Effect::PutTuple { tuple, .. } => basis.holds(&tuple.relationship.resource),
         Effect::PutGrant { grant, .. } => basis.holds(&grant.scope),
         Effect::PutRole { .. }
-        | Effect::Import { .. }
         | Effect::DeleteRole { .. }
         | Effect::PutSchema { .. }
         | Effect::PutLock { .. }
         | Effect::DeleteLock { .. } => true,
+        Effect::Import { progress, .. } => !progress.is_incomplete(),
         Effect::PutDeactivation { deactivation, .. } => basis.is_about(&deactivation.subject),
         Effect::PutRisk { risk, .. } => basis.is_about(&risk.subject),
         Effect::DeleteRisk { subject, .. } | Effect::DeleteDeactivation { subject, .. } => basis.is_about(subject),

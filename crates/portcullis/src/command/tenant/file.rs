@@ -49,9 +49,10 @@ impl Header {
     fn parse(line: &str) -> anyhow::Result<Self> {
         let header: Value = serde_json::from_str(line).unwrap_or_default();
         ensure!(header["format"] == FORMAT, "this is not a tenant export: give a file that `tenant export` wrote");
-        let version = &header["version"];
+        let version =
+            header["version"].as_u64().context("the header is damaged, because it has no version: export again")?;
         ensure!(
-            *version == VERSION,
+            version == VERSION,
             "the export has version {version}, and this program reads version {VERSION}: upgrade it"
         );
         let fields = || {

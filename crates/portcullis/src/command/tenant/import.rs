@@ -42,7 +42,8 @@ pub(crate) struct Import {
 pub(super) async fn run(client: &Client, output: Output, import: Import) -> anyhow::Result<()> {
     let path = import.file.display();
     let mut file = seekable(&import.file).with_context(|| format!("cannot read `{path}`"))?;
-    let (header, mut summary) = verify(&file).with_context(|| format!("`{path}`; nothing was written"))?;
+    let (header, mut summary) =
+        verify(&file).with_context(|| format!("nothing was written, because `{path}` cannot be imported"))?;
     let skipped = if import.without_webhooks { summary.counts.remove(RecordKind::Webhook.name()) } else { None };
     let tenant = import.name.unwrap_or_else(|| header.tenant.clone());
     let origin = format!(
@@ -71,8 +72,8 @@ pub(super) async fn run(client: &Client, output: Output, import: Import) -> anyh
     file.rewind()?;
     let secrets = send(client, &file, &begin, imported).await.with_context(|| {
         format!(
-            "the import stopped, and tenant `{tenant}` answers no check until it is complete: repeat the command to continue, \
-             or discard it with `tenant delete {tenant}`"
+            "the import stopped, and tenant `{tenant}` answers no check until it is complete: after an outage, repeat the command to continue; \
+             if a record was refused, discard it with `tenant delete {tenant}`"
         )
     })?;
     let mut lines = vec![format!("tenant {tenant} imported: {origin}")];

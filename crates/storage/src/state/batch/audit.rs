@@ -95,6 +95,7 @@ pub(in crate::state) fn is_listed_in_leaf(effect: &Effect) -> bool {
 }
 
 /// Describes an effect for the leaf. This text is hashed and must never change.
+#[expect(clippy::too_many_lines, reason = "every effect has a text")]
 fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreError> {
     Ok(match effect {
         Effect::Cluster(id) => format!("cluster {id}"),
