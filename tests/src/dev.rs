@@ -28,6 +28,8 @@ pub struct Dev {
 pub struct DevNode {
     /// Its client address.
     pub client: String,
+    /// Its HTTP address.
+    pub http: String,
     /// Its process id.
     pub pid: u32,
 }

@@ -5,6 +5,7 @@
 mod authzed_node;
 mod backup;
 mod deploy;
+mod http;
 mod oidc;
 mod prometheus;
 pub(crate) mod stock_clients;
@@ -28,6 +29,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "spicedb", run: spicedb },
     Suite { name: "authzed-node", run: authzed_node::run },
     Suite { name: "zed", run: zed::run },
+    Suite { name: "http", run: http::run },
     Suite { name: "oidc-provider", run: oidc::oidc_provider },
     Suite { name: "keycloak", run: oidc::keycloak },
     Suite { name: "openssl", run: openssl },
@@ -86,6 +88,16 @@ pub(crate) fn cargo_tool(name: &str, version: &str) -> Result<PathBuf> {
         cargo::finish(install)
     })?;
     Ok(folder.join("bin").join(name))
+}
+
+/// Installs the locked npm packages of the suite in `source` into `folder`.
+fn install_npm(folder: &Path, source: &Path) -> Result<()> {
+    for name in ["package.json", "package-lock.json"] {
+        files::copy(&source.join(name), &folder.join(name))?;
+    }
+    let mut npm = Command::new("npm");
+    npm.args(["ci", "--silent", "--ignore-scripts", "--no-audit"]).current_dir(folder);
+    cargo::finish(npm)
 }
 
 /// Creates a Python environment in `folder` with the packages of a requirements file.

@@ -1,5 +1,6 @@
 //! Reads request bodies within limits. A body is read before its sender is authenticated.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
@@ -24,7 +25,7 @@ const RECEIVE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Budget {
     bytes: Semaphore,
     /// Parsed JSON is many times larger than its text, so few large bodies are parsed at once.
-    parsers: Semaphore,
+    parsers: Arc<Semaphore>,
 }
 
 /// A share of the budget, which is returned when this is dropped.
@@ -32,7 +33,7 @@ pub(crate) type Charge<'a> = Option<SemaphorePermit<'a>>;
 
 impl Default for Budget {
     fn default() -> Self {
-        Self { bytes: Semaphore::new(BUDGET_BYTES), parsers: Semaphore::new(2) }
+        Self { bytes: Semaphore::new(BUDGET_BYTES), parsers: Arc::new(Semaphore::new(2)) }
     }
 }
 
@@ -63,8 +64,13 @@ impl Budget {
         if bytes <= SMALL_BYTES_MAX {
             return work();
         }
-        let _turn = self.parsers.acquire().await;
-        blocking(work).await
+        // The work continues if the caller disconnects, so it must own its turn.
+        let turn = Arc::clone(&self.parsers).acquire_owned().await;
+        blocking(move || {
+            let _turn = turn;
+            work()
+        })
+        .await
     }
 
     async fn receive(&self, body: Body) -> Result<(Bytes, Charge<'_>), Failure> {
@@ -141,7 +147,17 @@ fn crowded() -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
+
+    #[tokio::test]
+    async fn an_abandoned_conversion_keeps_its_turn() {
+        let (budget, (finish, finished)) = (Budget::default(), std::sync::mpsc::channel::<()>());
+        assert!(budget.convert(usize::MAX, move || finished.recv()).now_or_never().is_none());
+        assert_eq!(budget.parsers.available_permits(), 1);
+        drop(finish);
+    }
 
     #[tokio::test]
     async fn large_bodies_share_a_budget_that_small_ones_do_not_need() {

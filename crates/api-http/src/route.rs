@@ -99,7 +99,7 @@ impl Target {
     }
 }
 
-/// Returns the error for a request that names two tenants. A proxy may rely on the prefix to confine its callers.
+/// Returns the error for a request that names two tenants.
 pub(crate) fn two_tenants(one: &[u8], other: &[u8]) -> Failure {
     let (one, other) = (String::from_utf8_lossy(one), String::from_utf8_lossy(other));
     let problem = format!("the request names both `{one:.70}` and `{other:.70}`: name one tenant");

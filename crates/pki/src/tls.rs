@@ -87,9 +87,9 @@ impl Credentials {
         self.accept(&[H2], theirs)
     }
 
-    /// Returns the server configuration for HTTP clients, which present no certificate.
-    pub fn accept_http(&self) -> Result<Arc<ServerConfig>, CredentialsError> {
-        self.accept(&[HTTP1], &[])
+    /// Returns the server configuration for HTTP clients, like [`Credentials::accept_clients`].
+    pub fn accept_http(&self, theirs: &[CertificateDer<'static>]) -> Result<Arc<ServerConfig>, CredentialsError> {
+        self.accept(&[HTTP1], theirs)
     }
 
     fn accept(

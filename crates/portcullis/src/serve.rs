@@ -52,7 +52,7 @@ pub(crate) async fn run(flags: Flags, clients: &Handle, long: &Handle) -> anyhow
     let reloader = reload::Reloader::new(flags, &settings)?;
     logging::start(&settings.log_level.value)?;
     fatal::exit_on_panic();
-    let code = serve(settings, reloader, clients, long).await.unwrap_or_else(|error| {
+    let code = Box::pin(serve(settings, reloader, clients, long)).await.unwrap_or_else(|error| {
         logging::print_error(&format!("{error:#}"));
         ExitCode::from(output::FAILED)
     });
@@ -81,16 +81,11 @@ async fn serve(
     let monitoring = observability::start(&settings, &config, clients)?;
     let node_credentials = node_credentials::get(&settings, &config).await?;
     let credentials = node_credentials.clone().map(Credentials::new).transpose()?;
-    let transport = match &credentials {
-        Some(credentials) => GrpcTransport::proving(config.id, credentials.clone()),
-        None => GrpcTransport::new(config.id),
-    };
-    transport.set_muted(true);
+    let transport = muted_transport(config.id, credentials.as_ref());
     let dependencies = dependencies(&transport, long)?;
     // From here on the node may hold a lease, and writes would have to wait for its expiry if a signal killed the
     // process.
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let node = Node::start(config.clone(), dependencies).await.context("cannot start the node")?;
     let folder_lost = folder::watch(&config.data_dir)?;
     transport.identify(&node);
@@ -99,10 +94,10 @@ async fn serve(
     if let Some(credentials) = &credentials {
         start_tls(&node, credentials, (&settings, &config), &reloader)?;
     }
-    let authzed_key = settings.authzed_key.value.as_ref().map(|key| key.reveal().to_owned());
     let decisions = decisions::start(recorded, &node)?;
     let serving = Serving {
-        authzed_key,
+        authzed_key: settings.authzed_key.value.as_ref().map(|key| key.reveal().to_owned()),
+        http_api_hosts: settings.http_api_host.value.clone(),
         backups: backups::get(&settings)?,
         archives: settings.archive_changes.value,
         credentials,
@@ -163,6 +158,16 @@ fn start_tls(
     let names = reloader.start_tls(credentials)?;
     renew::keep(node, credentials.clone(), config.data_dir.clone(), node_credentials::hosts(config), names);
     Ok(())
+}
+
+/// Creates the transport, which [`Addresses`] unmutes.
+fn muted_transport(id: NodeId, credentials: Option<&Credentials>) -> Arc<GrpcTransport> {
+    let transport = match credentials {
+        Some(credentials) => GrpcTransport::proving(id, credentials.clone()),
+        None => GrpcTransport::new(id),
+    };
+    transport.set_muted(true);
+    transport
 }
 
 fn dependencies(transport: &Arc<GrpcTransport>, long: &Handle) -> anyhow::Result<Dependencies> {

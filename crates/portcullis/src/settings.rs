@@ -84,8 +84,11 @@ settings! {
     listen(value_name = "ADDRESS"): String => SocketAddr = address("127.0.0.1:8620");
     /// Listen address for other nodes.
     peer_listen(value_name = "ADDRESS"): String => SocketAddr = address("127.0.0.1:8621");
-    /// Listen address for HTTP health checks and metrics.
+    /// Listen address for the HTTP APIs, health checks and metrics.
     http_listen(value_name = "ADDRESS"): String => SocketAddr = address("127.0.0.1:8622");
+    /// Host name under which the HTTP APIs are served, besides `localhost` and IP addresses. Repeatable. By default, a node that
+    /// authenticates callers accepts any name, and any other node serves these APIs only if it listens on loopback.
+    http_api_host(value_name = "NAME"): Vec<String> => Vec<String> = host_names;
     /// Host at which other machines reach this node, if different from the listen addresses. In `HOST:PORT`, the port is
     /// the one for clients.
     advertise(value_name = "HOST"): String => Option<String> = Ok;
@@ -123,7 +126,7 @@ settings! {
     /// cluster also needs `tls-migration-file`.
     tls(num_args = 0, default_missing_value = "true"): bool => bool = or(false);
     /// Additional DNS names and IP addresses for this node's certificate, such as those of a load balancer.
-    tls_name(value_name = "NAME,...", value_delimiter = ',', visible_alias = "tls-san"): Vec<String> => Vec<String> = tls_names;
+    tls_name(value_name = "NAME,...", value_delimiter = ',', visible_alias = "tls-san"): Vec<String> => Vec<String> = host_names;
     /// Certificate chain (PEM) to present to clients instead of the node's certificate; reloaded when it changes.
     tls_cert_file(value_name = "FILE"): PathBuf => Option<PathBuf> = Ok;
     /// Private key (PEM) of `tls-cert-file`.
@@ -351,7 +354,7 @@ fn list(given: Option<Vec<String>>) -> anyhow::Result<Vec<String>> {
     Ok(joined.split(',').filter(|part| !part.is_empty()).map(str::to_owned).collect())
 }
 
-fn tls_names(given: Option<Vec<String>>) -> anyhow::Result<Vec<String>> {
+fn host_names(given: Option<Vec<String>>) -> anyhow::Result<Vec<String>> {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len()) && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     };

@@ -1,4 +1,4 @@
-//! The HTTP listener: liveness, readiness, status and metrics.
+//! The monitoring routes of the HTTP listener: liveness, readiness, status and metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,6 +50,7 @@ pub(crate) fn router(watched: Watched) -> Router {
     Router::new()
         .route("/livez", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
+        .route("/healthz", get(health))
         .route("/status", get(show_status))
         .route("/metrics", get(show_metrics))
         .with_state(watched)
@@ -60,6 +61,13 @@ async fn ready(State(watched): State<Watched>) -> (StatusCode, String) {
         Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
     }
+}
+
+/// Reports readiness as SpiceDB's gateway does.
+async fn health(watched: State<Watched>) -> Response {
+    let status = ready(watched).await.0;
+    let body = if status.is_success() { r#"{"status":"SERVING"}"# } else { r#"{"status":"NOT_SERVING"}"# };
+    (status, [(CONTENT_TYPE, "application/json")], body).into_response()
 }
 
 async fn show_status(State(watched): State<Watched>, headers: HeaderMap) -> Result<Response, Refusal> {

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use metrics_exporter_prometheus::PrometheusHandle;
+use portcullis_api_http::Hosts;
 use portcullis_decisions::Log;
 use portcullis_node::Node;
 use portcullis_pki::tls::{Credentials, Members};
@@ -81,8 +82,8 @@ pub struct Running {
     stopping: watch::Sender<bool>,
     /// The node, if it archives its changes.
     archiving: Weak<Node>,
-    /// The TLS configuration of the client listener, if TLS is enabled.
-    client_tls: Option<watch::Sender<Arc<ServerConfig>>>,
+    /// The TLS configurations of the client and HTTP listeners, if TLS is enabled.
+    client_tls: Option<[watch::Sender<Arc<ServerConfig>>; 2]>,
 }
 
 /// One running listener.
@@ -118,6 +119,8 @@ pub struct Serving {
     pub webhooks: Webhooks,
     /// Maximum number of client connections per IPv4 address or IPv6 network.
     pub source_connections: NonZeroUsize,
+    /// The host names under which the HTTP listener serves the APIs.
+    pub http_api_hosts: Vec<String>,
     /// Backup settings.
     pub backups: Backups,
     /// Whether changes are archived beside the scheduled backups.
@@ -161,7 +164,7 @@ impl Listeners {
         serving: &Serving,
     ) -> std::io::Result<Running> {
         let secured = secured(node, serving)?.map(|configs| configs.map(watch::Sender::new));
-        let client_tls = secured.as_ref().map(|[_, clients, _]| clients.clone());
+        let client_tls = secured.as_ref().map(|[_, clients, http]| [clients.clone(), http.clone()]);
         let secured = secured.map(|configs| configs.map(|config| config.subscribe()));
         let (peers, callers, watchers) = secured.map_or((None, None, None), |[a, b, c]| (Some(a), Some(b), Some(c)));
         let peer = Served::start("peer", |stopped| serve_peer_listener(node, self.peer, peers, stopped));
@@ -172,6 +175,7 @@ impl Listeners {
         }
         serving.signals.run_scanner(node);
         let (client, http) = (handed_over(self.client)?, handed_over(self.http)?);
+        let hosts = Hosts::new(http.local_addr()?, serving.callers.are_authenticated(), &serving.http_api_hosts);
         let (announce, stopping) = watch::channel(false);
         crate::archive::start(node, serving);
         crate::backup_schedule::start(node, serving, stopping.clone());
@@ -187,7 +191,6 @@ impl Listeners {
                     let services = client_services(node, serving, &stopped, stopping.clone(), ready.clone());
                     serve_clients(client, callers, serving.source_connections, services, stopped)
                 }),
-                peer,
                 Served::start("http", |stopped| {
                     let watched = http::Watched {
                         node: Arc::clone(node).into(),
@@ -198,8 +201,12 @@ impl Listeners {
                         stopping,
                     };
                     local::serve(&serving.monitoring.data_dir, watched.clone(), stopped.clone());
-                    serve_http(http, watchers, http::router(watched), stopped)
+                    let grpc = portcullis_api_grpc::apis(&watched.service, serving.authzed_key.as_deref());
+                    let apis =
+                        portcullis_api_http::router(watched.service.clone(), require_own_cluster(node, grpc), hosts);
+                    serve_http(http, watchers, http::router(watched).merge(apis), stopped)
                 }),
+                peer,
             ],
         })
     }
@@ -214,9 +221,10 @@ impl Running {
     /// Replaces the trusted issuers of tokens and client certificates. Changes nothing if their files are invalid.
     pub fn reload_callers(&self, serving: &Serving, trusted: &Trusted) -> std::io::Result<()> {
         serving.callers.reload(trusted).map_err(std::io::Error::other)?;
-        if let (Some(client_tls), Some(credentials)) = (&self.client_tls, &serving.credentials) {
-            let config = credentials.accept_clients(&serving.callers.authorities()).map_err(std::io::Error::other)?;
-            client_tls.send_replace(config);
+        if let (Some([clients, http]), Some(credentials)) = (&self.client_tls, &serving.credentials) {
+            let authorities = serving.callers.authorities();
+            clients.send_replace(credentials.accept_clients(&authorities).map_err(std::io::Error::other)?);
+            http.send_replace(credentials.accept_http(&authorities).map_err(std::io::Error::other)?);
         }
         Ok(())
     }
@@ -233,7 +241,7 @@ impl Running {
 
     /// Stops accepting calls and waits for those in flight, up to [`STOP_TIMEOUT`] per listener.
     ///
-    /// The client listener stops first, because its calls wait for messages from peers, such as the outcome of a write.
+    /// The peer listener stops last, because calls wait for messages from peers, such as the outcome of a write.
     pub async fn stop(self) {
         for served in self.served {
             served.stop().await;
@@ -272,7 +280,7 @@ fn secured(node: &Arc<Node>, serving: &Serving) -> std::io::Result<Option<[Arc<S
     let configs = [
         credentials.accept_peers(members),
         credentials.accept_clients(&serving.callers.authorities()),
-        credentials.accept_http(),
+        credentials.accept_http(&serving.callers.authorities()),
     ];
     let [peers, clients, http] = configs.map(|config| config.map_err(std::io::Error::other));
     Ok(Some([peers?, clients?, http?]))

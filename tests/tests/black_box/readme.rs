@@ -33,6 +33,13 @@ async fn the_commands_of_the_readme_work() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_commands_of_the_http_guides_work() -> anyhow::Result<()> {
+    let dev = Dev::start(&["--nodes", "1"]).await?;
+    run_shell_blocks(&dev, include_str!("../../../docs/http-api.md"), 0).await?;
+    run_shell_blocks(&dev, include_str!("../../../docs/authzen.md"), 0).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_commands_and_programs_of_the_quickstart_work() -> anyhow::Result<()> {
     let dev = Dev::start(&[]).await?;
     run_shell_blocks(&dev, QUICKSTART, 8).await?;
@@ -121,7 +128,8 @@ fn shell_line(line: &str, dev: &Dev) -> String {
 
 fn with_addresses_of(dev: &Dev, text: &str) -> String {
     let addresses = DOCUMENTED_ADDRESSES.iter().zip(&dev.nodes);
-    addresses.fold(text.to_owned(), |text, (documented, node)| text.replace(documented, &node.client))
+    let text = text.replace("127.0.0.1:8622", &dev.nodes[0].http);
+    addresses.fold(text, |text, (documented, node)| text.replace(documented, &node.client))
 }
 
 /// Returns the contents of the fenced blocks of one language.

@@ -10,12 +10,7 @@ use crate::files;
 pub(super) fn run(cargo: &Cargo) -> Result<()> {
     let suite = cargo.root().join("tests/interop/authzed-node");
     let folder = super::installed("authzed-node", &files::read(&suite.join("package-lock.json"))?, |folder| {
-        for name in ["package.json", "package-lock.json"] {
-            files::copy(&suite.join(name), &folder.join(name))?;
-        }
-        let mut npm = Command::new("npm");
-        npm.args(["ci", "--silent", "--ignore-scripts", "--no-audit"]).current_dir(folder);
-        cargo::finish(npm)
+        super::install_npm(folder, &suite)
     })
     .context("cannot install the Node client; it needs Node 20 or later, and access to npm")?;
     cargo.build(&["--bin", "portcullis"])?;

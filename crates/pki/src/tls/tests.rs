@@ -154,7 +154,8 @@ fn versions_before_tls_1_3_are_refused() {
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS12]);
     let client = builder.unwrap().with_root_certificates(credentials.held().roots.clone()).with_no_client_auth();
     let client = Arc::new(client);
-    for server in [credentials.accept_peers(everyone()), credentials.accept_clients(&[]), credentials.accept_http()] {
+    for server in [credentials.accept_peers(everyone()), credentials.accept_clients(&[]), credentials.accept_http(&[])]
+    {
         assert_refused(handshake(&client, &server.unwrap()), "incompatible");
     }
 }
