@@ -293,3 +293,18 @@ impl Json for Justification {
         Self::parse(&text).ok_or_else(|| format!("`{text}` is not one of none, text, ticket:PATTERN"))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The file has every field and every state. Its lines are the released format, and never change.
+    #[test]
+    fn the_lines_of_version_1_round_trip() {
+        for line in include_str!("version_1.jsonl").lines() {
+            assert_eq!(from_line(line).map(|record| to_line(&record)).as_deref(), Ok(line));
+            let extended = line.replacen('{', r#"{"ned":1,"#, 1);
+            assert_eq!(from_line(&extended), Err("`ned` is not a known field".to_owned()));
+        }
+    }
+}
