@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::Context as _;
 use portcullis_tests::{Cluster, wait};
 
 use crate::tenant_export::{assert_fails, run};
@@ -13,7 +14,7 @@ async fn churn(cluster: &Cluster) -> anyhow::Result<u64> {
     let id = run(cluster, "grant|user:ann|viewer|doc:a").await.done();
     let revoked = run(cluster, &format!("revoke|{}|-o|json", id.trim())).await.done();
     let revoked: serde_json::Value = serde_json::from_str(&revoked)?;
-    Ok(revoked["position"]["revision"].as_str().unwrap_or_default().parse()?)
+    revoked["position"]["revision"].as_u64().context("there is no revision")
 }
 
 async fn until_reached(cluster: &Cluster, gauge: &str, revision: u64) -> anyhow::Result<u64> {
@@ -38,7 +39,7 @@ async fn pruning_keeps_proofs_and_awaited_events() -> anyhow::Result<()> {
     }
     std::fs::write(format!("{folder}/head"), run(&cluster, "audit|head").await.done())?;
     let old = churn(&cluster).await?;
-    run(&cluster, "lock|add|user:eve").await.done();
+    run(&cluster, "lock|add|user:eve|--reason|stolen").await.done();
     let blocked = churn(&cluster).await?;
 
     // The webhook has delivered nothing, and holds back pruning only from its first event on.

@@ -32,11 +32,11 @@ grant|user:max|admin|doc:a|--id|max|--reason|"quoted" é
 grant|user:bob|viewer|doc:a|--id|gone
 grant|user:locked|viewer|doc:a|--id|locked
 grant|user:left|viewer|doc:a|--id|left
-access-review|create|q3|--role|viewer|--reviewer|user:lena|--due|14d|--unanswered|revoke
-access-review|create|q2|--role|admin|--reviewer|user:lena|--due|14d|--unanswered|keep
+access-review|create|q3|--role|viewer|--reviewer|user:lena|--due|14d|--unanswered|revoke|--reason|quarter
+access-review|create|q2|--role|admin|--reviewer|user:lena|--due|14d|--unanswered|keep|--reason|quarter
 access-review|complete|q2
 --as|user:lena|access-review|revoke|q3|gone|--reason|left
-lock|add|user:locked|--id|stolen|--for|2h
+lock|add|user:locked|--id|stolen|--for|2h|--reason|stolen
 deactivation|add|user:left
 entitlement|create|prod|--role|root|--scope|doc:a|--who|group:oncall#member|--max|1h|--approve|2 of user:lena,user:leo|--strict
 entitlement|create|cool|--role|viewer|--scope|doc:b|--who|user:olga|--max|1h|--cool-down|1h
