@@ -38,7 +38,12 @@ impl Dataset {
             let count = relationships.len() as u64;
             let updates = relationships.into_iter().map(touch).collect();
             let request = v1::WriteRelationshipsRequest { updates, ..v1::WriteRelationshipsRequest::default() };
-            client.write_relationships(request).await?;
+            // A write that waits too long for a slow node is refused, which must not abandon a long load.
+            while let Err(error) = client.write_relationships(request.clone()).await {
+                if error.reason() != "TENANT_CROWDED" {
+                    return Err(error);
+                }
+            }
             progress.inc(count);
             Ok::<(), Error>(())
         });
