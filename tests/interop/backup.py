@@ -10,6 +10,7 @@ import json
 import os
 import secrets
 import socket
+import ssl
 import struct
 import subprocess
 import sys
@@ -156,20 +157,22 @@ class Backups(unittest.TestCase):
         done = self.run_program(*command, PORTCULLIS_ENDPOINT=endpoint or self.endpoint, **options)
         return done.stderr if options.get("status") == 2 else [json.loads(line) for line in done.stdout.splitlines()]
 
-    def proxy(self, fault):
+    def proxy(self, fault, tls=None):
         server = self.enterContext(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Proxy))
         server.fault, server.target, server.seen = fault, self.s3_port, []
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever).start()
         self.addCleanup(server.shutdown)
-        return server.seen, {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{server.server_port}"}
+        return server.seen, {"AWS_ENDPOINT_URL": f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}"}
 
     def test_a_multipart_backup_is_listed_verified_restored_and_never_replaced(self):
         prefix, identity = "s3://bucket/a b+c", ("--identity-file", "identity")
         [created] = self.backup("create", f"{prefix}/", "--recipient", self.recipient)
         [listed] = self.backup("list", prefix)
         self.assertEqual(listed["location"], created["backup"]["location"])
-        self.assertGreater(int(listed["size"]), PART_BYTES)
-        self.assertEqual(self.backup("verify", prefix, *identity)[0]["relationships"], "20000")
+        self.assertGreater(listed["sizeBytes"], PART_BYTES)
+        self.assertEqual(self.backup("verify", prefix, *identity)[0]["relationships"], 20_000)
         self.backup("restore", listed["location"], *identity, "--data-dir=restored", "--node-id=1")
         self.assertIn("already exists", self.backup("create", listed["location"], status=2))
         # Without permission to read, only the conditional write protects the object.
@@ -181,7 +184,7 @@ class Backups(unittest.TestCase):
         faults = iter([503, "drop", "lose", None] * 100)
         seen, flaky = self.proxy(lambda *_: next(faults))
         self.backup("create", "s3://bucket/flaky.pcb", **flaky)
-        self.assertEqual(self.backup("verify", "s3://bucket/flaky.pcb", **flaky)[0]["relationships"], "20000")
+        self.assertEqual(self.backup("verify", "s3://bucket/flaky.pcb", **flaky)[0]["relationships"], 20_000)
         self.assertGreaterEqual(sum("partNumber=2" in path for _, path in seen), 4)
 
     def test_a_failed_upload_is_aborted_and_leaves_no_backup(self):
@@ -201,12 +204,36 @@ class Backups(unittest.TestCase):
         self.assertIn("create the bucket", self.backup("list", "s3://missing", status=2))
         self.assertIn("does not exist", self.backup("verify", "s3://bucket/missing.pcb", status=2))
 
+    def test_https_verifies_the_server(self):
+        request = ["openssl", "req", "-x509", "-newkey=rsa:2048", "-nodes", "-subj=/CN=s3"]
+        request += ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:false"]
+        for name in ("server", "stranger"):
+            self.run_program(*request, "-keyout", f"{name}.key", "-out", f"{name}.crt", PATH=os.environ["PATH"])
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(self.folder / "server.crt", self.folder / "server.key")
+        _, https = self.proxy(lambda *_: None, tls)
+        self.backup("create", "s3://bucket/https.pcb", **https, AWS_CA_BUNDLE="server.crt")
+        self.backup("verify", "s3://bucket/https.pcb", **https, AWS_CA_BUNDLE="server.crt")
+        self.assertIn("certificate", self.backup("list", "s3://bucket", status=2, **https, AWS_CA_BUNDLE="stranger.crt"))
+
+    def test_a_terminated_command_aborts_its_upload(self):
+        def terminate(_, path):
+            if "partNumber=1" in path:
+                process.terminate()
+
+        seen, proxied = self.proxy(terminate)
+        command = [PORTCULLIS, "--endpoint", self.endpoint, "backup", "create", "s3://bucket/terminated/"]
+        with subprocess.Popen(command, env={**self.environment, **proxied}, stderr=subprocess.DEVNULL) as process:
+            self.assertEqual(process.wait(TIMEOUT_S), 2)
+        self.assertEqual(seen[-1][0], "DELETE")
+        self.assertEqual(self.backup("list", "s3://bucket/terminated"), [])
+
     def test_a_schedule_keeps_the_newest_backups(self):
         flags = ["--backup-to=s3://bucket/scheduled", "--backup-every-s=1", "--backup-keep=2"]
         node = self.start_node("scheduled", *flags, "--backup-recipient", self.recipient)
         first = until("a backup", lambda: self.backup("list", "s3://bucket/scheduled"))[0]
         until("it to expire", lambda: first not in self.backup("list", "s3://bucket/scheduled"))
-        self.assertIn(self.backup("status", endpoint=node)[0]["backups"], ("2", "3"))
+        self.assertIn(self.backup("status", endpoint=node)[0]["backups"], (2, 3))
 
     def test_a_restore_replays_the_archive(self):
         location, identity = "s3://bucket/archived", ("--identity-file", "identity")
@@ -217,7 +244,7 @@ class Backups(unittest.TestCase):
             int(self.run_program(*relationship, verb, "group:eng#member@user:eve").stdout.split()[-1])
             for verb in ("create", "delete")
         )
-        until("the archive", lambda: int(self.backup("verify", location, *identity)[0].get("archive_revision", 0)) >= deleted)
+        until("the archive", lambda: self.backup("verify", location, *identity)[0].get("archiveRevision", 0) >= deleted)
         restore = ["restore", location, *identity, "--node-id=1"]
         self.assertGreaterEqual(self.backup(*restore, "--data-dir=end")[0]["revision"], deleted)
         listed, restored = self.backup(*restore, "--data-dir=earlier", f"--to={created}", f"--reapply={deleted}")
@@ -230,8 +257,8 @@ class Backups(unittest.TestCase):
         self.run_program(TOOLS / "age", "--decrypt", "-i", "own-identity", "-o", "plain", "encrypted")
         self.run_program(TOOLS / "age", "-r", self.recipient, "-o", "again", "plain")
         facts = [self.backup("verify", name, "--identity-file", "identity")[0] for name in ("encrypted", "plain", "again")]
-        self.assertEqual([fact["encrypted"] for fact in facts], ["true", "false", "true"])
-        self.assertEqual(len({fact["state_hash"] for fact in facts}), 1)
+        self.assertEqual([fact["encrypted"] for fact in facts], [True, False, True])
+        self.assertEqual(len({fact["stateHash"] for fact in facts}), 1)
 
     def test_the_documented_format_is_the_real_one_and_its_hashes_are_checked(self):
         self.backup("create", "small.pcb", endpoint=self.start_node("small"))

@@ -118,7 +118,7 @@ impl Backups {
             let verified =
                 tool.run(&["backup", "verify", &backup.file.display().to_string(), "-o", "json"], PATIENCE).await?;
             let verified: serde_json::Value = serde_json::from_str(&verified)?;
-            let revision: u64 = verified["revision"].as_str().context("`backup verify` shows no revision")?.parse()?;
+            let revision = verified["revision"].as_u64().context("`backup verify` shows no revision")?;
             if revision < backup.includes {
                 cluster.alarm(
                     backup.node,

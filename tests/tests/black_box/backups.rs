@@ -44,10 +44,10 @@ async fn a_followers_backup_has_every_acknowledged_write_and_damage_is_detected(
     assert!(created.status == Some(0) && created.stderr.contains("not encrypted"), "{created:?}");
 
     let facts: Value = serde_json::from_str(&offline(&format!("verify {file} -o json")).await?.done())?;
-    let revision: u64 = facts["revision"].as_str().context("no revision")?.parse()?;
+    let revision = facts["revision"].as_u64().context("no revision")?;
     assert!(revision >= written.position.context("no position")?.revision);
     let hash = follower.client().state_hash(v1::StateHashRequest { revision }).await?.hash;
-    assert_eq!(facts["state_hash"], hash);
+    assert_eq!(facts["stateHash"], hash);
 
     let bytes = fs::read(&file)?;
     backup(&follower.client_address, &format!("create {file}")).await?.assert_refused(&["already exists"]);
@@ -86,7 +86,7 @@ async fn a_secured_cluster_hands_out_only_encrypted_backups() -> anyhow::Result<
     offline(&format!("verify {backups}")).await?.assert_refused(&["--identity-file"]);
     offline(&format!("verify {backups} --identity-file {other}")).await?.assert_refused(&["wrong key"]);
     let verified = offline(&format!("verify {backups} --identity-file {own} -o json")).await?.done();
-    assert_eq!(serde_json::from_str::<Value>(&verified)?["secured"], "true");
+    assert_eq!(serde_json::from_str::<Value>(&verified)?["secured"], true);
     cluster.finish()
 }
 

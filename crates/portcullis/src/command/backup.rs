@@ -14,7 +14,7 @@ use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use portcullis_audit::tree::hex;
 use portcullis_backup::{BackupReader, Identities, Store, catalog};
 use portcullis_client::{Client, v1};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::point_in_time::ArchiveFlags;
 use crate::args::{Global, Output};
@@ -138,31 +138,37 @@ fn verify(output: Output, source: &str, identities: &Identities, archive: &Archi
     drop(bar);
     let (manifest, totals) = (reader.manifest(), reader.totals());
     let mut facts = vec![
-        ("location", location.clone()),
-        ("cluster", manifest.cluster.to_string()),
-        ("revision", manifest.revision.to_string()),
-        ("created", manifest.created_at.to_string()),
-        ("last_change", manifest.changed_at.to_string()),
-        ("cluster_version", manifest.cluster_version.to_string()),
-        ("encrypted", reader.is_encrypted().to_string()),
-        ("secured", manifest.cluster_key.is_some().to_string()),
-        ("rows", totals.rows.to_string()),
-        ("relationships", totals.relationships.to_string()),
-        ("state_hash", hex(&manifest.state_hash)),
-        ("audit_size", manifest.audit_size.to_string()),
-        ("audit_root", hex(&manifest.audit_root)),
+        ("location", json!(location)),
+        ("cluster", json!(manifest.cluster.to_string())),
+        ("revision", json!(manifest.revision.0)),
+        ("created", json!(manifest.created_at.to_string())),
+        ("last change", json!(manifest.changed_at.to_string())),
+        ("cluster version", json!(manifest.cluster_version)),
+        ("encrypted", json!(reader.is_encrypted())),
+        ("secured", json!(manifest.cluster_key.is_some())),
+        ("rows", json!(totals.rows)),
+        ("relationships", json!(totals.relationships)),
+        ("state hash", json!(hex(&manifest.state_hash))),
+        ("audit size", json!(manifest.audit_size)),
+        ("audit root", json!(hex(&manifest.audit_root))),
     ];
     facts.extend(archive.verify(&store, manifest, identities)?);
-    if output == Output::Table {
-        output::line("the backup is intact: its checksums, state hash and audit root are correct");
-        for (name, value) in facts {
-            output::line(format!("{:<16} {value}", name.replace('_', " ")));
-        }
-    } else {
-        let (header, row): (Vec<_>, Vec<_>) = facts.into_iter().unzip();
-        output::rows(output, &header, &[row]);
+    if output == Output::Json {
+        output::line(Value::Object(facts.into_iter().map(|(name, value)| (camel_case(name), value)).collect()));
+        return Ok(());
+    }
+    output::line("the backup is intact: its checksums, state hash and audit root are correct");
+    for (name, value) in facts {
+        output::line(format!("{name:<16} {}", value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
     }
     Ok(())
+}
+
+fn camel_case(name: &str) -> String {
+    match name.split_once(' ') {
+        Some((first, rest)) => format!("{first}{}{}", rest[..1].to_uppercase(), camel_case(&rest[1..])),
+        None => name.to_owned(),
+    }
 }
 
 fn list(output: Output, location: &str) -> anyhow::Result<()> {
@@ -170,14 +176,19 @@ fn list(output: Output, location: &str) -> anyhow::Result<()> {
     if store.folder().is_some_and(|folder| !folder.is_dir()) {
         bail!("`{location}` is not a folder: give the folder that holds the backups");
     }
-    let row = |backup: catalog::Listed| {
-        let size =
-            if output == Output::Table { HumanBytes(backup.bytes).to_string() } else { backup.bytes.to_string() };
-        let (created, revision) = (backup.created_at.to_string(), backup.revision.to_string());
-        vec![created, revision, size, backup.cluster.to_string(), store.locate(&backup.name)]
+    let describe = |backup: catalog::Listed| v1::Backup {
+        cluster_id: backup.cluster.to_string(),
+        revision: backup.revision.0,
+        created_at: Some(portcullis_wire::wire_timestamp(backup.created_at)),
+        size_bytes: backup.bytes,
+        location: store.locate(&backup.name),
     };
-    let rows: Vec<_> = catalog::list(&store)?.into_iter().map(row).collect();
-    output::rows(output, &["created", "revision", "size", "cluster", "location"], &rows);
+    let backups: Vec<_> = catalog::list(&store)?.into_iter().map(describe).collect();
+    output::many(output, &backups, &["created", "revision", "size", "cluster", "location"], |backup| {
+        let (created, bytes) = (backup.created_at.unwrap_or_default().to_string(), backup.size_bytes);
+        let size = if output == Output::Table { HumanBytes(bytes).to_string() } else { bytes.to_string() };
+        vec![created, backup.revision.to_string(), size, backup.cluster_id.clone(), backup.location.clone()]
+    });
     Ok(())
 }
 

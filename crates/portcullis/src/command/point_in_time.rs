@@ -114,16 +114,16 @@ impl ArchiveFlags {
         store: &Store,
         backup: &Manifest,
         identities: &Identities,
-    ) -> anyhow::Result<Vec<(&'static str, String)>> {
+    ) -> anyhow::Result<Vec<(&'static str, serde_json::Value)>> {
         let Some((location, chain)) = self.open(store, backup, identities)? else {
-            return Ok(vec![("archive", if self.no_archive { "ignored" } else { "none" }.to_owned())]);
+            return Ok(vec![("archive", if self.no_archive { "ignored" } else { "none" }.into())]);
         };
         let (changes, time) = chain.verify().context("the backup is intact, but its change archive is not")?;
         Ok(vec![
-            ("archive", location),
-            ("archived_changes", changes.to_string()),
-            ("archive_revision", chain.end().to_string()),
-            ("archived_until", time.unwrap_or(backup.changed_at).to_string()),
+            ("archive", location.into()),
+            ("archived changes", changes.into()),
+            ("archive revision", chain.end().0.into()),
+            ("archived until", time.unwrap_or(backup.changed_at).to_string().into()),
         ])
     }
 }

@@ -37,9 +37,10 @@ pub(super) async fn run(client: &Client, output: Output, flags: Flags) -> anyhow
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     // A signal drops the upload, which removes what was written.
     let done = tokio::select! {
-        done = create(client, flags) => done?,
+        biased;
         _ = interrupt.recv() => bail!("interrupted: no backup was written"),
         _ = terminate.recv() => bail!("terminated: no backup was written"),
+        done = create(client, flags) => done?,
     };
     if !done.encrypted {
         eprintln!("warning: the backup is not encrypted, and holds all data and webhook secrets: see `--recipient`");
@@ -85,6 +86,8 @@ pub(crate) async fn create(client: &Client, flags: Flags) -> anyhow::Result<v1::
     while !part.complete {
         part = next(&mut parts).await.context("the backup was interrupted, and no file was written")?;
         block_in_place(|| upload.write_all(&part.data))?;
+        // Lets a signal take effect even if the next message is already there.
+        tokio::task::yield_now().await;
         bytes += part.data.len() as u64;
         bar.set_position(part.rows);
         bar.set_message(HumanBytes(bytes).to_string());
