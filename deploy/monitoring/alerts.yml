@@ -72,7 +72,7 @@ groups:
       - alert: PortcullisSlowChecks
         expr: |
           histogram_quantile(0.99, sum by (namespace, job, instance, le) (
-            rate(portcullis_rpc_duration_seconds_bucket{method=~"Check|CheckPermission"}[5m]))) > 0.1
+            rate(portcullis_rpc_duration_seconds_bucket{method=~"Check|CheckPermission|evaluation"}[5m]))) > 0.1
         for: 10m
         labels:
           severity: warning

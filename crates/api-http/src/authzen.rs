@@ -41,6 +41,18 @@ impl Endpoint {
     pub(crate) fn of(path: &str) -> Option<Self> {
         ENDPOINTS.iter().find(|(_, known, _)| *known == path).map(|(endpoint, ..)| *endpoint)
     }
+
+    pub(crate) fn path(self) -> &'static str {
+        ENDPOINTS.iter().find(|(endpoint, ..)| *endpoint == self).map_or("", |(_, path, _)| path)
+    }
+}
+
+/// Returns the names under which the calls of AuthZEN are counted: the parts of their paths.
+pub fn authzen_methods() -> impl Iterator<Item = portcullis_wire::MethodName> {
+    ENDPOINTS.into_iter().filter_map(|(_, path, _)| {
+        let (service, method) = path[1..].rsplit_once('/')?;
+        Some(portcullis_wire::MethodName { service: service.to_owned(), method: method.to_owned(), streams: false })
+    })
 }
 
 pub(crate) async fn call(api: &Api, endpoint: Endpoint, request: Request) -> Result<Response, Failure> {

@@ -37,6 +37,11 @@ impl Failure {
         Self { http, ..self }
     }
 
+    /// Returns the gRPC code under which a call with this result is counted.
+    pub(crate) fn code_of(result: &Result<Response, Self>) -> tonic::Code {
+        result.as_ref().map_or_else(|failure| failure.status.code(), |_| tonic::Code::Ok)
+    }
+
     pub(crate) fn message(&self) -> &str {
         self.status.message()
     }

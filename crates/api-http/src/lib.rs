@@ -16,6 +16,7 @@ mod openapi;
 mod route;
 mod transcode;
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use axum::Router;
@@ -25,9 +26,10 @@ use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use portcullis_service::{Code, Service};
-use portcullis_transport::Replacement;
+use portcullis_transport::{MeasuredCall, Replacement};
 use tonic::service::Routes;
 
+pub use authzen::authzen_methods;
 pub use browser::Hosts;
 
 use body::Budget;
@@ -84,7 +86,10 @@ impl Api {
         route.prepare(&mut request)?;
         match route.target {
             Target::Method(method, style) => transcode::call((&self.grpc, &self.budget), method, style, request).await,
-            Target::Authzen(endpoint) => authzen::call(self, endpoint, request).await,
+            Target::Authzen(endpoint) => {
+                let measured = MeasuredCall::begin(endpoint.path(), request.headers());
+                measured.run(pin!(authzen::call(self, endpoint, request)), Failure::code_of).await
+            }
             Target::AuthzenDiscovery => Ok(authzen::discovery(&host, &request)),
             Target::OpenApi => Ok(json(body::blocking(openapi::document).await)),
         }

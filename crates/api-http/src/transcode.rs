@@ -1,6 +1,7 @@
 //! Serves an HTTP call by calling the gRPC service of the same node.
 
 use std::convert::Infallible;
+use std::pin::pin;
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -11,6 +12,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, future, stream};
 use http_body_util::BodyExt;
 use portcullis_service::{TENANT_HEADER, error};
+use portcullis_transport::MeasuredCall;
 use prost_reflect::MethodDescriptor;
 use tonic::service::Routes;
 use tonic::{Code, Status};
@@ -30,7 +32,8 @@ pub(crate) async fn call(
     request: Request,
 ) -> Result<Response, Failure> {
     let codec = Codec::of(method, style, request.headers())?;
-    match converted(grpc, budget, codec, request).await {
+    let measured = MeasuredCall::begin(&methods::grpc_path(method), request.headers());
+    match measured.run(pin!(converted(grpc, budget, codec, request)), Failure::code_of).await {
         // Connect's streams report every error in their last envelope.
         Err(failure) if codec.is_enveloped() => Ok(response(codec, codec.end(Some(&failure)).into())),
         Err(failure) if codec.is_streamed() && style == Style::Gateway => {

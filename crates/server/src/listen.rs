@@ -181,7 +181,9 @@ impl Listeners {
         crate::backup_schedule::start(node, serving, stopping.clone());
         let (reporter, ready) = watch::channel(false);
         node.spawn_essential("readiness", Box::pin(ready::report(Arc::downgrade(node), reporter, stopping.clone())));
-        portcullis_transport::meter_calls(portcullis_api_grpc::methods());
+        portcullis_transport::meter_calls(
+            portcullis_api_grpc::methods().into_iter().chain(portcullis_api_http::authzen_methods()).collect(),
+        );
         Ok(Running {
             stopping: announce,
             archiving: if serving.archives { Arc::downgrade(node) } else { Weak::new() },

@@ -4,11 +4,13 @@
 //! call. The methods are instead fixed at startup. A call finds its own in an immutable table, and adds to three atomics.
 
 use std::fmt::Write;
+use std::pin::Pin;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use foldhash::HashMap;
+use http::HeaderMap;
 use portcullis_node::span::{Span, Value};
 use portcullis_wire::MethodName;
 use tonic::Code;
@@ -46,14 +48,14 @@ const CODES: [&str; 17] = [
 static METHODS: OnceLock<Methods> = OnceLock::new();
 
 /// The counters of all methods.
-pub(crate) struct Methods {
+struct Methods {
     by_path: HashMap<String, Method>,
     /// Counts every other path, so that callers cannot create labels.
     unknown: Method,
 }
 
 /// The counters of one method.
-pub(crate) struct Method {
+struct Method {
     /// `service/method`.
     name: String,
     streams: bool,
@@ -63,7 +65,7 @@ pub(crate) struct Method {
     sum_us: AtomicU64,
 }
 
-/// Starts to measure and trace the calls of client listeners that are opened afterwards.
+/// Starts to measure and trace calls. Only the first call has an effect.
 pub fn meter_calls(methods: Vec<MethodName>) {
     METHODS.get_or_init(|| Methods::new(methods));
 }
@@ -73,9 +75,43 @@ pub fn render_calls() -> String {
     METHODS.get().map(Methods::render).unwrap_or_default()
 }
 
-/// Returns the counters for a listener's calls, if they are measured.
-pub(crate) fn of_listener(listener: &str) -> Option<&'static Methods> {
-    METHODS.get().filter(|_| listener == "client")
+/// A call that is counted and traced when it ends. If it is dropped before that, it counts as cancelled.
+#[derive(Default)]
+pub struct MeasuredCall(Option<Running>);
+
+struct Running {
+    method: &'static Method,
+    span: Span,
+    begun: Instant,
+    code: Code,
+}
+
+impl MeasuredCall {
+    /// Begins a call of the method at `path`, which is `/SERVICE/METHOD`.
+    pub fn begin(path: &str, headers: &HeaderMap) -> Self {
+        Self(METHODS.get().map(|methods| {
+            let method = methods.find(path);
+            let span = Span::of_call(&method.name, || headers.get("traceparent")?.to_str().ok());
+            Running { method, span, begun: Instant::now(), code: Code::Cancelled }
+        }))
+    }
+
+    /// Runs the call, and ends it with the status that `code` reads from the result.
+    pub async fn run<F: Future>(mut self, work: Pin<&mut F>, code: fn(&F::Output) -> Code) -> F::Output {
+        let Some(running) = &mut self.0 else { return work.await };
+        let output = running.span.within(work).await;
+        running.code = code(&output);
+        output
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.method.record(self.code, self.begun.elapsed());
+        if self.span.context().is_some() {
+            describe(&mut self.span, &self.method.name, self.code);
+        }
+    }
 }
 
 impl Methods {
@@ -86,7 +122,7 @@ impl Methods {
         Self { by_path: by_path.collect(), unknown: Method::new("unknown/unknown".to_owned(), false) }
     }
 
-    pub(crate) fn find(&self, path: &str) -> &Method {
+    fn find(&self, path: &str) -> &Method {
         self.by_path.get(path).unwrap_or(&self.unknown)
     }
 
@@ -107,12 +143,8 @@ impl Method {
         Self { name, streams, codes: <_>::default(), buckets: <_>::default(), sum_us: AtomicU64::new(0) }
     }
 
-    pub(crate) fn name(&self) -> &str {
-        &self.name
-    }
-
     /// Counts a call that has ended.
-    pub(crate) fn record(&self, code: Code, took: Duration) {
+    fn record(&self, code: Code, took: Duration) {
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let bucket = BOUNDS_US.iter().take_while(|bound| u64::from(**bound) < took_us).count();
         self.codes[code as usize].fetch_add(1, Ordering::Relaxed);
@@ -126,7 +158,7 @@ impl Method {
         if count == 0 {
             return Ok(());
         }
-        let (service, method) = self.name.split_once('/').unwrap_or_default();
+        let (service, method) = self.name.rsplit_once('/').unwrap_or_default();
         let kind = if self.streams { "stream" } else { "unary" };
         let labels = format!("service=\"{service}\",method=\"{method}\",type=\"{kind}\"");
         for (code, calls) in CODES.iter().zip(&self.codes) {
@@ -148,8 +180,8 @@ impl Method {
 }
 
 /// Adds a call's outcome to its span. Only a failure of the server marks the span as failed.
-pub(crate) fn describe(span: &mut Span, name: &'static str, code: Code) {
-    let (service, method) = name.split_once('/').unwrap_or_default();
+fn describe(span: &mut Span, name: &'static str, code: Code) {
+    let (service, method) = name.rsplit_once('/').unwrap_or_default();
     span.set("rpc.system", Value::Text("grpc"));
     span.set("rpc.service", Value::Text(service));
     span.set("rpc.method", Value::Text(method));

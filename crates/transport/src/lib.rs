@@ -22,7 +22,7 @@ mod serving;
 mod timeout;
 mod tls;
 
-pub use call_meter::{meter_calls, render_calls};
+pub use call_meter::{MeasuredCall, meter_calls, render_calls};
 pub use cluster_identity::require_own_cluster;
 pub use connection::{Connection, Dial};
 pub use listen::{serve_clients, serve_http, serve_peer_listener, serve_peers};

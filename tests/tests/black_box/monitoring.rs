@@ -23,7 +23,7 @@ use crate::shell::run_in;
 const TOKEN: &str = "00112233445566778899aabbccddeeff";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_of_both_apis_are_measured_and_every_metric_is_described() -> anyhow::Result<()> {
+async fn calls_of_every_api_are_measured_and_every_metric_is_described() -> anyhow::Result<()> {
     let cluster = Cluster::start_with(1, &["--memory-budget-mib=0"]).await?;
     let client = cluster.client(1);
     client.create_role(role("viewer", ["document#view"])).await?;
@@ -34,6 +34,12 @@ async fn calls_of_both_apis_are_measured_and_every_metric_is_described() -> anyh
     }
     let mut schemas = SchemaServiceClient::connect(format!("http://{}", cluster.node(1).client_address)).await?;
     schemas.read_schema(ReadSchemaRequest::default()).await.unwrap_err();
+    for (path, body) in [("/portcullis.v1.Roles/GetRole", r#"{"id":"viewer"}"#), ("/access/v1/evaluation", "{}")] {
+        let mut stream = TcpStream::connect(&cluster.node(1).http_address).await?;
+        let head = format!("host: localhost\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
+        stream.write_all(format!("POST {path} HTTP/1.0\r\n{head}\r\n\r\n{body}").as_bytes()).await?;
+        stream.read_to_end(&mut Vec::new()).await?;
+    }
 
     let expected = [
         r#"method="Check",type="unary",code="OK"} 3"#,
@@ -41,6 +47,8 @@ async fn calls_of_both_apis_are_measured_and_every_metric_is_described() -> anyh
         r#"method="CreateRole",type="unary",code="OK"} 1"#,
         r#"method="CreateRole",type="unary",code="ALREADY_EXISTS"} 1"#,
         r#"{service="authzed.api.v1.SchemaService",method="ReadSchema",type="unary",code="NOT_FOUND"} 1"#,
+        r#"method="GetRole",type="unary",code="OK"} 1"#,
+        r#"{service="access/v1",method="evaluation",type="unary",code="INVALID_ARGUMENT"} 1"#,
         r#"portcullis_alarm{group="1",alarm="MEMORY_BUDGET"} 1"#,
         r#"portcullis_ready{group="1"} 1"#,
     ];

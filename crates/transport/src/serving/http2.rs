@@ -10,7 +10,6 @@ use futures::{FutureExt, Stream};
 use h2::server::SendResponse;
 use h2::{Ping, PingPong, RecvStream};
 use http::{HeaderMap, Request, Response};
-use portcullis_node::span::Span;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -27,7 +26,7 @@ use super::connection_table::Slot;
 use super::guarded_io::GuardedIo;
 use super::limits::Limits;
 use super::{gzip, request, respond};
-use crate::call_meter::{self, Methods};
+use crate::call_meter::MeasuredCall;
 use crate::error;
 use crate::timeout::asked_timeout;
 
@@ -44,9 +43,9 @@ where
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let services = services.prepare();
-    let methods = call_meter::of_listener(name);
+    let is_measured = name == "client";
     super::serve(name, connections, limits, stopped, move |connection, place, stopped| {
-        serve_one(connection, place, services.clone(), methods, stopped)
+        serve_one(connection, place, services.clone(), is_measured, stopped)
     })
 }
 
@@ -54,7 +53,7 @@ async fn serve_one<I>(
     connection: I,
     place: Slot,
     services: Routes,
-    methods: Option<&'static Methods>,
+    is_measured: bool,
     mut stopped: watch::Receiver<bool>,
 ) where
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -78,7 +77,13 @@ async fn serve_one<I>(
             while let Some(accepted) = connection.accept().await {
                 let (mut request, respond) = accepted?;
                 request.extensions_mut().insert(arrived.clone());
-                tokio::spawn(serve_call(services.clone(), methods, Arc::new(account.begin_call()), request, respond));
+                tokio::spawn(serve_call(
+                    services.clone(),
+                    is_measured,
+                    Arc::new(account.begin_call()),
+                    request,
+                    respond,
+                ));
             }
             Ok::<(), h2::Error>(())
         };
@@ -121,16 +126,16 @@ async fn keep_alive(pings: Option<PingPong>, account: &Account) {
 
 async fn serve_call(
     services: Routes,
-    methods: Option<&'static Methods>,
+    is_measured: bool,
     call: Arc<InFlightCall>,
     request: Request<RecvStream>,
     mut respond: SendResponse<Piece>,
 ) {
-    let measured = methods.map(|methods| {
-        let method = methods.find(request.uri().path());
-        let span = Span::of_call(method.name(), || request.headers().get("traceparent")?.to_str().ok());
-        (method, span, Instant::now())
-    });
+    let measured = if is_measured {
+        MeasuredCall::begin(request.uri().path(), request.headers())
+    } else {
+        MeasuredCall::default()
+    };
     let served = async move {
         let response = tokio::select! {
             biased;
@@ -140,16 +145,7 @@ async fn serve_call(
         // The stream is the only place to report an error to.
         respond::send(response, respond).await.unwrap_or_else(|ended| ended.0)
     };
-    let served = pin!(served);
-    let Some((method, mut span, begun)) = measured else {
-        served.await;
-        return;
-    };
-    let code = span.within(served).await;
-    method.record(code, begun.elapsed());
-    if span.context().is_some() {
-        call_meter::describe(&mut span, method.name(), code);
-    }
+    measured.run(pin!(served), |code| *code).await;
 }
 
 async fn answer(mut services: Routes, call: Arc<InFlightCall>, mut request: Request<RecvStream>) -> Response<Answer> {
