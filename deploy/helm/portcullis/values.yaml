@@ -77,7 +77,7 @@ recovery:
   mode: ""
   # The pod whose volume is used.
   ordinal: 0
-  # The backup to restore. The default is the newest in `backup.to`.
+  # The backup to restore. The default is the newest in `backup.to`, if all there are of one cluster.
   from: ""
   # A Secret whose key `identity` is the file of `portcullis backup keygen`. Required to restore.
   identitySecret: ""
@@ -89,6 +89,8 @@ monitoring:
   existingSecret: ""
   # These need the Prometheus Operator.
   podMonitor: false
+  # Replaces the PodMonitor's `tlsConfig`. Required with `tls.existingSecret`.
+  tlsConfig: {}
   # The contents of a rule file: `--set-file monitoring.rules=deploy/monitoring/alerts.yml`.
   rules: ""
   # The labels by which your Prometheus selects both.

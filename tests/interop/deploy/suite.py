@@ -68,12 +68,12 @@ class Deployment(unittest.TestCase):
         return portcullis("--endpoint", f"{machine.name}:8620", *access, *words, **options)
 
     def get(self, machine, path, port=8622, token=None):
-        """Returns the status and the body of an HTTPS request, verified as the PodMonitor does."""
+        """Returns the status and the body of an HTTPS request."""
         context = ssl.create_default_context(cafile=self.secrets / "ca.crt")
         header = f"Authorization: Bearer {token}\r\n" if token else ""
         with (
             socket.create_connection((machine.name, port), timeout=5) as plain,
-            context.wrap_socket(plain, server_hostname="node.portcullis") as secured,
+            context.wrap_socket(plain, server_hostname=machine.name) as secured,
         ):
             secured.sendall(f"GET {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n{header}\r\n".encode())
             answer = secured.makefile().read()
@@ -170,6 +170,7 @@ class Deployment(unittest.TestCase):
             ("backup.to=s3://bucket", "backup.recipients"),
             ("backup.to=/tmp/backups,backup.recipients={age1a}", "not shared"),
             ("bootstrap.peers={a,b,c}", "bootstrap.peers lacks"),
+            ("monitoring.podMonitor=true,tls.existingSecret=serving", "monitoring.tlsConfig"),
             ("settings.data-dir=/data", "settings.data-dir"),
             ("recovery.mode=restore,recovery.from=s3://bucket", "recovery.identitySecret"),
         ]:
@@ -272,8 +273,10 @@ class Deployment(unittest.TestCase):
             until(name, lambda name=name: self.call(machines[0], "--tls-server-name", name, "whoami"))
         self.scale(machines, stages)
         self.replace_volume(machines, lambda: self.machines_of(formed)[0])
-        self.force_new(machines, stages)
         self.restore(machines, stages)
+        self.force_new(machines, stages)
+        for machine in machines:
+            machine.kill()
         self.three_regions(stages)
 
     def scale(self, machines, stages):
@@ -317,8 +320,8 @@ class Deployment(unittest.TestCase):
     def restore(self, machines, stages):
         backups, cluster = machines[0].mounts["/var/backups/portcullis"], self.until_voters(machines)["clusterId"]
         until("a backup of this cluster", lambda: cluster in portcullis("backup", "list", backups))
-        deleted = self.call(machines[0], "--output", "json", "relationship", "delete", "document:plan#viewer@user:bob")
-        revision = int(json.loads(deleted)["revision"])
+        self.call(machines[0], "relationship", "delete", "document:plan#viewer@user:bob")
+        revision = max(int(node["applied"]) for node in self.until_voters(machines)["nodes"])
         token = (machines[0].mounts["/etc/portcullis/monitoring"] / "token").read_text()
 
         def archived():
@@ -335,8 +338,6 @@ class Deployment(unittest.TestCase):
             shutil.rmtree(machine.mounts["/var/lib/portcullis"])
         self.recover(machines, stages, "restore")
         self.assert_views(machines, "bob", allowed=False)
-        for machine in machines:
-            machine.kill()
 
     def three_regions(self, stages):
         machines = [self.start(self.machines_of(stages[region], f"{region}.example.com")[0]) for region in REGIONS]

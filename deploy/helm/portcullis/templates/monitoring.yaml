@@ -26,10 +26,16 @@ spec:
       authorization:
         credentials: {name: {{ include "portcullis.monitoringSecret" . | quote }}, key: token}
       tlsConfig:
-        # Every node certificate has this name.
-        serverName: node.portcullis
+        {{- if .Values.monitoring.tlsConfig }}
+        {{- toYaml .Values.monitoring.tlsConfig | nindent 8 }}
+        {{- else if .Values.tls.existingSecret }}
+        {{- fail "with tls.existingSecret, the PodMonitor needs that certificate's `serverName` and `ca` in monitoring.tlsConfig" }}
+        {{- else }}
+        # Prometheus connects to the pod's address, which no certificate names.
+        serverName: {{ include "portcullis.fullname" . }}.{{ .Release.Namespace }}.svc
         ca:
           secret: {name: {{ include "portcullis.bootstrapSecret" . | quote }}, key: ca.crt}
+        {{- end }}
 {{- end }}
 {{- if .Values.monitoring.rules }}
 ---
