@@ -174,3 +174,17 @@ impl Verifier {
         Totals { rows: self.tally.rows, relationships: self.tally.relationships }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_backup_in_format_version_1_stays_readable() {
+        let file: &[u8] = include_bytes!("../frozen/backup-v1.pcb");
+        let mut reader = BackupReader::new(Box::new(file), &Identities::default()).unwrap();
+        assert!(reader.next_chunk().unwrap().unwrap().last);
+        assert!(reader.next_chunk().unwrap().is_none());
+        assert_eq!((reader.manifest().revision.0, reader.totals()), (10, Totals { rows: 50, relationships: 1 }));
+    }
+}

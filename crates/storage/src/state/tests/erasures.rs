@@ -68,6 +68,21 @@ fn erasure_does_not_change_live_data() {
 }
 
 #[test]
+fn a_dump_keeps_its_rows_and_postpones_the_purge() {
+    let mut bench = Bench::new();
+    fill(&mut bench, &mut Commands::new(1), 100);
+    let reader = bench.store.reader();
+    let dump = reader.dump().unwrap();
+    let before = dump.next_rows(None).unwrap();
+    erase(&mut bench, &"user:a".parse().unwrap());
+    assert!(before.is_some() && dump.next_rows(None).unwrap() == before);
+    assert_ne!(reader.dump().unwrap().header, dump.header);
+    assert_eq!(reader.unpurged_erasure().unwrap(), None);
+    drop(dump);
+    assert!(reader.unpurged_erasure().unwrap().is_some());
+}
+
+#[test]
 fn no_row_contains_the_erased_name() {
     let (mut bench, default) = (Bench::new(), TenantId::default_tenant());
     let subject: Object = format!("user:{NAME}").parse().unwrap();
