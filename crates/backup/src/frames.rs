@@ -60,8 +60,11 @@ pub enum ReadError {
     /// The file is encrypted, and no key was given.
     #[error("the file is encrypted: give its key with `--identity-file`")]
     NeedsIdentity,
-    /// None of the keys decrypts the file.
-    #[error("the identity is the wrong key for this file: give the identity of one of its recipients")]
+    /// None of the keys decrypts the file. age cannot tell a wrong key from a damaged recipient stanza.
+    #[error(
+        "the identity is the wrong key for this file, or the file's age header is damaged: give the identity of one of \
+         its recipients, or use another copy"
+    )]
     WrongIdentity,
 }
 

@@ -252,7 +252,7 @@ pub(crate) enum Command {
     /// Convert between names, such as an identity provider's, and object ids.
     #[command(subcommand)]
     Id(crate::command::id::Command),
-    /// Creates, verifies and restores backups.
+    /// Create, verify and restore backups.
     #[command(subcommand)]
     Backup(crate::command::backup::Command),
 }

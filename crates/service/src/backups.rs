@@ -11,9 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use portcullis_backup::archive::Archive;
 use portcullis_backup::{Recipients, Store, Totals, WriteError, catalog};
-use portcullis_model::Timestamp;
-use portcullis_node::Alarm;
+use portcullis_model::{Revision, Timestamp};
+use portcullis_node::{Alarm, Node};
 use portcullis_wire::{self as wire, v1};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -30,6 +31,8 @@ const STREAMS_MAX: usize = 2;
 const READ_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long after its time a scheduled backup may be missing, in addition to one interval.
 const OVERDUE_AFTER: Duration = Duration::from_mins(1);
+/// The lag of the change archive above which the status reports a problem.
+const ARCHIVE_LAG_MAX: Duration = Duration::from_mins(1);
 
 /// A node's backup settings. Clones share the limit on streams.
 #[derive(Clone, Debug)]
@@ -110,10 +113,12 @@ impl Service {
         };
         let store = schedule.store.clone();
         let listing = in_background(move || catalog::list_of(&store, cluster))?;
-        let (listed, (_, members)) = tokio::join!(tokio::time::timeout_at(call.deadline, listing), call.node.status());
+        let archive = archive_progress(&call.node, Archive::new(schedule.store.clone(), cluster), call.deadline);
+        let (listed, archive, (_, members)) =
+            tokio::join!(tokio::time::timeout_at(call.deadline, listing), archive, call.node.status());
         let failures = members.iter().flat_map(|member| member.alarms.iter().map(|alarm| (member.node.id, alarm)));
         let mut problems: Vec<String> = failures
-            .filter(|(_, alarm)| matches!(alarm, Alarm::BackupFailed { .. }))
+            .filter(|(_, alarm)| matches!(alarm, Alarm::BackupFailed { .. } | Alarm::ArchiveFailed { .. }))
             .map(|(node, alarm)| format!("node {node}: {alarm}"))
             .collect();
         let listed = match listed {
@@ -130,6 +135,13 @@ impl Service {
                 }
             }
         }
+        let archive = archive.unwrap_or_else(|problem| {
+            problems.push(problem);
+            None
+        });
+        if archive.is_some_and(|(_, lag)| lag > ARCHIVE_LAG_MAX) {
+            problems.push("the change archive is more than a minute behind".to_owned());
+        }
         let listed = listed.unwrap_or_default();
         Ok(v1::GetBackupStatusResponse {
             location: schedule.store.to_string(),
@@ -142,8 +154,28 @@ impl Service {
                 ..describe(cluster.to_string(), newest.revision.0, newest.created_at)
             }),
             problems,
+            archived_revision: archive.map_or(0, |(head, _)| head.0),
+            archive_lag: archive.and_then(|(_, lag)| lag.try_into().ok()),
         })
     }
+}
+
+/// Returns the end of the change archive and the age of the first change after it, if this node archives changes.
+async fn archive_progress(
+    node: &Node,
+    archive: Archive,
+    deadline: tokio::time::Instant,
+) -> Result<Option<(Revision, Duration)>, String> {
+    if node.archived().is_none() {
+        return Ok(None);
+    }
+    let late = format!("`{}` was not read in time", archive.location());
+    let head = in_background(move || archive.head()).map_err(|problem| problem.to_string())?;
+    let Ok(Ok(head)) = tokio::time::timeout_at(deadline, head).await else { return Err(late) };
+    let head = head.map_err(|problem| problem.to_string())?.unwrap_or_default();
+    let (waiting, _) = node.changes(head).await.map_err(|problem| problem.to_string())?;
+    let lag_ms = waiting.front().map_or(0, |change| node.wall().reading.0 - change.at.0);
+    Ok(Some((head, Duration::from_millis(lag_ms.try_into().unwrap_or_default()))))
 }
 
 fn describe(cluster_id: String, revision: u64, created_at: Timestamp) -> v1::Backup {

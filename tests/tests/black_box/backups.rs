@@ -84,7 +84,9 @@ async fn a_secured_cluster_hands_out_only_encrypted_backups() -> anyhow::Result<
 
     assert_eq!(offline(&format!("list {backups} -o json")).await?.done().lines().count(), 1);
     offline(&format!("verify {backups}")).await?.assert_refused(&["--identity-file"]);
-    offline(&format!("verify {backups} --identity-file {other}")).await?.assert_refused(&["wrong key"]);
+    offline(&format!("verify {backups} --identity-file {other}"))
+        .await?
+        .assert_refused(&["wrong key", "header is damaged"]);
     let verified = offline(&format!("verify {backups} --identity-file {own} -o json")).await?.done();
     assert_eq!(serde_json::from_str::<Value>(&verified)?["secured"], true);
     cluster.finish()

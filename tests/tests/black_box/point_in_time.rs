@@ -88,6 +88,8 @@ async fn the_archive_survives_an_outage_with_an_erasure_and_a_leader_change() ->
     run(&endpoint, "relationship create group:eng#member@user:eve").await?.done();
     run(&endpoint, "relationship create group:eng#member@user:bob").await?.done();
     until_archived(&cluster).await?;
+    let status = run(&endpoint, "backup status").await?.done();
+    assert!(status.contains("up to revision") && status.contains("lag "), "{status}");
 
     // A file in place of the folder makes every access fail.
     let archives = Path::new(&backups).join("archive");
@@ -98,6 +100,8 @@ async fn the_archive_survives_an_outage_with_an_erasure_and_a_leader_change() ->
     let is_reported =
         async || Ok(cluster.node(leader).http("/metrics").await?.1.contains("alarm=\"ARCHIVE_FAILED\"} 1"));
     wait::until_true("the alarm", WAIT_TIMEOUT, is_reported).await?;
+    let status = run(&endpoint, "backup status").await?;
+    assert!(status.status == Some(2) && status.stderr.contains("ARCHIVE_FAILED"), "{status:?}");
     cluster.kill(leader)?;
     fs::remove_file(&archives)?;
     fs::rename(&away, &archives)?;

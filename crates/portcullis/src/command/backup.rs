@@ -22,16 +22,16 @@ use crate::output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Backs up the running cluster at one revision, which includes every acknowledged write.
+    /// Back up the running cluster at one revision, which includes every acknowledged write.
     Create(create::Flags),
-    /// Shows the backup schedule and its newest backup. Fails if a backup failed or is overdue.
+    /// Show the backup schedule, its newest backup and the change archive. Fails if either is failing or late.
     Status,
-    /// Generates an age key for encrypting backups, and prints its recipient.
+    /// Generate an age key for encrypting backups, and print its recipient.
     Keygen {
         /// The new identity file. Keep it outside the cluster: an encrypted backup is useless without it.
         file: PathBuf,
     },
-    /// Checks a backup's checksums, state hash and audit root, and the archived changes after it. Needs no cluster.
+    /// Check a backup's checksums, state hash and audit root, and the archived changes after it. Needs no cluster.
     Verify {
         /// The backup. For a folder or a prefix, its newest backup.
         #[arg(value_name = "FILE|s3://…")]
@@ -41,9 +41,9 @@ pub(crate) enum Command {
         #[command(flatten)]
         archive: ArchiveFlags,
     },
-    /// Builds the data folder of a new single-voter cluster from a backup. Needs no cluster.
+    /// Build the data folder of a new single-voter cluster from a backup. Needs no cluster.
     Restore(super::restore::Flags),
-    /// Lists the backups in a folder or under a prefix, oldest first. Needs no cluster and no key.
+    /// List the backups in a folder or under a prefix, oldest first. Needs no cluster and no key.
     List {
         /// The folder or prefix.
         #[arg(value_name = "FOLDER|s3://…")]
@@ -97,8 +97,11 @@ async fn status(client: &Client, output: Output) -> anyhow::Result<()> {
             let (time, size) = (newest.created_at.unwrap_or_default(), HumanBytes(newest.size_bytes));
             format!("{time}, revision {}, {size}\nfile      {}", newest.revision, newest.location)
         });
+        let archive = status.archive_lag.as_ref().map_or("-".to_owned(), |lag| {
+            format!("up to revision {}, lag {}", status.archived_revision, super::duration_text(lag))
+        });
         format!(
-            "location  {}\nevery     {}\nbackups   {} (keeping {})\nnewest    {newest}",
+            "location  {}\nevery     {}\nbackups   {} (keeping {})\nnewest    {newest}\narchive   {archive}",
             status.location,
             super::duration_text(interval),
             status.backups,
