@@ -48,6 +48,8 @@ async fn a_single_node_the_leader_and_all_nodes_at_once_move() -> anyhow::Result
         ("cluster update-node 2 --peer NET.99:8621", "node 2 is running, and does not answer at"),
         ("cluster update-node 7 --region a", "node 7 is not a member"),
         ("cluster update-node 3 --peer ::1:8621", "`::1:8621` is not a valid address"),
+        ("cluster update-node 3 --peer NET.22:8621", "is an address of node 2"),
+        ("cluster update-node 3 --client 0.0.0.0:8620", "other machines cannot reach"),
         ("cluster update-node 3", "--peer"),
     ] {
         fleet.run(11, line).await?.assert_refused(&[says]);

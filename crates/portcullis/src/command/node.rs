@@ -49,7 +49,10 @@ impl Folder {
         let folder = self.data_dir.display();
         local::query(&self.data_dir, query).await.map_err(|error| match error.kind() {
             ErrorKind::NotFound | ErrorKind::NotADirectory => {
-                anyhow!("`{folder}` holds no node's data: specify the folder that `serve` uses")
+                anyhow!(
+                    "`{folder}` holds no node's data: specify the folder that `serve` uses; a node that still waits to \
+                     form or join a cluster has none yet, and its log says why"
+                )
             }
             ErrorKind::ConnectionRefused => anyhow!(
                 "no node is serving from `{folder}`: start it or wait until it has started; if it runs in a container, run \

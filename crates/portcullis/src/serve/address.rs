@@ -218,7 +218,10 @@ impl<'a> Addresses<'a> {
                 }
                 Ok(false) => return,
                 Err(error) => {
-                    return self.problem.report(format!("cannot register this node's new addresses yet: {error}"));
+                    let remedy = "check that `--advertise` leads to this node's listeners";
+                    return self
+                        .problem
+                        .report(format!("cannot register this node's new addresses yet: {error}; {remedy}"));
                 }
             }
         }

@@ -84,7 +84,14 @@ pub(super) fn own(settings: &Settings, listeners: &Listeners, found: Option<&Hos
     let ((client, peer), (client_host, peer_host)) = (listeners.addresses()?, hosts(settings)?);
     let address = |host: Option<&Host>, bound: SocketAddr| {
         let host = host.or(found.filter(|_| bound.ip().is_unspecified()));
-        host.map_or_else(|| bound.to_string(), |host| host.address(bound.port()))
+        let address = host.map_or_else(|| bound.to_string(), |host| host.address(bound.port()));
+        if address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified()) {
+            tracing::warn!(
+                address,
+                "other machines cannot reach the advertised address: set `--advertise` to this host"
+            );
+        }
+        address
     };
     Ok(Peer {
         peer: address(peer_host.as_ref(), peer),

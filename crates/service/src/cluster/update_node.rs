@@ -23,7 +23,17 @@ pub(super) async fn update(call: Call<v1::UpdateNodeRequest>) -> Result<v1::Upda
     // Omitted fields keep their values, so those must be current.
     call.node.prove_fresh(call.deadline).await.map_err(|problem| call.hinted(error::view(&problem)))?;
     let unknown = || error::administer(&AdministerError::Refused(MembershipError::NotMember(id).to_string()));
-    let old = call.node.members().await.remove(&id).ok_or_else(unknown)?;
+    let mut others = call.node.members().await;
+    let old = others.remove(&id).ok_or_else(unknown)?;
+    for (field, address) in [("peer", &peer), ("client", &client)] {
+        let Some(address) = address else { continue };
+        // Clients may reach several nodes through one load balancer, but a peer address leads to one node.
+        let has_it = |other: &Peer| other.peer == *address || field == "peer" && other.client == *address;
+        if let Some((owner, _)) = others.iter().find(|(_, other)| has_it(other)) {
+            let problem = format!("`{address}` is an address of node {owner}: correct it, or update that node first");
+            return Err(error::invalid(field, &problem));
+        }
+    }
     let new =
         Peer { peer: peer.unwrap_or(old.peer), client: client.unwrap_or(old.client), region: region.or(old.region) };
     call.node.update_node(id, new, call.deadline).await.map_err(|problem| error::administer(&problem))?;
@@ -33,6 +43,12 @@ pub(super) async fn update(call: Call<v1::UpdateNodeRequest>) -> Result<v1::Upda
 fn address(field: &'static str, text: &str) -> Result<Option<String>, Error> {
     if text.is_empty() {
         return Ok(None);
+    }
+    if text.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified()) {
+        return Err(error::invalid(
+            field,
+            &format!("other machines cannot reach `{text}`: give the node's own address"),
+        ));
     }
     let is_name = |host: &str| host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
     let has_host = text.parse::<SocketAddr>().is_ok() || text.rsplit_once(':').is_some_and(|(host, _)| is_name(host));
