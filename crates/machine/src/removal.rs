@@ -7,6 +7,7 @@
 //! Expirations are left out: the restored cluster repeats them by its own clock. So are imports, which fill a new
 //! tenant.
 
+mod lock_reach;
 mod reapply;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,7 @@ use portcullis_schema::{Edition, Schema, Shared};
 
 use crate::elevation::{Elevation, Put};
 use crate::{Change, Command, Effect, Read, State, WebhookEffect};
+use lock_reach::LockReach;
 pub use reapply::{Conflict, Reapplication};
 
 /// What the changes after the restore point contain.
@@ -49,8 +51,10 @@ pub struct Removals {
     roles: BTreeMap<(TenantId, RoleId), Role>,
     /// Whether some schema subtracts a relation.
     exclusions: BTreeMap<(TenantId, TypeName, RelationName), bool>,
-    /// The restored state's locks.
-    locks: BTreeMap<TenantId, Vec<Lock>>,
+    /// What the restored and the later locks cover.
+    locks: BTreeMap<TenantId, LockReach>,
+    /// The restored relationships that have been deleted. Writing one again is an addition.
+    deleted: BTreeSet<(TenantId, Relationship)>,
     /// The latest version of each restored record that could block an erasure.
     latest: BTreeMap<(TenantId, reapply::RecordId), Put>,
 }
@@ -79,8 +83,8 @@ impl Survey {
 impl Removals {
     /// Starts at the restore point.
     pub fn new(survey: Survey) -> Self {
-        let (roles, exclusions, locks, latest) = Default::default();
-        Self { survey, roles, exclusions, locks, latest }
+        let (roles, exclusions, locks, latest, deleted) = Default::default();
+        Self { survey, roles, exclusions, locks, deleted, latest }
     }
 
     /// Returns the effects of the next change that removed access. `state` is the restored state.
@@ -88,6 +92,12 @@ impl Removals {
         let mut removals = Vec::new();
         for (position, effect) in change.effects.iter().enumerate() {
             self.note_latest(state, effect)?;
+            if let Effect::DeleteRelationship { tenant, relationship } = effect
+                && !is_left_out(&change.command)
+                && state.has_relationship(tenant, relationship)?
+            {
+                self.deleted.insert((tenant.clone(), relationship.clone()));
+            }
             let role = self.replaced_role(state, effect)?;
             let text =
                 if is_left_out(&change.command) { None } else { self.describe(state, change, effect, role.as_ref())? };
@@ -122,14 +132,17 @@ impl Removals {
                 Some(format!("deleted the exclusion {relationship}, which may also add access"))
             }
             Effect::DeleteRelationship { relationship, .. } => Some(format!("deleted {relationship}")),
-            Effect::PutRelationship { tenant, relationship } => self.addition(state, change, tenant, relationship)?,
+            Effect::PutRelationship { tenant, relationship } => self.addition(state, tenant, relationship)?,
             Effect::PutTuple { tenant, tuple } => match state.qualifier(tenant, &tuple.relationship)? {
-                Some(old) if old != tuple.qualifier => {
+                Some(old)
+                    if old != tuple.qualifier
+                        && !self.deleted.contains(&(tenant.clone(), tuple.relationship.clone())) =>
+                {
                     Some(format!("changed the conditions of {}", tuple.relationship))
                 }
-                Some(_) | None => self.addition(state, change, tenant, &tuple.relationship)?,
+                Some(_) | None => self.addition(state, tenant, &tuple.relationship)?,
             },
-            Effect::PutSchema { .. } => Some("replaced the schema".to_owned()),
+            Effect::PutSchema { tenant, schema } => Some(replaced_schema(state.schema(tenant)?.as_ref(), &schema.text)),
             Effect::PutNotBefore { subject, time } => {
                 Some(format!("invalidated credentials of {subject} before {time}"))
             }
@@ -181,22 +194,18 @@ impl Removals {
     }
 
     /// Describes an added relationship if it is an exclusion or may extend a lock.
-    fn addition<S: State>(
-        &mut self,
-        state: &S,
-        change: &Change,
-        tenant: &TenantId,
-        added: &Relationship,
-    ) -> Read<Option<String>> {
+    fn addition<S: State>(&mut self, state: &S, tenant: &TenantId, added: &Relationship) -> Read<Option<String>> {
         if self.is_exclusion(state, tenant, added)? {
             return Ok(Some(format!("added the exclusion {added}")));
         }
         if !self.locks.contains_key(tenant) {
-            self.locks.insert(tenant.clone(), state.locks(tenant)?);
+            let later = self.survey.locks.get(tenant).cloned().unwrap_or_default();
+            self.locks.insert(tenant.clone(), LockReach::new(state, tenant, &[state.locks(tenant)?, later].concat())?);
         }
-        let mut locks = self.locks[tenant].iter().chain(self.survey.locks.get(tenant).into_iter().flatten());
-        let extended = locks.find(|lock| may_extend(lock, added, change));
-        Ok(extended.map(|lock| format!("added {added}, which may extend the lock on {}", lock.target.as_subject())))
+        let Some(reach) = self.locks.get_mut(tenant) else { return Ok(None) };
+        Ok(reach
+            .extend(state, tenant, added)?
+            .then(|| format!("added {added}, which extends a lock and may also add access")))
     }
 }
 
@@ -212,15 +221,13 @@ fn is_left_out(command: &Command) -> bool {
     )
 }
 
-/// Whether an addition may put something under a lock. For a lock that came later, only additions next to its target
-/// count, or one lock would list every write.
-fn may_extend(lock: &Lock, added: &Relationship, change: &Change) -> bool {
-    let is_adjacent = match lock.target.as_subject() {
-        Subject::Userset { object, .. } => object.object_type == added.resource.object_type,
-        target @ (Subject::Object(_) | Subject::Wildcard(_)) => *target == added.subject,
-    };
-    let is_in_force = lock.created < change.revision && lock.end.is_none_or(|end| end > change.at);
-    lock.widens_by(&added.relation) && (is_in_force || is_adjacent)
+fn replaced_schema(restored: Option<&Schema>, text: &str) -> String {
+    let later = Shared::compile(Edition::LATEST, text).schema().ok();
+    let changes = restored.zip(later.as_ref()).map(|(old, new)| portcullis_schema::diff(old, new)).unwrap_or_default();
+    let changes: Vec<String> = changes.iter().map(ToString::to_string).collect();
+    let detail =
+        if changes.is_empty() { String::new() } else { format!(" (since the restore point: {})", changes.join("; ")) };
+    format!("replaced the schema, which may also add access{detail}")
 }
 
 fn narrowed_role(before: &Role, after: &Role) -> Option<String> {
@@ -246,6 +253,12 @@ fn reduced_grant<S: State>(state: &S, tenant: &TenantId, grant: &Grant) -> Read<
             "shortened"
         }
     };
+    if let Subject::Object(key) = &grant.subject
+        && key.object_type.as_str() == "api_key"
+        && let Some((id, _hash)) = key.key.as_str().split_once('.')
+    {
+        return Ok(Some(format!("{verb} API key {id} of {}", grant.scope)));
+    }
     Ok(Some(format!("{verb} grant {} of {} on {} to {}", grant.id, grant.role, grant.scope, grant.subject)))
 }
 

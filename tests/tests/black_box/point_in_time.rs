@@ -66,6 +66,10 @@ async fn damage_is_refused(archive: &Path, source: &str, target: &Path) -> anyho
     ensure!(partial.status == Some(0) && partial.stderr.contains("are lost"), "{partial:?}");
     fs::remove_dir_all(target)?;
     fs::write(&last, bytes)?;
+    let head = fs::read(archive.join("head"))?;
+    fs::write(archive.join("head"), "")?;
+    offline(&restore).await?.assert_refused(&["`head`"]);
+    fs::write(archive.join("head"), head)?;
     offline(&format!("{restore} --to 1")).await?.assert_refused(&["before this backup"]);
     offline(&format!("{restore} --to 99999")).await?.assert_refused(&["after the archive"]);
     offline(&format!("{restore} --archive {}", archive.display())).await?.assert_refused(&["does not exist"]);

@@ -21,6 +21,8 @@ pub struct Chain {
     ranges: Vec<Range>,
     /// The gap at which the chain ends early.
     gap: Option<(Revision, Revision)>,
+    /// Whether the head is missing or damaged, so that a missing end would go unnoticed.
+    is_headless: bool,
 }
 
 /// Why an archive cannot be read to its end.
@@ -41,6 +43,9 @@ pub enum Error {
         /// The last revision of the gap.
         upto: Revision,
     },
+    /// The end of the archive is unknown.
+    #[error("the file `head` of the archive `{0}` is missing or damaged, so its last segments may be missing too")]
+    Head(String),
     /// A segment is damaged, or cannot be decrypted.
     #[error("the archive segment `{location}` cannot be read")]
     Segment {
@@ -65,7 +70,10 @@ impl Archive {
     pub fn chain(&self, start: Revision, identities: &Identities) -> Result<Option<Chain>, StoreError> {
         // The head is written after its segment, so it must be read first.
         let (head, all) = (self.head()?, self.ranges()?);
-        let Some(end) = head.max(all.last().map(|range| range.upto)) else { return Ok(None) };
+        // A new archive has no head until its first segment is complete.
+        let is_headless = head.is_none() && (all.len() > 1 || self.store.exists(&(self.prefix() + "head"))?);
+        let end = head.max(all.last().map(|range| range.upto));
+        let Some(end) = end.or(is_headless.then_some(start)) else { return Ok(None) };
         let (mut ranges, mut reached) = (Vec::new(), start);
         for range in &all {
             if range.after <= reached && reached < range.upto {
@@ -75,7 +83,7 @@ impl Archive {
         }
         let resumes = all.iter().filter(|range| range.upto > reached).map(|range| range.after).min();
         let gap = (reached < end).then(|| (reached, resumes.unwrap_or(end)));
-        Ok(Some(Chain { archive: self.clone(), identities: identities.clone(), start, ranges, gap }))
+        Ok(Some(Chain { archive: self.clone(), identities: identities.clone(), start, ranges, gap, is_headless }))
     }
 }
 
@@ -129,6 +137,9 @@ impl Chain {
         if let Some(gap) = self.gap {
             return Err(self.missing(gap).into());
         }
+        if self.is_headless {
+            return Err(Error::Head(self.archive.location()).into());
+        }
         let first = self.ranges.partition_point(|range| range.upto <= after);
         for ranges in self.ranges[first..].chunks(FETCHED_AT_ONCE) {
             for segment in self.fetch(ranges) {
@@ -147,7 +158,8 @@ impl Chain {
     }
 
     fn take_gap(&mut self) -> Option<Error> {
-        self.gap.take().map(|gap| self.missing(gap))
+        let head = std::mem::take(&mut self.is_headless).then(|| Error::Head(self.archive.location()));
+        self.gap.take().map(|gap| self.missing(gap)).or(head)
     }
 
     fn missing(&self, (after, upto): (Revision, Revision)) -> Error {

@@ -11,7 +11,7 @@ use portcullis_model::{
 
 use super::{Removal, Removals, is_earlier, tightened};
 use crate::command::{Context, DeleteRole, Stop, WriteSchema, check_storable};
-use crate::elevation::Put;
+use crate::elevation::{Put, end_ineligible};
 use crate::{Change, Effect, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, WebhookEffect};
 
 /// The change record that reapplies a removal.
@@ -69,6 +69,10 @@ impl Removals {
         for removal in removals {
             effects.extend(new.of(state, &change.effects[removal.position], removal.role.as_ref())?);
         }
+        // A holder may have stayed eligible only through a later membership, which the restored state lacks.
+        let write_set = change.command.write_set(&change.tenant);
+        let ineligible = end_ineligible(&new.context(state, &change.tenant), &write_set, &effects)?;
+        effects.extend(ineligible);
         Ok(effects)
     }
 

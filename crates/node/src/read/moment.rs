@@ -9,8 +9,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use portcullis_model::{Timestamp, Token};
-use portcullis_storage::state::Moment;
+use portcullis_model::{Revision, Timestamp, Token};
+use portcullis_storage::state::{Moment, ReadLimits};
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -37,6 +37,17 @@ impl Node {
         let begins = blocking(move || Ok(reader.history_begins()?)).await?;
         if let Some((_, begins)) = begins.filter(|(first, _)| moment.last < *first) {
             return Err(ViewError::TimeNotRetained { asked: time, begins });
+        }
+        let (reader, visible) = (self.reader.clone(), self.visible());
+        let next = blocking(move || {
+            let is_exact = reader.change(moment.last)?.is_some_and(|change| change.at >= time);
+            let next = reader.changes(moment.last, visible, ReadLimits { records: 1, bytes: 0 })?;
+            Ok(next.records.first().map(|record| record.change.revision).filter(|_| !is_exact))
+        });
+        // A time between the last restored change and the restore is unknown. A restore's first change follows its
+        // membership entry, and that follows the skipped revisions.
+        if let Some(next) = next.await? {
+            self.check_not_skipped(Revision(next.0.saturating_sub(2)))?;
         }
         Ok(Token { group: self.group_id(), revision: moment.last })
     }

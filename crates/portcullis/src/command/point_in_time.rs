@@ -6,7 +6,7 @@ use std::str::FromStr;
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use portcullis_backup::archive::{Archive, Chain, Later, Listed, Reapplied, ReplayError, Target};
-use portcullis_backup::{Identities, Manifest, Store};
+use portcullis_backup::{Identities, Manifest, Store, catalog};
 use portcullis_model::Revision;
 use portcullis_node::Rebuild;
 use serde_json::{Value, json};
@@ -129,6 +129,21 @@ impl ArchiveFlags {
 }
 
 impl ReplayFlags {
+    /// Returns the backup to restore: the given file, or the newest one in a folder that is not after `--to`.
+    pub(super) fn backup(&self, source: &str) -> anyhow::Result<(Store, String)> {
+        let (store, newest) = catalog::resolve(source)?;
+        let Some(to) = self.to.filter(|_| !source.ends_with(&newest)) else { return Ok((store, newest)) };
+        let is_before = |backup: &catalog::Listed| match to {
+            Target::Revision(revision) => backup.revision <= revision,
+            // A name has whole seconds.
+            Target::Time(time) => backup.created_at.plus_ms(1_000) <= time,
+        };
+        let backups = catalog::list(&store)?;
+        let suitable = backups.iter().filter(|backup| is_before(backup)).max_by_key(|backup| backup.revision);
+        let oldest = backups.iter().min_by_key(|backup| backup.revision);
+        Ok((store, suitable.or(oldest).map_or(newest, |backup| backup.name.clone())))
+    }
+
     /// Finds the archive and checks the flags against it, before the backup is loaded.
     pub(super) fn open(
         &self,

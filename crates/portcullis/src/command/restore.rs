@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Args;
-use portcullis_backup::{BackupReader, catalog};
+use portcullis_backup::BackupReader;
 use portcullis_machine::Command;
 use portcullis_machine::command::DeleteWebhook;
 use portcullis_model::{NodeId, Reason};
@@ -50,7 +50,7 @@ pub(super) async fn run(output: Output, flags: Flags) -> anyhow::Result<ExitCode
 
 fn restore(output: Output, flags: &Flags) -> anyhow::Result<()> {
     let identities = flags.identity.read()?;
-    let (store, name) = catalog::resolve(&flags.source)?;
+    let (store, name) = flags.replay.backup(&flags.source)?;
     let unreadable = || format!("cannot restore `{}`", store.locate(&name));
     let mut backup = BackupReader::new(store.get(&name)?, &identities).with_context(unreadable)?;
     let key = backup.manifest().cluster_key.as_ref().and_then(|secret| ClusterKey::from_bytes(&secret.0));

@@ -8,7 +8,7 @@ use portcullis_machine::{Effect, Fault, State, VERSION_SUPPORTED};
 use portcullis_model::GrantState;
 
 use super::erasures::erase;
-use super::scripts::scripts;
+use super::scripts::{apply_change, scripts};
 use super::*;
 use crate::codec;
 use crate::state::reads::Reads;
@@ -137,4 +137,29 @@ fn the_encoding_of_a_segment_is_frozen() {
     let (after, upto) = (Revision(2), Revision(3));
     let segment = Segment { version: 9, cluster: CLUSTER, after, upto, state_hash: Some([4; 32]), records };
     assert_eq!(codec::encode(&segment), golden);
+}
+
+#[test]
+fn only_additions_that_reach_a_lock_are_listed() {
+    let (mut bench, here) = (Bench::new(), TenantId::default_tenant());
+    let add = |text: &str| write(&here, vec![touch(text)]);
+    bench.done(add("group:old#member@group:inner#member"));
+    let target = "group:old#member".parse().unwrap();
+    let lock = portcullis_model::Lock {
+        id: "l".parse().unwrap(),
+        target,
+        end: None,
+        reason: None,
+        locked_by: actor(),
+        locked_at: NOW,
+        created: Revision(3),
+    };
+    apply_change(&mut bench, vec![Effect::PutLock { tenant: here.clone(), lock: Box::new(lock) }]);
+    let mut removals = Removals::new(Survey::default());
+    for (text, count) in
+        [("group:ops#member@user:m", 0), ("doc:a#parent@folder:f", 0), ("group:inner#member@user:m", 1)]
+    {
+        let change = Bench::new().apply(add(text)).change;
+        assert_eq!(bench.store.removals(&mut removals, &change).unwrap().len(), count, "{text}");
+    }
 }
