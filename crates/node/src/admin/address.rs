@@ -168,6 +168,7 @@ impl Node {
             None if at_new != Some(*process) => Verdict::Unreachable,
             // The new process would release a lease that a process at the old address may still use.
             None if silent_for <= self.group.lease_length_max() => Verdict::Waits,
+            None if !is_agreed && self.group.status().leads && self.group.may_hold_lease(id) => Verdict::Waits,
             None if *is_agreed => {
                 tracing::info!(node = id.0, from = old, to = address, "a member has moved");
                 self.group.redirect(id, address);
