@@ -106,7 +106,9 @@ impl Scheduler {
         let scheduler = self.clone();
         let written = in_background(move || scheduler.back_up(job))?.await??;
         count_backup("schedule", true);
-        let scheduler = self.clone();
+        let mut scheduler = self.clone();
+        // The setting may have been removed, or differ on this node.
+        scheduler.prunes_archive &= node.pruned().is_ok_and(|pruned| pruned.0 == 0);
         let retention_failure = in_background(move || scheduler.expire(&written))?.await?.err().map(|error| {
             tracing::warn!(%error, "cannot delete expired backups");
             format!("it was written, but older ones cannot be expired: {error}")
