@@ -10,31 +10,30 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
+use futures::StreamExt;
 use portcullis_backup::archive::Archive;
 use portcullis_backup::{Recipients, Store, Totals, WriteError, catalog};
 use portcullis_model::{Revision, Timestamp};
 use portcullis_node::{Alarm, Node};
 use portcullis_wire::{self as wire, v1};
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
 use self::job::{BackupJob, in_background};
 use crate::call::Call;
+use crate::relay::relay;
 use crate::{Code, Error, Request, Service, Stream, error};
 
 /// The maximum number of bytes of the file in one message.
 const MESSAGE_BYTES: usize = 256 * 1_024;
 /// The maximum number of backups that a node streams at once.
 const STREAMS_MAX: usize = 2;
-/// How long a caller may leave a message unread. Meanwhile, the node cannot free the space of overwritten rows.
-const READ_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long after its time a scheduled backup may be missing, in addition to one interval.
 const OVERDUE_AFTER: Duration = Duration::from_mins(1);
 /// The lag of the change archive above which the status reports a problem.
 const ARCHIVE_LAG_MAX: Duration = Duration::from_mins(1);
 
-/// A node's backup settings. Clones share the limit on streams.
+/// A node's backup settings. Clones share the limits on streams of backups and tenant exports.
 #[derive(Clone, Debug)]
 pub struct Backups {
     /// The keys for which scheduled backups are encrypted, and others by default.
@@ -42,6 +41,7 @@ pub struct Backups {
     /// The schedule, if there is one.
     pub schedule: Option<BackupSchedule>,
     streams: Arc<Semaphore>,
+    pub(crate) tenant_exports: Arc<Semaphore>,
 }
 
 /// Where and how often the leader backs up.
@@ -66,7 +66,12 @@ struct PartWriter<'a> {
 impl Backups {
     /// Creates the settings.
     pub fn new(recipients: Recipients, schedule: Option<BackupSchedule>) -> Self {
-        Self { recipients, schedule, streams: Arc::new(Semaphore::new(STREAMS_MAX)) }
+        Self {
+            recipients,
+            schedule,
+            streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+            tenant_exports: Arc::new(Semaphore::new(crate::tenant_export::STREAMS_MAX)),
+        }
     }
 }
 
@@ -100,7 +105,11 @@ impl Service {
             // Sending fails only if the stream has ended.
             let _ = parts.blocking_send(last);
         })?);
-        Ok(call.while_admitted(forward(produced, self.stopped.clone())))
+        Ok(call.while_admitted(relay(
+            ReceiverStream::new(produced).boxed(),
+            self.stopped.clone(),
+            "BACKUP_INTERRUPTED",
+        )))
     }
 
     pub async fn get_backup_status(
@@ -216,31 +225,6 @@ fn produce(job: BackupJob, parts: &mpsc::Sender<Part>) -> Part {
 
 fn progress(Totals { rows, relationships }: Totals) -> v1::CreateBackupResponse {
     v1::CreateBackupResponse { rows, relationships, ..v1::CreateBackupResponse::default() }
-}
-
-/// Relays messages until the caller stops reading or the node stops. Either ends the producer, which frees its dump.
-fn forward(mut produced: mpsc::Receiver<Part>, mut stopped: watch::Receiver<bool>) -> Stream<v1::CreateBackupResponse> {
-    let (parts, waiting) = mpsc::channel(1);
-    let (end, ended) = oneshot::channel();
-    tokio::spawn(async move {
-        let relay = async {
-            while let Some(part) = produced.recv().await {
-                if tokio::time::timeout(READ_TIMEOUT, parts.send(part)).await.ok()?.is_err() {
-                    break;
-                }
-            }
-            Some(())
-        };
-        let why = tokio::select! {
-            relayed = relay => relayed.is_none().then_some("the caller stopped reading the backup"),
-            _ = stopped.wait_for(|stopped| *stopped) => Some("the node is stopping"),
-        };
-        if let Some(why) = why {
-            let _ = end.send(Error::new(Code::Unavailable, "BACKUP_INTERRUPTED", format!("{why}: start it again")));
-        }
-    });
-    let end = stream::once(ended).filter_map(async |error| error.ok().map(Err));
-    Box::pin(ReceiverStream::new(waiting).chain(end))
 }
 
 impl Write for PartWriter<'_> {

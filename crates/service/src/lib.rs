@@ -15,6 +15,7 @@ mod check;
 pub mod error;
 mod meter;
 mod paging;
+mod relay;
 mod request;
 pub mod size;
 

@@ -3,6 +3,8 @@
 pub(crate) mod format;
 mod json;
 
+use std::sync::Arc;
+
 use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_machine::Outcome;
 use portcullis_machine::command::{BeginImport, CreateWebhook, ImportRecords};
@@ -13,10 +15,13 @@ use portcullis_webhook::Secret;
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
+use crate::relay::relay;
 use crate::{Code, Error, Request, Service, Stream, error};
 
 /// The size of the records in a message or a command, which only a single record exceeds.
 const BATCH_BYTES: usize = 256 * 1_024;
+/// The maximum number of exports that a node streams at once. Each holds a database snapshot.
+pub(crate) const STREAMS_MAX: usize = 4;
 /// The longest record that fits in a request.
 pub const RECORD_BYTES_MAX: usize = limit::MESSAGE_BYTES_MAX - 2 * limit::REASON_BYTES_MAX;
 
@@ -28,16 +33,21 @@ impl Service {
     ) -> Result<Stream<v1::ExportTenantResponse>, Error> {
         let (call, message) = Call::streamed(self, request).await?.split();
         let id = movable(&message.id)?;
+        let permit = Arc::clone(&self.backups.tenant_exports).try_acquire_owned().map_err(|_| {
+            let message = format!("this node is already streaming {STREAMS_MAX} exports: wait, or use another node");
+            Error::new(Code::ResourceExhausted, "TOO_MANY_EXPORTS", message)
+        })?;
         let export = call.node.export_tenant(id, call.deadline).await;
         let export = export.map_err(|problem| call.hinted(error::decide(&problem)))?;
         let position = Some(wire::position(call.node.group_id(), export.revision()));
         let first = v1::ExportTenantResponse { records: Vec::new(), position };
-        let pages = stream::try_unfold(export, |export| async move {
+        let pages = stream::try_unfold((export, permit), |(export, permit)| async move {
             let (export, records) = export.read().await.map_err(|problem| error::view(&problem))?;
             let messages = stream::iter(messages(&records)?).map(Ok::<_, Error>);
-            Ok::<_, Error>((!records.is_empty()).then_some((messages, export)))
+            Ok::<_, Error>((!records.is_empty()).then_some((messages, (export, permit))))
         });
-        Ok(call.while_admitted(stream::iter([Ok(first)]).chain(pages.try_flatten()).boxed()))
+        let messages = stream::iter([Ok(first)]).chain(pages.try_flatten()).boxed();
+        Ok(call.while_admitted(relay(messages, self.stopped.clone(), "EXPORT_INTERRUPTED")))
     }
 
     pub async fn import_tenant(

@@ -49,7 +49,7 @@ pub use archive::{ArchivedChange, Segment};
 pub use audit_record::{AuditRecord, Evidence};
 pub use changes::{ReadLimits, Record, Records};
 pub use compaction::CompactionRange;
-pub use dump::{BorrowedRow, Dump, Tally};
+pub use dump::{BorrowedRow, Dump, OpenDump, Tally};
 pub use erasure::SubjectRows;
 pub use export::ExportCursor;
 pub use historical::{HistoricalReader, HistoryError};

@@ -2,7 +2,7 @@
 
 use portcullis_machine::import::Record;
 use portcullis_model::{Revision, TenantId};
-use portcullis_storage::state::{ExportCursor, LatestReader};
+use portcullis_storage::state::{ExportCursor, LatestReader, OpenDump};
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -17,6 +17,8 @@ pub struct TenantExport {
     rows: TypeErased<LatestReader>,
     tenant: TenantId,
     cursor: ExportCursor,
+    // Field order matters: the snapshot must be released before erased rows are purged.
+    _open: TypeErased<OpenDump>,
 }
 
 impl Node {
@@ -24,6 +26,7 @@ impl Node {
     pub async fn export_tenant(&self, tenant: TenantId, deadline: Instant) -> Result<TenantExport, DecideError> {
         self.prove_fresh(deadline).await?;
         let failed = |error| ViewError::failed(&error);
+        let open = self.reader.postpone_purge();
         let rows = self.reader.present().map_err(failed)?;
         if rows.tenant(&tenant).map_err(failed)?.is_none() {
             return Err(CheckError::TenantMissing(tenant).into());
@@ -31,7 +34,7 @@ impl Node {
         if rows.is_importing(&tenant).map_err(failed)? {
             return Err(CheckError::TenantImporting(tenant).into());
         }
-        Ok(TenantExport { rows: rows.into(), tenant, cursor: ExportCursor::default() })
+        Ok(TenantExport { rows: rows.into(), tenant, cursor: ExportCursor::default(), _open: open.into() })
     }
 }
 

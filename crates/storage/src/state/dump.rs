@@ -49,8 +49,8 @@ pub struct Dump {
     _open: OpenDump,
 }
 
-/// Counts a dump in its database until it is dropped.
-struct OpenDump(Arc<Database>);
+/// Postpones the purge of erased rows until it is dropped, because a database snapshot would keep them on disk.
+pub struct OpenDump(Arc<Database>);
 
 /// Totals over rows that arrive in key order.
 #[derive(Debug, Default)]
@@ -65,12 +65,16 @@ pub struct Tally {
 }
 
 impl Reader {
+    /// Announces another long read of a snapshot. Call it before taking the snapshot, and drop the result after it.
+    pub fn postpone_purge(&self) -> OpenDump {
+        OpenDump::of(&self.reads().db)
+    }
+
     /// Opens a dump of the latest state, which includes at least the published version.
     pub fn dump(&self) -> Result<Dump, StoreError> {
         let reads = self.reads();
         let (db, keys) = (Arc::clone(&reads.db), reads.keys);
-        db.open_dumps.fetch_add(1, Ordering::SeqCst);
-        let open = OpenDump(Arc::clone(&db));
+        let open = OpenDump::of(&db);
         let rows_estimate = db.property_int_value("rocksdb.estimate-num-keys")?.unwrap_or_default();
         let rows = DbSnapshot::now(db, keys);
         let audit_size = rows.read(&TREE_SIZE.key(keys, Global, ()))?.unwrap_or_default();
@@ -126,6 +130,13 @@ impl Dump {
         let rows: Vec<_> =
             rows.iter().map(|(key, value)| (serde_bytes::Bytes::new(key), serde_bytes::Bytes::new(value))).collect();
         Ok(Some(codec::encode(&rows)))
+    }
+}
+
+impl OpenDump {
+    fn of(db: &Arc<Database>) -> Self {
+        db.open_dumps.fetch_add(1, Ordering::SeqCst);
+        Self(Arc::clone(db))
     }
 }
 
