@@ -130,3 +130,54 @@ async fn the_archive_survives_an_outage_with_an_erasure_and_a_leader_change() ->
     wait::until_true("a second archive", WAIT_TIMEOUT, async || Ok(children(&archives)?.len() == 2)).await?;
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reapplied_removals_keep_no_access_that_rests_on_later_additions() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let backups = folder.path().join("backups").display().to_string();
+    let mut cluster = Cluster::start_with(1, &["--backup-to", &backups, "--archive-changes"]).await?;
+    let endpoint = cluster.node(1).client_address.clone();
+    let has_backup = async || Ok(run(&endpoint, "backup status").await?.status == Some(0));
+    wait::until_true("the first backup", WAIT_TIMEOUT, has_backup).await?;
+    let schema = "use expiration\ndefinition user {}\n\
+                  definition group { relation member: user | user with expiration | group#member }\n\
+                  definition server { relation admin: user\n permission restart = admin }";
+    let schema = crate::credentials::write(folder.path(), "schema.zed", schema)?;
+    for line in [
+        &format!("schema write {schema}"),
+        "role create ops --permission server#restart",
+        "relationship create group:oncall#member@user:ann group:oncall#member@group:b#member group:x#member@user:bob",
+        "entitlement create prod --role ops --scope server:db --who group:oncall#member --max 1h --strict",
+        "--as user:ann request create prod --for 1h",
+    ] {
+        run(&endpoint, line).await?.done();
+    }
+    let (point, _) = cluster.agreed_hash().await?;
+    for line in [
+        "relationship create group:b#member@user:ann",
+        "relationship delete group:oncall#member@user:ann",
+        "relationship delete group:x#member@user:bob",
+        "relationship create group:x#member@user:bob[expiration:2090-01-01T00:00:00Z]",
+        // This backup is too new for the restore, which must choose the first.
+        &format!("backup create {backups}"),
+    ] {
+        run(&endpoint, line).await?.done();
+    }
+    let checks = ["check user:ann restart server:db", "check user:bob member group:x"];
+    for check in checks {
+        let allows = async || Ok(run(&endpoint, check).await?.status == Some(0));
+        wait::until_true(check, WAIT_TIMEOUT, allows).await?;
+    }
+    until_archived(&cluster).await?;
+    cluster.kill(1)?;
+    cluster.wipe(1)?;
+    let target = cluster.node(1).data_dir.display().to_string();
+    offline(&format!("backup restore {backups} --node-id 1 --data-dir {target} --to {point} --reapply all"))
+        .await?
+        .done();
+    cluster.restart(1).await?;
+    for check in checks {
+        assert_eq!(run(&endpoint, check).await?.status, Some(1), "{check}");
+    }
+    cluster.finish()
+}
