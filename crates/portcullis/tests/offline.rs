@@ -51,7 +51,10 @@ fn the_packaged_configuration_is_valid_with_its_examples_enabled() {
     let packaged = include_str!("../../../deploy/node.toml");
     let uncommented =
         packaged.lines().map(|line| line.strip_prefix('#').filter(|rest| !rest.starts_with(' ')).unwrap_or(line));
+    let token = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&token, "0123456789abcdef".repeat(4)).unwrap();
     let uncommented = uncommented.collect::<Vec<_>>().join("\n");
+    let uncommented = uncommented.replace("/etc/portcullis/monitoring-token", token.path().to_str().unwrap());
     for (text, tls) in [(packaged, false), (uncommented.as_str(), true)] {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, text).unwrap();

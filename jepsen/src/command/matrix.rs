@@ -156,6 +156,8 @@ mod tests {
             ("elevation", Nemesis::ClockRate),
             ("keys", Nemesis::Membership),
             ("keys", Nemesis::Corrupt),
+            ("backup", Nemesis::Membership),
+            ("backup", Nemesis::Corrupt),
         ];
         let others = workload::ALL.iter().filter(|kind| kind.name != "revocation");
         impossible.extend(others.map(|kind| (kind.name, Nemesis::ClockWild)));
