@@ -118,7 +118,11 @@ impl Archiver {
     /// Writes the next segment if that is this node's job. Returns whether more changes were already waiting.
     async fn step(&mut self) -> Result<bool, Failure> {
         let node = self.node()?;
-        let Some(cluster) = node.cluster() else { return Ok(false) };
+        let Some(cluster) = node.cluster() else {
+            // An erasure may arrive before the next step, and keeps the originals only if some position is recorded.
+            node.mark_archived(Some((ClusterId([0; 16]), Revision(0)))).await?;
+            return Ok(false);
+        };
         let (leads, visible) = (node.group_status().leads, node.visible());
         if leads || self.led {
             self.owed = visible;
