@@ -97,20 +97,20 @@ async fn a_node_stops_when_its_write_ahead_log_is_deleted() -> anyhow::Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn recover_gives_its_file_to_the_owner_of_the_folder() -> anyhow::Result<()> {
+async fn recover_gives_its_file_to_the_owner_of_the_log() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let (data_dir, other_file) = (folder.path().join("data"), folder.path().join("other"));
     fs::create_dir_all(data_dir.join("log"))?;
     fs::write(&other_file, "kept")?;
     std::os::unix::fs::symlink(&other_file, data_dir.join("recovery.json"))?;
-    // Only root can write into the folder of another user.
+    // Only root can give a file to another user. The root of a Kubernetes volume stays with root.
     if nix::unistd::geteuid().is_root() {
-        chown(&data_dir, Some(NOBODY), Some(NOBODY))?;
+        chown(data_dir.join("log"), Some(NOBODY), Some(NOBODY))?;
     }
     let path = data_dir.display().to_string();
     let ran = run_in(&[], &["cluster", "recover", "--data-dir", &path, "--admin", "user:eve"]).await?;
     assert_eq!(ran.status, Some(0), "{ran:?}");
-    assert_eq!(fs::metadata(data_dir.join("recovery.json"))?.uid(), fs::metadata(&data_dir)?.uid());
+    assert_eq!(fs::metadata(data_dir.join("recovery.json"))?.uid(), fs::metadata(data_dir.join("log"))?.uid());
     assert_eq!(fs::read_to_string(&other_file)?, "kept", "the link was followed");
     Ok(())
 }
