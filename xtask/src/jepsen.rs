@@ -71,7 +71,7 @@ fn skipped(record: &str) -> Result<Vec<String>> {
 }
 
 fn command(cargo: &Cargo) -> Result<Command> {
-    setup::try_install_nftables()?;
+    setup::try_install_fault_tools()?;
     let mut command = Command::new(cargo.binary("jepsen"));
     command.env("PORTCULLIS_BIN", cargo.binary("portcullis"));
     Ok(command)

@@ -56,20 +56,25 @@ pub(crate) fn ensure_tools() -> Result<()> {
     Ok(())
 }
 
-/// Installs nftables, which the harness uses to partition nodes, if that needs no password. Without it, the harness
-/// reports the faults that it skips.
-pub(crate) fn try_install_nftables() -> Result<()> {
-    if ["nft", "iptables"].iter().any(|tool| runs(Command::new(tool).arg("--version"))) {
+/// Installs the programs with which the harness partitions nodes and changes their clocks, if that needs no password.
+/// Without them, the harness reports the faults that it skips.
+pub(crate) fn try_install_fault_tools() -> Result<()> {
+    try_install("nftables", &["nft", "iptables"], "partitions")?;
+    try_install("faketime", &["faketime"], "clock faults")
+}
+
+fn try_install(package: &str, programs: &[&str], faults: &str) -> Result<()> {
+    if programs.iter().any(|program| runs(Command::new(program).arg("--version"))) {
         return Ok(());
     }
     let Some(prefix) = root_prefix()?.filter(|_| runs(Command::new("apt-get").arg("--version"))) else {
         return Ok(());
     };
-    let line = install_line(&["nftables".to_owned()]);
+    let line = install_line(&[package.to_owned()]);
     let install = || cargo::finish(command(prefix, &line.split(' ').collect::<Vec<_>>()));
     // A fresh system may have no package lists yet.
     if install().is_err() && cargo::finish(command(prefix, &["apt-get", "update"])).and_then(|()| install()).is_err() {
-        eprintln!("xtask: nftables cannot be installed; partitions are skipped");
+        eprintln!("xtask: {package} cannot be installed; {faults} are skipped");
     }
     Ok(())
 }
