@@ -99,7 +99,6 @@ async fn serve(
         authzed_key: settings.authzed_key.value.as_ref().map(|key| key.reveal().to_owned()),
         http_api_hosts: settings.http_api_host.value.clone(),
         backups: backups::get(&settings)?,
-        archives: settings.archive_changes.value,
         credentials,
         callers,
         webhooks,

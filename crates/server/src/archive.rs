@@ -44,7 +44,7 @@ struct Archiver {
 
 /// Starts archiving if it is configured, and otherwise discards what the node kept for an archive.
 pub(crate) fn start(node: &Arc<Node>, serving: &Serving) {
-    let Some(schedule) = serving.backups.schedule.as_ref().filter(|_| serving.archives) else {
+    let Some(schedule) = serving.backups.schedule.as_ref().filter(|schedule| schedule.archives) else {
         let node = Arc::clone(node);
         tokio::spawn(async move {
             if let Err(error) = node.mark_archived(None).await {

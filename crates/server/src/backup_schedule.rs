@@ -44,7 +44,7 @@ struct Scheduler {
 pub(crate) fn start(node: &Arc<Node>, serving: &Serving, stopping: watch::Receiver<bool>) {
     let Some(schedule) = serving.backups.schedule.clone() else { return };
     metrics::gauge!("portcullis_backup_interval_seconds").set(schedule.every);
-    let prunes_archive = serving.archives && serving.change_retention.is_none();
+    let prunes_archive = schedule.archives && serving.change_retention.is_none();
     let scheduler = Scheduler {
         backups: serving.backups.clone(),
         schedule,

@@ -123,8 +123,6 @@ pub struct Serving {
     pub http_api_hosts: Vec<String>,
     /// Backup settings.
     pub backups: Backups,
-    /// Whether changes are archived beside the scheduled backups.
-    pub archives: bool,
     /// How long change records are kept once they are archived; `None` keeps them for ever.
     pub change_retention: Option<std::time::Duration>,
     /// The decision log.
@@ -184,9 +182,10 @@ impl Listeners {
         portcullis_transport::meter_calls(
             portcullis_api_grpc::methods().into_iter().chain(portcullis_api_http::authzen_methods()).collect(),
         );
+        let archives = serving.backups.schedule.as_ref().is_some_and(|schedule| schedule.archives);
         Ok(Running {
             stopping: announce,
-            archiving: if serving.archives { Arc::downgrade(node) } else { Weak::new() },
+            archiving: if archives { Arc::downgrade(node) } else { Weak::new() },
             client_tls,
             served: [
                 Served::start("client", |stopped| {

@@ -53,6 +53,8 @@ pub struct BackupSchedule {
     pub every: Duration,
     /// How many backups are kept.
     pub keep: NonZeroUsize,
+    /// Whether changes are archived beside the backups.
+    pub archives: bool,
 }
 
 type Part = Result<v1::CreateBackupResponse, Error>;
@@ -122,7 +124,8 @@ impl Service {
         };
         let store = schedule.store.clone();
         let listing = in_background(move || catalog::list_of(&store, cluster))?;
-        let archive = archive_progress(&call.node, Archive::new(schedule.store.clone(), cluster), call.deadline);
+        let archive = schedule.archives.then(|| Archive::new(schedule.store.clone(), cluster));
+        let archive = archive_progress(&call.node, archive, call.deadline);
         let (listed, archive, (_, members)) =
             tokio::join!(tokio::time::timeout_at(call.deadline, listing), archive, call.node.status());
         let failures = members.iter().flat_map(|member| member.alarms.iter().map(|alarm| (member.node.id, alarm)));
@@ -172,12 +175,10 @@ impl Service {
 /// Returns the end of the change archive and the age of the first change after it, if this node archives changes.
 async fn archive_progress(
     node: &Node,
-    archive: Archive,
+    archive: Option<Archive>,
     deadline: tokio::time::Instant,
 ) -> Result<Option<(Revision, Duration)>, String> {
-    if node.archived().is_none() {
-        return Ok(None);
-    }
+    let Some(archive) = archive else { return Ok(None) };
     let late = format!("`{}` was not read in time", archive.location());
     let head = in_background(move || archive.head()).map_err(|problem| problem.to_string())?;
     let Ok(Ok(head)) = tokio::time::timeout_at(deadline, head).await else { return Err(late) };

@@ -158,11 +158,11 @@ async fn reapplied_removals_keep_no_access_that_rests_on_later_additions() -> an
         "relationship delete group:oncall#member@user:ann",
         "relationship delete group:x#member@user:bob",
         "relationship create group:x#member@user:bob[expiration:2090-01-01T00:00:00Z]",
-        // This backup is too new for the restore, which must choose the first.
-        &format!("backup create {backups}"),
     ] {
         run(&endpoint, line).await?.done();
     }
+    // This backup is too new for the restore, which must choose the first.
+    assert_eq!(run(&endpoint, &format!("backup create {backups}")).await?.status, Some(0));
     let checks = ["check user:ann restart server:db", "check user:bob member group:x"];
     for check in checks {
         let allows = async || Ok(run(&endpoint, check).await?.status == Some(0));
@@ -172,9 +172,9 @@ async fn reapplied_removals_keep_no_access_that_rests_on_later_additions() -> an
     cluster.kill(1)?;
     cluster.wipe(1)?;
     let target = cluster.node(1).data_dir.display().to_string();
-    offline(&format!("backup restore {backups} --node-id 1 --data-dir {target} --to {point} --reapply all"))
-        .await?
-        .done();
+    let restore = format!("backup restore {backups} --node-id 1 --data-dir {target} --to {point} --reapply all");
+    let restored = offline(&restore).await?;
+    assert_eq!(restored.status, Some(0), "{restored:?}");
     cluster.restart(1).await?;
     for check in checks {
         assert_eq!(run(&endpoint, check).await?.status, Some(1), "{check}");

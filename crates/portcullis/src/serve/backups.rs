@@ -39,6 +39,11 @@ pub(crate) fn get(settings: &Settings) -> anyhow::Result<Backups> {
     {
         bail!("backup-to: `{location}` is inside the data folder, and would be lost with it: choose another folder");
     }
-    let schedule = BackupSchedule { store, every: Duration::from_secs(every_s), keep: settings.backup_keep.value };
+    let schedule = BackupSchedule {
+        store,
+        every: Duration::from_secs(every_s),
+        keep: settings.backup_keep.value,
+        archives: settings.archive_changes.value,
+    };
     Ok(Backups::new(recipients, Some(schedule)))
 }
