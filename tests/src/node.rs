@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 use portcullis_client::{Certificate, Client, Credential, Options, Trust};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -194,9 +195,14 @@ impl Node {
     /// Sends the process a signal.
     pub(crate) fn signal(&mut self, signal: Signal) -> anyhow::Result<()> {
         let pid = self.pid().with_context(|| format!("node {} is not running", self.id))?;
-        kill(Pid::from_raw(i32::try_from(pid)?), signal)?;
+        let pid = Pid::from_raw(i32::try_from(pid)?);
+        kill(pid, signal)?;
         match signal {
-            Signal::SIGSTOP => self.paused = true,
+            Signal::SIGSTOP => {
+                // The other threads keep running until one has been scheduled to take the signal.
+                waitid(Id::Pid(pid), WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT)?;
+                self.paused = true;
+            }
             Signal::SIGCONT => self.paused = false,
             _ => {}
         }
