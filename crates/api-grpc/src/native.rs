@@ -167,6 +167,7 @@ services! {
         fn revoke_api_key(v1::RevokeApiKeyRequest) -> v1::RevokeApiKeyResponse;
         fn set_not_before(v1::SetNotBeforeRequest) -> v1::SetNotBeforeResponse;
         fn who_am_i(v1::WhoAmIRequest) -> v1::WhoAmIResponse;
+        fn get_current_api_key(v1::GetCurrentApiKeyRequest) -> v1::GetCurrentApiKeyResponse;
     }
     entitlements_server::{Entitlements, EntitlementsServer} {
         fn create_entitlement(v1::CreateEntitlementRequest) -> v1::CreateEntitlementResponse;

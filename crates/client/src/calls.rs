@@ -613,6 +613,10 @@ impl Client {
         /// Returns the caller's identity and permissions.
         who_am_i: CredentialsClient, WhoAmIRequest => WhoAmIResponse, call, tenant
     );
+    method!(
+        /// Returns the API key with which this client calls, if it uses one.
+        get_current_api_key: CredentialsClient, GetCurrentApiKeyRequest => GetCurrentApiKeyResponse, call
+    );
 
     method!(
         /// Creates a webhook that delivers change events to an endpoint. A retry may be refused because the first

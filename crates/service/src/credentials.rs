@@ -149,6 +149,24 @@ impl Service {
         };
         Ok(v1::WhoAmIResponse { actor: Some(wire::wire_actor(&call.admission.actor)), groups, rights })
     }
+
+    pub async fn get_current_api_key(
+        &self,
+        request: Request<v1::GetCurrentApiKeyRequest>,
+    ) -> Result<v1::GetCurrentApiKeyResponse, Error> {
+        let call = Call::new(self, request).await?;
+        let Some(Credential::Key(id, presented)) = call.admission.claim() else {
+            return Ok(v1::GetCurrentApiKeyResponse { api_key: None });
+        };
+        let (secrets, presented) = (secrets(&call, *id).await?, Subject::Object(presented.clone()));
+        let Some(key) = secrets.iter().filter(|secret| secret.subject == presented).find_map(to_message) else {
+            let message = format!("API key `{id}` was not created by `key create`: create another one");
+            return Err(error::not_found("API_KEY_NOT_FOUND", message));
+        };
+        let tenant = default_tenant::of_key(&call.node, &call.source(None).await?, *id)?;
+        let api_key = Some(v1::ApiKey { default_tenant: tenant.map(String::from).unwrap_or_default(), ..key });
+        Ok(v1::GetCurrentApiKeyResponse { api_key })
+    }
 }
 
 impl Service {

@@ -418,6 +418,9 @@ class Sts(Case):
         )
         grant = self.becomes(self.grant(aws, flags="--for 5m"), "usable")
         self.assertIn("`user:bo` has no active grant", attempt(*bo.split(), "--grant", grant).stderr)
+        (FOLDER / "limited.key").write_text(self.cli("key create user:ann --role reader"))
+        limited = attempt(*ann.split()[:-1], str(FOLDER / "limited.key"))
+        self.assertIn("is limited to the role `reader`", limited.stderr)
         (FOLDER / "aws.config").write_text(f"[profile ann]\ncredential_process = {ann}\n")
         sts = boto3.Session(profile_name="ann").client("sts", endpoint_url=aws.server.url, region_name="eu-west-1")
         user_id = sts.get_caller_identity()["UserId"]

@@ -16,6 +16,7 @@ use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use portcullis_client::{Client, Credential, Kind, v1};
+use portcullis_model::BuiltInRole;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use serde::Deserialize;
@@ -136,6 +137,7 @@ impl Listener {
         let client = caller(request, anonymous).map_err(|error| (StatusCode::BAD_REQUEST, format!("{error:#}")))?;
         let actor = client.who_am_i(v1::WhoAmIRequest::default()).await.map_err(refusal)?.actor.unwrap_or_default();
         let subject = if actor.on_behalf_of.is_empty() { actor.caller } else { actor.on_behalf_of };
+        refuse_limited_key(&client).await?;
         let issuer = self.issuers.get(name).map(Arc::clone);
         let issuer = issuer.ok_or_else(|| (StatusCode::NOT_FOUND, format!("the broker has no AWS target `{name}`")))?;
         let query = form_urlencoded::parse(request.uri.query().unwrap_or_default().as_bytes());
@@ -175,6 +177,17 @@ fn caller(request: &Parts, mut client: Client) -> anyhow::Result<Client> {
         client = client.on_behalf_of(&value.to_str()?.parse()?)?;
     }
     Ok(client)
+}
+
+/// Fails if the caller uses an API key that was limited to a role. Such a key is meant for less than all of its subject's
+/// access, and no role names access to a target.
+async fn refuse_limited_key(client: &Client) -> Result<(), Refusal> {
+    let key = client.get_current_api_key(v1::GetCurrentApiKeyRequest::default()).await.map_err(refusal)?.api_key;
+    let Some(v1::ApiKey { id, role, .. }) = key.filter(|key| key.role != BuiltInRole::Admin.id().as_str()) else {
+        return Ok(());
+    };
+    let remedy = "use a token, or a key that was created without `--role`";
+    Err((StatusCode::FORBIDDEN, format!("the API key `{id}` is limited to the role `{role}`: {remedy}")))
 }
 
 /// Returns the access that the subject's grants give in the issuer's target.

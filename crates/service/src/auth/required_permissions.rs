@@ -267,6 +267,7 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::SetNotBeforeRequest: [Administer];
     v1::ListApiKeysRequest: [Read];
     // Any caller may rotate and revoke its own keys. Ownership is checked in the handler.
+    v1::GetCurrentApiKeyRequest: [];
     v1::RotateApiKeyRequest: [];
     v1::RevokeApiKeyRequest: [];
     // The tenant is in the first message, so the handler authorizes these.
