@@ -21,23 +21,27 @@ use std::sync::Arc;
 
 use portcullis_model::{TenantId, Token, limit};
 use portcullis_service::{
-    Call, Code, Error, Freshness, Request, RequiresPermissions, Service, TENANT_HEADER, error as native, node_freshness,
+    Call, Code, Error, Freshness, Guarded, Request, RequiresPermissions, Service, TENANT_HEADER, error as native,
+    node_freshness,
 };
+use portcullis_transport::{InlineMethod, InlineRequest};
 use portcullis_wire::authzed::server::experimental_service_server::ExperimentalServiceServer;
 use portcullis_wire::authzed::server::permissions_service_server::PermissionsServiceServer;
 use portcullis_wire::authzed::server::schema_service_server::SchemaServiceServer;
 use portcullis_wire::authzed::server::watch_service_server::WatchServiceServer;
 use portcullis_wire::authzed::{self as wire, v1};
 use portcullis_wire::tenant;
+use tonic::codegen::http::HeaderMap;
 use tonic::service::Routes;
 use tonic::{Response, Status};
 
 use crate::convert::{self, Respond};
+use crate::inline::{self, Answered};
 use crate::status;
 
 /// The SpiceDB-compatible services of one node.
 #[derive(Clone)]
-struct Front {
+pub(crate) struct Front {
     service: Service,
     /// The preshared key that callers must present, if one is configured.
     key: Option<Arc<str>>,
@@ -45,7 +49,7 @@ struct Front {
 
 /// Adds the SpiceDB-compatible services to `routes`.
 pub(crate) fn add_to(routes: Routes, service: &Service, key: Option<&str>) -> Routes {
-    let front = || Front { service: service.clone(), key: key.map(Arc::from) };
+    let front = || Front::new(service, key);
     let max = limit::MESSAGE_BYTES_MAX;
     let routes = routes
         .add_service(PermissionsServiceServer::new(front()).max_decoding_message_size(max))
@@ -55,10 +59,36 @@ pub(crate) fn add_to(routes: Routes, service: &Service, key: Option<&str>) -> Ro
     version::add_to(routes)
 }
 
+/// `CheckPermission`.
+impl InlineMethod for Front {
+    fn serves(&self, path: &str, headers: &HeaderMap) -> bool {
+        path == "/authzed.api.v1.PermissionsService/CheckPermission" && !version::is_requested(headers)
+    }
+
+    fn call(&self, request: InlineRequest) -> Answered<'_> {
+        Box::pin(async move { self.check(inline::decoded(request)?).await.map(inline::encoded) })
+    }
+}
+
 impl Front {
+    pub(crate) fn new(service: &Service, key: Option<&str>) -> Self {
+        Self { service: service.clone(), key: key.map(Arc::from) }
+    }
+
+    async fn check(
+        &self,
+        request: Request<v1::CheckPermissionRequest>,
+    ) -> Result<Guarded<v1::CheckPermissionResponse>, Status> {
+        let (call, tenant) = self.admit(request).await?;
+        check::one(&self.service, &call, tenant).await.map_err(error::status)
+    }
+
     /// Verifies the preshared key and returns the call and its tenant.
     async fn call<T: RequiresPermissions>(&self, request: tonic::Request<T>) -> Result<(Call<T>, TenantId), Status> {
-        let mut request = convert::request(request);
+        self.admit(convert::request(request)).await
+    }
+
+    async fn admit<T: RequiresPermissions>(&self, mut request: Request<T>) -> Result<(Call<T>, TenantId), Status> {
         self.service.fill_tenant_header(&mut request).await.map_err(status::of)?;
         let tenant = self.tenant(&request).map_err(status::of)?;
         Ok((Call::new(&self.service, request).await.map_err(status::of)?, tenant))

@@ -3,24 +3,28 @@
 //! The metadata of the call and the context extensions come from Envoy's configuration. Everything else in the message
 //! comes from Envoy's client.
 
+use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use portcullis_model::limit;
 use portcullis_service::{
     CheckRouteRequest, Code, Error, Forwarded, Guarded, Rejection, Request, SUBJECT_HEADER, Service, TENANT_HEADER,
     UserCredential, error, is_override,
 };
+use portcullis_transport::{InlineMethod, InlineRequest};
 use portcullis_wire::MethodName;
 use portcullis_wire::envoy::authorization_server::{Authorization, AuthorizationServer, SERVICE_NAME};
 use portcullis_wire::envoy::{self, CheckRequest, CheckResponse, Entry, HeaderValueOption};
+use tonic::codegen::http::HeaderMap;
 use tonic::service::Routes;
 use tonic::{Response, Status};
 
+use crate::inline::{self, Answered};
 use crate::{convert, status};
 
 /// The context extension that selects the user's credential.
 const CREDENTIAL_KEY: &str = "portcullis-credential";
 
-struct ExtAuthz(Service);
+pub(crate) struct ExtAuthz(pub(crate) Service);
 
 /// Returns the name under which the calls are counted.
 pub fn ext_authz_method() -> MethodName {
@@ -41,20 +45,27 @@ impl Authorization for ExtAuthz {
         'a: 'call,
         Self: 'call,
     {
-        respond(&self.0, convert::request(request))
+        Box::pin(respond(&self.0, convert::request(request)).map_ok(Guarded::into_grpc))
     }
 }
 
-fn respond(
-    service: &Service,
-    request: Request<CheckRequest>,
-) -> BoxFuture<'_, Result<Response<CheckResponse>, Status>> {
+impl InlineMethod for ExtAuthz {
+    fn serves(&self, path: &str, _: &HeaderMap) -> bool {
+        path == "/envoy.service.auth.v3.Authorization/Check"
+    }
+
+    fn call(&self, request: InlineRequest) -> Answered<'_> {
+        Box::pin(async move { respond(&self.0, inline::decoded(request)?).await.map(inline::encoded) })
+    }
+}
+
+fn respond(service: &Service, request: Request<CheckRequest>) -> BoxFuture<'_, Result<Guarded<CheckResponse>, Status>> {
     Box::pin(async move {
         match check(service, request).await {
-            Ok(subject) => Ok(subject.map(allowed).into_grpc()),
+            Ok(subject) => Ok(subject.map(allowed)),
             // Envoy can retry only a failed call at another node.
             Err(rejection) if rejection.error.details().code == Code::Unavailable => Err(status::of(rejection.error)),
-            Err(rejection) => Ok(Response::new(denied(&rejection))),
+            Err(rejection) => Ok(Guarded::denial(denied(&rejection))),
         }
     })
 }

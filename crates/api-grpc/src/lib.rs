@@ -9,11 +9,13 @@
 mod authzed;
 mod convert;
 mod ext_authz;
+mod inline;
 mod native;
 mod reflection;
 mod status;
 
 use portcullis_service::Service;
+use portcullis_transport::InlineMethod;
 use tonic::service::Routes;
 
 pub use ext_authz::ext_authz_method;
@@ -24,6 +26,15 @@ pub use status::of as to_status;
 pub fn add_to(routes: Routes, service: &Service, authzed_key: Option<&str>) -> Routes {
     let routes = ext_authz::add_to(routes, service);
     native::add_to(reflection::add_to(authzed::add_to(routes, service, authzed_key)), service)
+}
+
+/// Returns the methods of [`add_to`] that run on their connection's task.
+pub fn inline_methods(service: &Service, authzed_key: Option<&str>) -> Vec<Box<dyn InlineMethod>> {
+    vec![
+        Box::new(inline::Check(service.clone())),
+        Box::new(authzed::Front::new(service, authzed_key)),
+        Box::new(ext_authz::ExtAuthz(service.clone())),
+    ]
 }
 
 /// Returns both APIs without server reflection, for callers in the same process.

@@ -1,13 +1,15 @@
 //! Reads request bodies within limits. A body is read before its sender is authenticated.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody};
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, HeaderName, StatusCode};
 use bytes::{Bytes, BytesMut};
 use futures::TryStreamExt;
+use futures::future::poll_immediate;
 use portcullis_model::limit;
 use portcullis_service::{Code, error};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -19,6 +21,7 @@ use crate::failure::Failure;
 const SMALL_BYTES_MAX: usize = 16 * 1_024;
 /// The total size of the larger bodies of all requests in progress.
 const BUDGET_BYTES: usize = 64 * 1_024 * 1_024;
+static CONNECT_ENCODING: HeaderName = HeaderName::from_static("connect-content-encoding");
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum nesting of a JSON body. A level of a context becomes three protobuf messages, of which 100 may be nested.
 const LEVELS_MAX: usize = 32;
@@ -42,7 +45,7 @@ impl Default for Budget {
 impl Budget {
     /// Reads a whole body.
     pub(crate) async fn read(&self, headers: &HeaderMap, body: Body) -> Result<(Bytes, Charge<'_>), Failure> {
-        for name in [CONTENT_ENCODING.as_str(), "connect-content-encoding"] {
+        for name in [&CONTENT_ENCODING, &CONNECT_ENCODING] {
             if let Some(encoding) = headers.get(name).filter(|encoding| *encoding != "identity") {
                 let encoding = String::from_utf8_lossy(encoding.as_bytes());
                 return Err(unsupported(format!("the encoding `{encoding:.40}` is not supported: do not compress")));
@@ -51,7 +54,12 @@ impl Budget {
         if body.size_hint().lower() > limit::MESSAGE_BYTES_MAX as u64 {
             return Err(too_large("the body"));
         }
-        tokio::time::timeout(RECEIVE_TIMEOUT, self.receive(body)).await.unwrap_or_else(|_| {
+        // A small body has usually arrived with its headers, and then needs no timer.
+        let mut received = pin!(self.receive(body));
+        if let Some(received) = poll_immediate(received.as_mut()).await {
+            return received;
+        }
+        tokio::time::timeout(RECEIVE_TIMEOUT, received).await.unwrap_or_else(|_| {
             let message = format!("the body did not arrive within {RECEIVE_TIMEOUT:?}: send a smaller one");
             Err(Failure::new(Code::DeadlineExceeded, "MESSAGE_LATE", message).with_http(StatusCode::REQUEST_TIMEOUT))
         })
@@ -90,6 +98,9 @@ impl Budget {
                     Some(charge) => charge.merge(more),
                     None => charge = Some(more),
                 }
+            }
+            if whole.is_empty() && chunks.is_end_stream() {
+                return Ok((chunk, charge));
             }
             whole.extend_from_slice(&chunk);
         }

@@ -65,7 +65,8 @@ pub(crate) async fn call(api: &Api, method: &'static MethodDescriptor, request: 
 
 fn parse(body: &[u8], header_tenant: Option<&HeaderValue>) -> Option<v1::CheckRequest> {
     // Serde would also read a struct from an array.
-    let Body { tenant, item } = serde_json::from_slice(body).ok().filter(|_| !body.contains(&b'['))?;
+    let Body { tenant, item } =
+        serde_json::from_str(str::from_utf8(body).ok()?).ok().filter(|_| !body.contains(&b'['))?;
     let Item { subject, permission, resource, context } = item;
     let agrees = tenant.is_empty() || header_tenant.is_none_or(|named| *named == tenant);
     let item = Some(v1::CheckItem { subject, permission, resource, context });

@@ -26,11 +26,12 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
-use axum::http::{HeaderName, HeaderValue, StatusCode};
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use portcullis_service::{Code, Service};
-use portcullis_transport::{MeasuredCall, Replacement};
+use portcullis_transport::{HttpHandler, MeasuredCall, Replacement};
 use tonic::service::Routes;
 
 pub use authzen::authzen_methods;
@@ -45,6 +46,8 @@ use route::{Route, Target};
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const JSON: &str = "application/json";
+/// The paths of checks, which skip the router. No other route begins with one of these.
+const API_PREFIXES: [&str; 4] = ["/t/", "/portcullis.v1.", "/access/", "/v1/"];
 
 struct Api {
     service: Service,
@@ -53,22 +56,50 @@ struct Api {
     budget: Budget,
 }
 
-/// Returns a router that serves the HTTP APIs as its fallback. `grpc` must contain the services of both gRPC APIs.
-pub fn router(service: Service, grpc: Routes, hosts: Hosts) -> Router {
-    let api = Api { service, grpc: grpc.prepare(), hosts, budget: Budget::default() };
-    Router::new().fallback(serve).with_state(Arc::new(api))
+/// The handler of the HTTP listener.
+struct Handler {
+    api: Arc<Api>,
+    /// The routes that are not APIs, with the APIs as their fallback.
+    router: Router,
 }
 
-async fn serve(State(api): State<Arc<Api>>, request: Request) -> Response {
+/// Returns a handler that serves `others`, and the HTTP APIs on every other path. `grpc` must contain the services of both
+/// gRPC APIs.
+pub fn handler(others: Router, service: Service, grpc: Routes, hosts: Hosts) -> Arc<dyn HttpHandler> {
+    let api = Arc::new(Api { service, grpc: grpc.prepare(), hosts, budget: Budget::default() });
+    let fallback = async |State(api): State<Arc<Api>>, request: Request| serve(&api, request).await;
+    let router = others.merge(Router::new().fallback(fallback).with_state(Arc::clone(&api)));
+    Arc::new(Handler { api, router })
+}
+
+impl HttpHandler for Handler {
+    fn call(&self, request: Request) -> BoxFuture<'_, Response> {
+        let path = request.uri().path();
+        if request.method() == Method::POST && API_PREFIXES.iter().any(|prefix| path.starts_with(prefix)) {
+            serve(&self.api, request)
+        } else {
+            self.router.call(request)
+        }
+    }
+}
+
+fn serve(api: &Api, request: Request) -> BoxFuture<'_, Response> {
+    Box::pin(respond(api, request))
+}
+
+async fn respond(api: &Api, request: Request) -> Response {
     let id = request.headers().get(REQUEST_ID).cloned();
     let mut response = match Route::of(request.uri().path()) {
         Ok(route) => {
             let style = route.target.style();
             let mut response = api.answer(route, request).await.unwrap_or_else(|failure| failure.respond(style));
-            response.extensions_mut().insert(Replacement(match style {
-                Style::Connect => |status| Failure::from(status).respond(Style::Connect),
-                Style::Gateway => |status| Failure::from(status).respond(Style::Gateway),
-            }));
+            // A response without extensions has no guard.
+            if !response.extensions().is_empty() {
+                response.extensions_mut().insert(Replacement(match style {
+                    Style::Connect => |status| Failure::from(status).respond(Style::Connect),
+                    Style::Gateway => |status| Failure::from(status).respond(Style::Gateway),
+                }));
+            }
             response
         }
         Err((failure, style)) => failure.respond(style),
@@ -127,5 +158,7 @@ impl Api {
 }
 
 fn json(body: impl Into<Bytes>) -> Response {
-    ([(CONTENT_TYPE, HeaderValue::from_static(JSON))], body.into()).into_response()
+    let mut response = Response::new(body.into().into());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
+    response
 }

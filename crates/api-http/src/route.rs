@@ -54,7 +54,8 @@ impl Route {
                 .or_else(|| methods::at(path).map(|method| Target::Method(method, style))),
         };
         let Some(target) = target else {
-            let message = format!("there is no route `{whole:.200}`: `/openapi.json` lists the routes");
+            let message =
+                format!("there is no route `{whole:.200}`: see `/openapi.json`, or the page of the interface");
             return Err((Failure::new(Code::NotFound, "ROUTE_NOT_FOUND", message), style));
         };
         let tenant = tenant.map(|tenant| portcullis_wire::field("tenant", tenant)).transpose();

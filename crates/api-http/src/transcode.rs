@@ -175,7 +175,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (_stop, stopped) = tokio::sync::watch::channel(false);
-        serve_http(listener, None, router, stopped);
+        serve_http(listener, None, std::sync::Arc::new(router), stopped);
         let head = format!("POST {path} HTTP/1.0\r\ncontent-type: {media_type}\r\ncontent-length: {}", body.len());
         client.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
         let mut received = Vec::new();

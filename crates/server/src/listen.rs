@@ -11,7 +11,7 @@ use portcullis_decisions::Log;
 use portcullis_node::Node;
 use portcullis_pki::tls::{Credentials, Members};
 use portcullis_service::{Backups, Callers, Dependencies, EventSender, Service, Trusted, Webhooks};
-use portcullis_transport::{require_own_cluster, serve_clients, serve_http, serve_peer_listener};
+use portcullis_transport::{Services, require_own_cluster, serve_clients, serve_http, serve_peer_listener};
 use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -212,9 +212,10 @@ impl Listeners {
                     local::serve(&serving.monitoring.data_dir, watched.clone(), stopped.clone());
                     let console = crate::console::router(watched.clone(), hosts.clone());
                     let grpc = portcullis_api_grpc::apis(&watched.service, serving.authzed_key.as_deref());
-                    let apis =
-                        portcullis_api_http::router(watched.service.clone(), require_own_cluster(node, grpc), hosts);
-                    serve_http(http, watchers, http::router(watched).merge(console).merge(apis), stopped)
+                    let (service, grpc) = (watched.service.clone(), require_own_cluster(node, grpc));
+                    let handler =
+                        portcullis_api_http::handler(http::router(watched).merge(console), service, grpc, hosts);
+                    serve_http(http, watchers, handler, stopped)
                 }),
                 peer,
             ],
@@ -302,10 +303,14 @@ fn client_services(
     stopped: &watch::Receiver<bool>,
     stopping: watch::Receiver<bool>,
     ready: watch::Receiver<bool>,
-) -> Routes {
+) -> Services {
     let health_service = HealthServer::new(Health { ready, stopping, stopped: stopped.clone() });
-    let (service, authzed_key) = (service(node, serving, stopped), serving.authzed_key.as_deref());
-    require_own_cluster(node, portcullis_api_grpc::add_to(Routes::new(health_service), &service, authzed_key))
+    api_services(node, Routes::new(health_service), &service(node, serving, stopped), serving.authzed_key.as_deref())
+}
+
+fn api_services(node: &Arc<Node>, others: Routes, service: &Service, authzed_key: Option<&str>) -> Services {
+    let routes = portcullis_api_grpc::add_to(others, service, authzed_key);
+    Services::of_clients(node, routes, portcullis_api_grpc::inline_methods(service, authzed_key))
 }
 
 fn post(node: &Arc<Node>, serving: &Serving) -> EventSender {
@@ -330,3 +335,6 @@ fn service(node: &Arc<Node>, serving: &Serving, stopped: &watch::Receiver<bool>)
 fn handed_over(listener: TcpListener) -> std::io::Result<TcpListener> {
     TcpListener::from_std(listener.into_std()?)
 }
+
+#[cfg(test)]
+mod tests;

@@ -23,7 +23,7 @@ pub fn serve() -> BoxFuture<'static, std::io::Result<(SocketAddr, BoxFuture<'sta
         let served = async move {
             let (_stop, stopped) = watch::channel(false);
             let services = Routes::new(AuthorizationServer::new(Empty));
-            let serving = serve_grpc("empty", listener, None, Limits::of_clients(), services, stopped);
+            let serving = serve_grpc("empty", listener, None, Limits::of_clients(), services.into(), stopped);
             if let Err(error) = serving.await {
                 tracing::error!(%error, "the empty service did not stop cleanly");
             }

@@ -13,7 +13,7 @@ use tonic::service::Routes;
 
 use crate::connection::{Accepted, Connection};
 use crate::peer_transport::PEER_MESSAGE_BYTES_MAX;
-use crate::serving::{self, Limits, Sources};
+use crate::serving::{self, HttpHandler, Limits, Services, Sources};
 use crate::tls::TlsConfig;
 use crate::{peer, tls};
 
@@ -22,7 +22,7 @@ pub fn serve_clients(
     listener: TcpListener,
     secured: Option<TlsConfig>,
     source_connections: NonZeroUsize,
-    services: Routes,
+    services: Services,
     stopped: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
     let limits = Limits { of_source: source_connections.get(), ..Limits::of_clients() };
@@ -52,17 +52,17 @@ where
     serving::serve_grpc("peer", connections, Limits::of_peers(), services, stopped)
 }
 
-/// Serves `router` over HTTP/1.
+/// Serves HTTP/1.
 pub fn serve_http(
     listener: TcpListener,
     secured: Option<TlsConfig>,
-    router: axum::Router,
+    handler: Arc<dyn HttpHandler>,
     stopped: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
     let sources = Sources::new("http", Limits::of_http().of_source);
     match secured {
-        Some(config) => serving::serve_http("http", tls::accept("http", listener, sources, config), router, stopped),
-        None => serving::serve_http("http", serving::accept(listener, sources), router, stopped),
+        Some(config) => serving::serve_http("http", tls::accept("http", listener, sources, config), handler, stopped),
+        None => serving::serve_http("http", serving::accept(listener, sources), handler, stopped),
     }
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn serve_grpc(
     listener: TcpListener,
     secured: Option<TlsConfig>,
     limits: Limits,
-    services: Routes,
+    services: Services,
     stopped: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
     let sources = Sources::new(name, limits.of_source);
@@ -83,9 +83,9 @@ pub(crate) fn serve_grpc(
     }
 }
 
-fn peer_services(node: &Arc<Node>, proves: bool, stopped: watch::Receiver<bool>) -> Routes {
+fn peer_services(node: &Arc<Node>, proves: bool, stopped: watch::Receiver<bool>) -> Services {
     let service = PeerServer::new(peer::Service { node: Arc::clone(node).into(), stopped, proves })
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
-    Routes::new(service)
+    Routes::new(service).into()
 }

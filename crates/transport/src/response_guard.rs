@@ -54,6 +54,10 @@ impl<T> Guarded<T> {
         Guarded { value: convert(self.value), guard: self.guard }
     }
 
+    pub(crate) fn into_parts(self) -> (T, Option<ResponseGuard>) {
+        (self.value, self.guard)
+    }
+
     /// Builds a gRPC response. If the revalidation fails, the caller receives `ANSWER_CHANGING` instead.
     pub fn into_grpc(self) -> tonic::Response<T> {
         let mut response = tonic::Response::new(self.value);

@@ -12,13 +12,16 @@ mod guarded_io;
 mod gzip;
 mod http1;
 mod http2;
+mod inline;
 mod limits;
 mod request;
 mod respond;
+mod services;
 mod sources;
 #[cfg(test)]
 mod tests;
 
+use std::any::Any;
 use std::convert::Infallible;
 use std::future::Future;
 use std::io;
@@ -28,15 +31,19 @@ use futures::{Stream, StreamExt, stream};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
+use tonic::transport::server::Connected;
 
 use account::{Account, Overdue, Progress};
 use connection_table::{ConnectionTable, Slot};
 
-use crate::meter;
+use crate::{ConnectionInfo, meter};
 
+pub use http1::HttpHandler;
 pub(crate) use http1::serve as serve_http;
 pub(crate) use http2::serve as serve_grpc;
+pub use inline::{Encoded, InlineMethod, InlineRequest};
 pub(crate) use limits::Limits;
+pub use services::Services;
 pub(crate) use sources::{Arrival, Counted, Sources};
 
 /// Returns the endless stream of a listener's accepted connections.
@@ -85,6 +92,11 @@ where
         drop((connections, alive));
         all_ended.recv().await;
     })
+}
+
+/// Returns what the calls of a connection may know about it, if it uses TLS.
+fn connection_info(connection: &impl Connected) -> Option<ConnectionInfo> {
+    (&connection.connect_info() as &dyn Any).downcast_ref().cloned()
 }
 
 /// Waits until the listener is stopped.

@@ -16,7 +16,7 @@ use super::{error, freshness, token, trace};
 
 pub(super) async fn one(
     service: &Service,
-    call: Call<v1::CheckPermissionRequest>,
+    call: &Call<v1::CheckPermissionRequest>,
     tenant: TenantId,
 ) -> Result<Guarded<v1::CheckPermissionResponse>, Error> {
     let message = &call.message;
@@ -40,7 +40,7 @@ pub(super) async fn one(
             optional_expires_at: expires.map(wire_timestamp),
         }))
     };
-    service.decide_traced(&call, (tenant, question, freshness), message.with_tracing, respond).await
+    service.decide_traced(call, (tenant, question, freshness), message.with_tracing, respond).await
 }
 
 pub(super) async fn many(

@@ -20,8 +20,7 @@ impl PermissionsService for Front {
         &self,
         request: Request<v1::CheckPermissionRequest>,
     ) -> Reply<v1::CheckPermissionResponse> {
-        let (call, tenant) = self.call(request).await?;
-        reply(check::one(&self.service, call, tenant).await)
+        Ok(self.check(convert::request(request)).await?.into_grpc())
     }
 
     async fn check_bulk_permissions(

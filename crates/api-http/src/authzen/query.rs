@@ -81,6 +81,10 @@ pub(super) struct Parts<'a> {
 impl Query {
     pub(super) fn parse(body: &[u8]) -> Result<Self, Failure> {
         body::check_nesting(body)?;
+        // Tracking the path is slow, and only an error needs it.
+        if let Ok(Ok(query)) = str::from_utf8(body).map(serde_json::from_str) {
+            return Ok(query);
+        }
         let mut parser = serde_json::Deserializer::from_slice(body::json_text(body));
         let query = serde_path_to_error::deserialize(&mut parser).map_err(|problem| body::malformed(&problem))?;
         parser.end().map_err(|problem| portcullis_service::error::invalid("body", &problem.to_string()))?;

@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 
 use super::account::{Account, InFlightCall};
 use crate::error;
-use crate::response_guard::{self, ResponseGuard, StreamGuards};
+use crate::response_guard::{self, Guarded, ResponseGuard, StreamGuards};
 
 /// How long a response may wait to be written before it is revalidated again; longer than an unobstructed write takes.
 /// If that revalidation fails, the connection is closed, along with its other calls. A response that waits for its
@@ -141,6 +141,19 @@ impl Piece {
             looked: Cell::new(looked),
             account: Arc::clone(account),
         }
+    }
+
+    /// Returns a whole response as one chunk, or the error that replaces it, as the first poll of an [`Answer`] does.
+    pub(super) fn whole(response: Guarded<Bytes>, account: &Arc<Account>) -> Result<Self, Status> {
+        if account.exceeds_unread_limit() {
+            return Err(unread(account.limits().unread_bytes));
+        }
+        let began = Instant::now();
+        if !response.may_send() {
+            return Err(response_guard::changed());
+        }
+        let (bytes, response_guard) = response.into_parts();
+        Ok(Self::new(bytes, response_guard, began, account))
     }
 
     pub(crate) fn is_guarded(&self) -> bool {

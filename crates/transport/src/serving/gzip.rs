@@ -7,13 +7,13 @@ use std::io::Read;
 
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::bufread::MultiGzDecoder;
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use tonic::{Code, Status};
 
 use super::request::PREFIX_BYTES;
 use crate::error;
 
-const ENCODING: &str = "grpc-encoding";
+static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 /// The flag of a compressed message.
 const COMPRESSED: u8 = 1;
 /// The number of decompressed bytes after which a call lets other tasks run.
@@ -30,8 +30,8 @@ pub(super) struct Decoder {
 impl Decoder {
     /// Returns a decoder if the call uses gzip, and hides the encoding from the service.
     pub(super) fn negotiate(headers: &mut HeaderMap) -> Option<Self> {
-        headers.get(ENCODING).filter(|encoding| *encoding == "gzip")?;
-        headers.remove(ENCODING);
+        headers.get(&ENCODING).filter(|encoding| *encoding == "gzip")?;
+        headers.remove(&ENCODING);
         Some(Self::default())
     }
 
@@ -78,6 +78,11 @@ impl Decoder {
         self.recent_bytes += plain.len();
         Ok(Some(plain.into()))
     }
+}
+
+/// Returns whether a call's messages are uncompressed or use gzip.
+pub(super) fn is_supported(headers: &HeaderMap) -> bool {
+    headers.get(&ENCODING).is_none_or(|encoding| encoding == "identity" || encoding == "gzip")
 }
 
 /// Adds gzip to the supported encodings that tonic lists when it refuses another one.

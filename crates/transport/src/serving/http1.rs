@@ -8,7 +8,9 @@ use std::sync::Arc;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
-use futures::Stream;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, Stream, StreamExt, TryFutureExt};
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
@@ -28,11 +30,23 @@ use super::limits::Limits;
 use crate::response_guard::{self, Replacement, ResponseGuard};
 use crate::timeout::DEADLINE_MAX;
 
+/// Answers the requests of an HTTP listener.
+pub trait HttpHandler: Send + Sync {
+    /// Answers one request.
+    fn call(&self, request: axum::extract::Request) -> BoxFuture<'_, axum::response::Response>;
+}
+
+impl HttpHandler for Router {
+    fn call(&self, request: axum::extract::Request) -> BoxFuture<'_, axum::response::Response> {
+        self.clone().oneshot(request).unwrap_or_else(|never| match never {}).boxed()
+    }
+}
+
 /// Serves connections as [`serve`](super::serve) does.
 pub(crate) fn serve<C, I>(
     name: &'static str,
     connections: C,
-    router: Router,
+    handler: Arc<dyn HttpHandler>,
     stopped: watch::Receiver<bool>,
 ) -> JoinHandle<()>
 where
@@ -40,25 +54,34 @@ where
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     super::serve(name, connections, Limits::of_http(), stopped, move |connection, place, stopped| {
-        serve_one(connection, place, router.clone(), stopped)
+        serve_one(connection, place, Arc::clone(&handler), stopped)
     })
 }
 
-async fn serve_one<I>(connection: I, place: Slot, router: Router, mut stopped: watch::Receiver<bool>)
+async fn serve_one<I>(connection: I, place: Slot, handler: Arc<dyn HttpHandler>, mut stopped: watch::Receiver<bool>)
 where
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (account, arrived) = (Arc::clone(&place.account), connection.connect_info());
+    let (account, arrived) = (Arc::clone(&place.account), super::connection_info(&connection));
     let connection = TokioIo::new(GuardedIo::new(connection, Arc::clone(&account)));
     let service = service_fn(move |mut request: Request<Incoming>| {
-        request.extensions_mut().insert(arrived.clone());
-        answer(router.clone(), Arc::new(account.begin_call()), request)
+        if let Some(arrived) = &arrived {
+            request.extensions_mut().insert(arrived.clone());
+        }
+        answer(Arc::clone(&handler), Arc::new(account.begin_call()), request)
     });
     let mut served = pin!(Limits::http1().serve_connection(connection, service));
+    let is_overdue = async {
+        tokio::select! {
+            () = super::overdue(&place) => true,
+            () = super::until_stopped(&mut stopped) => false,
+        }
+    };
+    // The set polls its member only when that was woken, and not for every request.
+    let mut is_overdue = FuturesUnordered::from_iter([is_overdue]);
     tokio::select! {
         served = &mut served => return ended(&place, served),
-        () = super::overdue(&place) => return,
-        () = super::until_stopped(&mut stopped) => {}
+        is_overdue = is_overdue.next() => if is_overdue == Some(true) { return },
     }
     served.as_mut().graceful_shutdown();
     if let Ok(served) = tokio::time::timeout(place.account.limits().unread_timeout, served).await {
@@ -67,16 +90,14 @@ where
 }
 
 async fn answer(
-    router: Router,
+    handler: Arc<dyn HttpHandler>,
     call: Arc<InFlightCall>,
     request: Request<Incoming>,
 ) -> Result<Response<Answer>, Infallible> {
-    let answered = router.oneshot(request.map(axum::body::Body::new));
+    let answered = pin!(handler.call(request.map(axum::body::Body::new)));
     let within = call.account.limits().answer_within.unwrap_or(DEADLINE_MAX);
-    let mut response = match tokio::time::timeout(within, answered).await {
-        Ok(answered) => answered?,
-        Err(_) => StatusCode::SERVICE_UNAVAILABLE.into_response(),
-    };
+    let answered = super::http2::within(Some(within), answered).await;
+    let mut response = answered.unwrap_or_else(|_| StatusCode::SERVICE_UNAVAILABLE.into_response());
     // The status line alone may allow access, so the guard covers the head as well as the body.
     match response.extensions().get::<ResponseGuard>() {
         Some(guard) if guard.may_send() => call.account.write(guard),
@@ -131,7 +152,7 @@ mod tests {
             .route("/head", get(|| async move { head().map(|_| [("decision", "allow")]) }))
             .route("/stream", get(|| async move { http_stream(stream::iter([Ok::<_, Infallible>(allow())])) }));
         let ((near, mut client), (_stop, stopped)) = (tokio::io::duplex(1), watch::channel(false));
-        serve("test", stream::iter([Ok(near)]), router, stopped);
+        serve("test", stream::iter([Ok(near)]), Arc::new(router), stopped);
         let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n");
         client.write_all(request.as_bytes()).await.unwrap();
         let mut received = String::from(char::from(client.read_u8().await.unwrap()));

@@ -2,14 +2,16 @@
 
 use std::future::{pending, poll_fn};
 use std::io;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use futures::future::{BoxFuture, poll_immediate};
 use futures::{FutureExt, Stream};
-use h2::server::SendResponse;
+use h2::server::{Connection, SendResponse};
 use h2::{Ping, PingPong, RecvStream};
-use http::{HeaderMap, Request, Response};
+use http::{HeaderMap, HeaderName, Request, Response};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -24,41 +26,46 @@ use super::account::{Account, InFlightCall};
 use super::answer::{Answer, Piece, Protocol};
 use super::connection_table::Slot;
 use super::guarded_io::GuardedIo;
+use super::inline::InlineCall;
 use super::limits::Limits;
+use super::services::Services;
 use super::{gzip, request, respond};
 use crate::call_meter::MeasuredCall;
-use crate::error;
 use crate::timeout::asked_timeout;
+use crate::{ConnectionInfo, error};
+
+static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+/// The most calls that a connection runs itself before it lets other tasks run. Further ones get tasks of their own, which
+/// other threads may take.
+const INLINE_CALLS_MAX: usize = 32;
+/// The same holds once the calls that arrived together have taken this long. Their responses wait meanwhile, and one that waits
+/// for too long is revalidated at the write, where a revocation closes the whole connection.
+const INLINE_TIME_MAX: Duration = Duration::from_micros(400);
 
 /// Serves connections as [`serve`](super::serve) does.
 pub(crate) fn serve<C, I>(
     name: &'static str,
     connections: C,
     limits: Limits,
-    services: Routes,
+    services: Services,
     stopped: watch::Receiver<bool>,
 ) -> JoinHandle<()>
 where
     C: Stream<Item = io::Result<I>> + Send + 'static,
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let services = services.prepare();
-    let is_measured = name == "client";
+    let services = Arc::new(services);
     super::serve(name, connections, limits, stopped, move |connection, place, stopped| {
-        serve_one(connection, place, services.clone(), is_measured, stopped)
+        serve_one(connection, place, Arc::clone(&services), stopped)
     })
 }
 
-async fn serve_one<I>(
-    connection: I,
-    place: Slot,
-    services: Routes,
-    is_measured: bool,
-    mut stopped: watch::Receiver<bool>,
-) where
+async fn serve_one<I>(connection: I, place: Slot, services: Arc<Services>, mut stopped: watch::Receiver<bool>)
+where
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (account, arrived) = (&place.account, connection.connect_info());
+    let account = &place.account;
+    let mut calls = Calls { services, account, arrived: super::connection_info(&connection), inline: Vec::new() };
     let mut overdue = pin!(super::overdue(&place));
     let mut stop = pin!(super::until_stopped(&mut stopped));
     let handshake = account.limits().http2().handshake::<_, Piece>(GuardedIo::new(connection, Arc::clone(account)));
@@ -73,22 +80,10 @@ async fn serve_one<I>(
     let mut dead = pin!(keep_alive(connection.ping_pong(), account));
     let mut is_stopping = false;
     loop {
-        let calls = async {
-            while let Some(accepted) = connection.accept().await {
-                let (mut request, respond) = accepted?;
-                request.extensions_mut().insert(arrived.clone());
-                tokio::spawn(serve_call(
-                    services.clone(),
-                    is_measured,
-                    Arc::new(account.begin_call()),
-                    request,
-                    respond,
-                ));
-            }
-            Ok::<(), h2::Error>(())
-        };
         tokio::select! {
-            served = calls => return served.unwrap_or_else(|error| failed(&place, &error)),
+            served = poll_fn(|context| calls.poll(&mut connection, context)) => {
+                return served.unwrap_or_else(|error| failed(&place, &error));
+            }
             () = &mut overdue => break,
             () = &mut dead => break,
             () = &mut stop, if !is_stopping => {}
@@ -99,6 +94,67 @@ async fn serve_one<I>(
     // Send a best-effort GOAWAY without waiting.
     connection.graceful_shutdown();
     let _ = poll_fn(|context| connection.poll_closed(context)).now_or_never();
+}
+
+/// Starts the calls of one connection.
+struct Calls<'a> {
+    services: Arc<Services>,
+    account: &'a Arc<Account>,
+    arrived: Option<ConnectionInfo>,
+    /// The inline calls that have not begun.
+    inline: Vec<BoxFuture<'static, ()>>,
+}
+
+impl Calls<'_> {
+    /// Drives the connection until it has ended.
+    fn poll<I: AsyncRead + AsyncWrite + Unpin>(
+        &mut self,
+        connection: &mut Connection<I, Piece>,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<(), h2::Error>> {
+        // A response wakes the connection's last waker. The connection is polled again anyway, so that waker does nothing.
+        let mut unwoken = Context::from_waker(Waker::noop());
+        let (mut room, mut will_repeat) = (INLINE_CALLS_MAX, !self.services.inline.is_empty());
+        loop {
+            match if will_repeat { connection.poll_accept(&mut unwoken) } else { connection.poll_accept(context) } {
+                Poll::Ready(Some(accepted)) => self.accept(accepted?, &mut room),
+                Poll::Ready(None) => return Poll::Ready(Ok(())),
+                Poll::Pending if self.inline.is_empty() && !will_repeat => return Poll::Pending,
+                Poll::Pending => {
+                    will_repeat = false;
+                    let until = Instant::now() + INLINE_TIME_MAX;
+                    for mut call in self.inline.drain(..) {
+                        let is_late = Instant::now() > until;
+                        room = if is_late { 0 } else { room };
+                        // A new task is polled at once, which gives the call a real waker.
+                        if is_late || call.as_mut().poll(&mut unwoken).is_pending() {
+                            tokio::spawn(call);
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    fn accept(&mut self, (mut request, respond): (Request<RecvStream>, SendResponse<Piece>), room: &mut usize) {
+        let call = Arc::new(self.account.begin_call());
+        let Some(nth) = self.services.find_inline(request.uri().path(), request.headers()) else {
+            if let Some(arrived) = &self.arrived {
+                request.extensions_mut().insert(arrived.clone());
+            }
+            let (routes, is_measured) = (self.services.routes.clone(), self.services.are_measured());
+            tokio::spawn(serve_call(routes, is_measured, call, request, respond));
+            return;
+        };
+        let call = InlineCall { services: Arc::clone(&self.services), nth, connection: self.arrived.clone(), call };
+        let call = call.serve(request, respond).boxed();
+        if *room == 0 {
+            tokio::spawn(call);
+        } else {
+            *room -= 1;
+            self.inline.push(call);
+        }
+    }
 }
 
 fn failed(place: &Slot, error: &h2::Error) {
@@ -152,21 +208,25 @@ async fn answer(mut services: Routes, call: Arc<InFlightCall>, mut request: Requ
     let timeout = timeout(request.headers(), call.account.limits().answer_within);
     let decoder = gzip::Decoder::negotiate(request.headers_mut());
     let request = request.map(|body| request::Request::new(body, decoder, Arc::clone(&call)));
-    let answered = services.call(request);
-    let Ok(mut response) = match timeout {
-        None => answered.await,
-        Some(timeout) => {
-            tokio::time::timeout(timeout, answered).await.unwrap_or_else(|_| Ok(late(timeout).into_http::<Body>()))
-        }
-    };
+    let answered = within(timeout, pin!(services.call(request))).await;
+    let Ok(mut response) = answered.unwrap_or_else(|late| Ok(late.into_http::<Body>()));
     gzip::advertise(response.headers_mut());
     Answer::to(call, Protocol::Grpc, response)
 }
 
 /// Returns how long a call may take before its response starts.
-fn timeout(headers: &HeaderMap, max: Option<Duration>) -> Option<Duration> {
-    let asked = headers.get("grpc-timeout").and_then(|value| asked_timeout(value.to_str().ok()?));
+pub(super) fn timeout(headers: &HeaderMap, max: Option<Duration>) -> Option<Duration> {
+    let asked = headers.get(&TIMEOUT).and_then(|value| asked_timeout(value.to_str().ok()?));
     [asked, max].into_iter().flatten().min()
+}
+
+/// Limits the time of a call's work. Work that need not wait costs no timer.
+pub(super) async fn within<F: Future>(timeout: Option<Duration>, mut work: Pin<&mut F>) -> Result<F::Output, Status> {
+    match (poll_immediate(work.as_mut()).await, timeout) {
+        (Some(output), _) => Ok(output),
+        (None, None) => Ok(work.await),
+        (None, Some(timeout)) => tokio::time::timeout(timeout, work).await.map_err(|_| late(timeout)),
+    }
 }
 
 fn late(timeout: Duration) -> Status {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use hyper::server::conn::http1;
-use hyper_util::rt::TokioTimer;
 use nix::sys::resource::{Resource, getrlimit};
 use portcullis_model::limit;
 
@@ -124,6 +123,7 @@ impl Limits {
             connections,
             // One busy client leaves room for probes and other clients.
             of_source: connections / 2,
+            first_call_within: HTTP_HEAD_TIMEOUT,
             idle: HTTP_HEAD_TIMEOUT,
             unread_timeout: Duration::from_secs(30),
             ..Self::of_clients()
@@ -152,8 +152,8 @@ impl Limits {
     pub(crate) fn http1() -> http1::Builder {
         let mut builder = http1::Builder::new();
         builder
-            .timer(TokioTimer::new())
-            .header_read_timeout(HTTP_HEAD_TIMEOUT)
+            // A connection counts as idle until the headers are complete, so it needs no timer for each request.
+            .header_read_timeout(None)
             .max_headers(HTTP_HEADERS_MAX)
             .max_buf_size(HTTP_HEAD_BYTES_MAX);
         builder

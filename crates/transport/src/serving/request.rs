@@ -1,10 +1,11 @@
 //! An incoming request body. Message sizes are checked before memory is allocated, and messages must arrive in time.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes, BytesMut};
 use h2::RecvStream;
 use http_body::{Body, Frame};
 use tokio::time::Sleep;
@@ -33,6 +34,31 @@ pub(crate) struct Request {
 impl Request {
     pub(super) fn new(body: RecvStream, decoder: Option<gzip::Decoder>, call: Arc<InFlightCall>) -> Self {
         Self { body, decoder, decompressed_bytes: 0, messages: Messages::default(), call, patience: None }
+    }
+
+    /// Reads the whole body, and returns its only message without the prefix.
+    pub(super) async fn only_message(mut self) -> Result<Bytes, Status> {
+        let mut whole = Bytes::new();
+        while let Some(bytes) = poll_fn(|context| self.poll_bytes(context)).await? {
+            if self.messages.whole + u64::from(self.messages.begun > 0) > 1 {
+                return Err(Status::internal("the request has more than one message: send one"));
+            }
+            if whole.is_empty() {
+                whole = bytes;
+            } else if !bytes.is_empty() {
+                let mut joined = BytesMut::from(whole);
+                joined.extend_from_slice(&bytes);
+                whole = joined.freeze();
+            }
+        }
+        if !self.messages.are_whole() {
+            return Err(Status::internal("the request ended before its message did"));
+        }
+        if whole[0] != 0 {
+            return Err(Status::internal("the message is marked as compressed: set `grpc-encoding` to `gzip`"));
+        }
+        whole.advance(PREFIX_BYTES);
+        Ok(whole)
     }
 
     fn arrived(&mut self, bytes: &[u8]) -> Result<(), Status> {

@@ -11,12 +11,15 @@ use std::task::Poll;
 use bytes::Buf;
 use h2::server::SendResponse;
 use h2::{Reason, SendStream};
-use http::{HeaderMap, Response};
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use http_body::Body;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::answer::{Answer, Piece, trailers};
-use crate::response_guard;
+use crate::{cluster_identity, response_guard};
+
+static STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 /// The stream has ended early: either side has reset it, or the connection has failed. The code is the one that the call
 /// is counted under.
@@ -63,8 +66,34 @@ pub(super) async fn send(response: Response<Answer>, mut respond: SendResponse<P
     }
 }
 
+/// Sends one message or an error, and returns the status code. `own` is the node's cluster, if the call asked for it.
+pub(super) async fn send_unary(
+    message: Result<Piece, Status>,
+    own: Option<&HeaderValue>,
+    mut respond: SendResponse<Piece>,
+) -> Result<Code, Ended> {
+    let (mut head, piece) = match message {
+        Ok(piece) => (Response::new(()), Ok(piece)),
+        Err(status) => {
+            let code = status.code();
+            (status.into_http(), Err(code))
+        }
+    };
+    head.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    cluster_identity::announce(own, head.headers_mut());
+    let mut stream = respond.send_response(head, piece.is_err())?;
+    match piece {
+        Ok(piece) => send_piece(piece, &mut stream).await?,
+        Err(code) => return Ok(code),
+    }
+    let mut trailers = HeaderMap::with_capacity(1);
+    trailers.insert(&STATUS, HeaderValue::from_static("0"));
+    stream.send_trailers(trailers)?;
+    Ok(Code::Ok)
+}
+
 fn code(headers: &HeaderMap) -> Code {
-    headers.get("grpc-status").map_or(Code::Unknown, |value| Code::from_bytes(value.as_bytes()))
+    headers.get(&STATUS).map_or(Code::Unknown, |value| Code::from_bytes(value.as_bytes()))
 }
 
 /// Sends a chunk, which consists of whole gRPC messages.
@@ -85,8 +114,11 @@ async fn send_piece(mut piece: Piece, stream: &mut SendStream<Piece>) -> Result<
             }
             return Err(Ended(Code::Unavailable));
         }
-        let count = if piece.is_guarded() { stream.capacity().min(piece.remaining()) } else { piece.remaining() };
-        stream.send_data(piece.split_to(count), false)?;
+        let capacity = if piece.is_guarded() { stream.capacity() } else { usize::MAX };
+        if capacity >= piece.remaining() {
+            return Ok(stream.send_data(piece, false)?);
+        }
+        stream.send_data(piece.split_to(capacity), false)?;
     }
     Ok(())
 }

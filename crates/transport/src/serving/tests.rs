@@ -54,7 +54,7 @@ impl Listener {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, (stop, stopped)) = (listener.local_addr().unwrap(), watch::channel(false));
         let sources = Sources::new("test", limits.of_source);
-        serve_grpc("test", accept(listener, sources), limits, services, stopped);
+        serve_grpc("test", accept(listener, sources), limits, services.into(), stopped);
         Self { address, _stop: stop }
     }
 

@@ -1,0 +1,195 @@
+//! Unary methods that run on their connection's task.
+//!
+//! A check usually completes without waiting, and takes less time than routing it through axum and tonic, spawning a task
+//! and writing its response alone. The calls that arrive together therefore run one after the other, and their responses
+//! share a write. A call that has to wait moves to a task of its own.
+//!
+//! The limits, the metrics and the response guard are those of any other call.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::{BufMut, Bytes};
+use futures::future::BoxFuture;
+use h2::RecvStream;
+use h2::server::SendResponse;
+use http::{HeaderMap, Request};
+use portcullis_wire::Message;
+use tonic::{Code, Status};
+
+use super::account::InFlightCall;
+use super::answer::Piece;
+use super::request::{self, PREFIX_BYTES};
+use super::services::Services;
+use super::{gzip, http2, respond};
+use crate::call_meter::MeasuredCall;
+use crate::{ConnectionInfo, Guarded, cluster_identity};
+
+/// A unary method that never computes for long between two waits.
+pub trait InlineMethod: Send + Sync {
+    /// Returns whether it serves a call. Any other call takes the general route.
+    fn serves(&self, path: &str, headers: &HeaderMap) -> bool;
+
+    /// Answers a call.
+    fn call(&self, request: InlineRequest) -> BoxFuture<'_, Result<Guarded<Encoded>, Status>>;
+}
+
+/// A call whose message has arrived.
+pub struct InlineRequest {
+    /// The metadata.
+    pub headers: HeaderMap,
+    /// The connection, if it uses TLS.
+    pub connection: Option<ConnectionInfo>,
+    /// The encoded message, without its prefix.
+    pub message: Bytes,
+}
+
+/// A response message with its gRPC prefix.
+pub struct Encoded(Bytes);
+
+impl Encoded {
+    /// Encodes a message.
+    pub fn new(message: &impl Message) -> Self {
+        let length = message.encoded_len();
+        let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
+        bytes.put_u8(0);
+        bytes.put_u32(u32::try_from(length).expect("INVARIANT: a response is smaller than 4 GiB"));
+        message.encode(&mut bytes).expect("INVARIANT: a vector has room");
+        Self(bytes.into())
+    }
+}
+
+/// A call of the inline method at the position `nth`.
+pub(super) struct InlineCall {
+    pub(super) services: Arc<Services>,
+    pub(super) nth: usize,
+    pub(super) connection: Option<ConnectionInfo>,
+    pub(super) call: Arc<InFlightCall>,
+}
+
+impl InlineCall {
+    pub(super) async fn serve(self, request: Request<RecvStream>, mut respond: SendResponse<Piece>) {
+        let measured = MeasuredCall::begin(request.uri().path(), request.headers());
+        let own = self.services.own_cluster(request.headers());
+        let served = async {
+            let answered = tokio::select! {
+                biased;
+                answered = self.answer(own.as_ref(), request) => answered,
+                _ = poll_fn(|context| respond.poll_reset(context)) => return Code::Cancelled,
+            };
+            let piece = answered.and_then(|answer| Piece::whole(answer.map(|encoded| encoded.0), &self.call.account));
+            // The stream is the only place to report an error to.
+            respond::send_unary(piece, own.as_ref(), respond).await.unwrap_or_else(|ended| ended.0)
+        };
+        measured.run(pin!(served), |code| *code).await;
+    }
+
+    async fn answer(
+        &self,
+        own: Option<&http::HeaderValue>,
+        request: Request<RecvStream>,
+    ) -> Result<Guarded<Encoded>, Status> {
+        let (mut head, body) = request.into_parts();
+        cluster_identity::check(own, &head.headers)?;
+        let timeout = http2::timeout(&head.headers, self.call.account.limits().answer_within);
+        let body = request::Request::new(body, gzip::Decoder::negotiate(&mut head.headers), Arc::clone(&self.call));
+        let answered = async {
+            let message = body.only_message().await?;
+            let request = InlineRequest { headers: head.headers, connection: self.connection.clone(), message };
+            self.services.inline[self.nth].call(request).await
+        };
+        http2::within(timeout, pin!(answered)).await?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{future, stream};
+    use h2::client::SendRequest;
+    use tokio::sync::watch;
+    use tonic::service::Routes;
+
+    use super::super::limits::Limits;
+    use super::*;
+
+    /// Returns its message, which says whether access is `revoked` meanwhile, or the call `waits` for ever.
+    struct Echo;
+
+    impl InlineMethod for Echo {
+        fn serves(&self, path: &str, _: &HeaderMap) -> bool {
+            path == "/echo"
+        }
+
+        fn call(
+            &self,
+            InlineRequest { message, .. }: InlineRequest,
+        ) -> BoxFuture<'_, Result<Guarded<Encoded>, Status>> {
+            Box::pin(async move {
+                if message == "waits" {
+                    future::pending::<()>().await;
+                }
+                Ok(Guarded::new(Encoded(message.clone()), move || message != "revoked"))
+            })
+        }
+    }
+
+    async fn connect() -> (SendRequest<Bytes>, watch::Sender<bool>) {
+        let ((near, far), (stop, stopped)) = (tokio::io::duplex(1 << 16), watch::channel(false));
+        let mut services = Services::from(Routes::default());
+        services.inline.push(Box::new(Echo));
+        http2::serve("test", stream::iter([Ok(near)]), Limits::of_clients(), services, stopped);
+        let (client, connection) = h2::client::handshake(far).await.unwrap();
+        tokio::spawn(connection);
+        (client, stop)
+    }
+
+    /// Sends one frame for each chunk, and returns the status code and the response.
+    async fn call(client: &SendRequest<Bytes>, header: (&str, &str), chunks: &[&'static [u8]]) -> (String, Vec<u8>) {
+        let request = Request::post("http://node/echo").header(header.0, header.1).body(()).unwrap();
+        let (response, mut body) = client.clone().ready().await.unwrap().send_request(request, false).unwrap();
+        for (nth, chunk) in chunks.iter().enumerate() {
+            body.send_data(Bytes::from_static(chunk), nth + 1 == chunks.len()).unwrap();
+        }
+        let ((head, mut body), mut received) = (response.await.unwrap().into_parts(), Vec::new());
+        while let Some(chunk) = body.data().await {
+            received.extend(chunk.unwrap());
+        }
+        let last = body.trailers().await.unwrap().unwrap_or(head.headers);
+        (last["grpc-status"].to_str().unwrap().to_owned(), received)
+    }
+
+    const PLAIN: (&str, &str) = ("grpc-encoding", "identity");
+
+    #[tokio::test]
+    async fn only_one_whole_message_is_answered_and_only_while_its_guard_holds() {
+        let (client, _stop) = connect().await;
+        let cases: [(_, &[&[u8]], _, &[u8]); 9] = [
+            (PLAIN, &[b"\0\0\0\0\x05allow"], "0", b"allow"),
+            (PLAIN, &[b"\0\0", b"\0\0\x05al", b"low", b""], "0", b"allow"),
+            (PLAIN, &[b"\0\0\0\0\x07revoked"], "14", b""),
+            (PLAIN, &[b""], "13", b""),
+            (PLAIN, &[b"\0\0\0\0\x05al"], "13", b""),
+            (PLAIN, &[b"\0\0\0\0\x01a", b"\0\0\0\0\x01b"], "13", b""),
+            (PLAIN, &[b"\x01\0\0\0\x01a"], "13", b""),
+            (PLAIN, &[b"\0\xff\0\0\0"], "8", b""),
+            (("grpc-encoding", "snappy"), &[b"\0\0\0\0\x01a"], "12", b""),
+        ];
+        for (header, chunks, code, response) in cases {
+            assert_eq!(call(&client, header, chunks).await, (code.to_owned(), response.to_vec()), "{chunks:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_that_waits_delays_no_other_and_ends_at_its_deadline() {
+        let ((client, _stop), began) = (connect().await, tokio::time::Instant::now());
+        let waiting = call(&client, ("grpc-timeout", "5S"), &[b"\0\0\0\0\x05waits"]);
+        let others = async {
+            let answers = future::join_all((0..100).map(|_| call(&client, PLAIN, &[b"\0\0\0\0\x01a"]))).await;
+            assert!(answers.iter().all(|(code, response)| code == "0" && response == b"a"));
+            assert!(began.elapsed().is_zero());
+        };
+        let ((code, _), ()) = tokio::join!(biased; waiting, others);
+        assert_eq!((code.as_str(), began.elapsed().as_secs()), ("4", 5));
+    }
+}

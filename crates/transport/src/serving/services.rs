@@ -1,0 +1,46 @@
+//! The gRPC services of a listener.
+
+use std::sync::Arc;
+
+use http::{HeaderMap, HeaderValue};
+use portcullis_node::{Node, TypeErased};
+use tonic::service::Routes;
+
+use super::gzip;
+use super::inline::InlineMethod;
+use crate::cluster_identity;
+
+/// The services of a listener: every method in `routes`, and a faster route for some of them.
+pub struct Services {
+    pub(super) routes: Routes,
+    pub(super) inline: Vec<Box<dyn InlineMethod>>,
+    /// The node whose clients call the services. Only their calls are measured.
+    node: Option<TypeErased<Arc<Node>>>,
+}
+
+impl Services {
+    /// Returns the services for a node's clients, which refuse calls that name another cluster.
+    pub fn of_clients(node: &Arc<Node>, routes: Routes, inline: Vec<Box<dyn InlineMethod>>) -> Self {
+        let routes = cluster_identity::require_own_cluster(node, routes).prepare();
+        Self { routes, inline, node: Some(Arc::clone(node).into()) }
+    }
+
+    pub(super) fn are_measured(&self) -> bool {
+        self.node.is_some()
+    }
+
+    /// Returns the position of the inline method that serves a call.
+    pub(super) fn find_inline(&self, path: &str, headers: &HeaderMap) -> Option<usize> {
+        self.inline.iter().position(|method| method.serves(path, headers)).filter(|_| gzip::is_supported(headers))
+    }
+
+    pub(super) fn own_cluster(&self, headers: &HeaderMap) -> Option<HeaderValue> {
+        cluster_identity::own(self.node.as_ref()?, headers)
+    }
+}
+
+impl From<Routes> for Services {
+    fn from(routes: Routes) -> Self {
+        Self { routes: routes.prepare(), inline: Vec::new(), node: None }
+    }
+}
