@@ -229,6 +229,13 @@ impl Admission {
     }
 }
 
+impl CachedAdmission {
+    /// Moves the watermark to that of an admission that [`Node::admit_cached`] returned for this entry.
+    pub fn advance(&mut self, admission: &Admission) {
+        self.counted = admission.decided.as_ref().and_then(|decided| decided.served.counted).unwrap_or(self.counted);
+    }
+}
+
 impl Node {
     /// Authorizes a caller that has the required rights.
     pub fn admit(&self, request: Request, deadline: Instant) -> BoxFuture<'_, Result<Admission, RightsError>> {

@@ -20,7 +20,6 @@ pub(crate) struct AuthCache {
     chain_generation: AtomicU64,
 }
 
-#[derive(Clone)]
 struct Last {
     presented: Presented,
     needed: RequiredPermissions,
@@ -51,12 +50,11 @@ impl AuthCache {
         presented: &Presented,
         needed: impl FnOnce() -> Result<RequiredPermissions, E>,
     ) -> Result<Option<Admission>, E> {
-        let Some(last) = self.last().clone().filter(|last| last.presented == *presented) else { return Ok(None) };
-        let needed = needed()?;
-        let admission =
-            Some(&last).filter(|last| last.needed == needed).and_then(|last| node.admit_cached(&last.found));
+        let mut last = self.last();
+        let Some(last) = last.as_mut().filter(|last| last.presented == *presented) else { return Ok(None) };
+        let admission = (last.needed == needed()?).then(|| node.admit_cached(&last.found)).flatten();
         if let Some(admission) = &admission {
-            self.remember(presented.clone(), needed, admission);
+            last.found.advance(admission);
         }
         Ok(admission)
     }
