@@ -101,6 +101,11 @@ impl CheckWaker {
         self.notify.notify_one();
     }
 
+    /// Returns the position of this watcher in the order in which the tenant's watchers began.
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+
     /// Returns an instant that all watchers of the tenant share.
     pub fn epoch(&self) -> Instant {
         self.group.epoch

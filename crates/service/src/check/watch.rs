@@ -19,7 +19,9 @@ use crate::{Error, Guarded, Request, Service, Stream, error, meter};
 const HEARTBEAT_DEFAULT: Duration = Duration::from_secs(5);
 /// Heartbeats are due at multiples of the interval divided by this number, so that those of many streams share a write to
 /// the socket.
-const HEARTBEAT_SLOTS: u32 = 50;
+const HEARTBEAT_SLOTS: u32 = 250;
+/// How many streams in a row get the same slot for their first heartbeat.
+const STREAMS_PER_SLOT: u64 = 10;
 
 struct Watch {
     session: Session,
@@ -99,7 +101,9 @@ impl Watch {
             return Ok(None);
         }
         meter::event_sent();
-        self.sent = Some((decision, next_heartbeat(self.waker.epoch(), Instant::now(), self.interval)));
+        let early_by =
+            if self.sent.is_none() { head_start(self.waker.number(), self.interval) } else { Duration::ZERO };
+        self.sent = Some((decision, next_heartbeat(self.waker.epoch(), Instant::now(), self.interval) - early_by));
         Ok(Some(message))
     }
 }
@@ -108,6 +112,13 @@ impl Watch {
 fn next_heartbeat(epoch: Instant, now: Instant, interval: Duration) -> Instant {
     let (due, slot) = (now + interval, interval / HEARTBEAT_SLOTS);
     due - Duration::from_nanos_u128((due - epoch).as_nanos() % slot.as_nanos())
+}
+
+/// Returns how much earlier a stream's first heartbeat is due. Streams that are opened together, as after a failover, would
+/// otherwise send all their heartbeats at once, and delay the report of a revocation.
+fn head_start(stream_number: u64, interval: Duration) -> Duration {
+    let slots = stream_number / STREAMS_PER_SLOT % u64::from(HEARTBEAT_SLOTS);
+    interval / HEARTBEAT_SLOTS * u32::try_from(slots).expect("INVARIANT: it is less than the number of slots")
 }
 
 fn interval(given: Option<&wire::Duration>) -> Result<Duration, FieldError> {
@@ -130,6 +141,15 @@ mod tests {
     fn heartbeats_share_slots_and_are_never_late() {
         let epoch = Instant::now();
         let due = |ms| next_heartbeat(epoch, epoch + Duration::from_millis(ms), HEARTBEAT_DEFAULT) - epoch;
-        assert_eq!([0, 1, 99, 100].map(due), [5_000, 5_000, 5_000, 5_100].map(Duration::from_millis));
+        assert_eq!([0, 1, 19, 20].map(due), [5_000, 5_000, 5_000, 5_020].map(Duration::from_millis));
+    }
+
+    #[test]
+    fn streams_that_open_together_spread_their_heartbeats_over_the_interval() {
+        let mut streams = std::collections::BTreeMap::<Duration, u32>::new();
+        for number in 1..=10_000 {
+            *streams.entry(head_start(number, HEARTBEAT_DEFAULT)).or_default() += 1;
+        }
+        assert!(streams.iter().all(|(early_by, count)| *early_by < HEARTBEAT_DEFAULT && *count == 40), "{streams:?}");
     }
 }
