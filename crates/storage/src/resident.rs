@@ -33,12 +33,16 @@ use portcullis_schema::Schema;
 
 pub(crate) use overlay::Names;
 pub use overlay::{IndexedSnapshot, Overlaid, PendingOverlay, TenantOverlay};
+pub(crate) use tenant::BulkLoad;
 pub use tenant::TenantIndex;
 pub use usage::Usage;
 pub(crate) use usage::UsageDelta;
 
 /// A persistent map with a fixed hasher, so that iteration order is the same in every process.
 pub(crate) type Map<K, V> = imbl::GenericHashMap<K, V, FixedState, DefaultSharedPtr>;
+
+/// About how much of an earlier version one modification replaces.
+const MODIFICATION_BYTES: u64 = 1_024;
 
 /// The webhooks of all tenants.
 pub type Webhooks = BTreeMap<(TenantId, WebhookId), Arc<Webhook>>;
@@ -49,6 +53,8 @@ pub struct Resident {
     tenants: Map<TenantId, Arc<TenantIndex>>,
     /// The estimated memory use of all tenants, in bytes.
     bytes: u64,
+    /// How often a tenant's index has been modified since this index was loaded.
+    modifications: u64,
     /// The number of spilled tenants.
     spilled: usize,
     /// The quotas of the tenants that have any. No decision depends on them.
@@ -74,6 +80,13 @@ impl Resident {
     /// Returns the memory use of all tenants in bytes, estimated from counts rather than measured.
     pub fn bytes_estimate(&self) -> u64 {
         self.bytes
+    }
+
+    /// Estimates the memory that this version does not share with a later one.
+    pub fn bytes_beyond(&self, later: &Self) -> u64 {
+        let replaced = later.modifications.abs_diff(self.modifications).saturating_mul(MODIFICATION_BYTES);
+        // A tenant that is deleted or spilled leaves in one step.
+        replaced.saturating_add(self.bytes.saturating_sub(later.bytes)).min(self.bytes)
     }
 
     /// Returns the number of tenants with relationships only on disk.
@@ -216,7 +229,7 @@ impl Resident {
         }
     }
 
-    fn is_spilled(&self, tenant: &TenantId) -> bool {
+    pub(crate) fn is_spilled(&self, tenant: &TenantId) -> bool {
         self.spilled > 0 && self.tenant(tenant).is_some_and(|index| index.is_spilled())
     }
 
@@ -225,6 +238,7 @@ impl Resident {
         let before = index.bytes_estimate();
         change(Arc::make_mut(index));
         self.bytes = self.bytes + index.bytes_estimate() - before;
+        self.modifications += 1;
     }
 }
 

@@ -1,5 +1,6 @@
 //! The in-memory index of one tenant.
 
+mod bulk;
 mod release;
 mod routes;
 mod scan;
@@ -27,6 +28,8 @@ use super::roles::Roles;
 use super::set::{self, Set};
 use super::strict::StrictRoles;
 use super::usage::Usage;
+
+pub(crate) use bulk::BulkLoad;
 
 /// The memory used by a grant, a lock, a role, a risk score and a qualifier, in bytes, including map overhead. The
 /// qualifier size is the sum of its parts with a small context.
@@ -387,9 +390,10 @@ impl TenantIndex {
     }
 
     fn intern_id(&mut self, object_type: TypeKey, id: &str) -> ObjectKey {
-        if let Some(known) = self.find(object_type, id) {
-            return known;
-        }
+        self.find(object_type, id).unwrap_or_else(|| self.add_id(object_type, id))
+    }
+
+    fn add_id(&mut self, object_type: TypeKey, id: &str) -> ObjectKey {
         let object = self.links.add(object_type);
         self.ids.add(object.0, object_type, id);
         object

@@ -1,10 +1,9 @@
 //! Builds the in-memory index from stored rows.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 
-use portcullis_model::{Grant, Role, TenantId, Tuple};
+use portcullis_model::{Grant, Role, TenantId};
 
 use super::keys::{Key, suffix, texts};
 use super::open::Progress;
@@ -14,10 +13,10 @@ use super::table::{Global, TableInfo};
 use super::tables;
 use super::tables::cluster::NOT_BEFORE;
 use super::tables::grants::GRANT;
-use super::tables::relationships::{SCHEMA, TUPLE, compiled, whole_tuple};
+use super::tables::relationships::{SCHEMA, TUPLE, compiled, qualifier};
 use super::tables::roles::ROLE;
 use super::tables::tenants::TENANT;
-use crate::resident::{Resident, TenantIndex, Usage, UsageDelta};
+use crate::resident::{BulkLoad, Resident, TenantIndex, Usage, UsageDelta};
 
 /// How many rows are loaded between two calls of [`Progress`].
 const PROGRESS_ROWS: u64 = 50_000;
@@ -113,45 +112,34 @@ impl<'a, R: Rows> Loader<'a, R> {
         Ok(())
     }
 
-    /// Loads the relationships. For a large tenant, a second thread inserts them while this one reads and parses.
+    /// Loads the relationships. For a large tenant, a second thread inserts them while this one reads.
     fn relationships(&mut self, tenant: &TenantId) -> Result<(), R::Error> {
-        let (mut resident, budget) = (std::mem::take(&mut self.resident), self.budget);
-        let is_spilled = AtomicBool::new(false);
-        let mut insert = |tuples: Vec<Tuple>| {
-            for tuple in &tuples {
-                resident.put_tuple(tenant, tuple);
-            }
-            spill_to_budget(&mut resident, budget);
-            is_spilled.store(resident.tenant(tenant).is_some_and(|index| index.is_spilled()), Ordering::Relaxed);
-        };
+        let resident = std::mem::take(&mut self.resident);
+        let mut inserter = Inserter { resident, tenant, budget: self.budget, load: BulkLoad::default() };
         let source = self.rows;
         let mut rows = source.of(tenant, &TUPLE.info).fuse();
-        let mut read = || -> Result<Option<Vec<Tuple>>, R::Error> {
-            let (mut tuples, before) = (Vec::new(), self.count);
-            for row in rows.by_ref().take(BATCH_ROWS) {
-                let (key, value) = row?;
-                // Spilled relationships still count toward the tenant's usage.
-                self.measure(&TUPLE.info, &key, &value);
+        let mut read = || -> Result<Vec<RawRow>, R::Error> {
+            let batch: Vec<RawRow> = rows.by_ref().take(BATCH_ROWS).collect::<Result<_, _>>()?;
+            // Spilled relationships still count toward the tenant's usage.
+            for (key, value) in &batch {
+                self.measure(&TUPLE.info, key, value);
                 self.count();
-                if !is_spilled.load(Ordering::Relaxed) {
-                    tuples.push(whole_tuple(&key, &value)?);
-                }
             }
-            Ok((self.count > before).then_some(tuples))
+            Ok(batch)
         };
-        let first = read()?.unwrap_or_default();
-        let is_large = first.len() == BATCH_ROWS;
-        insert(first);
-        if is_large {
+        let first = read()?;
+        inserter.insert(&first)?;
+        if first.len() == BATCH_ROWS {
             std::thread::scope(|scope| {
-                let (send, batches) = mpsc::sync_channel(BATCHES_QUEUED);
-                scope.spawn(move || batches.into_iter().for_each(insert));
-                // Sending fails only if the other thread has panicked, which the scope passes on.
-                while read()?.is_some_and(|tuples| send.send(tuples).is_ok()) {}
-                Ok::<(), R::Error>(())
+                let (send, batches) = mpsc::sync_channel::<Vec<RawRow>>(BATCHES_QUEUED);
+                let thread = scope.spawn(|| batches.into_iter().try_for_each(|batch| inserter.insert(&batch)));
+                // Sending fails only if the other thread has failed.
+                while Some(read()?).filter(|batch| !batch.is_empty()).is_some_and(|batch| send.send(batch).is_ok()) {}
+                drop(send);
+                Ok::<(), R::Error>(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?)
             })?;
         }
-        self.resident = resident;
+        self.resident = inserter.finish();
         Ok(())
     }
 
@@ -220,4 +208,48 @@ impl<'a, R: Rows> Loader<'a, R> {
             (self.progress)(self.count);
         }
     }
+}
+
+/// Inserts the relationships of one tenant, for as long as it is not spilled.
+struct Inserter<'a> {
+    resident: Resident,
+    tenant: &'a TenantId,
+    budget: u64,
+    load: BulkLoad,
+}
+
+impl Inserter<'_> {
+    fn insert(&mut self, rows: &[RawRow]) -> Result<(), StoreError> {
+        let mut inserted = Ok(());
+        if !self.resident.is_spilled(self.tenant) {
+            self.resident.change(self.tenant, |index| {
+                inserted = rows.iter().try_for_each(|(key, value)| {
+                    let qualifier = qualifier(key, value)?;
+                    let added = parts(key).and_then(|parts| self.load.add(index, parts, &qualifier));
+                    added.ok_or_else(|| StoreError::malformed(key))
+                });
+            });
+            spill_to_budget(&mut self.resident, self.budget);
+        }
+        inserted
+    }
+
+    fn finish(mut self) -> Resident {
+        if !self.resident.is_spilled(self.tenant) {
+            self.resident.change(self.tenant, |index| self.load.finish(index));
+        }
+        self.resident
+    }
+}
+
+/// Splits a key of [`TUPLE`] into the resource's type and ID, the relation and the subject.
+fn parts(key: &[u8]) -> Option<[&str; 4]> {
+    let mut rest = str::from_utf8(suffix(key)).ok()?;
+    let mut next = || {
+        let (part, after) = rest.split_at(rest.bytes().position(|byte| byte == 0)?);
+        rest = &after[1..];
+        Some(part)
+    };
+    let parts = [next()?, next()?, next()?, next()?];
+    rest.is_empty().then_some(parts)
 }

@@ -37,7 +37,7 @@ const VERSIONS_KEPT: usize = 64;
 /// change modifies.
 const VERSIONS_APART: u64 = 16;
 /// The most effects since the oldest retained version. Each makes the versions before it keep about 1 KiB alive.
-const EFFECTS_KEPT: usize = 50_000;
+const EFFECTS_KEPT: usize = 20_000;
 /// The interval for polling whether a spilled index still has readers.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 /// The size up to which the index of a deleted tenant is freed by its last user.

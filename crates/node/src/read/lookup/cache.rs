@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use portcullis_model::{Clock, Revision};
+use portcullis_storage::resident::Resident;
 use tokio::time::Instant;
 
 use super::prepared::Prepared;
@@ -16,14 +17,15 @@ use super::query::Request;
 use crate::node::Node;
 use crate::read::past::blocking;
 
-/// The maximum number of lookups kept. Each keeps the rows that were replaced since its version.
+/// The maximum number of lookups kept.
 const LOOKUPS_MAX: usize = 256;
-/// The maximum memory of the lookups kept. The most recent one is kept whatever its size.
+/// The maximum memory of the lookups kept, with the parts of their versions that later writes have replaced. The most recent
+/// one is kept whatever its size.
 const BYTES_MAX: usize = 128 * 1_024 * 1_024;
 /// How long a lookup is kept for its second page, which many callers never request, and for each later one.
 const FIRST_IDLE_MAX: Duration = Duration::from_mins(1);
 const IDLE_MAX: Duration = Duration::from_mins(5);
-const EXPIRE_EVERY: Duration = Duration::from_secs(10);
+const EXPIRE_EVERY: Duration = Duration::from_secs(1);
 
 /// The lookups that may get another page, least recently used first.
 #[derive(Default)]
@@ -35,6 +37,8 @@ struct Entry {
     erased: Revision,
     /// The memory of its version, if that shares none with the latest.
     view_bytes: usize,
+    /// Otherwise, the memory that it does not share with the next version in use, when that was last estimated.
+    replaced_bytes: usize,
     expires: Instant,
 }
 
@@ -65,14 +69,8 @@ impl LookupCache {
             evicted.extend(entries.remove(place));
         }
         let (erased, expires) = (erased.max(at.0), Instant::now() + FIRST_IDLE_MAX);
-        entries.push_back(Entry { prepared: Arc::clone(prepared), erased, view_bytes, expires });
-        let mut bytes = 0;
-        let fits = |entry: &&Entry| {
-            bytes += entry.prepared.bytes() + entry.view_bytes;
-            bytes <= BYTES_MAX
-        };
-        let excess = entries.len() - entries.iter().rev().take_while(fits).count().clamp(1, LOOKUPS_MAX);
-        evicted.extend(entries.drain(..excess));
+        entries.push_back(Entry { prepared: Arc::clone(prepared), erased, view_bytes, replaced_bytes: 0, expires });
+        evicted.extend(take_excess(&mut entries));
     }
 
     /// Drops every lookup, and with it any database snapshot that would keep erased rows on disk.
@@ -81,10 +79,19 @@ impl LookupCache {
         drop(entries);
     }
 
-    fn take_expired(&self, now: Instant) -> VecDeque<Entry> {
+    /// Removes the lookups that have expired, and those that no longer fit because the index has moved on to `latest`.
+    pub(super) fn take_expired(&self, now: Instant, latest: &Resident) -> Vec<impl Send + use<>> {
         let mut entries = self.lock();
-        let (kept, expired) = std::mem::take(&mut *entries).into_iter().partition(|entry| now < entry.expires);
-        *entries = kept;
+        let (kept, mut expired): (Vec<_>, Vec<_>) = entries.drain(..).partition(|entry| now < entry.expires);
+        *entries = kept.into();
+        let mut shared: Vec<&mut Entry> = entries.iter_mut().filter(|entry| entry.view_bytes == 0).collect();
+        shared.sort_by_key(|entry| entry.prepared.view.revision);
+        let mut later = latest;
+        for Entry { prepared, replaced_bytes, .. } in shared.into_iter().rev() {
+            *replaced_bytes = usize::try_from(prepared.view.resident.bytes_beyond(later)).unwrap_or(BYTES_MAX);
+            later = &prepared.view.resident;
+        }
+        expired.extend(take_excess(&mut entries));
         expired
     }
 
@@ -93,11 +100,23 @@ impl LookupCache {
     }
 }
 
-/// Frees the lookups whose next page was not requested in time.
+/// Removes the least recently used lookups that exceed a limit.
+fn take_excess(entries: &mut VecDeque<Entry>) -> Vec<Entry> {
+    let mut bytes = 0;
+    let fits = |entry: &&Entry| {
+        bytes += entry.prepared.bytes() + entry.view_bytes + entry.replaced_bytes;
+        bytes <= BYTES_MAX
+    };
+    let kept = entries.iter().rev().take_while(fits).count().clamp(1, LOOKUPS_MAX);
+    entries.drain(..entries.len().saturating_sub(kept)).collect()
+}
+
+/// Frees the lookups whose next page was not requested in time, or whose versions have become too costly to keep.
 pub(crate) async fn expire_cached_lookups(node: Weak<Node>) {
     loop {
         tokio::time::sleep(EXPIRE_EVERY).await;
-        let Some(expired) = node.upgrade().map(|node| node.lookups.take_expired(Instant::now())) else { return };
+        let take = |node: Arc<Node>| node.lookups.take_expired(Instant::now(), &node.reader.view().resident);
+        let Some(expired) = node.upgrade().map(take) else { return };
         if !expired.is_empty() {
             // Freeing an old version of a large tenant takes too long for this runtime. An error means shutdown.
             let free = move || {

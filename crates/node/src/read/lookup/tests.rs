@@ -121,3 +121,24 @@ fn the_cache_is_bounded_and_forgets_lookups_that_predate_an_erasure() {
     cache.put(&readers([], 299), Revision(300), usize::MAX / 2);
     assert!(has(299, 300) && !has(300, 0), "a large lookup is kept alone");
 }
+
+#[test]
+fn the_cache_counts_the_memory_that_only_its_versions_keep() {
+    let (cache, first) = (LookupCache::default(), readers([], 1));
+    let (tenant, mut latest) = (TenantId::default_tenant(), first.view.resident.clone());
+    let long = "x".repeat(1_000);
+    let rows = (0..25_000).map(|nth| format!("note:{long}{nth}#reader@user:{long}{nth}").parse().unwrap());
+    let rows: Vec<_> = rows.collect();
+    for revision in 1..=8 {
+        for row in &rows {
+            latest.put_tuple(&tenant, row);
+        }
+        let view = Arc::new(View::in_memory(latest.clone(), Revision(revision)));
+        let candidates = portcullis_eval::SubjectCandidates { ids: <_>::default(), wildcard: false };
+        let prepared = Prepared::new(Arc::clone(&first.request), (view, NOW), candidates.into());
+        cache.put(&Arc::new(prepared), Revision(0), 0);
+    }
+    let has = |revision| cache.get(&first.request, (Revision(revision), NOW), Revision(0)).is_some();
+    drop(cache.take_expired(tokio::time::Instant::now(), &latest));
+    assert!(!has(1) && has(7) && has(8));
+}

@@ -1,0 +1,129 @@
+//! Loads stored relationships faster than [`TenantIndex::put_tuple`] would.
+//!
+//! Rows arrive sorted by resource and without duplicates, so a resource is looked up once, and its block is still in the
+//! CPU cache. Subjects arrive in any order, so their side of each relationship is inserted later, in sorted batches.
+
+use portcullis_eval::{Keys, NodeKey, ObjectKey, RelationKey, TypeKey};
+use portcullis_model::{Qualifier, RelationName, TypeName};
+
+use super::TenantIndex;
+use crate::resident::links::{Row, Side};
+use crate::resident::names::WILDCARD;
+
+/// The most rows that wait to be inserted at their subjects.
+const WAITING_MAX: usize = 256 * 1_024;
+
+/// The state of one tenant's load.
+#[derive(Default)]
+pub(crate) struct BulkLoad {
+    last_resource: Option<ObjectKey>,
+    waiting: Vec<(NodeKey, Row)>,
+}
+
+impl BulkLoad {
+    /// Adds a relationship that is not in the index, given as the resource's type and ID, the relation and the subject.
+    /// Returns `None` if a name is invalid.
+    pub(crate) fn add(&mut self, index: &mut TenantIndex, parts: [&str; 4], qualifier: &Qualifier) -> Option<()> {
+        let [resource_type, resource_id, relation, subject] = parts;
+        let (subject, resource_type) = (index.load_subject(subject)?, index.load_type(resource_type)?);
+        let is_same =
+            |last: &ObjectKey| index.links.type_of(*last) == resource_type && index.ids.id(last.0) == resource_id;
+        let object = self.last_resource.filter(is_same).or_else(|| index.load_id(resource_type, resource_id))?;
+        self.last_resource = Some(object);
+        let userset = NodeKey { relation: index.load_relation(relation)?, object };
+        let is_qualified = index.qualifiers.add((userset, subject), qualifier);
+        index.links.insert(Side::Down, userset, Row { node: subject, qualified: is_qualified });
+        index.relationships += 1;
+        self.waiting.push((subject, Row { node: userset, qualified: is_qualified }));
+        if self.waiting.len() == WAITING_MAX {
+            self.finish(index);
+        }
+        Some(())
+    }
+
+    /// Inserts the waiting rows. The index must not be read before this.
+    pub(crate) fn finish(&mut self, index: &mut TenantIndex) {
+        self.waiting.sort_unstable_by_key(|(subject, _)| subject.object);
+        for (subject, row) in self.waiting.drain(..) {
+            index.links.insert(Side::Up, subject, row);
+        }
+    }
+}
+
+/// Each name is validated when it first occurs.
+impl TenantIndex {
+    fn load_subject(&mut self, text: &str) -> Option<NodeKey> {
+        let (object_type, rest) = text.split_at(text.bytes().position(|byte| byte == b':')?);
+        let (id, relation) = match rest.bytes().position(|byte| byte == b'#') {
+            Some(at) => (&rest[1..at], self.load_relation(&rest[at + 1..])?),
+            None if rest[1..] == *WILDCARD => return Some(self.intern(&text.parse().ok()?)),
+            None => (&rest[1..], RelationKey::NONE),
+        };
+        let object_type = self.load_type(object_type)?;
+        Some(NodeKey { relation, object: self.load_id(object_type, id)? })
+    }
+
+    fn load_type(&mut self, name: &str) -> Option<TypeKey> {
+        self.names.object_type(name).or_else(|| Some(self.names.type_key(&TypeName::new(name).ok()?)))
+    }
+
+    fn load_relation(&mut self, name: &str) -> Option<RelationKey> {
+        let known = self.names.relation(name).filter(|known| *known != RelationKey::NONE);
+        known.or_else(|| Some(self.names.relation_key(RelationName::new(name).ok()?.as_str())))
+    }
+
+    fn load_id(&mut self, object_type: TypeKey, id: &str) -> Option<ObjectKey> {
+        self.find(object_type, id)
+            .or_else(|| Some(self.add_id(object_type, portcullis_model::ObjectKey::new(id).ok()?.as_str())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use portcullis_eval::Snapshot;
+    use portcullis_model::{Relationship, Tuple};
+
+    use super::*;
+
+    #[test]
+    fn a_loaded_index_equals_one_that_was_written() {
+        let subjects =
+            |nth: u32| [format!("user:u{}", nth % 7), format!("group:g{nth}#member"), "user:*[open]".to_owned()];
+        let rows =
+            (0..200).flat_map(|nth| subjects(nth).map(|subject| format!("group:g{}#member@{subject}", nth / 50)));
+        let mut tuples: Vec<Tuple> = rows.map(|row| row.parse().unwrap()).collect();
+        tuples.sort();
+        tuples.dedup();
+        let (mut written, mut loaded, mut load) = (TenantIndex::default(), TenantIndex::default(), BulkLoad::default());
+        for tuple in &tuples {
+            let Relationship { resource, relation, subject } = &tuple.relationship;
+            let parts = [resource.object_type.as_str(), resource.key.as_str(), relation.as_str(), &subject.to_string()];
+            load.add(&mut loaded, parts, &tuple.qualifier).unwrap();
+            written.put_tuple(tuple);
+        }
+        load.finish(&mut loaded);
+        let seen = |index: &TenantIndex, relationship: &Relationship| {
+            let (subject, userset) = index.ends(relationship).unwrap();
+            let mut groups: Vec<_> =
+                index.usersets_of(subject, userset.relation).map(|edge| index.name(edge.node)).collect();
+            groups.sort();
+            let has_wildcard = index.wildcard(&"user".parse().unwrap()).is_some();
+            (index.qualifier_of(relationship), groups, index.subjects_of(userset).count(), has_wildcard)
+        };
+        for Tuple { relationship, .. } in &tuples {
+            assert_eq!(seen(&loaded, relationship), seen(&written, relationship), "{relationship}");
+        }
+        assert_eq!(loaded.relationships(), written.relationships());
+    }
+
+    #[test]
+    fn invalid_names_are_refused() {
+        let valid = ["doc", "a", "reader", "user:a"];
+        for (nth, invalid) in [(0, "Doc"), (1, "a b"), (2, ""), (3, "user"), (3, "user:a#"), (3, "user:*#member")] {
+            let mut parts = valid;
+            parts[nth] = invalid;
+            let added = BulkLoad::default().add(&mut TenantIndex::default(), parts, &Qualifier::default());
+            assert_eq!(added, None, "{parts:?}");
+        }
+    }
+}
