@@ -7,12 +7,16 @@ use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Object, Route, RouteId, RouteRequest, RouteSpec, RouteTable};
+use portcullis_schema::Schema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::write_options;
 use crate::args::{AsOf, Output, Write};
 use crate::output;
+
+const STANDARD_METHODS: [&str; 10] =
+    ["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "QUERY", "TRACE"];
 
 /// `portcullis route`.
 #[derive(Debug, Subcommand)]
@@ -101,11 +105,14 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let spec = RouteSpec { id, host: host.unwrap_or_default(), methods: method, path, permission, resource };
             let route = Route::try_from(spec)?;
             let text = describe(&route);
+            warn_of_mistakes(client, std::slice::from_ref(&route)).await;
             request.routes.push(portcullis_wire::wire_route(route));
             (text, write)
         }
         Command::Apply { file, write } => {
-            request.routes = read(&file)?.into_iter().map(portcullis_wire::wire_route).collect();
+            let routes = read(&file)?;
+            warn_of_mistakes(client, &routes).await;
+            request.routes = routes.into_iter().map(portcullis_wire::wire_route).collect();
             request.replace_all = true;
             (format!("route rules in force: {}", request.routes.len()), write)
         }
@@ -127,6 +134,38 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     request.options = Some(write_options(write));
     output::one(output, &client.write_routes(request).await?, |_| text);
     Ok(ExitCode::SUCCESS)
+}
+
+/// Warns of rules that are valid but probably mistyped, because their requests would fall to a less specific rule.
+async fn warn_of_mistakes(client: &Client, routes: &[Route]) {
+    // The caller may lack the right to read the schema, and the write reports any other failure.
+    let schema = client.read_schema(v1::ReadSchemaRequest::default()).await.ok();
+    let schema = schema.and_then(|read| portcullis_schema::compile(&read.schema).ok());
+    for route in routes {
+        let mistakes = mistakes(route.spec(), schema.as_ref().filter(|schema| schema.definitions().count() > 0));
+        output::warnings(
+            &mistakes.iter().map(|text| format!("route rule `{}`: {text}", route.id())).collect::<Vec<_>>(),
+        );
+    }
+}
+
+fn mistakes(RouteSpec { methods, path, permission, resource, .. }: &RouteSpec, schema: Option<&Schema>) -> Vec<String> {
+    let unusual = methods.iter().filter(|method| !STANDARD_METHODS.contains(&method.as_str()));
+    let mut found: Vec<_> =
+        unusual.map(|method| format!("`{method}` is not a standard method: check its spelling")).collect();
+    let names = path.split('/').filter_map(|segment| segment.strip_prefix(':'));
+    found.extend(names.map(|name| format!("`:{name}` is literal text: for a variable, write `{{{name}}}`")));
+    let object_type = resource.split(':').next().unwrap_or_default();
+    let defines = |schema: &Schema| {
+        let definition = object_type.parse().ok().and_then(|name| schema.definition(&name));
+        definition.is_some_and(|definition| definition.members().any(|member| member.name() == permission))
+    };
+    if schema.is_some_and(|schema| !defines(schema)) {
+        found.push(format!(
+            "`{object_type}#{permission}` is not in the schema: unless a role names it, correct the name"
+        ));
+    }
+    found
 }
 
 async fn explain(client: &Client, output: Output, test: Test) -> anyhow::Result<ExitCode> {
@@ -211,4 +250,24 @@ fn describe(route: &Route) -> String {
 
 fn or_any(text: &str) -> &str {
     if text.is_empty() { "*" } else { text }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn likely_mistakes_are_named() {
+        let schema = portcullis_schema::compile("definition doc { permission view = nil }").unwrap();
+        let found = |method: &str, path: &str, permission: &str, resource: &str| {
+            let [path, permission, resource] = [path, permission, resource].map(str::to_owned);
+            let spec = RouteSpec { methods: vec![method.to_owned()], path, permission, resource, ..<_>::default() };
+            mistakes(&spec, Some(&schema)).join("; ")
+        };
+        assert_eq!(found("GET", "/docs/{id}/a:b", "view", "doc:{id}"), "");
+        assert!(found("GTE", "/", "view", "doc:a").contains("`GTE`"));
+        assert!(found("GET", "/docs/:id", "view", "doc:a").contains("`{id}`"));
+        assert!(found("GET", "/", "veiw", "doc:a").contains("`doc#veiw`"));
+        assert!(found("GET", "/", "view", "dog:a").contains("`dog#view`"));
+    }
 }
