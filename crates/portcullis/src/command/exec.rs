@@ -40,7 +40,7 @@ pub(crate) struct Flags {
     #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
     duration: Option<Duration>,
     /// Reason for the request.
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     reason: String,
     /// Narrower scope: a descendant of the entitlement's object.
     #[arg(long, value_name = "NARROWER")]
