@@ -42,6 +42,8 @@ tls:
 service:
   type: ClusterIP
   port: 8620
+  # The port for the HTTP APIs, the console and SCIM, such as 8622; 0 leaves it out. Name its callers in networkPolicy.monitoring.
+  httpPort: 0
   annotations: {}
 
 # Kubernetes does not allow these to change after the installation.

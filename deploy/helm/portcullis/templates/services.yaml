@@ -12,6 +12,9 @@ spec:
   selector: {{- include "portcullis.selector" . | nindent 4 }}
   ports:
     - {name: client, port: {{ .Values.service.port }}, targetPort: client}
+    {{- with .Values.service.httpPort }}
+    - {name: http, port: {{ . }}, targetPort: http}
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
