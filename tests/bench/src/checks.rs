@@ -30,7 +30,7 @@ pub(crate) async fn run(binary: &Path) -> Result<Vec<Row>> {
         vec![Row::rates("`Check`", compare(&single(clients.clone(), &dataset), &empty, CALLERS).await?, EMPTY, 0.85)];
 
     let shared = Arc::clone(&dataset);
-    let streamed = Load::new(vec![clients[0].check_stream()], move |stream, nth| {
+    let streamed = Load::new(clients.iter().map(Client::check_stream).collect(), move |stream, nth| {
         let dataset = Arc::clone(&shared);
         async move {
             dataset.nth(nth).verify(stream.check(dataset.nth(nth).request()).await?.decision() == v1::Decision::Allow)

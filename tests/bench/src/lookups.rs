@@ -1,4 +1,4 @@
-//! A lookup of 100,000 resources, against SpiceDB on PostgreSQL. Both get the same calls of SpiceDB's API.
+//! A lookup of 100,000 resources, against SpiceDB on PostgreSQL. Both are loaded through SpiceDB's API.
 
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -7,9 +7,11 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use nix::unistd::{Uid, User};
+use portcullis_client::{Client, v1};
 use portcullis_wire::authzed::v1 as authzed;
 use portcullis_wire::authzed::v1::permissions_service_client::PermissionsServiceClient;
 use portcullis_wire::authzed::v1::schema_service_client::SchemaServiceClient;
+use portcullis_wire::v1::authorization_client::AuthorizationClient;
 use tonic::transport::Channel;
 
 use crate::Args;
@@ -20,29 +22,37 @@ use crate::process::{self, Process};
 use crate::report::Row;
 
 const SCHEMA: &str = "definition user {}
-definition folder { relation viewer: user }
+definition folder {
+  relation viewer: user
+}
 definition document {
   relation parent: folder
   permission view = parent->viewer
 }";
 const FOLDERS: usize = 200;
 const DOCUMENTS_PER_FOLDER: usize = 500;
+const SPICEDB: &str = "SpiceDB on PostgreSQL";
 const KEY: &str = "bench";
 
 pub(crate) async fn run(args: &Args) -> Result<Vec<Row>> {
-    let _cluster = Cluster::start(&args.portcullis, 3, false, &[]).await?;
+    let cluster = Cluster::start(&args.portcullis, 3, false, &[]).await?;
     let folder = tempfile::tempdir()?;
     let spicedb = args.spicedb.as_deref().context("`lookups` needs `--spicedb`")?;
     let (_servers, address) = start_spicedb(spicedb, folder.path()).await?;
     let (ours, theirs) = (channel(&Cluster::endpoint(2))?, channel(&address)?);
     load(&ours).await?;
     load(&theirs).await?;
-    let mut round = 0;
-    let rates = median_round(async || {
-        round += 1;
-        Ok((look_up(&ours, round).await?, look_up(&theirs, round).await?))
+    let (client, mut user) = (cluster.client(2, "default")?, 0);
+    let native = median_round(async || {
+        user += 1;
+        Ok((look_up_natively(&client, user).await?, look_up(&theirs, user).await?))
     });
-    Ok(vec![Row::rates("Results of a lookup of 100,000 resources", rates.await?, "SpiceDB on PostgreSQL", 20.0)])
+    let native = Row::rates("Results of a lookup of 100,000 resources", native.await?, SPICEDB, 20.0);
+    let compatible = median_round(async || {
+        user += 1;
+        Ok((look_up(&ours, user).await?, look_up(&theirs, user).await?))
+    });
+    Ok(vec![native, Row::rates("The same lookup through SpiceDB's API", compatible.await?, SPICEDB, 20.0)])
 }
 
 fn authorized<T>(message: T) -> tonic::Request<T> {
@@ -68,7 +78,7 @@ async fn load(channel: &Channel) -> Result<()> {
         let folder = format!("folder:f{nth}");
         let documents = (0..DOCUMENTS_PER_FOLDER).map(|at| touch(&format!("document:d{nth}-{at}"), "parent", &folder));
         // Each round asks for another user, so that no result is cached.
-        let viewers = (1..=3).map(|user| touch(&folder, "viewer", &format!("user:u{user}")));
+        let viewers = (1..=6).map(|user| touch(&folder, "viewer", &format!("user:u{user}")));
         let request =
             authzed::WriteRelationshipsRequest { updates: documents.chain(viewers).collect(), ..<_>::default() };
         PermissionsServiceClient::new(channel.clone()).write_relationships(authorized(request)).await?;
@@ -90,6 +100,25 @@ async fn look_up(channel: &Channel, user: usize) -> Result<Sample> {
     while results.message().await?.is_some() {
         count += 1;
     }
+    sample(count, started)
+}
+
+async fn look_up_natively(client: &Client, user: usize) -> Result<Sample> {
+    let request = v1::LookupResourcesRequest {
+        subject: format!("user:u{user}"),
+        permission: "view".to_owned(),
+        resource_type: "document".to_owned(),
+        ..<_>::default()
+    };
+    let (started, mut count) = (Instant::now(), 0);
+    let mut results = AuthorizationClient::new(client.channel()).lookup_resources(request).await?.into_inner();
+    while let Some(message) = results.message().await? {
+        count += message.resources.len();
+    }
+    sample(count, started)
+}
+
+fn sample(count: usize, started: Instant) -> Result<Sample> {
     ensure!(count == FOLDERS * DOCUMENTS_PER_FOLDER, "the lookup returned {count} resources");
     Ok(Sample { rate: count as f64 / started.elapsed().as_secs_f64(), median: started.elapsed() })
 }

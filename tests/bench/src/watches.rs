@@ -17,7 +17,7 @@ use crate::writes;
 
 const STREAMS: usize = 10_000;
 const REVOCATIONS: usize = 300;
-/// The default heartbeat interval. A round begins after it, when the heartbeats have begun.
+/// The default heartbeat interval. A round spans two.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(binary: &Path) -> Result<Vec<Row>> {
@@ -29,7 +29,6 @@ pub(crate) async fn run(binary: &Path) -> Result<Vec<Row>> {
     let round = async || {
         let alone = load.run(CALLERS).await?;
         let mut streams = open(&followers, &dataset).await?;
-        // The streams were opened at once, so their heartbeats are too: the round must span a whole interval.
         let (started, mut rates) = (Instant::now(), Vec::new());
         while started.elapsed() < 2 * HEARTBEAT {
             rates.push(load.run(CALLERS).await?.rate);
