@@ -1,5 +1,7 @@
 //! Documents in a folder tree, with grants instead of a schema.
 
+use std::iter::successors;
+
 use super::{ExpectedCheck, Parts};
 
 /// The base dataset, which other sizes scale: its total of relationships and grants, and its documents.
@@ -7,6 +9,8 @@ const SIZE: u32 = 14_700;
 const DOCUMENTS: u32 = 6_000;
 /// Members per group.
 const MEMBERS: u32 = 20;
+/// The distance between the numbers of a group's users.
+const MEMBER_STRIDE: u32 = 17;
 
 /// Each document has a viewer; every fifth folder is shared with a group, nine tenths of which are nested in another.
 #[derive(Clone, Copy, Debug)]
@@ -45,8 +49,8 @@ impl Grants {
 
     /// Returns the subject and scope of each grant.
     pub(super) fn grants(self) -> impl Iterator<Item = (String, String)> {
-        let on_documents =
-            (0..self.documents).map(move |document| (self.viewer(document), format!("document:d{document}")));
+        let on_documents = (0..self.documents)
+            .map(move |document| (format!("user:u{}", self.viewer(document)), format!("document:d{document}")));
         let shared = (0..self.folders()).step_by(5).map(move |folder| {
             let group = self.shared_with(folder);
             (format!("group:g{group}#member"), format!("folder:f{folder}"))
@@ -63,24 +67,37 @@ impl Grants {
         ])
     }
 
-    /// Returns the nth check. About half are allowed; checks for random users may also be allowed by chance.
+    /// Returns the nth check. Half are allowed by construction, and many of the others through the root folder.
     pub(super) fn question(self, nth: u32) -> ExpectedCheck {
         // A stride coprime with most sizes spreads the checks over the whole dataset.
         let document = nth.wrapping_mul(7_919) % self.documents;
-        let subject = match nth % 10 {
-            0..4 => format!("user:u{}", self.member(self.shared_with(self.shared_above(document)), nth % MEMBERS)),
+        let user = match nth % 10 {
+            0..4 => self.member(self.shared_with(self.shared_above(document)), nth % MEMBERS),
             4 => self.viewer(document),
-            _ => format!("user:u{}", nth.wrapping_mul(104_729) % self.users()),
+            _ => nth.wrapping_mul(104_729) % self.users(),
         };
-        ExpectedCheck { subject, resource: format!("document:d{document}"), allowed: nth % 10 < 5 }
+        let allowed = nth % 10 < 5 || self.is_allowed(user, document);
+        ExpectedCheck { subject: format!("user:u{user}"), resource: format!("document:d{document}"), allowed }
     }
 
-    fn viewer(self, document: u32) -> String {
-        format!("user:u{}", document.wrapping_mul(31) % self.users())
+    fn is_allowed(self, user: u32, document: u32) -> bool {
+        // This inverts `member`.
+        let products = (user..self.groups() * MEMBERS * MEMBER_STRIDE).step_by(self.users() as usize);
+        let own = products.filter(|product| product.is_multiple_of(MEMBER_STRIDE));
+        let outer = |group: &u32| (!group.is_multiple_of(10)).then_some(group / 2);
+        let groups: Vec<u32> =
+            own.flat_map(|product| successors(Some(product / MEMBER_STRIDE / MEMBERS), outer)).collect();
+        let mut folders = successors(Some(self.folder_of(document)), |folder| Some(folder.checked_sub(1)? / 3));
+        self.viewer(document) == user
+            || folders.any(|folder| folder.is_multiple_of(5) && groups.contains(&self.shared_with(folder)))
+    }
+
+    fn viewer(self, document: u32) -> u32 {
+        document.wrapping_mul(31) % self.users()
     }
 
     fn member(self, group: u32, nth: u32) -> u32 {
-        (group * MEMBERS + nth).wrapping_mul(17) % self.users()
+        (group * MEMBERS + nth).wrapping_mul(MEMBER_STRIDE) % self.users()
     }
 
     fn folder_of(self, document: u32) -> u32 {

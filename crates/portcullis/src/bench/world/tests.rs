@@ -87,3 +87,22 @@ fn half_of_the_checks_are_allowed() {
         assert_eq!(allowed, 30, "{shape:?}");
     }
 }
+
+#[test]
+fn the_grants_dataset_expects_the_allows_of_its_random_users() {
+    let (world, mut memory) = (Dataset::new(Shape::Grants, 14_700), Memory::default());
+    memory.put(&Fact::Schema(portcullis_schema::compile(SCHEMA).unwrap()));
+    // Under this schema, a viewer has the same access as the holder of a grant.
+    for text in world.relationships().chain(world.grants().map(|(who, scope)| format!("{scope}#viewer@{who}"))) {
+        memory.put(&Fact::Tuple(text.parse::<Relationship>().unwrap().into()));
+    }
+    let (permission, mut allowed) = ("view".parse::<PermissionName>().unwrap(), 0);
+    for ask in world.asks().take(200) {
+        let (subject, resource): (Subject, Object) = (ask.subject.parse().unwrap(), ask.resource.parse().unwrap());
+        let query = Query { subject: &subject, permission: &permission, resource: &resource };
+        let bounds = check(&memory, query, None, &Budget::new(&|| false)).unwrap().bounds;
+        assert_eq!(bounds, if ask.allowed { Bounds::YES } else { Bounds::NO }, "{ask:?}");
+        allowed += usize::from(ask.allowed);
+    }
+    assert!((101..200).contains(&allowed), "{allowed}");
+}
