@@ -15,6 +15,8 @@ fn main() {
     let is = |name, value| std::env::var(name).is_ok_and(|found| found == value);
     if is("PROFILE", "release") && is("TARGET", "x86_64-unknown-linux-gnu") && uses_bundled_linker() {
         println!("cargo::rustc-link-arg-bins=-Wl,--icf=all");
+        // Merges strings that end alike.
+        println!("cargo::rustc-link-arg-bins=-Wl,-O2");
         // Packed relocations save 2.9 MB, and need the same glibc to run.
         if is("HOST", "x86_64-unknown-linux-gnu") && glibc_version().is_some_and(|version| version >= (2, 36)) {
             println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");

@@ -44,8 +44,18 @@ pub fn escape_id(name: &str) -> Cow<'_, str> {
 }
 
 /// Returns whether a byte stands for itself in an ID.
+#[inline]
 pub(crate) fn is_plain(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || b"/_|-=+.@:".contains(&byte)
+    static PLAIN: [bool; 256] = {
+        let (mut plain, mut byte) = ([false; 256], 0_u8);
+        while byte.is_ascii() {
+            let is_punctuation = matches!(byte, b'/' | b'_' | b'|' | b'-' | b'=' | b'+' | b'.' | b'@' | b':');
+            plain[byte as usize] = is_punctuation || byte.is_ascii_alphanumeric();
+            byte += 1;
+        }
+        plain
+    };
+    PLAIN[usize::from(byte)]
 }
 
 /// Returns the name whose escaped form is `id`, if there is one.

@@ -1,8 +1,8 @@
 //! Names and IDs, each with a grammar and a length limit.
 
 use std::fmt;
-use std::sync::Arc;
 
+use ecow::EcoString;
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -83,7 +83,7 @@ fn is_identifier(value: &str) -> bool {
 }
 
 fn is_type(value: &str) -> bool {
-    value.split('/').all(is_identifier)
+    is_identifier(value) || value.split('/').all(is_identifier)
 }
 
 fn is_slug(value: &str) -> bool {
@@ -129,7 +129,7 @@ macro_rules! name {
     ($(#[$doc:meta])* $name:ident, $grammar:expr) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub struct $name(Arc<str>);
+        pub struct $name(EcoString);
 
         impl $name {
             const GRAMMAR: Grammar = $grammar;
@@ -137,7 +137,7 @@ macro_rules! name {
             /// Parses a value. The error quotes the value and describes the grammar.
             pub fn new(value: &str) -> Result<Self, NameError> {
                 Self::GRAMMAR.check(value)?;
-                Ok(Self(Arc::from(value)))
+                Ok(Self(value.into()))
             }
 
             /// Returns the name as a string.
@@ -188,7 +188,7 @@ macro_rules! name {
 
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, "`{}`", self.0)
+                write!(f, "`{}`", self.as_str())
             }
         }
     };
@@ -293,12 +293,12 @@ impl ObjectKey {
 impl TenantId {
     /// Returns the tenant used when a caller does not specify one.
     pub fn default_tenant() -> Self {
-        Self(Arc::from("default"))
+        Self("default".into())
     }
 
     /// Returns the tenant that stores the permissions of API callers.
     pub fn system() -> Self {
-        Self(Arc::from("system"))
+        Self("system".into())
     }
 }
 

@@ -41,7 +41,7 @@ impl FromStr for Object {
             value: text.to_owned(),
             expected: "`type:id`, for example `document:plan`",
         };
-        let (object_type, key) = text.split_once(':').ok_or_else(malformed)?;
+        let (object_type, key) = split(text, b':').ok_or_else(malformed)?;
         Ok(Self { object_type: TypeName::new(object_type)?, key: ObjectKey::new(key)? })
     }
 }
@@ -50,7 +50,7 @@ impl FromStr for Subject {
     type Err = NameError;
 
     fn from_str(text: &str) -> Result<Self, NameError> {
-        if let Some((object, relation)) = text.split_once('#') {
+        if let Some((object, relation)) = split(text, b'#') {
             return Ok(Self::Userset { object: object.parse()?, relation: RelationName::new(relation)? });
         }
         let malformed = || NameError::Malformed {
@@ -58,13 +58,19 @@ impl FromStr for Subject {
             value: text.to_owned(),
             expected: "`type:id`, `type:id#relation` or `type:*`, for example `user:alice`",
         };
-        let (subject_type, key) = text.split_once(':').ok_or_else(malformed)?;
+        let (subject_type, key) = split(text, b':').ok_or_else(malformed)?;
         let subject_type = TypeName::new(subject_type)?;
         if key == "*" {
             return Ok(Self::Wildcard(subject_type));
         }
         Ok(Self::Object(Object { object_type: subject_type, key: ObjectKey::new(key)? }))
     }
+}
+
+/// Like [`str::split_once`] for an ASCII separator, but faster on short text.
+fn split(text: &str, separator: u8) -> Option<(&str, &str)> {
+    let at = text.bytes().position(|byte| byte == separator)?;
+    Some((&text[..at], &text[at + 1..]))
 }
 
 impl fmt::Display for Object {

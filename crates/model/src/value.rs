@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::limit;
 
@@ -38,8 +38,18 @@ pub struct Double(u64);
 /// Named values for caveat parameters, supplied with a check or stored on a relationship.
 ///
 /// Prints as a compact JSON object with sorted keys, which is at most [`limit::CONTEXT_BYTES_MAX`] bytes long.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Context(Arc<BTreeMap<Arc<str>, Value>>);
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Context(
+    /// INVARIANT: `None` if there are no values. Most checks have none, and then allocate nothing.
+    Option<Arc<Fields>>,
+);
+
+type Fields = BTreeMap<Arc<str>, Value>;
+
+/// The serialized form of a [`Context`].
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Context")]
+struct StoredContext<F>(F);
 
 /// An invalid context. Nothing was changed; correct the context and retry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -118,7 +128,7 @@ impl fmt::Debug for Double {
 impl Context {
     /// Creates a context from named values. Fails if it exceeds the size limit.
     pub fn new(fields: BTreeMap<Arc<str>, Value>) -> Result<Self, ContextError> {
-        let context = Self(Arc::new(fields));
+        let context = Self::of(fields);
         let (length, most) = (context.to_string().len(), limit::CONTEXT_BYTES_MAX);
         if length > most { Err(ContextError::TooLong { length, most }) } else { Ok(context) }
     }
@@ -126,27 +136,50 @@ impl Context {
     /// Returns a copy with `name` set to `value`. The size limit is not enforced.
     #[must_use]
     pub fn with(&self, name: &str, value: Value) -> Self {
-        let mut fields = (*self.0).clone();
+        let mut fields = self.fields().clone();
         fields.insert(Arc::from(name), value);
-        Self(Arc::new(fields))
+        Self::of(fields)
     }
 
     /// Returns a copy without `name`.
     #[must_use]
     pub fn without(&self, name: &str) -> Self {
-        let mut fields = (*self.0).clone();
+        let mut fields = self.fields().clone();
         fields.remove(name);
-        Self(Arc::new(fields))
+        Self::of(fields)
     }
 
     /// Returns the values by name.
     pub fn fields(&self) -> &BTreeMap<Arc<str>, Value> {
-        &self.0
+        static NONE: Fields = BTreeMap::new();
+        self.0.as_deref().unwrap_or(&NONE)
     }
 
     /// Returns whether the context has no values.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.is_none()
+    }
+
+    fn of(fields: Fields) -> Self {
+        Self((!fields.is_empty()).then(|| Arc::new(fields)))
+    }
+}
+
+impl Serialize for Context {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        StoredContext(self.fields()).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Context {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        StoredContext::deserialize(deserializer).map(|stored| Self::of(stored.0))
+    }
+}
+
+impl fmt::Debug for Context {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Context").field(self.fields()).finish()
     }
 }
 
@@ -164,7 +197,7 @@ impl FromStr for Context {
 
 impl fmt::Display for Context {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        print_map(&self.0, f)
+        print_map(self.fields(), f)
     }
 }
 
@@ -222,6 +255,16 @@ mod tests {
             let context: Context = text.parse().unwrap();
             assert_eq!(context.to_string(), printed);
             assert_eq!(printed.parse::<Context>().unwrap(), context);
+        }
+    }
+
+    #[test]
+    fn all_empty_contexts_are_equal() {
+        let one = Context::default().with("a", Value::Int(1));
+        let stored = serde_json::to_string(&Context::default()).unwrap();
+        assert_eq!(stored, "{}");
+        for empty in [one.without("a"), "{}".parse().unwrap(), serde_json::from_str(&stored).unwrap()] {
+            assert!(empty == Context::default() && empty.is_empty() && empty < one);
         }
     }
 
