@@ -125,10 +125,17 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         }
     }
 
+    /// Makes room to cache the results of `count` resources.
+    pub(crate) fn reserve(&mut self, count: usize) {
+        if let Side::BySchema(members) = &mut self.side {
+            members.reserve(count);
+        }
+    }
+
     /// Switches to another resource and resets the visit budget. Cached results for the subject are kept, so the caller
     /// must keep passing the same scratch.
-    pub(crate) fn switch_resource(&mut self, resource: &'a Object) {
-        (self.resource, self.object) = (resource, self.snapshot.object(resource));
+    pub(crate) fn switch_resource(&mut self, resource: &'a Object, hint: ObjectKey) {
+        (self.resource, self.object) = (resource, self.snapshot.object_with_hint(resource, hint));
         match &mut self.side {
             Side::Plain(meter) => meter.reset(),
             Side::BySchema(members) => members.meter.reset(),
@@ -137,7 +144,16 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
 
     /// Returns whether the subject has `permission` on the resource.
     pub(crate) fn value(&mut self, scratch: &mut Scratch, permission: &PermissionName) -> Result<Value, Error> {
-        let item = self.item(permission);
+        self.value_of(scratch, self.item(permission), permission)
+    }
+
+    /// Like [`Evaluator::value`], with the result of [`Evaluator::item`], which is the same for all resources of a type.
+    pub(crate) fn value_of(
+        &mut self,
+        scratch: &mut Scratch,
+        item: Option<ItemKey>,
+        permission: &PermissionName,
+    ) -> Result<Value, Error> {
         let mut value = self.by_item(item, permission)?;
         self.is_lessened = false;
         // Most tenants have a schema or grants, and few have both.
@@ -175,7 +191,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
     }
 
     /// Returns a permission of the resource, if there is a schema that defines it.
-    fn item(&self, permission: &PermissionName) -> Option<ItemKey> {
+    pub(crate) fn item(&self, permission: &PermissionName) -> Option<ItemKey> {
         self.snapshot.program()?.item_named(&self.resource.object_type, permission.as_str())
     }
 

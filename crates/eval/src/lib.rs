@@ -54,14 +54,14 @@ pub use explain::{Explanation, Path, explain};
 pub use joined::locked;
 pub use key_binding::{KeyBinding, key_binding};
 pub use lookup::{
-    DependencySet, ResourceQuery, SubjectCandidates, SubjectQuery, Verdict, check_anyone, check_resources,
-    check_subjects, resource_candidates, subject_candidates, wildcard_exceptions,
+    DependencySet, ResourceCandidates, ResourceQuery, SubjectCandidates, SubjectQuery, Verdict, check_anyone,
+    check_resources, check_subjects, resource_candidates, subject_candidates, wildcard_exceptions,
 };
 pub use permissions::{Held, permissions};
 pub use program::{Keys, Program};
 pub use snapshot::{
-    Edge, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, QualifierKey, RelationKey, RoleKey, Scored,
-    Snapshot, TypeKey,
+    Edge, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, PREFETCH, QualifierKey, RelationKey, RoleKey,
+    Scored, Snapshot, TypeKey,
 };
 pub use trace::{CaveatStep, Step, StepAnswer, StepKind, Traced, trace};
 pub use walk::Scratch;

@@ -19,8 +19,8 @@ use crate::budget::{Budget, Error, Meter};
 use crate::check::EvaluationContext;
 use crate::climb::{Choices, Climb, Goal};
 use crate::joined::{Evaluator, require_listed_by_role};
-use crate::members::CheckedSubject;
-use crate::snapshot::Snapshot;
+use crate::members::{CheckedSubject, UNKNOWN};
+use crate::snapshot::{ObjectKey, PREFETCH, Snapshot};
 use crate::value::Value;
 use crate::walk::Scratch;
 
@@ -62,6 +62,15 @@ pub enum Verdict {
     No,
 }
 
+/// The candidates of a resource lookup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ResourceCandidates {
+    /// The candidate IDs, sorted and without duplicates.
+    pub ids: Vec<ObjectId>,
+    /// The probable key of each, which saves finding it by its name.
+    pub hints: Vec<ObjectKey>,
+}
+
 /// The candidates of a subject lookup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SubjectCandidates {
@@ -82,12 +91,12 @@ impl SubjectQuery<'_> {
     }
 }
 
-/// Collects the IDs of the candidate resources, sorted and without duplicates. `budget` applies to the whole traversal.
+/// Collects the candidate resources. `budget` applies to the whole traversal.
 pub fn resource_candidates<S: Snapshot>(
     snapshot: &S,
     query: ResourceQuery<'_>,
     budget: &Budget<'_>,
-) -> Result<Vec<ObjectId>, Error> {
+) -> Result<ResourceCandidates, Error> {
     let ResourceQuery { subject, permission, object_type } = query;
     let item = snapshot.program().and_then(|program| program.item_named(object_type, permission.as_str()));
     if item.is_none() && snapshot.program().is_some() {
@@ -98,23 +107,26 @@ pub fn resource_candidates<S: Snapshot>(
     let (goal, mut choices) = (Goal::Resources(item, (!has_term).then_some(&permission)), Choices::default());
     let mut climb = Climb::new(snapshot, CheckedSubject::new(snapshot, subject), &mut choices);
     let nodes = climb.to(goal, &mut Meter::new(budget))?;
-    let mut ids: Vec<ObjectId> = nodes.iter().filter_map(|node| snapshot.object_id(node.object, object_type)).collect();
+    let (mut ids, mut hints): (Vec<_>, Vec<_>) =
+        nodes.iter().filter_map(|node| Some((snapshot.object_id(node.object, object_type)?, node.object))).unzip();
     // An object may have a permission on itself even if nothing is stored about it.
     match subject {
         Subject::Object(object) | Subject::Userset { object, .. } if object.object_type == *object_type => {
             ids.push(object.key.clone());
+            hints.push(UNKNOWN);
         }
         Subject::Object(_) | Subject::Userset { .. } | Subject::Wildcard(_) => {}
     }
-    Ok(sorted(ids))
+    let (ids, hints) = order(&ids).map(|at| (ids[at].clone(), hints[at])).unzip();
+    Ok(ResourceCandidates { ids, hints })
 }
 
 /// Checks each candidate in turn, each with the full budget of a check. Cached results for the subject are shared
-/// between them.
+/// between them. `hints` are those of [`ResourceCandidates`], or empty.
 pub fn check_resources<S: Snapshot>(
     snapshot: &S,
     query: ResourceQuery<'_>,
-    candidates: &[ObjectId],
+    (candidates, hints): (&[ObjectId], &[ObjectKey]),
     eval_context: EvaluationContext<'_>,
     budget: &Budget<'_>,
 ) -> Result<Vec<Verdict>, Error> {
@@ -123,12 +135,14 @@ pub fn check_resources<S: Snapshot>(
     let Some(first) = resources.first() else { return Ok(Vec::new()) };
     let (mut scratch, subject) = (Scratch::default(), query.subject);
     let mut joined = Evaluator::new(snapshot, (subject, first), eval_context, budget);
-    let verdict = |resource| {
-        joined.switch_resource(resource);
-        let value = joined.value(&mut scratch, query.permission)?;
-        verdict(&joined, &value)
-    };
-    resources.iter().map(verdict).collect()
+    joined.reserve(resources.len());
+    let (item, mut verdicts) = (joined.item(query.permission), Vec::with_capacity(resources.len()));
+    for (nth, resource) in resources.iter().enumerate() {
+        joined.switch_resource(resource, hints.get(nth).copied().unwrap_or(UNKNOWN));
+        let value = joined.value_of(&mut scratch, item, query.permission)?;
+        verdicts.push(verdict(&joined, &value)?);
+    }
+    Ok(verdicts)
 }
 
 /// Checks each candidate in turn, each with the full budget of a check.
@@ -139,17 +153,19 @@ pub fn check_subjects<S: Snapshot>(
     eval_context: EvaluationContext<'_>,
     budget: &Budget<'_>,
 ) -> Result<Vec<Verdict>, Error> {
-    let mut scratch = Scratch::default();
-    let verdict = |id| {
-        let subject = query.subject(id);
-        let ends = (&subject, query.resource);
-        let mut joined = Evaluator::in_memory(snapshot, ends, eval_context, budget, &mut scratch.members);
-        let value = joined.value(&mut scratch, query.permission)?;
-        let verdict = verdict(&joined, &value);
-        joined.release(&mut scratch);
-        verdict
-    };
-    candidates.iter().map(verdict).collect()
+    let (mut scratch, mut verdicts) = (Scratch::default(), Vec::with_capacity(candidates.len()));
+    for ids in candidates.chunks(PREFETCH) {
+        snapshot.prefetch(ids.iter().map(|id| (query.subject_type.as_str(), id.as_str())));
+        for id in ids {
+            let subject = query.subject(id);
+            let ends = (&subject, query.resource);
+            let mut joined = Evaluator::in_memory(snapshot, ends, eval_context, budget, &mut scratch.members);
+            let value = joined.value(&mut scratch, query.permission)?;
+            verdicts.push(verdict(&joined, &value)?);
+            joined.release(&mut scratch);
+        }
+    }
+    Ok(verdicts)
 }
 
 /// Checks the permission for a subject of the type that no stored data mentions, which is the case that a wildcard
@@ -177,8 +193,43 @@ fn verdict<S: Snapshot>(joined: &Evaluator<'_, '_, S>, value: &Value) -> Result<
     })
 }
 
-fn sorted(mut ids: Vec<ObjectId>) -> Vec<ObjectId> {
-    ids.sort_unstable();
-    ids.dedup();
-    ids
+fn sorted(ids: &[ObjectId]) -> Vec<ObjectId> {
+    order(ids).map(|at| ids[at].clone()).collect()
+}
+
+/// Returns the positions of the distinct IDs in sorted order. Most comparisons need only the eight bytes after the prefix
+/// that all IDs share.
+fn order(ids: &[ObjectId]) -> impl Iterator<Item = usize> + use<> {
+    let first = ids.first().map_or("", ObjectId::as_str);
+    let shared = ids.iter().fold(first.len(), |shared, id| {
+        first.bytes().zip(id.as_str().bytes()).take(shared).take_while(|(a, b)| a == b).count()
+    });
+    let key = |id: &ObjectId| {
+        let bytes = id.as_str().as_bytes()[shared..].iter().zip([56, 48, 40, 32, 24, 16, 8, 0]);
+        bytes.fold(0, |key, (byte, shift)| key | u64::from(*byte) << shift)
+    };
+    let mut order: Vec<(u64, usize)> = ids.iter().map(key).zip(0..).collect();
+    order.sort_unstable_by_key(|(key, _)| *key);
+    for ties in order.chunk_by_mut(|a, b| a.0 == b.0) {
+        ties.sort_unstable_by_key(|(_, at)| &ids[*at]);
+    }
+    order.dedup_by(|a, b| a.0 == b.0 && ids[a.1] == ids[b.1]);
+    order.into_iter().map(|(_, at)| at)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_are_sorted_as_text() {
+        let ends = ["b", "", "a", "ab", "a-", "12345678b", "12345678", "12345678a", "1234567", "b", "12345678a"];
+        for (prefix, count) in
+            ["d", "a/long/shared/prefix/"].into_iter().flat_map(|one| (0..=11).map(move |n| (one, n)))
+        {
+            let ids: Vec<ObjectId> =
+                ends[..count].iter().map(|end| format!("{prefix}{end}").parse().unwrap()).collect();
+            assert_eq!(sorted(&ids), Vec::from_iter(BTreeSet::from_iter(ids)));
+        }
+    }
 }

@@ -121,6 +121,11 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         }
     }
 
+    /// Makes room to cache the results of `count` resources.
+    pub(crate) fn reserve(&mut self, count: usize) {
+        self.memory.known.reserve(count);
+    }
+
     /// Switches to another subject, or to the same subject under another key.
     pub(crate) fn switch_subject(&mut self, asked: CheckedSubject) {
         if self.asked != asked {

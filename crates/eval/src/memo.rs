@@ -47,6 +47,13 @@ impl Memo {
         }
     }
 
+    /// Makes room for `count` further results.
+    pub(crate) fn reserve(&mut self, count: usize) {
+        if count > SCAN_MAX {
+            self.places.reserve(count);
+        }
+    }
+
     #[inline]
     pub(crate) fn clear(&mut self) {
         self.questions.clear();

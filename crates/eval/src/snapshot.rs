@@ -140,10 +140,20 @@ pub enum Scored {
     InDoubt,
 }
 
+/// How many objects to pass to one call of [`Snapshot::prefetch`]. Their data fits in the CPU's first-level cache.
+pub const PREFETCH: usize = 32;
+
 /// A view of one tenant at one revision.
 pub trait Snapshot {
     /// Returns the key of an object, or `None` if the snapshot knows that no stored data mentions it.
     fn object(&self, object: &Object) -> Option<ObjectKey>;
+    /// Like [`Snapshot::object`], but faster if the key is `hint`, which may be any number.
+    fn object_with_hint(&self, object: &Object, _hint: ObjectKey) -> Option<ObjectKey> {
+        self.object(object)
+    }
+    /// Loads objects, given by type and ID, into the CPU cache before they are looked up, so that their cache misses
+    /// overlap. It affects the cost, never a result.
+    fn prefetch<'a>(&self, _objects: impl Iterator<Item = (&'a str, &'a str)>) {}
     /// Returns the key of a type's wildcard, or `None` if no stored data mentions it.
     fn wildcard(&self, object_type: &TypeName) -> Option<ObjectKey>;
     /// Returns the key of a relation or permission, or `None` if no stored data mentions it.

@@ -140,11 +140,10 @@ async fn batch(
     contextual: Contextual,
 ) -> Result<Guarded<v1::BatchCheckResponse>, Error> {
     let items = &call.message.items;
-    let parse = |(nth, item)| question(Some(item)).map_err(|error| error.within(&format!("items[{nth}]")));
-    let mut questions: Vec<CheckQuery> =
-        items.iter().enumerate().map(parse).collect::<Result<_, _>>().map_err(error::field)?;
-    for question in &mut questions {
-        question.contextual = contextual.clone();
+    let mut questions = Vec::with_capacity(items.len());
+    for (nth, item) in items.iter().enumerate() {
+        let question = question(Some(item)).map_err(|error| error::field(error.within(&format!("items[{nth}]"))))?;
+        questions.push(CheckQuery { contextual: contextual.clone(), ..question });
     }
     let freshness = call::freshness(call.message.consistency.as_ref())?;
     let result = |answer: &Result<Answer, CheckError>| match answer {

@@ -41,13 +41,18 @@ pub(crate) async fn resources(
     let from = (message.consistency.as_ref(), message.page_token.as_str());
     let under = ActiveLookup::begin(&call, tenant, sought, from, message.page_size).await?;
     let resource = move |found: &Found, id: &ObjectKey| v1::FoundResource {
-        resource: format!("{object_type}:{id}"),
-        missing: names(found.missing.iter()),
+        resource: [object_type.as_str(), id.as_str()].join(":"),
+        missing: if found.missing.is_empty() { Vec::new() } else { names(found.missing.iter()) },
     };
-    Ok(under.messages(move |under, found| v1::LookupResourcesResponse {
-        resources: found.iter().filter_map(|found| Some(resource(found, found.who.one()?))).collect(),
-        evaluation: Some(evaluation(under.basis())),
-        next_page_token: under.cursor(found),
+    Ok(under.messages(move |under, found| {
+        let mut resources = Vec::with_capacity(found.len());
+        for found in found {
+            if let Who::One(id) = &found.who {
+                resources.push(resource(found, id));
+            }
+        }
+        let (evaluation, next_page_token) = (Some(evaluation(under.basis())), under.cursor(found));
+        v1::LookupResourcesResponse { resources, evaluation, next_page_token }
     }))
 }
 
@@ -70,7 +75,7 @@ pub(crate) async fn subjects(
     let under = ActiveLookup::begin(&call, tenant, sought, from, message.page_size).await?;
     let relation = subject_relation.map(|relation| format!("#{relation}")).unwrap_or_default();
     let one = move |id: &str, missing: Vec<String>, excluded: Vec<v1::FoundSubject>| v1::FoundSubject {
-        subject: format!("{subject_type}:{id}{relation}"),
+        subject: [subject_type.as_str(), ":", id, &relation].concat(),
         missing,
         excluded,
     };
@@ -168,12 +173,12 @@ impl ActiveLookup {
         F: Fn(&Self, &[Found]) -> T + Send + 'static,
     {
         let caller = self.call.with(());
-        let next = async |(mut under, message): (Self, F)| {
+        let next = async |(mut under, message): (Box<Self>, F)| {
             let Some((found, guard)) = under.found(usize::MAX).await? else { return Ok(None) };
             let text = under.guard(message(&under, &found), found, guard);
             Ok(Some((text, (under, message))))
         };
-        caller.while_admitted(stream::try_unfold((self, message), next).boxed())
+        caller.while_admitted(stream::try_unfold((Box::new(self), message), next).boxed())
     }
 
     /// Streams the results, one per message, without those for which `message` returns `None`. A slow reader may delay
@@ -183,7 +188,7 @@ impl ActiveLookup {
         F: Fn(&Self, &Found) -> Option<T> + Send + 'static,
     {
         let caller = self.call.with(());
-        let next = async |(mut under, message): (Self, F)| {
+        let next = async |(mut under, message): (Box<Self>, F)| {
             while let Some((found, guard)) = under.found(1).await? {
                 if let Some(text) = message(&under, &found[0]) {
                     return Ok(Some((under.guard(text, found, guard), (under, message))));
@@ -191,7 +196,7 @@ impl ActiveLookup {
             }
             Ok::<_, Error>(None)
         };
-        caller.while_admitted(stream::try_unfold((self, message), next).boxed())
+        caller.while_admitted(stream::try_unfold((Box::new(self), message), next).boxed())
     }
 
     fn guard<T>(&self, message: T, found: Vec<Found>, guard: LookupGuard) -> Guarded<T> {

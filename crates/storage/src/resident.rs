@@ -13,6 +13,7 @@ mod links;
 mod locks;
 mod names;
 mod overlay;
+mod prefetch;
 mod qualifiers;
 mod roles;
 mod set;

@@ -78,9 +78,10 @@ impl Ours {
             let budget = Budget::new(&|| false);
             let candidates = resource_candidates(&self.memory, query, &budget)?;
             let eval_context = self.eval_context(context);
-            let verdicts = check_resources(&self.memory, query, &candidates, eval_context, &budget)?;
+            let verdicts =
+                check_resources(&self.memory, query, (&candidates.ids, &candidates.hints), eval_context, &budget)?;
             Ok(ids.iter().map(move |id| {
-                let place = candidates.binary_search(id).ok();
+                let place = candidates.ids.binary_search(id).ok();
                 place.map_or(Answer::No, |place| answer(&verdicts[place]))
             }))
         };

@@ -26,12 +26,13 @@ pub(super) async fn resources(
     };
     let from = (message.consistency.as_ref(), message.optional_cursor.as_ref());
     let under = begin(&call, tenant, sought, from, message.optional_limit).await?;
-    Ok(under.each(|under, found| {
+    let looked_up_at = token(under.basis().token());
+    Ok(under.each(move |under, found| {
         let id = found.who.one()?;
         let (permissionship, partial_caveat_info) = permissionship_of(found.missing.iter());
         Some(v1::LookupResourcesResponse {
-            looked_up_at: token(under.basis().token()),
-            resource_object_id: id.to_string(),
+            looked_up_at: looked_up_at.clone(),
+            resource_object_id: id.as_str().to_owned(),
             permissionship: permissionship.into(),
             partial_caveat_info,
             after_result_cursor: Some(wire::cursor(under.cursor_after(id))),

@@ -285,6 +285,6 @@ impl<'a, S: Snapshot> Descent<'a, S> {
         if resource.object_type == *subject_type {
             ids.push(resource.key.clone());
         }
-        sorted(ids)
+        sorted(&ids)
     }
 }

@@ -185,8 +185,8 @@ fn lookups_skip_the_large_operand_of_an_intersection_or_exclusion() {
             assert!(results.map(|(id, _)| id.as_str()).eq([found]), "{visit}");
             let subject: Subject = format!("user:{found}").parse().unwrap();
             let query = ResourceQuery { subject: &subject, permission: &shop.0, object_type: &shop.1.object_type };
-            let ids = resource_candidates(&memory, query, &budget).unwrap();
-            assert_eq!(check_resources(&memory, query, &ids, NOW, &budget).unwrap(), [Verdict::Yes], "{visit}");
+            let ids = resource_candidates(&memory, query, &budget).unwrap().ids;
+            assert_eq!(check_resources(&memory, query, (&ids, &[]), NOW, &budget).unwrap(), [Verdict::Yes], "{visit}");
         }
     }
 }

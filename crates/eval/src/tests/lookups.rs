@@ -219,11 +219,12 @@ fn resources_found_are_those_that_checks_allow() {
                     let (object_type, permission): (TypeName, _) =
                         (object_type.parse().unwrap(), permission.parse().unwrap());
                     let query = ResourceQuery { subject: &subject, permission: &permission, object_type: &object_type };
-                    let candidates = match resource_candidates(memory, query, &budget) {
-                        Ok(candidates) => candidates,
-                        Err(error) => panic!("{error} for {query:?}"),
-                    };
-                    let found = check_resources(memory, query, &candidates, NOW, &budget).unwrap();
+                    let crate::ResourceCandidates { ids: candidates, hints } =
+                        match resource_candidates(memory, query, &budget) {
+                            Ok(candidates) => candidates,
+                            Err(error) => panic!("{error} for {query:?}"),
+                        };
+                    let found = check_resources(memory, query, (&candidates, &hints), NOW, &budget).unwrap();
                     let ids: Vec<ObjectId> = ids(object_type.as_str()).collect();
                     for (id, found) in verdicts(&ids, &candidates, found) {
                         let resource = Object { object_type: object_type.clone(), key: id };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use portcullis_eval::{self as eval, Bounds, Budget, Error, EvaluationContext, Query, Scratch};
+use portcullis_eval::{self as eval, Bounds, Budget, Error, EvaluationContext, PREFETCH, Query, Scratch, Snapshot};
 use portcullis_model::{
     CaveatName, Clock, Context, Contextual, GrantId, Object, PermissionName, Subject, TenantId, TypeName, limit,
 };
@@ -43,6 +43,17 @@ pub struct CheckQuery {
     pub context: Context,
     /// Relationships that hold for this request only.
     pub contextual: Contextual,
+}
+
+impl CheckQuery {
+    /// Returns the types and IDs of the resource and the subject.
+    fn objects(&self) -> impl Iterator<Item = (&str, &str)> {
+        let subject = match &self.subject {
+            Subject::Object(object) | Subject::Userset { object, .. } => Some(object),
+            Subject::Wildcard(_) => None,
+        };
+        subject.into_iter().chain([&self.resource]).map(|object| (object.object_type.as_str(), object.key.as_str()))
+    }
 }
 
 /// The result of a check.
@@ -277,6 +288,13 @@ impl Node {
         self.decide(freshness, tenant, deadline, evaluate).await
     }
 
+    /// Loads objects, given by type and ID, into the CPU cache for the checks that follow.
+    pub fn prefetch<'a>(&self, tenant: &TenantId, objects: impl Iterator<Item = (&'a str, &'a str)>) {
+        if let Some(index) = self.group.newest().state.resident.tenant(tenant) {
+            index.prefetch(objects);
+        }
+    }
+
     /// Evaluates a batch of checks against one version of the state.
     pub async fn check_all(
         &self,
@@ -289,11 +307,17 @@ impl Node {
         let evaluate = |read_context: &ReadContext<'_>| {
             let is_late = || Instant::now() >= deadline;
             let (rows, at) = (read_context.tenant(tenant).ok(), (read_context.now(self), &Budget::new(&is_late)));
-            let answers = questions.iter().map(|question| match rows {
-                Some(rows) => evaluate_rows(read_context, rows, question, at),
-                None => self.evaluate_on(read_context, tenant, question, deadline),
-            });
-            (answers.collect::<Vec<_>>(), ())
+            let mut answers = Vec::with_capacity(questions.len());
+            for questions in questions.chunks(PREFETCH / 2) {
+                if let Some((Stored::Resident(index), _)) = rows {
+                    index.prefetch(questions.iter().flat_map(CheckQuery::objects));
+                }
+                answers.extend(questions.iter().map(|question| match rows {
+                    Some(rows) => evaluate_rows(read_context, rows, question, at),
+                    None => self.evaluate_on(read_context, tenant, question, deadline),
+                }));
+            }
+            (answers, ())
         };
         let ((answers, ()), served) = self.decide_batch(freshness, tenant, deadline, evaluate).await?;
         // The checks of a batch share their contextual relationships, so this is an error of the whole request.

@@ -18,12 +18,14 @@ mod query;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use futures::future::OptionFuture;
 use portcullis_eval::{Budget, Verdict};
 use portcullis_model::{
     Clock, Context, Contextual, Object, ObjectKey, PermissionName, RelationName, Revision, Subject, TenantId, Token,
     TypeName,
 };
 use portcullis_storage::state::Stored;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -33,7 +35,7 @@ use crate::read::decide::DecideError;
 use crate::read::past::blocking;
 use crate::read::view::{Freshness, Served, ServedBy, ViewError};
 use crate::read::worker_pool::WorkerPool;
-use prepared::{Candidates, Prepared};
+use prepared::Prepared;
 use query::Request;
 
 pub(crate) use cache::{LookupCache, expire_cached_lookups};
@@ -128,6 +130,9 @@ impl Who {
     }
 }
 
+/// The results among some candidates, and the first candidate after them.
+type Checked = Result<(Vec<Found>, usize), DecideError>;
+
 /// A lookup in progress.
 pub struct Lookup {
     prepared: Arc<Prepared>,
@@ -137,6 +142,8 @@ pub struct Lookup {
     next: usize,
     /// Results that have not been revalidated and returned yet.
     ready: VecDeque<Found>,
+    /// The check of the candidates from `next` on, which runs while `ready` is sent.
+    ahead: Option<JoinHandle<Checked>>,
     /// The number of results that may still be returned.
     left: usize,
     /// The size of the next batch.
@@ -218,7 +225,7 @@ impl Node {
         deadline: Instant,
     ) -> Result<Lookup, DecideError> {
         let candidates = request.evaluate((&self.pool, deadline), (&served.view, now), |sought, stored, _, budget| {
-            sought.candidates((stored, None), budget).map(Candidates::from)
+            sought.candidates((stored, None), budget)
         });
         let candidates = candidates.await?;
         let prepared = Prepared::new(request, (Arc::clone(&served.view), now), candidates);
@@ -232,6 +239,7 @@ impl Node {
             served,
             next: 0,
             ready: VecDeque::new(),
+            ahead: None,
             left: usize::MAX,
             batch: BATCH_MAX,
             is_done: false,
@@ -243,7 +251,10 @@ impl Node {
     /// Returns the next batch of results in id order, with the wildcard last; `None` at the end. Unless the batch is sent
     /// immediately, it must be revalidated with its guard.
     pub async fn found(&self, lookup: &mut Lookup) -> Result<Option<(Vec<Found>, LookupGuard)>, DecideError> {
-        lookup.fill().await?;
+        if lookup.ready.is_empty() {
+            // Boxed so that it does not enlarge the future of every result.
+            Box::pin(lookup.fill()).await?;
+        }
         let count = lookup.ready.len().min(lookup.batch).min(lookup.left);
         if count == 0 {
             return Ok(None);
@@ -317,7 +328,13 @@ impl Lookup {
     async fn fill(&mut self) -> Result<(), DecideError> {
         while self.ready.is_empty() && self.left > 0 && !self.is_done {
             if self.next < self.prepared.candidates.len() {
-                let (found, next) = self.check(self.next, self.left).await?;
+                let (found, next) = match OptionFuture::from(self.ahead.take()).await {
+                    Some(Ok(checked)) => checked?,
+                    Some(Err(_)) | None => self.check(self.next, self.left).await?,
+                };
+                if next < self.prepared.candidates.len() && found.len() < self.left {
+                    self.ahead = self.pool.spawn(self.check(next, self.left - found.len()));
+                }
                 (self.ready, self.next) = (found.into(), next);
             } else {
                 (self.ready, self.is_done) = (self.wildcard().await?.into_iter().collect(), true);
@@ -344,18 +361,22 @@ impl Lookup {
         }
     }
 
-    async fn check(&self, first: usize, wanted: usize) -> Result<(Vec<Found>, usize), DecideError> {
+    fn check(&self, first: usize, wanted: usize) -> impl Future<Output = Checked> + Send + use<> {
         let prepared = Arc::clone(&self.prepared);
-        self.evaluate(move |_, stored, _, budget| prepared.check(stored, (first, wanted), budget)).await
+        self.evaluate(move |_, stored, _, budget| prepared.check(stored, (first, wanted), budget))
     }
 
     /// Runs an evaluation of the lookup's version on the worker pool.
-    async fn evaluate<T: Send + 'static>(
-        &self,
-        evaluate: impl FnOnce(&LookupQuery, Stored<'_>, Clock, &Budget<'_>) -> Result<T, CheckError> + Send + 'static,
-    ) -> Result<T, DecideError> {
-        let Prepared { request, view, now, .. } = &*self.prepared;
-        request.evaluate((&self.pool, self.deadline), (view, *now), evaluate).await
+    fn evaluate<T, F>(&self, evaluate: F) -> impl Future<Output = Result<T, DecideError>> + Send + use<T, F>
+    where
+        T: Send + 'static,
+        F: FnOnce(&LookupQuery, Stored<'_>, Clock, &Budget<'_>) -> Result<T, CheckError> + Send + 'static,
+    {
+        let (prepared, pool, deadline) = (Arc::clone(&self.prepared), Arc::clone(&self.pool), self.deadline);
+        async move {
+            let Prepared { request, view, now, .. } = &*prepared;
+            request.evaluate((&pool, deadline), (view, *now), evaluate).await
+        }
     }
 }
 

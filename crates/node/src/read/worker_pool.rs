@@ -6,6 +6,7 @@ use std::thread::available_parallelism;
 
 use portcullis_model::TenantId;
 use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -33,6 +34,14 @@ impl WorkerPool {
         let alone = Self::threads() - 1;
         let places = Places { all: alone + 1, alone, shared: alone.div_ceil(2) };
         Self { fair_queue: FairQueue::new(places), threads }
+    }
+
+    /// Polls `work` in the background, if the pool has threads. It must pass its evaluations to [`WorkerPool::run`].
+    pub(crate) fn spawn<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Option<JoinHandle<T>> {
+        Some(self.threads.as_ref()?.spawn(work))
     }
 
     /// Runs work for a tenant once the fair queue admits it.

@@ -4,9 +4,12 @@
 //! HTTP/2 stream and its metadata are shared.
 
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
-use futures::StreamExt;
+use futures::stream::{self, FuturesUnordered};
+use futures::{FutureExt, StreamExt};
+use portcullis_eval::PREFETCH;
 use portcullis_model::limit;
 use portcullis_node::CheckError;
 use portcullis_wire::v1;
@@ -34,13 +37,53 @@ impl Service {
         let (_, requests) = Call::new(self, request).await?.split();
         let (mut stopping, stopped) = (self.stopped.clone(), self.stopped.clone());
         let stop = async move { stopping.wait_for(|stopped| *stopped).await.is_ok() };
-        let answers = requests.into_stream().take_until(stop).map(move |request| answer(Arc::clone(&session), request));
-        let end = futures::stream::iter([stopped]).filter_map(async |stopped| {
+        let service = self.clone();
+        let requests = requests.into_stream().ready_chunks(PREFETCH / 2).take_until(stop).flat_map(move |requests| {
+            service.prefetch(&requests);
+            stream::iter(requests)
+        });
+        let answers = answers(session, requests.boxed());
+        let end = stream::iter([stopped]).filter_map(async |stopped| {
             let is_stopping = *stopped.borrow();
             is_stopping.then(|| Err(stopping_error()))
         });
-        Ok(Box::pin(until_error(answers.buffer_unordered(WAITING_MAX).chain(end))))
+        Ok(Box::pin(until_error(answers.chain(end))))
     }
+
+    /// Prefetches the objects of checks that arrived together.
+    fn prefetch(&self, requests: &[Result<v1::StreamCheckRequest, Error>]) {
+        let [Ok(first), _, ..] = requests else { return };
+        let Ok(tenant) = portcullis_wire::tenant(&first.tenant) else { return };
+        let items = requests.iter().flatten().filter_map(|request| request.item.as_ref());
+        let objects = items.flat_map(|item| [&item.subject, &item.resource]);
+        self.node.prefetch(&tenant, objects.filter_map(|object| object.split_once(':')));
+    }
+}
+
+/// Answers checks in the order in which they are decided. Only a check that must wait is queued.
+fn answers(
+    session: Arc<Session>,
+    requests: Stream<v1::StreamCheckRequest>,
+) -> impl futures::Stream<Item = Result<Guarded<v1::StreamCheckResponse>, Error>> {
+    let (mut requests, mut waiting) = (requests.fuse(), FuturesUnordered::new());
+    stream::poll_fn(move |context| {
+        loop {
+            if !waiting.is_empty() {
+                let answered = waiting.poll_next_unpin(context);
+                if answered.is_ready() || waiting.len() == WAITING_MAX {
+                    return answered;
+                }
+            }
+            let Some(request) = std::task::ready!(requests.poll_next_unpin(context)) else {
+                return if waiting.is_empty() { Poll::Ready(None) } else { Poll::Pending };
+            };
+            let mut answer = Box::pin(answer(Arc::clone(&session), request));
+            match answer.poll_unpin(context) {
+                Poll::Ready(answered) => return Poll::Ready(Some(answered)),
+                Poll::Pending => waiting.push(answer),
+            }
+        }
+    })
 }
 
 /// Answers one check. Only a failure of the stream or of the caller's authorization ends the stream.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 
+use super::prefetch::prefetch;
 use super::vector::Vector;
 
 /// The average number of entries per bucket.
@@ -69,6 +70,17 @@ impl HashIndex {
     pub(super) fn find(&self, hash: Hash, is_it: impl Fn(u32) -> bool) -> Option<u32> {
         let bucket = self.buckets.get(self.bucket_of(hash))?;
         bucket.iter().filter(|entry| entry.hash == hash).map(|entry| entry.place).find(|place| is_it(*place))
+    }
+
+    /// Prefetches the buckets of `hashes`, and returns the first position of each hash that has one.
+    pub(super) fn prefetch(&self, hashes: &[Hash]) -> Vec<u32> {
+        let bucket = |hash: &Hash| self.buckets.get(self.bucket_of(*hash)).map_or(&[][..], |bucket| bucket);
+        let buckets: Vec<_> = hashes.iter().map(bucket).collect();
+        prefetch(&buckets);
+        let first = |(bucket, hash): (&[Entry], &Hash)| Some(bucket.iter().find(|entry| entry.hash == *hash)?.place);
+        let mut places = Vec::with_capacity(hashes.len());
+        places.extend(buckets.into_iter().zip(hashes).filter_map(first));
+        places
     }
 
     /// Adds the position of a name that is not yet indexed.

@@ -8,13 +8,18 @@
 //! rows follow. Each object's rows are sorted by side, then by the relation at this endpoint, then by the node at the
 //! other endpoint.
 
+mod bulk;
+
 use std::sync::Arc;
 
 use portcullis_eval::{NodeKey, ObjectKey, RelationKey, TypeKey};
 
 use super::Map;
+use super::prefetch::prefetch;
 use super::set::{self, Set};
 use super::vector::Vector;
+
+pub(super) use bulk::NewRows;
 
 /// How many objects share a block.
 const OBJECTS: usize = 16;
@@ -113,7 +118,7 @@ impl Links {
 
     /// Returns at least the relations in which an object has subjects. All relation keys in use are below `relations_end`.
     pub(super) fn relations_down(&self, object: ObjectKey, relations_end: u32) -> impl Iterator<Item = RelationKey> {
-        let lists = from(self.rows(object), 1 << SIDE_SHIFT).chunk_by(|a, b| a >> OWN_SHIFT == b >> OWN_SHIFT);
+        let lists = self.rows_from(object, 1 << SIDE_SHIFT).chunk_by(|a, b| a >> OWN_SHIFT == b >> OWN_SHIFT);
         let packed = lists.map(|list| (list[0] >> OWN_SHIFT) as u32 & RELATIONS);
         packed.chain(RELATIONS..relations_end).map(RelationKey)
     }
@@ -134,6 +139,15 @@ impl Links {
         type_of(block[slot])
     }
 
+    /// Prefetches the headers of objects.
+    pub(super) fn prefetch(&self, objects: &[u32]) {
+        let header = |object: &u32| {
+            let (block, slot) = place(ObjectKey(*object));
+            self.blocks.get(block).map_or(&[][..], |block| &block[slot..=slot])
+        };
+        prefetch(&objects.iter().map(header).collect::<Vec<_>>());
+    }
+
     /// The rows of a node, in order.
     #[inline]
     pub(super) fn list(&self, side: Side, node: NodeKey) -> Iter<'_> {
@@ -141,22 +155,21 @@ impl Links {
     }
 
     /// Returns the rows of a node with the other endpoint in `first..=last`, in order.
+    #[inline]
     pub(super) fn between(&self, side: Side, node: NodeKey, [first, last]: [NodeKey; 2]) -> Iter<'_> {
-        let rows = match inline_prefix(side, node.relation) {
-            Some(prefix) => {
-                let begin = packed(prefix, first, false).unwrap_or(prefix | APART);
-                let rows = from(self.rows(node.object), begin);
-                // The out-of-line marker is the only word of its list, and sorts after every possible row.
-                if rows.first() != Some(&(prefix | APART)) {
-                    return Iter::Inline {
-                        words: rows.iter(),
-                        last: packed(prefix, last, true).unwrap_or(prefix | LAST),
-                    };
-                }
-                self.apart.get(&(side, node))
+        if let Some(prefix) = inline_prefix(side, node.relation) {
+            let begin = packed(prefix, first, false).unwrap_or(prefix | APART);
+            let rows = self.rows_from(node.object, begin);
+            // The out-of-line marker is the only word of its list, and sorts after every possible row.
+            if rows.first() != Some(&(prefix | APART)) {
+                return Iter::Inline { words: rows.iter(), last: packed(prefix, last, true).unwrap_or(prefix | LAST) };
             }
-            None => self.apart.get(&(side, node)),
-        };
+        }
+        self.between_apart(side, node, [first, last])
+    }
+
+    fn between_apart(&self, side: Side, node: NodeKey, [first, last]: [NodeKey; 2]) -> Iter<'_> {
+        let rows = self.apart.get(&(side, node));
         let ends = (Row { node: first, qualified: false }, Row { node: last, qualified: true });
         rows.map_or(Iter::Inline { words: [].iter(), last: 0 }, |rows| Iter::Apart(rows.range(&ends.0, &ends.1)))
     }
@@ -168,7 +181,7 @@ impl Links {
         else {
             return self.between(side, node, [other, other]).next();
         };
-        let next = *from(self.rows(node.object), word).first()?;
+        let next = *self.rows_from(node.object, word).first()?;
         if next | 1 == word | 1 {
             return Some(unpacked(next));
         }
@@ -253,6 +266,20 @@ impl Links {
         })
     }
 
+    /// Returns the inline rows of an object that are at least `least`. A check usually needs one of the first rows upwards
+    /// or one of the last downwards, which a scan from that end finds faster than a binary search.
+    fn rows_from(&self, object: ObjectKey, least: u64) -> &[u64] {
+        let words = self.rows(object);
+        let (scanned, begin) = if least >> SIDE_SHIFT == 0 {
+            let before = words.iter().take(SCAN_MAX).take_while(|word| **word < least).count();
+            (before, before)
+        } else {
+            let after = words.iter().rev().take(SCAN_MAX).take_while(|word| **word >= least).count();
+            (after, words.len() - after)
+        };
+        &words[if scanned < SCAN_MAX { begin } else { words.partition_point(|word| *word < least) }..]
+    }
+
     /// Returns the range of a node's rows in its object's block. The object must have been added.
     fn range(&self, object: ObjectKey, prefix: u64) -> std::ops::Range<usize> {
         let (block, slot) = place(object);
@@ -324,18 +351,8 @@ const FIRST: u64 = 0;
 const LAST: u64 = (1 << OWN_SHIFT) - 1;
 const APART: u64 = LAST;
 
-/// Returns the words that are at least `least`. Most objects have few rows, for which a linear scan beats a binary
-/// search.
-fn from(words: &[u64], least: u64) -> &[u64] {
-    let begin = if words.len() <= SCAN_MAX {
-        words.iter().take_while(|word| **word < least).count()
-    } else {
-        words.partition_point(|word| *word < least)
-    };
-    &words[begin..]
-}
-
 /// Returns the prefix shared by all rows of a node, or `None` if its relation key is too large to pack.
+#[inline]
 fn inline_prefix(side: Side, own: RelationKey) -> Option<u64> {
     let side = match side {
         Side::Up => 0,
@@ -345,6 +362,7 @@ fn inline_prefix(side: Side, own: RelationKey) -> Option<u64> {
 }
 
 /// Packs a row into a word, or returns `None` if the other endpoint's relation key is too large.
+#[inline]
 fn packed(prefix: u64, other: NodeKey, qualified: bool) -> Option<u64> {
     let NodeKey { relation, object } = other;
     let node = u64::from(relation.0) << OTHER_SHIFT | u64::from(object.0) << 1;

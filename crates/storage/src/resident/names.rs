@@ -12,6 +12,7 @@ use portcullis_eval::{Keys, RelationKey, TypeKey};
 use portcullis_model::TypeName;
 
 use super::hash_index::{Hash, HashIndex};
+use super::prefetch::prefetch;
 use super::vector::Vector;
 
 /// The object ID that denotes all objects of a type.
@@ -45,8 +46,21 @@ impl Ids {
 
     /// Returns the key of an object. `is_type` checks whether a candidate key has the requested type.
     pub(super) fn find(&self, object_type: TypeKey, id: &str, is_type: impl Fn(u32) -> bool) -> Option<u32> {
-        let is_it = |object| self.bytes_of(object) == id.as_bytes() && is_type(object);
+        let is_it = |object| self.has_id(object, id) && is_type(object);
         self.places.find(Hash::of_kind(object_type.0, id), is_it)
+    }
+
+    /// Prefetches what [`Ids::find`] reads for each hash, and returns the keys that it probably finds.
+    pub(super) fn prefetch(&self, hashes: &[Hash]) -> Vec<u32> {
+        let objects = self.places.prefetch(hashes);
+        let block = |object: &u32| self.blocks.get(*object as usize / IDS).map_or(&[][..], |block| block);
+        prefetch(&objects.iter().map(block).collect::<Vec<_>>());
+        objects
+    }
+
+    /// Returns whether a key that was added has this ID.
+    pub(super) fn has_id(&self, object: u32, id: &str) -> bool {
+        self.bytes_of(object) == id.as_bytes()
     }
 
     /// Sets the ID of an object key, which must be vacant or the first unused one.
@@ -91,6 +105,7 @@ impl Ids {
         str::from_utf8(self.bytes_of(object)).expect("INVARIANT: ids were text when they were added")
     }
 
+    #[inline]
     fn bytes_of(&self, object: u32) -> &[u8] {
         let (block, slot) = (object as usize / IDS, object as usize % IDS);
         let block = self.blocks.get(block).expect("INVARIANT: only names of objects that were added are asked for");
@@ -99,6 +114,7 @@ impl Ids {
 }
 
 /// Returns the position of a slot's ID in its block.
+#[inline]
 fn span(block: &[u8], slot: usize) -> Range<usize> {
     slot.checked_sub(1).map_or(HEADS, |before| end_of(block, before))..end_of(block, slot)
 }

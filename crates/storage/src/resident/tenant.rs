@@ -8,8 +8,8 @@ mod scan;
 use std::sync::Arc;
 
 use portcullis_eval::{
-    Bounds, Edge, GrantHandle, GrantRow, Keys, LockHandle, LockRow, NodeKey, ObjectKey, Program, QualifierKey,
-    RelationKey, RoleKey, Scored, Snapshot, TypeKey,
+    Bounds, Edge, GrantHandle, GrantRow, Keys, LockHandle, LockRow, NodeKey, ObjectKey, PREFETCH, Program,
+    QualifierKey, RelationKey, RoleKey, Scored, Snapshot, TypeKey,
 };
 use portcullis_model::{
     Grant, GrantId, GrantState, Lock, LockId, Object, PermissionName, Qualifier, Relationship, Risk, RiskScore, Role,
@@ -314,11 +314,13 @@ impl TenantIndex {
     }
 
     /// The row of a subject in the list of a userset.
+    #[inline]
     fn row(&self, userset: NodeKey, subject: NodeKey) -> Option<Row> {
         self.links.find(Side::Down, userset, subject)
     }
 
     /// Converts a row to an edge for the evaluator. It is always certain, because the index holds no pending writes.
+    #[inline]
     fn edge(&self, (userset, subject): (NodeKey, NodeKey), row: Row) -> Edge {
         let qualifier = row.qualified.then(|| self.qualifiers.of((userset, subject)));
         Edge { node: row.node, certainty: Bounds::YES, qualifier }
@@ -456,6 +458,20 @@ impl Snapshot for TenantIndex {
         self.find(self.names.object_type(object.object_type.as_str())?, object.key.as_str())
     }
 
+    fn prefetch<'a>(&self, objects: impl Iterator<Item = (&'a str, &'a str)>) {
+        let hash = |(object_type, id)| Some(Hash::of_kind(self.names.object_type(object_type)?.0, id));
+        let mut hashes = Vec::with_capacity(PREFETCH);
+        hashes.extend(objects.filter_map(hash));
+        self.links.prefetch(&self.ids.prefetch(&hashes));
+    }
+
+    fn object_with_hint(&self, object: &Object, hint: ObjectKey) -> Option<ObjectKey> {
+        let is_right = hint.0 < self.objects_end()
+            && self.ids.has_id(hint.0, object.key.as_str())
+            && **self.names.type_name(self.type_of(hint)) == *object.object_type.as_str();
+        if is_right { Some(hint) } else { self.object(object) }
+    }
+
     fn wildcard(&self, object_type: &TypeName) -> Option<ObjectKey> {
         if self.wildcards.is_empty() {
             return None;
@@ -467,6 +483,7 @@ impl Snapshot for TenantIndex {
         self.names.relation(relation)
     }
 
+    #[inline]
     fn type_of(&self, object: ObjectKey) -> TypeKey {
         self.links.type_of(object)
     }
@@ -480,16 +497,19 @@ impl Snapshot for TenantIndex {
         usersets.map(move |row| self.edge((row.node, subject), row))
     }
 
+    #[inline]
     fn subjects_of(&self, userset: NodeKey) -> impl Iterator<Item = Edge> {
         self.links.list(Side::Down, userset).map(move |row| self.edge((userset, row.node), row))
     }
 
+    #[inline]
     fn usersets_in(&self, userset: NodeKey) -> impl Iterator<Item = Edge> {
         let first = NodeKey { relation: RelationKey(1), ..NodeKey::FIRST };
         let usersets = self.links.between(Side::Down, userset, [first, NodeKey::LAST]);
         usersets.map(move |row| self.edge((userset, row.node), row))
     }
 
+    #[inline]
     fn between(&self, userset: NodeKey, subject: NodeKey) -> impl Iterator<Item = Edge> {
         self.row(userset, subject).into_iter().map(move |row| self.edge((userset, subject), row))
     }

@@ -1,5 +1,7 @@
 //! Builds the in-memory index from stored rows.
 
+mod parsed;
+
 use std::collections::BTreeSet;
 use std::sync::{Arc, mpsc};
 
@@ -13,10 +15,11 @@ use super::table::{Global, TableInfo};
 use super::tables;
 use super::tables::cluster::NOT_BEFORE;
 use super::tables::grants::GRANT;
-use super::tables::relationships::{SCHEMA, TUPLE, compiled, qualifier};
+use super::tables::relationships::{SCHEMA, TUPLE, compiled};
 use super::tables::roles::ROLE;
 use super::tables::tenants::TENANT;
 use crate::resident::{BulkLoad, Resident, TenantIndex, Usage, UsageDelta};
+use parsed::Parsed;
 
 /// How many rows are loaded between two calls of [`Progress`].
 const PROGRESS_ROWS: u64 = 50_000;
@@ -112,18 +115,20 @@ impl<'a, R: Rows> Loader<'a, R> {
         Ok(())
     }
 
-    /// Loads the relationships. For a large tenant, a second thread inserts them while this one reads.
+    /// Loads the relationships. For a large tenant, a second thread inserts them while this one reads and parses.
     fn relationships(&mut self, tenant: &TenantId) -> Result<(), R::Error> {
         let resident = std::mem::take(&mut self.resident);
         let mut inserter = Inserter { resident, tenant, budget: self.budget, load: BulkLoad::default() };
         let source = self.rows;
         let mut rows = source.of(tenant, &TUPLE.info).fuse();
-        let mut read = || -> Result<Vec<RawRow>, R::Error> {
-            let batch: Vec<RawRow> = rows.by_ref().take(BATCH_ROWS).collect::<Result<_, _>>()?;
-            // Spilled relationships still count toward the tenant's usage.
-            for (key, value) in &batch {
-                self.measure(&TUPLE.info, key, value);
+        let mut read = || -> Result<Parsed, R::Error> {
+            let mut batch = Parsed::with_capacity(BATCH_ROWS);
+            for row in rows.by_ref().take(BATCH_ROWS) {
+                let (key, value) = row?;
+                // Spilled relationships still count toward the tenant's usage.
+                self.measure(&TUPLE.info, &key, &value);
                 self.count();
+                batch.push(&key, &value)?;
             }
             Ok(batch)
         };
@@ -131,10 +136,10 @@ impl<'a, R: Rows> Loader<'a, R> {
         inserter.insert(&first)?;
         if first.len() == BATCH_ROWS {
             std::thread::scope(|scope| {
-                let (send, batches) = mpsc::sync_channel::<Vec<RawRow>>(BATCHES_QUEUED);
+                let (send, batches) = mpsc::sync_channel::<Parsed>(BATCHES_QUEUED);
                 let thread = scope.spawn(|| batches.into_iter().try_for_each(|batch| inserter.insert(&batch)));
                 // Sending fails only if the other thread has failed.
-                while Some(read()?).filter(|batch| !batch.is_empty()).is_some_and(|batch| send.send(batch).is_ok()) {}
+                while Some(read()?).filter(|batch| batch.len() > 0).is_some_and(|batch| send.send(batch).is_ok()) {}
                 drop(send);
                 Ok::<(), R::Error>(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?)
             })?;
@@ -219,16 +224,10 @@ struct Inserter<'a> {
 }
 
 impl Inserter<'_> {
-    fn insert(&mut self, rows: &[RawRow]) -> Result<(), StoreError> {
+    fn insert(&mut self, rows: &Parsed) -> Result<(), StoreError> {
         let mut inserted = Ok(());
         if !self.resident.is_spilled(self.tenant) {
-            self.resident.change(self.tenant, |index| {
-                inserted = rows.iter().try_for_each(|(key, value)| {
-                    let qualifier = qualifier(key, value)?;
-                    let added = parts(key).and_then(|parts| self.load.add(index, parts, &qualifier));
-                    added.ok_or_else(|| StoreError::malformed(key))
-                });
-            });
+            self.resident.change(self.tenant, |index| inserted = rows.add_to(index, &mut self.load));
             spill_to_budget(&mut self.resident, self.budget);
         }
         inserted
@@ -240,16 +239,4 @@ impl Inserter<'_> {
         }
         self.resident
     }
-}
-
-/// Splits a key of [`TUPLE`] into the resource's type and ID, the relation and the subject.
-fn parts(key: &[u8]) -> Option<[&str; 4]> {
-    let mut rest = str::from_utf8(suffix(key)).ok()?;
-    let mut next = || {
-        let (part, after) = rest.split_at(rest.bytes().position(|byte| byte == 0)?);
-        rest = &after[1..];
-        Some(part)
-    };
-    let parts = [next()?, next()?, next()?, next()?];
-    rest.is_empty().then_some(parts)
 }

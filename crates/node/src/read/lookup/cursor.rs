@@ -77,8 +77,9 @@ pub(super) fn text((token, now): (Token, Clock), after: &ObjectKey, binding: &st
     bytes.extend(now.error_ms.to_be_bytes());
     bytes.extend(after.as_str().as_bytes());
     bytes.extend(sum(&bytes, binding));
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15].map(|digit| DIGITS[usize::from(digit)]));
-    String::from_utf8(digits.collect()).expect("INVARIANT: digits are text")
+    let digits: Vec<_> =
+        bytes.iter().map(|byte| [byte >> 4, byte & 15].map(|digit| DIGITS[usize::from(digit)])).collect();
+    String::from_utf8(digits.into_flattened()).expect("INVARIANT: digits are text")
 }
 
 /// Computes the checksum that binds a cursor to its query. It catches mistakes and is not a security measure: a

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
-use portcullis_eval::{Budget, SubjectCandidates, Verdict};
+use portcullis_eval::{self as eval, Budget, Verdict};
 use portcullis_model::{Clock, ObjectKey, Timestamp};
 use portcullis_storage::state::{Stored, View};
 
@@ -13,7 +13,7 @@ use super::{Found, Who};
 use crate::read::check::CheckError;
 
 /// The maximum number of candidates that one task of the worker pool checks.
-const PIECE: usize = 1_024;
+const PIECE: usize = 4_096;
 /// The approximate memory used by an exclusion.
 const EXCLUSION_BYTES: usize = 96;
 
@@ -28,11 +28,13 @@ pub(super) struct Prepared {
     exclusions: Mutex<Exclusions>,
 }
 
-/// Sorted IDs in one allocation, which takes a quarter of the memory of separate ones and is freed at once.
+/// Sorted IDs in one allocation, which takes less memory than separate ones and is freed at once.
 pub(super) struct Candidates {
     text: String,
     /// The range of each ID begins where the previous one ends.
     ends: Vec<usize>,
+    /// The probable key of each ID, or none at all.
+    hints: Vec<eval::ObjectKey>,
     /// Whether the wildcard is a candidate too.
     pub(super) wildcard: bool,
 }
@@ -62,10 +64,12 @@ impl Prepared {
             // The steps double while results are sparse, so that at most half of the checks are wasted.
             let end = next + (wanted - found.len()).max(next - first).min(last - next);
             let ids = self.candidates.ids(next..end);
-            let verdicts = self.request.sought.check((stored, None), &ids, self.now, budget)?;
+            let hints = self.candidates.hints.get(next..end).unwrap_or_default();
+            let verdicts = self.request.sought.check((stored, None), (&ids, hints), self.now, budget)?;
             if self.candidates.wildcard {
                 self.lock().record(next, &ids, &verdicts);
             }
+            found.reserve(ids.len());
             found.extend(ids.into_iter().zip(verdicts).filter_map(|(id, verdict)| Found::of(Who::One(id), verdict)));
             next = end;
         }
@@ -80,9 +84,10 @@ impl Prepared {
 
     /// Returns the approximate memory used, without the version.
     pub(super) fn bytes(&self) -> usize {
-        let Candidates { text, ends, .. } = &self.candidates;
+        let Candidates { text, ends, hints, .. } = &self.candidates;
         let request = 2 * self.request.binding.len();
-        request + text.len() + ends.len() * size_of::<usize>() + self.lock().found.len() * EXCLUSION_BYTES
+        let candidates = text.len() + size_of_val(&ends[..]) + size_of_val(&hints[..]);
+        request + candidates + self.lock().found.len() * EXCLUSION_BYTES
     }
 
     fn lock(&self) -> MutexGuard<'_, Exclusions> {
@@ -105,19 +110,17 @@ impl Exclusions {
     }
 }
 
-impl From<SubjectCandidates> for Candidates {
-    fn from(SubjectCandidates { ids, wildcard }: SubjectCandidates) -> Self {
+impl Candidates {
+    pub(super) fn new(ids: &[ObjectKey], hints: Vec<eval::ObjectKey>, wildcard: bool) -> Self {
         let mut text = String::with_capacity(ids.iter().map(|id| id.as_str().len()).sum());
         let mut ends = Vec::with_capacity(ids.len());
         for id in ids {
             text.push_str(id.as_str());
             ends.push(text.len());
         }
-        Self { text, ends, wildcard }
+        Self { text, ends, hints, wildcard }
     }
-}
 
-impl Candidates {
     pub(super) fn len(&self) -> usize {
         self.ends.len()
     }

@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use portcullis_eval::{
-    self as eval, Budget, DependencySet, EvaluationContext, ResourceQuery, SubjectCandidates, SubjectQuery, Verdict,
-};
+use portcullis_eval::{self as eval, Budget, DependencySet, EvaluationContext, ResourceQuery, SubjectQuery, Verdict};
 use portcullis_model::{Clock, Contextual, ObjectKey, TenantId, limit};
 use portcullis_storage::resident::TenantOverlay;
 use portcullis_storage::state::{Stored, View};
 use tokio::time::Instant;
 
+use super::prepared::Candidates;
 use super::{Found, LookupQuery, Who, cursor};
 use crate::read::check::CheckError;
 use crate::read::contextual;
@@ -61,17 +60,18 @@ enum Query<'a> {
 }
 
 impl LookupQuery {
-    pub(super) fn candidates(&self, rows: Rows<'_>, budget: &Budget<'_>) -> Result<SubjectCandidates, CheckError> {
+    pub(super) fn candidates(&self, rows: Rows<'_>, budget: &Budget<'_>) -> Result<Candidates, CheckError> {
         let extended = contextual::overlay(rows, self.contextual())?;
         let rows = (rows.0, extended.as_ref().or(rows.1));
         let budget = Budget { visited: limit::LOOKUP_VISITED_MAX, ..*budget };
         match self.query() {
             Query::Resources(query) => {
-                let ids = over!(rows.0, rows.1, |snapshot| eval::resource_candidates(snapshot, query, &budget))?;
-                Ok(SubjectCandidates { ids, wildcard: false })
+                let found = over!(rows.0, rows.1, |snapshot| eval::resource_candidates(snapshot, query, &budget))?;
+                Ok(Candidates::new(&found.ids, found.hints, false))
             }
             Query::Subjects(query) => {
-                over!(rows.0, rows.1, |snapshot| eval::subject_candidates(snapshot, query, &budget))
+                let found = over!(rows.0, rows.1, |snapshot| eval::subject_candidates(snapshot, query, &budget))?;
+                Ok(Candidates::new(&found.ids, Vec::new(), found.wildcard))
             }
         }
     }
@@ -79,7 +79,7 @@ impl LookupQuery {
     pub(super) fn check(
         &self,
         rows: Rows<'_>,
-        ids: &[ObjectKey],
+        (ids, hints): (&[ObjectKey], &[eval::ObjectKey]),
         now: Clock,
         budget: &Budget<'_>,
     ) -> Result<Vec<Verdict>, CheckError> {
@@ -88,7 +88,7 @@ impl LookupQuery {
         let now = self.eval_context(now);
         match self.query() {
             Query::Resources(query) => {
-                over!(rows.0, rows.1, |snapshot| eval::check_resources(snapshot, query, ids, now, budget))
+                over!(rows.0, rows.1, |snapshot| eval::check_resources(snapshot, query, (ids, hints), now, budget))
             }
             Query::Subjects(query) => {
                 over!(rows.0, rows.1, |snapshot| eval::check_subjects(snapshot, query, ids, now, budget))
@@ -139,7 +139,11 @@ impl LookupQuery {
                 (Who::Anyone { .. }, _) => return Ok(false),
             }
         }
-        Ok(self.check(rows, &ids, now, budget)?.iter().zip(said).all(|(verdict, missing)| keeps(verdict, missing)))
+        Ok(self
+            .check(rows, (&ids, &[]), now, budget)?
+            .iter()
+            .zip(said)
+            .all(|(verdict, missing)| keeps(verdict, missing)))
     }
 
     /// Returns the data that the subjects of the resource depend on, unless collecting it exceeds the budget.

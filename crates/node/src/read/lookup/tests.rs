@@ -9,7 +9,7 @@ use portcullis_storage::resident::Resident;
 use portcullis_storage::state::View;
 
 use super::guard::is_related;
-use super::prepared::Prepared;
+use super::prepared::{Candidates, Prepared};
 use super::query::Request;
 use super::{Found, LookupCache, LookupQuery, Who};
 
@@ -39,7 +39,7 @@ fn readers(rows: impl IntoIterator<Item = String>, revision: u64) -> Arc<Prepare
         contextual: portcullis_model::Contextual::default(),
     };
     let candidates = sought.candidates((view.tenant(&tenant).unwrap(), None), &Budget::new(&in_time)).unwrap();
-    Arc::new(Prepared::new(Request::new(&tenant, sought), (view, NOW), candidates.into()))
+    Arc::new(Prepared::new(Request::new(&tenant, sought), (view, NOW), candidates))
 }
 
 #[test]
@@ -134,8 +134,8 @@ fn the_cache_counts_the_memory_that_only_its_versions_keep() {
             latest.put_tuple(&tenant, row);
         }
         let view = Arc::new(View::in_memory(latest.clone(), Revision(revision)));
-        let candidates = portcullis_eval::SubjectCandidates { ids: <_>::default(), wildcard: false };
-        let prepared = Prepared::new(Arc::clone(&first.request), (view, NOW), candidates.into());
+        let candidates = Candidates::new(&[], Vec::new(), false);
+        let prepared = Prepared::new(Arc::clone(&first.request), (view, NOW), candidates);
         cache.put(&Arc::new(prepared), Revision(0), 0);
     }
     let has = |revision| cache.get(&first.request, (Revision(revision), NOW), Revision(0)).is_some();

@@ -115,6 +115,41 @@ fn lists_match_plain_maps_and_old_versions_are_immutable() {
     assert!(short > 1_000 && long > 20, "{short} short and {long} long lists are too few to mean anything");
 }
 
+#[test]
+fn rows_inserted_in_bulk_match_plain_maps() {
+    for seed in rng::seeds("LINKS_SEED", SEEDS) {
+        println!("replay with LINKS_SEED={seed}");
+        let (mut rng, mut single, mut plain) = (TestRng(seed), Links::default(), Plain::default());
+        for _ in 0..TURNS {
+            turn(&mut single, &mut plain, &mut rng);
+        }
+        let (mut links, mut new, mut rows) = (Links::default(), NewRows::default(), Vec::new());
+        for object_type in &plain.types {
+            links.add(*object_type);
+        }
+        for (&(is_up, node), others) in &plain.rows {
+            let side = if is_up { Side::Up } else { Side::Down };
+            rows.extend(others.iter().map(|(&other, &qualified)| (side, node, Row { node: other, qualified })));
+        }
+        let mut inserted = Vec::new();
+        while !rows.is_empty() {
+            let (side, node, row) = rows.swap_remove(rng.below(rows.len()));
+            new.insert(&mut links, side, node, row);
+            inserted.push((side, node, row));
+            if rng.below(500) == 0 {
+                new.flush(&mut links);
+            }
+        }
+        new.flush(&mut links);
+        compare(&links, &plain);
+        for (side, node, row) in inserted {
+            assert_eq!(links.find(side, node, row.node), Some(row));
+            links.remove(side, node, row);
+        }
+        assert_eq!((links.apart.len(), links.rows_apart, links.words), (0, 0, links.blocks.len() * OBJECTS));
+    }
+}
+
 /// Many lists of one object, each of them short.
 #[test]
 fn block_size_is_bounded() {

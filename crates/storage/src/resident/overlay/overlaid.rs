@@ -157,6 +157,10 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
         self.rows.object(object).or_else(|| self.added_object(format_args!("{object}")))
     }
 
+    fn prefetch<'a>(&self, objects: impl Iterator<Item = (&'a str, &'a str)>) {
+        self.rows.prefetch(objects);
+    }
+
     fn wildcard(&self, object_type: &TypeName) -> Option<ObjectKey> {
         self.rows.wildcard(object_type).or_else(|| self.added_object(format_args!("{object_type}:*")))
     }

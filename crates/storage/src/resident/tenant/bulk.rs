@@ -1,41 +1,48 @@
 //! Loads stored relationships faster than [`TenantIndex::put_tuple`] would.
 //!
-//! Rows arrive sorted by resource and without duplicates, so a resource is looked up once, and its block is still in the
-//! CPU cache. Subjects arrive in any order, so their side of each relationship is inserted later, in sorted batches.
+//! Rows arrive sorted by resource and without duplicates, so a resource is looked up once. Subjects arrive in any order,
+//! so they are prefetched. The rows of both endpoints are inserted later, in sorted batches.
 
-use portcullis_eval::{Keys, NodeKey, ObjectKey, RelationKey, TypeKey};
+use portcullis_eval::{Keys, NodeKey, ObjectKey, RelationKey, Snapshot, TypeKey};
 use portcullis_model::{Qualifier, RelationName, TypeName};
 
 use super::TenantIndex;
-use crate::resident::links::{Row, Side};
+use crate::resident::links::{NewRows, Row, Side};
 use crate::resident::names::WILDCARD;
 
-/// The most rows that wait to be inserted at their subjects.
-const WAITING_MAX: usize = 256 * 1_024;
+/// The most rows that wait to be inserted. A relationship has two.
+const WAITING_MAX: usize = 512 * 1_024;
 
 /// The state of one tenant's load.
 #[derive(Default)]
 pub(crate) struct BulkLoad {
     last_resource: Option<ObjectKey>,
-    waiting: Vec<(NodeKey, Row)>,
+    waiting: NewRows,
 }
 
 impl BulkLoad {
+    /// Prefetches the endpoints of the relationships that are added next.
+    pub(crate) fn prefetch(index: &TenantIndex, relationships: &[[&str; 4]]) {
+        let resources = relationships.chunk_by(|a, b| a[1] == b[1]).map(|same| (same[0][0], same[0][1]));
+        let subjects = relationships.iter().filter_map(|[.., subject]| split_subject(subject));
+        index.prefetch(resources.chain(subjects.map(|(object_type, id, _)| (object_type, id))));
+    }
+
     /// Adds a relationship that is not in the index, given as the resource's type and ID, the relation and the subject.
     /// Returns `None` if a name is invalid.
     pub(crate) fn add(&mut self, index: &mut TenantIndex, parts: [&str; 4], qualifier: &Qualifier) -> Option<()> {
         let [resource_type, resource_id, relation, subject] = parts;
         let (subject, resource_type) = (index.load_subject(subject)?, index.load_type(resource_type)?);
         let is_same =
-            |last: &ObjectKey| index.links.type_of(*last) == resource_type && index.ids.id(last.0) == resource_id;
+            |last: &ObjectKey| index.links.type_of(*last) == resource_type && index.ids.has_id(last.0, resource_id);
         let object = self.last_resource.filter(is_same).or_else(|| index.load_id(resource_type, resource_id))?;
         self.last_resource = Some(object);
         let userset = NodeKey { relation: index.load_relation(relation)?, object };
         let is_qualified = index.qualifiers.add((userset, subject), qualifier);
-        index.links.insert(Side::Down, userset, Row { node: subject, qualified: is_qualified });
+        self.waiting.insert(&mut index.links, Side::Down, userset, Row { node: subject, qualified: is_qualified });
+        self.waiting.insert(&mut index.links, Side::Up, subject, Row { node: userset, qualified: is_qualified });
         index.relationships += 1;
-        self.waiting.push((subject, Row { node: userset, qualified: is_qualified }));
-        if self.waiting.len() == WAITING_MAX {
+        if self.waiting.len() >= WAITING_MAX {
             self.finish(index);
         }
         Some(())
@@ -43,21 +50,27 @@ impl BulkLoad {
 
     /// Inserts the waiting rows. The index must not be read before this.
     pub(crate) fn finish(&mut self, index: &mut TenantIndex) {
-        self.waiting.sort_unstable_by_key(|(subject, _)| subject.object);
-        for (subject, row) in self.waiting.drain(..) {
-            index.links.insert(Side::Up, subject, row);
-        }
+        self.waiting.flush(&mut index.links);
     }
+}
+
+/// Splits a subject into its type, its ID and its relation.
+fn split_subject(text: &str) -> Option<(&str, &str, Option<&str>)> {
+    let (object_type, rest) = text.split_at(text.bytes().position(|byte| byte == b':')?);
+    Some(match rest.bytes().position(|byte| byte == b'#') {
+        Some(at) => (object_type, &rest[1..at], Some(&rest[at + 1..])),
+        None => (object_type, &rest[1..], None),
+    })
 }
 
 /// Each name is validated when it first occurs.
 impl TenantIndex {
     fn load_subject(&mut self, text: &str) -> Option<NodeKey> {
-        let (object_type, rest) = text.split_at(text.bytes().position(|byte| byte == b':')?);
-        let (id, relation) = match rest.bytes().position(|byte| byte == b'#') {
-            Some(at) => (&rest[1..at], self.load_relation(&rest[at + 1..])?),
-            None if rest[1..] == *WILDCARD => return Some(self.intern(&text.parse().ok()?)),
-            None => (&rest[1..], RelationKey::NONE),
+        let (object_type, id, relation) = split_subject(text)?;
+        let relation = match relation {
+            Some(relation) => self.load_relation(relation)?,
+            None if id == WILDCARD => return Some(self.intern(&text.parse().ok()?)),
+            None => RelationKey::NONE,
         };
         let object_type = self.load_type(object_type)?;
         Some(NodeKey { relation, object: self.load_id(object_type, id)? })

@@ -107,4 +107,19 @@ mod tests {
         index.delete_lock(&lock.id);
         assert!(!knows(&index, "user:ann"));
     }
+
+    #[test]
+    fn a_hint_never_changes_the_key_of_an_object() {
+        let mut index = TenantIndex::default();
+        for text in ["doc:a#reader@user:a", "doc:b#reader@user:*", "doc:gone#reader@user:a"] {
+            index.put_tuple(&text.parse().unwrap());
+        }
+        index.delete_relationship(&relationship("doc:gone#reader@user:a"));
+        for text in ["doc:a", "user:a", "doc:b", "user:b", "doc:gone", "other:a"] {
+            let object = text.parse().unwrap();
+            for hint in (0..20).chain([u32::MAX]).map(ObjectKey) {
+                assert_eq!(index.object_with_hint(&object, hint), index.object(&object), "{text} at {hint:?}");
+            }
+        }
+    }
 }
