@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use futures::FutureExt;
-use futures::channel::mpsc::{UnboundedSender, unbounded};
+use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures::future::BoxFuture;
+use futures::{FutureExt, Stream, StreamExt, stream};
 use portcullis_wire::v1;
 use portcullis_wire::v1::authorization_client::AuthorizationClient;
 use tokio::sync::oneshot;
@@ -23,6 +23,8 @@ use crate::failover::Policy;
 const PATIENCE: Duration = Duration::from_millis(100);
 /// The least time between two attempts to open a stream.
 const REOPEN_AFTER: Duration = Duration::from_secs(1);
+/// The most checks that join another in one write.
+const COALESCED_MAX: usize = 1_024;
 
 /// Sends concurrent checks over one stream, which costs much less CPU time than a call for each.
 ///
@@ -117,7 +119,7 @@ impl Drop for Waiting<'_> {
 async fn run(client: Client, state: Weak<Mutex<State>>, attempt: u64) -> Option<()> {
     let open = |channel: Channel, request: Request<()>| async move {
         let (requests, queued) = unbounded();
-        let responses = AuthorizationClient::new(channel).stream_check(request.map(|()| queued)).await?;
+        let responses = AuthorizationClient::new(channel).stream_check(request.map(|()| coalesced(queued))).await?;
         Ok::<_, Status>(responses.map(|responses| (requests, responses)))
     };
     let (_, (requests, mut responses)) = client.call_with(&(), &open, Policy::UNARY).await.ok()?;
@@ -135,6 +137,17 @@ async fn run(client: Client, state: Weak<Mutex<State>>, attempt: u64) -> Option<
     state.requests = None;
     state.waiting.clear();
     Some(())
+}
+
+/// Lets other tasks run before each write, so that the callers which one response woke share the next one.
+fn coalesced<T>(queued: UnboundedReceiver<T>) -> impl Stream<Item = T> {
+    let next = async |mut queued: UnboundedReceiver<T>| {
+        let mut requests = vec![queued.next().await?];
+        tokio::task::yield_now().await;
+        requests.extend(std::iter::from_fn(|| queued.next().now_or_never()?).take(COALESCED_MAX));
+        Some((stream::iter(requests), queued))
+    };
+    stream::unfold(queued, next).flatten()
 }
 
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
