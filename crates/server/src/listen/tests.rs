@@ -15,7 +15,7 @@ use tonic::transport::{Channel, Endpoint};
 use super::*;
 
 /// Raise this only for an allocation that every check needs.
-const ALLOCATIONS_PER_CHECK_MAX: u64 = 23;
+const ALLOCATIONS_PER_CHECK_MAX: u64 = 16;
 const CHECKS: u64 = 500;
 const SCHEMA: &str = "definition user {} definition group { relation member: user }
     definition folder { relation viewer: group#member }
