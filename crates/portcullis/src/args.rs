@@ -468,7 +468,7 @@ pub(crate) struct LookupOptions {
     #[arg(long, value_name = "RELATIONSHIP")]
     pub with: Vec<String>,
     /// Maximum number of results; the cursor for the next page is printed to standard error.
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = crate::values::positive)]
     pub limit: Option<std::num::NonZeroU32>,
     /// Cursor to resume after; the lookup continues at the cursor's revision.
     #[arg(long, value_name = "CURSOR")]

@@ -59,7 +59,7 @@ pub(crate) struct Flags {
     concurrency: usize,
     /// Calls to start per second, whether or not earlier ones have finished; by default each caller waits for its
     /// response.
-    #[arg(long, value_name = "R")]
+    #[arg(long, value_name = "R", value_parser = |text: &str| crate::values::positive(text).map(u32::from))]
     rate: Option<u32>,
     /// New connection for each check, included in the measured time.
     #[arg(long)]

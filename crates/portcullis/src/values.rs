@@ -1,5 +1,6 @@
 //! Parsers for the values of flags. Only these resolve times that are relative to the current time.
 
+use std::num::NonZeroU32;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -13,6 +14,11 @@ const UNIX_TIME_DISTANCE_S: u64 = 10 * 365 * 24 * 60 * 60;
 pub(crate) fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX)).min(Timestamp::MAX)
+}
+
+/// Parses a count that must not be 0, which the API would take for "no limit".
+pub(crate) fn positive(text: &str) -> Result<NonZeroU32, String> {
+    text.parse().map_err(|_| format!("give a whole number from 1 to {}", u32::MAX))
 }
 
 /// Parses a duration such as `90s`, `2h` or `PT30M`.

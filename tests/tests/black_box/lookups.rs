@@ -243,9 +243,32 @@ async fn lookups_print_what_is_found() -> anyhow::Result<()> {
     run(&["lookup", "resources", "user:alice", "view", "document", "--cursor", "abc"])
         .await?
         .assert_refused(&["`abc` is not a cursor"]);
+    assert_eq!(run(&["lookup", "resources", "user:alice", "view", "document", "--limit", "5"]).await?.stderr, "");
+    for (subject_type, warning) in
+        [("usr", "`usr` is not"), ("group#membr", "`group#membr` is not"), ("group#member", "")]
+    {
+        let ran = run(&["lookup", "subjects", "view", "document:a", subject_type]).await?;
+        assert_eq!((ran.status, ran.stdout.as_str(), ran.stderr.is_empty()), (Some(0), "", warning.is_empty()));
+        assert!(ran.stderr.contains(warning), "{}", ran.stderr);
+    }
     run(&["lookup", "resources", "user:alice", "burn", "document"]).await?.assert_refused(&["document#burn"]);
     run(&["lookup", "subjects", "view", "document", "user"])
         .await?
         .assert_refused(&["`document` is not a valid object"]);
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_beyond_its_limit_deletes_nothing() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    prepare(&cluster).await?;
+    let environment = [("PORTCULLIS_ENDPOINT", cluster.node(1).client_address.as_str())];
+    let delete = async |flags: &[&str]| {
+        run_in(&environment, &[&["relationship", "delete-by", "document"], flags].concat()).await
+    };
+    delete(&["--limit", "0"]).await?.assert_refused(&["--limit", "from 1"]);
+    delete(&["--limit", "2"]).await?.assert_refused(&["--partial"]);
+    assert!(delete(&["--limit", "2", "--partial"]).await?.stdout.starts_with("2 deleted"));
+    assert!(delete(&[]).await?.stdout.starts_with("5 deleted"));
     cluster.finish()
 }

@@ -1,5 +1,7 @@
 //! `portcullis lookup`.
 
+use std::num::NonZeroU32;
+
 use futures::TryStreamExt;
 use portcullis_client::{Client, v1};
 
@@ -38,14 +40,14 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
             } else {
                 client.lookup_resources_contextual(request.with_relationships(with)).await?
             };
-            let mut end = End::new(limit.is_some());
+            let mut end = End::new(limit);
             while let Some(message) = found.try_next().await.map_err(|error| end.cut_off(error))? {
                 for one in &message.resources {
                     output::one(output, one, |one| with_missing(&one.resource, &one.missing));
                 }
-                end.reached(message.next_page_token);
+                end.reached(message.resources.len(), message.next_page_token);
             }
-            end.tell();
+            end.tell(client, &subject.to_string()).await;
             Ok(())
         }
         Lookup::Subjects { permission, resource, subject_type, part } => {
@@ -54,7 +56,7 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
                 tenant: String::new(),
                 permission,
                 resource: resource.to_string(),
-                subject_type,
+                subject_type: subject_type.clone(),
                 consistency: first_fresh(given, cursor.as_deref())?,
                 context: context.unwrap_or_default(),
                 page_size: limit.map_or(0, Into::into),
@@ -65,14 +67,14 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
             } else {
                 client.lookup_subjects_contextual(request.with_relationships(with)).await?
             };
-            let mut end = End::new(limit.is_some());
+            let mut end = End::new(limit);
             while let Some(message) = found.try_next().await.map_err(|error| end.cut_off(error))? {
                 for one in &message.subjects {
                     output::one(output, one, subject);
                 }
-                end.reached(message.next_page_token);
+                end.reached(message.subjects.len(), message.next_page_token);
             }
-            end.tell();
+            end.tell(client, &subject_type).await;
             Ok(())
         }
     }
@@ -100,22 +102,26 @@ fn first_fresh(given: Consistency, cursor: Option<&str>) -> anyhow::Result<Optio
 
 /// The progress of a lookup.
 struct End {
-    is_limited: bool,
+    limit: Option<NonZeroU32>,
+    count: usize,
     cursor: String,
 }
 
 impl End {
-    fn new(is_limited: bool) -> Self {
-        Self { is_limited, cursor: String::new() }
+    fn new(limit: Option<NonZeroU32>) -> Self {
+        Self { limit, count: 0, cursor: String::new() }
     }
 
-    fn reached(&mut self, cursor: String) {
-        self.cursor = cursor;
+    fn reached(&mut self, count: usize, cursor: String) {
+        (self.count, self.cursor) = (self.count + count, cursor);
     }
 
-    /// Prints the cursor to stderr, so that a script cannot mistake it for a result.
-    fn tell(&self) {
-        if self.is_limited && !self.cursor.is_empty() {
+    /// Prints the cursor after a full page, to stderr so that a script cannot mistake it for a result. `subject` is the
+    /// subject or the subject type of the query.
+    async fn tell(&self, client: &Client, subject: &str) {
+        if self.count == 0 {
+            warn_of_unknown(client, subject).await;
+        } else if self.limit.is_some_and(|limit| self.count >= limit.get() as usize) && !self.cursor.is_empty() {
             eprintln!("more may follow: --cursor {}", self.cursor);
         }
     }
@@ -127,6 +133,24 @@ impl End {
         }
         error.context(format!("the results are incomplete; to resume at the same revision: --cursor {}", self.cursor))
     }
+}
+
+/// Warns if the schema lacks the type or the relation of a subject, so that a misspelling does not pass for "no access".
+/// That is no error, because grants may name any subject.
+async fn warn_of_unknown(client: &Client, subject: &str) {
+    // The caller may lack the right to read the schema.
+    let read = client.read_schema(v1::ReadSchemaRequest::default()).await.ok();
+    let schema = read.and_then(|read| portcullis_schema::compile(&read.schema).ok());
+    let Some(schema) = schema.filter(|schema| schema.definitions().count() > 0) else { return };
+    let subject_type = subject.split([':', '#']).next().unwrap_or_default();
+    let unknown = match (subject_type.parse().ok().and_then(|name| schema.definition(&name)), subject.split_once('#')) {
+        (None, _) => subject_type.to_owned(),
+        (Some(definition), Some((_, relation))) if definition.members().all(|member| member.name() != relation) => {
+            format!("{subject_type}#{relation}")
+        }
+        (Some(_), _) => return,
+    };
+    eprintln!("warning: nothing was found, and `{unknown}` is not in the schema: check its spelling");
 }
 
 fn permissions(answer: &v1::LookupPermissionsResponse) -> String {

@@ -1,5 +1,7 @@
 //! `portcullis relationship`.
 
+use std::num::NonZeroU32;
+
 use clap::Subcommand;
 use futures::TryStreamExt;
 use portcullis_client::{Client, v1};
@@ -9,7 +11,7 @@ use v1::relationship_update::Operation;
 
 use super::{import, revision, write_options};
 use crate::args::{self, AsOf, Output, Write};
-use crate::output;
+use crate::{output, values};
 
 /// `portcullis relationship`.
 #[derive(Debug, Subcommand)]
@@ -44,8 +46,8 @@ pub(crate) enum Command {
     /// Delete all relationships that match a filter.
     DeleteBy {
         /// Maximum number to delete; if more match, nothing is deleted.
-        #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
-        limit: u32,
+        #[arg(long, value_name = "N", value_parser = values::positive)]
+        limit: Option<NonZeroU32>,
         /// Delete up to the limit even if more match.
         #[arg(long)]
         partial: bool,
@@ -91,10 +93,15 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 tenant: String::new(),
                 filter: Some(wire_tuple_filter(&filter)),
                 options: Some(write_options(write)),
-                limit,
+                limit: limit.map_or(0, Into::into),
                 allow_partial: partial,
             };
-            let answer = client.delete_relationships(request).await?;
+            let answer = client.delete_relationships(request).await.map_err(|error| match error.reason() {
+                "FILTER_TOO_WIDE" => {
+                    anyhow::Error::new(error).context("nothing was deleted (`--partial` deletes in steps)")
+                }
+                _ => error.into(),
+            })?;
             output::one(output, &answer, |answer| {
                 let more = if answer.more { ", more match" } else { "" };
                 format!("{} deleted at revision {}{more}", answer.deleted, revision(answer.position.as_ref()))
