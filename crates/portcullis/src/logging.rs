@@ -14,8 +14,9 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
 
 /// The log filter for openraft. `openraft::raft` logs as errors the results that it returns and that the node handles.
-/// For a peer that is down, heartbeats log ten times a second, and replication once.
-const OPENRAFT: &str = "openraft=warn,openraft::raft=off,openraft::core::heartbeat=error";
+/// For a peer that is down, heartbeats log ten times a second, and replication once. The only heartbeat error is a reply that
+/// arrives after consensus has stopped, as in any shutdown.
+const OPENRAFT: &str = "openraft=warn,openraft::raft=off,openraft::core::heartbeat=off";
 /// Maximum bytes of queued output.
 const QUEUED_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 /// Time that an exiting process waits for queued output to be written.
