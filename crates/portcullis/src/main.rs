@@ -77,10 +77,19 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     match cli.command {
         Command::Serve(flags) => {
             let (long, clients) = (long_runtime()?, self::runtime("clients")?);
-            runtime.block_on(serve::run(flags, clients.handle(), long.handle()))
+            let code = runtime.block_on(serve::run(flags, clients.handle(), long.handle()))?;
+            drop((clients, long, runtime));
+            exit_node(code == ExitCode::SUCCESS)
         }
         command => runtime.block_on(do_command(cli.global, command)),
     }
+}
+
+/// Ends a node's process without running exit handlers. They destroy RocksDB's static objects, and a thread that still
+/// closes a database, such as that of an interrupted backup, would then abort the process.
+fn exit_node(is_success: bool) -> ! {
+    logging::flush();
+    signal_hook::low_level::exit(if is_success { 0 } else { output::FAILED.into() })
 }
 
 fn runtime(name: &str) -> anyhow::Result<Runtime> {

@@ -3,7 +3,7 @@
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::time::Duration;
 
-use crate::{logging, output};
+use crate::logging;
 
 /// The threads that serve client requests. A panic there fails one request: if it ended the process, a client that retries the
 /// request at each node would stop the cluster. Essential tasks on these threads are supervised by the node.
@@ -37,6 +37,5 @@ pub(super) fn exit_after_timeout() {
 
 fn exit(why: &str) -> ! {
     logging::print_error(why);
-    logging::flush();
-    std::process::exit(output::FAILED.into())
+    crate::exit_node(false)
 }
