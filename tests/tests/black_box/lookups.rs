@@ -244,13 +244,6 @@ async fn lookups_print_what_is_found() -> anyhow::Result<()> {
         .await?
         .assert_refused(&["`abc` is not a cursor"]);
     assert_eq!(run(&["lookup", "resources", "user:alice", "view", "document", "--limit", "5"]).await?.stderr, "");
-    for (subject_type, warning) in
-        [("usr", "`usr` is not"), ("group#membr", "`group#membr` is not"), ("group#member", "")]
-    {
-        let ran = run(&["lookup", "subjects", "view", "document:a", subject_type]).await?;
-        assert_eq!((ran.status, ran.stdout.as_str(), ran.stderr.is_empty()), (Some(0), "", warning.is_empty()));
-        assert!(ran.stderr.contains(warning), "{}", ran.stderr);
-    }
     run(&["lookup", "resources", "user:alice", "burn", "document"]).await?.assert_refused(&["document#burn"]);
     run(&["lookup", "subjects", "view", "document", "user"])
         .await?

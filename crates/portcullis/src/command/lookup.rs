@@ -47,7 +47,7 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
                 }
                 end.reached(message.resources.len(), message.next_page_token);
             }
-            end.tell(client, &subject.to_string()).await;
+            end.tell();
             Ok(())
         }
         Lookup::Subjects { permission, resource, subject_type, part } => {
@@ -56,7 +56,7 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
                 tenant: String::new(),
                 permission,
                 resource: resource.to_string(),
-                subject_type: subject_type.clone(),
+                subject_type,
                 consistency: first_fresh(given, cursor.as_deref())?,
                 context: context.unwrap_or_default(),
                 page_size: limit.map_or(0, Into::into),
@@ -74,7 +74,7 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
                 }
                 end.reached(message.subjects.len(), message.next_page_token);
             }
-            end.tell(client, &subject_type).await;
+            end.tell();
             Ok(())
         }
     }
@@ -116,12 +116,9 @@ impl End {
         (self.count, self.cursor) = (self.count + count, cursor);
     }
 
-    /// Prints the cursor after a full page, to stderr so that a script cannot mistake it for a result. `subject` is the
-    /// subject or the subject type of the query.
-    async fn tell(&self, client: &Client, subject: &str) {
-        if self.count == 0 {
-            warn_of_unknown(client, subject).await;
-        } else if self.limit.is_some_and(|limit| self.count >= limit.get() as usize) && !self.cursor.is_empty() {
+    /// Prints the cursor after a full page, to stderr so that a script cannot mistake it for a result.
+    fn tell(&self) {
+        if self.limit.is_some_and(|limit| self.count >= limit.get() as usize) && !self.cursor.is_empty() {
             eprintln!("more may follow: --cursor {}", self.cursor);
         }
     }
@@ -133,24 +130,6 @@ impl End {
         }
         error.context(format!("the results are incomplete; to resume at the same revision: --cursor {}", self.cursor))
     }
-}
-
-/// Warns if the schema lacks the type or the relation of a subject, so that a misspelling does not pass for "no access".
-/// That is no error, because grants may name any subject.
-async fn warn_of_unknown(client: &Client, subject: &str) {
-    // The caller may lack the right to read the schema.
-    let read = client.read_schema(v1::ReadSchemaRequest::default()).await.ok();
-    let schema = read.and_then(|read| portcullis_schema::compile(&read.schema).ok());
-    let Some(schema) = schema.filter(|schema| schema.definitions().count() > 0) else { return };
-    let subject_type = subject.split([':', '#']).next().unwrap_or_default();
-    let unknown = match (subject_type.parse().ok().and_then(|name| schema.definition(&name)), subject.split_once('#')) {
-        (None, _) => subject_type.to_owned(),
-        (Some(definition), Some((_, relation))) if definition.members().all(|member| member.name() != relation) => {
-            format!("{subject_type}#{relation}")
-        }
-        (Some(_), _) => return,
-    };
-    eprintln!("warning: nothing was found, and `{unknown}` is not in the schema: check its spelling");
 }
 
 fn permissions(answer: &v1::LookupPermissionsResponse) -> String {
