@@ -76,6 +76,8 @@ pub struct Options {
 pub struct Parts {
     /// The log.
     pub log: Log,
+    /// How long this process has held the log's lock. It counts towards the election hold-off.
+    pub locked_for: Duration,
     /// The state store.
     pub store: Store,
     /// The transport to other nodes.
@@ -135,7 +137,7 @@ impl Group {
     pub fn start(options: Options, parts: Parts) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
         let seed = parts.seed;
         let started = async move {
-            let Parts { log, store, transport, clock, seed: _, faults, points } = parts;
+            let Parts { log, locked_for, store, transport, clock, seed: _, faults, points } = parts;
             let me = options.me.0;
             let routes = Routes::new(transport);
             let transport: Arc<dyn Transport> = routes.clone();
@@ -146,7 +148,8 @@ impl Group {
                 Arc::new(BackstepGuard::new(clock))
             };
             let votes_at_once = log.is_pristine() || faults.has(Fault::LeaseReadOfRaft);
-            let gate = Arc::new(ElectionHoldOff::new(Arc::clone(&clock), votes_at_once, options.timing.election_max));
+            let gate = ElectionHoldOff::new(Arc::clone(&clock), votes_at_once, options.timing.election_max, locked_for);
+            let gate = Arc::new(gate);
             let config = config(&options).validate().map_err(|error| StartError::Timing(error.to_string()))?;
             let (published, shown) = watch::channel(store.applied().map_or(0, |id| id.index));
             let origin =

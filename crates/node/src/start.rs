@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use portcullis_consensus::clock::{Clock, SystemClock};
+use portcullis_consensus::clock::{Clock, Reading, SystemClock};
 use portcullis_consensus::{Group, Options, Parts, Peer, Transport, offline};
 use portcullis_fault::Points;
 use portcullis_lease::Faults;
@@ -138,7 +138,7 @@ impl Node {
     pub fn start(config: Config, seams: Dependencies) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
         async move {
             let Dependencies { transport, clock, entropy, writing, long, faults, points } = seams;
-            let (log, store) = open(&config, writing, faults, &points)?;
+            let (log, locked, store) = open(&config, &*clock, writing, faults, &points)?;
             let (adopter, log_stats) = (log.adopter(), log.stats());
             let identity = Identity::new(
                 log.cluster().map(ClusterId),
@@ -150,8 +150,17 @@ impl Node {
             }
             let options = Options { me: config.id, timing: config.timing, snapshot_every: config.snapshot_every };
             let seed = u64::from_be_bytes(entropy.bytes()[..8].try_into().expect("INVARIANT: eight of sixteen bytes"));
-            let parts =
-                Parts { log, store, transport, clock: Arc::clone(&clock), seed, faults, points: points.clone() };
+            let locked_for = clock.read().lazy_since(&locked);
+            let parts = Parts {
+                log,
+                locked_for,
+                store,
+                transport,
+                clock: Arc::clone(&clock),
+                seed,
+                faults,
+                points: points.clone(),
+            };
             let group = Group::start(options, parts).await?;
             let (last_fresh, _) = watch::channel(clock.read());
             let writers = FairQueue::new(propose::places(config.timing));
@@ -222,13 +231,15 @@ impl Node {
     }
 }
 
-/// Opens the log and state databases. Fails if there is a gap between the end of the state and the start of the log.
+/// Opens the log and state databases, and returns a time at which the log was locked. Fails if there is a gap between
+/// the end of the state and the start of the log.
 fn open(
     config: &Config,
+    clock: &dyn Clock,
     writing: log::Writing,
     faults: Faults,
     points: &Points,
-) -> Result<(log::Log, state::Store), StartError> {
+) -> Result<(log::Log, Reading, state::Store), StartError> {
     let folder = |name: &str| {
         let path = config.data_dir.join(name);
         let made = std::fs::create_dir_all(&path);
@@ -250,6 +261,7 @@ fn open(
         let log::OpenError::RocksDb { path, source } = &error else { return error.into() };
         inaccessible(path, source.to_string()).unwrap_or_else(|| error.into())
     })?;
+    let locked = clock.read();
     let mut progress = |rows: u64| tracing::info!(rows, "loading the state");
     let options = state::Options {
         memory_budget_bytes: config.memory_budget_bytes,
@@ -271,7 +283,7 @@ fn open(
     let peer = Peer { peer: config.peer.clone(), client: config.client.clone(), region: config.region.clone() };
     offline::register_address(&log, &store, config.id, peer)
         .map_err(|source| StartError::Folder { path: log_folder, source })?;
-    Ok((log, store))
+    Ok((log, locked, store))
 }
 
 /// Returns the error for a failure that is known not to be corruption, so that operators are not advised to wipe intact

@@ -213,6 +213,7 @@ impl Cluster {
                 Arc::new(End { me, runtime: Handle::current(), wires: Arc::clone(&wires) });
             let parts = Parts {
                 log,
+                locked_for: Duration::ZERO,
                 store,
                 transport,
                 clock: Arc::new(SystemClock),
