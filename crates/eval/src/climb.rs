@@ -77,7 +77,8 @@ impl<'a, S: Snapshot> Climb<'a, S> {
         while let Some((state, object)) = walk.waiting.pop() {
             walk.leave(state, NodeKey { relation: plan.states[state].relation, object }, meter)?;
         }
-        walk.found.sort_unstable();
+        // The stable sort merges the runs that adjacency lists give. The key has the order of `NodeKey`, without branches.
+        walk.found.sort_by_key(|node| u64::from(node.relation.0) << 32 | u64::from(node.object.0));
         walk.found.dedup();
         Ok(walk.found)
     }

@@ -54,7 +54,7 @@ pub use explain::{Explanation, Path, explain};
 pub use joined::locked;
 pub use key_binding::{KeyBinding, key_binding};
 pub use lookup::{
-    DependencySet, ResourceCandidates, ResourceQuery, SubjectCandidates, SubjectQuery, Verdict, check_anyone,
+    DependencySet, IdList, ResourceCandidates, ResourceQuery, SubjectCandidates, SubjectQuery, Verdict, check_anyone,
     check_resources, check_subjects, resource_candidates, subject_candidates, wildcard_exceptions,
 };
 pub use permissions::{Held, permissions};

@@ -9,6 +9,7 @@
 
 mod dependency_set;
 mod descent;
+mod id_list;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use crate::walk::Scratch;
 
 pub use dependency_set::DependencySet;
 pub use descent::{subject_candidates, wildcard_exceptions};
+pub use id_list::IdList;
 
 /// On which resources of a type does `subject` have `permission`?
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +68,7 @@ pub enum Verdict {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResourceCandidates {
     /// The candidate IDs, sorted and without duplicates.
-    pub ids: Vec<ObjectId>,
+    pub ids: IdList,
     /// The probable key of each, which saves finding it by its name.
     pub hints: Vec<ObjectKey>,
 }
@@ -75,7 +77,7 @@ pub struct ResourceCandidates {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SubjectCandidates {
     /// The candidate IDs, sorted and without duplicates.
-    pub ids: Vec<ObjectId>,
+    pub ids: IdList,
     /// Whether the wildcard of the subject type is also a candidate.
     pub wildcard: bool,
 }
@@ -107,18 +109,23 @@ pub fn resource_candidates<S: Snapshot>(
     let (goal, mut choices) = (Goal::Resources(item, (!has_term).then_some(&permission)), Choices::default());
     let mut climb = Climb::new(snapshot, CheckedSubject::new(snapshot, subject), &mut choices);
     let nodes = climb.to(goal, &mut Meter::new(budget))?;
-    let (mut ids, mut hints): (Vec<_>, Vec<_>) =
-        nodes.iter().filter_map(|node| Some((snapshot.object_id(node.object, object_type)?, node.object))).unzip();
+    let (mut ids, mut hints) = (IdList::default(), Vec::with_capacity(nodes.len() + 1));
+    for node in nodes {
+        if let Some(id) = snapshot.object_id(node.object, object_type) {
+            ids.push(&id);
+            hints.push(node.object);
+        }
+    }
     // An object may have a permission on itself even if nothing is stored about it.
     match subject {
         Subject::Object(object) | Subject::Userset { object, .. } if object.object_type == *object_type => {
-            ids.push(object.key.clone());
+            ids.push(object.key.as_str());
             hints.push(UNKNOWN);
         }
         Subject::Object(_) | Subject::Userset { .. } | Subject::Wildcard(_) => {}
     }
-    let (ids, hints) = order(&ids).map(|at| (ids[at].clone(), hints[at])).unzip();
-    Ok(ResourceCandidates { ids, hints })
+    let (ids, positions) = ids.sorted();
+    Ok(ResourceCandidates { ids, hints: positions.map(|at| hints[at]).collect() })
 }
 
 /// Checks each candidate in turn, each with the full budget of a check. Cached results for the subject are shared
@@ -191,45 +198,4 @@ fn verdict<S: Snapshot>(joined: &Evaluator<'_, '_, S>, value: &Value) -> Result<
         Some(names) if value.is_conditional() => Verdict::Conditional((**names).clone()),
         Some(_) | None => Verdict::No,
     })
-}
-
-fn sorted(ids: &[ObjectId]) -> Vec<ObjectId> {
-    order(ids).map(|at| ids[at].clone()).collect()
-}
-
-/// Returns the positions of the distinct IDs in sorted order. Most comparisons need only the eight bytes after the prefix
-/// that all IDs share.
-fn order(ids: &[ObjectId]) -> impl Iterator<Item = usize> + use<> {
-    let first = ids.first().map_or("", ObjectId::as_str);
-    let shared = ids.iter().fold(first.len(), |shared, id| {
-        first.bytes().zip(id.as_str().bytes()).take(shared).take_while(|(a, b)| a == b).count()
-    });
-    let key = |id: &ObjectId| {
-        let bytes = id.as_str().as_bytes()[shared..].iter().zip([56, 48, 40, 32, 24, 16, 8, 0]);
-        bytes.fold(0, |key, (byte, shift)| key | u64::from(*byte) << shift)
-    };
-    let mut order: Vec<(u64, usize)> = ids.iter().map(key).zip(0..).collect();
-    order.sort_unstable_by_key(|(key, _)| *key);
-    for ties in order.chunk_by_mut(|a, b| a.0 == b.0) {
-        ties.sort_unstable_by_key(|(_, at)| &ids[*at]);
-    }
-    order.dedup_by(|a, b| a.0 == b.0 && ids[a.1] == ids[b.1]);
-    order.into_iter().map(|(_, at)| at)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ids_are_sorted_as_text() {
-        let ends = ["b", "", "a", "ab", "a-", "12345678b", "12345678", "12345678a", "1234567", "b", "12345678a"];
-        for (prefix, count) in
-            ["d", "a/long/shared/prefix/"].into_iter().flat_map(|one| (0..=11).map(move |n| (one, n)))
-        {
-            let ids: Vec<ObjectId> =
-                ends[..count].iter().map(|end| format!("{prefix}{end}").parse().unwrap()).collect();
-            assert_eq!(sorted(&ids), Vec::from_iter(BTreeSet::from_iter(ids)));
-        }
-    }
 }

@@ -13,6 +13,7 @@
 //! the evaluation must then discard the result. Returning a `Result` for every row would slow every check for the sake
 //! of a few tenants.
 
+use std::borrow::Cow;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -224,9 +225,9 @@ pub trait Snapshot {
     }
 
     /// Returns the ID of an object, unless it is a wildcard or of another type. Used only by lookups.
-    fn object_id(&self, object: ObjectKey, object_type: &TypeName) -> Option<ObjectId> {
+    fn object_id(&self, object: ObjectKey, object_type: &TypeName) -> Option<Cow<'_, str>> {
         let name = self.name(NodeKey::object(object));
-        ObjectId::new(name.strip_prefix(object_type.as_str())?.strip_prefix(':')?).ok()
+        ObjectId::new(name.strip_prefix(object_type.as_str())?.strip_prefix(':')?).ok().map(|id| Cow::Owned(id.into()))
     }
     /// Returns the name of a relation or permission. Used only by explanations.
     fn relation_name(&self, relation: RelationKey) -> Arc<str>;

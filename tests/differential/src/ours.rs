@@ -77,11 +77,11 @@ impl Ours {
         let found = || {
             let budget = Budget::new(&|| false);
             let candidates = resource_candidates(&self.memory, query, &budget)?;
+            let (hints, candidates) = (candidates.hints, candidates.ids.to_vec());
             let eval_context = self.eval_context(context);
-            let verdicts =
-                check_resources(&self.memory, query, (&candidates.ids, &candidates.hints), eval_context, &budget)?;
+            let verdicts = check_resources(&self.memory, query, (&candidates, &hints), eval_context, &budget)?;
             Ok(ids.iter().map(move |id| {
-                let place = candidates.ids.binary_search(id).ok();
+                let place = candidates.binary_search(id).ok();
                 place.map_or(Answer::No, |place| answer(&verdicts[place]))
             }))
         };
@@ -104,7 +104,8 @@ impl Ours {
         let found = || {
             let (budget, eval_context) = (Budget::new(&|| false), self.eval_context(context));
             let candidates = subject_candidates(&self.memory, query, &budget)?;
-            let verdicts = check_subjects(&self.memory, query, &candidates.ids, eval_context, &budget)?;
+            let listed = candidates.ids.to_vec();
+            let verdicts = check_subjects(&self.memory, query, &listed, eval_context, &budget)?;
             let others = if candidates.wildcard {
                 answer(&check_anyone(&self.memory, query, eval_context, &budget)?)
             } else {
@@ -112,7 +113,7 @@ impl Ours {
             };
             // An unlisted subject gets the wildcard's result.
             Ok(ids.iter().map(move |id| {
-                let place = candidates.ids.binary_search(id).ok();
+                let place = listed.binary_search(id).ok();
                 place.map_or_else(|| others.clone(), |place| answer(&verdicts[place]))
             }))
         };

@@ -142,22 +142,23 @@ async fn grants_are_found_by_lookups_too() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-/// A node checks up to 4,096 candidates at a time, ahead of the results that it sends.
+/// A node checks two pieces of 4,096 candidates ahead of the results that it sends. The second piece here has no results,
+/// so in a page of 8,000 the third ends early and the fourth starts at the wrong candidate.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_lookup_returns_each_result_once_at_any_page_size() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let client = cluster.client(1);
     write_schema(&cluster, 1, SCHEMA).await?;
     let is_banned = |n: &usize| n.is_multiple_of(7) || (4_000..8_300).contains(n);
-    let row = |relation: &'static str| move |n: usize| format!("document:d{n:04}#{relation}@user:alice");
+    let row = |relation: &'static str| move |n: usize| format!("document:d{n:05}#{relation}@user:alice");
     let rows: Vec<_> =
-        (0..10_000).rev().map(row("viewer")).chain((0..10_000).filter(is_banned).map(row("banned"))).collect();
+        (0..14_000).rev().map(row("viewer")).chain((0..14_000).filter(is_banned).map(row("banned"))).collect();
     for rows in rows.chunks(1_000) {
         client.write_relationships(updates(Touch, &rows.iter().map(String::as_str).collect::<Vec<_>>())).await?;
     }
-    let expected: Vec<_> = (0..10_000).filter(|n| !is_banned(n)).map(|n| format!("document:d{n:04}")).collect();
+    let expected: Vec<_> = (0..14_000).filter(|n| !is_banned(n)).map(|n| format!("document:d{n:05}")).collect();
     assert_eq!(found(client, resources("user:alice")).await?.0, expected.join(", "));
-    for page_size in [3_428, 3_429, 4_500] {
+    for page_size in [3_428, 3_429, 4_500, 8_000] {
         let mut page_token = String::new();
         for page in expected.chunks(page_size as usize) {
             let request = v1::LookupResourcesRequest { page_size, page_token, ..resources("user:alice") };

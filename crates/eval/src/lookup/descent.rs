@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 use foldhash::fast::FixedState;
 use portcullis_model::{ObjectKey as ObjectId, Permission};
 
-use super::{SubjectCandidates, SubjectQuery, sorted};
+use super::{IdList, SubjectCandidates, SubjectQuery};
 use crate::budget::{Budget, Error, Meter};
 use crate::granted::grants_above;
 use crate::joined::require_listed_by_role;
@@ -27,7 +27,7 @@ pub fn subject_candidates<S: Snapshot>(
     descent.start(meter)?;
     descent.all(&mut choices, meter)?;
     if !descent.has_wildcard() {
-        return Ok(SubjectCandidates { ids: descent.ids(Vec::new()), wildcard: false });
+        return Ok(SubjectCandidates { ids: descent.ids(IdList::default()), wildcard: false });
     }
     if descent.has_skipped {
         descent = Descent::new(snapshot, query, Follow::Everything);
@@ -53,7 +53,7 @@ pub fn wildcard_exceptions<S: Snapshot>(
             excluded.expr(program, (object, expr), choices, meter)?;
         }
     }
-    excluded.with_locked(meter)
+    Ok(excluded.with_locked(meter)?.to_vec())
 }
 
 /// Which parts of the schema a descent follows.
@@ -260,31 +260,33 @@ impl<'a, S: Snapshot> Descent<'a, S> {
     }
 
     /// Completes the descent, and returns its IDs with those of the subjects that may be locked or deactivated.
-    fn with_locked(mut self, meter: &mut Meter<'_>) -> Result<Vec<ObjectId>, Error> {
-        let (snapshot, mut deactivated) = (self.snapshot, Vec::new());
+    fn with_locked(mut self, meter: &mut Meter<'_>) -> Result<IdList, Error> {
+        let (snapshot, mut deactivated) = (self.snapshot, IdList::default());
         self.follow = Follow::Everything;
         snapshot.locks([NodeKey::FIRST, NodeKey::LAST]).for_each(|row| self.arrive(row.target));
         self.all(&mut Choices::default(), meter)?;
         for subject in snapshot.deactivations().filter(|subject| subject.object_type == *self.query.subject_type) {
             meter.visit()?;
-            deactivated.push(subject.key.clone());
+            deactivated.push(subject.key.as_str());
         }
         Ok(self.ids(deactivated))
     }
 
     /// Returns `ids` and the IDs of the reached nodes that match the query, sorted and without duplicates.
-    fn ids(&self, mut ids: Vec<ObjectId>) -> Vec<ObjectId> {
+    fn ids(&self, mut ids: IdList) -> IdList {
         let (snapshot, SubjectQuery { resource, subject_type, subject_relation, .. }) = (self.snapshot, self.query);
         let relation = match subject_relation {
             None => Some(RelationKey::NONE),
             Some(relation) => snapshot.relation(relation.as_str()),
         };
         let nodes = self.reached.iter().filter(|node| Some(node.relation) == relation);
-        ids.extend(nodes.filter_map(|node| snapshot.object_id(node.object, subject_type)));
+        for id in nodes.filter_map(|node| snapshot.object_id(node.object, subject_type)) {
+            ids.push(&id);
+        }
         // An object may have a permission on itself even if nothing is stored about it.
         if resource.object_type == *subject_type {
-            ids.push(resource.key.clone());
+            ids.push(resource.key.as_str());
         }
-        sorted(&ids)
+        ids.sorted().0
     }
 }

@@ -166,7 +166,7 @@ fn a_subject_lookup_is_linear_in_its_results() {
         let memory = tenant(schema, rows, size);
         let candidates = subject_candidates(&memory, query, &budget(2 * size as u64 + 20)).unwrap();
         // The budget applies to each candidate.
-        let verdicts = check_subjects(&memory, query, &candidates.ids, NOW, &budget(50)).unwrap();
+        let verdicts = check_subjects(&memory, query, &candidates.ids.to_vec(), NOW, &budget(50)).unwrap();
         assert_eq!((verdicts, candidates.wildcard), (vec![Verdict::Yes; size], false), "{schema}");
     }
 }
@@ -179,13 +179,13 @@ fn lookups_skip_the_large_operand_of_an_intersection_or_exclusion() {
         let schema = format!("definition shop {{ relation few: user relation many: user permission visit = {visit} }}");
         for size in SIZES {
             let (memory, query, budget) = (tenant(&schema, rows, size), users(&shop, &user), budget(50));
-            let ids = subject_candidates(&memory, query, &budget).unwrap().ids;
+            let ids = subject_candidates(&memory, query, &budget).unwrap().ids.to_vec();
             let verdicts = check_subjects(&memory, query, &ids, NOW, &budget).unwrap();
             let results = ids.iter().zip(verdicts).filter(|(_, verdict)| *verdict == Verdict::Yes);
             assert!(results.map(|(id, _)| id.as_str()).eq([found]), "{visit}");
             let subject: Subject = format!("user:{found}").parse().unwrap();
             let query = ResourceQuery { subject: &subject, permission: &shop.0, object_type: &shop.1.object_type };
-            let ids = resource_candidates(&memory, query, &budget).unwrap().ids;
+            let ids = resource_candidates(&memory, query, &budget).unwrap().ids.to_vec();
             assert_eq!(check_resources(&memory, query, (&ids, &[]), NOW, &budget).unwrap(), [Verdict::Yes], "{visit}");
         }
     }

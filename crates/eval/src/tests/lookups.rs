@@ -224,6 +224,7 @@ fn resources_found_are_those_that_checks_allow() {
                             Ok(candidates) => candidates,
                             Err(error) => panic!("{error} for {query:?}"),
                         };
+                    let candidates = candidates.to_vec();
                     let found = check_resources(memory, query, (&candidates, &hints), NOW, &budget).unwrap();
                     let ids: Vec<ObjectId> = ids(object_type.as_str()).collect();
                     for (id, found) in verdicts(&ids, &candidates, found) {
@@ -262,7 +263,8 @@ fn subjects_found_are_those_that_checks_allow() {
                         subject_relation: relation.as_ref(),
                     };
                     let candidates = subject_candidates(memory, query, &budget).unwrap();
-                    let found = check_subjects(memory, query, &candidates.ids, NOW, &budget).unwrap();
+                    let listed = candidates.ids.to_vec();
+                    let found = check_subjects(memory, query, &listed, NOW, &budget).unwrap();
                     let others = if candidates.wildcard {
                         check_anyone(memory, query, NOW, &budget).unwrap()
                     } else {
@@ -272,7 +274,7 @@ fn subjects_found_are_those_that_checks_allow() {
                     let exceptions = wildcard_exceptions(memory, query, &budget).unwrap();
                     // Unlisted subjects get the wildcard's verdict.
                     let mut all: BTreeMap<_, _> = ids(subject_type).map(|id| (id, others.clone())).collect();
-                    all.extend(verdicts(&[], &candidates.ids, found));
+                    all.extend(verdicts(&[], &listed, found));
                     for (id, found) in all {
                         let subject = query.subject(&id);
                         let expected = checked(memory, &subject, &permission, &resource);

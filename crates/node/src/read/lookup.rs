@@ -35,7 +35,7 @@ use crate::read::decide::DecideError;
 use crate::read::past::blocking;
 use crate::read::view::{Freshness, Served, ServedBy, ViewError};
 use crate::read::worker_pool::WorkerPool;
-use prepared::Prepared;
+use prepared::{PIECE, Prepared};
 use query::Request;
 
 pub(crate) use cache::{LookupCache, expire_cached_lookups};
@@ -46,6 +46,8 @@ pub use lookback::{Asked, Lookback, LookbackError, When};
 
 /// The maximum number of results that are revalidated together.
 const BATCH_MAX: usize = 256;
+/// How many pieces of candidates are checked while earlier results are sent.
+const AHEAD_MAX: usize = 2;
 
 /// A lookup query.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -142,8 +144,8 @@ pub struct Lookup {
     next: usize,
     /// Results that have not been revalidated and returned yet.
     ready: VecDeque<Found>,
-    /// The check of the candidates from `next` on, which runs while `ready` is sent.
-    ahead: Option<JoinHandle<Checked>>,
+    /// The checks of the next pieces, which run while `ready` is sent, each with its first candidate.
+    ahead: VecDeque<(usize, JoinHandle<Checked>)>,
     /// The number of results that may still be returned.
     left: usize,
     /// The size of the next batch.
@@ -169,14 +171,14 @@ impl Node {
                 let served = self.standing(freshness, tenant, deadline).await?;
                 let now = served.then.unwrap_or_else(|| self.wall());
                 let lookup = self.lookup_on((served, now), request, deadline).await?;
-                if lookup.prepared.candidates.len() >= max {
+                if lookup.prepared.candidates.ids.len() >= max {
                     self.keep_lookup(&lookup, Revision::default());
                 }
                 lookup
             }
             Beginning::Behind(cursor) => {
                 let lookup = self.resume_lookup(&cursor, request, deadline).await?;
-                Lookup { next: lookup.prepared.candidates.after(&cursor.after), ..lookup }
+                Lookup { next: lookup.prepared.candidates.ids.after(&cursor.after), ..lookup }
             }
         };
         Ok(Lookup { left: max, ..lookup })
@@ -239,7 +241,7 @@ impl Node {
             served,
             next: 0,
             ready: VecDeque::new(),
-            ahead: None,
+            ahead: VecDeque::new(),
             left: usize::MAX,
             batch: BATCH_MAX,
             is_done: false,
@@ -264,7 +266,7 @@ impl Node {
             request: Arc::clone(&lookup.prepared.request),
             counted: lookup.served.counted,
             dependencies: None,
-            candidates: lookup.prepared.candidates.len(),
+            candidates: lookup.prepared.candidates.ids.len(),
             deadline: lookup.deadline,
         };
         for _ in 0..guard::ATTEMPTS_MAX {
@@ -327,20 +329,36 @@ impl Lookup {
     /// Evaluates candidates until a result is ready or there are no more.
     async fn fill(&mut self) -> Result<(), DecideError> {
         while self.ready.is_empty() && self.left > 0 && !self.is_done {
-            if self.next < self.prepared.candidates.len() {
-                let (found, next) = match OptionFuture::from(self.ahead.take()).await {
+            if self.next < self.prepared.candidates.ids.len() {
+                let ahead = self.ahead.pop_front().map(|(_, check)| check);
+                let (found, next) = match OptionFuture::from(ahead).await {
                     Some(Ok(checked)) => checked?,
                     Some(Err(_)) | None => self.check(self.next, self.left).await?,
                 };
-                if next < self.prepared.candidates.len() && found.len() < self.left {
-                    self.ahead = self.pool.spawn(self.check(next, self.left - found.len()));
-                }
                 (self.ready, self.next) = (found.into(), next);
+                self.check_ahead();
             } else {
                 (self.ready, self.is_done) = (self.wildcard().await?.into_iter().collect(), true);
             }
         }
         Ok(())
+    }
+
+    /// Starts the checks of the next pieces, unless the earlier ones may have all the results that are wanted.
+    fn check_ahead(&mut self) {
+        // A piece ends early once it has the results that were wanted of it.
+        if self.ahead.front().is_some_and(|(first, _)| *first != self.next) {
+            self.ahead.clear();
+        }
+        // The exclusions of a wildcard are recorded in order.
+        let count = if self.prepared.candidates.wildcard { 1 } else { AHEAD_MAX };
+        for skipped in (self.ahead.len()..count).map(|pieces| pieces * PIECE) {
+            let (first, wanted) = (self.next + skipped, self.left.saturating_sub(self.ready.len() + skipped));
+            if first >= self.prepared.candidates.ids.len() || wanted == 0 {
+                break;
+            }
+            self.ahead.extend(self.pool.spawn(self.check(first, wanted)).map(|check| (first, check)));
+        }
     }
 
     /// Returns the wildcard, if it is a result.

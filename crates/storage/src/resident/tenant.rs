@@ -5,6 +5,7 @@ mod release;
 mod routes;
 mod scan;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use portcullis_eval::{
@@ -595,9 +596,10 @@ impl Snapshot for TenantIndex {
         self.roles.names_permission(object_type, permission)
     }
 
-    fn object_id(&self, object: ObjectKey, object_type: &TypeName) -> Option<portcullis_model::ObjectKey> {
+    fn object_id(&self, object: ObjectKey, object_type: &TypeName) -> Option<Cow<'_, str>> {
         let is_of_type = **self.names.type_name(self.type_of(object)) == *object_type.as_str();
-        is_of_type.then(|| portcullis_model::ObjectKey::new(self.ids.id(object.0)).ok()).flatten()
+        // A vacant key has an empty ID.
+        is_of_type.then(|| self.ids.id(object.0)).filter(|id| !matches!(*id, "" | WILDCARD)).map(Cow::Borrowed)
     }
 
     fn relation_name(&self, relation: RelationKey) -> Arc<str> {

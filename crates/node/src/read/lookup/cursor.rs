@@ -47,7 +47,7 @@ impl Cursor {
         if head[0] != VERSION {
             return Err(malformed());
         }
-        if sum(payload, &binding(tenant, sought)) != *given {
+        if sum(head, after, &binding(tenant, sought)) != *given {
             return Err(CursorError::OfAnother(text.to_owned()));
         }
         let after =
@@ -69,23 +69,22 @@ impl Cursor {
 /// formatting.
 pub(super) fn text((token, now): (Token, Clock), after: &ObjectKey, binding: &str) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut bytes = Vec::with_capacity(HEAD_BYTES + after.as_str().len() + SUM_BYTES);
-    bytes.push(VERSION);
-    bytes.extend(token.group.0.to_be_bytes());
-    bytes.extend(token.revision.0.to_be_bytes());
-    bytes.extend(now.reading.0.to_be_bytes());
-    bytes.extend(now.error_ms.to_be_bytes());
-    bytes.extend(after.as_str().as_bytes());
-    bytes.extend(sum(&bytes, binding));
-    let digits: Vec<_> =
-        bytes.iter().map(|byte| [byte >> 4, byte & 15].map(|digit| DIGITS[usize::from(digit)])).collect();
+    let (mut head, after) = ([VERSION; HEAD_BYTES], after.as_str().as_bytes());
+    head[1..5].copy_from_slice(&token.group.0.to_be_bytes());
+    head[5..13].copy_from_slice(&token.revision.0.to_be_bytes());
+    head[13..21].copy_from_slice(&now.reading.0.to_be_bytes());
+    head[21..].copy_from_slice(&now.error_ms.to_be_bytes());
+    let mut digits = Vec::with_capacity(HEAD_BYTES + after.len() + SUM_BYTES);
+    for bytes in [&head, after, &sum(&head, after, binding)] {
+        digits.extend(bytes.iter().map(|byte| [byte >> 4, byte & 15].map(|digit| DIGITS[usize::from(digit)])));
+    }
     String::from_utf8(digits.into_flattened()).expect("INVARIANT: digits are text")
 }
 
 /// Computes the checksum that binds a cursor to its query. It catches mistakes and is not a security measure: a
 /// consistency token can read anything that a cursor can.
-fn sum(payload: &[u8], binding: &str) -> [u8; SUM_BYTES] {
-    let digest = Sha256::new().chain_update(payload).chain_update(binding);
+fn sum(head: &[u8], after: &[u8], binding: &str) -> [u8; SUM_BYTES] {
+    let digest = Sha256::new().chain_update(head).chain_update(after).chain_update(binding);
     *digest.finalize().first_chunk().expect("INVARIANT: a digest is longer")
 }
 

@@ -73,6 +73,11 @@ impl Node {
         !matches!(self.validity(guard, found, rounds), Validity::Unproven)
     }
 
+    /// Returns whether all results of a guard may be sent now without evaluating any of them again.
+    pub fn is_lookup_unaffected(&self, guard: &LookupGuard) -> bool {
+        matches!(self.validity(guard, &[], 0), Validity::Unaffected)
+    }
+
     /// Like [`Node::revalidate_lookup`], but waits if a pending write leaves the results uncertain.
     pub async fn confirm_lookup(&self, guard: &mut LookupGuard, found: &[Found]) -> Result<(), DecideError> {
         for _ in 0..ATTEMPTS_MAX {

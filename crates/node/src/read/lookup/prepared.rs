@@ -1,10 +1,9 @@
 //! A lookup whose candidates have been collected. All of its pages share it.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
-use portcullis_eval::{self as eval, Budget, Verdict};
+use portcullis_eval::{self as eval, Budget, IdList, Verdict};
 use portcullis_model::{Clock, ObjectKey, Timestamp};
 use portcullis_storage::state::{Stored, View};
 
@@ -13,7 +12,7 @@ use super::{Found, Who};
 use crate::read::check::CheckError;
 
 /// The maximum number of candidates that one task of the worker pool checks.
-const PIECE: usize = 4_096;
+pub(super) const PIECE: usize = 4_096;
 /// The approximate memory used by an exclusion.
 const EXCLUSION_BYTES: usize = 96;
 
@@ -28,13 +27,13 @@ pub(super) struct Prepared {
     exclusions: Mutex<Exclusions>,
 }
 
-/// Sorted IDs in one allocation, which takes less memory than separate ones and is freed at once.
+/// The candidates of a lookup.
+#[derive(Default)]
 pub(super) struct Candidates {
-    text: String,
-    /// The range of each ID begins where the previous one ends.
-    ends: Vec<usize>,
+    /// Their IDs, sorted.
+    pub(super) ids: IdList,
     /// The probable key of each ID, or none at all.
-    hints: Vec<eval::ObjectKey>,
+    pub(super) hints: Vec<eval::ObjectKey>,
     /// Whether the wildcard is a candidate too.
     pub(super) wildcard: bool,
 }
@@ -59,11 +58,11 @@ impl Prepared {
         (first, wanted): (usize, usize),
         budget: &Budget<'_>,
     ) -> Result<(Vec<Found>, usize), CheckError> {
-        let (mut found, mut next, last) = (Vec::new(), first, self.candidates.len().min(first + PIECE));
+        let (mut found, mut next, last) = (Vec::new(), first, self.candidates.ids.len().min(first + PIECE));
         while next < last && found.len() < wanted {
             // The steps double while results are sparse, so that at most half of the checks are wasted.
             let end = next + (wanted - found.len()).max(next - first).min(last - next);
-            let ids = self.candidates.ids(next..end);
+            let ids = self.candidates.ids.slice(next..end);
             let hints = self.candidates.hints.get(next..end).unwrap_or_default();
             let verdicts = self.request.sought.check((stored, None), (&ids, hints), self.now, budget)?;
             if self.candidates.wildcard {
@@ -79,14 +78,18 @@ impl Prepared {
     /// Returns the exclusions of the wildcard, or else the first candidate that must still be checked for them.
     pub(super) fn exclusions(&self) -> Result<Vec<Exclusion>, usize> {
         let exclusions = self.lock();
-        if exclusions.checked < self.candidates.len() { Err(exclusions.checked) } else { Ok(exclusions.found.clone()) }
+        if exclusions.checked < self.candidates.ids.len() {
+            Err(exclusions.checked)
+        } else {
+            Ok(exclusions.found.clone())
+        }
     }
 
     /// Returns the approximate memory used, without the version.
     pub(super) fn bytes(&self) -> usize {
-        let Candidates { text, ends, hints, .. } = &self.candidates;
+        let Candidates { ids, hints, .. } = &self.candidates;
         let request = 2 * self.request.binding.len();
-        let candidates = text.len() + size_of_val(&ends[..]) + size_of_val(&hints[..]);
+        let candidates = ids.bytes() + size_of_val(&hints[..]);
         request + candidates + self.lock().found.len() * EXCLUSION_BYTES
     }
 
@@ -107,43 +110,5 @@ impl Exclusions {
                 Verdict::No => self.found.push((id.clone(), BTreeSet::new())),
             }
         }
-    }
-}
-
-impl Candidates {
-    pub(super) fn new(ids: &[ObjectKey], hints: Vec<eval::ObjectKey>, wildcard: bool) -> Self {
-        let mut text = String::with_capacity(ids.iter().map(|id| id.as_str().len()).sum());
-        let mut ends = Vec::with_capacity(ids.len());
-        for id in ids {
-            text.push_str(id.as_str());
-            ends.push(text.len());
-        }
-        Self { text, ends, hints, wildcard }
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.ends.len()
-    }
-
-    /// Returns the position of the first ID that sorts after `id`.
-    pub(super) fn after(&self, id: &ObjectKey) -> usize {
-        let (mut low, mut high) = (0, self.len());
-        while low < high {
-            let middle = low.midpoint(high);
-            if self.id(middle) <= id.as_str() {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
-        }
-        low
-    }
-
-    fn ids(&self, range: Range<usize>) -> Vec<ObjectKey> {
-        range.map(|at| ObjectKey::new(self.id(at)).expect("INVARIANT: a candidate was an ID")).collect()
-    }
-
-    fn id(&self, at: usize) -> &str {
-        &self.text[at.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[at]]
     }
 }

@@ -67,11 +67,11 @@ impl LookupQuery {
         match self.query() {
             Query::Resources(query) => {
                 let found = over!(rows.0, rows.1, |snapshot| eval::resource_candidates(snapshot, query, &budget))?;
-                Ok(Candidates::new(&found.ids, found.hints, false))
+                Ok(Candidates { ids: found.ids, hints: found.hints, wildcard: false })
             }
             Query::Subjects(query) => {
                 let found = over!(rows.0, rows.1, |snapshot| eval::subject_candidates(snapshot, query, &budget))?;
-                Ok(Candidates::new(&found.ids, Vec::new(), found.wildcard))
+                Ok(Candidates { ids: found.ids, hints: Vec::new(), wildcard: found.wildcard })
             }
         }
     }

@@ -57,7 +57,7 @@ fn paging_checks_each_candidate_about_once_at_any_size() {
             assert!(next - first <= 100, "{first} to {next}");
             page.truncate(50);
             results += page.len();
-            first = prepared.candidates.after(page.last().unwrap().who.one().unwrap());
+            first = prepared.candidates.ids.after(page.last().unwrap().who.one().unwrap());
         }
         assert_eq!((results, prepared.exclusions().unwrap().len()), (size / 10 * 9, size / 10));
     }
@@ -134,7 +134,7 @@ fn the_cache_counts_the_memory_that_only_its_versions_keep() {
             latest.put_tuple(&tenant, row);
         }
         let view = Arc::new(View::in_memory(latest.clone(), Revision(revision)));
-        let candidates = Candidates::new(&[], Vec::new(), false);
+        let candidates = Candidates::default();
         let prepared = Prepared::new(Arc::clone(&first.request), (view, NOW), candidates);
         cache.put(&Arc::new(prepared), Revision(0), 0);
     }
