@@ -1,5 +1,6 @@
 //! Per-call context: the deadline and the authorized caller.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use portcullis_model::{Revision, RoleId, Subject, TenantId, Token, limit};
 use portcullis_node::{
     Action, Admission, Freshness, Node, Right, RightsError, Source, WriteError, WriteRequest, Written,
 };
-use portcullis_transport::{DEADLINE_MAX, asked_timeout};
+use portcullis_transport::{DEADLINE_MAX, ListGuard, asked_timeout};
 use portcullis_wire::{self as wire, FieldError, v1};
 use tokio::time::Instant;
 
@@ -193,6 +194,12 @@ impl<T> Call<T> {
     ) -> Guarded<R> {
         let (node, admission, deadline) = (Arc::clone(&self.node), self.admission.clone(), self.deadline);
         Guarded::new(response, move || node.revalidate_admission(&admission, deadline) && holds(&node, deadline))
+    }
+
+    /// Like [`Call::guard`], for a list of results that are sent one by one.
+    pub(crate) fn list_guard(&self, holds: impl Fn(&Node, Range<usize>) -> bool + Send + Sync + 'static) -> ListGuard {
+        let (node, admission, deadline) = (Arc::clone(&self.node), self.admission.clone(), self.deadline);
+        ListGuard::new(move |positions| node.revalidate_admission(&admission, deadline) && holds(&node, positions))
     }
 
     /// Wraps a stream so that the caller's permissions are rechecked before each message is sent.

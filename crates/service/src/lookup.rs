@@ -1,8 +1,9 @@
 //! Lookups of resources and subjects: [`ActiveLookup`] for every API, and the messages of `portcullis.v1.Authorization`.
 
+mod each;
 pub(crate) mod lookback;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::stream::{self, StreamExt};
@@ -21,7 +22,7 @@ pub struct ActiveLookup {
     lookup: Lookup,
     tenant: TenantId,
     /// Results that have been evaluated but not sent, and their guard.
-    rest: Option<(VecDeque<Found>, LookupGuard)>,
+    rest: Option<(Vec<Found>, LookupGuard)>,
 }
 
 pub(crate) async fn resources(
@@ -40,15 +41,19 @@ pub(crate) async fn resources(
     };
     let from = (message.consistency.as_ref(), message.page_token.as_str());
     let under = ActiveLookup::begin(&call, tenant, sought, from, message.page_size).await?;
-    let resource = move |found: &Found, id: &ObjectKey| v1::FoundResource {
-        resource: [object_type.as_str(), id.as_str()].join(":"),
-        missing: if found.missing.is_empty() { Vec::new() } else { names(found.missing.iter()) },
+    let prefix = format!("{object_type}:");
+    let resource = move |found: &Found, id: &str| {
+        let mut resource = String::with_capacity(prefix.len() + id.len());
+        resource.push_str(&prefix);
+        resource.push_str(id);
+        let missing = if found.missing.is_empty() { Vec::new() } else { names(found.missing.iter()) };
+        v1::FoundResource { resource, missing }
     };
     Ok(under.messages(move |under, found| {
         let mut resources = Vec::with_capacity(found.len());
         for found in found {
             if let Who::One(id) = &found.who {
-                resources.push(resource(found, id));
+                resources.push(resource(found, id.as_str()));
             }
         }
         let (evaluation, next_page_token) = (Some(evaluation(under.basis())), under.cursor(found));
@@ -138,21 +143,28 @@ impl ActiveLookup {
         self.call.basis(&self.tenant, self.lookup.served())
     }
 
-    /// Returns up to `max` results that fit into one message, and their guard. They are revalidated when the connection
-    /// polls for them (R7).
-    async fn found(&mut self, max: usize) -> Result<Option<(Vec<Found>, LookupGuard)>, Error> {
-        let is_new = self.rest.as_ref().is_none_or(|(rest, _)| rest.is_empty());
-        if is_new {
-            let next = self.call.node.found(&mut self.lookup).await.map_err(|error| error::decide(&error))?;
-            self.rest = next.map(|(found, guard)| (found.into(), guard));
+    /// Returns the next batch of results, which has just been revalidated, and its guard.
+    async fn batch(&mut self) -> Result<Option<(Vec<Found>, LookupGuard)>, Error> {
+        self.call.node.found(&mut self.lookup).await.map_err(|error| error::decide(&error))
+    }
+
+    /// Revalidates a part of a batch, and returns its guard.
+    async fn confirm(&self, mut guard: LookupGuard, found: &[Found]) -> Result<LookupGuard, Error> {
+        self.call.node.confirm_lookup(&mut guard, found).await.map_err(|error| error::decide(&error))?;
+        Ok(guard)
+    }
+
+    /// Returns results that fit into one message, and their guard. They are revalidated when the connection polls for
+    /// them (R7).
+    async fn found(&mut self) -> Result<Option<(Vec<Found>, LookupGuard)>, Error> {
+        let is_new = self.rest.is_none();
+        let next = if is_new { self.batch().await? } else { self.rest.take() };
+        let Some((mut found, guard)) = next else { return Ok(None) };
+        let count = size::count_within(found.iter().map(unbounded_bytes), size::PART_BYTES_MAX).max(1);
+        if count < found.len() {
+            self.rest = Some((found.split_off(count), guard.clone()));
         }
-        let Some((rest, guard)) = &mut self.rest else { return Ok(None) };
-        let count = size::count_within(rest.iter().take(max).map(unbounded_bytes), size::PART_BYTES_MAX);
-        let count = count.max(1).min(max).min(rest.len());
-        let (found, mut guard): (Vec<Found>, _) = (rest.drain(..count).collect(), guard.clone());
-        if !is_new {
-            self.call.node.confirm_lookup(&mut guard, &found).await.map_err(|error| error::decide(&error))?;
-        }
+        let guard = if is_new { guard } else { self.confirm(guard, &found).await? };
         Ok(Some((found, guard)))
     }
 
@@ -174,27 +186,9 @@ impl ActiveLookup {
     {
         let caller = self.call.with(());
         let next = async |(mut under, message): (Box<Self>, F)| {
-            let Some((found, guard)) = under.found(usize::MAX).await? else { return Ok(None) };
+            let Some((found, guard)) = under.found().await? else { return Ok(None) };
             let text = under.guard(message(&under, &found), found, guard);
             Ok(Some((text, (under, message))))
-        };
-        caller.while_admitted(stream::try_unfold((Box::new(self), message), next).boxed())
-    }
-
-    /// Streams the results, one per message, without those for which `message` returns `None`. A slow reader may delay
-    /// them, so each is revalidated when it is polled (R7).
-    pub fn each<T: Send + 'static, F>(self, message: F) -> Stream<Guarded<T>>
-    where
-        F: Fn(&Self, &Found) -> Option<T> + Send + 'static,
-    {
-        let caller = self.call.with(());
-        let next = async |(mut under, message): (Box<Self>, F)| {
-            while let Some((found, guard)) = under.found(1).await? {
-                if let Some(text) = message(&under, &found[0]) {
-                    return Ok(Some((under.guard(text, found, guard), (under, message))));
-                }
-            }
-            Ok::<_, Error>(None)
         };
         caller.while_admitted(stream::try_unfold((Box::new(self), message), next).boxed())
     }

@@ -2,6 +2,7 @@
 //! however long a slow reader has delayed it. An allow that was revoked since the check becomes an error that is safe
 //! to retry.
 
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use axum::response::IntoResponse;
@@ -68,6 +69,23 @@ impl<T> Guarded<T> {
     }
 }
 
+/// The revalidation of a list of results that are streamed one by one. Those that leave in the same frame are
+/// revalidated together.
+pub struct ListGuard(Arc<MaySend>);
+
+impl ListGuard {
+    /// Creates a guard from a function that returns whether the results at some positions may be sent.
+    pub fn new(may_send: impl Fn(Range<usize>) -> bool + Send + Sync + 'static) -> Self {
+        Self(Arc::new(may_send))
+    }
+
+    /// Wraps the value for the result at a position.
+    pub fn wrap<T>(&self, position: usize, value: T) -> Guarded<T> {
+        let guard = ResponseGuard { may_send: Arc::clone(&self.0), positions: position..position + 1 };
+        Guarded { value, guard: Some(guard) }
+    }
+}
+
 /// If the revalidation fails, the caller receives status 503 instead.
 impl<T: IntoResponse> IntoResponse for Guarded<T> {
     fn into_response(self) -> axum::response::Response {
@@ -107,17 +125,28 @@ pub fn http_stream<E: Into<axum::BoxError> + 'static>(
     response
 }
 
+type MaySend = dyn Fn(Range<usize>) -> bool + Send + Sync;
+
 /// Decides whether a response may still be sent.
 #[derive(Clone)]
-pub(crate) struct ResponseGuard(Arc<dyn Fn() -> bool + Send + Sync>);
+pub(crate) struct ResponseGuard {
+    may_send: Arc<MaySend>,
+    /// The results that it covers, if it is from a [`ListGuard`].
+    positions: Range<usize>,
+}
 
 impl ResponseGuard {
     pub(crate) fn new(may_send: impl Fn() -> bool + Send + Sync + 'static) -> Self {
-        Self(Arc::new(may_send))
+        Self { may_send: Arc::new(move |_| may_send()), positions: 0..0 }
     }
 
     pub(crate) fn may_send(&self) -> bool {
-        (self.0)()
+        (self.may_send)(self.positions.clone())
+    }
+
+    /// Returns whether `next` covers the results that follow this guard's in the same list.
+    fn precedes(&self, next: &Self) -> bool {
+        Arc::ptr_eq(&self.may_send, &next.may_send) && self.positions.end == next.positions.start
     }
 }
 
@@ -133,10 +162,20 @@ impl StreamGuards {
     ) -> BoxStream<'static, Result<T, E>> {
         let guards = self.clone();
         let open = move |Guarded { value, guard }| {
-            guards.guards().extend(guard);
+            if let Some(guard) = guard {
+                guards.add(guard);
+            }
             value
         };
         messages.map_ok(open).boxed()
+    }
+
+    fn add(&self, guard: ResponseGuard) {
+        let mut guards = self.guards();
+        match guards.last_mut() {
+            Some(last) if last.precedes(&guard) => last.positions.end = guard.positions.end,
+            _ => guards.push(guard),
+        }
     }
 
     /// Takes the guards added since the last call, if any, and combines them into one.
@@ -159,4 +198,41 @@ impl StreamGuards {
 pub(crate) fn changed() -> Status {
     let why = "access was revoked or the node's read lease expired before the response was sent: retry the request";
     error::status(Code::Unavailable, "ANSWER_CHANGING", why.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use futures::stream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_frame_revalidates_exactly_its_results_and_adjacent_ones_together() {
+        let calls = Arc::new(Mutex::new(Vec::new()));
+        let list = |name: char| {
+            let calls = Arc::clone(&calls);
+            ListGuard::new(move |positions| {
+                let is_revoked = name == 'b' && positions.contains(&6);
+                calls.lock().unwrap().push((name, positions.start, positions.end));
+                !is_revoked
+            })
+        };
+        let (a, b, guards) = (list('a'), list('b'), StreamGuards::default());
+        let results = [(&a, 0), (&a, 1), (&a, 2), (&a, 4), (&b, 5), (&b, 6), (&b, 7), (&b, 8)];
+        let mut messages = guards.open(stream::iter(results.map(|(list, at)| Ok::<_, Infallible>(list.wrap(at, ())))));
+        for (count, may_send, expected) in [
+            (2, true, vec![('a', 0, 2)]),
+            (3, true, vec![('a', 2, 3), ('a', 4, 5), ('b', 5, 6)]),
+            (2, false, vec![('b', 6, 8)]),
+            (1, true, vec![('b', 8, 9)]),
+        ] {
+            assert_eq!(messages.by_ref().take(count).count().await, count);
+            assert_eq!(guards.take().unwrap().may_send(), may_send);
+            let mut calls = std::mem::take(&mut *calls.lock().unwrap());
+            calls.sort_unstable();
+            assert_eq!(calls, expected);
+        }
+    }
 }

@@ -1,0 +1,69 @@
+//! Streams the results of a lookup one per message, as `authzed.api.v1` does.
+
+use std::sync::Arc;
+
+use futures::stream::{self, StreamExt};
+use portcullis_node::{Found, LookupGuard};
+use portcullis_transport::ListGuard;
+
+use super::ActiveLookup;
+use crate::{Error, Guarded, Stream};
+
+/// A batch whose results are being sent.
+struct Batch {
+    found: Arc<Vec<Found>>,
+    guard: LookupGuard,
+    /// Guards the results that were polled while no write could have revoked any of the batch.
+    shared: ListGuard,
+    next: usize,
+}
+
+struct Each<F> {
+    lookup: ActiveLookup,
+    batch: Option<Batch>,
+    message: F,
+}
+
+impl ActiveLookup {
+    /// Streams the results, one per message, without those for which `message` returns `None`. A slow reader may delay
+    /// them, so each is revalidated when it is polled (R7).
+    pub fn each<T: Send + 'static, F>(self, message: F) -> Stream<Guarded<T>>
+    where
+        F: Fn(&Self, &Found) -> Option<T> + Send + 'static,
+    {
+        let caller = self.call.with(());
+        let next = async |mut each: Box<Each<F>>| {
+            let Each { lookup, batch, message } = &mut *each;
+            // The futures of the rare paths are boxed so that they do not enlarge that of every result.
+            loop {
+                let is_new = batch.as_ref().is_none_or(|batch| batch.next == batch.found.len());
+                if is_new {
+                    *batch = Box::pin(lookup.batch()).await?.map(|(found, guard)| lookup.share(found, guard));
+                }
+                let Some(Batch { found, guard, shared, next }) = batch else { return Ok::<_, Error>(None) };
+                let position = std::mem::replace(next, *next + 1);
+                let guarded = if is_new || lookup.call.node.is_lookup_unaffected(guard) {
+                    message(lookup, &found[position]).map(|value| shared.wrap(position, value))
+                } else {
+                    let one = vec![found[position].clone()];
+                    let guard = Box::pin(lookup.confirm(guard.clone(), &one)).await?;
+                    message(lookup, &one[0]).map(|value| lookup.guard(value, one, guard))
+                };
+                if let Some(guarded) = guarded {
+                    return Ok(Some((guarded, each)));
+                }
+            }
+        };
+        caller.while_admitted(stream::try_unfold(Box::new(Each { lookup: self, batch: None, message }), next).boxed())
+    }
+
+    fn share(&self, found: Vec<Found>, guard: LookupGuard) -> Batch {
+        let found = Arc::new(found);
+        let (all, own) = (Arc::clone(&found), guard.clone());
+        let shared = self.call.list_guard(move |node, positions| {
+            // Writes are less likely to overtake the evaluation of one result than that of many.
+            node.is_lookup_unaffected(&own) || all[positions].chunks(1).all(|one| node.revalidate_lookup(&own, one))
+        });
+        Batch { found, guard, shared, next: 0 }
+    }
+}
