@@ -16,6 +16,8 @@ use crate::authzed::{SCHEMA, filter, reading, services, told};
 
 /// The number of lookup results; fewer than a node evaluates in one batch.
 const FOUND: usize = 200;
+/// A result that is encoded together with the first one, but lies beyond the caller's window.
+const EARLY: usize = 8;
 /// Ids are long, so that most results stay buffered in the node until the caller reads them.
 const ID_BYTES: usize = 900;
 /// The slow caller's flow-control window, in bytes.
@@ -27,7 +29,7 @@ fn id(nth: usize) -> String {
     format!("{nth:0>ID_BYTES$}")
 }
 
-/// Reads the first result, revokes the access behind the last one, then reads the rest.
+/// Reads the first result, revokes the access behind a later one, then reads the rest.
 async fn read_slowly<T>(
     mut answers: impl Stream<Item = Result<T, Status>> + Unpin,
     take_away: impl AsyncFnOnce() -> anyhow::Result<()>,
@@ -59,34 +61,42 @@ async fn a_result_buffered_for_a_slow_caller_is_not_sent_after_revocation() -> a
     let node = Endpoint::from_shared(format!("http://{}", cluster.node(1).client_address))?;
     let slow = node.initial_stream_window_size(WINDOW).connect().await?;
     let mut slow: PermissionsServiceClient<Channel> = PermissionsServiceClient::new(slow);
-    let all_but_the_last: Vec<String> = (0..FOUND - 1).map(id).collect();
 
-    let request = v1::LookupResourcesRequest {
-        resource_object_type: "document".to_owned(),
-        permission: "view".to_owned(),
-        subject: Some(wire::subject_reference(&"user:alice".parse()?)),
-        ..v1::LookupResourcesRequest::default()
-    };
-    let answers = slow.lookup_resources(request).await?.into_inner();
-    let take_away = async || Ok(writer.write(&[(Delete, &of_alice(FOUND - 1))]).await.map(|_| ())?);
-    let (taken, status) = read_slowly(answers, take_away).await?;
-    let taken: Vec<String> = taken.into_iter().map(|answer| answer.resource_object_id).collect();
-    assert!(taken == all_but_the_last, "{} of {FOUND} were sent", taken.len());
-    assert_eq!(told(&status), (Code::Unavailable, "ANSWER_CHANGING".to_owned()), "{status}");
+    // The last result has not been polled yet. The early one is encoded, and is withheld with its frame.
+    for (revoked, sent) in [(FOUND - 1, FOUND - 1..=FOUND - 1), (EARLY, 1..=EARLY)] {
+        let assert_withheld = |taken: &[String], status: &Status| {
+            assert!(sent.contains(&taken.len()), "{} were sent although result {revoked} was revoked", taken.len());
+            assert!(taken.iter().cloned().eq((0..taken.len()).map(id)), "the results are out of order");
+            // Inside a message, the stream is reset, which carries no reason.
+            let (code, reason) = told(status);
+            let is_reset = revoked == EARLY && format!("{status:?}").contains("REFUSED_STREAM");
+            assert!(code == Code::Unavailable && (reason == "ANSWER_CHANGING" || is_reset), "{status}");
+        };
+        let request = v1::LookupResourcesRequest {
+            resource_object_type: "document".to_owned(),
+            permission: "view".to_owned(),
+            subject: Some(wire::subject_reference(&"user:alice".parse()?)),
+            ..v1::LookupResourcesRequest::default()
+        };
+        let answers = slow.lookup_resources(request).await?.into_inner();
+        let take_away = async || Ok(writer.write(&[(Delete, &of_alice(revoked))]).await.map(|_| ())?);
+        let (taken, status) = read_slowly(answers, take_away).await?;
+        let taken: Vec<String> = taken.into_iter().map(|answer| answer.resource_object_id).collect();
+        assert_withheld(&taken, &status);
 
-    let request = v1::LookupSubjectsRequest {
-        resource: Some(wire::object_reference(&"document:plan".parse()?)),
-        permission: "view".to_owned(),
-        subject_object_type: "user".to_owned(),
-        ..v1::LookupSubjectsRequest::default()
-    };
-    let answers = slow.lookup_subjects(request).await?.into_inner();
-    let take_away = async || Ok(writer.write(&[(Delete, &of_plan(FOUND - 1))]).await.map(|_| ())?);
-    let (taken, status) = read_slowly(answers, take_away).await?;
-    let taken = taken.into_iter().map(|answer| answer.subject.unwrap_or_default().subject_object_id);
-    let taken: Vec<String> = taken.collect();
-    assert!(taken == all_but_the_last, "{} of {FOUND} were sent", taken.len());
-    assert_eq!(told(&status), (Code::Unavailable, "ANSWER_CHANGING".to_owned()), "{status}");
+        let request = v1::LookupSubjectsRequest {
+            resource: Some(wire::object_reference(&"document:plan".parse()?)),
+            permission: "view".to_owned(),
+            subject_object_type: "user".to_owned(),
+            ..v1::LookupSubjectsRequest::default()
+        };
+        let answers = slow.lookup_subjects(request).await?.into_inner();
+        let take_away = async || Ok(writer.write(&[(Delete, &of_plan(revoked))]).await.map(|_| ())?);
+        let (taken, status) = read_slowly(answers, take_away).await?;
+        let taken = taken.into_iter().map(|answer| answer.subject.unwrap_or_default().subject_object_id);
+        let taken: Vec<String> = taken.collect();
+        assert_withheld(&taken, &status);
+    }
     cluster.finish()
 }
 
