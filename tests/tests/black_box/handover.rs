@@ -78,3 +78,21 @@ async fn a_node_that_is_still_starting_shuts_down_gracefully() -> anyhow::Result
     assert!(ended.success(), "{ended}");
     cluster.finish()
 }
+
+/// Load can only delay the node, so the lower bound holds on any machine.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_node_does_not_lead_within_the_longest_election_timeout() -> anyhow::Result<()> {
+    const WIDE_AREA_ELECTION_MAX: Duration = Duration::from_millis(1_500);
+    let mut cluster = Cluster::start_with(3, &["--wide-area"]).await?;
+    let (leader, to) = (cluster.leader().await?, cluster.followers().await?[0]);
+    cluster.terminate(to).await?;
+    let stopped = Instant::now();
+    cluster.restart(to).await?;
+    wait::until_true("the restarted node to lead", WAIT_TIMEOUT, async || {
+        Ok(cluster.client(leader).transfer_leader(v1::TransferLeaderRequest { to }).await.is_ok())
+    })
+    .await?;
+    let waited = stopped.elapsed();
+    assert!(waited >= WIDE_AREA_ELECTION_MAX, "node {to} led {waited:?} after its restart");
+    cluster.finish()
+}

@@ -8,15 +8,18 @@ use portcullis_client::v1;
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::requests::{grant, revoke, role};
 use portcullis_tests::{Cluster, wait};
-use portcullis_wire::envoy;
+use portcullis_wire::{Message, authzed, envoy};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpSocket;
+use tokio::net::{TcpListener, TcpSocket};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Endpoint;
 
+use crate::callers::{key_of, right};
+use crate::checks::{make_viewer, may_view};
 use crate::credentials::{Issuer, write};
 use crate::gateways::{forwarded, rule};
+use crate::hostile_connections::connect_to;
 use crate::methods::Bytes;
 
 /// The size of the request ID. Each response repeats it, so that few of them fill the kernel's buffers.
@@ -147,14 +150,14 @@ async fn ext_authz_sends_no_allow_after_a_change_of_the_grant_the_rule_or_the_cr
         (cluster.client(1), Endpoint::from_shared(format!("http://{}", cluster.node(1).client_address))?);
     // The response has begun when the call returns, and all but one byte of it waits for the window.
     let mut slow = tonic::client::Grpc::new(node.initial_stream_window_size(1).connect().await?);
-    let request = portcullis_wire::Message::encode_to_vec(&forwarded("/docs/a", &[("authorization", &token)], &[]));
+    let request = Message::encode_to_vec(&forwarded("/docs/a", &[("authorization", &token)], &[]));
     let mut begin = async || {
         slow.ready().await?;
         let path = PathAndQuery::from_static("/envoy.service.auth.v3.Authorization/Check");
         anyhow::Ok(slow.server_streaming(tonic::Request::new(request.clone()), path, Bytes).await?.into_inner())
     };
     let is_allow = |message: Option<Vec<u8>>| {
-        let response = <envoy::CheckResponse as portcullis_wire::Message>::decode(&message.unwrap_or_default()[..]);
+        let response = <envoy::CheckResponse as Message>::decode(&message.unwrap_or_default()[..]);
         response.is_ok_and(|response| response.ok_response.is_some())
     };
     let mut waiting = begin().await?;
@@ -190,14 +193,82 @@ async fn a_contextual_allow_is_revalidated_with_its_relationships() -> anyhow::R
     for (revoked, expected) in [("g", Ok(v1::Decision::Allow)), ("eng", Err(tonic::Code::Unavailable))] {
         slow.ready().await?;
         let path = PathAndQuery::from_static("/portcullis.v1.ContextualAuthorization/CheckContextual");
-        let message = tonic::Request::new(portcullis_wire::Message::encode_to_vec(&request));
+        let message = tonic::Request::new(Message::encode_to_vec(&request));
         let mut waiting = slow.server_streaming(message, path, Bytes).await?.into_inner();
         client.revoke_grants(revoke(revoked)).await?;
         let received = waiting.message().await.map_err(|status| status.code()).map(|message| {
-            let response = <v1::CheckResponse as portcullis_wire::Message>::decode(&message.unwrap_or_default()[..]);
+            let response = <v1::CheckResponse as Message>::decode(&message.unwrap_or_default()[..]);
             response.unwrap_or_default().decision()
         });
         assert_eq!(received, expected, "after revoking `{revoked}`");
+    }
+    cluster.finish()
+}
+
+/// Returns a plaintext endpoint that relays one connection to node 1 over TLS.
+async fn tls_relay(cluster: &Cluster) -> anyhow::Result<Endpoint> {
+    let mut node = connect_to(cluster, &cluster.node(1).client_address, &rustls::version::TLS13, b"h2").await?;
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let endpoint = Endpoint::from_shared(format!("http://{}", listener.local_addr()?))?;
+    node.get_ref().0.set_nodelay(true)?;
+    tokio::spawn(async move {
+        let (mut client, _) = listener.accept().await?;
+        client.set_nodelay(true)?;
+        tokio::io::copy_bidirectional(&mut client, &mut node).await
+    });
+    Ok(endpoint)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_lookup_sends_a_result_after_the_revocation_of_its_grant_or_of_the_callers_key() -> anyhow::Result<()> {
+    let cluster = Cluster::start_authenticated(1, &[]).await?;
+    let (root, node) = (cluster.client(1), tls_relay(&cluster).await?);
+    let schema = "definition user {} definition document { permission view = nil }".to_owned();
+    root.write_schema(v1::WriteSchemaRequest { schema, ..<_>::default() }).await?;
+    make_viewer(root).await?;
+    root.create_grant(right("service:app", "reader", "default")).await?;
+    let mut slow = tonic::client::Grpc::new(node.initial_stream_window_size(1).connect().await?);
+    let native = v1::LookupResourcesRequest {
+        subject: "user:ann".to_owned(),
+        permission: "view".to_owned(),
+        resource_type: "document".to_owned(),
+        ..<_>::default()
+    };
+    let spicedb = authzed::v1::LookupResourcesRequest {
+        subject: Some(authzed::subject_reference(&"user:ann".parse()?)),
+        permission: "view".to_owned(),
+        resource_object_type: "document".to_owned(),
+        ..<_>::default()
+    };
+    for (path, request, document) in [
+        ("/portcullis.v1.Authorization/LookupResources", native.encode_to_vec(), "plan"),
+        ("/authzed.api.v1.PermissionsService/LookupResources", spicedb.encode_to_vec(), "draft"),
+    ] {
+        root.create_grant(may_view("ann", document)).await?;
+        for revoked in ["nothing", "key", "grant"] {
+            let key = key_of(root, "service:app").await?;
+            let mut request = tonic::Request::new(request.clone());
+            request.metadata_mut().insert("authorization", format!("Bearer {}", key.key).parse()?);
+            slow.ready().await?;
+            let mut waiting =
+                slow.server_streaming(request, PathAndQuery::from_static(path), Bytes).await?.into_inner();
+            // The headers precede the first result. Let the node encode it, so that only the last revalidation remains.
+            tokio::time::sleep(SETTLE).await;
+            if revoked == "key" {
+                let id = key.api_key.context("no key")?.id;
+                root.revoke_api_key(v1::RevokeApiKeyRequest { id, ..<_>::default() }).await?;
+            } else if revoked == "grant" {
+                root.revoke_grants(revoke(document)).await?;
+            }
+            let received = waiting.message().await;
+            let is_sent = |message: &[u8]| String::from_utf8_lossy(message).contains(document);
+            match received {
+                Ok(message) => {
+                    assert!(revoked == "nothing" && message.is_some_and(|one| is_sent(&one)), "{path}: {revoked}")
+                }
+                Err(status) => assert!(revoked != "nothing", "{path}: {status}"),
+            }
+        }
     }
     cluster.finish()
 }
