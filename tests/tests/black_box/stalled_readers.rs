@@ -1,6 +1,8 @@
 //! In every protocol, an allow that waits for a slow reader does not leave the node once a revocation has returned.
 
+use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -13,7 +15,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket};
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::transport::Endpoint;
+use tonic::codegen::{Body as _, Service as _, http};
+use tonic::transport::{Channel, Endpoint};
 
 use crate::callers::{key_of, right};
 use crate::checks::{make_viewer, may_view};
@@ -219,6 +222,29 @@ async fn tls_relay(cluster: &Cluster) -> anyhow::Result<Endpoint> {
     Ok(endpoint)
 }
 
+/// Returns the next bytes of a response, unless it has ended or was reset.
+async fn next_data(body: &mut tonic::body::Body) -> Option<Vec<u8>> {
+    let frame = poll_fn(|context| Pin::new(&mut *body).poll_frame(context)).await?.ok()?;
+    frame.into_data().ok().map(Vec::from)
+}
+
+/// Sends a request and reads the first byte of its results, which shows that the node has encoded one.
+async fn begin_lookup(
+    channel: &mut Channel,
+    path: &str,
+    key: &str,
+    message: &[u8],
+) -> anyhow::Result<tonic::body::Body> {
+    // Short messages of ASCII fields are valid UTF-8.
+    let framed = String::from_utf8([&[0][..], &u32::try_from(message.len())?.to_be_bytes(), message].concat())?;
+    let request = http::Request::post(path).header("content-type", "application/grpc").header("te", "trailers");
+    let request = request.header("authorization", format!("Bearer {key}")).body(tonic::body::Body::new(framed))?;
+    poll_fn(|context| channel.poll_ready(context)).await?;
+    let mut body = channel.call(request).await?.into_body();
+    next_data(&mut body).await.with_context(|| format!("{path} sent no result"))?;
+    Ok(body)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn no_lookup_sends_a_result_after_the_revocation_of_its_grant_or_of_the_callers_key() -> anyhow::Result<()> {
     let cluster = Cluster::start_authenticated(1, &[]).await?;
@@ -227,7 +253,7 @@ async fn no_lookup_sends_a_result_after_the_revocation_of_its_grant_or_of_the_ca
     root.write_schema(v1::WriteSchemaRequest { schema, ..<_>::default() }).await?;
     make_viewer(root).await?;
     root.create_grant(right("service:app", "reader", "default")).await?;
-    let mut slow = tonic::client::Grpc::new(node.initial_stream_window_size(1).connect().await?);
+    let mut slow = node.initial_stream_window_size(1).connect().await?;
     let native = v1::LookupResourcesRequest {
         subject: "user:ann".to_owned(),
         permission: "view".to_owned(),
@@ -247,27 +273,19 @@ async fn no_lookup_sends_a_result_after_the_revocation_of_its_grant_or_of_the_ca
         root.create_grant(may_view("ann", document)).await?;
         for revoked in ["nothing", "key", "grant"] {
             let key = key_of(root, "service:app").await?;
-            let mut request = tonic::Request::new(request.clone());
-            request.metadata_mut().insert("authorization", format!("Bearer {}", key.key).parse()?);
-            slow.ready().await?;
-            let mut waiting =
-                slow.server_streaming(request, PathAndQuery::from_static(path), Bytes).await?.into_inner();
-            // The headers precede the first result. Let the node encode it, so that only the last revalidation remains.
-            tokio::time::sleep(SETTLE).await;
+            let mut waiting = begin_lookup(&mut slow, path, &key.key, &request).await?;
             if revoked == "key" {
                 let id = key.api_key.context("no key")?.id;
                 root.revoke_api_key(v1::RevokeApiKeyRequest { id, ..<_>::default() }).await?;
             } else if revoked == "grant" {
                 root.revoke_grants(revoke(document)).await?;
             }
-            let received = waiting.message().await;
-            let is_sent = |message: &[u8]| String::from_utf8_lossy(message).contains(document);
-            match received {
-                Ok(message) => {
-                    assert!(revoked == "nothing" && message.is_some_and(|one| is_sent(&one)), "{path}: {revoked}")
-                }
-                Err(status) => assert!(revoked != "nothing", "{path}: {status}"),
+            let mut received = Vec::new();
+            while let Some(data) = next_data(&mut waiting).await {
+                received.extend(data);
             }
+            let is_sent = String::from_utf8_lossy(&received).contains(document);
+            assert_eq!(is_sent, revoked == "nothing", "{path}, after revoking: {revoked}");
         }
     }
     cluster.finish()
