@@ -248,12 +248,11 @@ async fn begin_lookup(
 #[tokio::test(flavor = "multi_thread")]
 async fn no_lookup_sends_a_result_after_the_revocation_of_its_grant_or_of_the_callers_key() -> anyhow::Result<()> {
     let cluster = Cluster::start_authenticated(1, &[]).await?;
-    let (root, node) = (cluster.client(1), tls_relay(&cluster).await?);
+    let root = cluster.client(1);
     let schema = "definition user {} definition document { permission view = nil }".to_owned();
     root.write_schema(v1::WriteSchemaRequest { schema, ..<_>::default() }).await?;
     make_viewer(root).await?;
     root.create_grant(right("service:app", "reader", "default")).await?;
-    let mut slow = node.initial_stream_window_size(1).connect().await?;
     let native = v1::LookupResourcesRequest {
         subject: "user:ann".to_owned(),
         permission: "view".to_owned(),
@@ -273,6 +272,8 @@ async fn no_lookup_sends_a_result_after_the_revocation_of_its_grant_or_of_the_ca
         root.create_grant(may_view("ann", document)).await?;
         for revoked in ["nothing", "key", "grant"] {
             let key = key_of(root, "service:app").await?;
+            // A revocation closes the whole connection if it overtakes a byte that is already queued for the socket.
+            let mut slow = tls_relay(&cluster).await?.initial_stream_window_size(1).connect().await?;
             let mut waiting = begin_lookup(&mut slow, path, &key.key, &request).await?;
             if revoked == "key" {
                 let id = key.api_key.context("no key")?.id;
