@@ -12,7 +12,11 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 RECORDER = HERE.parent.parent / 'crates/storage/src/state/tests/releases/recorder.rs'
 # The enums of which every variant has to appear in a log.
-KINDS = ('Command', 'Elevation', 'Refusal', 'Elevation/Refusal', 'AccessReview/Refusal', 'Witnessed/Refusal', 'ParametersError')
+KINDS = ('Command', 'Elevation', 'Refusal', 'Elevation/Refusal', 'AccessReview/Refusal', 'Witnessed/Refusal', 'ParametersError',
+         'IdpStep', 'IdpRefusal')
+# The features of `cargo xtask test`, so that its build is reused.
+FEATURES = ('portcullis/planted-faults,portcullis-lease/planted-faults,portcullis-sim/mutants,portcullis-machine/test-support,'
+            'portcullis-eval/test-support,portcullis-storage/test-support')
 START = 'clock 2026-12-01T12:00:00Z 50\nin system\ninitialise 00112233445566778899aabbccddeeff 1\nin default\n'
 PORT = 27620
 # Tokens, cursors and decisions have to outlive the default retention.
@@ -40,7 +44,7 @@ relationship create document:plan#parent@folder:q3 group:eng#member@user:ann gro
 grant group:eng#member editor folder:q3 --id eng --reason "team folder"
 grant user:bob viewer document:plan --id bob --until 2099-01-01T00:00:00Z --tag audit
 grant user:cy viewer document:plan --id later --from 2098-01-01T00:00:00Z
-grant user:eve viewer document:plan --id eve
+grant user:eve viewer document:plan --id eve --metadata '{"ticket":"OPS-1"}'
 grant user:fay viewer document:plan --id fay
 revoke fay --reason left
 lock add user:eve --id stolen --reason laptop
@@ -59,6 +63,17 @@ tenant create docs
 --tenant docs relationship create 'document:c#viewer@user:ann[office:{"net":"10.0.0.0/8"}]' document:d#viewer@user:ann[expiration:2099-01-01T00:00:00Z]
 !--tenant docs relationship create document:a#nosuch@user:ann
 !--tenant docs relationship create 'document:e#viewer@user:ann[office:{"nett":"10.0.0.0/8"}]' '''
+LATER_WRITES = '''grant user:gus viewer document:plan --id gus
+offboard user:gus --reason left
+audit erase user:gus
+deactivation add user:hal --reason leave
+route set docs --method GET --path /documents/{id} --permission view --resource document:{id}
+entitlement create vault --role auditor --scope log:vault --who user:ann --max 1h --approve "1 of user:lea" --strict'''
+BEFORE_APPROVAL = '''role create operator --permission server#restart
+entitlement create glass --role operator --scope server:db --who user:* --max 30m --emergency --approve "1 of user:lea,user:leo deny 2"
+--as user:olga request create glass --reason outage --id outage
+--as user:lea review deny outage --reason unnecessary
+entitlement edit glass --approve "1 of user:lea,user:leo"'''
 READS = '''role list
 grants list
 grants get bob
@@ -149,11 +164,13 @@ fn main() {
     recorder::record(&std::fs::read_to_string(&paths[0]).unwrap(), paths[0].parent().unwrap(), &paths[1]);
 }
 ''')
-        built = subprocess.run(['cargo', 'build', '--locked', '--workspace', '--bin', 'record-logs',
+        built = subprocess.run(['cargo', 'build', '--locked', '--workspace', '--features', FEATURES, '--bin', 'record-logs',
+                                '--test', 'black_box',
                                 '--message-format=json-render-diagnostics'], cwd=checkout, check=True, stdout=subprocess.PIPE)
     finally:
         shutil.rmtree(program)
-    recorder = next(filter(None, (json.loads(line).get('executable') for line in built.stdout.splitlines())))
+    executables = filter(None, (json.loads(line).get('executable') for line in built.stdout.splitlines()))
+    recorder = next(path for path in executables if path.endswith('record-logs'))
     for name in sorted(scripts):
         subprocess.run([recorder, inputs / f'{name}.script', recordings / name], check=True)
     pack(recordings, out / 'logs.tar.xz')
@@ -271,6 +288,8 @@ def record_plain(binary, folder):
             first = fields(node.call(method, bytes([page_size << 3, 1]), keep=False))
             node.call(method, bytes([page_token << 3 | 2]) + first[2])
         node.keep_audit_log()
+        node.ok('audit export --records --out records.jsonl')
+        node.keep(f'audit verify records.jsonl {shlex.join(node.keys)}', status=(0,))
         node.call('Cluster/StateHash', bytes([1 << 3]) + fields(node.call('Cluster/StateHash', b'', keep=False))[1])
     node.ok('audit decisions export --data-dir data --out decisions.jsonl')
     node.keep('audit decisions verify decisions.jsonl', status=(0,))
@@ -293,6 +312,39 @@ def record_erased(binary, folder):
         node.keep('grants list', status=(0,))
         node.keep_audit_log()
     node.finish()
+
+
+def record_recovery(binary: Path, folder: Path) -> None:
+    """Keeps a backup, the archive of later changes and a tenant export, and not the data folder."""
+    node = Node(binary, folder, ['--backup-to', 'backups', '--archive-changes'], [])
+    (folder / 'schema.zed').write_text(SCHEMA)
+    with node.running():
+        node.ok('cluster init', tries=50)
+        node.ok('backup status', tries=100)
+        for line in WRITES.splitlines() + LATER_WRITES.splitlines():
+            if not line.startswith('!'):
+                node.ok(line)
+        for line in READS.splitlines():
+            node.keep(line)
+        for tenant in ('default', 'docs'):
+            node.ok(f'tenant export {tenant} {tenant}.jsonl')
+        node.keep_audit_log()
+    shutil.rmtree(folder / 'data')
+    node.flags = FLAGS
+    node.finish()
+
+
+def record_stuck(binary: Path, folder: Path) -> None:
+    """Keeps the data folder if the release has the defect that makes this approval stop the node."""
+    node = Node(binary, folder, [], [])
+    with node.running():
+        node.ok('cluster init', tries=50)
+        node.ok('deactivation add user:unused', tries=50)
+        for line in BEFORE_APPROVAL.splitlines():
+            node.ok(line)
+        is_stuck = node.run(shlex.split('--as user:leo review approve outage')).returncode != 0
+    if not is_stuck:
+        shutil.rmtree(folder)
 
 
 def record_tls(binary, folder):
@@ -321,6 +373,36 @@ def record_tls(binary, folder):
     node.finish()
 
 
+def exhaustive_patterns(source: str, paths: dict[str, str]) -> str:
+    """Returns code that stops compiling when one of the types gains a field or a variant, unless it was declared to grow."""
+    def fields(body: str) -> str:
+        return '{' + ', '.join(f'{name}: _' for name in re.findall(r'(?:^|,)\s*(?:pub )?((?:r#)?\w+):(?!:)', body)) + '}'
+
+    def positions(body: str) -> str:
+        while (flat := re.sub(r'<[^<>]*>|\([^()]*\)', '', body)) != body:
+            body = flat
+        return '(' + ', '.join('_' for part in body.split(',') if part.strip()) + ')'
+
+    source = re.sub(r'^ *//.*\n', '', source, flags=re.M)
+    text = ''
+    declarations = r"^((?:#\[.*\]\n)*)pub (struct|enum) (\w+)(<'a>)? \{\n((?:.*\n)*?)\}"
+    for attributes, kind, name, lifetime, body in re.findall(declarations, source, re.M):
+        if name not in paths or 'non_exhaustive' in attributes:
+            continue
+        body = re.sub(r'#\[error\(\n.*?\n    \)\]|#\[error\(.*?\)\]$|#\[\w+(?:\([^\n]*?\))?\]', '', body, flags=re.M | re.S)
+        if kind == 'enum':
+            variants = re.findall(r'^    (\w+)(?:\((.*?)\)| \{(.*?)\})?,$', body, re.M | re.S)
+            patterns = [f'T::{variant}' + (positions(unnamed) if unnamed else fields(named) if named else '') for variant, unnamed, named in variants]
+        elif re.search(r'^    (?:pub\(\w+\) )?\w+:', body, re.M):
+            # With a private field, no program has a literal of it.
+            continue
+        else:
+            patterns = ['T' + fields(body)]
+        of = 'T' + ("<'_>" if lifetime else '')
+        text += f'const _: () = {{\nuse {paths[name]} as T;\nlet _: fn(&{of}) = |({" | ".join(patterns)})| ();\n}};\n\n'
+    return text
+
+
 def record_names(checkout, out):
     """Lists what the source of the release names: metrics, error reasons and the public items of its libraries."""
     def source(pattern):
@@ -334,7 +416,7 @@ def record_names(checkout, out):
 
     def exported(crate):
         lists = re.findall(r'^pub use \w+::\{?([\w\s,]+)\}?;', source(f'crates/{crate}/src/lib.rs'), re.M)
-        return [name for names in lists for name in re.findall(r'\w+', names)]
+        return [name for names in lists for name in re.findall(r'\w+', names) if name != 'as']
 
     def items(pattern):
         return re.findall(r'^pub (?:const fn|const|fn|struct|enum|trait|type) (\w+)', source(pattern), re.M)
@@ -354,12 +436,16 @@ def record_names(checkout, out):
                 # A generic function cannot be named without its type arguments.
                 plain = re.findall(r'^    pub (?:const )?fn (\w+)\((?![^{]*?impl [^{]*\) ->)', body, re.M)
                 functions += [f'portcullis_{crate}::{of}::{name}' for name in plain]
-    text = '//! Generated by `record.py`: public items of the release\'s libraries, which have to keep their names.\n\n'
+    text = '//! Generated by `record.py`: public items of the release\'s libraries, which have to keep their names and shapes.\n\n'
+    text += '#![expect(unused_parens, reason = "only some patterns have alternatives")]\n\n'
     for module, names in imports.items():
         text += f'#[expect(unused_imports, reason = "only the names are checked")]\nmod {module.replace("::", "_")} {{\n'
         text += f'use portcullis_{module}::{{{", ".join(sorted(set(names)))}}};\n}}\n\n'
     text += ''.join(f'const _: () = {{\n{"".join(f"let _ = {name};" for name in functions[at:at + 60])}}};\n\n'
                     for at in range(0, len(functions), 60))
+    for crate, pattern in [('client', 'crates/client/src/**/*.rs'), ('model', 'crates/model/src/**/*.rs'), ('wire', 'crates/wire/src/*.rs')]:
+        paths = {name: f'portcullis_{module}::{name}' for module, names in imports.items() if module.split('::')[0] == crate for name in names}
+        text += exhaustive_patterns(source(pattern), paths)
     (out / 'names.rs').write_text(text)
     subprocess.run(['rustfmt', '--edition', '2024', out / 'names.rs'], check=True)
 
@@ -380,6 +466,8 @@ def main():
             record_plain(binary, scratch / 'nodes/plain')
             record_erased(binary, scratch / 'nodes/erased')
             record_tls(binary, scratch / 'nodes/tls')
+            record_recovery(binary, scratch / 'nodes/recovery')
+            record_stuck(binary, scratch / 'nodes/stuck')
             pack(scratch / 'nodes', out / 'nodes.tar.xz')
         if 'names' in parts:
             record_names(checkout, out)

@@ -9,7 +9,7 @@ use crate::cargo::{self, Cargo};
 use crate::{cache, files, toolchain};
 
 /// The commit of the last release.
-const COMMIT: &str = "8c7dcba";
+const COMMIT: &str = "1439a51e";
 
 /// The settings of today's `dev` profile, so that the two builds share their dependencies.
 const PROFILE: &[&str] = &[

@@ -5,8 +5,12 @@ mod data;
 mod interface;
 mod server;
 
+#[path = "../../releases/1439a51e/names.rs"]
+mod names_1439a51e;
 #[path = "../../releases/8c7dcba/names.rs"]
 mod names_8c7dcba;
+#[path = "../../releases/1439a51e/program.rs"]
+mod program_1439a51e;
 #[path = "../../releases/8c7dcba/program.rs"]
 mod program_8c7dcba;
 
@@ -30,6 +34,13 @@ async fn a_program_written_against_8c7dcba_works() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
     let server = server::Server::initialised(folder.path()).await?;
     program_8c7dcba::run(&server.endpoint).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_written_against_1439a51e_works() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let server = server::Server::initialised(folder.path()).await?;
+    program_1439a51e::run(&server.endpoint).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

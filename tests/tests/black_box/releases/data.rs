@@ -8,8 +8,10 @@ use portcullis_client::{Client, Options, v1};
 use prost::Message;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use super::server::Server;
+use crate::shell::run_in;
 
 /// JSON fields that describe the call rather than its result.
 const VARYING: [&str; 3] = ["evaluation", "position", "visited"];
@@ -52,6 +54,39 @@ async fn released_certificates_and_api_keys_stay_valid() -> anyhow::Result<()> {
     check_all("tls", &[false, true]).await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_backup_and_change_archive_restore_to_the_same_answers() -> anyhow::Result<()> {
+    for unpacked in releases_with("recovery")? {
+        let folder = unpacked.path().join("recovery");
+        let [backups, data] = ["backups", "data"].map(|name| folder.join(name).display().to_string());
+        let restored =
+            run_in(&[], &["backup", "restore", &backups, "--data-dir", &data, "--node-id", "1"]).await?.done();
+        ensure!(restored.contains("the end of the archive"), "{restored}");
+        check(&folder).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_released_tenant_export_imports_whole() -> anyhow::Result<()> {
+    for unpacked in releases_with("recovery")? {
+        let folder = unpacked.path().join("recovery");
+        let mut server = Server::initialised(&folder).await?;
+        for tenant in ["default", "docs"] {
+            let (old, new) = (format!("{tenant}.jsonl"), format!("{tenant}-again.jsonl"));
+            server.until_succeeds(&["tenant", "import", &old]).await?;
+            server.run(&["tenant", "export", tenant, &new]).await?.done();
+            let [old, new] = [old, new].map(|name| std::fs::read_to_string(folder.join(name)));
+            let (old, new) = (old?, new?);
+            // The first and the last line describe the file.
+            let records: Vec<&str> = old.lines().skip(1).take(old.lines().count() - 2).collect();
+            let lost: Vec<_> = records.iter().filter(|record| !new.contains(**record)).collect();
+            ensure!(records.len() > 5 && lost.is_empty(), "{tenant} has lost {lost:?}");
+        }
+    }
+    Ok(())
+}
+
 #[test]
 fn an_answer_may_gain_fields_and_nothing_else() {
     let old = json!([{"id": "a", "tags": ["x"], "position": 1}]);
@@ -65,10 +100,7 @@ fn an_answer_may_gain_fields_and_nothing_else() {
 async fn check_all(node: &str, rebuild: &[bool]) -> anyhow::Result<()> {
     for release in super::recorded()? {
         for &rebuilt in rebuild {
-            let unpacked = tempfile::tempdir()?;
-            let mut tar = std::process::Command::new("tar");
-            tar.args(["--no-same-owner", "-xJf"]).arg(release.join("nodes.tar.xz")).arg("-C").arg(unpacked.path());
-            ensure!(tar.status().context("`tar` and `xz` are needed")?.success(), "{tar:?}");
+            let unpacked = unpack(&release)?;
             let folder = unpacked.path().join(node);
             if rebuilt {
                 std::fs::remove_dir_all(folder.join("data/state"))?;
@@ -79,6 +111,22 @@ async fn check_all(node: &str, rebuild: &[bool]) -> anyhow::Result<()> {
         }
     }
     Ok(())
+}
+
+fn unpack(release: &Path) -> anyhow::Result<TempDir> {
+    let unpacked = tempfile::tempdir()?;
+    let mut tar = std::process::Command::new("tar");
+    tar.args(["--no-same-owner", "-xJf"]).arg(release.join("nodes.tar.xz")).arg("-C").arg(unpacked.path());
+    ensure!(tar.status().context("`tar` and `xz` are needed")?.success(), "{tar:?}");
+    Ok(unpacked)
+}
+
+/// Unpacks the recordings that have a folder which earlier releases could not write.
+fn releases_with(node: &str) -> anyhow::Result<Vec<TempDir>> {
+    let mut releases = super::recorded()?.iter().map(|release| unpack(release)).collect::<Result<Vec<_>, _>>()?;
+    releases.retain(|unpacked| unpacked.path().join(node).is_dir());
+    ensure!(!releases.is_empty(), "no release has recorded `{node}`");
+    Ok(releases)
 }
 
 async fn check(folder: &Path) -> anyhow::Result<()> {
@@ -149,7 +197,8 @@ fn extends(new: &Value, old: &Value) -> bool {
             .iter()
             .all(|(key, old)| new.get(key).is_some_and(|new| VARYING.contains(&key.as_str()) || extends(new, old))),
         (Value::Array(new), Value::Array(old)) => {
-            let new: Vec<_> = new.iter().filter(|item| !LATER_RIGHTS.iter().any(|right| *item == right)).collect();
+            let is_later = |item: &&Value| LATER_RIGHTS.iter().any(|right| *item == right) && !old.contains(item);
+            let new: Vec<_> = new.iter().filter(|item| !is_later(item)).collect();
             new.len() == old.len() && new.iter().zip(old).all(|(new, old)| extends(new, old))
         }
         _ => new == old,

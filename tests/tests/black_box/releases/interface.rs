@@ -41,11 +41,15 @@ async fn the_released_interface_has_only_grown() -> anyhow::Result<()> {
     if let Some(path) = std::env::var_os(RECORD_TO) {
         std::fs::write(path, facts.iter().flat_map(|fact| [fact, "\n"]).collect::<String>())?;
     }
+    let mut released = String::new();
     for release in super::recorded()? {
         let baseline = std::fs::read_to_string(release.join("interface.txt"))?;
+        released.push_str(&baseline);
         let broken = broken(&baseline, &facts);
         ensure!(broken.is_empty(), "the interface of {} has changed:\n{}", release.display(), broken.join("\n"));
     }
+    let grown = grown(&released, &facts);
+    ensure!(grown.is_empty(), "released messages or enums have grown; add a new type instead:\n{}", grown.join("\n"));
     Ok(())
 }
 
@@ -83,6 +87,27 @@ fn removals_and_new_requirements_break_a_baseline_and_additions_do_not() {
     assert!(broken(&[&kept[..], &["command new", "command new: requires --id"]].concat()).is_empty());
     assert_eq!(broken(&kept[..1]), ["gone: command grant: flag --id"]);
     assert_eq!(broken(&[&kept[..], &["command grant: requires --id"]].concat()), ["new: command grant: requires --id"]);
+}
+
+#[test]
+fn only_a_new_message_or_enum_may_have_new_members() {
+    let released = "field v1.Old.a = 1, Optional String\nmessage v1.Old\nmessage v1.Empty\nenum v1.Kind.A = 0\n";
+    let allowed = ["field v1.Old.a = 1, Optional String", "field v1.New.a = 1", "enum v1.Old.Inner.A = 0"];
+    let refused = ["enum v1.Kind.B = 1", "field v1.Empty.a = 1", "field v1.Old.b = 2, Optional .v1.New"];
+    assert_eq!(grown(released, &allowed.iter().chain(&refused).map(|fact| (*fact).to_owned()).collect()), refused);
+}
+
+/// Returns the fields and variants that no release has, of messages and enums that one has. They break Rust literals and matches.
+fn grown<'a>(released: &str, facts: &'a Facts) -> Vec<&'a str> {
+    fn owner(fact: &str) -> Option<&str> {
+        let member = fact.strip_prefix("field ").or_else(|| fact.strip_prefix("enum "))?;
+        Some(member.split_once(" = ")?.0.rsplit_once('.')?.0)
+    }
+    let types: BTreeSet<&str> =
+        released.lines().filter_map(|fact| fact.strip_prefix("message ").or(owner(fact))).collect();
+    let released: BTreeSet<&str> = released.lines().collect();
+    let new = facts.iter().map(String::as_str).filter(|fact| !released.contains(fact));
+    new.filter(|fact| owner(fact).is_some_and(|owner| types.contains(owner))).collect()
 }
 
 /// Returns the removed facts, and the new requirements of released commands.
