@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use portcullis_model::{BuiltInRole, Grant, GrantFilter, GrantId, Object, Right, Subject, TenantId, Verified, limit};
 
 use crate::command::{Context, Stop};
-use crate::locked::Locked;
 use crate::{Command, Effect, Read, Refusal, State, rights, since};
 
 /// The object type of API keys.
@@ -33,9 +32,9 @@ pub(crate) fn check_command<S: State>(
     }
     let Subject::Object(caller) = &context.actor.caller else { return Err(Refusal::LastAdministratorKey.into()) };
     let has_no_need = matches!(context.actor.verified, Verified::Certificate | Verified::Token)
-        && administrators(context.state, effects)?.contains(caller);
+        && administrators(context, effects)?.contains(caller);
     // A leaked key must be revocable even if it is the last one.
-    let is_deliberate = names_its_targets(command) && administrators(context.state, &[])?.contains(caller);
+    let is_deliberate = names_its_targets(command) && administrators(context, &[])?.contains(caller);
     if has_no_need || is_deliberate { Ok(()) } else { Err(Refusal::LastAdministratorKey.into()) }
 }
 
@@ -44,14 +43,14 @@ pub(crate) fn loses_last_key<S: State>(context: &Context<'_, S>, effects: &[Effe
     if context.version < since::ADMINISTRATOR_KEYS {
         return Ok(false);
     }
-    let after = best_key(context.state, effects)?;
-    Ok(after < BestKey::Lasting && after < best_key(context.state, &[])?)
+    let after = best_key(context, effects)?;
+    Ok(after < BestKey::Lasting && after < best_key(context, &[])?)
 }
 
 /// Removes the administrators' keys from grants that are about to be revoked.
 pub(crate) fn spare_keys<S: State>(context: &Context<'_, S>, grants: &mut Vec<Grant>) -> Read<()> {
     if context.version >= since::ADMINISTRATOR_KEYS {
-        let owners = administrators(context.state, &[])?;
+        let owners = administrators(context, &[])?;
         grants.retain(|grant| !(is_admin_key(grant) && owners.contains(&grant.scope)));
     }
     Ok(())
@@ -64,10 +63,10 @@ fn names_its_targets(command: &Command) -> bool {
     }
 }
 
-fn best_key<S: State>(state: &S, effects: &[Effect]) -> Read<BestKey> {
-    let mut best = BestKey::None;
+fn best_key<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<BestKey> {
+    let (state, mut best) = (context.state, BestKey::None);
     let locks = rights::locks(state, effects)?;
-    for owner in administrators(state, effects)? {
+    for owner in administrators(context, effects)? {
         for key in admin_grants(state, owner, effects)?.iter().filter(|grant| is_admin_key(grant)) {
             let Subject::Object(object) = &key.subject else { continue };
             if locks.iter().any(|lock| *lock.target.as_subject() == key.subject)
@@ -85,15 +84,14 @@ fn best_key<S: State>(state: &S, effects: &[Effect]) -> Read<BestKey> {
 }
 
 /// Returns the subjects that administer the cluster permanently and are neither locked nor deactivated, after the effects.
-fn administrators<S: State>(state: &S, effects: &[Effect]) -> Read<BTreeSet<Object>> {
-    let system = TenantId::system();
-    let added = rights::added(&system, effects).collect();
-    let locked = Locked { state, locks: rights::locks(state, effects)?, added };
+fn administrators<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<BTreeSet<Object>> {
+    let (state, system) = (context.state, TenantId::system());
+    let locks = rights::locks(state, effects)?;
     let mut found = BTreeSet::new();
     for grant in admin_grants(state, Right::scope(&system), effects)?.into_iter().filter(rights::is_lasting) {
         if let Subject::Object(subject) = grant.subject
             && !rights::is_deactivated(state, effects, &subject)?
-            && (locked.locks.is_empty() || !locked.covers(&subject, &grant.scope)?)
+            && !rights::is_locked(context, &locks, effects, &subject, &grant.scope)?
         {
             found.insert(subject);
         }

@@ -85,7 +85,7 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
             };
             let stored = match &result {
                 Ok(outcome) => Ok(outcome.clone()),
-                Err(refusal) => Err(diagnostics::stored(state, &envelope, refusal)?),
+                Err(refusal) => Err(diagnostics::stored(&context, &envelope, refusal)?),
             };
             // Not recorded, because the request is authorized again and retried under the same key.
             let is_final = !matches!(result, Err(Refusal::RightsChanged(_)));
@@ -133,7 +133,7 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
     }
     import::check_complete(context, command)?;
     for precondition in &envelope.preconditions {
-        precondition.check(state, tenant, command)?;
+        precondition.check(context, command)?;
     }
     let (outcome, mut effects) = command.decide(context)?;
     let write_set = command.write_set(tenant);
@@ -156,7 +156,7 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
                 continue;
             }
             if actor.verified != Verified::Internal {
-                rights::check_last_administrator(state, &effects)?;
+                rights::check_last_administrator(context, &effects)?;
                 administrators::check_command(context, command, &effects)?;
             }
             effects.push(Effect::RightsReduced(revision));

@@ -17,7 +17,7 @@ use crate::{Envelope, Precondition, Read, Refusal, State, Target, since};
 const NOT_KEPT: &str = "(details were given in the first reply to this idempotency key)";
 
 /// Returns the refusal of a command in the form that is stored.
-pub(crate) fn stored<S: State>(state: &S, envelope: &Envelope, refusal: &Refusal) -> Read<Refusal> {
+pub(crate) fn stored<S: State>(context: &Context<'_, S>, envelope: &Envelope, refusal: &Refusal) -> Read<Refusal> {
     if envelope.version < since::UNSTORED_DIAGNOSTICS {
         return Ok(refusal.clone());
     }
@@ -25,7 +25,7 @@ pub(crate) fn stored<S: State>(state: &S, envelope: &Envelope, refusal: &Refusal
     if let Refusal::PreconditionFailed { what, .. } = &mut stored {
         // A retry usually meets another state, so the position of the precondition is kept to name it again.
         for (position, (precondition, _)) in targeted(envelope).enumerate() {
-            match precondition.check(state, &envelope.tenant, &envelope.command) {
+            match precondition.check(context, &envelope.command) {
                 Ok(()) => {}
                 Err(Stop::Refused(_)) => {
                     *what = position.to_string();

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Command, Precondition};
 
 /// The newest cluster version that this build supports.
-pub const VERSION_SUPPORTED: u32 = 9;
+pub const VERSION_SUPPORTED: u32 = 10;
 
 /// The cluster version that introduced each feature. A command is decided by the rules of its own version, so that old
 /// and new builds agree.
@@ -101,6 +101,8 @@ pub mod since {
     pub const REQUESTED_KEEP_ALIVE: u32 = 9;
     /// The webhooks of a deleted tenant deliver their remaining events, and the revocations of its grants.
     pub const WEBHOOK_DRAINING: u32 = 9;
+    /// Memberships and locks are resolved by [`Graph`](crate::membership::Graph).
+    pub const MEMBERSHIP_BOUNDS: u32 = 10;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

@@ -25,8 +25,8 @@ mod escaped_ids;
 mod expansion;
 pub mod idp;
 pub mod import;
-mod locked;
 mod locks;
+pub mod membership;
 #[cfg(any(test, feature = "test-support"))]
 pub mod memory;
 mod offboarding;

@@ -3,7 +3,7 @@
 use portcullis_model::{GrantId, RelationshipFilter, Revision, RoleId, TenantId, TupleFilter};
 use serde::{Deserialize, Serialize};
 
-use crate::command::Stop;
+use crate::command::{Context, Stop};
 use crate::{Command, NotSuspended, Refusal, State};
 
 /// A condition on the state. A command whose conditions do not all hold is refused.
@@ -78,11 +78,12 @@ impl Precondition {
         }
     }
 
-    pub(crate) fn check<S: State>(&self, state: &S, tenant: &TenantId, command: &Command) -> Result<(), Stop> {
+    pub(crate) fn check<S: State>(&self, context: &Context<'_, S>, command: &Command) -> Result<(), Stop> {
+        let Context { state, tenant, .. } = *context;
         let (target, expected) = match self {
             Self::OnlyAdds => return command.check_only_adds(state, tenant),
             Self::RightsSince(looked) => return check_reduced(state.rights_reduced()?, *looked),
-            Self::NotSuspended(condition) => return condition.check(state),
+            Self::NotSuspended(condition) => return condition.check(context),
             Self::HoldingsSince(of, looked) => {
                 // A tenant that was deleted and recreated has lost all earlier access.
                 let made = state.tenant(of)?.map(|tenant| tenant.created).unwrap_or_default();

@@ -3,16 +3,12 @@
 //! The rule reads a command's effects, so it covers every command that can produce them. It applies to the caller and to the
 //! subject that the caller acts for. Unauthenticated callers are exempt, because they can choose any name.
 
-use std::collections::BTreeSet;
-
-use portcullis_model::{
-    Actor, Lock, LockId, Object, Relationship, SeparationId, Subject, SubjectFilter, TenantId, TupleFilter, Verified,
-    limit,
-};
+use portcullis_model::{Actor, Lock, LockId, Object, SeparationId, Subject, Verified};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Stop};
 use crate::elevation::{self, Put};
+use crate::membership::{Bound, Graph, v9};
 use crate::{Effect, Refusal, State, since};
 
 /// Something that limits a subject's access.
@@ -79,9 +75,7 @@ fn weakened<S: State>(context: &Context<'_, S>, who: &Object, effect: &Effect) -
     let state = context.state;
     Ok(match effect {
         Effect::DeleteLock { tenant, id, .. } => match state.lock(tenant, id)? {
-            Some(lock) if is_imposed(context, &lock) => groups(context.state, context.tenant, who, &[])?
-                .contains(lock.target.as_subject())
-                .then_some(Restriction::Lock(lock.id)),
+            Some(lock) if is_imposed(context, &lock) => is_covered(context, &lock, who)?.then_some(Restriction::Lock(lock.id)),
             Some(_) | None => None,
         },
         Effect::DeleteDeactivation { subject, .. } if subject == who => Some(Restriction::Deactivation),
@@ -108,18 +102,26 @@ fn weakened<S: State>(context: &Context<'_, S>, who: &Object, effect: &Effect) -
     })
 }
 
+/// Returns whether a lock may cover the subject.
+fn is_covered<S: State>(context: &Context<'_, S>, lock: &Lock, who: &Object) -> Result<bool, Stop> {
+    if context.version < since::MEMBERSHIP_BOUNDS {
+        return Ok(v9::groups(context.state, context.tenant, who, &[])?.contains(lock.target.as_subject()));
+    }
+    Ok(Graph::of(context)?.is_member(who, lock.target.as_subject(), Bound::Upper)?)
+}
+
 /// Returns a lock that covers the subject through a group which the effects take it out of.
 fn left_lock<S: State>(context: &Context<'_, S>, who: &Object, effects: &[Effect]) -> Result<Option<LockId>, Stop> {
-    let removed = effects.iter().filter_map(|effect| match effect {
-        Effect::DeleteRelationship { relationship, .. } => Some(relationship),
-        // A membership that is rewritten with a caveat or an expiry may stop applying.
-        Effect::PutTuple { tuple, .. } if tuple.qualifier.caveat.is_some() || tuple.qualifier.expires.is_some() => {
-            Some(&tuple.relationship)
-        }
-        _ => None,
-    });
-    let removed: Vec<&Relationship> = removed.collect();
-    if removed.is_empty() {
+    let changes_groups = |effect: &Effect| {
+        matches!(
+            effect,
+            Effect::PutRelationship { .. }
+                | Effect::PutTuple { .. }
+                | Effect::DeleteRelationship { .. }
+                | Effect::PutSchema { .. }
+        )
+    };
+    if !effects.iter().any(changes_groups) {
         return Ok(None);
     }
     let mut locks = context.state.locks(context.tenant)?;
@@ -127,42 +129,13 @@ fn left_lock<S: State>(context: &Context<'_, S>, who: &Object, effects: &[Effect
     if locks.is_empty() {
         return Ok(None);
     }
-    let (before, after) =
-        (groups(context.state, context.tenant, who, &[])?, groups(context.state, context.tenant, who, &removed)?);
-    let is_left = |lock: &Lock| before.contains(lock.target.as_subject()) && !after.contains(lock.target.as_subject());
-    Ok(locks.into_iter().find(is_left).map(|lock| lock.id))
+    if context.version < since::MEMBERSHIP_BOUNDS {
+        return v9::left_lock(context, &locks, who, effects);
+    }
+    Ok(Graph::of(context)?.lock_left(&locks, who, effects)?.map(|lock| lock.id.clone()))
 }
 
 /// Returns whether another actor made the lock. An administrator who locks a whole team must be able to undo that.
 fn is_imposed<S>(context: &Context<'_, S>, lock: &Lock) -> bool {
     lock.locked_by.caller != context.actor.caller || lock.locked_by.person() != context.actor.person()
-}
-
-/// Returns the subject, its wildcard and its groups, ignoring the relationships in `without`. Conditional memberships are included.
-pub(crate) fn groups<S: State>(
-    state: &S,
-    tenant: &TenantId,
-    who: &Object,
-    without: &[&Relationship],
-) -> Result<BTreeSet<Subject>, Stop> {
-    let mut pending = vec![Subject::Object(who.clone()), Subject::Wildcard(who.object_type.clone())];
-    let mut known: BTreeSet<Subject> = pending.iter().cloned().collect();
-    let without: BTreeSet<&Relationship> = without.iter().copied().collect();
-    while let Some(subject) = pending.pop() {
-        let filter = TupleFilter { subject: Some(SubjectFilter::from(&subject)), ..TupleFilter::default() };
-        for relationship in state.relationships(tenant, &filter, limit::MEMBERSHIPS_MAX + 1)? {
-            if without.contains(&relationship) {
-                continue;
-            }
-            let group = Subject::Userset { object: relationship.resource, relation: relationship.relation };
-            if known.insert(group.clone()) {
-                pending.push(group);
-            }
-        }
-        if known.len() > limit::MEMBERSHIPS_MAX {
-            let max = limit::MEMBERSHIPS_MAX as u64;
-            return Err(elevation::Refusal::TooManyGroups { who: who.clone(), max }.into());
-        }
-    }
-    Ok(known)
 }

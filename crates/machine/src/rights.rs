@@ -9,7 +9,7 @@ use portcullis_model::{
 
 use crate::command::{Context, Stop};
 use crate::elevation::Put;
-use crate::locked::Locked;
+use crate::membership::{Graph, v9};
 use crate::{Effect, Read, Refusal, State, since};
 
 /// Returns the tenants in which the effects may reduce access. In `system`, that means callers' rights.
@@ -120,6 +120,25 @@ pub(crate) fn locks<S: State>(state: &S, effects: &[Effect]) -> Read<Vec<Lock>> 
     Ok(state.locks(&TenantId::system())?.into_iter().chain(new).collect())
 }
 
+/// Returns whether one of the locks of `system` may cover a subject or the scope of its rights, after the effects.
+pub(crate) fn is_locked<S: State>(
+    context: &Context<'_, S>,
+    locks: &[Lock],
+    effects: &[Effect],
+    subject: &Object,
+    scope: &Object,
+) -> Read<bool> {
+    let (state, system) = (context.state, TenantId::system());
+    if locks.is_empty() {
+        return Ok(false);
+    }
+    if context.version < since::MEMBERSHIP_BOUNDS {
+        return v9::Locked { state, locks, added: added(&system, effects).collect() }.covers(subject, scope);
+    }
+    let graph = Graph::new(state, &system, context.clock)?.after(effects);
+    Ok(graph.lock_on_subject(locks, subject)?.is_some() || graph.lock_on_resource(locks, scope)?.is_some())
+}
+
 /// Returns whether a subject is deactivated in `system`, or the effects deactivate it.
 pub(crate) fn is_deactivated<S: State>(state: &S, effects: &[Effect], subject: &Object) -> Read<bool> {
     Ok(newly_deactivated(effects).any(|new| new == subject)
@@ -134,7 +153,8 @@ fn newly_deactivated(effects: &[Effect]) -> impl Iterator<Item = &Object> {
 }
 
 /// Refuses effects that end the last permanent cluster administrator grant, or lock out all holders of one.
-pub(crate) fn check_last_administrator<S: State>(state: &S, effects: &[Effect]) -> Result<(), Stop> {
+pub(crate) fn check_last_administrator<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Result<(), Stop> {
+    let state = context.state;
     let changed = effects.iter().filter_map(|effect| match effect {
         Effect::PutGrant { tenant, grant } if is_system(tenant) => Some(grant),
         _ => None,
@@ -161,10 +181,9 @@ pub(crate) fn check_last_administrator<S: State>(state: &S, effects: &[Effect]) 
         (true, true) => return Ok(()),
         (false, _) => {}
     }
-    let locked = Locked { state, locks, added: added(&TenantId::system(), effects).collect() };
     for Grant { subject, scope, .. } in &others {
         let Subject::Object(subject) = subject else { continue };
-        if !is_deactivated(state, effects, subject)? && (locked.locks.is_empty() || !locked.covers(subject, scope)?) {
+        if !is_deactivated(state, effects, subject)? && !is_locked(context, &locks, effects, subject, scope)? {
             return Ok(());
         }
     }

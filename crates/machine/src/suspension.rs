@@ -7,8 +7,9 @@
 use portcullis_model::{Lock, Object, Revision, Subject, TenantId};
 use serde::{Deserialize, Serialize};
 
-use crate::command::Stop;
-use crate::{Refusal, State, restriction};
+use crate::command::{Context, Stop};
+use crate::membership::{Graph, v9};
+use crate::{Refusal, State};
 
 /// The condition that nothing has suspended a subject's rights over a tenant since a revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,16 +25,17 @@ pub struct NotSuspended {
 }
 
 impl NotSuspended {
-    pub(crate) fn check<S: State>(&self, state: &S) -> Result<(), Stop> {
-        match self.last_change(state)? {
+    pub(crate) fn check<S: State>(&self, context: &Context<'_, S>) -> Result<(), Stop> {
+        match self.last_change(context)? {
             Some(changed) if changed > self.since => Err(Refusal::RightsChanged(changed).into()),
             Some(_) | None => Ok(()),
         }
     }
 
     /// Returns the last revision at which the subject may have become locked or deactivated.
-    fn last_change<S: State>(&self, state: &S) -> Result<Option<Revision>, Stop> {
+    fn last_change<S: State>(&self, context: &Context<'_, S>) -> Result<Option<Revision>, Stop> {
         let Self { tenant, subject, since, is_exempt } = self;
+        let state = context.state;
         // Every lock, deactivation and addition to a locked group counts as a reduction.
         let reduced = state.holdings_reduced(tenant)?;
         if reduced <= *since {
@@ -45,10 +47,14 @@ impl NotSuspended {
             is_on_group(lock) || matches!(lock.target.as_subject(), Subject::Object(target) if target == subject)
         });
         if !is_exempt && locks.iter().any(is_on_group) {
-            let is_member = match restriction::groups(state, tenant, subject, &[]) {
-                Ok(groups) => locks.iter().any(|lock| groups.contains(lock.target.as_subject())),
-                Err(Stop::Refused(_)) => true,
-                Err(unreadable) => return Err(unreadable),
+            let is_member = if context.version >= crate::since::MEMBERSHIP_BOUNDS {
+                Graph::new(state, tenant, context.clock)?.lock_on_subject(&locks, subject)?.is_some()
+            } else {
+                match v9::groups(state, tenant, subject, &[]) {
+                    Ok(groups) => locks.iter().any(|lock| groups.contains(lock.target.as_subject())),
+                    Err(Stop::Refused(_)) => true,
+                    Err(unreadable) => return Err(unreadable),
+                }
             };
             if is_member {
                 return Ok(Some(reduced));

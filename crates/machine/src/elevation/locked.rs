@@ -5,8 +5,9 @@ use portcullis_model::{Lock, Object, Subject};
 
 use super::Refusal;
 use super::membership::{Memberships, above};
-use crate::State;
 use crate::command::{Context, Stop};
+use crate::membership::Graph;
+use crate::{State, since};
 
 /// Refuses the command if a lock covers `who`.
 pub(super) fn check_person<S: State>(context: &Context<'_, S>, who: &Subject) -> Result<(), Stop> {
@@ -20,9 +21,13 @@ pub(super) fn check_held<S: State>(context: &Context<'_, S>, holder: &Subject, s
     if locks.is_empty() {
         return check(context, &locks, holder);
     }
-    let scopes = above(*state, tenant, scope, *clock)?;
-    let is_above = |lock: &Lock| matches!(lock.target.as_subject(), Subject::Object(object) if scopes.contains(object));
-    match locks.iter().find(|lock| is_above(lock)) {
+    let lock = if context.version >= since::MEMBERSHIP_BOUNDS {
+        Graph::of(context)?.lock_on_resource(&locks, scope)?
+    } else {
+        let scopes = above(*state, tenant, scope, *clock)?;
+        locks.iter().find(|lock| matches!(lock.target.as_subject(), Subject::Object(object) if scopes.contains(object)))
+    };
+    match lock {
         Some(lock) => Err(refusal(lock)),
         None => check(context, &locks, holder),
     }
@@ -38,15 +43,17 @@ fn check<S: State>(context: &Context<'_, S>, locks: &[Lock], who: &Subject) -> R
         return Ok(());
     }
     let Context { state, tenant, clock, .. } = context;
-    let groups = match who {
-        Subject::Object(object) => Some(Memberships::of(*state, tenant, object, *clock)?),
-        Subject::Userset { .. } | Subject::Wildcard(_) => None,
+    let lock = match who {
+        Subject::Object(object) if context.version >= since::MEMBERSHIP_BOUNDS => {
+            Graph::of(context)?.lock_on_subject(locks, object)?
+        }
+        Subject::Object(object) => {
+            let groups = Memberships::of(*state, tenant, object, *clock)?;
+            locks.iter().find(|lock| groups.has(lock.target.as_subject()))
+        }
+        Subject::Userset { .. } | Subject::Wildcard(_) => locks.iter().find(|lock| lock.target.as_subject() == who),
     };
-    let covers = |lock: &&Lock| {
-        let target = lock.target.as_subject();
-        target == who || groups.as_ref().is_some_and(|groups| groups.has(target))
-    };
-    locks.iter().find(covers).map_or(Ok(()), |lock| Err(refusal(lock)))
+    lock.map_or(Ok(()), |lock| Err(refusal(lock)))
 }
 
 fn refusal(lock: &Lock) -> Stop {

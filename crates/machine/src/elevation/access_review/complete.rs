@@ -108,7 +108,7 @@ fn revoke_unanswered<S: State>(context: &Context<'_, S>, review: &AccessReview) 
     let reason = reason.expect("INVARIANT: an id is short, and text");
     let context = Context { reason: Some(&reason), ..*context };
     let (_, effects) = revoke(&context, live.clone());
-    match rights::check_last_administrator(*state, &effects) {
+    match rights::check_last_administrator(&context, &effects) {
         Ok(()) if !administrators::loses_last_key(&context, &effects)? => Ok(effects),
         // No administrator would be left to undo the revocations.
         Ok(()) | Err(Stop::Refused(_)) => {

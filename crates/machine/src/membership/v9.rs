@@ -1,12 +1,64 @@
-//! Determines what the locks of the `system` tenant cover. That tenant has no schema, so only `member` and `parent` are
-//! followed.
+//! What locks cover in entries before [`since::MEMBERSHIP_BOUNDS`](crate::since::MEMBERSHIP_BOUNDS). These rules ignore
+//! permissions, and count every relation as a group.
+//!
+//! INVARIANT: old entries replay by these rules, so their results never change.
 
 use std::collections::BTreeSet;
 
-use portcullis_model::{Lock, Object, Relationship, Subject, SubjectFilter, TenantId, TupleFilter};
+use portcullis_model::{Lock, LockId, Object, Relationship, Subject, SubjectFilter, TenantId, TupleFilter, limit};
 
+use crate::command::{Context, Stop};
 use crate::relationships::schemaless::{MEMBER, PARENT};
-use crate::{Read, State};
+use crate::{Effect, Read, State, elevation};
+
+/// Returns a lock that covers the subject through a group which the effects take it out of.
+pub(crate) fn left_lock<S: State>(context: &Context<'_, S>, locks: &[Lock], who: &Object, effects: &[Effect]) -> Result<Option<LockId>, Stop> {
+    let removed = effects.iter().filter_map(|effect| match effect {
+        Effect::DeleteRelationship { relationship, .. } => Some(relationship),
+        // A membership that is rewritten with a caveat or an expiry may stop applying.
+        Effect::PutTuple { tuple, .. } if tuple.qualifier.caveat.is_some() || tuple.qualifier.expires.is_some() => {
+            Some(&tuple.relationship)
+        }
+        _ => None,
+    });
+    let removed: Vec<&Relationship> = removed.collect();
+    if removed.is_empty() {
+        return Ok(None);
+    }
+    let (before, after) =
+        (groups(context.state, context.tenant, who, &[])?, groups(context.state, context.tenant, who, &removed)?);
+    let is_left = |lock: &&Lock| before.contains(lock.target.as_subject()) && !after.contains(lock.target.as_subject());
+    Ok(locks.iter().find(is_left).map(|lock| lock.id.clone()))
+}
+
+/// Returns the subject, its wildcard and its groups, ignoring the relationships in `without`. Conditional memberships are included.
+pub(crate) fn groups<S: State>(
+    state: &S,
+    tenant: &TenantId,
+    who: &Object,
+    without: &[&Relationship],
+) -> Result<BTreeSet<Subject>, Stop> {
+    let mut pending = vec![Subject::Object(who.clone()), Subject::Wildcard(who.object_type.clone())];
+    let mut known: BTreeSet<Subject> = pending.iter().cloned().collect();
+    let without: BTreeSet<&Relationship> = without.iter().copied().collect();
+    while let Some(subject) = pending.pop() {
+        let filter = TupleFilter { subject: Some(SubjectFilter::from(&subject)), ..TupleFilter::default() };
+        for relationship in state.relationships(tenant, &filter, limit::MEMBERSHIPS_MAX + 1)? {
+            if without.contains(&relationship) {
+                continue;
+            }
+            let group = Subject::Userset { object: relationship.resource, relation: relationship.relation };
+            if known.insert(group.clone()) {
+                pending.push(group);
+            }
+        }
+        if known.len() > limit::MEMBERSHIPS_MAX {
+            let max = limit::MEMBERSHIPS_MAX as u64;
+            return Err(elevation::Refusal::TooManyGroups { who: who.clone(), max }.into());
+        }
+    }
+    Ok(known)
+}
 
 /// Maximum number of groups or scopes to follow. A subject that reaches the limit is treated as locked.
 const REACHED_MAX: usize = 1_000;
@@ -14,7 +66,7 @@ const REACHED_MAX: usize = 1_000;
 /// Locks in `system`, and the relationships that a command is about to add.
 pub(crate) struct Locked<'a, S> {
     pub(crate) state: &'a S,
-    pub(crate) locks: Vec<Lock>,
+    pub(crate) locks: &'a [Lock],
     pub(crate) added: Vec<&'a Relationship>,
 }
 

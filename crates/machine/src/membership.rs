@@ -1,0 +1,217 @@
+//! Answers "is this subject in this userset?" and "does this lock cover it?" for every command.
+//!
+//! The state machine cannot use the evaluator, which has a caller's context and may stop early on one node and not on another.
+//! It knows only bounds: a caveat may or may not hold. A rule that allows something asks for the [lower](Bound::Lower) bound, and a
+//! rule that restricts asks for the [upper](Bound::Upper) one.
+//!
+//! INVARIANT: the evaluator's answer lies between the two bounds, whatever the context. Work is limited, but only relationships
+//! that can lead to the target count against the limit, and reaching it widens the bounds instead of refusing the command.
+
+mod relationships;
+mod search;
+pub(crate) mod v9;
+
+use std::collections::{BTreeSet, VecDeque};
+
+use portcullis_model::{Clock, Lock, Object, Subject, TenantId, TupleFilter, limit};
+use portcullis_schema::{Edition, Schema, Shared};
+
+use crate::command::{Context, Stop};
+use crate::relationships::schemaless::PARENT;
+use crate::{Effect, Read, State, since};
+use relationships::{Changes, Relationships};
+use search::Search;
+
+/// Which answer an uncertain membership gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bound {
+    /// Certainly a member, through relations alone: no caveat, permission or possible expiry is on the path. Only the removal of a
+    /// relationship of the subject or of a userset can end it, which the pending-write overlay relies on.
+    Lower,
+    /// Possibly a member, in any way that the schema allows.
+    Upper,
+}
+
+/// A three-valued result. `min` is conjunction and `max` is disjunction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Truth {
+    No,
+    Maybe,
+    Yes,
+}
+
+impl Truth {
+    fn negated(self) -> Self {
+        match self {
+            Self::No => Self::Yes,
+            Self::Maybe => Self::Maybe,
+            Self::Yes => Self::No,
+        }
+    }
+
+    fn at(self, bound: Bound) -> bool {
+        match bound {
+            Bound::Lower => self == Self::Yes,
+            Bound::Upper => self != Self::No,
+        }
+    }
+}
+
+/// The relationships and the schema of one tenant.
+pub struct Graph<'a, S> {
+    relationships: Relationships<'a, S>,
+    schema: Option<Schema>,
+    /// Whether the schema is not the stored one.
+    has_new_schema: bool,
+}
+
+impl<'a, S: State> Graph<'a, S> {
+    /// Returns a tenant's graph at the given time.
+    pub fn new(state: &'a S, tenant: &'a TenantId, clock: Clock) -> Read<Self> {
+        let relationships = Relationships { state, tenant, clock, changes: Changes::default() };
+        Ok(Self { relationships, schema: state.schema(tenant)?, has_new_schema: false })
+    }
+
+    /// Returns the graph of a command's tenant before the command.
+    pub(crate) fn of(context: &Context<'a, S>) -> Read<Self> {
+        Self::new(context.state, context.tenant, context.clock)
+    }
+
+    /// Returns the graph once the effects are applied.
+    pub(crate) fn after(mut self, effects: &'a [Effect]) -> Self {
+        let tenant = self.relationships.tenant;
+        for effect in effects {
+            if let Effect::PutSchema { tenant: of, schema } = effect
+                && of == tenant
+            {
+                self.schema = Shared::compile(Edition::LATEST, &schema.text).schema().ok();
+                self.has_new_schema = true;
+            }
+        }
+        self.relationships.changes = Changes::of(tenant, effects);
+        self
+    }
+
+    /// Returns whether `who` is `target`, or a member of it.
+    pub fn is_member(&self, who: &Object, target: &Subject, bound: Bound) -> Read<bool> {
+        self.is_among(who, [target], bound)
+    }
+
+    /// Returns whether `who` is one of the targets, or a member of one.
+    pub fn is_among<'t>(
+        &self,
+        who: &Object,
+        targets: impl IntoIterator<Item = &'t Subject>,
+        bound: Bound,
+    ) -> Read<bool> {
+        let mut search = Search::new(self, who, bound);
+        for target in targets {
+            if search.is_in(target)?.at(bound) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns whether `inner` is one of the objects that `is_outer` selects, or a descendant of one.
+    pub(crate) fn is_within(&self, inner: &Object, is_outer: &dyn Fn(&Object) -> bool, bound: Bound) -> Read<bool> {
+        let mut known = BTreeSet::from([inner.clone()]);
+        let mut ahead = VecDeque::from([inner.clone()]);
+        while let Some(object) = ahead.pop_front() {
+            if is_outer(&object) {
+                return Ok(true);
+            }
+            let filter = TupleFilter {
+                resource_type: Some(object.object_type),
+                resource_key: Some(object.key),
+                relation: PARENT.parse().ok(),
+                ..TupleFilter::default()
+            };
+            let room = limit::MEMBERSHIPS_MAX.saturating_sub(known.len());
+            let Some(parents) = self.relationships.matching(&filter, room)? else { return Ok(Truth::Maybe.at(bound)) };
+            for edge in parents.into_iter().filter(|edge| edge.holds.at(bound)) {
+                let parent = match edge.relationship.subject {
+                    Subject::Object(parent) => parent,
+                    Subject::Userset { object, .. } if bound == Bound::Upper => object,
+                    Subject::Userset { .. } | Subject::Wildcard(_) => continue,
+                };
+                if known.insert(parent.clone()) {
+                    ahead.push_back(parent);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns the first lock that may cover `who` as a subject.
+    pub(crate) fn lock_on_subject<'l>(&self, locks: &'l [Lock], who: &Object) -> Read<Option<&'l Lock>> {
+        let mut search = Search::new(self, who, Bound::Upper);
+        for lock in locks {
+            if search.is_in(lock.target.as_subject())?.at(Bound::Upper) {
+                return Ok(Some(lock));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns a lock that may cover `resource` as a resource.
+    pub(crate) fn lock_on_resource<'l>(&self, locks: &'l [Lock], resource: &Object) -> Read<Option<&'l Lock>> {
+        let on_objects = || {
+            locks.iter().filter_map(|lock| match lock.target.as_subject() {
+                Subject::Object(object) => Some((object, lock)),
+                Subject::Userset { .. } | Subject::Wildcard(_) => None,
+            })
+        };
+        let found = std::cell::Cell::new(None);
+        let is_locked = |object: &Object| {
+            found.set(on_objects().find(|(target, _)| *target == object).map(|(_, lock)| lock));
+            found.get().is_some()
+        };
+        let Some((_, first)) = on_objects().next() else { return Ok(None) };
+        // With too many ancestors to follow, any of the locks may be above the resource.
+        Ok(self.is_within(resource, &is_locked, Bound::Upper)?.then(|| found.get().unwrap_or(first)))
+    }
+
+    /// Returns a lock that may cover `who` now, and that the effects may take it out of, at once or when something expires.
+    pub(crate) fn lock_left<'l>(
+        &self,
+        locks: &'l [Lock],
+        who: &Object,
+        effects: &'a [Effect],
+    ) -> Read<Option<&'l Lock>> {
+        let Relationships { state, tenant, clock, .. } = self.relationships;
+        let mut later = Self::new(state, tenant, clock)?.after(effects);
+        later.relationships.changes.distrust_expirations();
+        let mut before = Search::new(self, who, Bound::Upper);
+        let mut after = Search::new(&later, who, Bound::Upper);
+        for lock in locks {
+            let target = lock.target.as_subject();
+            let is_left = match before.is_in(target)? {
+                Truth::No => false,
+                Truth::Yes => after.is_in(target)? != Truth::Yes,
+                Truth::Maybe => match after.is_in(target)? {
+                    Truth::No => true,
+                    // Two uncertain results need not be the same: another caveat may apply now.
+                    Truth::Maybe => later.has_new_schema || after.depends_on_changes(),
+                    Truth::Yes => false,
+                },
+            };
+            if is_left {
+                return Ok(Some(lock));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Returns whether `who` is certainly among the targets, by the rules of the command's version.
+pub(crate) fn is_among<S: State>(
+    context: &Context<'_, S>,
+    who: &Object,
+    targets: &BTreeSet<Subject>,
+) -> Result<bool, Stop> {
+    if context.version < since::MEMBERSHIP_BOUNDS {
+        return Ok(crate::elevation::Memberships::of(context.state, context.tenant, who, context.clock)?.is_among(targets));
+    }
+    Ok(Graph::of(context)?.is_among(who, targets, Bound::Lower)?)
+}

@@ -1,0 +1,116 @@
+//! A tenant's relationships, as they are stored or as a command's effects leave them.
+
+use std::collections::BTreeMap;
+
+use portcullis_model::{Clock, Qualifier, Relationship, TenantId, Tuple, TupleFilter};
+
+use super::Truth;
+use crate::{Effect, Read, State};
+
+pub(super) struct Relationships<'a, S> {
+    pub(super) state: &'a S,
+    pub(super) tenant: &'a TenantId,
+    pub(super) clock: Clock,
+    pub(super) changes: Changes<'a>,
+}
+
+/// The relationships that a command writes and deletes.
+#[derive(Default)]
+pub(super) struct Changes<'a> {
+    all: BTreeMap<&'a Relationship, Change<'a>>,
+    /// The keys of `all` that are not deleted. A command may delete many more than it writes.
+    written: Vec<&'a Relationship>,
+    /// Whether a relationship that is written with an expiration counts as uncertain already.
+    distrusts_expirations: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Change<'a> {
+    Deleted,
+    Plain,
+    Qualified(&'a Qualifier),
+}
+
+/// A relationship, which does not hold if the command deletes it.
+pub(super) struct Edge {
+    pub(super) relationship: Relationship,
+    pub(super) holds: Truth,
+    /// Whether the command writes or deletes it.
+    pub(super) is_changed: bool,
+}
+
+impl<'a> Changes<'a> {
+    pub(super) fn of(tenant: &TenantId, effects: &'a [Effect]) -> Self {
+        let changes = effects.iter().filter_map(|effect| match effect {
+            Effect::PutRelationship { tenant: of, relationship } if of == tenant => Some((relationship, Change::Plain)),
+            Effect::PutTuple { tenant: of, tuple } if of == tenant => {
+                Some((&tuple.relationship, Change::Qualified(&tuple.qualifier)))
+            }
+            Effect::DeleteRelationship { tenant: of, relationship } if of == tenant => {
+                Some((relationship, Change::Deleted))
+            }
+            _ => None,
+        });
+        let all: BTreeMap<_, _> = changes.collect();
+        let written = all.iter().filter(|(_, change)| !matches!(change, Change::Deleted)).map(|(one, _)| *one);
+        Self { written: written.collect(), all, distrusts_expirations: false }
+    }
+
+    pub(super) fn distrust_expirations(&mut self) {
+        self.distrusts_expirations = true;
+    }
+
+    /// Returns the relationships that the command writes or deletes.
+    pub(super) fn relationships(&self) -> impl Iterator<Item = &'a Relationship> {
+        self.all.keys().copied()
+    }
+}
+
+impl<S: State> Relationships<'_, S> {
+    /// Returns one relationship, if it is stored or changed.
+    pub(super) fn get(&self, relationship: Relationship) -> Read<Option<Edge>> {
+        if let Some(change) = self.changes.all.get(&relationship) {
+            return Ok(Some(self.changed(relationship, *change)));
+        }
+        let qualifier = self.state.qualifier(self.tenant, &relationship)?;
+        Ok(qualifier.map(|qualifier| Edge { holds: self.holds(&qualifier), relationship, is_changed: false }))
+    }
+
+    /// Returns the relationships that match, or `None` if more than `max` are stored.
+    pub(super) fn matching(&self, filter: &TupleFilter, max: usize) -> Read<Option<Vec<Edge>>> {
+        let stored = self.state.tuples_where(self.tenant, filter, max + 1, &|_| true)?;
+        if stored.len() > max {
+            return Ok(None);
+        }
+        let mut edges = Vec::with_capacity(stored.len());
+        for Tuple { relationship, qualifier } in stored {
+            match self.changes.all.get(&relationship) {
+                None => edges.push(Edge { holds: self.holds(&qualifier), relationship, is_changed: false }),
+                Some(Change::Deleted) => edges.push(self.changed(relationship, Change::Deleted)),
+                Some(Change::Plain | Change::Qualified(_)) => {}
+            }
+        }
+        for relationship in self.changes.written.iter().filter(|one| filter.matches(one)) {
+            edges.extend(self.get((*relationship).clone())?);
+        }
+        // Implementations of `State` return different orders, and the order decides where a limit is reached.
+        edges.sort_unstable_by(|a, b| a.relationship.cmp(&b.relationship));
+        Ok(Some(edges))
+    }
+
+    fn changed(&self, relationship: Relationship, change: Change<'_>) -> Edge {
+        let holds = match change {
+            Change::Deleted => Truth::No,
+            Change::Plain => Truth::Yes,
+            Change::Qualified(_) if self.changes.distrusts_expirations => Truth::Maybe,
+            Change::Qualified(qualifier) => self.holds(qualifier),
+        };
+        Edge { relationship, holds, is_changed: true }
+    }
+
+    /// An expired relationship stays uncertain until it is deleted, as it does for checks.
+    fn holds(&self, qualifier: &Qualifier) -> Truth {
+        let is_certain = qualifier.caveat.is_none() && qualifier.expires.is_none_or(|end| self.clock.latest() < end);
+        if is_certain { Truth::Yes } else { Truth::Maybe }
+    }
+}

@@ -1,0 +1,356 @@
+//! Evaluates the memberships of one subject.
+//!
+//! A relation is searched upwards from the subject, through only those relations that the schema nests in it, because a subject
+//! usually has few groups and a group may have many members. If the subject has too many, or a permission is nested in the
+//! relation, it is searched downwards through its usersets instead. Permissions are always evaluated downwards.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+
+use portcullis_model::{
+    Object, RelationName, Relationship, Subject, SubjectFilter, TupleFilter, TypeName, limit,
+};
+use portcullis_schema::{Arrow, Expression, Member, Mode, Schema, SubjectKind};
+
+use super::relationships::Edge;
+use super::{Bound, Graph, Truth};
+use crate::relationships::schemaless::MEMBER;
+use crate::{Read, State};
+
+/// The most rows and lookups that all downward searches for one subject take.
+const WORK_MAX: usize = 10 * limit::MEMBERSHIPS_MAX;
+/// The deepest nesting of expressions, which bounds stack usage.
+const DEPTH_MAX: usize = 200;
+
+/// A relation or permission of an object.
+type Node = (Object, RelationName);
+/// A kind of userset. Without a schema, it has no type: any object can have members.
+type Kind = (Option<TypeName>, RelationName);
+/// A subject, its wildcard and its groups.
+type Groups = BTreeMap<Subject, Truth>;
+
+pub(super) struct Search<'g, 'a, S> {
+    graph: &'g Graph<'a, S>,
+    who: &'g Object,
+    bound: Bound,
+    /// The result of each upward search, by the kinds that it follows; `None` if there were too many groups.
+    groups: BTreeMap<BTreeSet<Kind>, Option<Rc<Groups>>>,
+    /// The permissions that are being evaluated, outermost first.
+    path: Vec<Node>,
+    /// The length of `path` at the innermost exclusion.
+    excluded_at: usize,
+    /// The number of cycles that were cut. A result that saw one holds only for its path.
+    cycles: usize,
+    known: BTreeMap<Node, Truth>,
+    depth: usize,
+    work_left: usize,
+    has_read_change: bool,
+    is_exhausted: bool,
+}
+
+impl<'g, 'a, S: State> Search<'g, 'a, S> {
+    pub(super) fn new(graph: &'g Graph<'a, S>, who: &'g Object, bound: Bound) -> Self {
+        Self {
+            graph,
+            who,
+            bound,
+            groups: BTreeMap::new(),
+            path: Vec::new(),
+            excluded_at: 0,
+            cycles: 0,
+            known: BTreeMap::new(),
+            depth: 0,
+            work_left: WORK_MAX,
+            has_read_change: false,
+            is_exhausted: false,
+        }
+    }
+
+    pub(super) fn is_in(&mut self, target: &Subject) -> Read<Truth> {
+        match target {
+            Subject::Userset { object, relation } => self.member(object, relation),
+            Subject::Object(_) | Subject::Wildcard(_) if self.own().contains(target) => Ok(Truth::Yes),
+            Subject::Object(_) | Subject::Wildcard(_) => Ok(Truth::No),
+        }
+    }
+
+    /// Returns whether a result so far may depend on a relationship that the command changes.
+    pub(super) fn depends_on_changes(&self) -> bool {
+        let is_own = |changed: &Relationship| matches!(&changed.subject, Subject::Object(who) if who == self.who);
+        self.has_read_change || (self.is_exhausted && self.graph.relationships.changes.relationships().any(is_own))
+    }
+
+    fn own(&self) -> [Subject; 2] {
+        [Subject::Object(self.who.clone()), Subject::Wildcard(self.who.object_type.clone())]
+    }
+
+    fn member(&mut self, object: &Object, name: &RelationName) -> Read<Truth> {
+        let Some(schema) = &self.graph.schema else {
+            return if name.as_str() == MEMBER { self.relation(object, name) } else { Ok(Truth::No) };
+        };
+        match member_of(schema, &object.object_type, name) {
+            Some(Member::Relation(_)) => self.relation(object, name),
+            Some(Member::Permission(permission)) if self.bound == Bound::Upper => {
+                self.permission((object.clone(), name.clone()), &permission.expression)
+            }
+            Some(Member::Permission(_)) | None => Ok(Truth::No),
+        }
+    }
+
+    fn relation(&mut self, object: &Object, relation: &RelationName) -> Read<Truth> {
+        let Some(kinds) = self.nested_kinds(&object.object_type, relation) else {
+            return self.downwards(object, relation);
+        };
+        let is_nested = kinds.iter().any(|(of, name)| name == relation && of.iter().all(|of| *of == object.object_type));
+        let Some(groups) = self.upwards(kinds)? else { return self.downwards(object, relation) };
+        if is_nested {
+            let target = Subject::Userset { object: object.clone(), relation: relation.clone() };
+            return Ok(groups.get(&target).copied().unwrap_or(Truth::No));
+        }
+        self.direct(object, relation, groups.iter().map(|(group, is_in)| (group.clone(), *is_in)))
+    }
+
+    /// Returns the relations through which a subject can be in a relation, or `None` if a permission matters too.
+    fn nested_kinds(&self, object_type: &TypeName, relation: &RelationName) -> Option<BTreeSet<Kind>> {
+        let Some(schema) = &self.graph.schema else { return Some(BTreeSet::from([(None, relation.clone())])) };
+        let (mut kinds, mut ahead) = (BTreeSet::new(), vec![(object_type, relation)]);
+        while let Some((object_type, relation)) = ahead.pop() {
+            for (object_type, name) in usersets_allowed(schema, object_type, relation) {
+                if member_of(schema, object_type, name).is_some_and(Member::is_permission) {
+                    if self.bound == Bound::Upper {
+                        return None;
+                    }
+                } else if kinds.insert((Some(object_type.clone()), name.clone())) {
+                    ahead.push((object_type, name));
+                }
+            }
+        }
+        Some(kinds)
+    }
+
+    /// Collects the subject's groups of the given kinds, unless there are too many.
+    fn upwards(&mut self, kinds: BTreeSet<Kind>) -> Read<Option<Rc<Groups>>> {
+        if let Some(known) = self.groups.get(&kinds) {
+            return Ok(known.clone());
+        }
+        let groups = self.collect(&kinds)?.map(Rc::new);
+        self.groups.insert(kinds, groups.clone());
+        Ok(groups)
+    }
+
+    fn collect(&mut self, kinds: &BTreeSet<Kind>) -> Read<Option<Groups>> {
+        let mut groups: Groups = self.own().into_iter().map(|own| (own, Truth::Yes)).collect();
+        let mut ahead: VecDeque<_> = groups.clone().into_iter().collect();
+        while let Some((member, is_in)) = ahead.pop_front() {
+            for (resource_type, relation) in kinds.iter().cloned() {
+                let subject = Some(SubjectFilter::from(&member));
+                let filter = TupleFilter { resource_type, relation: Some(relation), subject, ..TupleFilter::default() };
+                let Some(edges) = self.graph.relationships.matching(&filter, limit::MEMBERSHIPS_MAX)? else {
+                    return Ok(None);
+                };
+                for edge in edges {
+                    let is_in = is_in.min(self.read(&edge));
+                    let group =
+                        Subject::Userset { object: edge.relationship.resource, relation: edge.relationship.relation };
+                    if is_in > groups.get(&group).copied().unwrap_or(Truth::No) {
+                        groups.insert(group.clone(), is_in);
+                        ahead.push_back((group, is_in));
+                    }
+                }
+                if groups.len() > limit::MEMBERSHIPS_MAX {
+                    return Ok(None);
+                }
+            }
+        }
+        Ok(Some(groups))
+    }
+
+    /// Returns whether one of `members` is a subject of the relation.
+    fn direct(
+        &mut self,
+        object: &Object,
+        relation: &RelationName,
+        members: impl Iterator<Item = (Subject, Truth)>,
+    ) -> Read<Truth> {
+        let mut found = Truth::No;
+        for (subject, is_in) in members {
+            if !self.spend(1) {
+                return Ok(Truth::Maybe);
+            }
+            let relationship = Relationship { resource: object.clone(), relation: relation.clone(), subject };
+            if let Some(edge) = self.graph.relationships.get(relationship)? {
+                found = found.max(is_in.min(self.read(&edge)));
+            }
+            if found == Truth::Yes {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    fn downwards(&mut self, object: &Object, relation: &RelationName) -> Read<Truth> {
+        let first = (object.clone(), relation.clone());
+        let (mut reached, mut ahead) = (BTreeMap::from([(first.clone(), Truth::Yes)]), VecDeque::from([(first, Truth::Yes)]));
+        let mut found = Truth::No;
+        while let Some(((object, name), leads)) = ahead.pop_front().filter(|_| found != Truth::Yes) {
+            let schema = self.graph.schema.as_ref();
+            if schema.and_then(|schema| member_of(schema, &object.object_type, &name)).is_some_and(Member::is_permission) {
+                found = found.max(leads.min(self.member(&object, &name)?));
+                continue;
+            }
+            let own = self.own().into_iter().map(|own| (own, leads));
+            found = found.max(self.direct(&object, &name, own)?);
+            let Some(usersets) = self.usersets_in(&object, &name)? else { return Ok(found.max(Truth::Maybe)) };
+            for edge in usersets {
+                let Subject::Userset { object, relation } = edge.relationship.subject.clone() else { continue };
+                let (node, leads) = ((object, relation), leads.min(self.read(&edge)));
+                if leads > reached.get(&node).copied().unwrap_or(Truth::No) {
+                    reached.insert(node.clone(), leads);
+                    ahead.push_back((node, leads));
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Returns a relation's subjects, including all that are usersets, or `None` if that takes too much work.
+    fn usersets_in(&mut self, object: &Object, relation: &RelationName) -> Read<Option<Vec<Edge>>> {
+        let Some(schema) = &self.graph.schema else { return self.subjects(object, relation, None) };
+        let kinds: BTreeSet<_> = usersets_allowed(schema, &object.object_type, relation).collect();
+        let mut all = Vec::new();
+        for (object_type, name) in kinds {
+            let kind = SubjectFilter { object_type: object_type.clone(), which: None, relation: Some(Some(name.clone())) };
+            let Some(edges) = self.subjects(object, relation, Some(kind))? else { return Ok(None) };
+            all.extend(edges);
+        }
+        Ok(Some(all))
+    }
+
+    fn subjects(
+        &mut self,
+        object: &Object,
+        relation: &RelationName,
+        subject: Option<SubjectFilter>,
+    ) -> Read<Option<Vec<Edge>>> {
+        let filter = TupleFilter {
+            resource_type: Some(object.object_type.clone()),
+            resource_key: Some(object.key.clone()),
+            relation: Some(relation.clone()),
+            subject,
+            ..TupleFilter::default()
+        };
+        let edges = self.graph.relationships.matching(&filter, self.work_left)?;
+        let work = edges.as_ref().map_or(usize::MAX, |edges| edges.len() + 1);
+        Ok(if self.spend(work) { edges } else { None })
+    }
+
+    fn permission(&mut self, node: Node, expression: &Expression) -> Read<Truth> {
+        if let Some(known) = self.known.get(&node) {
+            return Ok(*known);
+        }
+        if let Some(position) = self.path.iter().position(|outer| *outer == node) {
+            self.cycles += 1;
+            // A shortest proof never repeats, but a cycle through an exclusion has no consistent result.
+            return Ok(if position < self.excluded_at { Truth::Maybe } else { Truth::No });
+        }
+        let cycles = self.cycles;
+        self.path.push(node.clone());
+        let result = self.expression(&node.0, expression)?;
+        self.path.pop();
+        if self.cycles == cycles {
+            self.known.insert(node, result);
+        }
+        Ok(result)
+    }
+
+    fn expression(&mut self, object: &Object, expression: &Expression) -> Read<Truth> {
+        self.deeper(|search| {
+            Ok(match expression {
+                Expression::SelfObject if object == search.who => Truth::Yes,
+                Expression::Nil | Expression::SelfObject => Truth::No,
+                Expression::Granted => Truth::Maybe,
+                Expression::Computed(name) => search.member(object, name)?,
+                Expression::Arrow(arrow) => search.arrow(object, arrow, 0)?,
+                Expression::Union(operands) => operands
+                    .iter()
+                    .try_fold(Truth::No, |any, operand| search.expression(object, operand).map(|one| any.max(one)))?,
+                Expression::Intersection(operands) => operands
+                    .iter()
+                    .try_fold(Truth::Yes, |all, operand| search.expression(object, operand).map(|one| all.min(one)))?,
+                Expression::Exclusion(base, excluded) => {
+                    let base = search.expression(object, base)?;
+                    if base == Truth::No {
+                        return Ok(base);
+                    }
+                    let outer = std::mem::replace(&mut search.excluded_at, search.path.len());
+                    let excluded = search.expression(object, excluded)?;
+                    search.excluded_at = outer;
+                    base.min(excluded.negated())
+                }
+            })
+        })
+    }
+
+    /// Evaluates an arrow from its `nth` step on.
+    fn arrow(&mut self, object: &Object, arrow: &Arrow, nth: usize) -> Read<Truth> {
+        let Some(step) = arrow.steps.get(nth) else { return self.member(object, &arrow.target) };
+        let Some(edges) = self.subjects(object, &step.relation, None)? else { return Ok(Truth::Maybe) };
+        let (mut any, mut all) = (Truth::No, Truth::Yes);
+        for edge in edges {
+            let holds = self.read(&edge);
+            let (Subject::Object(next) | Subject::Userset { object: next, .. }) = &edge.relationship.subject else {
+                continue;
+            };
+            if holds != Truth::No {
+                let rest = holds.min(self.deeper(|search| search.arrow(next, arrow, nth + 1))?);
+                // An uncertain relationship may be absent, and then does not make `all` fail.
+                (any, all) = (any.max(rest), all.min(rest.max(holds.negated())));
+            }
+        }
+        Ok(match step.mode {
+            Mode::Any => any,
+            Mode::All => any.min(all),
+        })
+    }
+
+    fn deeper(&mut self, evaluate: impl FnOnce(&mut Self) -> Read<Truth>) -> Read<Truth> {
+        if self.depth == DEPTH_MAX || !self.spend(1) {
+            self.is_exhausted = true;
+            return Ok(Truth::Maybe);
+        }
+        self.depth += 1;
+        let result = evaluate(self)?;
+        self.depth -= 1;
+        Ok(result)
+    }
+
+    fn read(&mut self, edge: &Edge) -> Truth {
+        self.has_read_change |= edge.is_changed;
+        edge.holds
+    }
+
+    /// Returns whether the work is within the limit.
+    fn spend(&mut self, work: usize) -> bool {
+        let left = self.work_left.checked_sub(work);
+        self.work_left = left.unwrap_or(0);
+        self.is_exhausted |= left.is_none();
+        left.is_some()
+    }
+}
+
+fn member_of<'s>(schema: &'s Schema, object_type: &TypeName, name: &RelationName) -> Option<Member<'s>> {
+    schema.definition(object_type)?.member(name.as_str())
+}
+
+/// Returns the types and names of the usersets that a relation allows as subjects.
+fn usersets_allowed<'s>(
+    schema: &'s Schema,
+    object_type: &TypeName,
+    relation: &RelationName,
+) -> impl Iterator<Item = (&'s TypeName, &'s RelationName)> + use<'s> {
+    let relation = schema.definition(object_type).and_then(|definition| definition.relation(relation.as_str()));
+    relation.into_iter().flat_map(|relation| &relation.subjects).filter_map(|allowed| match &allowed.kind {
+        SubjectKind::Userset(name) => Some((&allowed.object_type, name)),
+        SubjectKind::Direct | SubjectKind::Wildcard => None,
+    })
+}
