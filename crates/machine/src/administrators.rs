@@ -57,10 +57,7 @@ pub(crate) fn spare_keys<S: State>(context: &Context<'_, S>, grants: &mut Vec<Gr
 }
 
 fn names_its_targets(command: &Command) -> bool {
-    match command {
-        Command::Annotated(annotated) => names_its_targets(&annotated.command),
-        command => matches!(command, Command::RevokeGrants(_) | Command::CreateLock(_)),
-    }
+    matches!(command, Command::RevokeGrants(_) | Command::CreateLock(_))
 }
 
 fn best_key<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<BestKey> {

@@ -98,10 +98,10 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
         }
     };
 
-    let Envelope { tenant, actor, reason, salt, stamp, command, .. } = envelope;
+    let Envelope { version, tenant, actor, reason, salt, stamp, metadata, command, .. } = envelope;
     let at = clock.reading;
-    let mut change = Change { revision, tenant, actor, reason, at, salt, command, result: stored, repeats, effects };
-    if change.resets_time() {
+    let mut change = Change { revision, tenant, actor, reason, at, salt, metadata, command, result: stored, repeats, effects };
+    if change.is_accepted_reset() && (change.metadata.is_none() || version >= since::RESET_WITH_METADATA) {
         change.at = Clock::from(stamp).reading;
     }
     Ok(Applied { revision: decided_at, result, change })

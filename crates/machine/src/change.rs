@@ -1,13 +1,12 @@
 //! Change records: the audit record of each command.
 
 use portcullis_model::{Actor, Context, Reason, Revision, TenantId, Timestamp};
-use serde::{Deserialize, Serialize};
 
 use crate::{Command, Effect, Outcome, Refusal};
 
 /// The record of one command and its result. Refused commands have one too. It is written in the same batch as the
 /// effects.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// The position in the log.
     pub revision: Revision,
@@ -22,6 +21,8 @@ pub struct Change {
     pub at: Timestamp,
     /// The salt for the commitments to personal fields.
     pub salt: [u8; 16],
+    /// The metadata that the caller attached for watchers.
+    pub metadata: Option<Context>,
     /// The command.
     pub command: Command,
     /// The result. From cluster version 9, a refusal is stored without diagnostic text.
@@ -32,19 +33,16 @@ pub struct Change {
     pub effects: Vec<Effect>,
 }
 
-impl Change {
-    /// Returns the metadata that the caller attached for watchers.
-    pub fn metadata(&self) -> Option<&Context> {
-        match &self.command {
-            Command::Annotated(annotated) => Some(&annotated.metadata),
-            _ => None,
-        }
-    }
-}
+crate::encode_with_metadata!(Change { revision, tenant, actor, reason, at, salt, [command], result, repeats, effects });
 
 impl Change {
-    /// Returns whether this change set the time of the log to its own stamp.
-    pub fn resets_time(&self) -> bool {
+    /// Returns whether this change set the time of the log to its own stamp. `previous` is the time of the log before it.
+    pub fn resets_time(&self, previous: Timestamp) -> bool {
+        // Before `since::RESET_WITH_METADATA`, a reset with metadata left the time as it was. A record does not have its version.
+        self.is_accepted_reset() && (self.metadata.is_none() || self.at < previous)
+    }
+
+    pub(crate) fn is_accepted_reset(&self) -> bool {
         matches!(self.command, Command::ResetTime(_)) && self.result.is_ok() && self.repeats.is_none()
     }
 }

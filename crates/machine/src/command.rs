@@ -5,9 +5,8 @@ use portcullis_schema::Edition;
 use serde::{Deserialize, Serialize};
 
 use crate::elevation::Elevation;
+use crate::metadata::{Annotatable, Reserved};
 use crate::{Effect, Outcome, Refusal, State, Unreadable, WriteSet, idp};
-
-mod annotated;
 
 pub use crate::audit::erase_subject::EraseSubject;
 pub use crate::audit::raise_alert::RaiseAlert;
@@ -62,7 +61,6 @@ pub use crate::webhooks::create_webhook::CreateWebhook;
 pub use crate::webhooks::delete_webhook::DeleteWebhook;
 pub use crate::webhooks::note_deliveries::{Deliveries, NoteDeliveries};
 pub use crate::webhooks::redeliver_events::RedeliverEvents;
-pub use annotated::Annotated;
 
 /// A command of the state machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::VariantNames)]
@@ -111,8 +109,8 @@ pub enum Command {
     ExpireRelationships(ExpireRelationships),
     /// Deletes matching relationships, up to a limit.
     DeleteTuples(DeleteTuples),
-    /// Wraps another command with metadata for watchers.
-    Annotated(Annotated),
+    /// Holds the position of the wrapper that [encodes metadata](crate::metadata). It has no values.
+    Annotated(Reserved),
     /// Installs a new certificate authority to sign node certificates.
     InstallAuthority(InstallAuthority),
     /// Removes a certificate authority from the trust bundle.
@@ -175,6 +173,11 @@ pub enum Command {
     WriteRoutes(WriteRoutes),
     /// Applies what an identity provider sent, or changes what is accepted from one.
     Idp(Box<idp::Step>),
+}
+
+impl Annotatable for Command {
+    const NAME: &'static str = "Command";
+    const POSITION: u32 = 22;
 }
 
 /// The inputs for deciding a command.
@@ -251,7 +254,7 @@ macro_rules! each {
             Command::WriteRoutes($command) => $body,
             Command::ExpireRelationships($command) => $body,
             Command::DeleteTuples($command) => $body,
-            Command::Annotated($command) => $body,
+            Command::Annotated(reserved) => match *reserved {},
             Command::InstallAuthority($command) => $body,
             Command::DropAuthority($command) => $body,
             Command::CreateJoinToken($command) => $body,
@@ -350,7 +353,7 @@ impl Command {
             | Self::ImportRecords(_)
             | Self::RaiseAlert(_)
             | Self::SetRisk(_) => false,
-            Self::Annotated(annotated) => annotated.command.is_system_command(),
+            Self::Annotated(reserved) => match *reserved {},
             Self::Elevate(step) => step.is_system_command(),
             Self::Idp(step) => step.is_system_command(),
         }
@@ -360,7 +363,6 @@ impl Command {
     pub(crate) fn check_only_adds<S: State>(&self, state: &S, tenant: &TenantId) -> Result<(), Stop> {
         match self {
             Self::WriteRelationships(command) => command.check_only_adds(state, tenant),
-            Self::Annotated(annotated) => annotated.command.check_only_adds(state, tenant),
             _ => Ok(()),
         }
     }
@@ -368,7 +370,6 @@ impl Command {
     /// Returns the command's name in the audit log. Names must never change.
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Annotated(annotated) => annotated.command.name(),
             Self::Elevate(step) => step.into(),
             Self::Idp(step) => (&**step).into(),
             command => command.into(),

@@ -1,6 +1,6 @@
 //! The envelope that wraps each command in the log.
 
-use portcullis_model::{Actor, Clock, IdempotencyKey, Reason, TenantId};
+use portcullis_model::{Actor, Clock, Context, IdempotencyKey, Reason, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::{Command, Precondition};
@@ -103,10 +103,12 @@ pub mod since {
     pub const WEBHOOK_DRAINING: u32 = 9;
     /// Memberships and locks are resolved by [`Graph`](crate::membership::Graph).
     pub const MEMBERSHIP_BOUNDS: u32 = 10;
+    /// A reset of the time takes effect although it carries metadata.
+    pub const RESET_WITH_METADATA: u32 = 10;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
     /// The cluster's active version when the leader stamped the command.
     pub version: u32,
@@ -124,9 +126,13 @@ pub struct Envelope {
     pub stamp: Stamp,
     /// Random bytes from the leader, which salt the commitments to personal fields.
     pub salt: [u8; 16],
+    /// The caller's metadata for watchers. It changes no decision.
+    pub metadata: Option<Context>,
     /// The command.
     pub command: Command,
 }
+
+crate::encode_with_metadata!(Envelope { version, tenant, actor, reason, idempotency, preconditions, stamp, salt, [command] });
 
 /// The leading fields of an [`Envelope`], which identify its tenant without decoding the rest.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]

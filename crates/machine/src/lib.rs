@@ -29,6 +29,7 @@ mod locks;
 pub mod membership;
 #[cfg(any(test, feature = "test-support"))]
 pub mod memory;
+pub mod metadata;
 mod offboarding;
 mod outcome;
 mod precondition;

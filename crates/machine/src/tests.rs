@@ -47,6 +47,7 @@ fn state(effects: Vec<Effect>) -> Memory {
         reason: None,
         at: Timestamp(0),
         salt: [0; 16],
+        metadata: None,
         command: Command::RaiseVersion(RaiseVersion { version: 1 }),
         result: Ok(Outcome::Done),
         repeats: None,

@@ -114,6 +114,7 @@ async fn key_of(node: &Node, holder: &Object) -> Credential {
         idempotency_key: None,
         preconditions: Vec::new(),
         ack: Ack::Everywhere,
+        metadata: None,
         action,
     };
     node.write(write_request, Instant::now() + PATIENCE).await.unwrap();

@@ -41,6 +41,7 @@ fn write_request(action: Action) -> WriteRequest {
         idempotency_key: Some("k".parse().unwrap()),
         preconditions: vec![Precondition::At(Target::Role("r".parse().unwrap()), Revision(4))],
         ack: Ack::Quorum,
+        metadata: None,
         action,
     }
 }
@@ -91,10 +92,8 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
             max: 300,
             partly: true,
         }),
-        Some(Action::DeleteTuples(_)) => {
-            Action::Annotated(r#"{"by":"sync"}"#.parse().unwrap(), Box::new(Action::RaiseVersion(2)))
-        }
-        Some(Action::Annotated(..)) => Action::InstallAuthority(Box::new(Authority {
+        Some(Action::Annotated(reserved)) => match *reserved {},
+        Some(Action::DeleteTuples(_)) => Action::InstallAuthority(Box::new(Authority {
             fingerprint: Fingerprint([6; 32]),
             certificate: vec![1, 2],
             cross_certificate: vec![4],
@@ -352,6 +351,8 @@ fn messages_are_frozen() {
     frozen.chain("Message", message_after);
     frozen.chain("Change", change_after);
     frozen.chain("Action", action_after);
+    let metadata: portcullis_model::Context = r#"{"by":"sync"}"#.parse().unwrap();
+    frozen.value("Action::Annotated", &portcullis_machine::metadata::WithMetadata(Some(metadata), Action::RaiseVersion(2)));
     frozen.chain("Answer", answer_after);
     frozen.chain("Alarm", alarm_after);
     frozen.finish();

@@ -75,7 +75,6 @@ enum TimeUse {
 impl TimeUse {
     fn of(action: &Action) -> Self {
         match action {
-            Action::Annotated(_, action) => Self::of(action),
             Action::CreateGrant { start: None, end: End::Never, .. } => Self::Records,
             Action::CreateJoinToken(_) | Action::AdmitByToken(_) => Self::Grants,
             Action::CreateLock { end: End::After(_), .. } | Action::SetNotBefore(_) => Self::Restricts,

@@ -298,7 +298,7 @@ impl Watched {
             at: change.at,
             actor: change.actor.clone(),
             reason: change.reason.clone(),
-            metadata: change.metadata().cloned(),
+            metadata: change.metadata.clone(),
             effects,
         })
     }

@@ -9,7 +9,7 @@ use futures::{FutureExt, StreamExt};
 use portcullis_consensus::{Ack, Acked};
 use portcullis_decisions::Log;
 use portcullis_machine::{Precondition, Refusal};
-use portcullis_model::{Revision, RoleId, Subject, TenantId, Token, limit};
+use portcullis_model::{Context, Revision, RoleId, Subject, TenantId, Token, limit};
 use portcullis_node::{
     Action, Admission, Freshness, Node, Right, RightsError, Source, WriteError, WriteRequest, Written,
 };
@@ -21,7 +21,7 @@ use crate::auth::refusals::Origin;
 use crate::auth::required_permissions::{self, RequiresPermissions};
 use crate::auth::{Handle, RequestedGrant};
 use crate::check::denials::Denials;
-use crate::{Code, Error, Guarded, Request, Service, Stream, error, meter};
+use crate::{Code, Error, Guarded, Request, Service, Stream, Transaction, error, meter};
 
 /// The header in which a caller sets its timeout.
 const TIMEOUT_HEADER: &str = "grpc-timeout";
@@ -259,7 +259,7 @@ impl<T> Call<T> {
     pub(crate) async fn write_with_new_key(
         &self,
         tenant: TenantId,
-        preconditions: Vec<Precondition>,
+        Transaction { preconditions, metadata }: Transaction,
         action: Action,
     ) -> Result<Written, Error> {
         let write_request = WriteRequest {
@@ -269,6 +269,7 @@ impl<T> Call<T> {
             idempotency_key: Some(self.node.new_key()),
             preconditions,
             ack: Ack::Everywhere,
+            metadata: given(metadata),
             action,
         };
         self.check_may_require(&write_request).await?;
@@ -294,7 +295,8 @@ impl<T> Call<T> {
             idempotency_key: wire::idempotency_key(options).map_err(error::field)?,
             preconditions: preconditions(options).map_err(error::field)?,
             ack: ack(options).map_err(error::field)?,
-            action: action.annotated(wire::metadata(options).map_err(error::field)?),
+            metadata: given(wire::metadata(options).map_err(error::field)?),
+            action,
         };
         self.check_may_require(&write_request).await?;
         Ok(write_request)
@@ -472,6 +474,11 @@ fn precondition_of(precondition: &v1::Precondition) -> Result<Precondition, Fiel
             Err(FieldError::new("expectation", problem))
         }
     }
+}
+
+/// Returns metadata unless it is empty, which is the same as none.
+pub(crate) fn given(metadata: Context) -> Option<Context> {
+    (!metadata.is_empty()).then_some(metadata)
 }
 
 /// Returns how long the node may work on a call. An error sent at the caller's deadline would never be read, and the

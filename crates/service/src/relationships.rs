@@ -120,6 +120,7 @@ impl Service {
 }
 
 /// The conditions and metadata of a write in an API that has no `WriteOptions`.
+#[derive(Default)]
 pub struct Transaction {
     /// The write is refused unless all of these hold.
     pub preconditions: Vec<Precondition>,
@@ -133,11 +134,11 @@ impl<T> Call<T> {
         &self,
         tenant: TenantId,
         updates: Vec<Update>,
-        Transaction { preconditions, metadata }: Transaction,
+        transaction: Transaction,
     ) -> Result<Token, Error> {
         self.check_deletions(&tenant, &updates).await?;
-        let action = Action::WriteRelationships(updates).annotated(metadata);
-        Ok(self.token(self.write_with_new_key(tenant, preconditions, action).await?.revision))
+        let action = Action::WriteRelationships(updates);
+        Ok(self.token(self.write_with_new_key(tenant, transaction, action).await?.revision))
     }
 
     /// Deletes by a filter. Returns the consistency token, the number deleted, and whether more match the filter.
@@ -145,11 +146,11 @@ impl<T> Call<T> {
         &self,
         tenant: TenantId,
         delete: DeleteTuples,
-        Transaction { preconditions, metadata }: Transaction,
+        transaction: Transaction,
     ) -> Result<(Token, u64, bool), Error> {
         self.check_deletion_filter(&tenant, &delete.filter).await?;
-        let action = Action::DeleteTuples(delete).annotated(metadata);
-        let written = self.write_with_new_key(tenant, preconditions, action).await?;
+        let action = Action::DeleteTuples(delete);
+        let written = self.write_with_new_key(tenant, transaction, action).await?;
         let (_, deleted, more) = counts(&written.outcome)?;
         Ok((self.token(written.revision), deleted, more))
     }

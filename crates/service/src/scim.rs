@@ -127,7 +127,7 @@ impl Session {
 
     async fn write(&mut self, tenant: TenantId, action: Action) -> Result<Written, Error> {
         self.renew_deadline();
-        self.call.write_with_new_key(tenant, Vec::new(), action).await
+        self.call.write_with_new_key(tenant, crate::Transaction::default(), action).await
     }
 
     fn renew_deadline(&mut self) {

@@ -17,6 +17,7 @@ mod refusals;
 mod routes;
 
 pub(crate) use effects::deactivation;
+use portcullis_machine::metadata::WithMetadata;
 use portcullis_machine::{Change, Command, Envelope, Outcome, Stamp};
 use portcullis_model::{
     Actor, Grant, GrantState, KeyId, Lock, Object, Reason, Relationship, Revision, Role, Subject, Tenant, TenantId,
@@ -103,6 +104,7 @@ fn change(command: Command) -> Change {
         reason: Some(reason()),
         at: Timestamp(5),
         salt: [6; 16],
+        metadata: None,
         command,
         result: Ok(Outcome::Done),
         repeats: Some(Revision(8)),
@@ -120,6 +122,7 @@ fn envelope(command: Command) -> Envelope {
         preconditions: Vec::new(),
         stamp: Stamp { reading_ms: 5, error_ms: 250 },
         salt: [6; 16],
+        metadata: None,
         command,
     }
 }
@@ -167,6 +170,8 @@ fn values_match_golden_bytes() {
     frozen.value("Role", &role());
     frozen.value("Lock", &lock());
     frozen.variant("Record", &portcullis_machine::import::Record::Route(routes::route().into()));
+    let metadata: portcullis_model::Context = r#"{"by":"sync"}"#.parse().unwrap();
+    frozen.value("Command::Annotated", &WithMetadata(Some(metadata), Command::DeleteTuples(commands::tuples())));
     frozen.chain("Subject", subject_after);
     frozen.chain("Verified", verified_after);
     let mut state = state_after(None);

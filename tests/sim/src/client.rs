@@ -244,6 +244,7 @@ pub(crate) fn write_request(action: Action) -> WriteRequest {
         idempotency_key: None,
         preconditions: Vec::new(),
         ack: Ack::Everywhere,
+        metadata: None,
         action,
     }
 }

@@ -280,6 +280,7 @@ pub(crate) fn envelope(command: Command) -> Envelope {
         preconditions: Vec::new(),
         stamp: Stamp { reading_ms: 1_000, error_ms: 0 },
         salt: [0; 16],
+        metadata: None,
         command,
     }
 }

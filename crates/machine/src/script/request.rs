@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use portcullis_lease::Roster;
 use portcullis_model::{
-    Authority, Fingerprint, GrantFilter, IdempotencyKey, NameError, NodeId, Quota, Revision, RiskScore, Route,
+    Authority, Context, Fingerprint, GrantFilter, IdempotencyKey, NameError, NodeId, Quota, Revision, RiskScore, Route,
     RouteSpec,
 };
 
 use super::{LineError, Settings, access_review, alert, elevation, number, numbers, webhook};
 use crate::command::{
-    AdmitByToken, AdmitNode, Annotated, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
+    AdmitByToken, AdmitNode, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
     CreateLock, CreateRole, CreateTenant, DeactivateSubject, DeleteLock, DeleteRelationships, DeleteRole, DeleteTenant,
     DeleteTuples, DropAuthority, DueEnd, DueLock, DueRelationship, DueStart, End, EraseSubject, ExpireGrants,
     ExpireLocks, ExpireRelationships, Initialise, InstallAuthority, OffboardSubject, RaiseVersion, ReactivateSubject,
@@ -48,12 +48,17 @@ impl Own {
 pub(super) struct Request {
     text: String,
     own: Own,
+    metadata: Option<Context>,
     command: Command,
 }
 
 impl Request {
     pub(super) fn read(text: &str, own: &[String]) -> Result<Self, LineError> {
-        Ok(Self { text: text.trim().to_owned(), own: Own::read(own)?, command: command(text)? })
+        let (metadata, plain) = match text.trim().strip_prefix("annotated ").and_then(|rest| rest.split_once(' ')) {
+            Some((metadata, plain)) => (Some(metadata.parse().map_err(|_| LineError::Unclear)?), plain),
+            None => (None, text),
+        };
+        Ok(Self { text: text.trim().to_owned(), own: Own::read(own)?, metadata, command: command(plain)? })
     }
 
     /// Builds the command's envelope from the current settings.
@@ -68,6 +73,7 @@ impl Request {
             preconditions: self.own.preconditions,
             stamp: moment.stamp,
             salt: [0; 16],
+            metadata: self.metadata,
             command: self.command,
         }
     }
@@ -279,10 +285,6 @@ fn command(text: &str) -> Result<Command, LineError> {
                 _ => return Err(LineError::Unclear),
             };
             Command::DeleteTuples(DeleteTuples { filter: filter.parse()?, max: number(max)?, partly })
-        }
-        ["annotated", metadata, command @ ..] => {
-            let metadata = metadata.parse().map_err(|_| LineError::Unclear)?;
-            Command::Annotated(Annotated { metadata, command: Box::new(self::command(&command.join(" "))?) })
         }
         ["raise-alert", words @ ..] => return alert::raise(words),
         _ => return webhook::command(&words),

@@ -267,6 +267,7 @@ fn envelope(command: Command, who: &str, now: i64) -> Envelope {
         preconditions: Vec::new(),
         stamp: Stamp { reading_ms: now, error_ms: 50 },
         salt: [7; 16],
+        metadata: None,
         command,
     }
 }

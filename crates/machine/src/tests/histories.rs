@@ -17,7 +17,7 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, RngSeed, TestRunner};
 
 use crate::command::{
-    AdmitByToken, AdmitNode, Annotated, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
+    AdmitByToken, AdmitNode, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
     CreateLock, CreateRole, CreateTenant, CreateWebhook, DeleteLock, DeleteRelationships, DeleteRole, DeleteTenant,
     DeleteTuples, DeleteWebhook, Deliveries, DropAuthority, DueEnd, DueLock, DueRelationship, DueStart, End,
     ExpireGrants, ExpireLocks, ExpireRelationships, Initialise, InstallAuthority, NoteDeliveries, RaiseAlert,
@@ -173,6 +173,7 @@ impl Step {
             preconditions: self.wishes.iter().map(|wish| wish.precondition(state, &self.tenant)).collect(),
             stamp: Stamp { reading_ms: now.0, error_ms: self.error_ms },
             salt: [7; 16],
+            metadata: (self.later_ms % 2 == 0).then(|| r#"{"by":"sync"}"#.parse().unwrap()),
             command: self.act.command(state, now),
         }
     }
@@ -376,10 +377,6 @@ fn plain() -> impl Strategy<Value = Command> {
             .prop_map(|filter| Command::DeleteRelationships(DeleteRelationships { filter })),
         1 => (named::<TupleFilter>(WIDE), 0..3_u64, any::<bool>())
             .prop_map(|(filter, max, partly)| Command::DeleteTuples(DeleteTuples { filter, max, partly })),
-        1 => role().prop_map(|command| Command::Annotated(Annotated {
-            metadata: r#"{"by":"sync"}"#.parse().unwrap(),
-            command: Box::new(command),
-        })),
         1 => named::<String>(SCHEMAS).prop_map(|text| Command::WriteSchema(WriteSchema { text })),
         1 => vec((tenant(), named(&RELATIONSHIPS[..5]), named(&["2027-01-15T08:00:30Z"])), 1..3).prop_map(|due| {
             let due = due.into_iter().map(|(tenant, relationship, expires)| DueRelationship { tenant, relationship, expires });

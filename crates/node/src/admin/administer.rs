@@ -424,6 +424,7 @@ impl Node {
             idempotency_key: None,
             preconditions: Vec::new(),
             ack: Ack::Everywhere,
+            metadata: None,
             action,
         }
     }

@@ -216,6 +216,7 @@ impl Rebuild {
             preconditions: Vec::new(),
             stamp: Stamp { reading_ms: SystemClock.wall().0, error_ms: CLOCK_ERROR_MS },
             salt: SystemEntropy.bytes(),
+            metadata: None,
             command,
         })
     }

@@ -184,9 +184,6 @@ impl Node {
         usage: Usage,
         action: &Action,
     ) -> Read<Option<(Quota, u64)>> {
-        if let Action::Annotated(_, action) = action {
-            return self.exceeded(tenant, quotas, usage, action);
-        }
         if let Action::Idp(step) = action
             && let Step::Provision(change) = &**step
             && !change.add.is_empty()

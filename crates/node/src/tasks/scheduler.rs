@@ -135,6 +135,7 @@ pub(crate) async fn propose(node: &Arc<Node>, clock: Clock, command: Command) ->
         preconditions: Vec::new(),
         stamp: Stamp::from(clock),
         salt: node.entropy.bytes(),
+        metadata: None,
         command,
     };
     match node.group.propose(&envelope, Ack::Everywhere, None).await {

@@ -47,6 +47,7 @@ impl Node {
             idempotency_key: Some(key),
             preconditions: Vec::new(),
             ack: Ack::Everywhere,
+            metadata: None,
             action: Action::RaiseAlert(alert),
         };
         let keyless = WriteRequest { idempotency_key: None, ..write_request.clone() };

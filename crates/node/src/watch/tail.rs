@@ -158,6 +158,7 @@ mod tests {
             preconditions: Vec::new(),
             stamp: Stamp { reading_ms: 0, error_ms: 0 },
             salt: [0; 16],
+            metadata: None,
             command,
         }
     }

@@ -72,11 +72,7 @@ pub(crate) struct Precompiled {
 impl Node {
     /// Compiles the schema of a write, if it has one. The result must be held until the write has been applied.
     pub(crate) async fn precompile(&self, request: &WriteRequest) -> Result<Option<Precompiled>, Overloaded> {
-        let action = match &request.action {
-            Action::Annotated(_, action) => &**action,
-            action => action,
-        };
-        let text = match action {
+        let text = match &request.action {
             Action::WriteSchema(text) => text,
             Action::ImportRecords(import) if let [Record::Schema(schema)] = &import.records[..] => &schema.text,
             _ => return Ok(None),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use portcullis_consensus::Ack;
 use portcullis_machine::command::{
-    AdmitByToken, AdmitNode, Annotated, BeginImport, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
+    AdmitByToken, AdmitNode, BeginImport, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
     CreateLock, CreateRole, CreateTenant, CreateWebhook, DeactivateSubject, DeleteLock, DeleteRelationships,
     DeleteRole, DeleteTenant, DeleteTuples, DeleteWebhook, DropAuthority, End, EraseSubject, ImportRecords, Initialise,
     InstallAuthority, OffboardSubject, RaiseAlert, RaiseVersion, ReactivateSubject, RedeliverEvents, ResetTime,
@@ -12,6 +12,7 @@ use portcullis_machine::command::{
     SetRisk, SettleLeases, Update, UpdateRole, WitnessHead, WriteRelationships, WriteRoutes, WriteSchema,
 };
 use portcullis_machine::elevation::{Elevation, RoleContents, WriteRole};
+use portcullis_machine::metadata::{Annotatable, Reserved, WithMetadata};
 use portcullis_machine::{Command, Envelope, Idempotency, Precondition, Stamp, Target, idp, since};
 use portcullis_model::{
     Actor, Alert, Authority, Clock, ClusterId, Context, Fingerprint, GrantFilter, GrantId, IdempotencyKey, JoinTokenId,
@@ -31,7 +32,7 @@ const UPDATES_IN_PLACE: usize = 64;
 pub(crate) const ALERT_DIGEST: [u8; 32] = [0; 32];
 
 /// A write request as submitted by the caller.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteRequest {
     /// The tenant.
     pub tenant: TenantId,
@@ -45,9 +46,13 @@ pub struct WriteRequest {
     pub preconditions: Vec<Precondition>,
     /// When the write is acknowledged.
     pub ack: Ack,
+    /// The caller's metadata for watchers.
+    pub metadata: Option<Context>,
     /// The operation.
     pub action: Action,
 }
+
+portcullis_machine::encode_with_metadata!(WriteRequest { tenant, actor, reason, idempotency_key, preconditions, ack, [action] });
 
 /// The operation of a write. It becomes a [`Command`] once the leader has filled in the missing values.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,8 +123,8 @@ pub enum Action {
     WriteSchema(String),
     /// Deletes relationships that match.
     DeleteTuples(DeleteTuples),
-    /// Wraps another action with metadata.
-    Annotated(Context, Box<Action>),
+    /// Holds the position of the wrapper that [encodes metadata](portcullis_machine::metadata). It has no values.
+    Annotated(Reserved),
     /// Installs a new CA for node certificates.
     InstallAuthority(Box<Authority>),
     /// Stops trusting a CA.
@@ -188,6 +193,11 @@ pub enum Action {
     Idp(Box<idp::Step>),
 }
 
+impl Annotatable for Action {
+    const NAME: &'static str = "Action";
+    const POSITION: u32 = 18;
+}
+
 /// Whether an action adds data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Adds {
@@ -218,6 +228,7 @@ impl WriteRequest {
             preconditions,
             stamp: Stamp::from(clock),
             salt,
+            metadata: self.metadata,
             command: self.action.command(new_id),
         }
     }
@@ -225,19 +236,16 @@ impl WriteRequest {
     /// Returns the minimum cluster version that this write requires.
     pub(crate) fn since(&self) -> u32 {
         let is_qualified = |update: &Update| matches!(update, Update::CreateQualified(_) | Update::TouchQualified(_));
-        let (of_metadata, action) = match &self.action {
-            Action::Annotated(_, action) => (since::TUPLE_FILTERS, &**action),
-            action => (1, action),
-        };
+        let of_metadata = if self.metadata.is_some() { since::TUPLE_FILTERS } else { 1 };
         let is_if_absent = |update: &Update| matches!(update, Update::CreateIfAbsent(_));
-        let of_action = match action {
+        let of_action = match &self.action {
             Action::WriteRelationships(updates) if updates.iter().any(is_if_absent) => since::CREATE_IF_ABSENT,
             Action::WriteRelationships(updates) if updates.iter().any(is_qualified) => since::SCHEMAS,
             Action::WriteSchema(_) => since::SCHEMAS,
             Action::WriteRoutes(_) => since::ROUTES,
             // Earlier builds cannot decode such a schedule.
             Action::Elevate { step, .. } if names_time_zone(step) => since::SCHEDULE_ZONES,
-            Action::DeleteTuples(_) | Action::Annotated(..) => since::TUPLE_FILTERS,
+            Action::DeleteTuples(_) => since::TUPLE_FILTERS,
             Action::InstallAuthority(_)
             | Action::DropAuthority(_)
             | Action::CreateJoinToken(_)
@@ -307,7 +315,8 @@ impl WriteRequest {
             )
         };
         let preconditions: Vec<&Precondition> = self.preconditions.iter().filter(asked).collect();
-        let request = codec::encode(&(&self.actor.on_behalf_of, &self.reason, preconditions, &self.action));
+        let action = WithMetadata(self.metadata.as_ref(), &self.action);
+        let request = codec::encode(&(&self.actor.on_behalf_of, &self.reason, preconditions, action));
         Sha256::digest(request).into()
     }
 }
@@ -319,12 +328,6 @@ impl Action {
             Some(simple) => Self::DeleteRelationships(simple),
             None => Self::DeleteTuples(DeleteTuples { filter, max: limit::ENDED_BY_FILTER_MAX as u64, partly: false }),
         }
-    }
-
-    /// Attaches metadata for watchers.
-    #[must_use]
-    pub fn annotated(self, metadata: Context) -> Self {
-        if metadata.is_empty() { self } else { Self::Annotated(metadata, Box::new(self)) }
     }
 
     /// Returns whether the action may create a grant.
@@ -363,7 +366,7 @@ impl Action {
             | Self::SetRisk(_)
             | Self::BeginImport(_)
             | Self::ImportRecords(_) => Adds::Also,
-            Self::Annotated(_, action) => action.adds(),
+            Self::Annotated(reserved) => match *reserved {},
             // A role update may remove permissions.
             Self::UpdateRole { .. }
             | Self::Initialise(..)
@@ -406,7 +409,6 @@ impl Action {
     /// first.
     pub(crate) fn turn(&self) -> Turn {
         match self {
-            Self::Annotated(_, action) => action.turn(),
             Self::WriteRelationships(updates) => {
                 Turn { places: 1 + updates.len() / UPDATES_IN_PLACE, urgent: self.adds() == Adds::Not }
             }
@@ -446,9 +448,6 @@ impl Action {
             Self::SettleLeases { changed_at } => Command::SettleLeases(SettleLeases { changed_at }),
             Self::WriteSchema(text) => Command::WriteSchema(WriteSchema { text }),
             Self::DeleteTuples(command) => Command::DeleteTuples(command),
-            Self::Annotated(metadata, action) => {
-                Command::Annotated(Annotated { metadata, command: Box::new(action.command(new_id)) })
-            }
             Self::InstallAuthority(authority) => Command::InstallAuthority(InstallAuthority { authority: *authority }),
             Self::DropAuthority(fingerprint) => Command::DropAuthority(DropAuthority { fingerprint }),
             Self::CreateJoinToken(command) => Command::CreateJoinToken(command),
@@ -556,6 +555,7 @@ mod tests {
             idempotency_key: key.parse().ok(),
             preconditions: Vec::new(),
             ack: Ack::Everywhere,
+            metadata: None,
             action: Action::CreateGrant {
                 id: None,
                 subject: "user:alice".parse().unwrap(),

@@ -85,6 +85,7 @@ impl ReplicaBuilder {
             preconditions: Vec::new(),
             stamp: Stamp { reading_ms: 1_800_000_000_000, error_ms: 250 },
             salt: [7; 16],
+            metadata: None,
             command,
         };
         let begun = Instant::now();

@@ -42,6 +42,7 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
             idempotency_key: None,
             preconditions: Vec::new(),
             ack: Ack::Everywhere,
+            metadata: None,
             action: Action::EraseSubject(command),
         };
         let written = call.execute(write_request).await.map_err(|problem| call.hinted(error::write(&problem)))?;

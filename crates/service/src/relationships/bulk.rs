@@ -104,7 +104,8 @@ impl Import {
             idempotency_key: Some(key.unwrap_or_else(|| call.node.new_key())),
             preconditions: Vec::new(),
             ack: self.ack,
-            action: Action::WriteRelationships(updates).annotated(self.metadata),
+            metadata: crate::call::given(self.metadata),
+            action: Action::WriteRelationships(updates),
         };
         let progressed_at = || progressed_at.lock().expect("INVARIANT: nothing panics while holding the time");
         let begun = Instant::now();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use portcullis_lease::Roster;
 use portcullis_machine::command::{
-    AdmitByToken, AdmitNode, Annotated, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
+    AdmitByToken, AdmitNode, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
     CreateLock, CreateRole, CreateTenant, CreateWebhook, DeactivateSubject, DeleteLock, DeleteRelationships,
     DeleteRole, DeleteTenant, DeleteTuples, DeleteWebhook, Deliveries, DropAuthority, DueEnd, DueLock, DueRelationship,
     DueStart, End, EraseSubject, ExpireGrants, ExpireLocks, ExpireRelationships, Initialise, InstallAuthority,
@@ -94,11 +94,8 @@ pub(super) fn after(previous: Option<&Command>) -> Option<Command> {
             due: vec![DueRelationship { tenant, relationship: relationship(), expires: Timestamp(2_000) }],
         }),
         Some(Command::ExpireRelationships(_)) => Command::DeleteTuples(tuples()),
-        Some(Command::DeleteTuples(_)) => Command::Annotated(Annotated {
-            metadata: r#"{"by":"sync"}"#.parse().unwrap(),
-            command: Box::new(Command::DeleteTuples(tuples())),
-        }),
-        Some(Command::Annotated(_)) => {
+        Some(Command::Annotated(reserved)) => match *reserved {},
+        Some(Command::DeleteTuples(_)) => {
             Command::InstallAuthority(InstallAuthority { authority: super::effects::authority() })
         }
         Some(Command::InstallAuthority(_)) => {
@@ -199,7 +196,7 @@ fn restore() -> Command {
     Command::RestoreCluster(Box::new(restore))
 }
 
-fn tuples() -> DeleteTuples {
+pub(super) fn tuples() -> DeleteTuples {
     DeleteTuples { filter: "group:g…#member@group:*".parse().unwrap(), max: 300, partly: true }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_machine::erasure::Erasure;
 use portcullis_machine::{Change, Command, since};
-use portcullis_model::{Revision, TenantId};
+use portcullis_model::{Revision, TenantId, Timestamp};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -77,8 +77,10 @@ impl<'a> Batch<'a> {
             self.effect(effect)?;
             self.note_previous(position, effect)?;
         }
+        let is_reset = matches!(change.command, Command::ResetTime(_))
+            && change.resets_time(Timestamp(self.reads.get(&STAMP, Global, ())?.unwrap_or_default()));
         self.set(&STAMP, &change.at.0)?;
-        if change.resets_time() {
+        if is_reset {
             let resets = TimeResets::read(self.reads)?.with(change);
             self.set(&TIME_RESETS, &resets)?;
         }

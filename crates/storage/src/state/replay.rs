@@ -4,9 +4,10 @@
 //! hash become those of the original cluster.
 
 use portcullis_machine::command::EraseSubject;
+use portcullis_machine::metadata::WithMetadata;
 use portcullis_machine::removal::{Conflict, Reapplication, Removal, Removals};
 use portcullis_machine::{Change, Command, Effect, Outcome, Read, State, Unreadable, idp};
-use portcullis_model::{Object, Reason, Revision};
+use portcullis_model::{Context, Object, Reason, Revision};
 use sha2::{Digest, Sha256};
 
 use super::archive::ArchivedChange;
@@ -67,7 +68,7 @@ impl Store {
         let effects = Removals::reapplied(&self.reads, later, removals, &new)?;
         let changes = !effects.is_empty();
         if changes {
-            self.append(later, later.command.clone(), effects)?;
+            self.append(later, WithMetadata(later.metadata.clone(), later.command.clone()), effects)?;
         }
         Ok(changes)
     }
@@ -89,14 +90,14 @@ impl Store {
             }
             let command =
                 Command::EraseSubject(EraseSubject { subject: subject.clone(), rows: Vec::new(), last: false });
-            self.append(later, command, effects)?;
+            self.append(later, WithMetadata(None, command), effects)?;
             (rows, blockers) = self.naming(subject)?;
             if let Some(Blocker::InUse(blocker)) = blockers.pop() {
                 return Err(ReapplyError::InUse(blocker));
             }
         }
         let command = Command::EraseSubject(EraseSubject { subject: subject.clone(), rows: Vec::new(), last });
-        self.append(later, command, vec![Effect::EraseSubject { subject: subject.clone(), rows, last }])
+        self.append(later, WithMetadata(None, command), vec![Effect::EraseSubject { subject: subject.clone(), rows, last }])
     }
 
     /// Returns the rows that mention a subject, and what keeps it from being erased.
@@ -154,14 +155,14 @@ impl Store {
     }
 
     /// Writes a new record that names `later` as its origin.
-    fn append(&mut self, later: &Change, command: Command, effects: Vec<Effect>) -> Result<(), ReapplyError> {
+    fn append(&mut self, later: &Change, WithMetadata(metadata, command): WithMetadata<Context, Command>, effects: Vec<Effect>) -> Result<(), ReapplyError> {
         let Reapplication { revision, at, actor } = self.reapplication()?;
         let reason =
             Reason::new(&format!("reapplies revision {} of {}, after a restore", later.revision, later.at)).ok();
         let digest = Sha256::new().chain_update(later.salt).chain_update(revision.0.to_be_bytes()).finalize();
         let salt = *digest.first_chunk().expect("INVARIANT: SHA-256 has 32 bytes");
         let (tenant, result) = (later.tenant.clone(), Ok(Outcome::Done));
-        let change = Change { revision, tenant, actor, reason, at, salt, command, result, repeats: None, effects };
+        let change = Change { revision, tenant, actor, reason, at, salt, metadata, command, result, repeats: None, effects };
         Ok(self.replay(&ArchivedChange { change, version: None, is_altered: false })?)
     }
 }

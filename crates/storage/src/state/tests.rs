@@ -97,6 +97,7 @@ fn envelope(tenant: &TenantId, command: Command) -> Envelope {
         preconditions: Vec::new(),
         stamp: Stamp { reading_ms: NOW.0, error_ms: ERROR_MS },
         salt: [7; 16],
+        metadata: None,
         command,
     }
 }

@@ -8,6 +8,7 @@
 use std::fmt::Display;
 
 use portcullis_audit::tree;
+use portcullis_machine::metadata::WithMetadata;
 use portcullis_machine::{Effect, WebhookEffect};
 use portcullis_model::{
     ClusterId, Context, Fingerprint, LockTarget, Object, Permission, PermissionPattern, Relationship, Subject,
@@ -52,7 +53,7 @@ impl AuditRecord {
             "actor": to_json(&change.actor),
             "reason": to_json(&change.reason),
             "command": change.command.name(),
-            "request": is_whole.then(|| to_json(&change.command)),
+            "request": is_whole.then(|| self.request()),
             "refusal": change.result.as_ref().err().map(to_json),
             "repeats": to_json(&change.repeats),
             "beforeRecorded": self.previous.is_some(),
@@ -79,7 +80,11 @@ impl AuditRecord {
         let in_item =
             |item: &Item| [&item.before, &item.after].into_iter().chain(&item.removed).any(|part| names(part, &name));
         self.items(tenant).any(|(_, item)| in_item(&item))
-            || (self.is_whole_for(tenant) && names(&to_json(&self.change.command), &name))
+            || (self.is_whole_for(tenant) && names(&self.request(), &name))
+    }
+
+    fn request(&self) -> Value {
+        to_json(&WithMetadata(self.change.metadata.as_ref(), &self.change.command))
     }
 
     fn is_whole_for(&self, tenant: Option<&TenantId>) -> bool {

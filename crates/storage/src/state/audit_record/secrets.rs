@@ -7,10 +7,7 @@ use portcullis_machine::{Change, Command, Effect, WebhookEffect};
 
 /// Returns whether [`blank`] may modify the change. Much cheaper than copying it.
 pub(super) fn may_occur_in(change: &Change) -> bool {
-    let mut command = &change.command;
-    while let Command::Annotated(annotated) = command {
-        command = &*annotated.command;
-    }
+    let command = &change.command;
     let in_effect = |effect: &Effect| {
         matches!(
             effect,
@@ -37,7 +34,6 @@ pub(super) fn blank(change: &mut Change) {
 
 fn blank_command(command: &mut Command) {
     match command {
-        Command::Annotated(annotated) => blank_command(&mut annotated.command),
         Command::InstallAuthority(install) => install.authority.sealed_key.clear(),
         Command::RestoreCluster(restore) => {
             for authority in &mut restore.authorities {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use portcullis_lease::Roster;
 use portcullis_machine::command::{
-    AdmitByToken, AdmitNode, Annotated, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
+    AdmitByToken, AdmitNode, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
     CreateLock, CreateRole, DeactivateSubject, DeleteLock, DeleteRelationships, DeleteRole, DeleteTuples,
     DropAuthority, End, ExpireGrants, ExpireLocks, ExpireRelationships, InstallAuthority, OffboardSubject,
     RaiseVersion, ReactivateSubject, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, SetRisk, SettleLeases,
@@ -79,6 +79,7 @@ impl Commands {
         // The leader's clock may go back; the state's does not.
         let back = u64::try_from(self.rng.below(5_000)).unwrap();
         envelope.stamp.reading_ms = self.now.minus_ms(back).0;
+        envelope.metadata = (kind == KINDS - 1 || back % 4 == 0).then(|| r#"{"by":"sync"}"#.parse().unwrap());
         envelope.actor.caller = self.rng.one_of(&CALLERS).parse().unwrap();
         envelope.reason = (self.rng.below(4) == 0).then(|| "because".parse().unwrap());
         if self.rng.below(2) == 0 {
@@ -171,8 +172,7 @@ impl Commands {
             31 => self.set_risk(),
             _ => {
                 let updates = (0..=self.rng.below(3)).map(|_| self.update()).collect();
-                let command = Box::new(Command::WriteRelationships(WriteRelationships { updates }));
-                Command::Annotated(Annotated { metadata: r#"{"by":"sync"}"#.parse().unwrap(), command })
+                Command::WriteRelationships(WriteRelationships { updates })
             }
         }
     }

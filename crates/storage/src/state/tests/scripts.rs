@@ -64,9 +64,9 @@ impl World {
 
 pub(super) fn apply_change(bench: &mut Bench, effects: Vec<Effect>) {
     let revision = Revision(bench.next);
-    let Envelope { tenant, actor, reason, salt, command, .. } = create_tenant("t");
+    let Envelope { tenant, actor, reason, salt, metadata, command, .. } = create_tenant("t");
     let (result, repeats) = (Ok(Outcome::Done), None);
-    let change = Change { revision, tenant, actor, reason, at: NOW, salt, command, result, repeats, effects };
+    let change = Change { revision, tenant, actor, reason, at: NOW, salt, metadata, command, result, repeats, effects };
     bench.store.write(at(bench.next), None, Some((&change, 1))).unwrap();
     change.effects.iter().for_each(|effect| update(bench.store.resident_mut(), effect));
     bench.store.spill();

@@ -151,6 +151,7 @@ fn tenant_can_be_deleted_and_recreated_in_one_change() {
         reason: None,
         at: NOW,
         salt: [0; 16],
+        metadata: None,
         command: create_tenant("t1").command,
         result: Ok(portcullis_machine::Outcome::Done),
         repeats: None,
