@@ -300,6 +300,7 @@ fn is_declared<'a>(effect: &Effect, adds: &mut Declared<'a>, removes: &mut Decla
             let covers = |touch: &Touch| matches!(touch, Touch::Routes(of) | Touch::Tenant(of) if of == tenant);
             adds.any(covers) && removes.any(covers)
         }
+        Effect::PutNotBefore { .. } => removes.any(|touch| touch.covers_tenant(&TenantId::system())),
         Effect::PutRisk { tenant, risk } => changes_risk(tenant, &risk.subject, adds, removes),
         Effect::DeleteRisk { tenant, subject } => changes_risk(tenant, subject, adds, removes),
         Effect::Cluster(_)
@@ -321,7 +322,6 @@ fn is_declared<'a>(effect: &Effect, adds: &mut Declared<'a>, removes: &mut Decla
         | Effect::RightsReduced(_)
         | Effect::HoldingsReduced(..)
         | Effect::PutQuotas { .. }
-        | Effect::PutNotBefore { .. }
         | Effect::Elevation { .. }
         | Effect::Webhook { .. }
         | Effect::Alert { .. } => true,

@@ -226,6 +226,17 @@ impl CheckError {
         }
     }
 
+    /// Returns the answer for an evaluation that failed. A pending write may remove the cause, or be the cause, so the error stands
+    /// only once that write is visible.
+    pub(crate) fn under(self, overlay: Option<&TenantOverlay>) -> Self {
+        match self {
+            // A check that exceeds the short limit starts again with the full one.
+            Self::DeadlineExceeded | Self::Unreadable | Self::VisitedExceeded { max: SHORT_VISITED_MAX } => self,
+            _ if overlay.is_some_and(TenantOverlay::is_pending) => Self::Undecided,
+            _ => self,
+        }
+    }
+
     /// Logs a storage error and returns the error that callers see.
     pub(crate) fn unreadable(error: &StoreError) -> Self {
         tracing::error!(error = error as &dyn std::error::Error, "the state cannot be read");
@@ -438,7 +449,7 @@ impl Node {
     ) -> Result<Permissions, CheckError> {
         let (stored, overlay) = read_context.tenant(tenant)?;
         // A pending role may introduce new permission names.
-        if overlay.is_some_and(|overlay| overlay.is_whole() || overlay.touches_roles()) && !read_context.fails_closed()
+        if overlay.is_some_and(TenantOverlay::touches_roles) && !read_context.fails_closed()
         {
             return Err(CheckError::Undecided);
         }

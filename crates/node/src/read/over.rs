@@ -6,7 +6,7 @@ macro_rules! over {
     ($stored:expr, $overlay:expr, |$snapshot:ident| $value:expr) => {{
         use portcullis_storage::resident::IndexedSnapshot as _;
         let overlay: Option<&portcullis_storage::resident::TenantOverlay> = $overlay;
-        match $stored {
+        let result = match $stored {
             portcullis_storage::state::Stored::Resident(index) => {
                 $crate::read::over::with_overlay!(index, overlay, |$snapshot| $value)
                     .map_err($crate::read::check::CheckError::from)
@@ -19,7 +19,8 @@ macro_rules! over {
                     Some(error) => Err($crate::read::check::CheckError::unreadable(&error)),
                 }
             }
-        }
+        };
+        result.map_err(|error| error.under(overlay))
     }};
 }
 

@@ -35,7 +35,10 @@ pub struct PendingOverlay {
 
 /// The rows of one tenant that pending writes may affect.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "pending writes set them independently")]
 pub struct TenantOverlay {
+    /// Whether a pending write affects the tenant. Otherwise there are only contextual relationships.
+    is_pending: bool,
     /// Whether the tenant itself may be added or removed, or a pending write to it is not declared precisely enough.
     whole: bool,
     /// Whether the schema may change or unspecified rows may be added, in which case no decision can be bounded.
@@ -127,6 +130,9 @@ impl PendingOverlay {
                 overlay.tenant.get_or_insert_default().may_add(index, touch);
             }
         }
+        if let Some(tenant) = &mut overlay.tenant {
+            tenant.is_pending = true;
+        }
         overlay
     }
 
@@ -153,19 +159,20 @@ impl TenantOverlay {
         self
     }
 
-    /// Whether a pending write may affect the tenant as a whole, or the set of permissions that its roles name.
-    pub fn is_whole(&self) -> bool {
-        self.whole
+    /// Whether a pending write affects the tenant.
+    pub fn is_pending(&self) -> bool {
+        self.is_pending
     }
 
-    /// Whether pending writes may affect every decision, regardless of the rows it depends on.
+    /// Whether pending writes may affect every answer, including one that reads no row. Nothing may be evaluated on such an
+    /// overlay.
     pub fn is_unknown(&self) -> bool {
-        self.unknown
+        self.unknown || self.whole
     }
 
     /// Whether pending writes may affect the route rules.
     pub fn touches_routes(&self) -> bool {
-        self.routes || self.whole
+        self.routes
     }
 
     /// Whether pending writes affect any role.

@@ -7,7 +7,7 @@ use portcullis_eval::{
     Bounds, Edge, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, Program, QualifierKey, RelationKey,
     RoleKey, Scored, Snapshot, TypeKey,
 };
-use portcullis_model::{GrantId, Lock, Object, PermissionName, Qualifier, Relationship, Role, RoleId, TypeName};
+use portcullis_model::{GrantId, Lock, Object, Permission, PermissionName, PermissionPattern, Qualifier, Relationship, Role, RoleId, TypeName};
 
 use super::TenantOverlay;
 use crate::resident::tenant::TenantIndex;
@@ -44,8 +44,7 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
     /// Returns the certainty of a relationship in the index.
     fn certainty(&self, subject: NodeKey, userset: NodeKey) -> Bounds {
         let removed = &self.overlay.removed;
-        let in_doubt = self.overlay.whole
-            || removed.edges.contains(&(subject, userset))
+        let in_doubt = removed.edges.contains(&(subject, userset))
             || !removed.relationships.is_empty() && {
                 let relationship = self.relationship(subject, userset);
                 removed.relationships.iter().any(|filter| filter.matches(&relationship))
@@ -73,8 +72,7 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
 
     fn row(&self, row: GrantRow) -> GrantRow {
         let removed = &self.overlay.removed;
-        let in_doubt = self.overlay.whole
-            || removed.grants.contains(&row.handle)
+        let in_doubt = removed.grants.contains(&row.handle)
             || removed.filters.iter().any(|filter| filter.matches(&row))
             || (removed.all_strict_holders || removed.strict_holders.contains(&row.subject))
                 && self.index().strict.contains(&self.rows.role_id(row.role));
@@ -120,9 +118,6 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
     /// Whether a role's permissions may change, because a pending write affects it or a role that it inherits.
     fn is_role_in_doubt(&self, role: RoleKey) -> bool {
         let overlay = self.overlay;
-        if overlay.whole {
-            return true;
-        }
         if overlay.roles.is_empty() {
             return false;
         }
@@ -141,6 +136,12 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
             position += 1;
         }
         false
+    }
+
+    /// Whether a role that may change names the pattern. A permission that no role names any more is an error, not a denial.
+    fn may_be_dropped(&self, pattern: &PermissionPattern) -> bool {
+        let mut roles = self.overlay.roles.iter().filter_map(|role| self.index().role(role));
+        roles.any(|role| role.permissions.contains(pattern))
     }
 
     fn held(&self, role: RoleKey, known: impl FnOnce() -> Bounds) -> Bounds {
@@ -243,7 +244,7 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn risk(&self, subject: &Object) -> Option<Scored> {
-        let in_doubt = self.overlay.whole || self.overlay.risks.contains(subject);
+        let in_doubt = self.overlay.risks.contains(subject);
         if in_doubt { Some(Scored::InDoubt) } else { self.rows.risk(subject) }
     }
 
@@ -261,7 +262,7 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
 
     fn locks(&self, ends: [NodeKey; 2]) -> impl Iterator<Item = LockRow> {
         let known = self.rows.locks(ends).map(|row| {
-            let in_doubt = self.overlay.whole || self.overlay.removed.locks.contains(&row.handle);
+            let in_doubt = self.overlay.removed.locks.contains(&row.handle);
             LockRow { certainty: if in_doubt { Bounds::MAYBE } else { row.certainty }, ..row }
         });
         let [first, last] = ends;
@@ -278,7 +279,7 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn names_all(&self, object_type: &TypeName) -> bool {
-        self.rows.names_all(object_type)
+        self.rows.names_all(object_type) && !self.may_be_dropped(&PermissionPattern::All(object_type.clone()))
     }
 
     fn named_permissions(&self, object_type: &TypeName) -> Vec<PermissionName> {
@@ -286,7 +287,8 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn names_permission(&self, object_type: &TypeName, permission: &PermissionName) -> bool {
-        self.rows.names_permission(object_type, permission)
+        let named = Permission { object_type: object_type.clone(), name: permission.clone() };
+        self.rows.names_permission(object_type, permission) && !self.may_be_dropped(&PermissionPattern::One(named))
     }
 
     fn relation_name(&self, relation: RelationKey) -> Arc<str> {
