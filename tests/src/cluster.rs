@@ -253,7 +253,7 @@ impl Cluster {
 
     /// Waits until every node holds a lease. A node without one also serves reads, but may be granted a lease at any
     /// moment, even on a leadership confirmation from before it was partitioned.
-    pub(crate) async fn until_leased(&self) -> anyhow::Result<()> {
+    pub async fn until_leased(&self) -> anyhow::Result<()> {
         wait::until_true("every node to hold a lease", WAIT_TIMEOUT, async || {
             let status = self.client(1).status(v1::StatusRequest {}).await?;
             Ok(status.nodes.iter().all(|node| node.lease.as_ref().is_some_and(|lease| lease.held)))

@@ -1,10 +1,11 @@
-//! Changes the log and the state of a node that is not running, to make it the only voter of a new group.
+//! Changes the log and the state of a node that is not running, to repair it or make it the only voter of a new group.
 //!
 //! Every function blocks on disk I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use portcullis_machine::Envelope;
 use portcullis_model::NodeId;
 use portcullis_storage::codec;
 use portcullis_storage::log::{self, Log, LogId};
@@ -17,13 +18,14 @@ use crate::types::Peer;
 /// The number of entries that are read at a time.
 const READ_ENTRIES: u64 = 64;
 
-/// Applies every entry of the log that the state lacks, whether or not it was committed.
-pub fn apply_remaining(log: &Log, store: &mut Store) -> io::Result<()> {
+/// Applies every entry of the log that the state lacks, whether or not it was committed. Calls `before` with each index.
+pub fn apply_remaining(log: &Log, store: &mut Store, before: &mut dyn FnMut(u64)) -> io::Result<()> {
     let end = log.bounds().last.map_or(0, |last| last.index + 1);
     let mut next = store.applied().map_or(0, |applied| applied.index + 1);
     while next < end {
         let until = end.min(next + READ_ENTRIES);
         for log::Entry { id, payload } in log.entries(next..until)? {
+            before(id.index);
             let applied = match codec::decode(&payload).map_err(io::Error::other)? {
                 Payload::Blank => store.apply_blank(id),
                 Payload::Command(command) => store.apply(id, envelope(&command)?).map(drop),
@@ -34,6 +36,20 @@ pub fn apply_remaining(log: &Log, store: &mut Store) -> io::Result<()> {
         next = until;
     }
     store.publish().map_err(io::Error::other)
+}
+
+/// Returns the command of an entry, if it has one.
+pub fn command_at(log: &Log, index: u64) -> io::Result<Option<Envelope>> {
+    let Some(entry) = log.entries(index..index + 1)?.pop() else { return Ok(None) };
+    match codec::decode(&entry.payload).map_err(io::Error::other)? {
+        Payload::Command(command) => envelope(&command).map(Some),
+        Payload::Blank | Payload::Membership(_) => Ok(None),
+    }
+}
+
+/// Replaces the command of an entry. Every replica that has the entry needs the same replacement.
+pub fn replace_command(log: Log, index: u64, envelope: &Envelope) -> io::Result<()> {
+    log.replace_payload(index, codec::encode(&Payload::Command(codec::encode(envelope).into())).into())
 }
 
 /// Returns the members as of the last applied entry.

@@ -158,6 +158,8 @@ faults! {
     GrantEndsByLocalClock,
     /// A change's audit leaf is not written in its batch but waits in memory for the next one.
     LeafOutsideBatch,
+    /// Applying the deletion of a role panics, on every replica and at every restart.
+    ApplyPanics,
 }
 
 /// The enabled mutants. Empty outside of test builds.

@@ -4,8 +4,8 @@ use portcullis_model::{Clock, Revision, TenantId, Verified, limit};
 
 use crate::command::{Context, Stop};
 use crate::{
-    Change, Effect, Envelope, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Outcome, Read, Refusal, State,
-    Unreadable, VERSION_SUPPORTED, administrators, diagnostics, import, restriction, rights, since,
+    Change, Effect, Envelope, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Invariant, Outcome, Read, Refusal,
+    State, Unreadable, VERSION_SUPPORTED, administrators, diagnostics, import, restriction, rights, since,
 };
 
 /// Maximum number of idempotency records that one command evicts, which bounds its latency.
@@ -40,10 +40,6 @@ pub enum Fault {
 }
 
 /// Applies the command at `revision` to `state`. The result is the same on every node.
-///
-/// # Panics
-///
-/// If a command writes outside its declared write set. The node must not continue.
 pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
     if envelope.version > VERSION_SUPPORTED {
         return Err(Fault::VersionUnsupported { version: envelope.version });
@@ -100,7 +96,8 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
 
     let Envelope { version, tenant, actor, reason, salt, stamp, metadata, command, .. } = envelope;
     let at = clock.reading;
-    let mut change = Change { revision, tenant, actor, reason, at, salt, metadata, command, result: stored, repeats, effects };
+    let mut change =
+        Change { revision, tenant, actor, reason, at, salt, metadata, command, result: stored, repeats, effects };
     if change.is_accepted_reset() && (change.metadata.is_none() || version >= since::RESET_WITH_METADATA) {
         change.at = Clock::from(stamp).reading;
     }
@@ -137,8 +134,9 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
     }
     let (outcome, mut effects) = command.decide(context)?;
     let write_set = command.write_set(tenant);
-    let undeclared = write_set.first_not_covered(&effects);
-    assert!(undeclared.is_none(), "INVARIANT: {command:?} touches what it did not declare: {undeclared:?}");
+    if write_set.first_not_covered(&effects).is_some() {
+        return Err(Refusal::InvariantBroken(Invariant::UndeclaredEffect).into());
+    }
     // An imported tenant had no restrictions before its import.
     if !matches!(command, crate::Command::ImportRecords(_)) {
         restriction::check(context, &effects)?;

@@ -11,3 +11,4 @@ pub(crate) mod restore_cluster;
 pub(crate) mod retire_node;
 pub(crate) mod set_leader_preference;
 pub(crate) mod settle_leases;
+pub(crate) mod skip_entry;

@@ -23,6 +23,7 @@ pub use crate::cluster::restore_cluster::{RestoreCluster, Succession};
 pub use crate::cluster::retire_node::RetireNode;
 pub use crate::cluster::set_leader_preference::SetLeaderPreference;
 pub use crate::cluster::settle_leases::SettleLeases;
+pub use crate::cluster::skip_entry::SkipEntry;
 pub use crate::credentials::admit_by_token::AdmitByToken;
 pub use crate::credentials::create_join_token::CreateJoinToken;
 pub use crate::credentials::drop_authority::DropAuthority;
@@ -173,6 +174,8 @@ pub enum Command {
     WriteRoutes(WriteRoutes),
     /// Applies what an identity provider sent, or changes what is accepted from one.
     Idp(Box<idp::Step>),
+    /// Takes the place of an entry that stops every replica.
+    SkipEntry(Box<SkipEntry>),
 }
 
 impl Annotatable for Command {
@@ -285,6 +288,7 @@ macro_rules! each {
             Command::SetLeaderPreference($command) => $body,
             Command::ResetTime($command) => $body,
             Command::RestoreCluster($command) => $body,
+            Command::SkipEntry($command) => $body,
         }
     };
 }
@@ -330,6 +334,7 @@ impl Command {
             | Self::SetLeaderPreference(_)
             | Self::ResetTime(_)
             | Self::RestoreCluster(_)
+            | Self::SkipEntry(_)
             | Self::WitnessHead(_) => true,
             Self::CreateRole(_)
             | Self::UpdateRole(_)

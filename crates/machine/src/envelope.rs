@@ -51,8 +51,6 @@ pub mod since {
     pub const SLACK_WEBHOOKS: u32 = 9;
     /// Every node honours the default tenant of an API key.
     pub const KEY_DEFAULT_TENANT: u32 = 9;
-    /// A subject can be erased although its name is part of a label or of another object's ID.
-    pub const ERASURE_BESIDE_IDS: u32 = 9;
     /// Object IDs may contain escapes such as `%20`.
     pub const ESCAPED_IDS: u32 = 9;
     /// An audit leaf also commits to the values that its change replaced, and to no secret.

@@ -41,6 +41,18 @@ pub struct Erasure {
     version: u32,
 }
 
+/// How the strings of a value are searched for the name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Texts {
+    All,
+    /// Not those that could be a label or another object's ID, such as `profile:user:al`, which cannot hold a pseudonym.
+    ExceptIds,
+    /// Like `ExceptIds`, with letters in place of the name, for strings that the pseudonym would make too long.
+    Masked,
+    /// Not at all. Only objects and filters are renamed.
+    None,
+}
+
 impl Erasure {
     /// Creates an erasure that replaces `subject` with `stand_in`, by the rules of the active cluster `version`.
     pub fn new(subject: Object, stand_in: Object, version: u32) -> Self {
@@ -60,28 +72,29 @@ impl Erasure {
 
     /// Returns the value with the subject erased, or `None` if it does not contain the subject.
     pub fn of<T: Serialize + DeserializeOwned>(&self, value: &T) -> Option<T> {
-        let erase = |keeps_ids| {
+        let erase = |texts| {
             let mut content =
                 Serializer::new().serialize(value).expect("INVARIANT: values of the model can be written");
-            self.rename(&mut content, keeps_ids).then(|| {
+            self.rename(&mut content, texts).then(|| {
                 clear_identifying_fields(&mut content);
                 Deserializer::new(content).deserialize::<T>()
             })
         };
-        let erased = match erase(false)? {
-            // The name is part of a label or of another object's ID, such as `profile:user:al`, which cannot hold a pseudonym.
-            Err(_) if self.version >= since::ERASURE_BESIDE_IDS => erase(true)?,
-            erased => erased,
-        };
-        Some(erased.expect("INVARIANT: a pseudonym is a valid name, and the cleared fields are optional"))
+        // A name that is part of another string may leave that string invalid, so each attempt changes less.
+        for texts in [Texts::All, Texts::ExceptIds, Texts::Masked, Texts::None] {
+            if let Ok(erased) = erase(texts)? {
+                return Some(erased);
+            }
+        }
+        None
     }
 
-    /// Replaces the subject with the pseudonym, and returns whether it occurred. With `keeps_ids`, a string that could be
-    /// an ID or a label is not searched.
-    fn rename(&self, value: &mut Value<'_>, keeps_ids: bool) -> bool {
+    /// Replaces the subject with the pseudonym, and returns whether it occurred.
+    fn rename(&self, value: &mut Value<'_>, texts: Texts) -> bool {
         match value {
-            Value::String(text) if keeps_ids && ObjectKey::new(text).is_ok() => false,
-            Value::String(text) => match self.in_text(text) {
+            Value::String(_) if texts == Texts::None => false,
+            Value::String(text) if texts != Texts::All && ObjectKey::new(text).is_ok() => false,
+            Value::String(text) => match self.in_text(text, texts) {
                 Some(renamed) => {
                     *text = Cow::Owned(renamed);
                     true
@@ -91,7 +104,7 @@ impl Erasure {
             Value::Struct(of) if SCHEMAS.contains(&&*of.name) => false,
             _ => {
                 let mut found = if let Value::Struct(of) = value { self.rename_key(&mut of.data) } else { false };
-                each(value, &mut |_, inner| found |= self.rename(inner, keeps_ids));
+                each(value, &mut |_, inner| found |= self.rename(inner, texts));
                 found
             }
         }
@@ -113,8 +126,9 @@ impl Erasure {
     }
 
     /// Replaces the name in a string, or returns `None` if it does not occur.
-    fn in_text(&self, text: &str) -> Option<String> {
+    fn in_text(&self, text: &str, texts: Texts) -> Option<String> {
         let (name, stand_in) = &self.texts;
+        let stand_in = if texts == Texts::Masked { &"x".repeat(name.len()) } else { stand_in };
         let is_of_type = |last: char| last.is_ascii_alphanumeric() || "_/".contains(last);
         let continues = |next: char| next.is_ascii_alphanumeric() || "/_|-=+@".contains(next);
         // A dot after the name may end a sentence, or be part of a longer name.
@@ -192,7 +206,7 @@ fn each_of(data: &mut Data<'_>, show: &mut dyn FnMut(&str, &mut Value<'_>)) {
 
 #[cfg(test)]
 mod tests {
-    use portcullis_model::{Revision, Subject, TupleFilter};
+    use portcullis_model::{IdempotencyKey, Revision, Subject, TupleFilter, limit};
 
     use super::*;
     use crate::memory::Memory;
@@ -221,6 +235,13 @@ mod tests {
         assert_eq!(erasure.of(&profile), None);
         let both = (profile.clone(), erasure.subject().clone());
         assert_eq!(erasure.of(&both), Some((profile, erasure.stand_in().clone())));
+    }
+
+    #[test]
+    fn a_string_that_cannot_hold_the_pseudonym_is_masked() {
+        let key = |name: &str| format!("{}({name})", "k".repeat(limit::IDEMPOTENCY_KEY_BYTES_MAX - 9));
+        let [before, after] = ["user:al", "xxxxxxx"].map(|name| key(name).parse::<IdempotencyKey>().unwrap());
+        assert_eq!(erasure("user:al").of(&before), Some(after));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! byte-identical. Time, randomness and identity arrive in the [`Envelope`], stamped once by the leader. The crate is
 //! independent of storage: it reads through [`State`], and its caller applies the [`Effect`]s.
 //!
-//! INVARIANT: a command changes only what its [`WriteSet`] declares. [`apply`] asserts this in every build, because
+//! INVARIANT: a command changes only what its [`WriteSet`] declares. [`apply`] refuses any other command, because
 //! readers rely on the declared write sets of pending commands.
 //!
 //! This crate is internal: its API may change in any release.
@@ -25,6 +25,7 @@ mod escaped_ids;
 mod expansion;
 pub mod idp;
 pub mod import;
+mod invariant;
 mod locks;
 pub mod membership;
 #[cfg(any(test, feature = "test-support"))]
@@ -56,6 +57,7 @@ pub use effect::{Effect, IdempotencyRecord, StoredSchema, WebhookEffect};
 pub use envelope::{Envelope, Head, Idempotency, Stamp, VERSION_SUPPORTED, since};
 pub use escaped_ids::escaped_id;
 pub use expansion::expansion;
+pub use invariant::Invariant;
 pub use outcome::Outcome;
 pub use precondition::{Precondition, Target};
 pub use refusal::{Refusal, RefusalKind};

@@ -211,7 +211,9 @@ pub(crate) fn is_among<S: State>(
     targets: &BTreeSet<Subject>,
 ) -> Result<bool, Stop> {
     if context.version < since::MEMBERSHIP_BOUNDS {
-        return Ok(crate::elevation::Memberships::of(context.state, context.tenant, who, context.clock)?.is_among(targets));
+        return Ok(
+            crate::elevation::Memberships::of(context.state, context.tenant, who, context.clock)?.is_among(targets)
+        );
     }
     Ok(Graph::of(context)?.is_among(who, targets, Bound::Lower)?)
 }

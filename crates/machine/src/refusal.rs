@@ -495,6 +495,12 @@ pub enum Refusal {
     /// A command about an identity provider was refused.
     #[error(transparent)]
     Idp(crate::idp::Refusal),
+    /// The command has a defect.
+    #[error("the command was refused because of a defect in Portcullis, and changed nothing: {0}; report the command")]
+    InvariantBroken(crate::Invariant),
+    /// An operator skipped the command, because it stopped every node.
+    #[error("this request stopped the cluster, and an operator skipped it at revision {0}: do not send it again")]
+    EntrySkipped(Revision),
 }
 
 impl From<elevation::Refusal> for Refusal {
@@ -512,6 +518,8 @@ impl Refusal {
     #[expect(clippy::too_many_lines, reason = "every refusal has a reason")]
     pub fn reason(&self) -> &'static str {
         match self {
+            Self::InvariantBroken(_) => "INVARIANT_BROKEN",
+            Self::EntrySkipped(_) => "ENTRY_SKIPPED",
             Self::TenantMissing(_) => "TENANT_NOT_FOUND",
             Self::TenantExists(_) => "TENANT_EXISTS",
             Self::TenantBuiltIn(_) => "TENANT_BUILT_IN",

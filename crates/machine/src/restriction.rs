@@ -75,7 +75,9 @@ fn weakened<S: State>(context: &Context<'_, S>, who: &Object, effect: &Effect) -
     let state = context.state;
     Ok(match effect {
         Effect::DeleteLock { tenant, id, .. } => match state.lock(tenant, id)? {
-            Some(lock) if is_imposed(context, &lock) => is_covered(context, &lock, who)?.then_some(Restriction::Lock(lock.id)),
+            Some(lock) if is_imposed(context, &lock) => {
+                is_covered(context, &lock, who)?.then_some(Restriction::Lock(lock.id))
+            }
             Some(_) | None => None,
         },
         Effect::DeleteDeactivation { subject, .. } if subject == who => Some(Restriction::Deactivation),

@@ -38,6 +38,7 @@
 //! - `create-join-token ID SECRET until TIME` and `admit-by-token NODE ID SECRET` accept any word as the secret.
 //! - `install-authority` and `drop-authority` accept any word as an authority, and `rotate-signing-key` any word as a
 //!   key.
+//! - `skip-entry` takes the tenant, the caller, the idempotency key and the text of the skipped command.
 //! - `erase-subject` takes the subject, and names no storage rows.
 //! - `create-webhook` takes an id, a URL and event kinds; `redeliver-events` takes an id and revisions.
 //! - `note-deliveries` takes a tenant, an id, the webhook's creation revision, `upto` and a position (revision and

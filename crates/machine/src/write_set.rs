@@ -2,8 +2,8 @@
 //!
 //! A reader must know which decisions a pending command may change. It cannot run the command, because the state that
 //! it will be applied to is not yet known. Each command therefore declares, from its own content, what it may add and
-//! remove. Declaring too much makes readers wait. Declaring too little would make them wrong, so `apply` asserts that
-//! the effects lie within the declared set.
+//! remove. Declaring too much makes readers wait. Declaring too little would make them wrong, so `apply` refuses a
+//! command whose effects do not lie within the declared set.
 
 use portcullis_model::{
     Grant, GrantFilter, GrantId, LockId, LockTarget, Object, Relationship, RoleId, Subject, TenantId, TupleFilter,

@@ -300,7 +300,8 @@ fn alarm_after(previous: Option<&Alarm>) -> Option<Alarm> {
         Some(Alarm::AuthorityEnds { .. }) => Alarm::ServingCertificateEnds { hours: 2 },
         Some(Alarm::ServingCertificateEnds { .. }) => Alarm::ArchiveFailed { cause: "a".to_owned() },
         Some(Alarm::ArchiveFailed { .. }) => Alarm::TargetFailing { failing: 1, overdue: 2 },
-        Some(Alarm::TargetFailing { .. }) => return None,
+        Some(Alarm::TargetFailing { .. }) => Alarm::InvariantBroken { revision: Revision(300) },
+        Some(Alarm::InvariantBroken { .. }) => return None,
     })
 }
 
@@ -352,7 +353,10 @@ fn messages_are_frozen() {
     frozen.chain("Change", change_after);
     frozen.chain("Action", action_after);
     let metadata: portcullis_model::Context = r#"{"by":"sync"}"#.parse().unwrap();
-    frozen.value("Action::Annotated", &portcullis_machine::metadata::WithMetadata(Some(metadata), Action::RaiseVersion(2)));
+    frozen.value(
+        "Action::Annotated",
+        &portcullis_machine::metadata::WithMetadata(Some(metadata), Action::RaiseVersion(2)),
+    );
     frozen.chain("Answer", answer_after);
     frozen.chain("Alarm", alarm_after);
     frozen.finish();

@@ -27,6 +27,7 @@ mod golden_tests;
 pub use admin::address::{Occupant, Replies};
 pub use admin::administer::{AdministerError, Newcomer};
 pub use admin::bootstrap::{ATTEMPT_LIFETIME, Applicant};
+pub use admin::rebuild::skip::{UnappliedEntry, probe_log};
 pub use admin::rebuild::{Contents, Rebuild, RebuildError};
 pub use admin::recovery::Recovery;
 pub use auth::refused_calls::RefusedCall;

@@ -44,6 +44,7 @@ pub(crate) mod route;
 pub(crate) mod schema;
 mod schema_file;
 pub(crate) mod scim;
+mod skip_entry;
 pub(crate) mod sod;
 pub(crate) mod target;
 pub(crate) mod tenant;
@@ -84,6 +85,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
             return bootstrap_files::run(&folder).map(|()| ExitCode::SUCCESS);
         }
         Command::Cluster(cluster::Command::ForceNew(flags)) => return force_new::run(output, flags).await,
+        Command::Cluster(cluster::Command::SkipEntry(flags)) => return skip_entry::run(output, flags).await,
         Command::Audit(audit::Command::Verify(verify)) => return audit::verify(output, &verify),
         Command::Audit(audit::Command::Decisions(command)) => return decisions::run(output, &command),
         Command::Audit(audit::Command::Replay { decisions }) => return replay::run(global, &decisions).await,

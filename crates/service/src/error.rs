@@ -259,6 +259,7 @@ pub(crate) fn refused(refusal: &Refusal) -> Error {
         RefusalKind::InvalidArgument => Code::InvalidArgument,
         RefusalKind::ResourceExhausted => Code::ResourceExhausted,
         RefusalKind::NotAllowed => Code::PermissionDenied,
+        RefusalKind::Internal => Code::Internal,
     };
     Error::new(code, refusal.reason(), refusal.to_string())
 }

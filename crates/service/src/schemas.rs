@@ -57,7 +57,9 @@ impl Service {
 impl<T> Call<T> {
     /// Replaces a tenant's schema, and returns the consistency token of the write.
     pub async fn write_schema(&self, tenant: TenantId, text: String) -> Result<Token, Error> {
-        Ok(self.token(self.write_with_new_key(tenant, crate::Transaction::default(), Action::WriteSchema(text)).await?.revision))
+        Ok(self.token(
+            self.write_with_new_key(tenant, crate::Transaction::default(), Action::WriteSchema(text)).await?.revision,
+        ))
     }
 
     /// Returns the text of a tenant's schema, if it has one, and the consistency token of the read.

@@ -148,8 +148,9 @@ fn pending(
 async fn write(call: &Call<()>, tenant: TenantId, reason: Option<Reason>, step: Step) -> Result<(), Error> {
     let (actor, idempotency_key) = (call.admission.actor.clone(), Some(call.node.new_key()));
     let (preconditions, ack, action) = (Vec::new(), Ack::Everywhere, action(step));
-    let written =
-        call.execute(WriteRequest { tenant, actor, reason, idempotency_key, preconditions, ack, metadata: None, action }).await;
+    let written = call
+        .execute(WriteRequest { tenant, actor, reason, idempotency_key, preconditions, ack, metadata: None, action })
+        .await;
     written.map(drop).map_err(|problem| {
         let error = call.hinted(error::keyed_write(&problem));
         // The transmitter was changed meanwhile. It repeats an event only after a server error.

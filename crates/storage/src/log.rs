@@ -190,6 +190,11 @@ impl Log {
         self.writer.submit(Operation::Purge { from, id }, done);
     }
 
+    /// Durably replaces the payload of an entry, and closes this handle, whose memory would be outdated. For offline repairs only.
+    pub fn replace_payload(self, index: u64, payload: Bytes) -> io::Result<()> {
+        self.shared.rows.replace_payload(index, payload).map_err(io::Error::other)
+    }
+
     /// Reads a range of entries, omitting indexes outside the log's bounds.
     pub fn entries(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
         loop {

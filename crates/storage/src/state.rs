@@ -50,7 +50,7 @@ mod table;
 mod tables;
 
 pub use archive::{ArchivedChange, Segment};
-pub use audit_record::{AuditRecord, Evidence};
+pub use audit_record::{AuditRecord, Evidence, describe_command};
 pub use changes::{ReadLimits, Record, Records};
 pub use compaction::CompactionRange;
 pub use dump::{BorrowedRow, Dump, OpenDump, Tally};

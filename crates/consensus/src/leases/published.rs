@@ -203,7 +203,9 @@ impl Published for PublishedReadState {
 
 #[cfg(test)]
 mod tests {
-    use portcullis_machine::command::{CreateLock, CreateTenant, End, RevokeGrants, Update, WriteRelationships};
+    use portcullis_machine::command::{
+        ConfigureLeases, CreateLock, CreateTenant, End, RevokeGrants, Update, WriteRelationships,
+    };
     use portcullis_machine::{Command, Envelope, VERSION_SUPPORTED};
     use portcullis_model::Revision;
     use portcullis_storage::codec;
@@ -233,6 +235,18 @@ mod tests {
             mark: Mark { base: 6, visible: 6, registered: Position::new(EPOCH, 8) },
             entries: (5..).zip(entries).map(|(index, command)| entry(index, command)).collect(),
             overlay: Mutex::default(),
+        }
+    }
+
+    #[test]
+    fn a_longer_lease_lengthens_the_fence_with_or_without_metadata() {
+        let length = std::time::Duration::from_secs(20);
+        let change = ConfigureLeases { length: Some(length), ..ConfigureLeases::default() };
+        for metadata in [None, Some(r#"{"by":"sync"}"#.parse().unwrap())] {
+            let envelope = Envelope { metadata, ..envelope(Command::ConfigureLeases(change.clone())) };
+            let entry = Pending::new(Position::new(EPOCH, 1), Some(codec::encode(&envelope).into()));
+            let widened = entry.widen(portcullis_lease::Configuration::default().assumed_bounds());
+            assert!(widened.terms().fence() >= length, "{envelope:?}");
         }
     }
 

@@ -162,6 +162,7 @@ fn noticed_in(fault: Fault) -> Option<&'static str> {
         | Fault::LeaseByWallClock
         | Fault::HashByBatch
         | Fault::LeafOutsideBatch
+        | Fault::ApplyPanics
         | Fault::GrantEndsByLocalClock => return None,
     })
 }

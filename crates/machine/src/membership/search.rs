@@ -7,9 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
-use portcullis_model::{
-    Object, RelationName, Relationship, Subject, SubjectFilter, TupleFilter, TypeName, limit,
-};
+use portcullis_model::{Object, RelationName, Relationship, Subject, SubjectFilter, TupleFilter, TypeName, limit};
 use portcullis_schema::{Arrow, Expression, Member, Mode, Schema, SubjectKind};
 
 use super::relationships::Edge;
@@ -101,7 +99,8 @@ impl<'g, 'a, S: State> Search<'g, 'a, S> {
         let Some(kinds) = self.nested_kinds(&object.object_type, relation) else {
             return self.downwards(object, relation);
         };
-        let is_nested = kinds.iter().any(|(of, name)| name == relation && of.iter().all(|of| *of == object.object_type));
+        let is_nested =
+            kinds.iter().any(|(of, name)| name == relation && of.iter().all(|of| *of == object.object_type));
         let Some(groups) = self.upwards(kinds)? else { return self.downwards(object, relation) };
         if is_nested {
             let target = Subject::Userset { object: object.clone(), relation: relation.clone() };
@@ -190,11 +189,15 @@ impl<'g, 'a, S: State> Search<'g, 'a, S> {
 
     fn downwards(&mut self, object: &Object, relation: &RelationName) -> Read<Truth> {
         let first = (object.clone(), relation.clone());
-        let (mut reached, mut ahead) = (BTreeMap::from([(first.clone(), Truth::Yes)]), VecDeque::from([(first, Truth::Yes)]));
+        let (mut reached, mut ahead) =
+            (BTreeMap::from([(first.clone(), Truth::Yes)]), VecDeque::from([(first, Truth::Yes)]));
         let mut found = Truth::No;
         while let Some(((object, name), leads)) = ahead.pop_front().filter(|_| found != Truth::Yes) {
             let schema = self.graph.schema.as_ref();
-            if schema.and_then(|schema| member_of(schema, &object.object_type, &name)).is_some_and(Member::is_permission) {
+            if schema
+                .and_then(|schema| member_of(schema, &object.object_type, &name))
+                .is_some_and(Member::is_permission)
+            {
                 found = found.max(leads.min(self.member(&object, &name)?));
                 continue;
             }
@@ -219,7 +222,8 @@ impl<'g, 'a, S: State> Search<'g, 'a, S> {
         let kinds: BTreeSet<_> = usersets_allowed(schema, &object.object_type, relation).collect();
         let mut all = Vec::new();
         for (object_type, name) in kinds {
-            let kind = SubjectFilter { object_type: object_type.clone(), which: None, relation: Some(Some(name.clone())) };
+            let kind =
+                SubjectFilter { object_type: object_type.clone(), which: None, relation: Some(Some(name.clone())) };
             let Some(edges) = self.subjects(object, relation, Some(kind))? else { return Ok(None) };
             all.extend(edges);
         }

@@ -12,7 +12,12 @@ use crate::relationships::schemaless::{MEMBER, PARENT};
 use crate::{Effect, Read, State, elevation};
 
 /// Returns a lock that covers the subject through a group which the effects take it out of.
-pub(crate) fn left_lock<S: State>(context: &Context<'_, S>, locks: &[Lock], who: &Object, effects: &[Effect]) -> Result<Option<LockId>, Stop> {
+pub(crate) fn left_lock<S: State>(
+    context: &Context<'_, S>,
+    locks: &[Lock],
+    who: &Object,
+    effects: &[Effect],
+) -> Result<Option<LockId>, Stop> {
     let removed = effects.iter().filter_map(|effect| match effect {
         Effect::DeleteRelationship { relationship, .. } => Some(relationship),
         // A membership that is rewritten with a caveat or an expiry may stop applying.

@@ -17,6 +17,8 @@ pub enum RefusalKind {
     ResourceExhausted,
     /// The caller is not permitted to do this.
     NotAllowed,
+    /// The command has a defect.
+    Internal,
 }
 
 impl Refusal {
@@ -73,6 +75,7 @@ impl Refusal {
             | Self::LastAdministratorKey
             | Self::SchemaLocked { .. }
             | Self::LockOnGrants(_)
+            | Self::EntrySkipped(_)
             | Self::RoleBuiltIn(_) => RefusalKind::FailedPrecondition,
             Self::InheritanceCycle(_)
             | Self::EndsBeforeStart { .. }
@@ -105,6 +108,7 @@ impl Refusal {
             | Self::LocksFull { .. }
             | Self::WebhooksFull { .. } => RefusalKind::ResourceExhausted,
             Self::OwnRestriction { .. } => RefusalKind::NotAllowed,
+            Self::InvariantBroken(_) => RefusalKind::Internal,
             Self::Elevation(refusal) => refusal.kind(),
             Self::Witnessed(refusal) => refusal.kind(),
             Self::Import(refusal) => refusal.kind(),

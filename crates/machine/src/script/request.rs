@@ -17,8 +17,8 @@ use crate::command::{
     DeleteTuples, DropAuthority, DueEnd, DueLock, DueRelationship, DueStart, End, EraseSubject, ExpireGrants,
     ExpireLocks, ExpireRelationships, Initialise, InstallAuthority, OffboardSubject, RaiseVersion, ReactivateSubject,
     ResetTime, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference,
-    SetNotBefore, SetRisk, SettleLeases, StartGrants, Update, UpdateRole, WitnessHead, WriteRelationships, WriteRoutes,
-    WriteSchema,
+    SetNotBefore, SetRisk, SettleLeases, SkipEntry, StartGrants, Update, UpdateRole, WitnessHead, WriteRelationships,
+    WriteRoutes, WriteSchema,
 };
 use crate::{Command, Envelope, Idempotency, Precondition, Target};
 
@@ -134,6 +134,12 @@ fn about_trust(words: &[&str]) -> Result<Option<Command>, LineError> {
             Command::SetLeaderPreference(SetLeaderPreference { regions })
         }
         ["restore-cluster", cluster, node] => restore(cluster.parse()?, NodeId(number(node)?)),
+        ["skip-entry", tenant, caller, key, text @ ..] => {
+            let digest = digest(&format!("None [] {}", text.join(" ")));
+            let (tenant, caller, command) = (tenant.parse()?, caller.parse()?, text.join(" "));
+            let idempotency = Some(Idempotency { key: key.parse()?, digest });
+            Command::SkipEntry(Box::new(SkipEntry { tenant, caller, command, idempotency, digest }))
+        }
         ["reset-time"] => Command::ResetTime(ResetTime),
         ["install-authority", name] => Command::InstallAuthority(InstallAuthority { authority: authority(name) }),
         ["drop-authority", name] => Command::DropAuthority(DropAuthority { fingerprint: authority(name).fingerprint }),

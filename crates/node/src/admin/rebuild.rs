@@ -6,6 +6,7 @@
 //! Tokens and cursors name only a revision. So that none of the previous cluster is taken for one of the new, revisions
 //! continue at the Unix time in microseconds: no cluster commits a million entries a second.
 
+pub(crate) mod skip;
 mod staging;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use std::{fs, io};
 
 use portcullis_consensus::clock::{Clock as _, SystemClock};
 use portcullis_consensus::{Peer, offline};
+use portcullis_lease::Faults;
 use portcullis_machine::command::{RaiseVersion, RestoreCluster, Succession};
 use portcullis_machine::{Applied, Command, Envelope, Stamp, since};
 use portcullis_model::{Actor, Authority, ClusterId, GroupId, NodeId, Reason, Revision, TenantId, Timestamp, Verified};
@@ -106,24 +108,21 @@ impl Rebuild {
     /// Begins a restore for `node` into a folder that is missing or empty.
     pub fn empty(data_dir: &Path, node: NodeId) -> Result<Self, RebuildError> {
         let staging = Staging::in_empty(data_dir)?;
-        Ok(Self { store: open_state(&staging.path())?, survivor: None, staging, node, diverges_after: None })
+        Ok(Self {
+            store: open_state(&staging.path(), Faults::default())?,
+            survivor: None,
+            staging,
+            node,
+            diverges_after: None,
+        })
     }
 
     /// Begins with a copy of a stopped node's state, and applies the rest of its log.
     pub fn of_survivor(data_dir: &Path) -> Result<Self, RebuildError> {
-        staging::recover(data_dir)?;
-        let owner = Log::owner(&data_dir.join("log")).map_err(StartError::from)?;
-        let node = NodeId(owner.ok_or_else(|| RebuildError::NoNode(data_dir.to_owned()))?.node);
-        let log = open_log(data_dir, node)?;
-        let staging = Staging::in_existing(data_dir)?;
-        open_state(data_dir)?.copy_to(&staging.path().join("state")).map_err(failed)?;
-        let mut store = open_state(&staging.path())?;
+        let Stopped { mut store, log, staging, node } = Stopped::copy(data_dir, Faults::default())?;
         let applied = store.applied().map_or(0, |applied| applied.index);
-        if let Some(purged) = log.bounds().purged.map(|purged| purged.index).filter(|purged| *purged > applied) {
-            return Err(StartError::StateLost { path: data_dir.join("state"), applied, purged }.into());
-        }
         // An entry that is not known to be committed may be a revocation that was acknowledged.
-        offline::apply_remaining(&log, &mut store).map_err(failed)?;
+        offline::apply_remaining(&log, &mut store, &mut |_| ()).map_err(failed)?;
         Ok(Self { store, survivor: Some(log), staging, node, diverges_after: Some(Revision(applied)) })
     }
 
@@ -247,6 +246,36 @@ impl Rebuild {
     }
 }
 
+/// A stopped node's log, and a staged copy of its state.
+struct Stopped {
+    store: Store,
+    log: Log,
+    staging: Staging,
+    node: NodeId,
+}
+
+impl Stopped {
+    fn copy(data_dir: &Path, faults: Faults) -> Result<Self, RebuildError> {
+        let (node, log) = Self::log(data_dir)?;
+        let staging = Staging::in_existing(data_dir)?;
+        open_state(data_dir, faults)?.copy_to(&staging.path().join("state")).map_err(failed)?;
+        let store = open_state(&staging.path(), faults)?;
+        let applied = store.applied().map_or(0, |applied| applied.index);
+        if let Some(purged) = log.bounds().purged.map(|purged| purged.index).filter(|purged| *purged > applied) {
+            return Err(StartError::StateLost { path: data_dir.join("state"), applied, purged }.into());
+        }
+        Ok(Self { store, log, staging, node })
+    }
+
+    /// Opens the log, whose lock keeps the node from starting.
+    fn log(data_dir: &Path) -> Result<(NodeId, Log), RebuildError> {
+        staging::recover(data_dir)?;
+        let owner = Log::owner(&data_dir.join("log")).map_err(StartError::from)?;
+        let node = NodeId(owner.ok_or_else(|| RebuildError::NoNode(data_dir.to_owned()))?.node);
+        Ok((node, open_log(data_dir, node)?))
+    }
+}
+
 /// Returns the first revision of a cluster that succeeds one whose last known change is `last`, made at `changed_at`.
 fn first_revision(last: Revision, changed_at: Timestamp, now: Timestamp) -> Revision {
     let micros = u64::try_from(now.0).unwrap_or(0).saturating_mul(1_000);
@@ -264,8 +293,9 @@ fn open_log(data_dir: &Path, node: NodeId) -> Result<Log, RebuildError> {
     })
 }
 
-fn open_state(data_dir: &Path) -> Result<Store, StartError> {
-    let options = state::Options { memory_budget_bytes: MEMORY_BUDGET_BYTES, ..state::Options::new(GroupId::FIRST) };
+fn open_state(data_dir: &Path, faults: Faults) -> Result<Store, StartError> {
+    let options =
+        state::Options { memory_budget_bytes: MEMORY_BUDGET_BYTES, faults, ..state::Options::new(GroupId::FIRST) };
     Store::open(&data_dir.join("state"), &options, &mut |_| ()).map_err(|error| {
         let state::OpenError::RocksDb { path, source } = &error else { return error.into() };
         inaccessible(path, source.to_string()).unwrap_or_else(|| error.into())

@@ -449,8 +449,7 @@ impl Node {
     ) -> Result<Permissions, CheckError> {
         let (stored, overlay) = read_context.tenant(tenant)?;
         // A pending role may introduce new permission names.
-        if overlay.is_some_and(TenantOverlay::touches_roles) && !read_context.fails_closed()
-        {
+        if overlay.is_some_and(TenantOverlay::touches_roles) && !read_context.fails_closed() {
             return Err(CheckError::Undecided);
         }
         let is_late = || Instant::now() >= deadline;

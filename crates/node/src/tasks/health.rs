@@ -12,7 +12,7 @@ use futures::future::join_all;
 use nix::sys::statvfs::statvfs;
 use portcullis_consensus::clock::WallError;
 use portcullis_consensus::{NodeRole, NodeStatus};
-use portcullis_model::{NodeId, Timestamp};
+use portcullis_model::{NodeId, Revision, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -28,6 +28,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 const HOUR_MS: i64 = 60 * 60 * 1_000;
 /// The remaining certificate lifetime below which renewal is overdue: 14 days. Renewal starts a day earlier.
 const CERTIFICATE_LEFT_MS_MIN: i64 = 14 * 24 * HOUR_MS;
+/// How long a broken invariant is reported. Nothing shows that its cause is gone.
+const INVARIANT_ALARM_MS: u64 = 24 * HOUR_MS.unsigned_abs();
 /// Timeout for the leadership transfer of a leader whose clock is wrong.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -162,6 +164,15 @@ pub enum Alarm {
         /// The number of ended or suspended grants that stay in a target.
         overdue: u64,
     },
+    /// The state machine refused a command because of a defect.
+    #[error(
+        "INVARIANT_BROKEN: the command at revision {revision} was refused because of a defect in Portcullis: see the node's \
+         log, and report it"
+    )]
+    InvariantBroken {
+        /// The revision of the command.
+        revision: Revision,
+    },
 }
 
 /// A member whose disk is nearly full.
@@ -275,6 +286,10 @@ impl Node {
                 .filter(|tenants| *tenants > 0)
                 .map(|tenants| Alarm::TenantsSpilled { tenants }),
             self.certificate_ends().and_then(|ends| certificate_alarm(ends, self.wall().reading)),
+            self.reader
+                .broken_invariant()
+                .filter(|(_, at)| self.wall().reading < at.plus_ms(INVARIANT_ALARM_MS))
+                .map(|(revision, _)| Alarm::InvariantBroken { revision }),
             backup.map(|cause| Alarm::BackupFailed { cause }),
             archive.map(|cause| Alarm::ArchiveFailed { cause }),
             self.health.target_alarm.lock().expect("INVARIANT: nothing panics while holding it").clone(),

@@ -1,9 +1,12 @@
 //! The activation and expiry scheduler for grants, relationships, locks and access reviews. The leader reads the due
 //! items from the state and proposes them, so no timer can be lost.
 
+mod failing;
+
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use portcullis_consensus::{Ack, ProposeError};
 use portcullis_machine::command::{
     DueEnd, DueRelationship, ExpireGrants, ExpireLocks, ExpireRelationships, StartGrants,
@@ -14,6 +17,7 @@ use portcullis_model::{Actor, Clock, Grant, Subject, TenantId, Terms, Timestamp,
 use tokio::time::Instant;
 
 use crate::node::Node;
+use failing::{Failing, Proposal};
 
 /// How often the leader polls for due items.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -31,10 +35,11 @@ const REVIEWS_MAX: usize = 10;
 
 /// Proposes due items while this node leads. Ends when the node is dropped.
 pub(crate) async fn run_scheduler(node: std::sync::Weak<Node>) {
+    let mut failing = Failing::default();
     loop {
         let begun = Instant::now();
         let Some(node) = node.upgrade() else { return };
-        let wait = if node.leader() == Some(node.id()) { propose_due(&node).await } else { LOOK_EVERY };
+        let wait = if node.leader() == Some(node.id()) { propose_due(&node, &mut failing).await } else { LOOK_EVERY };
         drop(node);
         tokio::time::sleep_until(begun + wait).await;
     }
@@ -80,9 +85,9 @@ fn defer_short_grants(node: &Node, ends: &mut Vec<DueEnd>, latest: Timestamp) ->
 }
 
 /// Proposes the due items, and returns the time from the start of this poll to the next.
-async fn propose_due(node: &Arc<Node>) -> Duration {
+async fn propose_due(node: &Arc<Node>, failing: &mut Failing) -> Duration {
     let (clock, latest) = (node.reached_clock(), node.ending_clock().latest());
-    let mut due = match node.reader.due(clock.earliest(), latest.plus_ms(LEAD_MS), BATCH_MAX) {
+    let mut due = match node.reader.due(clock.earliest(), latest.plus_ms(LEAD_MS), BATCH_MAX + failing.count()) {
         Ok(due) => due,
         Err(error) => {
             tracing::error!(%error, "cannot read the due activations and expiries");
@@ -90,27 +95,19 @@ async fn propose_due(node: &Arc<Node>) -> Duration {
         }
     };
     let wait = defer_short_grants(node, &mut due.ends, latest);
-    if !due.ends.is_empty() {
-        propose(node, clock, Command::ExpireGrants(ExpireGrants { due: due.ends })).await;
-    }
-    let due_now: Vec<DueRelationship> = due.relationships.into_iter().filter(|due| !waits(node, due, clock)).collect();
-    if !due_now.is_empty() {
-        let command = ExpireRelationships { due: due_now };
-        propose(node, clock, Command::ExpireRelationships(command)).await;
-    }
-    if !due.requests.is_empty() {
-        let step = Elevation::ExpireRequests(ExpireRequests { due: due.requests });
-        propose(node, clock, Command::Elevate(step)).await;
-    }
+    let send = |command| try_propose(node, clock, command).boxed();
+    failing.propose(due.ends, |due| send(Command::ExpireGrants(ExpireGrants { due }))).await;
+    due.relationships.retain(|due| !waits(node, due, clock));
+    failing.propose(due.relationships, |due| send(Command::ExpireRelationships(ExpireRelationships { due }))).await;
+    failing
+        .propose(due.requests, |due| send(Command::Elevate(Elevation::ExpireRequests(ExpireRequests { due }))))
+        .await;
+    failing.leave_out(&mut due.access_reviews);
     for review in due.access_reviews.into_iter().take(REVIEWS_MAX) {
-        propose(node, clock, Command::Elevate(Elevation::CompleteReview(review))).await;
+        failing.propose(vec![&review], |_| send(Command::Elevate(Elevation::CompleteReview(review.clone())))).await;
     }
-    if !due.starts.is_empty() {
-        propose(node, clock, Command::StartGrants(StartGrants { due: due.starts })).await;
-    }
-    if !due.locks.is_empty() {
-        propose(node, clock, Command::ExpireLocks(ExpireLocks { due: due.locks })).await;
-    }
+    failing.propose(due.starts, |due| send(Command::StartGrants(StartGrants { due }))).await;
+    failing.propose(due.locks, |due| send(Command::ExpireLocks(ExpireLocks { due }))).await;
     wait
 }
 
@@ -124,7 +121,11 @@ fn waits(node: &Node, due: &DueRelationship, clock: Clock) -> bool {
 
 /// Proposes an internal command and returns whether it was applied.
 pub(crate) async fn propose(node: &Arc<Node>, clock: Clock, command: Command) -> bool {
-    let Ok(Some(version)) = node.version_to_propose() else { return false };
+    try_propose(node, clock, command).await == Proposal::Applied
+}
+
+async fn try_propose(node: &Node, clock: Clock, command: Command) -> Proposal {
+    let Ok(Some(version)) = node.version_to_propose() else { return Proposal::Interrupted };
     let caller: Subject = format!("node:{}", node.id()).parse().expect("INVARIANT: a node id is a subject");
     let envelope = Envelope {
         version,
@@ -140,13 +141,11 @@ pub(crate) async fn propose(node: &Arc<Node>, clock: Clock, command: Command) ->
     };
     match node.group.propose(&envelope, Ack::Everywhere, None).await {
         Ok(proposed) => {
-            if let Err(refusal) = &proposed.reply.result {
-                tracing::error!(%refusal, "the state machine refused an internal command of the leader");
-            }
-            proposed.reply.result.is_ok()
+            let Err(refusal) = &proposed.reply.result else { return Proposal::Applied };
+            tracing::error!(%refusal, "the state machine refused an internal command of the leader");
+            Proposal::Refused
         }
-        // The next leader will find the same items due.
-        Err(ProposeError::NotLeader { .. } | ProposeError::Unknown | ProposeError::Stopped) => false,
+        Err(ProposeError::NotLeader { .. } | ProposeError::Unknown | ProposeError::Stopped) => Proposal::Interrupted,
     }
 }
 

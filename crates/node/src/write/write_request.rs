@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use portcullis_consensus::Ack;
 use portcullis_machine::command::{
-    AdmitByToken, AdmitNode, BeginImport, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
-    CreateLock, CreateRole, CreateTenant, CreateWebhook, DeactivateSubject, DeleteLock, DeleteRelationships,
-    DeleteRole, DeleteTenant, DeleteTuples, DeleteWebhook, DropAuthority, End, EraseSubject, ImportRecords, Initialise,
+    AdmitByToken, AdmitNode, BeginImport, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken, CreateLock,
+    CreateRole, CreateTenant, CreateWebhook, DeactivateSubject, DeleteLock, DeleteRelationships, DeleteRole,
+    DeleteTenant, DeleteTuples, DeleteWebhook, DropAuthority, End, EraseSubject, ImportRecords, Initialise,
     InstallAuthority, OffboardSubject, RaiseAlert, RaiseVersion, ReactivateSubject, RedeliverEvents, ResetTime,
     RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference, SetNotBefore,
     SetRisk, SettleLeases, Update, UpdateRole, WitnessHead, WriteRelationships, WriteRoutes, WriteSchema,

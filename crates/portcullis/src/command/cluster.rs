@@ -28,6 +28,8 @@ pub(crate) enum Command {
     Recover(recover::Recover),
     /// Make a stopped node the only voter of a new cluster, after a majority was lost for good.
     ForceNew(force_new::Flags),
+    /// Show or skip a log entry that stops a node at every start.
+    SkipEntry(super::skip_entry::Flags),
     /// Show the cluster status as seen by the called node.
     Status,
     /// Add a node as a learner before it joins.
@@ -108,7 +110,9 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 }
             });
         }
-        Command::Recover(_) | Command::ForceNew(_) => unreachable!("INVARIANT: these commands call no node"),
+        Command::Recover(_) | Command::ForceNew(_) | Command::SkipEntry(_) => {
+            unreachable!("INVARIANT: these commands call no node")
+        }
         Command::BootstrapFiles { .. } => unreachable!("INVARIANT: `bootstrap-files` calls no node"),
         Command::Status => status(client, output).await?,
         Command::AddNode { id, peer, client: address, region } => {

@@ -185,7 +185,14 @@ pub(super) fn after(previous: Option<&Command>) -> Option<Command> {
         Some(Command::ImportRecords(_)) => super::imports::prune(),
         Some(Command::PruneChanges(_)) => super::routes::write(),
         Some(Command::WriteRoutes(_)) => super::idp::command(),
-        Some(Command::Idp(_)) => return None,
+        Some(Command::Idp(_)) => Command::SkipEntry(Box::new(portcullis_machine::command::SkipEntry {
+            tenant,
+            caller: super::subject(),
+            command: "DeleteRole".to_owned(),
+            idempotency: None,
+            digest: [6; 32],
+        })),
+        Some(Command::SkipEntry(_)) => return None,
     })
 }
 

@@ -170,7 +170,9 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::RouteMissing(id)) => Refusal::RouteConflict { id: id.clone(), other: "s".parse().unwrap() },
         Some(Refusal::RouteConflict { .. }) => Refusal::RoutesFull { max: 300 },
         Some(Refusal::RoutesFull { .. }) => Refusal::Idp(portcullis_machine::idp::Refusal::System),
-        Some(Refusal::Idp(_)) => return None,
+        Some(Refusal::Idp(_)) => Refusal::InvariantBroken(portcullis_machine::Invariant::UndeclaredEffect),
+        Some(Refusal::InvariantBroken(_)) => Refusal::EntrySkipped(Revision(300)),
+        Some(Refusal::EntrySkipped(_)) => return None,
     })
 }
 

@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rocksdb::{DB, Direction, IteratorMode, ReadOptions, WriteBatch};
+use rocksdb::{DB, Direction, IteratorMode, ReadOptions, WriteBatch, WriteOptions};
 
 use super::{Entry, LogId, Vote};
 
@@ -88,6 +88,16 @@ impl Rows {
         payload.extend_from_slice(&term(previous).to_be_bytes());
         payload.extend_from_slice(&entry.payload);
         batch.put(&key, frame(&key, &payload));
+    }
+
+    pub(super) fn replace_payload(&self, index: u64, payload: Bytes) -> Result<(), RowError> {
+        let key = self.entry_key(index);
+        let stored = self.db.get(&key)?.ok_or(RowError::Missing { range: index..index + 1 })?;
+        let (Entry { id, .. }, term) = entry(&key, &stored)?;
+        let (mut batch, mut options) = (WriteBatch::default(), WriteOptions::default());
+        self.put_entry(&mut batch, &Entry { id, payload }, Some(LogId { term, index: index.saturating_sub(1) }));
+        options.set_sync(true);
+        Ok(self.db.write_opt(batch, &options)?)
     }
 
     pub(super) fn delete_entries(&self, batch: &mut WriteBatch, range: Range<u64>) {

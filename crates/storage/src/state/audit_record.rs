@@ -11,7 +11,7 @@ mod secrets;
 use std::borrow::Cow;
 
 use portcullis_audit::{Leaf, tree};
-use portcullis_machine::{Change, Effect};
+use portcullis_machine::{Change, Command, Effect};
 use portcullis_model::Revision;
 use sha2::{Digest, Sha256};
 
@@ -94,6 +94,13 @@ impl LatestReader {
 pub(super) fn digest(change: &Change, key: &Key, stored: &[u8], previous: &Previous) -> Result<[u8; 32], StoreError> {
     let row = blanked_row(change, key, stored)?;
     Ok(Sha256::new().chain_update(&*row).chain_update(codec::encode(previous)).finalize().into())
+}
+
+/// Describes a command as its audit record does, without its secrets.
+pub fn describe_command(command: &Command) -> serde_json::Value {
+    let mut command = command.clone();
+    secrets::blank_command(&mut command);
+    describe::to_json(&command)
 }
 
 /// Returns an effect without its secrets.

@@ -146,6 +146,7 @@ impl Store {
             versions: Mutex::new(VecDeque::from([Arc::clone(&view)])),
             view: ArcSwap::new(view),
             is_upgraded: false.into(),
+            broken_invariant: ArcSwap::default(),
         };
         Ok(Self {
             reads: owned,

@@ -234,6 +234,11 @@ impl Reader {
         self.reads().has_relationship(tenant, relationship)
     }
 
+    /// Returns the revision and time of the last command that this process refused for breaking an invariant.
+    pub fn broken_invariant(&self) -> Option<(Revision, Timestamp)> {
+        **self.shared.broken_invariant.load()
+    }
+
     /// Returns the idempotency record for a key.
     pub fn idempotency_record(&self, key: &IdempotencyRecordKey) -> Read<Option<IdempotencyRecord>> {
         self.reads().idempotency_record(key)

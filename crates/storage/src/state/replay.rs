@@ -97,7 +97,11 @@ impl Store {
             }
         }
         let command = Command::EraseSubject(EraseSubject { subject: subject.clone(), rows: Vec::new(), last });
-        self.append(later, WithMetadata(None, command), vec![Effect::EraseSubject { subject: subject.clone(), rows, last }])
+        self.append(
+            later,
+            WithMetadata(None, command),
+            vec![Effect::EraseSubject { subject: subject.clone(), rows, last }],
+        )
     }
 
     /// Returns the rows that mention a subject, and what keeps it from being erased.
@@ -155,14 +159,20 @@ impl Store {
     }
 
     /// Writes a new record that names `later` as its origin.
-    fn append(&mut self, later: &Change, WithMetadata(metadata, command): WithMetadata<Context, Command>, effects: Vec<Effect>) -> Result<(), ReapplyError> {
+    fn append(
+        &mut self,
+        later: &Change,
+        WithMetadata(metadata, command): WithMetadata<Context, Command>,
+        effects: Vec<Effect>,
+    ) -> Result<(), ReapplyError> {
         let Reapplication { revision, at, actor } = self.reapplication()?;
         let reason =
             Reason::new(&format!("reapplies revision {} of {}, after a restore", later.revision, later.at)).ok();
         let digest = Sha256::new().chain_update(later.salt).chain_update(revision.0.to_be_bytes()).finalize();
         let salt = *digest.first_chunk().expect("INVARIANT: SHA-256 has 32 bytes");
         let (tenant, result) = (later.tenant.clone(), Ok(Outcome::Done));
-        let change = Change { revision, tenant, actor, reason, at, salt, metadata, command, result, repeats: None, effects };
+        let change =
+            Change { revision, tenant, actor, reason, at, salt, metadata, command, result, repeats: None, effects };
         Ok(self.replay(&ArchivedChange { change, version: None, is_altered: false })?)
     }
 }

@@ -9,8 +9,8 @@ use std::{fs, io};
 
 use arc_swap::ArcSwap;
 use portcullis_fault::{Fault as Broken, Point};
-use portcullis_machine::{Applied, Change, Effect, Envelope, Fault, since};
-use portcullis_model::Revision;
+use portcullis_machine::{Applied, Change, Command, Effect, Envelope, Fault, Refusal, since};
+use portcullis_model::{Revision, Timestamp};
 use rocksdb::checkpoint::Checkpoint;
 
 use super::batch::Batch;
@@ -102,6 +102,8 @@ pub(super) struct Shared {
     pub(super) view: ArcSwap<View>,
     /// Whether the active cluster version is known to be the newest that this binary supports.
     pub(super) is_upgraded: AtomicBool,
+    /// The revision and time of the last command that this process refused for breaking an invariant.
+    pub(super) broken_invariant: ArcSwap<Option<(Revision, Timestamp)>>,
     pub(super) hashes: std::sync::Mutex<VecDeque<(Revision, Sum)>>,
     /// Retained versions for some recent entries, published or not. Readers receive only published ones.
     pub(super) versions: std::sync::Mutex<VecDeque<Arc<View>>>,
@@ -152,7 +154,13 @@ impl Store {
     /// If `id` is not after the last applied entry, which is a bug in the caller.
     pub fn apply(&mut self, id: LogId, envelope: Envelope) -> Result<Applied, ApplyError> {
         let version = envelope.version;
+        let is_fatal = |command: &Command| matches!(command, Command::DeleteRole(_));
+        assert!(!(self.options.faults.has(Broken::ApplyPanics) && is_fatal(&envelope.command)), "a mutant panics");
         let applied = portcullis_machine::apply(&self.reads, Revision(id.index), envelope)?;
+        if let Change { result: Err(refusal @ Refusal::InvariantBroken(_)), repeats: None, .. } = &applied.change {
+            tracing::error!(revision = id.index, command = applied.change.command.name(), "{refusal}");
+            self.shared.broken_invariant.store(Arc::new(Some((applied.revision, applied.change.at))));
+        }
         self.record(id, &applied.change, version)?;
         Ok(applied)
     }

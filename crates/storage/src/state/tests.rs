@@ -12,6 +12,7 @@ mod exports;
 mod history;
 mod idp;
 mod lists;
+mod memberships;
 mod moments;
 mod overlay;
 mod pruning;

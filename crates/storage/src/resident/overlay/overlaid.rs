@@ -7,7 +7,10 @@ use portcullis_eval::{
     Bounds, Edge, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, Program, QualifierKey, RelationKey,
     RoleKey, Scored, Snapshot, TypeKey,
 };
-use portcullis_model::{GrantId, Lock, Object, Permission, PermissionName, PermissionPattern, Qualifier, Relationship, Role, RoleId, TypeName};
+use portcullis_model::{
+    GrantId, Lock, Object, Permission, PermissionName, PermissionPattern, Qualifier, Relationship, Role, RoleId,
+    TypeName,
+};
 
 use super::TenantOverlay;
 use crate::resident::tenant::TenantIndex;

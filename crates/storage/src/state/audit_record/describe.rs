@@ -178,7 +178,7 @@ fn names(value: &Value, name: &str) -> bool {
     }
 }
 
-fn to_json<T: Serialize>(value: &T) -> Value {
+pub(super) fn to_json<T: Serialize>(value: &T) -> Value {
     convert(Serializer::new().serialize(value).expect("INVARIANT: values of the model can be written"))
 }
 

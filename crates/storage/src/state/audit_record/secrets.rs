@@ -32,7 +32,7 @@ pub(super) fn blank(change: &mut Change) {
     change.effects.iter_mut().for_each(blank_effect);
 }
 
-fn blank_command(command: &mut Command) {
+pub(super) fn blank_command(command: &mut Command) {
     match command {
         Command::InstallAuthority(install) => install.authority.sealed_key.clear(),
         Command::RestoreCluster(restore) => {

@@ -1,0 +1,43 @@
+use portcullis_model::{Subject, TenantId};
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Context, Decided, Stop};
+use crate::{Effect, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Outcome, Refusal, State, WriteSet};
+
+/// Takes the place of a log entry that stops every replica. No node proposes it: an operator writes it into each stopped node's log.
+/// Runs in the `system` tenant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SkipEntry {
+    /// The tenant of the skipped command.
+    pub tenant: TenantId,
+    /// Its caller.
+    pub caller: Subject,
+    /// Its name in the audit log.
+    pub command: String,
+    /// Its idempotency key.
+    pub idempotency: Option<Idempotency>,
+    /// The SHA-256 of the skipped entry.
+    pub digest: [u8; 32],
+}
+
+impl SkipEntry {
+    #[expect(clippy::unused_self, reason = "every command has this method")]
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
+        WriteSet::default()
+    }
+
+    /// Records a refusal under the skipped command's idempotency key, so that a retry does not stop the cluster again.
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        let Some(Idempotency { key, digest }) = self.idempotency.clone() else {
+            return Ok((Outcome::Done, Vec::new()));
+        };
+        let key = IdempotencyRecordKey { tenant: self.tenant.clone(), caller: self.caller.clone(), key };
+        if !context.state.has_tenant(&key.tenant)? || context.state.idempotency_record(&key)?.is_some() {
+            return Ok((Outcome::Done, Vec::new()));
+        }
+        let (revision, at) = (context.revision, context.clock.reading);
+        let record = IdempotencyRecord { digest, revision, at, result: Err(Refusal::EntrySkipped(revision)) };
+        let IdempotencyRecordKey { tenant, caller, key } = key;
+        Ok((Outcome::Done, vec![Effect::Remember { tenant, caller, key, idempotency_record: Box::new(record) }]))
+    }
+}
