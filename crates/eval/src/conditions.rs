@@ -10,6 +10,7 @@ use portcullis_model::{CaveatName, Clock, Context, SUBJECT_RISK, Subject, Timest
 use crate::bounds::Bounds;
 use crate::budget::Error;
 use crate::check::EvaluationContext;
+use crate::program::Program;
 use crate::snapshot::{Edge, QualifierKey, Scored, Snapshot};
 use crate::value::Value;
 
@@ -83,13 +84,16 @@ impl<'a> Conditions<'a> {
 
     /// Like `evaluate`, but returns existence and the caveat result separately.
     pub(crate) fn held<S: Snapshot>(&mut self, snapshot: &S, edge: &Edge) -> Held {
-        match edge.qualifier {
-            None => Held { is_there: edge.certainty, caveat: Value::YES },
-            Some(key) => {
-                let Held { is_there, caveat } = self.qualified(snapshot, key);
-                Held { is_there: edge.certainty.and(is_there), caveat }
-            }
+        let Held { is_there, mut caveat } = match edge.qualifier {
+            None => Held { is_there: Bounds::YES, caveat: Value::YES },
+            Some(key) => self.qualified(snapshot, key),
+        };
+        // Write sets omit caveats, so a pending write may give the relationship one that fails. Under `.all`, that
+        // removes access, which the absence of the relationship would not.
+        if !edge.certainty.lower && snapshot.program().is_some_and(Program::has_caveats) {
+            caveat = caveat.and(Bounds::MAYBE.into());
         }
+        Held { is_there: edge.certainty.and(is_there), caveat }
     }
 
     fn qualified<S: Snapshot>(&mut self, snapshot: &S, key: QualifierKey) -> Held {

@@ -201,6 +201,11 @@ impl Program {
         self.has_exclusions
     }
 
+    /// Returns whether any relationship can have a caveat.
+    pub(crate) fn has_caveats(&self) -> bool {
+        !self.caveats.is_empty()
+    }
+
     /// Returns the usersets that a relation's relationships may lead to. Empty for a permission.
     pub(crate) fn leads_to(&self, relation: ItemKey) -> &[ItemKey] {
         &self.leads_to[relation.0 as usize]

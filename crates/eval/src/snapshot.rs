@@ -97,7 +97,8 @@ pub struct LockHandle(pub u32);
 pub struct Edge {
     /// The other end.
     pub node: NodeKey,
-    /// [`Bounds::YES`], or [`Bounds::MAYBE`] while a pending write may add or remove the relationship.
+    /// [`Bounds::YES`], or [`Bounds::MAYBE`] while a pending write may add or remove the relationship, or replace its
+    /// qualifier.
     pub certainty: Bounds,
     /// The caveat and expiry, if any.
     pub qualifier: Option<QualifierKey>,

@@ -6,11 +6,12 @@ use std::fs;
 use portcullis_eval::memory::{Fact, Memory};
 use portcullis_eval::script::{self, play};
 use portcullis_eval::{Bounds, Budget, Query, Snapshot, check, explain, permissions};
+use portcullis_machine::{Touch, WriteSet};
 use portcullis_model::{
     Clock, Grant, GrantId, GrantState, Object, PermissionName, Relationship, Role, RoleId, Subject, TenantId, Timestamp,
 };
 
-use super::{Resident, TenantIndex};
+use super::{IndexedSnapshot, PendingOverlay, Resident, TenantIndex};
 use crate::rng::{self, TestRng};
 
 const NOW: Timestamp = Timestamp(1_000_000);
@@ -314,4 +315,35 @@ fn names_are_interned_by_facts_only() {
     let mut resident = resident();
     resident.delete_relationship(&tenant(), &"group:eng#member@user:alice".parse().unwrap());
     assert_eq!(resident.bytes_estimate(), 0);
+}
+
+/// One relationship with a failing caveat makes `.all` false, even if it leads to an object that passes.
+#[test]
+fn a_pending_write_may_put_a_failing_caveat_under_an_all_arrow() {
+    let schema = "caveat is_open(open bool) { open }
+        definition user {} definition folder { relation viewer: user }
+        definition document { relation parent: folder | folder with is_open permission view = parent.all(viewer) }";
+    let mut resident = resident();
+    resident.put_schema(&tenant(), &portcullis_schema::compile(schema).unwrap());
+    for folder in ["a", "b", "c"] {
+        resident.put_tuple(&tenant(), &format!("folder:{folder}#viewer@user:ann").parse().unwrap());
+    }
+    for folder in ["a", "b"] {
+        resident.put_tuple(&tenant(), &format!("document:d#parent@folder:{folder}").parse().unwrap());
+    }
+    let (subject, permission) = ("user:ann".parse().unwrap(), "view".parse().unwrap());
+    let resource = "document:d".parse().unwrap();
+    let query = Query { subject: &subject, permission: &permission, resource: &resource };
+    for (written, is_replaced, expected) in [
+        ("document:d#parent@folder:c", false, Bounds::MAYBE),
+        ("document:d#parent@folder:b", true, Bounds::MAYBE),
+        ("document:other#parent@folder:c", false, Bounds::YES),
+    ] {
+        let touches = vec![Touch::Relationship(tenant(), written.parse().unwrap())];
+        let writes = WriteSet { may_remove: if is_replaced { touches.clone() } else { Vec::new() }, may_add: touches };
+        let pending = PendingOverlay::new(&resident, &tenant(), std::iter::once(Some(&writes)));
+        let snapshot = index(&resident).with_overlay(pending.in_tenant().unwrap());
+        let outcome = check(&snapshot, query, Some(CLOCK), &Budget::new(&in_time)).unwrap();
+        assert_eq!(outcome.bounds, expected, "{written}");
+    }
 }

@@ -89,7 +89,7 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         [first, last]: [NodeKey; 2],
     ) -> impl Iterator<Item = Edge> {
         let others = edges.range((node, first)..=(node, last));
-        // The qualifier is omitted, because it could only make the edge less certain.
+        // The qualifier is unknown. The evaluator assumes that an uncertain edge may have any.
         others.map(|(_, other)| Edge { node: *other, certainty: Bounds::MAYBE, qualifier: None })
     }
 
