@@ -313,9 +313,10 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         match &self.side {
             Side::Plain(..) => scratch.subjects.path_to(node),
             Side::BySchema(members) => match members.path_to(node) {
-                // Membership through a permission is explained separately.
+                // Membership through a permission is explained separately. The subject of `members` may be a placeholder
+                // without a name.
                 way if way.is_empty() => {
-                    members.asked.subject.into_iter().filter(|own| *own != node).chain([node]).collect()
+                    self.asked.subject.into_iter().filter(|own| *own != node).chain([node]).collect()
                 }
                 way => way,
             },

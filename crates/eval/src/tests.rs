@@ -175,3 +175,19 @@ fn outcome_reports_the_overriding_lock_and_the_allowing_grant() {
         }
     }
 }
+
+#[test]
+fn a_lock_is_explained_for_an_unknown_subject_that_is_its_own_resource() {
+    let schema = "use self definition user { permission edit = self } definition org { relation guest: user:* }";
+    let memory = load(&[
+        Fact::Schema(portcullis_schema::compile(schema).unwrap()),
+        Fact::Tuple("org:acme#guest@user:*".parse().unwrap()),
+        Fact::Lock(Box::new(lock("guests", "org:acme#guest", &[]).unwrap())),
+    ]);
+    let (subject, permission) = ("user:new".parse().unwrap(), "edit".parse().unwrap());
+    let resource = "user:new".parse().unwrap();
+    let query = Query { subject: &subject, permission: &permission, resource: &resource };
+    let explained = explain(&memory, query, Some(CLOCK), &Budget::new(&in_time)).unwrap();
+    assert_eq!(explained.outcome.bounds, Bounds::NO);
+    assert_eq!(explained.steps, ["lock guests on org:acme#guest until it is removed"]);
+}
