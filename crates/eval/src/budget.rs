@@ -6,6 +6,8 @@ use portcullis_model::{CaveatName, PermissionName, TypeName, limit};
 
 /// The number of visits between deadline checks.
 const VISITS_PER_LOOK: u64 = 256;
+/// The maximum nesting of expressions on one path, which bounds stack usage.
+const FRAMES_MAX: u32 = 500;
 /// The default of [`Budget::wide`].
 const WIDE: usize = 16;
 /// The limit of the first attempt at the other side of a join, in visits.
@@ -99,11 +101,13 @@ pub(crate) struct Meter<'a> {
     max: u64,
     /// The visits of attempts, which are not part of `visited`.
     attempted: u64,
+    /// The number of expressions on the current path.
+    frames: u32,
 }
 
 impl<'a> Meter<'a> {
     pub(crate) fn new(budget: &'a Budget<'a>) -> Self {
-        Self { budget, visited: 0, max: budget.visited, attempted: 0 }
+        Self { budget, visited: 0, max: budget.visited, attempted: 0, frames: 0 }
     }
 
     /// Restores the full budget.
@@ -194,6 +198,23 @@ impl<'a> Meter<'a> {
             return Err(Error::DeadlineExceeded);
         }
         Ok(())
+    }
+
+    /// Enters an expression, until the matching [`Meter::leave`]. Every recursion over expressions must call it. An error
+    /// ends the evaluation, so it needs no `leave`.
+    #[inline]
+    pub(crate) fn enter(&mut self) -> Result<(), Error> {
+        self.frames += 1;
+        if self.frames > FRAMES_MAX {
+            return Err(Error::NestingExceeded { max: FRAMES_MAX });
+        }
+        Ok(())
+    }
+
+    /// Leaves the expression of the last [`Meter::enter`].
+    #[inline]
+    pub(crate) fn leave(&mut self) {
+        self.frames -= 1;
     }
 
     /// Checks the length of a chain.

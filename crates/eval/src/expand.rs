@@ -96,6 +96,10 @@ impl<S: Snapshot> Expansion<'_, '_, S> {
     }
 
     fn expr(&mut self, object: &Named, relation: &Arc<str>, expr: &Expr) -> Result<Expanded, Error> {
+        self.nested(|expansion| expansion.expr_within(object, relation, expr))
+    }
+
+    fn expr_within(&mut self, object: &Named, relation: &Arc<str>, expr: &Expr) -> Result<Expanded, Error> {
         let parts = match expr {
             Expr::Nil => Parts::Subjects(Vec::new()),
             Expr::Itself => Parts::Subjects(vec![Arc::clone(&object.1)]),
@@ -146,13 +150,22 @@ impl<S: Snapshot> Expansion<'_, '_, S> {
         }
         objects.sort_by(|one, other| one.1.cmp(&other.1));
         objects.dedup();
-        let all = objects.iter().map(|object| self.arrow(object, relation, (steps, target)));
+        let all =
+            objects.iter().map(|object| self.nested(|expansion| expansion.arrow(object, relation, (steps, target))));
         let all = all.collect::<Result<Vec<_>, _>>()?;
         let parts = match mode {
             Mode::Any => Parts::Union(all),
             Mode::All => Parts::Intersection(all),
         };
         Ok(Expanded { object: Arc::clone(&object.1), relation: Arc::clone(relation), parts })
+    }
+
+    /// Builds a node one level further down.
+    fn nested(&mut self, build: impl FnOnce(&mut Self) -> Result<Expanded, Error>) -> Result<Expanded, Error> {
+        self.meter.enter()?;
+        let node = build(self)?;
+        self.meter.leave();
+        Ok(node)
     }
 
     fn subjects(&mut self, node: NodeKey) -> Result<Vec<Arc<str>>, Error> {

@@ -28,9 +28,6 @@ use wide::Climbs;
 
 pub(crate) use wide::List;
 
-/// The maximum nesting of expressions on one path, which bounds stack usage.
-const FRAMES_MAX: u32 = 500;
-
 /// The key for an object that no relationship mentions.
 pub(crate) const UNKNOWN: ObjectKey = ObjectKey(u32::MAX);
 
@@ -69,7 +66,6 @@ pub(crate) struct Members<'a, 'b, S> {
     excluded_at: usize,
     /// The number of hops from object to object on the current path.
     depth: u32,
-    frames: u32,
 }
 
 /// Whether `Memory::reached` contains the subject's groups.
@@ -117,7 +113,6 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             depends_on: usize::MAX,
             excluded_at: 0,
             depth: 0,
-            frames: 0,
         }
     }
 
@@ -277,12 +272,9 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     }
 
     fn expr(&mut self, object: ObjectKey, expr: &Expr) -> Result<Value, Error> {
-        self.frames += 1;
-        if self.frames > FRAMES_MAX {
-            return Err(Error::NestingExceeded { max: FRAMES_MAX });
-        }
+        self.meter.enter()?;
         let value = self.expr_within(object, expr)?;
-        self.frames -= 1;
+        self.meter.leave();
         Ok(value)
     }
 

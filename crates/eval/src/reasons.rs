@@ -64,6 +64,11 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
     }
 
     fn expr(&mut self, object: ObjectKey, name: &str, expr: &Expr, depth: usize) -> Result<(), Error> {
+        if self.is_full() {
+            return Ok(());
+        }
+        // Cached results can let an explanation go deeper than the check did.
+        self.members.meter.enter()?;
         match expr {
             Expr::Nil => self.say(depth, "nil has no subjects"),
             Expr::Itself => {
@@ -103,6 +108,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
                 }
             }
         }
+        self.members.meter.leave();
         Ok(())
     }
 

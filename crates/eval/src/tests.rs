@@ -4,6 +4,7 @@ mod basis;
 mod fixtures;
 mod growth;
 mod interval;
+mod limits;
 mod lookups;
 mod oracle;
 mod schemas;

@@ -300,6 +300,20 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
         expr: &Expr,
         so_far: &mut StepParts,
     ) -> Result<Value, Error> {
+        // Cached results can let a trace go deeper than the check did.
+        self.members.meter.enter()?;
+        let value = self.expr_within(object, name, expr, so_far)?;
+        self.members.meter.leave();
+        Ok(value)
+    }
+
+    fn expr_within(
+        &mut self,
+        object: ObjectKey,
+        name: &Arc<str>,
+        expr: &Expr,
+        so_far: &mut StepParts,
+    ) -> Result<Value, Error> {
         match expr {
             Expr::Nil | Expr::Itself => self.members.expr_value(object, expr),
             Expr::Granted(permission) => self.granted(object, permission, so_far),

@@ -1,0 +1,70 @@
+//! No valid schema makes an evaluation overflow its stack or ignore its budget.
+
+use portcullis_model::{Object, PermissionName, Subject};
+use portcullis_schema::compile;
+
+use super::fixtures::{CLOCK, in_time, load};
+use crate::memory::{Fact, Memory};
+use crate::{Bounds, Budget, Error, Query, check, expand, explain, trace};
+
+/// Returns a tenant whose documents have these permissions, and in which `user:u` is a viewer of `document:d`.
+fn tenant(permissions: &str, rows: &[&str]) -> Memory {
+    let schema = format!(
+        "definition user {{}} definition document {{ relation viewer: user relation parent: document {permissions} }}"
+    );
+    let mut facts = vec![Fact::Schema(compile(&schema).unwrap())];
+    facts.extend(rows.iter().chain(&["document:d#viewer@user:u"]).map(|row| Fact::Tuple(row.parse().unwrap())));
+    load(&facts)
+}
+
+/// Runs a query for `user:u` and `document:d`, with the stack size of the threads that run checks.
+fn ask<T: Send>(permission: &str, run: impl FnOnce(Query<'_>) -> T + Send) -> T {
+    let (subject, resource): (Subject, Object) = ("user:u".parse().unwrap(), "document:d".parse().unwrap());
+    let permission: PermissionName = permission.parse().unwrap();
+    let query = Query { subject: &subject, permission: &permission, resource: &resource };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(2 * 1_024 * 1_024);
+        thread.spawn_scoped(scope, move || run(query)).unwrap().join().unwrap()
+    })
+}
+
+/// Returns `p0`, which is empty, to `p40`. Each has its predecessor 150 levels down.
+fn nested_chain() -> String {
+    let link = |n: usize| format!("permission p{n} = p{}{}", n - 1, " - nil".repeat(150));
+    format!("permission p0 = nil {}", (1..=40).map(link).collect::<Vec<_>>().join(" "))
+}
+
+#[test]
+fn expansions_stop_at_the_nesting_limit() {
+    let memory = tenant(&nested_chain(), &[]);
+    let run = |query: Query<'_>| expand(&memory, query.resource, query.permission, &Budget::new(&in_time)).map(drop);
+    assert_eq!(ask("p3", run), Ok(()));
+    assert_eq!(ask("p40", run), Err(Error::NestingExceeded { max: 500 }));
+}
+
+/// The check caches the chain from its shallow end. An explanation omits `warm`, and a trace takes the parents in order
+/// of name, so both enter the chain at its deep end.
+#[test]
+fn explanations_and_traces_stop_at_the_nesting_limit() {
+    let upwards = (0..=40).map(|n| format!("p{n}")).collect::<Vec<_>>().join(" + ");
+    let permissions = format!(
+        "{} permission warm = {upwards} + viewer permission both = warm & p40
+        relation warms: document relation enters: document
+        permission step = warms->warm + enters->p40 permission traced = parent->step & nil",
+        nested_chain()
+    );
+    let rows = [
+        "document:d#parent@document:z",
+        "document:d#parent@document:a",
+        "document:z#warms@document:x",
+        "document:a#enters@document:x",
+    ];
+    let memory = tenant(&permissions, &rows);
+    let too_deep = Err(Error::NestingExceeded { max: 500 });
+    for permission in ["both", "traced"] {
+        let checked = ask(permission, |query| check(&memory, query, Some(CLOCK), &Budget::new(&in_time)));
+        assert_eq!(checked.unwrap().bounds, Bounds::NO, "{permission}");
+    }
+    assert_eq!(ask("both", |query| explain(&memory, query, Some(CLOCK), &Budget::new(&in_time)).map(drop)), too_deep);
+    assert_eq!(ask("traced", |query| trace(&memory, query, Some(CLOCK), &Budget::new(&in_time)).map(drop)), too_deep);
+}
