@@ -8,6 +8,10 @@ use portcullis_model::{CaveatName, PermissionName, TypeName, limit};
 const VISITS_PER_LOOK: u64 = 256;
 /// The maximum nesting of expressions on one path, which bounds stack usage.
 const FRAMES_MAX: u32 = 500;
+/// The number of expressions that may be evaluated for each tuple that may be visited.
+const EXPRESSIONS_PER_VISIT: u64 = 64;
+/// The number of expressions between checks of that limit and of the deadline.
+const EXPRESSIONS_PER_LOOK: u64 = 1_024;
 /// The default of [`Budget::wide`].
 const WIDE: usize = 16;
 /// The limit of the first attempt at the other side of a join, in visits.
@@ -103,11 +107,13 @@ pub(crate) struct Meter<'a> {
     attempted: u64,
     /// The number of expressions on the current path.
     frames: u32,
+    /// The number of expressions entered. A schema can make it exponential without any tuple being visited.
+    expressions: u64,
 }
 
 impl<'a> Meter<'a> {
     pub(crate) fn new(budget: &'a Budget<'a>) -> Self {
-        Self { budget, visited: 0, max: budget.visited, attempted: 0, frames: 0 }
+        Self { budget, visited: 0, max: budget.visited, attempted: 0, frames: 0, expressions: 0 }
     }
 
     /// Restores the full budget.
@@ -207,6 +213,15 @@ impl<'a> Meter<'a> {
         self.frames += 1;
         if self.frames > FRAMES_MAX {
             return Err(Error::NestingExceeded { max: FRAMES_MAX });
+        }
+        self.expressions += 1;
+        if self.expressions.is_multiple_of(EXPRESSIONS_PER_LOOK) {
+            if self.expressions / EXPRESSIONS_PER_VISIT > self.budget.visited {
+                return Err(Error::VisitedExceeded { max: self.budget.visited });
+            }
+            if (self.budget.is_late)() {
+                return Err(Error::DeadlineExceeded);
+            }
         }
         Ok(())
     }

@@ -16,6 +16,10 @@ use crate::members::UNKNOWN;
 use crate::program::{Expr, ItemKey, Kind, Program};
 use crate::snapshot::{NodeKey, ObjectKey, RelationKey, Snapshot};
 
+/// The maximum number of nodes in a tree. A permission is expanded wherever it is named, so a short schema can have an
+/// exponential number.
+const NODES_MAX: u64 = 250_000;
+
 /// The expansion of a relation, a permission or a subexpression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expanded {
@@ -55,7 +59,7 @@ pub fn expand<S: Snapshot>(
         require_listed_by_role(snapshot, &resource.object_type, permission)?;
         return Ok(None);
     };
-    let mut expansion = Expansion { snapshot, program, meter: Meter::new(budget), path: Vec::new() };
+    let mut expansion = Expansion { snapshot, program, meter: Meter::new(budget), path: Vec::new(), nodes: 0 };
     let object = (snapshot.object(resource).unwrap_or(UNKNOWN), Arc::from(resource.to_string()));
     expansion.item(&object, item).map(Some)
 }
@@ -66,6 +70,7 @@ struct Expansion<'a, 'b, S> {
     meter: Meter<'b>,
     /// The stack of items being expanded, outermost first.
     path: Vec<(ObjectKey, ItemKey)>,
+    nodes: u64,
 }
 
 /// An object and its name.
@@ -162,6 +167,10 @@ impl<S: Snapshot> Expansion<'_, '_, S> {
 
     /// Builds a node one level further down.
     fn nested(&mut self, build: impl FnOnce(&mut Self) -> Result<Expanded, Error>) -> Result<Expanded, Error> {
+        self.nodes += 1;
+        if self.nodes > NODES_MAX {
+            return Err(Error::VisitedExceeded { max: NODES_MAX });
+        }
         self.meter.enter()?;
         let node = build(self)?;
         self.meter.leave();

@@ -68,3 +68,20 @@ fn explanations_and_traces_stop_at_the_nesting_limit() {
     assert_eq!(ask("both", |query| explain(&memory, query, Some(CLOCK), &Budget::new(&in_time)).map(drop)), too_deep);
     assert_eq!(ask("traced", |query| trace(&memory, query, Some(CLOCK), &Budget::new(&in_time)).map(drop)), too_deep);
 }
+
+/// Each permission names its predecessor twice. They are on a cycle through an exclusion, so no result is cached.
+#[test]
+fn work_that_visits_no_tuple_is_limited() {
+    let doubling = (1..=18).map(|n| format!("permission p{n} = p{0} + p{0}", n - 1)).collect::<Vec<_>>().join(" ");
+    let memory = tenant(&format!("permission p0 = parent->view {doubling} permission view = viewer - p18"), &[]);
+    let checked = |visited: u64, is_late: bool| {
+        let is_late = move || is_late;
+        ask("view", |query| check(&memory, query, Some(CLOCK), &Budget { visited, ..Budget::new(&is_late) }))
+    };
+    assert_eq!(checked(100_000, false).unwrap().bounds, Bounds::YES);
+    assert_eq!(checked(2_000, false), Err(Error::VisitedExceeded { max: 2_000 }));
+    assert_eq!(checked(100_000, true), Err(Error::DeadlineExceeded));
+    let run = |query: Query<'_>| expand(&memory, query.resource, query.permission, &Budget::new(&in_time)).map(drop);
+    assert_eq!(ask("p10", run), Ok(()));
+    assert_eq!(ask("p18", run), Err(Error::VisitedExceeded { max: 250_000 }));
+}
