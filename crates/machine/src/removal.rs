@@ -53,7 +53,7 @@ pub struct Removals {
     exclusions: BTreeMap<(TenantId, TypeName, RelationName), bool>,
     /// What the restored and the later locks cover.
     locks: BTreeMap<TenantId, LockReach>,
-    /// The restored relationships that have been deleted. Writing one again is an addition.
+    /// The restored relationships that have been deleted, and not written since. That write is an addition.
     deleted: BTreeSet<(TenantId, Relationship)>,
     /// The latest version of each restored record that could block an erasure.
     latest: BTreeMap<(TenantId, reapply::RecordId), Put>,
@@ -102,6 +102,11 @@ impl Removals {
             let text =
                 if is_left_out(&change.command) { None } else { self.describe(state, change, effect, role.as_ref())? };
             removals.extend(text.map(|text| Removal { position, role, text }));
+            if let Effect::PutRelationship { tenant, relationship } = effect {
+                self.deleted.remove(&(tenant.clone(), relationship.clone()));
+            } else if let Effect::PutTuple { tenant, tuple } = effect {
+                self.deleted.remove(&(tenant.clone(), tuple.relationship.clone()));
+            }
         }
         Ok(removals)
     }
@@ -133,15 +138,14 @@ impl Removals {
             }
             Effect::DeleteRelationship { relationship, .. } => Some(format!("deleted {relationship}")),
             Effect::PutRelationship { tenant, relationship } => self.addition(state, tenant, relationship)?,
-            Effect::PutTuple { tenant, tuple } => match state.qualifier(tenant, &tuple.relationship)? {
-                Some(old)
-                    if old != tuple.qualifier
-                        && !self.deleted.contains(&(tenant.clone(), tuple.relationship.clone())) =>
-                {
-                    Some(format!("changed the conditions of {}", tuple.relationship))
-                }
-                Some(_) | None => self.addition(state, tenant, &tuple.relationship)?,
-            },
+            // A return to the restored conditions counts too, because it undoes a change that may be reapplied.
+            Effect::PutTuple { tenant, tuple }
+                if state.has_relationship(tenant, &tuple.relationship)?
+                    && !self.deleted.contains(&(tenant.clone(), tuple.relationship.clone())) =>
+            {
+                Some(format!("changed the conditions of {}", tuple.relationship))
+            }
+            Effect::PutTuple { tenant, tuple } => self.addition(state, tenant, &tuple.relationship)?,
             Effect::PutSchema { tenant, schema } => Some(replaced_schema(state.schema(tenant)?.as_ref(), &schema.text)),
             Effect::PutNotBefore { subject, time } => {
                 Some(format!("invalidated credentials of {subject} before {time}"))

@@ -181,3 +181,65 @@ async fn reapplied_removals_keep_no_access_that_rests_on_later_additions() -> an
     }
     cluster.finish()
 }
+
+/// Runs the commands `before` and `later`, and restores to the point between them. All later removals are reapplied, except the first
+/// `skipped`. Returns the restored cluster.
+async fn rewound(folder: &Path, before: &[&str], later: &[&str], skipped: usize) -> anyhow::Result<Cluster> {
+    let backups = folder.join("backups").display().to_string();
+    let mut cluster = Cluster::start_with(1, &["--backup-to", &backups, "--archive-changes"]).await?;
+    let has_backup = async || Ok(status_of(&cluster, "backup status").await? == Some(0));
+    wait::until_true("the first backup", WAIT_TIMEOUT, has_backup).await?;
+    assert_statuses(&cluster, before, 0).await?;
+    let (point, _) = cluster.agreed_hash().await?;
+    assert_statuses(&cluster, later, 0).await?;
+    until_archived(&cluster).await?;
+    cluster.kill(1)?;
+    cluster.wipe(1)?;
+    let target = cluster.node(1).data_dir.display().to_string();
+    let restore = format!("backup restore {backups} --node-id 1 --data-dir {target} --to {point}");
+    let mut words = vec![format!("{restore} --reapply all")];
+    for line in offline(&format!("{restore} -o json")).await?.stdout.lines().take(skipped) {
+        let listed: serde_json::Value = serde_json::from_str(line)?;
+        words.push(format!("--except {}", listed["laterChange"]["revision"]));
+    }
+    let restored = offline(&words.join(" ")).await?;
+    assert_eq!(restored.status, Some(0), "{restored:?}");
+    cluster.restart(1).await?;
+    Ok(cluster)
+}
+
+async fn status_of(cluster: &Cluster, line: &str) -> anyhow::Result<Option<i32>> {
+    Ok(run(&cluster.node(1).client_address, line).await?.status)
+}
+
+async fn assert_statuses(cluster: &Cluster, lines: &[&str], status: i32) -> anyhow::Result<()> {
+    for line in lines {
+        assert_eq!(status_of(cluster, line).await?, Some(status), "{line}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reapplied_relationship_has_its_last_conditions() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let schema =
+        "caveat gate(open bool) { open }\ndefinition user {}\ndefinition doc { relation viewer: user with gate }";
+    let write = format!("schema write {}", crate::credentials::write(folder.path(), "schema.zed", schema)?);
+    let before: [&str; 4] = [
+        &write,
+        r#"relationship touch doc:a#viewer@user:ann[gate:{"open":false}]"#,
+        r#"relationship touch doc:a#viewer@user:bob[gate:{"open":true}]"#,
+        r#"relationship touch doc:a#viewer@user:cat[gate:{"open":true}]"#,
+    ];
+    let later = [
+        "relationship delete doc:a#viewer@user:bob doc:a#viewer@user:cat",
+        r#"relationship touch doc:a#viewer@user:bob[gate:{"open":true}]"#,
+        r#"relationship touch doc:a#viewer@user:bob[gate:{"open":false}]"#,
+        r#"relationship touch doc:a#viewer@user:ann[gate:{"open":true}]"#,
+        r#"relationship touch doc:a#viewer@user:ann[gate:{"open":false}]"#,
+    ];
+    let cluster = rewound(folder.path(), &before, &later, 1).await?;
+    assert_statuses(&cluster, &["check user:cat viewer doc:a"], 0).await?;
+    assert_statuses(&cluster, &["check user:ann viewer doc:a", "check user:bob viewer doc:a"], 1).await?;
+    cluster.finish()
+}
