@@ -20,7 +20,7 @@ use portcullis_schema::{Edition, Schema, Shared};
 
 use crate::elevation::{Elevation, Put};
 use crate::{Change, Command, Effect, Read, State, WebhookEffect};
-use lock_reach::LockReach;
+use lock_reach::{Added, LockReach};
 pub use reapply::{Conflict, Reapplication};
 
 /// What the changes after the restore point contain.
@@ -29,6 +29,8 @@ pub struct Survey {
     /// A relationship may be written before the schema that makes it an exclusion, so all of them count.
     schemas: BTreeMap<TenantId, Vec<Schema>>,
     locks: BTreeMap<TenantId, Vec<Lock>>,
+    /// A subject may join a group before that group comes under a lock, so all of them count too.
+    added: BTreeMap<TenantId, Added>,
     /// The revision of each erased subject's last erasure record.
     erased: BTreeMap<Object, Revision>,
 }
@@ -70,6 +72,10 @@ impl Survey {
                 self.locks.entry(tenant.clone()).or_default().push(Lock::clone(lock));
             } else if let Effect::EraseSubject { subject, .. } = effect {
                 self.erased.insert(subject.clone(), change.revision);
+            } else if let Some((tenant, relationship)) = written(effect)
+                && !is_left_out(&change.command)
+            {
+                self.added.entry(tenant.clone()).or_default().insert(relationship);
             }
         }
     }
@@ -102,10 +108,8 @@ impl Removals {
             let text =
                 if is_left_out(&change.command) { None } else { self.describe(state, change, effect, role.as_ref())? };
             removals.extend(text.map(|text| Removal { position, role, text }));
-            if let Effect::PutRelationship { tenant, relationship } = effect {
+            if let Some((tenant, relationship)) = written(effect) {
                 self.deleted.remove(&(tenant.clone(), relationship.clone()));
-            } else if let Effect::PutTuple { tenant, tuple } = effect {
-                self.deleted.remove(&(tenant.clone(), tuple.relationship.clone()));
             }
         }
         Ok(removals)
@@ -207,12 +211,22 @@ impl Removals {
         }
         if !self.locks.contains_key(tenant) {
             let later = self.survey.locks.get(tenant).cloned().unwrap_or_default();
-            self.locks.insert(tenant.clone(), LockReach::new(state, tenant, &[state.locks(tenant)?, later].concat())?);
+            let locks = [state.locks(tenant)?, later].concat();
+            let all_added = self.survey.added.remove(tenant).unwrap_or_default();
+            self.locks.insert(tenant.clone(), LockReach::new(state, tenant, &locks, all_added)?);
         }
-        let Some(reach) = self.locks.get_mut(tenant) else { return Ok(None) };
+        let Some(reach) = self.locks.get(tenant) else { return Ok(None) };
         Ok(reach
-            .extend(state, tenant, added)?
+            .is_extended_by(state, tenant, added)?
             .then(|| format!("added {added}, which extends a lock and may also add access")))
+    }
+}
+
+fn written(effect: &Effect) -> Option<(&TenantId, &Relationship)> {
+    match effect {
+        Effect::PutRelationship { tenant, relationship } => Some((tenant, relationship)),
+        Effect::PutTuple { tenant, tuple } => Some((tenant, &tuple.relationship)),
+        _ => None,
     }
 }
 

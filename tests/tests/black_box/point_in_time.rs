@@ -243,3 +243,26 @@ async fn a_reapplied_relationship_has_its_last_conditions() -> anyhow::Result<()
     assert_statuses(&cluster, &["check user:ann viewer doc:a", "check user:bob viewer doc:a"], 1).await?;
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn additions_that_come_under_a_lock_afterwards_are_reapplied() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let before = [
+        "role create viewer --permission doc#view",
+        "grant user:eve viewer doc:plan",
+        "grant user:ann viewer doc:plan",
+        "grant user:ann viewer doc:memo",
+        "lock add group:suspects#member --reason incident",
+        "lock add folder:held --reason incident",
+    ];
+    let later = [
+        "relationship create group:a#member@user:eve",
+        "relationship create group:suspects#member@group:a#member",
+        "relationship create doc:memo#parent@folder:inner",
+        "relationship create folder:inner#parent@folder:held",
+    ];
+    let cluster = rewound(folder.path(), &before, &later, 0).await?;
+    assert_statuses(&cluster, &["check user:ann view doc:plan"], 0).await?;
+    assert_statuses(&cluster, &["check user:eve view doc:plan", "check user:ann view doc:memo"], 1).await?;
+    cluster.finish()
+}

@@ -1,6 +1,6 @@
 //! Decides whether an added relationship puts something under a lock.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{Lock, Object, Relationship, Subject, TenantId, TupleFilter, TypeName};
 
@@ -8,21 +8,32 @@ use crate::{Read, State};
 
 const PARENT: &str = "parent";
 
-/// What a tenant's locks cover, in the restored state and through the additions so far. Relations are ignored, which
-/// errs towards listing.
+/// The relationships that were added to a tenant after the restore point, by resource.
+#[derive(Clone, Default)]
+pub(super) struct Added(BTreeMap<Object, BTreeSet<Relationship>>);
+
+/// What a tenant's locks cover, in the restored state and through all later additions, whatever their order. Relations
+/// are ignored, which errs towards listing.
 #[derive(Default)]
 pub(super) struct LockReach {
+    added: Added,
     /// The locked groups, and everything that they refer to.
     groups: BTreeSet<Object>,
-    /// The locked objects, and those that were added below them.
+    /// The locked objects.
     objects: BTreeSet<Object>,
     /// The types that are locked as a whole.
     types: BTreeSet<TypeName>,
 }
 
+impl Added {
+    pub(super) fn insert(&mut self, relationship: &Relationship) {
+        self.0.entry(relationship.resource.clone()).or_default().insert(relationship.clone());
+    }
+}
+
 impl LockReach {
-    pub(super) fn new<S: State>(state: &S, tenant: &TenantId, locks: &[Lock]) -> Read<Self> {
-        let mut reach = Self::default();
+    pub(super) fn new<S: State>(state: &S, tenant: &TenantId, locks: &[Lock], added: Added) -> Read<Self> {
+        let mut reach = Self { added, ..Self::default() };
         for lock in locks {
             match lock.target.as_subject() {
                 Subject::Userset { object, .. } => reach.add_group(state, tenant, object)?,
@@ -33,27 +44,21 @@ impl LockReach {
         Ok(reach)
     }
 
-    /// Returns whether the relationship extends a lock, and if so takes note of what it adds.
-    pub(super) fn extend<S: State>(&mut self, state: &S, tenant: &TenantId, added: &Relationship) -> Read<bool> {
-        let (is_member, subject) = (self.groups.contains(&added.resource), object_of(&added.subject));
-        let Some(subject) = subject else { return Ok(is_member) };
-        if is_member {
-            self.add_group(state, tenant, subject)?;
+    /// Returns whether the relationship adds a member to a locked group, or a descendant to a locked object.
+    pub(super) fn is_extended_by<S: State>(&self, state: &S, tenant: &TenantId, added: &Relationship) -> Read<bool> {
+        if self.groups.contains(&added.resource) {
+            return Ok(true);
         }
-        let is_below = added.relation.as_str() == PARENT && self.covers(state, tenant, subject)?;
-        if is_below {
-            self.objects.insert(added.resource.clone());
-        }
-        Ok(is_member || is_below)
+        let parent = object_of(&added.subject).filter(|_| added.relation.as_str() == PARENT);
+        parent.map_or(Ok(false), |parent| self.covers(state, tenant, parent))
     }
 
     fn add_group<S: State>(&mut self, state: &S, tenant: &TenantId, group: &Object) -> Read<()> {
         let mut next = vec![group.clone()];
         while let Some(object) = next.pop() {
             if self.groups.insert(object.clone()) {
-                next.extend(
-                    stored_on(state, tenant, object)?.iter().filter_map(|one| object_of(&one.subject)).cloned(),
-                );
+                let relationships = self.relationships_of(state, tenant, object)?;
+                next.extend(relationships.iter().filter_map(|one| object_of(&one.subject)).cloned());
             }
         }
         Ok(())
@@ -70,18 +75,23 @@ impl LockReach {
                 return Ok(true);
             }
             if seen.insert(object.clone()) {
-                let stored = stored_on(state, tenant, object)?;
-                let parents = stored.iter().filter(|one| one.relation.as_str() == PARENT);
+                let relationships = self.relationships_of(state, tenant, object)?;
+                let parents = relationships.iter().filter(|one| one.relation.as_str() == PARENT);
                 next.extend(parents.filter_map(|one| object_of(&one.subject)).cloned());
             }
         }
         Ok(false)
     }
-}
 
-fn stored_on<S: State>(state: &S, tenant: &TenantId, resource: Object) -> Read<Vec<Relationship>> {
-    let (resource_type, resource_key) = (Some(resource.object_type), Some(resource.key));
-    state.relationships(tenant, &TupleFilter { resource_type, resource_key, ..TupleFilter::default() }, usize::MAX)
+    /// Returns the restored and the added relationships of a resource.
+    fn relationships_of<S: State>(&self, state: &S, tenant: &TenantId, resource: Object) -> Read<Vec<Relationship>> {
+        let added = self.added.0.get(&resource);
+        let (resource_type, resource_key) = (Some(resource.object_type), Some(resource.key));
+        let filter = TupleFilter { resource_type, resource_key, ..TupleFilter::default() };
+        let mut relationships = state.relationships(tenant, &filter, usize::MAX)?;
+        relationships.extend(added.into_iter().flatten().cloned());
+        Ok(relationships)
+    }
 }
 
 fn object_of(subject: &Subject) -> Option<&Object> {
