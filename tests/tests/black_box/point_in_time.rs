@@ -266,3 +266,29 @@ async fn additions_that_come_under_a_lock_afterwards_are_reapplied() -> anyhow::
     assert_statuses(&cluster, &["check user:eve view doc:plan", "check user:ann view doc:memo"], 1).await?;
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reapplied_restriction_does_not_replace_one_with_its_id() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let before = [
+        "role create viewer --permission doc#view",
+        "role create editor --permission doc#edit",
+        "role create owner --permission doc#own",
+        "grant user:* viewer doc:public",
+        "grant user:ann editor doc:plan",
+        "lock add user:eve --id incident --reason first",
+        "role create payer --permission doc#pay",
+        "sod create duty --roles editor,owner --static",
+    ];
+    let later = [
+        "lock remove incident",
+        "lock add user:bob --id incident --reason second",
+        "sod delete duty",
+        "sod create duty --roles editor,payer --static",
+    ];
+    let cluster = rewound(folder.path(), &before, &later, 0).await?;
+    assert_statuses(&cluster, &["check user:ann view doc:public", "grant user:cat owner doc:plan"], 0).await?;
+    assert_statuses(&cluster, &["check user:eve view doc:public", "check user:bob view doc:public"], 1).await?;
+    assert_statuses(&cluster, &["grant user:ann owner doc:plan", "grant user:ann payer doc:plan"], 2).await?;
+    cluster.finish()
+}

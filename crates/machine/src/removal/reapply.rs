@@ -3,10 +3,12 @@
 //! A removal is reapplied as far as it concerns what exists there, without the additions that came with it. Schemas,
 //! entitlements, route rules, risk scores and the conditions of a relationship have no smaller part, and are replaced whole.
 
+use std::str::FromStr;
+
 use portcullis_model::{
     AccessRequest, AccessReviewId, Actor, Clock, Deactivation, Entitlement, EntitlementId, External, Grant, GrantId,
-    GrantState, Lock, Object, PermissionPattern, RequestId, RequestState, Revision, Role, RoleId, Separation, TenantId,
-    Timestamp, Tuple, Window,
+    GrantState, Lock, NameError, Object, PermissionPattern, RequestId, RequestState, Revision, Role, RoleId,
+    Separation, TenantId, Timestamp, Tuple, Window,
 };
 
 use super::{Removal, Removals, is_earlier, tightened};
@@ -168,12 +170,9 @@ impl Reapplication {
             }
             Effect::PutNotBefore { subject, time } => only_if(state.not_before(subject)?.is_none_or(|old| old < *time)),
             Effect::PutLock { tenant, lock } if state.has_tenant(tenant)? => {
-                // A lock that had the same id was deleted before this one was created.
-                let old = state.lock(tenant, &lock.id)?;
-                let delete =
-                    old.map(|old| Effect::DeleteLock { tenant: tenant.clone(), id: old.id, target: old.target });
-                let lock = Box::new(Lock { created: self.revision, ..Lock::clone(lock) });
-                delete.into_iter().chain([Effect::PutLock { tenant: tenant.clone(), lock }]).collect()
+                let id = if state.lock(tenant, &lock.id)?.is_some() { self.unused_id() } else { lock.id.clone() };
+                let lock = Box::new(Lock { id, created: self.revision, ..Lock::clone(lock) });
+                vec![Effect::PutLock { tenant: tenant.clone(), lock }]
             }
             Effect::PutDeactivation { tenant, deactivation }
                 if state.has_tenant(tenant)?
@@ -197,6 +196,11 @@ impl Reapplication {
             // The effect concerns nothing in the restored state, or `Removals::describe` does not list it.
             _ => Vec::new(),
         })
+    }
+
+    /// Returns an id for a restriction whose own id is taken. Replacing the restored restriction would lift it.
+    fn unused_id<T: FromStr<Err = NameError>>(&self) -> T {
+        format!("reapplied-{}", self.revision).parse().expect("INVARIANT: the id matches the grammar")
     }
 
     fn context<'a, S>(&'a self, state: &'a S, tenant: &'a TenantId) -> Context<'a, S> {
@@ -271,7 +275,9 @@ impl Reapplication {
             Put::Strict(id, _) if has_entitlement(id)? => vec![put.clone()],
             Put::ElevatedOnly(role) if state.has_role(tenant, role)? => vec![put.clone()],
             Put::Separation(later) => {
-                vec![Put::Separation(Box::new(Separation { created: modified, ..Separation::clone(later) }))]
+                let is_taken = state.separations(tenant)?.iter().any(|restored| restored.id == later.id);
+                let id = if is_taken { self.unused_id() } else { later.id.clone() };
+                vec![Put::Separation(Box::new(Separation { id, created: modified, ..Separation::clone(later) }))]
             }
             Put::External(later) => match state.external(tenant, &later.subject)? {
                 Some(restored) if restored.until <= later.until => Vec::new(),
