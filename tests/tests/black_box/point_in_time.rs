@@ -292,3 +292,22 @@ async fn a_reapplied_restriction_does_not_replace_one_with_its_id() -> anyhow::R
     assert_statuses(&cluster, &["grant user:ann owner doc:plan", "grant user:ann payer doc:plan"], 2).await?;
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revocation_in_an_imported_copy_of_a_tenant_is_reapplied() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let file = folder.path().join("acme.jsonl").display().to_string();
+    let (export, import) = (format!("tenant export acme {file}"), format!("tenant import {file}"));
+    let before: [&str; 5] = [
+        "tenant create acme",
+        "--tenant acme role create viewer --permission doc#view",
+        "--tenant acme grant user:ann viewer doc:plan",
+        "--tenant acme grant user:bob viewer doc:plan --id bob",
+        &export,
+    ];
+    let later: [&str; 3] = ["tenant delete acme", &import, "--tenant acme revoke bob"];
+    let cluster = rewound(folder.path(), &before, &later, 1).await?;
+    assert_statuses(&cluster, &["--tenant acme check user:ann view doc:plan"], 0).await?;
+    assert_statuses(&cluster, &["--tenant acme check user:bob view doc:plan"], 1).await?;
+    cluster.finish()
+}

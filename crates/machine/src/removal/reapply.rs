@@ -240,7 +240,11 @@ impl Reapplication {
     }
 
     fn grant<S: State>(&self, state: &S, tenant: &TenantId, later: &Grant) -> Read<Option<Effect>> {
-        let is_same = |restored: &Grant| restored.created == later.created && restored.state.is_live();
+        // A tenant that was deleted and imported again has the same grants at other revisions.
+        let is_same = |restored: &Grant| {
+            (&restored.subject, &restored.role, &restored.scope) == (&later.subject, &later.role, &later.scope)
+                && restored.state.is_live()
+        };
         let Some(restored) = state.grant(tenant, &later.id)?.filter(is_same) else { return Ok(None) };
         let mut grant = restored.clone();
         if !later.state.gives() {
