@@ -82,7 +82,18 @@ impl TimeUse {
                 Self::Restricts
             }
             Action::ResetTime => Self::Resets,
-            Action::Elevate { step, .. } if matches!(**step, Elevation::WriteRole(_)) => Self::Records,
+            // These create no grant, and may revoke some.
+            Action::Elevate { step, .. }
+                if matches!(
+                    **step,
+                    Elevation::WriteRole(_)
+                        | Elevation::PutEntitlement(_)
+                        | Elevation::WriteEntitlement(_)
+                        | Elevation::EditEntitlement(_)
+                ) =>
+            {
+                Self::Records
+            }
             action if action.may_grant() => Self::Grants,
             _ => Self::Records,
         }

@@ -236,3 +236,37 @@ async fn a_first_synchronisation_backwards_needs_no_operator() -> anyhow::Result
     assert_brief_grant_ends(&cluster).await?;
     cluster.finish()
 }
+
+/// Leaves the log of a single node 30 days ahead of its clock.
+async fn put_log_ahead(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let _clock = WallClock::attach(cluster, 1, 30 * DAY_S).await?;
+    // A timed grant is refused unless it is stamped with the confirmed time.
+    wait::until_true("a write at the wrong time", TIMEOUT, async || {
+        Ok(run(cluster, "grant user:brief viewer document:plan --for 1h").await?.status == Some(0))
+    })
+    .await?;
+    cluster.terminate(1).await?;
+    cluster.restart(1).await?;
+    until_alarm(cluster, "TIME_AHEAD", true).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_entitlement_can_be_narrowed_while_the_log_is_ahead() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    make_viewer(cluster.client(1)).await?;
+    let terms = "prod --role viewer --scope document:plan --max 60d --on-narrow revoke --who user:ann";
+    run(&cluster, &format!("entitlement create {terms} --who user:bob --who user:eve")).await?.done();
+    for user in ["ann", "bob", "eve"] {
+        run(&cluster, &format!("--as user:{user} request create prod --for 60d")).await?.done();
+    }
+    put_log_ahead(&mut cluster).await?;
+    let update = format!("entitlement update {terms} --who user:bob");
+    for (line, user) in [(update.as_str(), "eve"), ("entitlement edit prod --who user:ann", "bob")] {
+        assert_allowed(&cluster, &views(user, "plan")).await;
+        let narrowed = run(&cluster, line).await?;
+        assert_eq!(narrowed.status, Some(0), "{narrowed:?}");
+        assert_denied(&cluster, &views(user, "plan")).await;
+    }
+    assert_allowed(&cluster, &views("ann", "plan")).await;
+    cluster.finish()
+}
