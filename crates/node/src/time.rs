@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use portcullis_consensus::{NodeRole, NodeStatus};
-use portcullis_machine::command::End;
+use portcullis_machine::command::{End, Update};
 use portcullis_machine::elevation::Elevation;
 use portcullis_machine::idp::Step;
 use portcullis_machine::since;
@@ -138,6 +138,9 @@ impl Node {
     /// Returns the clock with which the leader stamps an action, or the uncertainty in milliseconds if it cannot.
     pub(crate) async fn clock_for(&self, action: &Action) -> Result<Clock, i64> {
         let now = self.examined_now().await;
+        if let Some(ahead_ms) = self.premature_expiry_ms(action, &now) {
+            return Err(ahead_ms);
+        }
         match (TimeUse::of(action), now.is_confirmed()) {
             // The state machine counts from the last stamp of the log if that is later.
             (TimeUse::Grants, true) => self.log_ahead_ms(&now).map_or(Ok(self.covering(&now)), Err),
@@ -219,6 +222,14 @@ impl Node {
         (ahead_ms > 0 && ahead_ms.unsigned_abs() > self.deviation_ms_max()).then_some(ahead_ms)
     }
 
+    /// Returns how far the log is ahead, if the action writes a relationship that has expired only by the time of the log. The
+    /// state machine would drop it and report success, although it may be an exclusion.
+    fn premature_expiry_ms(&self, action: &Action, now: &Now) -> Option<i64> {
+        let expires = first_expiry(action, now.earliest)?;
+        let ahead_ms = self.last_stamp().filter(|logged| expires <= *logged)?.0 - now.earliest.0;
+        (ahead_ms.unsigned_abs() > self.deviation_ms_max()).then_some(ahead_ms)
+    }
+
     fn last_stamp(&self) -> Option<Timestamp> {
         self.reader.last_stamp().ok()
     }
@@ -246,6 +257,22 @@ impl Node {
 
     fn boot_ms(&self) -> i64 {
         i64::try_from(self.clock.read().boot.as_millis()).expect("INVARIANT: the uptime in milliseconds fits an i64")
+    }
+}
+
+/// Returns the first expiration after a time among the relationships that an action writes.
+fn first_expiry(action: &Action, after: Timestamp) -> Option<Timestamp> {
+    let expiry = |update: &Update| match update {
+        Update::CreateQualified(tuple) | Update::TouchQualified(tuple) | Update::CreateIfAbsent(tuple) => {
+            tuple.qualifier.expires
+        }
+        Update::Create(_) | Update::Touch(_) | Update::Delete(_) => None,
+    };
+    match action {
+        Action::WriteRelationships(updates) => {
+            updates.iter().filter_map(expiry).filter(|expires| *expires > after).min()
+        }
+        _ => None,
     }
 }
 

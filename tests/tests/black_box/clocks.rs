@@ -270,3 +270,23 @@ async fn an_entitlement_can_be_narrowed_while_the_log_is_ahead() -> anyhow::Resu
     assert_allowed(&cluster, &views("ann", "plan")).await;
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_relationship_that_has_expired_only_by_the_log_is_refused() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    make_viewer(cluster.client(1)).await?;
+    put_log_ahead(&mut cluster).await?;
+    let folder = tempfile::tempdir()?;
+    let schema = "use expiration\ndefinition user {}\n\
+                  definition document { relation viewer: user\n relation banned: user with expiration\n\
+                  permission view = viewer - banned }";
+    let schema = crate::credentials::write(folder.path(), "schema.zed", schema)?;
+    let ban = |until: Timestamp| format!("relationship touch document:plan#banned@user:eve[expiration:{until}]");
+    assert_eq!(run(&cluster, &format!("schema write {schema}")).await?.status, Some(0));
+    run(&cluster, "relationship create document:plan#viewer@user:eve").await?.done();
+    assert_allowed(&cluster, &views("eve", "plan")).await;
+    run(&cluster, &ban(in_days(365)?)).await?.done();
+    run(&cluster, &format!("--timeout 1s {}", ban(in_days(7)?))).await?.assert_refused(&["reset-time"]);
+    assert_denied(&cluster, &views("eve", "plan")).await;
+    cluster.finish()
+}
