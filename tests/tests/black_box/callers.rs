@@ -286,6 +286,28 @@ async fn a_majority_of_data_folders_can_recover_an_administrator() -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_is_not_repeated_after_its_key_is_revoked() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start_authenticated(1, &[]).await?;
+    cluster.terminate(1).await?;
+    let key = recover(&cluster, 1, &[]).await?.stdout.trim().to_owned();
+    let file = cluster.node(1).data_dir.join("recovery.json");
+    let request = std::fs::read(&file)?;
+    cluster.restart(1).await?;
+    wait::until_true("the recovery", WAIT_TIMEOUT, async || Ok(!file.exists())).await?;
+    let id = key.split('_').nth(1).unwrap_or_default().to_owned();
+    cluster.client(1).revoke_api_key(v1::RevokeApiKeyRequest { id, ..v1::RevokeApiKeyRequest::default() }).await?;
+
+    // The node has not noticed the recovery before the revocation.
+    cluster.terminate(1).await?;
+    std::fs::write(&file, request)?;
+    cluster.restart(1).await?;
+    wait::until_true("the request to be discarded", WAIT_TIMEOUT, async || Ok(!file.exists())).await?;
+    let status = cluster.node(1).client_of(&key)?.status(v1::StatusRequest {}).await;
+    assert_eq!(status.unwrap_err().reason(), "UNAUTHENTICATED");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_administrator_is_rejected_by_a_node_that_was_cut_off() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = Cluster::start_authenticated(3, &[]).await?;

@@ -130,10 +130,11 @@ pub(crate) async fn go_on(node: &Arc<Node>) {
     }
 }
 
+/// Returns whether the key was ever valid. If only a live key counted, revoking it would repeat the recovery.
 fn is_made(node: &Node, recovery: &Recovery) -> bool {
     let filter = GrantFilter { subject: Some(Subject::Object(recovery.key.clone())), ..GrantFilter::default() };
     let present = node.reader.present();
-    let found = present.and_then(|present| present.grants(&TenantId::system(), &filter, true, None, 1));
+    let found = present.and_then(|present| present.grants(&TenantId::system(), &filter, false, None, 1));
     found.is_ok_and(|found| !found.items.is_empty())
 }
 
