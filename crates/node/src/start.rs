@@ -128,6 +128,19 @@ pub enum StartError {
         /// The last entry purged from the log.
         purged: u64,
     },
+    /// The state has applied entries, but the log has never been written.
+    #[error(
+        "the log in `{}` is empty, and the state ends at entry {applied}: the log was lost, with the node's votes and \
+         acknowledged writes; put it back, or wipe the node's data folder and let it join again as a learner under a new \
+         node id; if no other node is left, restore a backup or run `cluster force-new`",
+        path.display()
+    )]
+    LogLost {
+        /// The folder of the log.
+        path: PathBuf,
+        /// The last entry that the state includes.
+        applied: u64,
+    },
     /// The consensus layer failed to start.
     #[error(transparent)]
     Consensus(#[from] portcullis_consensus::StartError),
@@ -277,6 +290,10 @@ fn open(
         inaccessible(path, source.to_string()).unwrap_or_else(|| error.into())
     })?;
     let applied = store.applied().map_or(0, |applied| applied.index);
+    // A vote or an entry is on disk before anything is applied, also when the state begins with a snapshot.
+    if applied > 0 && log.is_pristine() {
+        return Err(StartError::LogLost { path: log_folder, applied });
+    }
     if let Some(purged) = log.bounds().purged.map(|purged| purged.index).filter(|purged| *purged > applied) {
         return Err(StartError::StateLost { path: state_folder, applied, purged });
     }

@@ -82,6 +82,30 @@ async fn a_node_stops_when_its_data_folder_is_moved_or_emptied() -> anyhow::Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_lost_its_log_does_not_start() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    make_viewer(cluster.client(1)).await?;
+    cluster.client(1).create_grant(may_view("alice", "plan")).await?;
+    cluster.terminate(1).await?;
+    let data_dir = cluster.node(1).data_dir.clone();
+    fs::remove_dir_all(data_dir.join("log"))?;
+    // The first attempt leaves an empty log behind.
+    for attempts in 1..=2 {
+        cluster.restart_unready(1)?;
+        assert_eq!(cluster.until_ended(1).await?.code(), Some(FAILED));
+        let log = cluster.node(1).log();
+        assert!(log.matches("the log was lost").count() >= attempts, "{log}");
+    }
+    let path = data_dir.display().to_string();
+    let forced = run_in(&[], &["cluster", "force-new", "--data-dir", &path, "--confirm-others-stopped"]).await?;
+    assert_eq!(forced.status, Some(0), "{forced:?}");
+    cluster.restart(1).await?;
+    assert_allowed(&cluster, &views("alice", "plan")).await;
+    cluster.finish_unchecked();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_stops_when_its_write_ahead_log_is_deleted() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(1).await?;
     for entry in fs::read_dir(cluster.node(1).data_dir.join("log/entries"))? {
