@@ -167,6 +167,18 @@ async fn a_node_that_waits_to_join_says_so_and_creates_no_cluster() -> anyhow::R
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_joined_creates_no_cluster_before_the_leader_reaches_it() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let silent = std::net::TcpListener::bind("127.0.0.1:0")?;
+    cluster.launch_flagged(2, Some(1), &["--advertise-peer", &silent.local_addr()?.to_string()])?;
+    until_logged(&cluster, 2, "\"joined\"").await?;
+    let refused = cluster.client(2).init(v1::InitRequest::default()).await.unwrap_err();
+    assert!(refused.to_string().contains("has not received its log yet"), "{refused}");
+    cluster.finish_unchecked();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_status_names_a_member_address_that_belongs_to_another_cluster() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;
     let other = cluster.start_beside(1).await?;

@@ -84,6 +84,15 @@ impl Node {
         let (identity, authority) = founded.unzip();
         // A node that crashed between these steps resumes where it stopped.
         let cluster = if let Some(cluster) = self.cluster() {
+            // A node that has joined has no members until the leader reaches it, and Raft would let it start a second
+            // group under the same cluster id. Only the founder of a secured cluster can prove that it has not joined.
+            if identity.is_none() && self.members().await.is_empty() {
+                return Err(AdministerError::Refused(format!(
+                    "this node already belongs to cluster {cluster}, and has not received its log yet: make sure that the \
+                     leader can reach `{}`; to create a new cluster instead, empty the data folder",
+                    self.config.peer
+                )));
+            }
             cluster
         } else if self.must_join.load(Ordering::Acquire) {
             return Err(AdministerError::Refused(
