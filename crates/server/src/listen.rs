@@ -337,4 +337,4 @@ fn handed_over(listener: TcpListener) -> std::io::Result<TcpListener> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

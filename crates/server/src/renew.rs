@@ -9,7 +9,7 @@ use portcullis_node::{CertificateTimes, Node};
 use portcullis_pki::Validity;
 use portcullis_pki::tls::Credentials;
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 pub use portcullis_service::hosts;
 
@@ -31,7 +31,7 @@ pub fn keep(
 ) {
     // No client accepts the certificate of a restored node until it names the hosts, so this precedes serving.
     if credentials.node_credentials().lacks_hosts()
-        && let Err(why) = renew(node, &credentials, &data_dir, &[hosts.clone(), names.borrow().clone()].concat())
+        && let Err(why) = renew(node, &credentials, &data_dir, &[hosts.clone(), names.borrow().clone()].concat(), false)
     {
         tracing::error!(%why, "failed to add this node's hosts to its certificate");
     }
@@ -39,7 +39,7 @@ pub fn keep(
     tokio::spawn(async move {
         let mut looks = tokio::time::interval(LOOK_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut had_serving = false;
+        let (mut had_serving, mut has_caught_up) = (false, false);
         loop {
             looks.tick().await;
             let Some(node) = node.upgrade() else { return };
@@ -52,21 +52,33 @@ pub fn keep(
             let mut hosts = [hosts.clone(), names.borrow().clone()].concat();
             let missing: Vec<String> = registered.into_iter().flatten().filter(|host| !hosts.contains(host)).collect();
             hosts.extend(missing);
-            if let Err(why) = renew(&node, &credentials, &data_dir, &hosts) {
+            if let Err(why) = renew(&node, &credentials, &data_dir, &hosts, has_caught_up) {
                 tracing::error!(%why, "failed to renew this node's certificate");
             }
+            // Once is enough, because the state only advances. A later change may itself cut this node off until it renews.
+            has_caught_up = has_caught_up || node.trust(Instant::now() + LOOK_EVERY).await.is_ok();
         }
     });
 }
 
-fn renew(node: &Node, credentials: &Credentials, data_dir: &Path, hosts: &[String]) -> Result<(), String> {
+fn renew(
+    node: &Node,
+    credentials: &Credentials,
+    data_dir: &Path,
+    hosts: &[String],
+    has_caught_up: bool,
+) -> Result<(), String> {
     let trust = node.trust_here().map_err(|error| error.to_string())?;
+    // A node that replays the log passes through states that are older than its credentials, and that trust dropped CAs.
+    let certificates = trust.authorities.iter().map(|authority| &authority.certificate);
+    let is_same = trust.authorities.is_empty() || certificates.eq(&credentials.node_credentials().authorities);
+    let confirmed = node.confirmed_time().filter(|_| has_caught_up || is_same);
     // A certificate that is invalid across the clock's whole uncertainty interval cuts this node off from the peers
     // that would confirm the time.
     let (clock, begins) = (node.wall(), credentials.node_credentials().begins().and_then(timestamp));
     let is_invalid = ends(credentials).is_some_and(|ends| ends <= clock.earliest()) || begins > Some(clock.latest());
     let is_invalid = is_invalid || credentials.node_credentials().lacks_hosts();
-    let Some(now) = node.confirmed_time().or_else(|| is_invalid.then(SystemTime::now)) else { return Ok(()) };
+    let Some(now) = confirmed.or_else(|| is_invalid.then(SystemTime::now)) else { return Ok(()) };
     let renewed = credentials.node_credentials().renewed(&trust.authorities, hosts, now);
     let Some(renewed) = renewed.map_err(|error| error.to_string())? else { return Ok(()) };
     renewed.write(data_dir).map_err(|error| error.to_string())?;
@@ -102,4 +114,37 @@ fn ends(credentials: &Credentials) -> Option<Timestamp> {
 fn timestamp(time: SystemTime) -> Option<Timestamp> {
     let since = time.duration_since(SystemTime::UNIX_EPOCH).ok()?;
     i64::try_from(since.as_millis()).ok().map(Timestamp)
+}
+
+#[cfg(test)]
+mod tests {
+    use portcullis_model::NodeId;
+    use portcullis_pki::{NodeCredentials, authority};
+
+    use super::*;
+    use crate::listen::tests::start_node;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_state_that_may_be_outdated_does_not_change_the_trusted_authorities() {
+        let folder = tempfile::tempdir().unwrap();
+        let node = Box::pin(start_node(folder.path())).await;
+        let (cluster, now) = (node.cluster().unwrap(), SystemTime::now());
+        let hosts = ["localhost".to_owned()];
+        let own = NodeCredentials::found(cluster, NodeId(1), &hosts, None, now).unwrap();
+        let stored = authority::found(cluster, &own.cluster_key, None, now).unwrap();
+        // Initialising again is refused, but installs a first CA.
+        let deadline = Instant::now() + Duration::from_mins(1);
+        Box::pin(node.initialise(Some((cluster, stored.clone())), None, deadline)).await.unwrap_err();
+        assert_eq!(node.trust(deadline).await.unwrap().authorities, std::slice::from_ref(&stored));
+        while node.confirmed_time().is_none() {
+            assert!(Instant::now() < deadline, "the time is not confirmed");
+            tokio::task::yield_now().await;
+        }
+        let credentials = Credentials::new(own.clone()).unwrap();
+        for (has_caught_up, expected) in [(false, own.authorities), (true, vec![stored.certificate])] {
+            renew(&node, &credentials, folder.path(), &hosts, has_caught_up).unwrap();
+            assert_eq!(credentials.node_credentials().authorities, expected, "{has_caught_up}");
+        }
+        node.stop().await;
+    }
 }

@@ -40,7 +40,7 @@ fn a_check_makes_a_bounded_number_of_allocations() {
     others.block_on(node.stop());
 }
 
-async fn start_node(folder: &std::path::Path) -> Arc<Node> {
+pub(crate) async fn start_node(folder: &std::path::Path) -> Arc<Node> {
     let config = Config {
         id: NodeId(1),
         data_dir: folder.to_owned(),
