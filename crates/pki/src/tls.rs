@@ -20,7 +20,7 @@ use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use crate::{NodeCredentials, authority};
 
 pub use bootstrap::{BootstrapSecretError, BootstrapTls};
-pub use peers::{CLUSTERS_DIFFER, Members, PeerRefused};
+pub use peers::{CLUSTERS_DIFFER, Members, PeerChain, PeerRefused};
 pub use serving::{ServingCertificate, ServingCertificateError};
 
 /// The ALPN protocol for gRPC.

@@ -167,6 +167,7 @@ impl Listeners {
         let client_tls = secured.as_ref().map(|[_, clients, http]| [clients.clone(), http.clone()]);
         let secured = secured.map(|configs| configs.map(|config| config.subscribe()));
         let (peers, callers, watchers) = secured.map_or((None, None, None), |[a, b, c]| (Some(a), Some(b), Some(c)));
+        let peers = peers.zip(serving.credentials.clone());
         let peer = Served::start("peer", |stopped| serve_peer_listener(node, self.peer, peers, stopped));
         let _within = clients.enter();
         webhook_delivery::start_delivery(node, &post(node, serving));

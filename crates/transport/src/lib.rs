@@ -16,6 +16,7 @@ mod listen;
 mod log_limiter;
 mod meter;
 mod peer;
+mod peer_connection;
 mod peer_transport;
 mod response_guard;
 mod serving;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
 use portcullis_node::Node;
+use portcullis_pki::tls::Credentials;
 use portcullis_wire::peer::peer_server::PeerServer;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -33,11 +34,16 @@ pub fn serve_clients(
 pub fn serve_peer_listener(
     node: &Arc<Node>,
     listener: TcpListener,
-    secured: Option<TlsConfig>,
+    secured: Option<(TlsConfig, Credentials)>,
     stopped: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
-    let services = peer_services(node, secured.is_some(), stopped.clone());
-    serve_grpc("peer", listener, secured, Limits::of_peers(), services, stopped)
+    let (limits, services) = (Limits::of_peers(), peer_services(node, secured.is_some(), stopped.clone()));
+    let Some((config, credentials)) = secured else {
+        return serve_grpc("peer", listener, None, limits, services, stopped);
+    };
+    let accepted = tls::accept("peer", listener, Sources::new("peer", limits.of_source), config);
+    let connections = accepted.map(move |connection| connection.map(|connection| connection.into_peer(&credentials)));
+    serving::serve_grpc("peer", connections, limits, services, stopped)
 }
 
 /// Serves peers over connections from a source other than a TCP listener. Ends on `stopped`, or when the stream and all

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, Stream};
 use portcullis_model::NodeId;
 use portcullis_pki::NodeName;
-use portcullis_pki::tls::{self, Credentials};
+use portcullis_pki::tls::{self, Credentials, PeerChain};
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -29,6 +29,7 @@ use tonic::transport::server::Connected;
 use crate::connection::{Connection, Dial};
 use crate::log_limiter::LogLimiter;
 use crate::meter;
+use crate::peer_connection::PeerConnection;
 use crate::peer_transport::CONNECT_TIMEOUT;
 use crate::serving::{Arrival, Counted, Sources};
 
@@ -153,18 +154,28 @@ pub(crate) fn dial(credentials: &Credentials, node: NodeId) -> Result<Dial, Stri
     let config = credentials.connect_peer(node).map_err(|error| error.to_string())?;
     let connector = TlsConnector::from(config);
     let name = ServerName::try_from(PEER_NAME).map_err(|error| error.to_string())?;
+    let credentials = credentials.clone();
     Ok(Arc::new(move |address: String| {
-        let (connector, name) = (connector.clone(), name.clone());
+        let (connector, name, credentials) = (connector.clone(), name.clone(), credentials.clone());
         let connected = async move {
             let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
             stream.set_nodelay(true)?;
             let secured = connector.connect(name, stream).await;
             let secured = secured.map_err(|error| io::Error::new(error.kind(), explained(&error)))?;
-            Ok(Box::new(secured) as Box<dyn Connection>)
+            let chain = PeerChain::new(&credentials, secured.get_ref().1.peer_certificates().unwrap_or_default());
+            Ok(Box::new(PeerConnection { stream: secured, chain }) as Box<dyn Connection>)
         };
         let timed = async { tokio::time::timeout(HANDSHAKE_TIMEOUT, connected).await.map_err(io::Error::from)? };
         timed.boxed() as BoxFuture<'static, io::Result<Box<dyn Connection>>>
     }))
+}
+
+impl Secured {
+    /// Makes the connection depend on the CAs that `credentials` trust.
+    pub(crate) fn into_peer(self, credentials: &Credentials) -> PeerConnection<Self> {
+        let chain = PeerChain::new(credentials, self.stream.get_ref().1.peer_certificates().unwrap_or_default());
+        PeerConnection { stream: self, chain }
+    }
 }
 
 impl Connected for Secured {

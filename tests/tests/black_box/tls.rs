@@ -4,10 +4,15 @@ use std::process::ExitStatus;
 
 use anyhow::Context;
 use portcullis_client::v1;
+use portcullis_pki::NodeCredentials;
+use portcullis_pki::tls::Credentials;
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
 use crate::shell::run_in;
@@ -141,6 +146,54 @@ async fn an_authority_is_replaced_while_the_cluster_works() -> anyhow::Result<()
     cluster.finish()
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn dropping_an_authority_closes_the_peer_connections_that_it_certified() -> anyhow::Result<()> {
+    let cluster = Cluster::start_with_tls(2).await?;
+    let copied = NodeCredentials::read(&cluster.node(2).data_dir)?.context("node 2 has no credentials")?;
+    let connector = TlsConnector::from(Credentials::new(copied)?.connect_peer(portcullis_model::NodeId(1))?);
+    let stream = TcpStream::connect(&cluster.node(1).peer_address).await?;
+    let mut stream = connector.connect(ServerName::try_from("node.portcullis")?, stream).await?;
+    // The HTTP/2 preface, and an empty SETTINGS frame.
+    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await?;
+    ping(&mut stream).await?;
+
+    let client = cluster.client(1);
+    let old = client.list_authorities(v1::ListAuthoritiesRequest {}).await?.authorities.remove(0);
+    client.rotate_authority(v1::RotateAuthorityRequest { options: None }).await?;
+    until_known(&cluster, &[1, 2], 2).await?;
+    ping(&mut stream).await?;
+    client.drop_authority(v1::DropAuthorityRequest { fingerprint: old.fingerprint, options: None }).await?;
+    wait::until_true("the connection to be closed", WAIT_TIMEOUT, async || Ok(ping(&mut stream).await.is_err()))
+        .await?;
+
+    // A write needs both nodes, so they have reconnected with their new certificates.
+    until_known(&cluster, &[1, 2], 1).await?;
+    make_viewer(client).await?;
+    cluster.finish()
+}
+
+/// Sends an HTTP/2 PING and waits for its acknowledgement. Answers the node's own, which would otherwise time out.
+async fn ping(stream: &mut TlsStream<TcpStream>) -> std::io::Result<()> {
+    const PING: u8 = 6;
+    const ACK: u8 = 1;
+    stream.write_all(&[0, 0, 8, PING, 0, 0, 0, 0, 0, 1, 2, 3, 4, 5, 6, 7, 8]).await?;
+    loop {
+        stream.flush().await?;
+        let mut head = [0_u8; 9];
+        stream.read_exact(&mut head).await?;
+        let mut payload = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+        stream.read_exact(&mut payload).await?;
+        match (head[3], head[4]) {
+            (PING, ACK) => return Ok(()),
+            (PING, _) => {
+                head[4] = ACK;
+                stream.write_all(&[head.as_slice(), &payload].concat()).await?;
+            }
+            _ => {}
+        }
+    }
+}
+
 /// Waits until the nodes trust `count` certificate authorities.
 async fn until_known(cluster: &Cluster, nodes: &[u64], count: usize) -> anyhow::Result<()> {
     wait::until_true("nodes to have heard of authorities", WAIT_TIMEOUT, async || {
@@ -154,8 +207,7 @@ async fn until_known(cluster: &Cluster, nodes: &[u64], count: usize) -> anyhow::
 fn authority_of_somebody_else() -> anyhow::Result<tempfile::TempDir> {
     let (cluster, node) = (portcullis_model::ClusterId([7; 16]), portcullis_model::NodeId(1));
     let folder = tempfile::tempdir()?;
-    portcullis_pki::NodeCredentials::found(cluster, node, &[], None, std::time::SystemTime::now())?
-        .write(folder.path())?;
+    NodeCredentials::found(cluster, node, &[], None, std::time::SystemTime::now())?.write(folder.path())?;
     Ok(folder)
 }
 

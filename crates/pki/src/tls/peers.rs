@@ -12,8 +12,8 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, OtherError, ServerConfig,
-    SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
+    ServerConfig, SignatureScheme,
 };
 
 use super::{Credentials, CredentialsError, H2, provider};
@@ -45,6 +45,36 @@ pub enum PeerRefused {
         /// The expected node.
         expected: NodeId,
     },
+}
+
+/// The certificates that a peer presented on a connection that is still open.
+pub struct PeerChain {
+    credentials: Credentials,
+    chain: Vec<CertificateDer<'static>>,
+    /// The chain is verified as of this time, so that a step of the clock closes no connection.
+    presented: UnixTime,
+    /// The CAs against which the chain was last verified.
+    verified: Option<Arc<RootCertStore>>,
+}
+
+impl PeerChain {
+    /// Takes the chain of a handshake that has just completed.
+    pub fn new(credentials: &Credentials, chain: &[CertificateDer<'static>]) -> Self {
+        Self { credentials: credentials.clone(), chain: chain.to_vec(), presented: UnixTime::now(), verified: None }
+    }
+
+    /// Fails if the chain leads to no CA that is trusted now. The result is cached until the credentials change.
+    pub fn verify(&mut self) -> Result<(), Error> {
+        let held = self.credentials.0.load();
+        if self.verified.as_ref().is_some_and(|roots| Arc::ptr_eq(roots, &held.roots)) {
+            return Ok(());
+        }
+        let (leaf, intermediates) = self.chain.split_first().ok_or(Error::NoCertificatesPresented)?;
+        let (leaf, algorithms) = (ParsedCertificate::try_from(leaf)?, provider().signature_verification_algorithms.all);
+        verify_server_cert_signed_by_trust_anchor(&leaf, &held.roots, intermediates, self.presented, algorithms)?;
+        self.verified = Some(Arc::clone(&held.roots));
+        Ok(())
+    }
 }
 
 impl From<PeerRefused> for Error {
