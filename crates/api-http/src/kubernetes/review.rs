@@ -14,6 +14,8 @@ use crate::failure::Failure;
 const VERSIONS: [&str; 2] = ["authorization.k8s.io/v1", "authorization.k8s.io/v1beta1"];
 /// The type whose permissions apply to every resource, like `*` in a Kubernetes role.
 const ALL: &str = "k8s/all";
+/// The types whose subresource `proxy` takes a scheme and a port in the name.
+const PROXIED: [&str; 3] = ["k8s/core/nodes", "k8s/core/pods", "k8s/core/services"];
 /// The permission for a verb that cannot be one. Only a role with every permission of a type is expected to have it.
 const OTHER_VERB: &str = "other";
 /// The ID for a user whose name is empty or too long, so that no stored data can mention it. Its groups still count.
@@ -105,6 +107,13 @@ impl Scopes {
             group => identifier(group),
         };
         let kind = group.zip(identifier(attribute("resource")?)).map(|(group, kind)| format!("k8s/{group}/{kind}"));
+        if let (Some(kind), "proxy") = (&kind, subresource)
+            && let Some(target) = proxied(kind, name)
+        {
+            let target = format!("{collection}{target}");
+            self.add(kind, &[&target]);
+            self.add(&format!("{kind}/proxy"), &[&target]);
+        }
         let mut resource = kind.as_ref().and_then(|kind| self.add(kind, &names));
         if !subresource.is_empty() {
             let part = kind.zip(identifier(subresource));
@@ -132,6 +141,14 @@ impl Scopes {
             subject: Subject::Object(pair[0].clone()),
         })
     }
+}
+
+/// Returns the object in the name of a proxy request, if that has the form `NAME:PORT` or `SCHEME:NAME:PORT`. The API server
+/// authorizes the name as the client wrote it, and splits it only afterwards.
+fn proxied<'a>(kind: &str, name: &'a str) -> Option<&'a str> {
+    let (target, _port) = name.rsplit_once(':')?;
+    let target = target.split_once(':').map_or(target, |(_scheme, target)| target);
+    (PROXIED.contains(&kind) && !target.is_empty()).then_some(target)
 }
 
 /// Returns the groups, without those that no stored data can mention. Version `v1beta1` calls the field `group`.
@@ -235,6 +252,24 @@ mod tests {
             "k8s/namespace:prod/a#parent@k8s/cluster:prod",
         ];
         assert_eq!(all, expected);
+    }
+
+    #[test]
+    fn a_proxy_request_with_a_port_is_below_its_object() {
+        for (resource, name, is_below) in [
+            ("pods", "db:8080", true),
+            ("services", "https:db:", true),
+            ("nodes", "https:db:10250", true),
+            ("pods", "db:other:80", false),
+            ("secrets", "db:8080", false),
+        ] {
+            let attributes = json!({"verb": "get", "resource": resource, "subresource": "proxy", "name": name});
+            let main = parse(&json!({"user": "ann", "resourceAttributes": attributes})).unwrap().main;
+            let parents = main.contextual.as_slice().iter().map(|one| one.subject.to_string());
+            let found = parents.filter(|parent| parent.ends_with(":prod//db")).count();
+            assert_eq!(found, if is_below { 2 } else { 0 }, "{resource} {name}");
+            assert_eq!(main.resource.to_string(), format!("k8s/core/{resource}/proxy:prod//{name}"));
+        }
     }
 
     #[test]
