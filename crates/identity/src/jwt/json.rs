@@ -35,13 +35,19 @@ pub enum JsonError {
 pub(super) type Members = BTreeMap<Arc<str>, Value>;
 
 pub(super) fn object(bytes: &[u8]) -> Result<Members, JsonError> {
+    let (members, defect) = object_with_gaps(bytes)?;
+    defect.map_or(Ok(members), Err)
+}
+
+/// Like [`object`], but an inner object with a duplicate name becomes `null`, and the first such name is returned as a defect.
+pub(super) fn object_with_gaps(bytes: &[u8]) -> Result<(Members, Option<JsonError>), JsonError> {
     let twice = RefCell::new(None);
     let mut deserializer = serde_json::Deserializer::from_slice(bytes);
     let value = Once(&twice).deserialize(&mut deserializer).and_then(|value| deserializer.end().map(|()| value));
-    match (value, twice.into_inner()) {
-        (Ok(Value::Map(members)), _) => Ok(members),
-        (Ok(_), _) => Err(JsonError::NoObject),
-        (Err(_), Some(name)) => Err(JsonError::Twice { name }),
+    match (value, twice.into_inner().map(|name| JsonError::Twice { name })) {
+        (Ok(Value::Map(members)), defect) => Ok((members, defect)),
+        (_, Some(defect)) => Err(defect),
+        (Ok(_), None) => Err(JsonError::NoObject),
         (Err(_), None) => Err(JsonError::Malformed),
     }
 }
@@ -98,16 +104,16 @@ impl<'de> Visitor<'de> for Once<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
-        let mut map = BTreeMap::new();
+        let (mut map, mut is_ambiguous) = (Members::new(), false);
         while let Some(name) = members.next_key::<String>()? {
             let value = members.next_value_seed(self)?;
             if map.contains_key(name.as_str()) {
-                *self.0.borrow_mut() = Some(Sanitized::new(&name));
-                return Err(de::Error::custom("a name is given twice"));
+                self.0.borrow_mut().get_or_insert_with(|| Sanitized::new(&name));
+                is_ambiguous = true;
             }
             map.insert(name.into(), value);
         }
-        Ok(Value::Map(map))
+        Ok(if is_ambiguous { Value::Null } else { Value::Map(map) })
     }
 }
 

@@ -1,8 +1,8 @@
 //! JSON Web Key Sets (RFC 7517).
 //!
 //! Unsupported keys are ignored: encryption keys, and keys of other types or curves. Defective keys are skipped and
-//! reported: secret keys, short keys, and keys that share an ID. Rejecting the whole set would keep withdrawn keys
-//! trusted.
+//! reported: secret keys, short keys, keys that share an ID or repeat a member, and keys beyond the limit. Rejecting the
+//! whole set would keep withdrawn keys trusted.
 
 use std::fmt;
 use std::sync::Arc;
@@ -127,15 +127,22 @@ impl KeySet {
         if bytes.len() > SET_BYTES_MAX {
             return Err(SetError::TooLong);
         }
-        let set = json::object(bytes).map_err(SetError::Json)?;
-        let Some(Value::List(items)) = set.get("keys") else { return Err(SetError::NoKeys) };
+        let (set, duplicate) = json::object_with_gaps(bytes).map_err(SetError::Json)?;
+        let items: &[Value] = match set.get("keys") {
+            Some(Value::List(items)) => items,
+            // Go encodes an empty list like this.
+            Some(Value::Null) => &[],
+            _ => return Err(SetError::NoKeys),
+        };
+        let (mut keys, has_gaps) = (Vec::<Key>::new(), duplicate.is_some());
+        let mut defects: Vec<SetError> = duplicate.map(SetError::Json).into_iter().collect();
         if items.len() > KEYS_MAX {
-            return Err(SetError::TooMany { count: items.len() });
+            defects.push(SetError::TooMany { count: items.len() });
         }
-        let (mut keys, mut defects) = (Vec::<Key>::new(), Vec::new());
-        for (place, item) in (1..).zip(items) {
+        for (place, item) in (1..=KEYS_MAX).zip(items) {
             let read = match item {
                 Value::Map(members) => Reader::new(members, place).key(),
+                Value::Null if has_gaps => Ok(None),
                 _ => Err(SetError::NoKeys),
             };
             match read {
@@ -357,6 +364,19 @@ mod tests {
             (r#""kty":"AKP","pub":"""#.to_owned(), 1),
         ] {
             assert_eq!(parsed(&[format!(r#"{ED},"kid":"z""#), key.clone()]), Ok(count), "{key}");
+        }
+    }
+
+    #[test]
+    fn no_defect_of_a_key_discards_the_set() {
+        let good = format!("{{{ED}}}");
+        for (keys, count) in [
+            (format!("[{}]", [good.as_str(); KEYS_MAX + 1].join(",")), KEYS_MAX),
+            (format!(r#"[{{{ED},"kid":"a","kid":"b"}},{good}]"#), 1),
+            ("null".to_owned(), 0),
+        ] {
+            let (set, defects) = KeySet::parse_usable(format!(r#"{{"keys":{keys}}}"#).as_bytes()).unwrap();
+            assert_eq!((set.count(), defects.len()), (count, 1), "{keys}");
         }
     }
 
