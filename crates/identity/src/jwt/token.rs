@@ -38,7 +38,12 @@ pub(super) struct Unverified<'t> {
 
 impl<'t> Unverified<'t> {
     pub(super) fn parse(token: &'t str) -> Result<Self, Error> {
-        Self::of_type(token, &["jwt", "at+jwt"])
+        let unverified = Self::of_type(token, &["jwt", "at+jwt"])?;
+        // Security events and logout tokens need no explicit type, and may have every claim of a credential (RFC 8417, section 4).
+        if matches!(unverified.claims.get("events"), Some(Value::Map(_))) {
+            return Err(Error::Type { given: Sanitized::new("secevent+jwt") });
+        }
+        Ok(unverified)
     }
 
     /// Parses a token that has one of these types, or none.

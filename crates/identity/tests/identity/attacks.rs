@@ -97,6 +97,15 @@ impl RsaSecrets {
 }
 
 #[test]
+fn a_security_event_is_not_a_credential() {
+    let logout = TokenBuilder::good().claim("events", r#"{"http://schemas.openid.net/event/backchannel-logout":{}}"#);
+    refused(vec![
+        ("the generic type", logout.token(), "the token is of type `secevent+jwt`"),
+        ("no type", logout.header("typ", "").token(), "the token is of type `secevent+jwt`"),
+    ]);
+}
+
+#[test]
 fn a_token_cannot_supply_its_own_key() {
     let good = TokenBuilder::good();
     let own = format!("{{{}}}", ED25519[1].jwk());
