@@ -104,7 +104,7 @@ impl Rules {
 
     /// Returns the strictest combination of the rules that apply, if any does.
     pub(super) fn actions(&self, token: &SecurityEvent) -> Result<Option<Actions>, Error> {
-        let mut all = Actions::default();
+        let (mut all, mut unscored) = (Actions::default(), None);
         for rule in &self.0 {
             let Some(event) = token.events.get(rule.uri.as_str()) else { continue };
             all.types.push(rule.name.clone());
@@ -116,9 +116,20 @@ impl Rules {
                     Action::Lock(end) => reaction.lock = reaction.lock.into_iter().chain([end]).max_by_key(length),
                     Action::Deactivate => reaction.deactivates = true,
                     Action::Risk(Some(score)) => reaction.risk = reaction.risk.max(Some(score)),
-                    Action::Risk(None) => reaction.risk = reaction.risk.max(level(event)?),
+                    Action::Risk(None) => match level(event) {
+                        Ok(score) => reaction.risk = reaction.risk.max(score),
+                        Err(problem) => unscored = Some(problem),
+                    },
                 }
             }
+        }
+        if let Some(problem) = unscored {
+            // A transmitter never repeats a rejected token, so rejecting this one would lose its other actions.
+            let Reaction { ends_elevation, lock, deactivates, .. } = all.reaction;
+            if !(ends_elevation || lock.is_some() || deactivates || all.not_before) {
+                return Err(problem);
+            }
+            tracing::warn!(%problem, "a security event has no known risk level, so only its other actions apply");
         }
         Ok((!all.types.is_empty()).then_some(all))
     }
@@ -195,5 +206,19 @@ mod tests {
         for (rule, named) in [("lock", "`lock`"), ("logout=lock", "`logout`"), ("urn:a=risk:101", "`risk:101`")] {
             assert!(parsed(&[rule]).err().unwrap().starts_with(named), "{rule}");
         }
+    }
+
+    #[test]
+    fn an_unknown_level_does_not_prevent_other_actions() {
+        let events = [("urn:a".into(), Value::Null), ("urn:b".into(), Value::Null)].into();
+        let token = SecurityEvent { id: "1".into(), issued: portcullis_model::Timestamp(0), subject: None, events };
+        for action in ["end-elevation", "lock", "deactivate", "not-before"] {
+            let rule = format!("urn:b={action}");
+            let alone = parsed(&[rule.as_str()]).unwrap().actions(&token).unwrap().unwrap();
+            let both = parsed(&["urn:a=risk", rule.as_str()]).unwrap().actions(&token).unwrap().unwrap();
+            assert_eq!((both.reaction, both.not_before), (alone.reaction, alone.not_before), "{action}");
+        }
+        let refused = parsed(&["urn:a=risk"]).unwrap().actions(&token).unwrap_err();
+        assert!(refused.to_string().contains("`current_level`"), "{refused}");
     }
 }
