@@ -129,6 +129,9 @@ fn pending(
     if rows.is_received(tenant, &event)? {
         return Ok(pending);
     }
+    // An unknown score satisfies no condition, so a low first one would give access to a user whom the event may not be about.
+    let risk = reaction.risk.filter(|score| subjects.len() == 1 || u32::from(*score) > rules::LOW_SCORE);
+    let reaction = Reaction { risk, ..reaction };
     for subject in subjects {
         let hash: [u8; 32] = if subjects.last() == Some(subject) {
             event

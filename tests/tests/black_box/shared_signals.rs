@@ -118,7 +118,7 @@ impl Fixture {
             let events = json!({RISK_CHANGE: {"principal": "USER", "current_level": level}});
             self.accept(&self.key, id, json!({"events": events, "iat": now() - age_s})).await?;
             let scored = v1::GetRiskScoreRequest { subject: "user:ann".to_owned(), ..<_>::default() };
-            assert_eq!(root.get_risk_score(scored).await?.risk_score.map(|risk| risk.score), Some(expected));
+            assert_eq!(root.get_risk_score(request).await?.risk_score.map(|risk| risk.score), Some(expected));
         }
 
         let subject = json!({"subject_type": "iss-sub", "iss": ISSUER, "sub": "ann"});
@@ -163,11 +163,14 @@ impl Fixture {
         }
         let about =
             |email: &str, events: Value| json!({"sub_id": {"format": "email", "email": email}, "events": events});
+        self.accept(&self.key, "low", about("desk@x.org", json!({RISK_CHANGE: {"current_level": "LOW"}}))).await?;
+        let scores = self.run(&self.root, "risk list").await?.done();
+        assert!(scores.contains("user:ann") && !scores.contains("user:cy"), "{scores}");
         for (id, email, level) in [("10", "bo.own", "HIGH"), ("11", "desk@x.org", "MEDIUM")] {
             self.accept(&self.key, id, about(email, json!({RISK_CHANGE: {"current_level": level}}))).await?;
         }
         for (subject, expected) in [("user:bo", 90), ("user:cy", 50)] {
-            let scored = v1::GetRiskScoreRequest { subject: subject.to_owned(), ..<_>::default() };
+            let request = v1::GetRiskScoreRequest { subject: subject.to_owned(), ..<_>::default() };
             assert_eq!(root.get_risk_score(scored).await?.risk_score.map(|risk| risk.score), Some(expected));
         }
         // The second delivery finds the locks lifted, and adds none.

@@ -54,8 +54,10 @@ const TYPES: [(&str, &[&str]); 2] = [
     ),
 ];
 
+/// The risk score of the lowest level.
+pub(super) const LOW_SCORE: u32 = 10;
 /// The risk scores of the levels of `risk-level-change`.
-const LEVELS: [(&str, u32); 3] = [("low", 10), ("medium", 50), ("high", 90)];
+const LEVELS: [(&str, u32); 3] = [("low", LOW_SCORE), ("medium", 50), ("high", 90)];
 
 /// A transmitter's rules.
 pub(super) struct Rules(Vec<Rule>);
