@@ -185,6 +185,19 @@ impl Fixture {
         Ok(())
     }
 
+    async fn a_user_name_hides_no_other_user_with_the_address(&self, idp: &Provider<'_>) -> anyhow::Result<()> {
+        for name in ["di@x.org", "di-admin"] {
+            idp.create("/Users", json!({"userName": name, "emails": [{"value": "di@x.org"}]})).await?;
+        }
+        let event = json!({"sub_id": {"format": "email", "email": "di@x.org"}, "events": {ACCOUNT_DISABLED: {}}});
+        self.accept(&self.key, "13", event).await?;
+        let locks = self.cluster.client(1).list_locks(<_>::default()).await?.locks;
+        let mut targets: Vec<&str> = locks.iter().map(|lock| lock.target.as_str()).collect();
+        targets.sort_unstable();
+        assert_eq!(targets, ["user:di-admin", "user:di@x.org"]);
+        Ok(())
+    }
+
     async fn a_signature_alone_deactivates_a_provisioned_user(&self) -> anyhow::Result<()> {
         self.run(&self.root, "scim enable").await?.done();
         let idp = Provider { cluster: &self.cluster, key: &self.root, tenant: "default" };
@@ -196,6 +209,7 @@ impl Fixture {
         assert_denied(&self.cluster, &views("ann", "plan")).await;
         assert!(self.run(&self.root, "deactivation list").await?.done().contains("transmitter:idp"));
         self.a_shared_address_restricts_each_active_user(&idp).await?;
+        self.a_user_name_hides_no_other_user_with_the_address(&idp).await?;
         self.run(&self.root, "transmitter delete idp").await?.done();
         self.push_as(&self.key, "default", &signed(1, "9", &json!({}))).await?.assert_refused(404, "transmitter set");
         Ok(())

@@ -45,28 +45,28 @@ impl Mapping {
             return found.map(|subject| vec![subject]).ok_or_else(|| unfit(&remedy()));
         }
         let all = |name: &'static str| identifiers.iter().filter_map(move |one| text(one, name));
-        let ids = all("sub").chain(all("id")).map(|id| Lookup::ExternalId(id.to_owned()));
+        let ids: Vec<Lookup> = all("sub").chain(all("id")).map(|id| Lookup::ExternalId(id.to_owned())).collect();
         let addresses = || all("email").map(str::to_lowercase);
-        let lookups: Vec<Lookup> =
-            ids.chain(addresses().map(Lookup::Name)).chain(addresses().map(Lookup::Email)).collect();
-        if lookups.is_empty() {
+        let addresses: Vec<Lookup> = addresses().map(Lookup::Name).chain(addresses().map(Lookup::Email)).collect();
+        if ids.is_empty() && addresses.is_empty() {
             return Err(unfit("send a subject with `sub`, `id` or `email`"));
         }
-        let mut subjects = Vec::new();
-        for lookup in &lookups {
-            for id in rows.scim_ids(tenant, Kind::User, lookup)? {
-                subjects.extend(rows.scim_entry(tenant, Kind::User, &id)?.map(|user| (user.object, user.is_active)));
+        let mut users = Vec::new();
+        // An address may have passed to somebody else, so it counts only if no ID matches.
+        for lookups in [ids, addresses] {
+            for lookup in &lookups {
+                for id in rows.scim_ids(tenant, Kind::User, lookup)? {
+                    users.extend(rows.scim_entry(tenant, Kind::User, &id)?.map(|user| (user.object, user.is_active)));
+                }
             }
-            if subjects.iter().any(|(_, is_active)| *is_active) {
-                subjects.retain(|(_, is_active)| *is_active);
-                break;
-            }
-            // An inactive user with the address may be a former account of someone whom a later lookup finds.
-            if !subjects.is_empty() && matches!(lookup, Lookup::ExternalId(_)) {
+            if !users.is_empty() {
                 break;
             }
         }
-        let distinct: BTreeSet<Object> = subjects.into_iter().map(|(object, _)| object).collect();
+        if users.iter().any(|(_, is_active)| *is_active) {
+            users.retain(|(_, is_active)| *is_active);
+        }
+        let distinct: BTreeSet<Object> = users.into_iter().map(|(object, _)| object).collect();
         Ok(distinct.into_iter().collect())
     }
 }
