@@ -173,10 +173,38 @@ impl Session {
             let rights =
                 GrantFilter { subject: Some(entry.subject()), role: None, scope: Some(Right::scope(&self.tenant)) };
             self.write(TenantId::system(), Action::RevokeByFilter(rights)).await?;
+        } else {
+            self.leave_parents_of_other_form(entry.clone()).await?;
         }
         let Entry { id, object, relation, .. } = entry;
         let batch = action(Step::Deprovision(Deprovision { id, object, relation, max: limit::UPDATES_MAX as u64 }));
         while let Outcome::Deleted { more: true, .. } = self.write(self.tenant.clone(), batch.clone()).await?.outcome {}
+        Ok(())
+    }
+
+    /// `Deprovision` finds only the parents with the group's own type and relation, and the settings may have changed in between.
+    async fn leave_parents_of_other_form(&mut self, group: Entry) -> Result<(), Error> {
+        let member = group.subject();
+        let parents = self.read(move |directory| directory.parents_of_other_form(&group)).await?;
+        for Entry { id, object, relation, .. } in parents {
+            let removal = Provision {
+                id,
+                object,
+                relation,
+                expected: Expected::Any,
+                profile: None,
+                is_active: true,
+                add: Vec::new(),
+                remove: vec![member.clone()],
+                only_restricts: true,
+            };
+            // A parent that was deleted meanwhile has no members left.
+            if let Err(error) = self.write(self.tenant.clone(), action(Step::Provision(removal))).await
+                && !is_outdated(&error)
+            {
+                return Err(error);
+            }
+        }
         Ok(())
     }
 }

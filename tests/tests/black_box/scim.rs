@@ -225,6 +225,27 @@ async fn entra_and_okta_provision_users_and_groups_on_every_node() -> anyhow::Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_group_leaves_the_groups_of_an_earlier_template() -> anyhow::Result<()> {
+    let cluster = Cluster::start_authenticated(1, &[]).await?;
+    let key = key_of(cluster.client(1), "user:root").await?.key;
+    let idp = Provider { cluster: &cluster, key: &key, tenant: "default" };
+    make_viewer(cluster.client(1)).await?;
+    cluster.client(1).create_grant(requests::grant("g", "group:admins#member", VIEWER, "document:plan")).await?;
+    run_by(&cluster, &key, &["scim", "enable"]).await?.done();
+    let ann = idp.create("/Users", json!({"userName": "ann"})).await?;
+    let admins = idp.create("/Groups", json!({"displayName": "admins"})).await?;
+    run_by(&cluster, &key, &["scim", "enable", "--group=team:{displayName}"]).await?.done();
+    let interns = json!({"displayName": "interns", "members": [{"value": id(&ann)}]});
+    let first = idp.create("/Groups", interns.clone()).await?;
+    idp.patch(&admins, json!([{"op": "add", "path": "members", "value": [{"value": id(&first)}]}])).await?;
+    assert_allowed(&cluster, &views("ann", "plan")).await;
+    assert_eq!(idp.at(1, &format!("DELETE {first}"), &Value::Null).await?.status, 204);
+    idp.create("/Groups", interns).await?;
+    assert_denied(&cluster, &views("ann", "plan")).await;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn users_are_exported_deactivated_in_a_full_cluster_and_erased() -> anyhow::Result<()> {
     let mut cluster = Cluster::start_authenticated(1, &[]).await?;
     let (key, folder) = (key_of(cluster.client(1), "user:root").await?.key, tempfile::tempdir()?);

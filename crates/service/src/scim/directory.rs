@@ -77,6 +77,24 @@ impl<'a> Directory<'a> {
         }
     }
 
+    /// Returns the provisioned groups that contain a group, and that were created with another type or relation than it.
+    pub(super) fn parents_of_other_form(&self, group: &Entry) -> Result<Vec<Entry>, Error> {
+        let (member, mut parents) = (group.subject(), Vec::new());
+        let mut after: Option<Vec<u8>> = None;
+        loop {
+            let page = self.rows.scim_usersets(self.tenant, &member, after.as_deref(), limit::PAGE_DEFAULT)?;
+            for userset in page.items {
+                parents.extend(self.group(&userset)?.filter(|parent| {
+                    parent.object.object_type != group.object.object_type || parent.relation != group.relation
+                }));
+            }
+            after = page.next;
+            if after.is_none() {
+                return Ok(parents);
+            }
+        }
+    }
+
     fn identify(&self, subject: &Subject) -> Result<Option<(Kind, Label)>, Error> {
         Ok(match subject {
             Subject::Object(object) => self.id(Kind::User, &Lookup::Object(object.clone()))?.map(|id| (Kind::User, id)),

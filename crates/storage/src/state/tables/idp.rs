@@ -108,6 +108,22 @@ impl LatestReader {
         Ok(self.rows.scan(&prefix, None, usize::MAX, |key, _| ending(key, skip).map(Some))?.items)
     }
 
+    /// Lists the usersets of any type and relation that have `member` as a direct subject.
+    pub fn scim_usersets(
+        &self,
+        tenant: &TenantId,
+        member: &Subject,
+        after: Option<&[u8]>,
+        max: usize,
+    ) -> Result<Page<Subject>, StoreError> {
+        let prefix = TUPLE_BY_SUBJECT.prefix(self.rows.keys(), tenant).subject(member);
+        self.rows.scan(&prefix, after, max, |key, _| {
+            let parts = texts(key, prefix.as_bytes().len());
+            let [relation, object] = parts[..] else { return Err(StoreError::malformed(key)) };
+            format!("{object}#{relation}").parse::<Subject>().map(Some).map_err(|_| StoreError::malformed(key))
+        })
+    }
+
     /// Returns whether a relationship is stored.
     pub fn is_stored(&self, tenant: &TenantId, wanted: &portcullis_model::Relationship) -> Result<bool, StoreError> {
         Ok(self.rows.raw(&TUPLE.key(self.rows.keys(), tenant, wanted))?.is_some())
