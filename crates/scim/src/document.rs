@@ -80,7 +80,10 @@ impl Document {
         if self.fields.values().any(|value| depth(value) > DEPTH_MAX) {
             return Err(invalid(format!("an attribute is nested more than {DEPTH_MAX} levels deep: flatten it")));
         }
-        check_size(self.to_text().len())
+        // `active` does not count, so that a deactivation never exceeds the limit.
+        let mut counted = self.clone();
+        counted.fields.remove("active");
+        check_size(counted.to_text().len())
     }
 
     /// Refuses a document without a name with an error of type `unnamed`.

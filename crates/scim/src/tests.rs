@@ -143,6 +143,17 @@ fn invalid_operations_are_refused() {
 }
 
 #[test]
+fn a_user_at_the_size_limit_can_be_deactivated_and_parsed_again() {
+    let frame = json!({"title": "", "userName": "a"}).to_string().len();
+    let sized = |bytes: usize| parsed(Kind::User, &json!({"title": "t".repeat(bytes - frame), "userName": "a"}));
+    assert_eq!(sized(DOCUMENT_BYTES_MAX + 1).unwrap_err().error_type, ErrorType::InvalidValue);
+    let full = sized(DOCUMENT_BYTES_MAX).unwrap().0;
+    let inactive = patched(full, &json!([{"op": "replace", "path": "active", "value": false}])).unwrap().0;
+    assert_eq!(inactive.active(), Some(false));
+    assert_eq!(Document::parse(Kind::User, inactive.to_text().as_bytes()).unwrap().0, inactive);
+}
+
+#[test]
 fn member_operations_have_a_net_effect() {
     let group = || parsed(Kind::Group, &json!({"displayName": "g"})).unwrap().0;
     let add = json!({"op": "Add", "path": "members", "value": [{"$ref": null, "value": "a"}, {"value": "b"}]});
