@@ -94,17 +94,13 @@ pub(super) async fn preview(cx: &Context) -> Outcome {
         (ui::hidden("target", target))
         (ui::field("Duration", "duration", "").placeholder("2h").hint("Empty means until the lock is removed."))
     };
-    let effect = html! {
-        "Every check by " (ui::id(target)) ", or by its members if it is a group, is denied. So is every check on it and its "
-        "descendants if it is a resource. The grants and relationships below stay stored."
-    };
     let body = html! {
         div.stack {
             (ui::search(cx, "/ui/access/lock", &choice))
             @match subject {
                 Ok(None) => {},
                 Ok(Some(subject)) => {
-                    (ui::notice(Tone::Warn, &effect))
+                    (ui::notice(Tone::Warn, &effect(&subject)))
                     (search::sections(cx, &subject, false).await?)
                     (confirmation(cx, "/ui/access/lock", &fields, "Lock", &about(cx, target)))
                 },
@@ -114,6 +110,20 @@ pub(super) async fn preview(cx: &Context) -> Outcome {
     };
     let page = Page::new("New lock", body).lead("A lock overrides all grants and relationships, and deletes nothing.");
     Ok(page.back("Locks", cx.url(LOCKS, &[])).into())
+}
+
+/// Says what a lock denies. A search for a group finds its object, and a lock on that does not lock its members out.
+fn effect(target: &Subject) -> Markup {
+    let name = target.to_string();
+    html! {
+        @if matches!(target, Subject::Userset { .. }) {
+            "Every check by a direct or nested member of " (ui::id(&name)) " is denied. "
+        } @else {
+            "Every check by " (ui::id(&name)) ", on it and on its descendants is denied. "
+            "If it is a group, its members keep their other access: to lock them out, lock " (ui::id(&format!("{name}#member"))) ". "
+        }
+        "The grants and relationships below stay stored."
+    }
 }
 
 pub(super) async fn create(cx: &Context) -> Outcome {
