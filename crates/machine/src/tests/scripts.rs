@@ -42,7 +42,11 @@ const ELEVATION: [&str; 28] = [
 fn scripts_play_as_written() {
     for (name, script) in scripts() {
         let played = play(&script, Memory::default).unwrap_or_else(|error| panic!("{name}: {error}"));
-        assert!(played == script, "{name} plays differently:\n{played}");
+        if std::env::var_os("UPDATE_SCRIPTS").is_some() {
+            fs::write(&name, played).unwrap();
+        } else {
+            assert!(played == script, "{name} plays differently; `UPDATE_SCRIPTS=1` rewrites it:\n{played}");
+        }
     }
 }
 
