@@ -190,8 +190,10 @@ impl Program {
         match outcome.map_err(|error| *error)? {
             Outcome::Known(Value::Bool(true)) => Ok(Verdict::Holds),
             Outcome::Known(Value::Bool(false)) => Ok(Verdict::Fails),
-            // INVARIANT: the type checker verified that the result is a bool.
-            Outcome::Known(other) => unreachable!("a caveat resulted in {}", other.kind()),
+            // The type checker rules this out. The state machine evaluates conditions, so a gap in it must not stop a node.
+            Outcome::Known(other) => {
+                Err(Error::WrongOperands { operation: "the result", given: other.kind().to_owned() })
+            }
             Outcome::Unknown(missing) => Ok(Verdict::Missing(self.names(missing).cloned().collect())),
         }
     }
