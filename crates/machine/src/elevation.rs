@@ -24,9 +24,13 @@ mod holding;
 mod labelled;
 mod locked;
 mod membership;
+mod narrowing;
+mod period;
+mod preview;
 mod refusal;
 mod renewal;
 mod request;
+mod request_terms;
 mod retract;
 mod review;
 mod rules;
@@ -44,6 +48,7 @@ use serde::{Deserialize, Serialize};
 
 use access_review::{CompleteReview, CreateReview, DecideReview, EndReview};
 pub use approval::asked;
+pub(crate) use approval::is_undecided;
 pub use close::CloseRequest;
 pub use condition::precompile_conditions;
 pub use edit_entitlement::{EditEntitlement, Setting};
@@ -60,12 +65,15 @@ pub use external::{ChangeContract, RegisterExternal, RemoveExternal};
 pub(crate) use external::{contract_end, within_contract};
 pub use labelled::{GrantLabelled, RevokeLabelled};
 pub use membership::{Memberships, memberships};
+pub use preview::{Preview, preview};
 pub use refusal::Refusal;
 pub use renewal::ReviewRenewal;
 pub use request::{RequestAccess, RequestWithKeepAlive};
+pub use request_terms::{ApprovalRules, RequestTerms};
+pub(crate) use request_terms::{keep_approval_rules, remove_reviews};
 pub use retract::RetractReview;
 pub use review::ReviewRequest;
-pub use rules::{Preview, preview};
+pub(crate) use review::is_for;
 pub(crate) use separation::separates;
 pub use separation::{CreateSeparation, DeleteSeparation};
 pub(crate) use separation::{check_grant, check_grant_beside, check_role};
@@ -199,6 +207,8 @@ pub enum Put {
     NoMirror(Label, GrantId),
     /// Sets the keep-alive interval, in milliseconds, that a pending request asks for.
     RequestKeepAlive(GrantId, u64),
+    /// Sets the terms that a request keeps.
+    RequestTerms(Box<RequestTerms>),
 }
 
 /// The fields of a grant that checks read. Commands that create a grant include them, so that readers know what may be

@@ -95,6 +95,10 @@ pub mod since {
     pub const EDITS: u32 = 9;
     /// Brokers report the progress of grants in their targets.
     pub const TARGETS: u32 = 9;
+    /// Requests, approvals, renewals and narrowing follow one list of rules, and a request keeps its terms.
+    pub const UNIFORM_ELEVATION: u32 = 10;
+    /// An import checks the reviews of requests, the constraints of grants and the counts of access reviews.
+    pub const CONSISTENT_IMPORTS: u32 = 10;
     /// A request can ask that its grant lapse without keep-alives.
     pub const REQUESTED_KEEP_ALIVE: u32 = 9;
     /// The webhooks of a deleted tenant deliver their remaining events, and the revocations of its grants.

@@ -7,6 +7,7 @@
 //! whole, because the rest may hold a lock or an exclusion.
 
 mod begin;
+mod consistency;
 mod idp;
 mod record;
 mod records;

@@ -15,7 +15,7 @@ use portcullis_model::{
 };
 use portcullis_schema::{Schema, compile};
 
-use crate::elevation::{Mirror, Put, StrictRequest, Target};
+use crate::elevation::{Mirror, Put, RequestTerms, StrictRequest, Target};
 use crate::{Change, Effect, IdempotencyRecord, IdempotencyRecordKey, StoredSchema, WebhookEffect};
 
 /// The state of a machine, in memory.
@@ -58,6 +58,7 @@ struct Contents {
     elevated_only: BTreeSet<RoleId>,
     strict: BTreeSet<EntitlementId>,
     strict_requests: BTreeMap<RequestId, StrictRequest>,
+    request_terms: BTreeMap<RequestId, RequestTerms>,
     request_keep_alives: BTreeMap<RequestId, u64>,
     targets: BTreeMap<Label, Target>,
     mirrors: BTreeMap<(Label, GrantId), Mirror>,
@@ -194,6 +195,7 @@ impl Contents {
             elevated_only: BTreeSet::new(),
             strict: BTreeSet::new(),
             strict_requests: BTreeMap::new(),
+            request_terms: BTreeMap::new(),
             request_keep_alives: BTreeMap::new(),
             targets: BTreeMap::new(),
             mirrors: BTreeMap::new(),
@@ -251,6 +253,7 @@ impl Contents {
             Put::Strict(id, _) => drop(self.strict.insert(id.clone())),
             Put::NotStrict(id) => drop(self.strict.remove(id)),
             Put::RequestKeepAlive(id, ms) => _ = self.request_keep_alives.insert(id.clone(), *ms),
+            Put::RequestTerms(terms) => drop(self.request_terms.insert(terms.request.clone(), (**terms).clone())),
             Put::Target(target) => drop(self.targets.insert(target.id.clone(), (**target).clone())),
             Put::NoTarget(id) => drop(self.targets.remove(id)),
             Put::Mirror(row) => drop(self.mirrors.insert((row.target.clone(), row.grant.clone()), (**row).clone())),

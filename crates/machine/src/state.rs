@@ -10,7 +10,7 @@ use portcullis_model::{
 use portcullis_schema::Schema;
 
 use crate::IdempotencyRecord;
-use crate::elevation::{Group, Mirror, StrictRequest, Target};
+use crate::elevation::{Group, Mirror, RequestTerms, StrictRequest, Target};
 
 /// The result of reading the state.
 pub type Read<T> = Result<T, Unreadable>;
@@ -103,7 +103,7 @@ pub trait State: crate::idp::Records {
     /// A subject's deactivation, if it is deactivated.
     fn deactivation(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Deactivation>>;
     /// Up to `max` open requests that satisfy `is_wanted`, in the order of their ids. `is_wanted` must hold only for
-    /// requests that `subject` made, benefits from or has approved.
+    /// requests that `subject` made in any name, benefits from or has approved.
     fn open_requests_where(
         &self,
         tenant: &TenantId,
@@ -157,6 +157,8 @@ pub trait State: crate::idp::Records {
     fn strict_entitlements(&self, tenant: &TenantId) -> Read<Vec<EntitlementId>>;
     /// The additional state of a request under a strict entitlement, if it has any.
     fn strict_request(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<StrictRequest>>;
+    /// The terms that a request keeps, if it has any.
+    fn request_terms(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<RequestTerms>>;
     /// The keep-alive interval that a request asked for while it was pending.
     fn request_keep_alive_ms(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<u64>>;
     /// A broker's target.
@@ -175,6 +177,8 @@ pub trait State: crate::idp::Records {
     fn last_held(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>>;
     /// An unreviewed emergency access of the subject, if there is one.
     fn unreviewed_emergency(&self, tenant: &TenantId, who: &Object) -> Read<Option<RequestId>>;
+    /// The unreviewed emergency accesses under an entitlement, in the order of their ids.
+    fn unreviewed_emergencies(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Vec<RequestId>>;
     /// The registration of an external subject.
     fn external(&self, tenant: &TenantId, subject: &Object) -> Read<Option<External>>;
     /// Whether `who` sponsors an external subject.

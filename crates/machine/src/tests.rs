@@ -6,6 +6,8 @@ mod elevation;
 mod footprints;
 mod histories;
 mod holdings;
+mod imports;
+mod previews;
 mod properties;
 pub(crate) mod scripts;
 

@@ -102,7 +102,7 @@ impl AccessReview {
 
     /// Returns the number of undecided grants.
     pub fn undecided(&self) -> u32 {
-        self.grants - self.kept - self.revoked
+        self.grants.saturating_sub(self.kept).saturating_sub(self.revoked)
     }
 }
 

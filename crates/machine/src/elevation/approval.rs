@@ -2,6 +2,8 @@
 
 use portcullis_model::{AccessRequest, Entitlement, Review, Step, Subject, Verdict};
 
+use super::RequestTerms;
+
 /// The approval status of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ApprovalStatus {
@@ -16,33 +18,59 @@ pub(super) enum ApprovalStatus {
 /// Evaluates the steps in order. A review applies only to the step at which it was given. Reaching the denial threshold
 /// of any approval rule denies the request, regardless of the other rules.
 pub(super) fn standing(steps: &[Step], reviews: &[Review]) -> ApprovalStatus {
-    for (nth, step) in steps.iter().enumerate() {
-        let count = |alternative: usize, verdict: Verdict| {
-            let counts = |review: &&Review| {
-                review.verdict == verdict
-                    && review.step as usize == nth
-                    && review.counts_for.iter().any(|for_this| *for_this as usize == alternative)
-            };
-            reviews.iter().filter(counts).count()
-        };
-        let alternatives = || step.alternatives.iter().enumerate();
-        if alternatives().any(|(nth, one)| count(nth, Verdict::Deny) >= one.denials as usize) {
-            return ApprovalStatus::Refused;
-        }
-        if !alternatives().any(|(nth, one)| count(nth, Verdict::Approve) >= one.approvals as usize) {
-            return ApprovalStatus::Waits(nth);
-        }
+    let waits = unapproved_step(steps, reviews);
+    let mut reached = steps.iter().enumerate().take(waits.map_or(steps.len(), |nth| nth + 1));
+    if reached.any(|(nth, step)| has_enough(nth, step, reviews, Verdict::Deny)) {
+        return ApprovalStatus::Refused;
     }
-    ApprovalStatus::Agreed
+    waits.map_or(ApprovalStatus::Agreed, ApprovalStatus::Waits)
 }
 
-/// Returns the reviewers of the request's current step. There are none if the entitlement has changed since the request
-/// was made, except for emergency access, which is reviewed regardless.
-pub fn asked<'a>(request: &AccessRequest, entitlement: &'a Entitlement) -> impl Iterator<Item = &'a Subject> + use<'a> {
-    let is_same = request.awaits_judgement() || entitlement.modified == request.entitlement_version;
-    let steps = &entitlement.policy.steps;
+/// Returns the first step that lacks approvals, whatever the denials.
+pub(super) fn unapproved_step(steps: &[Step], reviews: &[Review]) -> Option<usize> {
+    steps.iter().enumerate().position(|(nth, step)| !has_enough(nth, step, reviews, Verdict::Approve))
+}
+
+/// Returns whether the reviews neither approve nor deny a request.
+pub(crate) fn is_undecided(steps: &[Step], reviews: &[Review]) -> bool {
+    matches!(standing(steps, reviews), ApprovalStatus::Waits(_))
+}
+
+/// Returns whether the reviews with a verdict reach the threshold of any approval rule of the step at position `nth`.
+fn has_enough(nth: usize, step: &Step, reviews: &[Review], verdict: Verdict) -> bool {
+    (0..).zip(&step.alternatives).any(|(position, rule)| {
+        let counts = |review: &&Review| {
+            review.verdict == verdict && review.step as usize == nth && review.counts_for.contains(&position)
+        };
+        let threshold = match verdict {
+            Verdict::Approve => rule.approvals,
+            Verdict::Deny => rule.denials,
+        };
+        reviews.iter().filter(counts).count() >= threshold as usize
+    })
+}
+
+/// Returns the steps by which a request is reviewed. There are none if the entitlement has changed since the request was made,
+/// except for emergency access. That keeps its steps or, if they were replaced before cluster version 10, takes the current ones.
+pub(super) fn steps_of<'a>(
+    request: &AccessRequest,
+    entitlement: Option<&'a Entitlement>,
+    terms: Option<&'a RequestTerms>,
+) -> &'a [Step] {
+    let kept = terms.and_then(|terms| terms.approval.as_ref()).filter(|_| request.awaits_judgement());
+    let current = entitlement.filter(|one| request.awaits_judgement() || one.modified == request.entitlement_version);
+    kept.map(|rules| rules.steps.as_slice()).or(current.map(|one| one.policy.steps.as_slice())).unwrap_or_default()
+}
+
+/// Returns the reviewers of an open request's current step.
+pub fn asked<'a>(
+    request: &AccessRequest,
+    entitlement: Option<&'a Entitlement>,
+    terms: Option<&'a RequestTerms>,
+) -> impl Iterator<Item = &'a Subject> + use<'a> {
+    let steps = steps_of(request, entitlement, terms);
     let step = match standing(steps, &request.reviews) {
-        ApprovalStatus::Waits(nth) if request.is_open() && is_same => Some(&steps[nth]),
+        ApprovalStatus::Waits(nth) if request.is_open() => steps.get(nth),
         ApprovalStatus::Waits(_) | ApprovalStatus::Agreed | ApprovalStatus::Refused => None,
     };
     step.into_iter().flat_map(|step| &step.alternatives).flat_map(|one| &one.reviewers)

@@ -88,18 +88,37 @@ pub fn precompile_conditions(policy: &Policy) {
 }
 
 /// Evaluates a condition on a request against the current state.
+///
+/// A requester's claims are known only as of its request, and its sign-in does not become too old by waiting for a review. A
+/// condition whose result needs them is therefore evaluated at the time of the request.
 pub(super) fn ask<S: State>(context: &super::Context<'_, S>, condition: &str, request: &AccessRequest) -> Read<Answer> {
-    let risk = context.state.risk(context.tenant, &request.beneficiary)?;
-    Ok(answer(context.version, condition, request, context.clock.reading, risk.map(|risk| risk.score)))
+    let (version, now) = (context.version, context.clock.reading);
+    let risk = context.state.risk(context.tenant, &request.beneficiary)?.map(|risk| risk.score);
+    let at = |now, claims| answer(version, condition, facts(request, now, risk, claims), claims);
+    if version < since::UNIFORM_ELEVATION {
+        return Ok(at(now, Some(&request.identity)));
+    }
+    if request.requested_at < now
+        && let answer @ (Answer::Holds | Answer::Fails) = at(now, None)
+    {
+        return Ok(answer);
+    }
+    Ok(answer(
+        version,
+        condition,
+        facts(request, request.requested_at.min(now), risk, Some(&request.identity)),
+        // A claim must not stand in for a missing score.
+        Some(&request.identity.without(SUBJECT_RISK)),
+    ))
 }
 
-fn answer(version: u32, condition: &str, request: &AccessRequest, now: Timestamp, risk: Option<RiskScore>) -> Answer {
+fn answer(version: u32, condition: &str, facts: Option<Context>, claims: Option<&Context>) -> Answer {
     // Builds of version 8 evaluate every entry with all of their parameters, whatever its version.
     let program = match compiled(version, Origin::Stored, &parameters(version.max(since::RISK_SCORES)), condition) {
         Ok(program) => program,
         Err(problem) => return Answer::Unclear(problem),
     };
-    match facts(request, now, risk).map(|facts| program.evaluate(&facts, &request.identity)) {
+    match facts.map(|facts| program.evaluate(&facts, claims.unwrap_or(&Context::default()))) {
         Some(Ok(Verdict::Holds)) => Answer::Holds,
         Some(Ok(Verdict::Fails)) => Answer::Fails,
         Some(Ok(Verdict::Missing(names))) => {
@@ -148,7 +167,12 @@ fn problems_of(edition: Edition, problems: &[portcullis_caveat::Problem]) -> Str
     messages.join("; ")
 }
 
-fn facts(request: &AccessRequest, now: Timestamp, risk: Option<RiskScore>) -> Option<Context> {
+fn facts(
+    request: &AccessRequest,
+    now: Timestamp,
+    risk: Option<RiskScore>,
+    claims: Option<&Context>,
+) -> Option<Context> {
     let text = |text: String| Value::Text(text.into());
     let message =
         |reason: &Option<portcullis_model::Reason>| text(reason.as_ref().map(ToString::to_string).unwrap_or_default());
@@ -162,8 +186,9 @@ fn facts(request: &AccessRequest, now: Timestamp, risk: Option<RiskScore>) -> Op
         ("now", text(now.to_string())),
         ("reason", message(&request.reason)),
         ("ticket", message(&request.ticket)),
-        ("claims", Value::Map(request.identity.fields().clone())),
     ];
+    let claims = claims.map(|claims| ("claims", Value::Map(claims.fields().clone())));
     let risk = risk.map(|score| (SUBJECT_RISK, Value::Int(u32::from(score).into())));
-    Context::new(fields.into_iter().chain(risk).map(|(name, value)| (Arc::from(name), value)).collect()).ok()
+    Context::new(fields.into_iter().chain(claims).chain(risk).map(|(name, value)| (Arc::from(name), value)).collect())
+        .ok()
 }

@@ -87,11 +87,10 @@ fn in_tenant<S: State>(context: &Context<'_, S>, write_set: &WriteSet, effects: 
             if !is_bound || changed.contains(&grant.id) || is_eligible(context, &entitlement, holder, &written)? {
                 continue;
             }
-            assert!(
-                write_set.covers_strict_holder(context.tenant, holder),
-                "INVARIANT: the write set declares every relationship that a command removes"
-            );
-            ended.extend(end(context, &id, vec![grant]));
+            // A restore may repeat, as a replacement, what the command only created.
+            if write_set.covers_strict_holder(context.tenant, holder) {
+                ended.extend(end(context, &id, vec![grant]));
+            }
         }
     }
     Ok(ended)

@@ -1,12 +1,14 @@
+use std::collections::BTreeSet;
+
 use portcullis_model::{
-    Alert, AlertRule, Entitlement, EntitlementId, Grant, GrantFilter, GrantState, Justification, Narrowed, Policy,
-    Subject, TenantId, limit,
+    Alert, AlertRule, Entitlement, EntitlementId, GrantFilter, Justification, Narrowed, Policy, Subject, TenantId,
+    limit,
 };
 use portcullis_schema::Member;
 use serde::{Deserialize, Serialize};
 
-use super::membership::{Memberships, Written, lies_within};
-use super::{Group, Put, Refusal, condition, eligibility, weakening, wording};
+use super::narrowing::{holders, narrow};
+use super::{Put, Refusal, condition, eligibility, keep_approval_rules, weakening, wording};
 use crate::command::{Context, Decided, Stop, check_subject, revoke};
 use crate::{Effect, Outcome, State, Touch, WriteSet, since};
 
@@ -89,7 +91,11 @@ impl PutEntitlement {
             Box::new(Entitlement { id: self.id.clone(), policy: self.policy.clone(), created, modified: *revision });
         let was_strict = state.is_strict(tenant, &self.id)?;
         let is_strict = strict.unwrap_or(was_strict);
-        let mut effects = if old.is_some() { narrow(context, &entitlement, is_strict)? } else { Vec::new() };
+        let mut effects = Vec::new();
+        if let Some(old) = &old {
+            effects.extend(narrow(context, old, &entitlement, is_strict)?);
+            effects.extend(keep_approval_rules(context, old)?);
+        }
         let mut put = |put| effects.push(Effect::Elevation { tenant: (*tenant).clone(), put });
         put(Put::Entitlement(entitlement.clone()));
         if is_strict {
@@ -118,13 +124,14 @@ impl DeleteEntitlement {
         let old = context.state.entitlement(context.tenant, &self.id)?;
         let old = old.ok_or_else(|| Refusal::EntitlementMissing(self.id.clone()))?;
         let put = Put::NoEntitlement(self.id.clone());
-        let mut effects = vec![Effect::Elevation { tenant: context.tenant.clone(), put }];
+        let mut effects = keep_approval_rules(context, &old)?;
+        effects.push(Effect::Elevation { tenant: context.tenant.clone(), put });
         if old.policy.narrowed != Narrowed::Keep {
-            effects.extend(revoke(context, holders(context, &self.id)?).1);
+            effects.extend(revoke(context, holders(context, &old)?).1);
         }
         if context.state.is_strict(context.tenant, &self.id)? {
             if old.policy.narrowed == Narrowed::Keep {
-                let mut grants = holders(context, &self.id)?;
+                let mut grants = holders(context, &old)?;
                 grants.retain(|grant| eligibility::is_under(grant, &old));
                 effects.extend(eligibility::end(context, &self.id, grants));
             }
@@ -138,15 +145,23 @@ impl DeleteEntitlement {
 fn check<S: State>(context: &Context<'_, S>, policy: &Policy, old: Option<&Policy>) -> Result<(), Stop> {
     let Context { state, tenant, .. } = context;
     check_policy(context.version, policy, old)?;
-    if !state.has_role(tenant, &policy.role)? {
+    // What an update keeps may have been deleted since, which must not prevent it from narrowing access.
+    let old = old.filter(|_| context.version >= since::UNIFORM_ELEVATION);
+    if old.is_none_or(|old| old.role != policy.role) && !state.has_role(tenant, &policy.role)? {
         return Err(crate::Refusal::RoleMissing(policy.role.clone()).into());
     }
-    let reviewers = policy.steps.iter().flat_map(|step| &step.alternatives).flat_map(|one| &one.reviewers);
-    for subject in policy.who.iter().chain(reviewers) {
+    let known: BTreeSet<&Subject> = old.into_iter().flat_map(subjects).collect();
+    for subject in subjects(policy).filter(|subject| !known.contains(subject)) {
         check_subject(context, subject)?;
         check_is_relation(context, subject)?;
     }
     Ok(())
+}
+
+/// Returns the eligible subjects and the reviewers.
+fn subjects(policy: &Policy) -> impl Iterator<Item = &Subject> {
+    let reviewers = policy.steps.iter().flat_map(|step| &step.alternatives).flat_map(|one| &one.reviewers);
+    policy.who.iter().chain(reviewers)
 }
 
 /// Validates the parts of a policy that do not depend on the state.
@@ -198,70 +213,4 @@ pub(super) fn check_is_relation<S: State>(context: &Context<'_, S>, subject: &Su
         }
         Some(Member::Relation(_)) | None => Ok(()),
     }
-}
-
-/// Applies the narrowing policy to live grants that the updated entitlement does not cover.
-fn narrow<S: State>(context: &Context<'_, S>, entitlement: &Entitlement, is_strict: bool) -> Result<Vec<Effect>, Stop> {
-    let policy = &entitlement.policy;
-    if policy.narrowed == Narrowed::Keep {
-        return if is_strict { end_ineligible(context, entitlement) } else { Ok(Vec::new()) };
-    }
-    let (mut over, mut effects) = (Vec::new(), Vec::new());
-    for mut grant in holders(context, &entitlement.id)? {
-        let granted_at = grant.granted_at.minus_ms(context.clock.error_ms);
-        let begins = grant.window.start.unwrap_or(granted_at).max(granted_at);
-        let latest = begins.plus_ms(policy.total_ms);
-        let is_too_long = grant.window.end.is_none_or(|end| end > latest);
-        if !is_covered(context, policy, &grant)? || is_too_long && policy.narrowed == Narrowed::Revoke {
-            over.push(grant);
-        } else if is_too_long {
-            let tenant = context.tenant.clone();
-            if let Some(mut terms) = context.state.terms(&tenant, &grant.id)? {
-                terms.agreed_end = terms.agreed_end.map(|agreed| agreed.min(latest));
-                effects.push(Effect::Elevation { tenant: tenant.clone(), put: Put::Terms(Box::new(terms)) });
-            }
-            grant.window.end = Some(latest);
-            grant.modified = context.revision;
-            effects.push(Effect::PutGrant { tenant, grant: Box::new(grant) });
-        }
-    }
-    effects.extend(revoke(context, over).1);
-    Ok(effects)
-}
-
-/// Revokes the grants whose holders could no longer request their role. The other narrowing policies do that anyway.
-fn end_ineligible<S: State>(context: &Context<'_, S>, entitlement: &Entitlement) -> Result<Vec<Effect>, Stop> {
-    let mut over = Vec::new();
-    for grant in holders(context, &entitlement.id)? {
-        let Subject::Object(holder) = &grant.subject else { continue };
-        let is_eligible = grant.role == entitlement.policy.role
-            && eligibility::is_eligible(context, entitlement, holder, &Written::new())?;
-        if !is_eligible && eligibility::is_under(&grant, entitlement) {
-            over.push(grant);
-        }
-    }
-    Ok(eligibility::end(context, &entitlement.id, over))
-}
-
-fn is_covered<S: State>(context: &Context<'_, S>, policy: &Policy, grant: &Grant) -> Result<bool, Stop> {
-    let Context { state, tenant, clock, .. } = context;
-    let Subject::Object(holder) = &grant.subject else { return Ok(false) };
-    Ok(grant.role == policy.role
-        && Memberships::of(*state, tenant, holder, *clock)?.is_among(&policy.who)
-        && lies_within(*state, tenant, (&grant.scope, &policy.scope), *clock)?)
-}
-
-/// Returns the live grants made under an entitlement.
-fn holders<S: State>(context: &Context<'_, S>, id: &EntitlementId) -> Result<Vec<Grant>, Stop> {
-    let max = limit::ENDED_BY_FILTER_MAX;
-    let ids = context.state.grouped(context.tenant, &Group::Entitlement(id.clone()), max + 1)?;
-    if ids.len() > max {
-        return Err(crate::Refusal::FilterTooWide { max: max as u64 }.into());
-    }
-    let mut grants = Vec::new();
-    for id in ids {
-        grants.extend(context.state.grant(context.tenant, &id)?);
-    }
-    grants.retain(|grant: &Grant| matches!(grant.state, GrantState::Scheduled | GrantState::Active));
-    Ok(grants)
 }

@@ -1,12 +1,12 @@
-use portcullis_model::{Context as Identity, Grant, GrantId, Subject, TenantId, Terms, Timestamp};
+use portcullis_model::{AccessRequest, Context as Identity, Grant, GrantId, Subject, TenantId, Terms, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::condition::{Answer, ask};
 use super::end::{live, may};
-use super::rules::Case;
+use super::period::Period;
+use super::rules::{Allowance, Case, Occasion, request_of};
 use super::{Put, Refusal, Sight, locked, wording};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, WriteSet};
+use crate::{Effect, Outcome, State, WriteSet, since};
 
 /// Extends a grant that came from an access request. Never shortens it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,11 +38,15 @@ impl ExtendGrant {
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        self.extend(context, false)
+        self.extend(context, None)
     }
 
-    /// Extends the grant, or requests the approval that this needs. `is_approved` means that reviewers have just given it.
-    pub(super) fn extend<S: State>(&self, context: &Context<'_, S>, is_approved: bool) -> Result<Decided, Stop> {
+    /// Extends the grant, or requests the approval that this needs. `approved` is the request that has just received it.
+    pub(super) fn extend<S: State>(
+        &self,
+        context: &Context<'_, S>,
+        approved: Option<&AccessRequest>,
+    ) -> Result<Decided, Stop> {
         let (mut grant, terms) = live(context, &self.grant)?;
         may(context, &grant, self.by_right)?;
         let Grant { subject, role, scope, .. } = &grant;
@@ -52,11 +56,18 @@ impl ExtendGrant {
         locked::check_held(context, subject, scope)?;
         let Some(mut terms) = terms else { return Err(lacks(context.version, &grant, wording::NOT_RENEWABLE)) };
         if let Extension::Renew(asked_ms) = self.how {
-            let agreed = self.renewed(context, &grant, &terms, asked_ms)?;
-            if !is_approved
+            let allowance = self.renewed(context, &grant, &terms, asked_ms, approved)?;
+            let agreed = allowance.ends;
+            if approved.is_none()
                 && let Some(requested) = super::renewal::request_if_needed(context, self, (&grant, &terms), agreed)?
             {
                 return Ok(requested);
+            }
+            if context.version >= since::UNIFORM_ELEVATION {
+                let ends = Period::of(&grant, Some(&terms), context.clock).ends;
+                if agreed > ends {
+                    allowance.constrain(&mut terms, ends);
+                }
             }
             if terms.keep_alive_ms.is_some() {
                 terms.agreed_end = terms.agreed_end.max(Some(agreed));
@@ -81,42 +92,44 @@ impl ExtendGrant {
         Ok((Outcome::Grant(grant), effects))
     }
 
-    /// Returns the renewed end time, within the limits of the grant and its entitlement.
+    /// Returns what the renewal may have, within the limits of the grant and its entitlement.
     fn renewed<S: State>(
         &self,
         context: &Context<'_, S>,
         grant: &Grant,
         terms: &Terms,
         asked_ms: Option<u64>,
-    ) -> Result<Timestamp, Stop> {
+        approved: Option<&AccessRequest>,
+    ) -> Result<Allowance, Stop> {
         let (Some(renewal), Some(entitlement)) = (terms.renewal, &terms.entitlement) else {
             return Err(lacks(context.version, grant, wording::NOT_RENEWABLE));
         };
         let Context { state, tenant, clock, .. } = context;
         let found = state.entitlement(tenant, entitlement)?;
         let found = found.ok_or_else(|| Refusal::EntitlementMissing(entitlement.clone()))?;
-        let request = state.access_request(tenant, &grant.id)?;
-        let mut request = request.ok_or_else(|| Refusal::RequestMissing(grant.id.clone()))?;
+        let is_v9 = context.version < since::UNIFORM_ELEVATION;
+        let first = if is_v9 { state.access_request(tenant, &grant.id)? } else { request_of(context, grant)? };
+        let mut request = first.ok_or_else(|| Refusal::RequestMissing(grant.id.clone()))?;
         request.identity = self.identity.clone();
-        // The grant is already held, so the rules are checked for the current time.
-        request.start = None;
-        Case { context, entitlement: &found, request: &request }.check(&Case::WHEN_RENEWED)?;
-        if let Some(condition) = &found.policy.deny_if
-            && ask(context, condition, &request)? != Answer::Fails
-        {
-            let (entitlement, condition) = (entitlement.clone(), format!("not ({condition})"));
-            return Err(Refusal::RequirementNotMet { entitlement, condition, problem: String::new() }.into());
+        request.requested_at = approved.map_or(clock.reading, |renewal| renewal.requested_at);
+        let mut period = Period::of(grant, Some(terms), *clock);
+        if is_v9 {
+            (request.start, period.begins) = (None, clock.reading);
+        } else {
+            request.reason = request.reason.or(approved.map_or(context.reason, |one| one.reason.as_ref()).cloned());
         }
+        let most_ms = renewal.most_ms.min(found.policy.duration.most_ms);
+        let wanted = clock.earliest().plus_ms(asked_ms.unwrap_or(most_ms).min(most_ms)).min(renewal.latest);
+        period.ends = if is_v9 { wanted } else { wanted.max(period.ends) };
+        let case = Case { context, entitlement: &found, request: &request, period, occasion: Occasion::Renewal(grant) };
+        let allowance = case.assess()?.allowed()?;
         let begins = grant.window.start.unwrap_or(grant.granted_at).max(grant.granted_at);
         let contract = super::contract_end(context, &grant.subject)?.unwrap_or(Timestamp::MAX);
         let latest = renewal.latest.min(begins.plus_ms(found.policy.total_ms)).min(contract);
         if terms.agreed_end.or(grant.window.end) >= Some(latest) {
             return Err(Refusal::RenewedOut { grant: grant.id.clone(), latest }.into());
         }
-        let most_ms = renewal.most_ms.min(found.policy.duration.most_ms);
-        let closes = found.policy.schedule.as_ref().and_then(|schedule| schedule.open_until(clock.reading));
-        let renewed = clock.earliest().plus_ms(asked_ms.unwrap_or(most_ms).min(most_ms));
-        Ok(renewed.min(latest).min(closes.unwrap_or(Timestamp::MAX)))
+        Ok(Allowance { ends: allowance.ends.min(latest), ..allowance })
     }
 }
 

@@ -4,59 +4,57 @@ use std::num::NonZeroU64;
 
 use portcullis_model::{AccessRequest, Entitlement, Renewal, Subject, Terms, Timestamp};
 
-use super::Put;
-use super::rules::Case;
+use super::rules::{Allowance, Case, Occasion};
+use super::{Put, RequestTerms};
 use crate::command::{Context, CreateGrant, End, Stop};
-use crate::{Effect, Outcome, State};
+use crate::{Effect, State};
 
-/// Creates the grant for a request that was pending.
+/// Creates the grant for a request that has its last approval.
 pub(super) fn grant_reviewed<S: State>(
     context: &Context<'_, S>,
     entitlement: &Entitlement,
     request: &AccessRequest,
+    kept: &RequestTerms,
 ) -> Result<Vec<Effect>, Stop> {
-    grant(context, entitlement, request, context.state.request_keep_alive_ms(context.tenant, &request.id)?)
+    let case = Case::of_request(context, entitlement, request, Occasion::Approval);
+    let allowance = case.assess()?.allowed()?;
+    let keep_alive_ms = context.state.request_keep_alive_ms(context.tenant, &request.id)?;
+    grant(&case, allowance, keep_alive_ms, kept.limit_ms(request))
 }
 
-/// Creates the grant for an approved request. The last approver is recorded as the grantor.
+/// Creates the grant for an assessed request. The last approver is recorded as the grantor. `limit_ms` is the reviewers' limit on
+/// the total duration.
 pub(super) fn grant<S: State>(
-    context: &Context<'_, S>,
-    entitlement: &Entitlement,
-    request: &AccessRequest,
+    case: &Case<'_, '_, S>,
+    allowance: Allowance,
     requested_keep_alive_ms: Option<u64>,
+    limit_ms: Option<u64>,
 ) -> Result<Vec<Effect>, Stop> {
-    Case { context, entitlement, request }.check(&Case::WHEN_GRANTED)?;
-    let policy = &entitlement.policy;
-    let duration = NonZeroU64::new(request.duration_ms).unwrap_or(NonZeroU64::MIN);
+    let Case { context, entitlement, request, .. } = *case;
+    let (policy, begins) = (&entitlement.policy, case.period.begins);
     let create = CreateGrant {
         id: request.id.clone(),
         subject: Subject::Object(request.beneficiary.clone()),
         role: request.role.clone(),
         scope: request.scope.clone(),
         start: request.start,
-        end: End::After(duration),
+        end: End::After(NonZeroU64::new(request.duration_ms).unwrap_or(NonZeroU64::MIN)),
     };
-    let (outcome, _) = create.make(&Context { reason: request.reason.as_ref(), ..*context })?;
-    let Outcome::Grant(mut grant) = outcome else { unreachable!("INVARIANT: a successful creation returns the grant") };
-
-    let begins = request.start.unwrap_or(context.clock.earliest()).max(context.clock.earliest());
-    let closes = policy.schedule.as_ref().and_then(|schedule| schedule.open_until(begins.max(context.clock.reading)));
-    // The approved duration, capped by the holder's contract and the schedule.
-    let within = grant.window.end.unwrap_or(Timestamp::MAX);
-    let agreed = begins.plus_ms(request.duration_ms).min(within).min(closes.unwrap_or(Timestamp::MAX));
+    let mut grant = create.grant(&Context { reason: request.reason.as_ref(), ..*context })?;
+    let agreed = allowance.ends.min(grant.window.end.unwrap_or(Timestamp::MAX));
     let keep_alive_ms = policy.keep_alive_ms.into_iter().chain(requested_keep_alive_ms).min().and_then(NonZeroU64::new);
     grant.window.end = Some(keep_alive_ms.map_or(agreed, |ms| agreed.min(begins.plus_ms(ms.get()))));
-    let is_shortened = request.reviews.iter().any(|review| review.shortened);
-    let total_ms = if is_shortened { request.duration_ms } else { policy.total_ms };
+    // A renewal is also limited by the entitlement's total, whatever the reviewers allowed.
+    let latest = begins.plus_ms(limit_ms.unwrap_or(policy.total_ms));
     let terms = Terms {
         grant: request.id.clone(),
         entitlement: Some(entitlement.id.clone()),
         session: request.session.clone(),
         tags: std::collections::BTreeSet::new(),
-        renewal: Some(Renewal { most_ms: policy.duration.most_ms, latest: begins.plus_ms(total_ms) }),
+        renewal: Some(Renewal { most_ms: policy.duration.most_ms, latest }),
         agreed_end: keep_alive_ms.map(|_| agreed),
         keep_alive_ms,
-        uses_left: policy.uses_max,
+        uses_left: allowance.uses_max,
     };
     let tenant = context.tenant.clone();
     Ok(vec![

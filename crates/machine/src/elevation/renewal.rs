@@ -6,8 +6,8 @@ use portcullis_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::condition::{Answer, ask};
 use super::request::decided;
+use super::rules::is_automatic;
 use super::{ExtendGrant, Extension, Refusal, ReviewRequest, Sight, StrictRequest, locked};
 use crate::command::{Context, Decided, Stop};
 use crate::{Effect, State, WriteSet};
@@ -23,12 +23,11 @@ pub struct ReviewRenewal {
 
 impl ReviewRenewal {
     pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
-        match self.review.verdict {
-            Verdict::Approve => {
-                WriteSet { may_add: vec![self.review.sight().touch(tenant, &self.grant)], may_remove: Vec::new() }
-            }
-            Verdict::Deny => WriteSet::default(),
+        let mut write_set = self.review.write_set(tenant);
+        if self.review.verdict == Verdict::Approve {
+            write_set.may_add.push(self.review.sight().touch(tenant, &self.grant));
         }
+        write_set
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
@@ -50,7 +49,7 @@ pub(super) fn approved<S: State>(
         identity: request.identity.clone(),
         by_right: true,
     };
-    Ok(extension.extend(context, true)?.1)
+    Ok(extension.extend(context, Some(request))?.1)
 }
 
 /// Creates a request if renewing the grant until `wanted` needs approval.
@@ -90,11 +89,7 @@ pub(super) fn request_if_needed<S: State>(
         ..first
     };
     let policy = &entitlement.policy;
-    let is_automatic = match &policy.approve_if {
-        Some(condition) => ask(context, condition, &request)? == Answer::Holds,
-        None => policy.steps.is_empty(),
-    };
-    if is_reviewed_later || is_automatic {
+    if is_reviewed_later || is_automatic(context, policy, &request)? {
         return Ok(None);
     }
     if policy.steps.is_empty() {

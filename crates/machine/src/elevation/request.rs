@@ -6,12 +6,11 @@ use portcullis_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::condition::{Answer, ask};
 use super::external::remaining_ms;
-use super::rules::Case;
+use super::rules::{Case, Occasion, Route, note};
 use super::{Put, Refusal, Sight, holding};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, WriteSet};
+use crate::{Effect, Outcome, Read, State, WriteSet};
 
 /// Requests a role. If no approval is needed, the grant is created in the same commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,28 +63,84 @@ impl RequestAccess {
         WriteSet { may_add: vec![sight.touch(tenant, &self.id)], may_remove: Vec::new() }
     }
 
-    /// Returns the entitlement and the new, pending request.
-    pub(super) fn request<S: State>(&self, context: &Context<'_, S>) -> Result<(Entitlement, AccessRequest), Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        self.decide_with(context, None)
+    }
+
+    fn decide_with<S: State>(&self, context: &Context<'_, S>, keep_alive_ms: Option<u64>) -> Result<Decided, Stop> {
+        let mut objections = Vec::new();
+        let (request, effects) = self.attempt(context, &self.entitlement(context)?, keep_alive_ms, &mut objections)?;
+        match objections.into_iter().next() {
+            Some(first) => Err(first.into()),
+            None => Ok(decided(context, request, effects)),
+        }
+    }
+
+    pub(super) fn entitlement<S: State>(&self, context: &Context<'_, S>) -> Result<Entitlement, Stop> {
+        let entitlement = context.state.entitlement(context.tenant, &self.entitlement)?;
+        Ok(entitlement.ok_or_else(|| Refusal::EntitlementMissing(self.entitlement.clone()))?)
+    }
+
+    /// Collects every objection to the request. Returns the request and its further effects, which count only if there is none.
+    pub(super) fn attempt<S: State>(
+        &self,
+        context: &Context<'_, S>,
+        entitlement: &Entitlement,
+        keep_alive_ms: Option<u64>,
+        objections: &mut Vec<crate::Refusal>,
+    ) -> Read<(AccessRequest, Vec<Effect>)> {
+        let (policy, at) = (&entitlement.policy, context.clock.reading);
+        let request = self.request(context, entitlement, objections)?;
+        let route = Route::of(context, policy, &request)?;
+        let case = Case::of_request(context, entitlement, &request, Occasion::Request(route));
+        let assessment = case.assess()?;
+        for objection in assessment.objections {
+            note::<()>(Err(objection.into()), objections)?;
+        }
+        let (state, effects) = match route {
+            Route::Denied => (RequestState::Denied { at }, Vec::new()),
+            Route::Reviewed => {
+                let put = keep_alive_ms.map(|ms| Put::RequestKeepAlive(self.id.clone(), ms));
+                let effect = put.map(|put| Effect::Elevation { tenant: context.tenant.clone(), put });
+                (RequestState::Pending, Vec::from_iter(effect))
+            }
+            Route::Immediate => {
+                let effects = note(holding::grant(&case, assessment.allowance, keep_alive_ms, None), objections)?;
+                // A taken id has its objection already.
+                objections.retain(|objection| !matches!(objection, crate::Refusal::GrantExists(_)));
+                let use_found = policy.emergency.then_some(None);
+                (RequestState::Approved { at, use_found }, effects.unwrap_or_default())
+            }
+        };
+        Ok((AccessRequest { state, ..request }, effects))
+    }
+
+    /// Returns the new, pending request.
+    fn request<S: State>(
+        &self,
+        context: &Context<'_, S>,
+        entitlement: &Entitlement,
+        objections: &mut Vec<crate::Refusal>,
+    ) -> Read<AccessRequest> {
         let Context { state, tenant, clock, .. } = context;
-        let entitlement = state.entitlement(tenant, &self.entitlement)?;
-        let entitlement = entitlement.ok_or_else(|| Refusal::EntitlementMissing(self.entitlement.clone()))?;
         if state.access_request(tenant, &self.id)?.is_some() || state.grant(tenant, &self.id)?.is_some() {
-            return Err(Refusal::RequestExists(self.id.clone()).into());
+            objections.push(Refusal::RequestExists(self.id.clone()).into());
         }
         if entitlement.policy.role != self.role {
-            return Err(Refusal::EntitlementChanged(self.entitlement.clone()).into());
+            objections.push(Refusal::EntitlementChanged(self.entitlement.clone()).into());
         }
-        super::contract_end(context, context.actor.person())?;
+        note(super::contract_end(context, context.actor.person()), objections)?;
         let begins = self.start.unwrap_or(clock.earliest()).max(clock.earliest());
-        let duration_ms = self.duration_ms.unwrap_or(entitlement.policy.duration.usual_ms);
-        let request = AccessRequest {
+        let asked_ms = self.duration_ms.unwrap_or(entitlement.policy.duration.usual_ms);
+        let duration_ms = note(remaining_ms(context, &self.beneficiary, begins, asked_ms), objections)?;
+        Ok(AccessRequest {
             id: self.id.clone(),
             entitlement: self.entitlement.clone(),
             entitlement_version: entitlement.modified,
             beneficiary: self.beneficiary.clone(),
             role: self.role.clone(),
             scope: self.scope.clone(),
-            duration_ms: remaining_ms(context, &self.beneficiary, begins, duration_ms)?,
+            duration_ms: duration_ms.unwrap_or(asked_ms),
             start: self.start,
             reason: context.reason.cloned(),
             ticket: self.ticket.clone(),
@@ -98,49 +153,7 @@ impl RequestAccess {
             state: RequestState::Pending,
             created: context.revision,
             modified: context.revision,
-        };
-        Ok((entitlement, request))
-    }
-
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        self.decide_with(context, None)
-    }
-
-    fn decide_with<S: State>(&self, context: &Context<'_, S>, keep_alive_ms: Option<u64>) -> Result<Decided, Stop> {
-        let (entitlement, mut request) = self.request(context)?;
-        Case { context, entitlement: &entitlement, request: &request }.check(&Case::WHEN_REQUESTED)?;
-        let (policy, at) = (&entitlement.policy, context.clock.reading);
-        let holds = |condition: &Option<String>| {
-            condition.as_ref().map(|condition| ask(context, condition, &request)).transpose()
-        };
-        // `deny_if` takes precedence over `approve_if`, and an indeterminate result refuses the request.
-        match holds(&policy.deny_if)? {
-            Some(Answer::Holds) => {
-                request.state = RequestState::Denied { at };
-                return Ok(decided(context, request, Vec::new()));
-            }
-            Some(Answer::Unclear(problem)) => {
-                let condition = format!("not ({})", policy.deny_if.as_deref().unwrap_or_default());
-                let entitlement = entitlement.id.clone();
-                return Err(Refusal::RequirementNotMet { entitlement, condition, problem }.into());
-            }
-            Some(Answer::Fails) | None => {}
-        }
-        let is_agreed = match holds(&policy.approve_if)? {
-            Some(answer) => answer == Answer::Holds,
-            None => policy.steps.is_empty(),
-        };
-        if !policy.emergency && !is_agreed {
-            if policy.steps.is_empty() {
-                return Err(Refusal::NobodyToAsk(entitlement.id.clone()).into());
-            }
-            let put = keep_alive_ms.map(|ms| Put::RequestKeepAlive(self.id.clone(), ms));
-            let effect = put.map(|put| Effect::Elevation { tenant: context.tenant.clone(), put });
-            return Ok(decided(context, request, Vec::from_iter(effect)));
-        }
-        let effects = holding::grant(context, &entitlement, &request, keep_alive_ms)?;
-        request.state = RequestState::Approved { at, use_found: policy.emergency.then_some(None) };
-        Ok(decided(context, request, effects))
+        })
     }
 }
 

@@ -3,9 +3,10 @@ use serde::{Deserialize, Serialize};
 
 use super::request::decided;
 use super::review::{is_relay, open};
-use super::{Refusal, locked};
+use super::rules::check_impersonator;
+use super::{Refusal, locked, remove_reviews};
 use crate::command::{Context, Decided, Stop};
-use crate::{State, WriteSet, restriction};
+use crate::{State, WriteSet, restriction, since};
 
 /// Takes back the caller's review of a request that is still open. The caller may then review it again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,12 +23,16 @@ impl RetractReview {
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let (mut request, who) = (open(context, &self.request)?, context.actor.person());
-        let Some(position) = request.reviews.iter().position(|review| review.by.person() == who) else {
+        let Some(review) = request.reviews.iter().find(|review| review.by.person() == who).cloned() else {
             return Err(Refusal::NotReviewed { who: who.clone(), request: request.id }.into());
         };
         // Taking back a denial helps the request, as an approval does.
-        if request.reviews.remove(position).verdict == Verdict::Deny {
+        if review.verdict == Verdict::Deny {
             locked::check_person(context, who)?;
+            check_impersonator(context)?;
+            if context.version >= since::UNIFORM_ELEVATION {
+                super::contract_end(context, who)?;
+            }
             let (caller, asked_by) = (&context.actor.caller, &request.requested_by);
             let is_own = *caller == Subject::Object(request.beneficiary.clone())
                 || caller == asked_by.person()
@@ -36,7 +41,11 @@ impl RetractReview {
                 return Err(Refusal::OwnRequest { who: caller.clone(), request: request.id }.into());
             }
         }
+        // Only an import at version 9 can repeat a review, and there a retraction removes the first alone.
+        let mut is_found = false;
+        let limited =
+            remove_reviews(context, &mut request, |other| *other == review && !std::mem::replace(&mut is_found, true))?;
         request.modified = context.revision;
-        Ok(decided(context, request, Vec::new()))
+        Ok(decided(context, request, Vec::from_iter(limited)))
     }
 }

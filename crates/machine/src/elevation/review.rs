@@ -1,14 +1,15 @@
 use portcullis_model::{
-    AccessRequest, Entitlement, GrantFilter, GrantId, Object, RequestId, RequestState, Review, RoleId, Step, Subject,
-    TenantId, Verdict,
+    AccessRequest, Entitlement, Grant, GrantFilter, GrantId, Object, RequestId, RequestState, Review, RoleId, Step,
+    Subject, TenantId, Timestamp, Verdict,
 };
 use serde::{Deserialize, Serialize};
 
-use super::approval::{ApprovalStatus, standing};
+use super::approval::{ApprovalStatus, standing, steps_of, unapproved_step};
 use super::request::decided;
-use super::{Memberships, Refusal, Sight, StrictRequest, holding, locked, renewal, strict};
+use super::rules::check_impersonator;
+use super::{Memberships, Refusal, RequestTerms, Sight, StrictRequest, holding, locked, narrowing, renewal, strict};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, State, Touch, WriteSet, restriction};
+use crate::{Effect, State, Touch, WriteSet, restriction, since};
 
 /// The permission, granted in `system` on `entitlement:TENANT/ID`, that makes a caller a trusted relay for an entitlement.
 const RELAY: &str = "entitlement#relay";
@@ -31,16 +32,23 @@ pub struct ReviewRequest {
     pub shorter_ms: Option<u64>,
 }
 
+/// A request that has just received a review.
+struct Conclusion<'a, 'b, S> {
+    context: &'a Context<'b, S>,
+    entitlement: Option<&'a Entitlement>,
+    request: &'a AccessRequest,
+    terms: RequestTerms,
+    /// The grant that the request renews.
+    renews: Option<&'a GrantId>,
+}
+
 impl ReviewRequest {
     pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
-        let sight = self.sight();
-        match self.verdict {
-            Verdict::Approve => WriteSet { may_add: vec![sight.touch(tenant, &self.request)], may_remove: Vec::new() },
-            Verdict::Deny => {
-                let touch = Touch::Grant(tenant.clone(), self.request.clone());
-                WriteSet { may_add: Vec::new(), may_remove: vec![touch] }
-            }
-        }
+        // A duration shortens the grant of emergency access, which changes it in place.
+        let declares = |verdict| self.verdict == verdict || self.shorter_ms.is_some();
+        let add = declares(Verdict::Approve).then(|| self.sight().touch(tenant, &self.request));
+        let remove = declares(Verdict::Deny).then(|| Touch::Grant(tenant.clone(), self.request.clone()));
+        WriteSet { may_add: Vec::from_iter(add), may_remove: Vec::from_iter(remove) }
     }
 
     pub(super) fn sight(&self) -> Sight {
@@ -71,10 +79,14 @@ impl ReviewRequest {
             return Err(Refusal::RequestExpired { request, expires }.into());
         }
         let entitlement = Self::entitlement(context, &request)?;
-        let steps = entitlement.as_ref().map(|entitlement| entitlement.policy.steps.as_slice()).unwrap_or_default();
-        let awaited = current_step(steps, &request);
-        let is_strict =
-            self.verdict == Verdict::Approve && context.state.is_strict(context.tenant, &request.entitlement)?;
+        let stored = RequestTerms::of(context, &self.request)?;
+        let steps = steps_of(&request, entitlement.as_ref(), Some(&stored));
+        let (awaited, limit_ms) = (current_step(steps, &request), stored.limit_ms(&request));
+        let is_strict = self.verdict == Verdict::Approve
+            && match &stored.approval {
+                Some(rules) => rules.is_strict,
+                None => context.state.is_strict(context.tenant, &request.entitlement)?,
+            };
         let recorded = is_strict.then(|| strict::revalidate(context, &mut request, steps, strict_state)).transpose()?;
         let review = self.review(context, &request, steps, awaited)?;
         if is_strict && let Some(who) = strict::approved_already(context, &request, context.actor)? {
@@ -85,32 +97,41 @@ impl ReviewRequest {
             request.duration_ms = request.duration_ms.min(shorter.max(1));
         }
         request.modified = context.revision;
-        let (standing, at) = (self.standing(steps, &request), clock.reading);
-        let mut effects = match (standing, entitlement) {
-            (ApprovalStatus::Waits(_), _) => Vec::new(),
-            (ApprovalStatus::Agreed, Some(entitlement)) if !is_judgement => {
-                let effects = match renews {
-                    None => holding::grant_reviewed(context, &entitlement, &request)?,
-                    Some(grant) => renewal::approved(context, grant, &request)?,
-                };
-                request.state = RequestState::Approved { at, use_found: None };
-                effects
+        // A discarded approval keeps its limit, and a duration sets one even if it does not shorten the request.
+        let mut terms = stored.clone();
+        let limited = terms.limit(context, &request, limit_ms.into_iter().chain(self.shorter_ms).min());
+        let conclusion = Conclusion { context, entitlement: entitlement.as_ref(), request: &request, terms, renews };
+        let (state, mut effects) = self.conclude(&conclusion, steps)?;
+        effects.extend(recorded.into_iter().chain(limited));
+        Ok(decided(context, AccessRequest { state, ..request }, effects))
+    }
+
+    /// Returns the request's new state and the effects on its grant.
+    ///
+    /// INVARIANT: a denial never creates or extends a grant, and an approval never revokes one. The earlier reviews can call for that
+    /// only if they were imported, or if an edit before cluster version 10 lowered their thresholds.
+    fn conclude<S: State>(
+        &self,
+        conclusion: &Conclusion<'_, '_, S>,
+        steps: &[Step],
+    ) -> Result<(RequestState, Vec<Effect>), Stop> {
+        let Conclusion { context, request, .. } = *conclusion;
+        let status = self.standing(steps, request);
+        let corrected = match (self.verdict, status) {
+            (Verdict::Deny, ApprovalStatus::Agreed) => ApprovalStatus::Waits(0),
+            (Verdict::Approve, ApprovalStatus::Refused) if request.awaits_judgement() => {
+                unapproved_step(steps, &request.reviews).map_or(ApprovalStatus::Agreed, ApprovalStatus::Waits)
             }
-            (ApprovalStatus::Refused, _) if !is_judgement => {
-                request.state = RequestState::Denied { at };
-                Vec::new()
-            }
-            (ApprovalStatus::Agreed, _) => {
-                request.state = judged(&request, Verdict::Approve);
-                Vec::new()
-            }
-            (ApprovalStatus::Refused, _) => {
-                request.state = judged(&request, Verdict::Deny);
-                self.revoke(context)?
-            }
+            _ => return conclusion.of(status, self.shorter_ms.is_some()),
         };
-        effects.extend(recorded);
-        Ok(decided(context, request, effects))
+        // An older entry keeps its result if it touched no grant. Otherwise it stopped the node.
+        if context.version < since::UNIFORM_ELEVATION {
+            let (state, effects) = conclusion.of(status, false)?;
+            if effects.is_empty() {
+                return Ok((state, effects));
+            }
+        }
+        conclusion.of(corrected, self.shorter_ms.is_some())
     }
 
     /// Returns the request's entitlement, which must be unchanged. Emergency access is reviewed even if its entitlement
@@ -165,6 +186,7 @@ impl ReviewRequest {
         }
         locked::check_person(context, &who)?;
         super::contract_end(context, &who)?;
+        check_impersonator(context)?;
         let current = current_step(steps, request);
         let (mut nth, mut counts_for) = (current, matching_rules(context, &who, steps.get(current))?);
         if counts_for.is_empty() && awaited != current {
@@ -185,13 +207,60 @@ impl ReviewRequest {
             shortened: self.shorter_ms.is_some_and(|shorter| shorter < request.duration_ms),
         })
     }
+}
 
-    /// Revokes the emergency grant if it is still live.
-    fn revoke<S: State>(&self, context: &Context<'_, S>) -> Result<Vec<Effect>, Stop> {
-        let grant = context.state.grant(context.tenant, &self.request)?;
-        let live = grant.into_iter().filter(|grant| grant.state.is_live()).collect();
-        Ok(crate::command::revoke(context, live).1)
+impl<S: State> Conclusion<'_, '_, S> {
+    /// Returns the state and the effects that follow from an approval status. `limits` means that the review gave a duration.
+    fn of(&self, status: ApprovalStatus, limits: bool) -> Result<(RequestState, Vec<Effect>), Stop> {
+        let Self { context, request, .. } = *self;
+        let at = context.clock.reading;
+        if let RequestState::Approved { at, .. } = request.state {
+            return self.of_emergency(at, status, limits);
+        }
+        Ok(match (status, self.entitlement) {
+            (ApprovalStatus::Agreed, Some(entitlement)) => {
+                let effects = match self.renews {
+                    None => holding::grant_reviewed(context, entitlement, request, &self.terms)?,
+                    Some(grant) => renewal::approved(context, grant, request)?,
+                };
+                (RequestState::Approved { at, use_found: None }, effects)
+            }
+            (ApprovalStatus::Refused, _) => (RequestState::Denied { at }, Vec::new()),
+            (ApprovalStatus::Waits(_) | ApprovalStatus::Agreed, _) => (RequestState::Pending, Vec::new()),
+        })
     }
+
+    /// A denial revokes the grant of emergency access if it is still live, and a duration shortens it.
+    fn of_emergency(
+        &self,
+        at: Timestamp,
+        status: ApprovalStatus,
+        limits: bool,
+    ) -> Result<(RequestState, Vec<Effect>), Stop> {
+        let Self { context, request, .. } = *self;
+        let verdict = match status {
+            ApprovalStatus::Waits(_) => None,
+            ApprovalStatus::Agreed => Some(Verdict::Approve),
+            ApprovalStatus::Refused => Some(Verdict::Deny),
+        };
+        let limit_ms = self.terms.limit_ms(request).filter(|_| limits && context.version >= since::UNIFORM_ELEVATION);
+        let live = context.state.grant(context.tenant, &request.id)?.filter(|grant| grant.state.is_live());
+        let effects = match (live, limit_ms) {
+            (Some(grant), _) if verdict == Some(Verdict::Deny) => crate::command::revoke(context, vec![grant]).1,
+            (Some(grant), Some(_)) if !is_for(request, &grant) => {
+                return Err(crate::Refusal::GrantDiffers(grant.id).into());
+            }
+            (Some(grant), Some(limit_ms)) => narrowing::shorten(context, &grant, limit_ms)?,
+            (Some(_) | None, _) => Vec::new(),
+        };
+        Ok((RequestState::Approved { at, use_found: Some(verdict) }, effects))
+    }
+}
+
+/// Returns whether a grant has the subject, role and scope of a request.
+pub(crate) fn is_for(request: &AccessRequest, grant: &Grant) -> bool {
+    matches!(&grant.subject, Subject::Object(holder) if *holder == request.beneficiary)
+        && (&grant.role, &grant.scope) == (&request.role, &request.scope)
 }
 
 fn current_step(steps: &[Step], request: &AccessRequest) -> usize {
@@ -245,11 +314,4 @@ pub(super) fn open<S: State>(context: &Context<'_, S>, id: &RequestId) -> Result
     }
     let state = request.state.name().to_owned();
     Err(Refusal::RequestClosed { request: id.clone(), state }.into())
-}
-
-fn judged(request: &AccessRequest, verdict: Verdict) -> RequestState {
-    match request.state {
-        RequestState::Approved { at, .. } => RequestState::Approved { at, use_found: Some(Some(verdict)) },
-        ref other => other.clone(),
-    }
 }

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Put, Refusal};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, WriteSet};
+use crate::{Effect, Outcome, State, WriteSet, since};
 
 /// Creates a separation-of-duty constraint. Refused if a subject already violates it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,14 +108,17 @@ pub(crate) fn check_grant_beside<S: State>(
     enforce(context, &context.state.separations(context.tenant)?, grant, beside)
 }
 
-/// Refuses a role that would inherit a separated role while it has live grants.
+/// Refuses an update by which a role would begin to inherit a separated role while it has live grants.
 pub(crate) fn check_role<S: State>(context: &Context<'_, S>, role: &Role) -> Result<(), Stop> {
     let sets = context.state.separations(context.tenant)?;
     if sets.is_empty() {
         return Ok(());
     }
-    let included = included(context, role.inherits.iter().cloned())?;
-    let Some(set) = sets.into_iter().find(|set| !set.roles.is_disjoint(&included)) else { return Ok(()) };
+    let mut gained = included(context, role.inherits.iter().cloned())?;
+    if context.version >= since::UNIFORM_ELEVATION {
+        gained = &gained - &included(context, [role.id.clone()])?;
+    }
+    let Some(set) = sets.into_iter().find(|set| !set.roles.is_disjoint(&gained)) else { return Ok(()) };
     for held in with_heirs(context, [role.id.clone()])? {
         let filter = GrantFilter { role: Some(held), ..GrantFilter::default() };
         if let Some(grant) = context.state.live_grants(context.tenant, &filter, 1)?.pop() {

@@ -7,8 +7,9 @@ use portcullis_model::{
 use serde::{Deserialize, Serialize};
 
 use crate::command::{CreateWebhook, WriteSchema};
-use crate::elevation::StrictRequest;
+use crate::elevation::{RequestTerms, StrictRequest};
 use crate::idp::{Entry, ScimSettings, Transmitter};
+use crate::since;
 
 /// The maximum total [weight](Record::weight) of the records in one command.
 pub const WEIGHT_MAX: usize = 1_000;
@@ -60,6 +61,8 @@ pub enum Record {
     ScimResource(Box<Entry>),
     /// A transmitter of security events.
     Transmitter(Box<Transmitter>),
+    /// The terms that an access request keeps.
+    RequestTerms(Box<RequestTerms>),
 }
 
 /// A grant and its constraints.
@@ -107,6 +110,7 @@ impl Record {
             Self::Relationship(tuple) => tuple.relationship.to_string(),
             Self::Grant(record) => record.grant.id.to_string(),
             Self::Request(record) => record.request.id.to_string(),
+            Self::RequestTerms(terms) => terms.request.to_string(),
             Self::ReviewedGrant(item) => format!("{} {}", item.review, item.grant),
             Self::AccessReview(review) => review.id.to_string(),
             Self::Webhook(webhook) => webhook.id.to_string(),
@@ -120,7 +124,12 @@ impl Record {
             // The groups of the holder may have to be resolved.
             Self::Grant(record) if record.terms.is_some() && record.grant.state.is_live() => 20,
             Self::Grant(_) | Self::ReviewedGrant(_) | Self::Lock(_) => 4,
-            Self::Role(..) | Self::Request(_) | Self::Webhook(_) | Self::Route(_) | Self::ScimResource(_) => 10,
+            Self::Role(..)
+            | Self::Request(_)
+            | Self::RequestTerms(_)
+            | Self::Webhook(_)
+            | Self::Route(_)
+            | Self::ScimResource(_) => 10,
             Self::Schema(_)
             | Self::Separation(_)
             | Self::Entitlement(..)
@@ -129,6 +138,11 @@ impl Record {
             | Self::ScimSettings(_)
             | Self::Transmitter(_) => WEIGHT_MAX,
         }
+    }
+
+    /// Returns the cluster version that introduced this kind of record.
+    pub fn since(&self) -> u32 {
+        if matches!(self, Self::RequestTerms(_)) { since::UNIFORM_ELEVATION } else { since::TENANT_IMPORT }
     }
 
     /// Returns whether the record can follow `earlier` in one command, which is validated against the state before it.

@@ -52,6 +52,12 @@ pub enum Defect {
     ReviewMismatch,
     #[error("is an inactive SCIM user whose subject is not deactivated")]
     NotDeactivated,
+    #[error("is part of a request that contradicts its entitlement or its grant")]
+    RequestMismatch,
+    #[error("is an open request whose reviews decide it already, repeat a party to it, or fit no approval rule")]
+    Reviews,
+    #[error("has a keep-alive interval of 0, or is an external subject that sponsors itself")]
+    Value,
 }
 
 impl Refusal {

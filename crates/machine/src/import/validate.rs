@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    AccessRequest, AccessReview, Deactivation, Entitlement, External, Grant, GrantState, Lock, ReviewedGrant, Revision,
-    Role, Route, RouteId, Separation, Subject, Tuple, Window, limit,
+    AccessRequest, AccessReview, Deactivation, Entitlement, External, Fate, Grant, GrantState, Lock, ReviewedGrant,
+    Revision, Role, Route, RouteId, Separation, Subject, Tuple, Window, limit,
 };
 use portcullis_schema::Schema;
 
@@ -69,6 +69,7 @@ impl<'a, S: State> Importer<'a, S> {
             }
             Record::External(record) => {
                 self.require(state.external(tenant, &record.subject)?.is_none(), Defect::Repeated)?;
+                self.require_consistent(record.sponsor != record.subject, Defect::Value)?;
                 self.put(Put::External(Box::new(External {
                     created: revision,
                     modified: revision,
@@ -85,6 +86,7 @@ impl<'a, S: State> Importer<'a, S> {
             Record::Relationship(tuple) => self.relationship(tuple)?,
             Record::Grant(record) => self.grant(record)?,
             Record::Request(record) => self.request(record)?,
+            Record::RequestTerms(terms) => self.request_terms(terms)?,
             Record::ReviewedGrant(item) => self.reviewed_grant(item)?,
             Record::AccessReview(review) => self.access_review(review)?,
             Record::Quotas(quotas) => {
@@ -99,7 +101,7 @@ impl<'a, S: State> Importer<'a, S> {
         Ok(())
     }
 
-    fn put(&mut self, put: Put) {
+    pub(super) fn put(&mut self, put: Put) {
         self.effects.push(Effect::Elevation { tenant: self.context.tenant.clone(), put });
     }
 
@@ -143,17 +145,8 @@ impl<'a, S: State> Importer<'a, S> {
         let Entitlement { id, policy, .. } = entitlement;
         self.require(state.entitlement(tenant, id)?.is_none(), Defect::Repeated)?;
         elevation::check_policy(self.context.version, policy, None)?;
-        for step in &policy.steps {
-            self.require(!step.alternatives.is_empty(), Defect::ApprovalRule)?;
-            for rule in &step.alternatives {
-                let entries = rule.reviewers.len().max(step.alternatives.len());
-                self.require(entries <= limit::ENTITLEMENT_ENTRIES_MAX, Defect::TooLarge)?;
-                self.require(
-                    rule.approvals > 0 && rule.denials > 0 && !rule.reviewers.is_empty(),
-                    Defect::ApprovalRule,
-                )?;
-            }
-        }
+        self.check_steps(&policy.steps)?;
+        self.require_consistent(policy.keep_alive_ms != Some(0), Defect::Value)?;
         self.put(Put::Entitlement(Box::new(Entitlement {
             created: revision,
             modified: revision,
@@ -200,6 +193,7 @@ impl<'a, S: State> Importer<'a, S> {
             self.require(terms.grant == grant.id && (entitlement.is_some() || !is_extensible), Defect::GrantState)?;
             self.require(terms.tags.len() <= limit::TAGS_MAX, Defect::TooLarge)?;
         }
+        self.check_constraints(grant, terms.as_ref())?;
         let is_under_entitlement = entitlement.is_some();
         let entitlement = entitlement.map(|id| state.entitlement(tenant, id)).transpose()?.flatten();
         // A grant belongs to an entitlement only if it was created after it.
@@ -247,6 +241,7 @@ impl<'a, S: State> Importer<'a, S> {
         self.require(state.access_request(tenant, &request.id)?.is_none(), Defect::Repeated)?;
         self.require(request.duration_ms <= limit::ELEVATION_MS_MAX || !request.is_open(), Defect::TooLarge)?;
         let entitlement = state.entitlement(tenant, &request.entitlement)?.filter(|_| !entitlement_changed);
+        self.check_request(request, entitlement.as_ref(), strict.as_ref().and_then(|strict| strict.renews.as_ref()))?;
         let entitlement_version = entitlement.map_or(Revision(0), |entitlement| entitlement.modified);
         let request = AccessRequest { entitlement_version, created: revision, modified: revision, ..request.clone() };
         let strict = strict.clone().map(|strict| elevation::StrictRequest { request: request.id.clone(), ..strict });
@@ -260,7 +255,10 @@ impl<'a, S: State> Importer<'a, S> {
     fn reviewed_grant(&mut self, item: &ReviewedGrant) -> Result<(), Stop> {
         let Context { state, tenant, .. } = *self.context;
         self.require(state.reviewed_grant(tenant, &item.review, &item.grant)?.is_none(), Defect::Repeated)?;
-        self.require(state.grant(tenant, &item.grant)?.is_some(), Defect::ReviewMismatch)?;
+        let grant = state.grant(tenant, &item.grant)?;
+        self.require(grant.is_some(), Defect::ReviewMismatch)?;
+        let is_revoked = item.decision.as_ref().is_some_and(|decision| decision.fate == Fate::Revoke);
+        self.require_consistent(!is_revoked || grant.is_some_and(|one| !one.state.is_live()), Defect::ReviewMismatch)?;
         self.progress.awaiting_review += 1;
         self.put(Put::ReviewedGrant(Box::new(item.clone())));
         Ok(())
@@ -275,6 +273,7 @@ impl<'a, S: State> Importer<'a, S> {
         let is_counted =
             items.len() == review.grants as usize && decided == u64::from(review.kept) + u64::from(review.revoked);
         self.require(is_counted, Defect::ReviewMismatch)?;
+        self.check_access_review(review, &items)?;
         if review.is_open() {
             self.require(state.open_access_reviews(tenant)? < limit::OPEN_ACCESS_REVIEWS_MAX, Defect::TooLarge)?;
             // Completing the review declares only the grants that match its filter.

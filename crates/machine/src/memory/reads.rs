@@ -10,7 +10,7 @@ use portcullis_model::{
 use portcullis_schema::Schema;
 
 use super::{Contents, Memory};
-use crate::elevation::{Group, Mirror, StrictRequest, Target};
+use crate::elevation::{Group, Mirror, RequestTerms, StrictRequest, Target};
 use crate::{IdempotencyRecord, IdempotencyRecordKey, Read, RoleUser, State};
 
 impl State for Memory {
@@ -213,6 +213,10 @@ impl State for Memory {
         Ok(self.contents(tenant).into_iter().flat_map(|contents| contents.strict.iter().cloned()).collect())
     }
 
+    fn request_terms(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<RequestTerms>> {
+        Ok(self.contents(tenant).and_then(|contents| contents.request_terms.get(request).cloned()))
+    }
+
     fn request_keep_alive_ms(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<u64>> {
         Ok(self.contents(tenant).and_then(|contents| contents.request_keep_alives.get(request).copied()))
     }
@@ -266,6 +270,12 @@ impl State for Memory {
         let requests = self.contents(tenant).into_iter().flat_map(|contents| contents.requests.values());
         let mut to_judge = requests.filter(|request| request.awaits_judgement() && request.beneficiary == *who);
         Ok(to_judge.next().map(|request| request.id.clone()))
+    }
+
+    fn unreviewed_emergencies(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Vec<RequestId>> {
+        let requests = self.contents(tenant).into_iter().flat_map(|contents| contents.requests.values());
+        let to_judge = requests.filter(|request| request.awaits_judgement() && request.entitlement == *entitlement);
+        Ok(to_judge.map(|request| request.id.clone()).collect())
     }
 
     fn access_review(&self, tenant: &TenantId, review: &AccessReviewId) -> Read<Option<AccessReview>> {

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::deactivate_subject::deactivate;
 use crate::command::{Context, Decided, Stop, revoke};
-use crate::elevation::Put;
-use crate::{Effect, Outcome, State, Touch, WriteSet};
+use crate::elevation::{Put, remove_reviews};
+use crate::{Effect, Outcome, State, Touch, WriteSet, since};
 
 /// Deactivates a subject, and ends up to `max` of its requests, approvals, grants and relationships.
 ///
@@ -26,7 +26,7 @@ pub struct OffboardSubject {
 pub struct Offboarded {
     /// The subject's deactivation, whether new or not.
     pub deactivation: Deactivation,
-    /// The pending requests by or for the subject, now cancelled.
+    /// The pending requests by or for the subject, also those that it made in another name, now cancelled.
     pub requests: Vec<RequestId>,
     /// The open requests of others from which the subject's approval was removed.
     pub approvals: Vec<RequestId>,
@@ -57,7 +57,9 @@ impl OffboardSubject {
         let subject = Subject::Object(self.subject.clone());
         let is_own = |request: &AccessRequest| {
             request.state == RequestState::Pending
-                && (request.beneficiary == self.subject || *request.requester() == subject)
+                && (request.beneficiary == self.subject
+                    || *request.requester() == subject
+                    || request.requested_by.caller == subject && context.version >= since::UNIFORM_ELEVATION)
         };
         let is_approval = |review: &Review| {
             review.verdict == Verdict::Approve && (*review.by.person() == subject || review.by.caller == subject)
@@ -71,7 +73,7 @@ impl OffboardSubject {
                 request.state = RequestState::Cancelled { at, by, reason };
                 requests.push(request.id.clone());
             } else {
-                request.reviews.retain(|review| !is_approval(review));
+                effects.extend(remove_reviews(context, &mut request, is_approval)?);
                 approvals.push(request.id.clone());
             }
             request.modified = context.revision;

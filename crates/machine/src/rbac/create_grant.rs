@@ -54,11 +54,13 @@ impl CreateGrant {
             return Err(Refusal::GrantExists(self.id.clone()).into());
         }
         elevation::check_direct_grant(context, &self.role)?;
-        self.make(context)
+        let grant = self.grant(context)?;
+        let effect = Effect::PutGrant { tenant: context.tenant.clone(), grant: grant.clone() };
+        Ok((Outcome::Grant(grant), vec![effect]))
     }
 
-    /// Creates the grant. Also used for the grant of an access request.
-    pub(crate) fn make<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    /// Returns the new grant. Also used for the grant of an access request.
+    pub(crate) fn grant<S: State>(&self, context: &Context<'_, S>) -> Result<Box<Grant>, Stop> {
         let Context { state, tenant, clock, .. } = context;
         check_subject(context, &self.subject)?;
         if !state.has_role(tenant, &self.role)? {
@@ -85,8 +87,7 @@ impl CreateGrant {
         if context.version >= since::ELEVATION {
             elevation::check_grant(context, &grant)?;
         }
-        let effect = Effect::PutGrant { tenant: (*tenant).clone(), grant: grant.clone() };
-        Ok((Outcome::Grant(grant), vec![effect]))
+        Ok(grant)
     }
 
     /// Returns the window in absolute time. A duration runs from the start if that is in the future, otherwise from the

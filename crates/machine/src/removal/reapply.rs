@@ -13,7 +13,7 @@ use portcullis_model::{
 
 use super::{Removal, Removals, is_earlier, tightened};
 use crate::command::{Context, DeleteRole, Stop, WriteSchema, check_storable};
-use crate::elevation::{Put, end_ineligible};
+use crate::elevation::{Put, end_ineligible, keep_approval_rules, remove_reviews};
 use crate::offboarding::deactivate_subject::gives_way;
 use crate::{Change, Effect, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, WebhookEffect, idp};
 
@@ -263,6 +263,14 @@ impl Reapplication {
     fn elevation<S: State>(&self, state: &S, tenant: &TenantId, put: &Put) -> Effects {
         let (modified, has_entitlement) =
             (self.revision, |id| state.entitlement(tenant, id).map(|found| found.is_some()));
+        // The restored cluster may be at a version that has no rows for the terms that requests keep.
+        let context = Context { version: state.active_version()?, ..self.context(state, tenant) };
+        let mut kept = match put {
+            Put::Entitlement(later) => state.entitlement(tenant, &later.id)?,
+            Put::NoEntitlement(id) => state.entitlement(tenant, id)?,
+            _ => None,
+        }
+        .map_or(Ok(Vec::new()), |restored| keep_approval_rules(&context, &restored))?;
         let puts = match put {
             Put::Entitlement(later) => match state.entitlement(tenant, &later.id)? {
                 Some(restored) => {
@@ -292,7 +300,7 @@ impl Reapplication {
             },
             Put::Request(later) => match state.access_request(tenant, &later.id)? {
                 Some(mut request) if request.state == RequestState::Pending => {
-                    request.reviews.retain(|review| later.reviews.contains(review));
+                    kept.extend(remove_reviews(&context, &mut request, |review| !later.reviews.contains(review))?);
                     vec![Put::Request(Box::new(AccessRequest { state: later.state.clone(), modified, ..request }))]
                 }
                 Some(_) | None => Vec::new(),
@@ -303,7 +311,7 @@ impl Reapplication {
             }
             _ => Vec::new(),
         };
-        Ok(puts.into_iter().map(|put| elevated(tenant, put)).collect())
+        Ok(kept.into_iter().chain(puts.into_iter().map(|put| elevated(tenant, put))).collect())
     }
 }
 

@@ -355,6 +355,11 @@ pub(super) fn put(put: &Put) -> String {
         Put::Mirror(mirror) => format!("{} is {:?} in {}", mirror.grant, mirror.progress, mirror.target),
         Put::NoMirror(target, grant) => format!("{grant} is not in {target}"),
         Put::RequestKeepAlive(id, ms) => format!("{id} asks for a keep-alive of {ms} ms"),
+        Put::RequestTerms(terms) => {
+            let total = terms.total_ms.map(|ms| format!("a total of {ms} ms"));
+            let steps = terms.approval.iter().flat_map(|rules| &rules.steps).map(ToString::to_string);
+            format!("{} keeps {}", terms.request, total.into_iter().chain(steps).collect::<Vec<_>>().join(", "))
+        }
         Put::StrictRequest(state) => format!("put strict request {}", state.request),
         Put::Request(request) => format!("put request {} {}", request.id, self::asked(request)),
         Put::Terms(terms) => format!("put terms {} {}", terms.grant, self::terms(terms)),

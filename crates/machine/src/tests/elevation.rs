@@ -445,6 +445,13 @@ fn check(
             coverage.count("over");
         }
         Effect::PutGrant { grant, .. } => {
+            // A reviewer's duration shortens emergency access, whatever has become of its entitlement and its holder.
+            if let Some(old) = before.grant(&tenant, &grant.id).unwrap()
+                && grant.window.end <= old.window.end
+            {
+                prop_assert!(old.state.is_live(), "{old:?}");
+                return Ok(());
+            }
             let entitlement = before.entitlement(&tenant, &account.asked[&grant.id]).unwrap().unwrap();
             let policy = &entitlement.policy;
             let end = grant.window.end.unwrap().0;
@@ -455,11 +462,14 @@ fn check(
             if let Some(old) = before.grant(&tenant, &grant.id).unwrap() {
                 prop_assert!(old.state.is_live() && old.window.end.unwrap() > Timestamp(now), "{old:?}");
                 coverage.count("renewed");
-            } else {
-                let group = crate::elevation::Group::Entitlement(entitlement.id.clone());
-                let others = before.grouped(&tenant, &group, usize::MAX).unwrap().len();
-                prop_assert!(policy.holders_max.is_none_or(|max| others < max as usize));
             }
+            let group = crate::elevation::Group::Entitlement(entitlement.id.clone());
+            let others = before.grouped(&tenant, &group, usize::MAX).unwrap().into_iter();
+            let others = others.map(|id| before.grant(&tenant, &id).unwrap().unwrap());
+            let holders: BTreeSet<Subject> =
+                others.filter(|other| other.window.end > Some(Timestamp(now))).map(|other| other.subject).collect();
+            let is_new = !holders.contains(&grant.subject);
+            prop_assert!(!is_new || policy.holders_max.is_none_or(|max| holders.len() < max as usize));
         }
         _ => {}
     }

@@ -2,8 +2,11 @@
 
 use std::fs;
 
+use portcullis_model::Revision;
+
 use crate::memory::Memory;
-use crate::script::play;
+use crate::script::{Machine, play};
+use crate::{Applied, Envelope, Fault};
 
 const CRATE: &str = env!("CARGO_MANIFEST_DIR");
 /// The elevation commands, except those that the leader issues.
@@ -77,6 +80,28 @@ fn scripts_show_every_command_and_every_refusal() {
         assert!(refused > 0, "no script has `{command}` refused");
         assert!(refused < answers.len(), "no script has `{command}` carried out");
     }
+}
+
+/// Returns the state that a script leaves. No command of it may be refused.
+pub(super) fn state_after(script: &str) -> Memory {
+    struct Borrowed<'a>(&'a mut Memory);
+
+    impl Machine for Borrowed<'_> {
+        type State = Memory;
+
+        fn apply(&mut self, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+            self.0.apply(revision, envelope)
+        }
+
+        fn state(&self) -> &Memory {
+            self.0
+        }
+    }
+
+    let mut state = Memory::default();
+    let played = play(script, || Borrowed(&mut state)).unwrap();
+    assert!(!played.contains("REFUSED"), "{played}");
+    state
 }
 
 pub(crate) fn scripts() -> Vec<(String, String)> {

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_machine::elevation::{Memberships, Preview, RequestAccess, StrictRequest, asked};
+use portcullis_machine::elevation::{Memberships, Preview, RequestAccess, RequestTerms, StrictRequest, asked};
 use portcullis_machine::{Refusal, since};
 use portcullis_model::{
     AccessRequest, Actor, Entitlement, EntitlementId, External, Grant, GrantId, Object, Reason, RequestFilter,
@@ -157,6 +157,16 @@ impl Node {
         Ok(state.and_then(|state| state.renews))
     }
 
+    /// Returns the terms that a request keeps, if it has any.
+    pub fn request_terms(
+        &self,
+        source: &Source,
+        tenant: &TenantId,
+        id: &RequestId,
+    ) -> Result<Option<RequestTerms>, ViewError> {
+        Ok(source.read(|past| past.request_terms(tenant, id), |present| present.request_terms(tenant, id))?.found)
+    }
+
     /// Lists entitlements.
     pub fn entitlements(
         &self,
@@ -277,7 +287,9 @@ impl Reviewer {
             // An unreadable entitlement has no reviewers.
             self.present.entitlement(&self.tenant, &request.entitlement).ok().flatten()
         });
-        entitlement.as_ref().is_some_and(|one| asked(request, one).any(|reviewer| self.groups.contains(reviewer)))
+        let terms = request.awaits_judgement().then(|| self.present.request_terms(&self.tenant, &request.id));
+        let Ok(terms) = terms.transpose().map(Option::flatten) else { return false };
+        asked(request, entitlement.as_ref(), terms.as_ref()).any(|reviewer| self.groups.contains(reviewer))
     }
 }
 

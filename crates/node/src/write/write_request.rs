@@ -13,6 +13,7 @@ use portcullis_machine::command::{
 };
 use portcullis_machine::elevation::{Elevation, RoleContents, WriteRole};
 use portcullis_machine::metadata::{Annotatable, Reserved, WithMetadata};
+use portcullis_machine::import::Record;
 use portcullis_machine::{Command, Envelope, Idempotency, Precondition, Stamp, Target, idp, since};
 use portcullis_model::{
     Actor, Alert, Authority, Clock, ClusterId, Context, Fingerprint, GrantFilter, GrantId, IdempotencyKey, JoinTokenId,
@@ -265,7 +266,10 @@ impl WriteRequest {
                 since::DEACTIVATIONS
             }
             Action::SetLeaderPreference(_) => since::LEADER_PREFERENCE,
-            Action::BeginImport(_) | Action::ImportRecords(_) => since::TENANT_IMPORT,
+            Action::BeginImport(_) => since::TENANT_IMPORT,
+            Action::ImportRecords(import) => {
+                import.records.iter().map(Record::since).fold(since::TENANT_IMPORT, u32::max)
+            }
             Action::Idp(_) => since::IDENTITY_PROVIDERS,
             Action::ResetTime => since::TIME_RESET,
             _ => 1,

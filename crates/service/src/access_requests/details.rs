@@ -1,6 +1,6 @@
 //! What a reviewer needs to know about a request, besides its stored fields.
 
-use portcullis_machine::elevation::effective_permissions;
+use portcullis_machine::elevation::{RequestTerms, effective_permissions};
 use portcullis_model::{AccessRequest, GrantId, Review, TenantId};
 use portcullis_node::{Node, Source, ViewError};
 use portcullis_wire::{self as wire, v1};
@@ -42,15 +42,18 @@ fn total_ms(
     };
     let policy = &entitlement.policy;
     let is_always_reviewed = !policy.steps.is_empty() && policy.approve_if.is_none() && !policy.emergency;
-    let is_shortened = renews.is_none() && request.reviews.iter().any(|review| review.shortened);
-    let is_fixed = is_shortened || is_always_reviewed && node.is_strict(source, tenant, &entitlement.id)?;
+    let terms = node.request_terms(source, tenant, &request.id)?.unwrap_or_else(|| RequestTerms::none(&request.id));
+    let is_fixed = is_always_reviewed && node.is_strict(source, tenant, &entitlement.id)?;
     if !is_fixed {
-        return Ok(Some(policy.total_ms));
+        let limit_ms = terms.limit_ms(request).filter(|_| renews.is_none());
+        return Ok(Some(limit_ms.map_or(policy.total_ms, |limit_ms| limit_ms.min(policy.total_ms))));
     }
     let Some(grant) = renews else { return Ok(Some(request.duration_ms)) };
     // A renewal runs from its approval, which may come as late as the request's deadline.
     let held_ms = node.grant(source, tenant, grant)?.found.map(|grant| request.expires.0.abs_diff(grant.granted_at.0));
-    Ok(held_ms.map(|held_ms| held_ms.saturating_add(request.duration_ms).next_multiple_of(1_000).min(policy.total_ms)))
+    Ok(held_ms.map(|held_ms| {
+        held_ms.saturating_add(request.duration_ms).min(policy.total_ms).next_multiple_of(1_000).min(policy.total_ms)
+    }))
 }
 
 /// Names the approvals that a review under a strict entitlement discarded.

@@ -3,7 +3,7 @@
 //! INVARIANT: the same record always gives the same line, and every name here is part of the released format.
 
 use portcullis_machine::command::{CreateWebhook, WriteSchema};
-use portcullis_machine::elevation::StrictRequest;
+use portcullis_machine::elevation::{ApprovalRules, RequestTerms, StrictRequest};
 use portcullis_machine::import::{GrantRecord, Record, RecordKind, RequestRecord};
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewState, Actor, Alternative, Deactivation, Entitlement, External, Fate,
@@ -42,6 +42,7 @@ pub(crate) fn to_line(record: &Record) -> String {
             Record::Relationship(tuple) => out.field("relationship", &**tuple),
             Record::Grant(record) => record.write_fields(out),
             Record::Request(record) => record.write_fields(out),
+            Record::RequestTerms(terms) => terms.write_fields(out),
             Record::ReviewedGrant(item) => item.write_fields(out),
             Record::AccessReview(review) => review.write_fields(out),
             Record::Quotas(quotas) => quotas.iter().for_each(|(quota, max)| out.field(quota.name(), max)),
@@ -74,6 +75,7 @@ pub fn from_line(line: &str) -> Result<Record, String> {
         RecordKind::Relationship => Record::Relationship(Box::new(fields.field("relationship")?)),
         RecordKind::Grant => Record::Grant(boxed(fields)?),
         RecordKind::Request => Record::Request(boxed(fields)?),
+        RecordKind::RequestTerms => Record::RequestTerms(boxed(fields)?),
         RecordKind::ReviewedGrant => Record::ReviewedGrant(boxed(fields)?),
         RecordKind::AccessReview => Record::AccessReview(boxed(fields)?),
         RecordKind::Quotas => {
@@ -130,6 +132,8 @@ objects! {
         flat state
     } reset(entitlement_version, created, modified);
     Review { by: "by", at: "at", reason: "reason", step: "step", counts_for: "rules", shortened: "shortened"; flat verdict };
+    RequestTerms { request: "request", total_ms: "total_ms", approval: "approval" };
+    ApprovalRules { steps: "steps", is_strict: "strict" };
     ReviewedGrant { review: "review", grant: "grant", decision: "decision" };
     ReviewDecision { by: "by", at: "at", reason: "reason"; flat fate };
     AccessReview {

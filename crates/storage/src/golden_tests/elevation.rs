@@ -4,11 +4,11 @@ use std::num::NonZeroU64;
 
 use portcullis_machine::command::{CreateGrant, CreateRole, End, UpdateRole};
 use portcullis_machine::elevation::{
-    ChangeContract, CloseRequest, CreateSeparation, DeleteEntitlement, DeleteSeparation, DeleteTarget, DueRequest,
-    EditEntitlement, EditRole, Elevation, EndGrant, Ending, ExpireRequests, ExtendGrant, Extension, GrantLabelled,
-    Mirror, Progress, Put, PutEntitlement, Refusal, RegisterExternal, RemoveExternal, ReportTarget, RequestAccess,
-    RequestWithKeepAlive, RetractReview, ReviewRenewal, ReviewRequest, RevokeLabelled, RoleContents, SetEdit, Setting,
-    Sight, StrictRequest, Target, WriteEntitlement, WriteRole,
+    ApprovalRules, ChangeContract, CloseRequest, CreateSeparation, DeleteEntitlement, DeleteSeparation, DeleteTarget,
+    DueRequest, EditEntitlement, EditRole, Elevation, EndGrant, Ending, ExpireRequests, ExtendGrant, Extension,
+    GrantLabelled, Mirror, Progress, Put, PutEntitlement, Refusal, RegisterExternal, RemoveExternal, ReportTarget,
+    RequestAccess, RequestTerms, RequestWithKeepAlive, RetractReview, ReviewRenewal, ReviewRequest, RevokeLabelled,
+    RoleContents, SetEdit, Setting, Sight, StrictRequest, Target, WriteEntitlement, WriteRole,
 };
 use portcullis_model::{
     AccessRequest, AccessReviewState, Close, Context, Entitlement, EntitlementId, External, GrantFilter, GrantId,
@@ -130,6 +130,11 @@ pub(super) fn terms() -> Terms {
     }
 }
 
+pub(super) fn request_terms() -> RequestTerms {
+    let approval = Some(ApprovalRules { steps: entitlement().policy.steps, is_strict: true });
+    RequestTerms { request: grant(), total_ms: Some(300), approval }
+}
+
 pub(super) fn separation() -> Separation {
     Separation {
         id: "s".parse().unwrap(),
@@ -172,7 +177,8 @@ pub(super) fn put_after(previous: Option<&Put>) -> Option<Put> {
         }
         Some(Put::Mirror(_)) => Put::NoMirror(label(), grant()),
         Some(Put::NoMirror(..)) => Put::RequestKeepAlive(grant(), 300),
-        Some(Put::RequestKeepAlive(..)) => return None,
+        Some(Put::RequestKeepAlive(..)) => Put::RequestTerms(Box::new(request_terms())),
+        Some(Put::RequestTerms(_)) => return None,
     })
 }
 

@@ -64,7 +64,8 @@ fn record_after(previous: Option<RecordKind>) -> Option<Record> {
             | RecordKind::Route
             | RecordKind::ScimSettings
             | RecordKind::ScimResource
-            | RecordKind::Transmitter,
+            | RecordKind::Transmitter
+            | RecordKind::RequestTerms,
         ) => return None,
     })
 }

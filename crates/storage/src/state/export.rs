@@ -22,7 +22,7 @@ use super::tables::grants::GRANT;
 use super::tables::idp::{SCIM_ENTRY, SCIM_SETTINGS, TRANSMITTER};
 use super::tables::locks::LOCK;
 use super::tables::relationships::{SCHEMA, TUPLE};
-use super::tables::requests::ACCESS_REQUEST;
+use super::tables::requests::{ACCESS_REQUEST, REQUEST_TERMS};
 use super::tables::risk::RISK;
 use super::tables::roles::ROLE;
 use super::tables::routes::ROUTE;
@@ -50,6 +50,7 @@ static EXPORTED: &[&TableInfo] = &[
     &TERMS.info,
     &ACCESS_REQUEST.info,
     &STRICT_REQUEST.info,
+    &REQUEST_TERMS.info,
     &REVIEWED_GRANT.info,
     &ACCESS_REVIEW.info,
     &ROUTE.info,
@@ -97,6 +98,7 @@ static KINDS: &[ReadPage] = &[
     |rows| rows.page(&SCIM_SETTINGS, &|settings| Ok(Record::ScimSettings(settings.into()))),
     |rows| rows.page(&SCIM_ENTRY, &|entry| Ok(Record::ScimResource(entry.into()))),
     |rows| rows.page(&TRANSMITTER, &|transmitter| Ok(Record::Transmitter(transmitter.into()))),
+    |rows| rows.page(&REQUEST_TERMS, &|terms| Ok(Record::RequestTerms(terms.into()))),
     |rows| {
         let quotas = rows.reader.rows.get(&QUOTAS, rows.tenant, ())?.filter(|quotas| !quotas.is_empty());
         Ok(Page { items: quotas.into_iter().map(Record::Quotas).collect(), next: None })

@@ -95,6 +95,7 @@ fn tenant_keys() -> Vec<(&'static str, Key)> {
         ("Target", tables::targets::TARGET.key(KEYS, tenant, &"d".parse().unwrap())),
         ("Mirror", tables::targets::MIRROR.key(KEYS, tenant, (&"d".parse().unwrap(), grant))),
         ("RequestKeepAlive", requests::REQUEST_KEEP_ALIVE.key(KEYS, tenant, grant)),
+        ("RequestTerms", requests::REQUEST_TERMS.key(KEYS, tenant, grant)),
         ("External", externals::EXTERNAL.key(KEYS, tenant, object)),
         ("ExternalBySponsor", externals::EXTERNAL_BY_SPONSOR.key(KEYS, tenant, (object, object))),
         ("AccessReview", access_reviews::ACCESS_REVIEW.key(KEYS, tenant, review)),

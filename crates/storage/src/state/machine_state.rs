@@ -1,7 +1,7 @@
 //! Implements the state machine's `State` trait on top of the stored rows.
 
 use portcullis_lease::Configuration;
-use portcullis_machine::elevation::{Group, Mirror, StrictRequest, Target};
+use portcullis_machine::elevation::{Group, Mirror, RequestTerms, StrictRequest, Target};
 use portcullis_machine::{IdempotencyRecord, IdempotencyRecordKey, Read, RoleUser, State};
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewId, ClusterId, Deactivation, DeadLetter, Entitlement, EntitlementId,
@@ -225,6 +225,10 @@ impl State for Reads {
         Ok(self.all(&STRICT, tenant)?.into_iter().map(|(id, _)| id).collect())
     }
 
+    fn request_terms(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<RequestTerms>> {
+        Ok(self.get(&super::tables::requests::REQUEST_TERMS, tenant, request)?)
+    }
+
     fn request_keep_alive_ms(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<u64>> {
         Ok(self.get(&super::tables::requests::REQUEST_KEEP_ALIVE, tenant, request)?)
     }
@@ -301,6 +305,11 @@ impl State for Reads {
 
     fn unreviewed_emergency(&self, tenant: &TenantId, who: &Object) -> Read<Option<RequestId>> {
         Ok(self.last_texts(&UNREVIEWED_USE.under(self.keys, tenant, who)).next().transpose()?)
+    }
+
+    fn unreviewed_emergencies(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Vec<RequestId>> {
+        let open = self.open_under(tenant, entitlement)?.into_iter();
+        Ok(open.filter(AccessRequest::awaits_judgement).map(|request| request.id).collect())
     }
 
     fn webhook(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Option<Webhook>> {

@@ -25,7 +25,7 @@ use crate::log::LogId;
 /// its own layout. Snapshots do not include it, because the sender may be such a build.
 pub(super) static MARK: Single<(u32, u64)> = META.single("lists");
 /// The index layout of this build. Changing the number makes every replica rebuild its indexes.
-const LAYOUT: u32 = 2;
+const LAYOUT: u32 = 3;
 /// The write batch size while rebuilding the indexes, in bytes.
 const BATCH_BYTES: usize = 4 * 1_024 * 1_024;
 
@@ -82,7 +82,8 @@ pub(super) fn derive(
         let (key, row) = row?;
         let request: AccessRequest = decode(&key, &row)?;
         let entitlement = reads.get(&ENTITLEMENT, tenant, &request.entitlement)?;
-        lists_of(keys, tenant, &request, entitlement.as_ref()).into_iter().try_for_each(&mut *add)?;
+        let terms = reads.terms_for_lists(tenant, &request)?;
+        lists_of(keys, tenant, &request, entitlement.as_ref(), terms.as_ref()).into_iter().try_for_each(&mut *add)?;
     }
     for row in reads.rows(&TUPLE.prefix(keys, tenant).history()) {
         version_by_subject(&row?.0).into_iter().try_for_each(&mut *add)?;

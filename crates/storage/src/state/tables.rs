@@ -207,6 +207,7 @@ impl Batch<'_> {
             Put::Mirror(mirror) => self.put(&targets::MIRROR, tenant, (&mirror.target, &mirror.grant), mirror),
             Put::NoMirror(target, grant) => self.delete(&targets::MIRROR, tenant, (target, grant)),
             Put::RequestKeepAlive(id, ms) => self.put(&requests::REQUEST_KEEP_ALIVE, tenant, id, ms),
+            Put::RequestTerms(terms) => self.put_request_terms(tenant, terms),
             Put::StrictRequest(state) => self.put(&strict::STRICT_REQUEST, tenant, &state.request, state),
             Put::AccessReview(review) => self.put_access_review(tenant, review),
             Put::ReviewedGrant(item) => {
@@ -288,6 +289,7 @@ fn elevation_key(keys: Keys, tenant: &TenantId, put: &Put) -> Key {
         Put::Mirror(mirror) => targets::MIRROR.key(keys, tenant, (&mirror.target, &mirror.grant)),
         Put::NoMirror(target, grant) => targets::MIRROR.key(keys, tenant, (target, grant)),
         Put::RequestKeepAlive(id, _) => requests::REQUEST_KEEP_ALIVE.key(keys, tenant, id),
+        Put::RequestTerms(terms) => requests::REQUEST_TERMS.key(keys, tenant, &terms.request),
         Put::StrictRequest(state) => strict::STRICT_REQUEST.key(keys, tenant, &state.request),
         Put::AccessReview(review) => access_reviews::ACCESS_REVIEW.key(keys, tenant, &review.id),
         Put::ReviewedGrant(item) => access_reviews::REVIEWED_GRANT.key(keys, tenant, (&item.review, &item.grant)),

@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Refusal, decided, effect, open, refused};
 use crate::command::{Context, Decided, Stop, revoke};
-use crate::elevation::{Memberships, Put, locked};
-use crate::{State, Touch, WriteSet};
+use crate::elevation::rules::check_impersonator;
+use crate::elevation::{Memberships, Put, contract_end, locked};
+use crate::{State, Touch, WriteSet, since};
 
 /// Certifies or revokes grants in an access review. Revocations take effect in the same commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,11 +53,7 @@ impl DecideReview {
                 return Err(refused(Refusal::OwnGrant { who: who.clone(), grant: grant.id }));
             }
             // Only a certified grant can be decided again.
-            review.kept -= u32::from(item.decision.is_some());
-            match self.fate {
-                Fate::Keep => review.kept += 1,
-                Fate::Revoke => review.revoked += 1,
-            }
+            recount(context.version, &mut review, item.decision.is_some(), self.fate);
             let (by, at, reason) = (context.actor.clone(), context.clock.reading, context.reason.cloned());
             let decision = Some(ReviewDecision { fate: self.fate, by, at, reason });
             effects.push(effect(context, Put::ReviewedGrant(Box::new(ReviewedGrant { decision, ..item }))));
@@ -75,6 +72,10 @@ impl DecideReview {
         let Actor { caller, .. } = context.actor;
         let person = Party::of(context, context.actor.person())?;
         locked::check_person(context, &person.who)?;
+        check_impersonator(context)?;
+        if context.version >= since::UNIFORM_ELEVATION {
+            contract_end(context, &person.who)?;
+        }
         if !person.groups.as_ref().is_some_and(|groups| groups.is_among(&review.reviewers)) {
             return Err(refused(Refusal::NotReviewer { who: person.who, review: review.id.clone() }));
         }
@@ -102,6 +103,16 @@ impl DecideReview {
             return Err(refused(Refusal::GrantOver(id.clone())));
         }
         Ok((item, grant))
+    }
+}
+
+/// Counts a decision. An import at version 9 may have left counts that are too low, which release builds of that version wrapped.
+fn recount(version: u32, review: &mut AccessReview, was_kept: bool, fate: Fate) {
+    let add = if version < since::CONSISTENT_IMPORTS { u32::wrapping_add_signed } else { u32::saturating_add_signed };
+    review.kept = add(review.kept, -i32::from(was_kept));
+    match fate {
+        Fate::Keep => review.kept = add(review.kept, 1),
+        Fate::Revoke => review.revoked = add(review.revoked, 1),
     }
 }
 

@@ -153,9 +153,12 @@ fn request_records(kind: RecordKind) -> usize {
         | RecordKind::ScimSettings
         | RecordKind::Transmitter
         | RecordKind::Quotas => 1,
-        RecordKind::Role | RecordKind::ScimResource | RecordKind::Request | RecordKind::Webhook | RecordKind::Route => {
-            WEIGHT_MAX / 10
-        }
+        RecordKind::Role
+        | RecordKind::ScimResource
+        | RecordKind::Request
+        | RecordKind::RequestTerms
+        | RecordKind::Webhook
+        | RecordKind::Route => WEIGHT_MAX / 10,
         RecordKind::Grant | RecordKind::ReviewedGrant | RecordKind::Lock => WEIGHT_MAX / 4,
         RecordKind::Relationship | RecordKind::Risk | RecordKind::Deactivation | RecordKind::External => WEIGHT_MAX,
     }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_model::{Entitlement, EntitlementId, RequestId, Subject, TenantId};
+use portcullis_model::{Entitlement, EntitlementId, Subject, TenantId};
 
 use super::InUse;
-use super::requests::{ACCESS_REQUEST, List, REQUEST_LIST, lists_of};
+use super::requests::lists_of;
 use crate::state::batch::Batch;
 use crate::state::erasure::{ErasureAction, Row};
 use crate::state::keys::Key;
@@ -66,13 +66,10 @@ impl Batch<'_> {
             entitlement.policy.who.iter().map(|who| ENTITLEMENT_BY_WHO.key(keys, tenant, (who, id))).collect()
         };
         self.reindex(&old.as_ref().map(by_who).unwrap_or_default(), &new.map(by_who).unwrap_or_default());
-        let list = REQUEST_LIST.under(keys, tenant, List::OpenBy(id));
-        let open: Vec<RequestId> = self.reads.last_texts(&list).collect::<Result<_, _>>()?;
-        for request in open {
-            if let Some(request) = self.reads.get(&ACCESS_REQUEST, tenant, &request)? {
-                let lists = |entitlement| lists_of(keys, tenant, &request, entitlement);
-                self.reindex(&lists(old.as_ref()), &lists(new));
-            }
+        for request in self.reads.open_under(tenant, id)? {
+            let terms = self.reads.terms_for_lists(tenant, &request)?;
+            let lists = |entitlement| lists_of(keys, tenant, &request, entitlement, terms.as_ref());
+            self.reindex(&lists(old.as_ref()), &lists(new));
         }
         self.put_or_delete(&ENTITLEMENT, tenant, id, new)
     }

@@ -1,14 +1,14 @@
 //! Access requests, and the secondary indexes that avoid scanning all of them.
 //!
 //! A request is indexed by its requester, its beneficiary and its entitlement. While it is open, it is also indexed by
-//! its current reviewers and its approvers. The indexes are [derived](crate::state::reindex) from requests and
-//! entitlements.
+//! its current reviewers and its approvers. The indexes are [derived](crate::state::reindex) from requests, their
+//! terms and entitlements.
 //!
-//! INVARIANT: the index rows of a request are those of [`lists_of`] for the current version of its entitlement.
+//! INVARIANT: the index rows of a request are those of [`lists_of`] for the current versions of its entitlement and its terms.
 
 use std::collections::BTreeSet;
 
-use portcullis_machine::elevation::{DueRequest, asked};
+use portcullis_machine::elevation::{DueRequest, RequestTerms, asked};
 use portcullis_model::{
     AccessRequest, Entitlement, EntitlementId, Object, RequestFilter, RequestId, RequestState, Subject, TenantId,
     Timestamp, Verdict, limit,
@@ -30,6 +30,8 @@ use crate::state::table::{DueIndex, Erase, Global, Index, Kind, Table, key_type,
 tables! {
     /// The keep-alive intervals that pending requests asked for, in milliseconds.
     REQUEST_KEEP_ALIVE: Table<TenantId, RequestId, u64> = Table::new(0xb2, Kind::Versioned, Erase::Skip);
+    /// The terms that requests keep after a review was removed or their entitlement was changed.
+    REQUEST_TERMS: Table<TenantId, RequestId, RequestTerms> = Table::new(0x5c, Kind::Versioned, Erase::With(erase_terms));
     /// Access requests by ID.
     ACCESS_REQUEST: Table<TenantId, RequestId, AccessRequest> =
         Table::new(0x62, Kind::Versioned, Erase::With(erase)).on_rename(relist);
@@ -60,6 +62,8 @@ pub(crate) enum List<'a> {
     By(&'a EntitlementId),
     /// Open requests that this subject has approved, as the reviewer or as the caller.
     ApprovedBy(&'a Subject),
+    /// Open requests that this caller made in another name.
+    SubmittedBy(&'a Subject),
 }
 
 key_type!(List<'static>, List<'a>, |key, list| match list {
@@ -70,12 +74,18 @@ key_type!(List<'static>, List<'a>, |key, list| match list {
     List::WaitingForMany => key.text("waiting-for-many"),
     List::By(id) => key.text("by").text(id.as_str()),
     List::ApprovedBy(reviewer) => key.text("approved-by").subject(reviewer),
+    List::SubmittedBy(caller) => key.text("submitted-by").subject(caller),
 });
 
 impl<R: Source> TableReader<R> {
     /// Returns an access request.
     pub fn access_request(&self, tenant: &TenantId, id: &RequestId) -> Result<Option<AccessRequest>, R::Error> {
         self.rows.get(&ACCESS_REQUEST, tenant, id)
+    }
+
+    /// Returns the terms that a request keeps.
+    pub fn request_terms(&self, tenant: &TenantId, id: &RequestId) -> Result<Option<RequestTerms>, R::Error> {
+        self.rows.get(&REQUEST_TERMS, tenant, id)
     }
 }
 
@@ -156,7 +166,7 @@ impl Reads {
         })
     }
 
-    /// Returns up to `max` open requests that satisfy `is_wanted` and that a subject made, benefits from or has approved,
+    /// Returns up to `max` open requests that satisfy `is_wanted` and that a subject made in any name, benefits from or has approved,
     /// ordered by ID.
     pub(crate) fn open_matching(
         &self,
@@ -169,8 +179,23 @@ impl Reads {
         let find = |id: &RequestId| -> Result<Option<AccessRequest>, StoreError> {
             Ok(self.get(&ACCESS_REQUEST, tenant, id)?.filter(is_wanted))
         };
-        let involved = IdList::Any(vec![index(List::OpenOf(subject)), index(List::ApprovedBy(subject))]);
-        Ok(involved.page(None, max, &find)?.items)
+        let lists = [List::OpenOf(subject), List::ApprovedBy(subject), List::SubmittedBy(subject)];
+        Ok(IdList::Any(lists.map(index).into()).page(None, max, &find)?.items)
+    }
+
+    /// Returns the open requests for an entitlement, ordered by ID.
+    pub(crate) fn open_under(&self, tenant: &TenantId, id: &EntitlementId) -> Result<Vec<AccessRequest>, StoreError> {
+        let list = REQUEST_LIST.under(self.keys, tenant, List::OpenBy(id));
+        self.last_texts(&list).map(|request| self.require(&ACCESS_REQUEST, tenant, &request?)).collect()
+    }
+
+    /// Returns a request's terms if they can decide its reviewers.
+    pub(crate) fn terms_for_lists(
+        &self,
+        tenant: &TenantId,
+        request: &AccessRequest,
+    ) -> Result<Option<RequestTerms>, StoreError> {
+        if request.is_emergency() { self.get(&REQUEST_TERMS, tenant, &request.id) } else { Ok(None) }
     }
 
     /// Returns the due-index keys of a tenant's pending requests.
@@ -212,9 +237,21 @@ impl Batch<'_> {
         new: &AccessRequest,
     ) -> Result<(), StoreError> {
         let (keys, entitlement) = (self.keys, self.reads.get(&ENTITLEMENT, tenant, &new.entitlement)?);
-        let lists = |request: &AccessRequest| lists_of(keys, tenant, request, entitlement.as_ref());
+        let terms = self.reads.terms_for_lists(tenant, new)?;
+        let lists = |request: &AccessRequest| lists_of(keys, tenant, request, entitlement.as_ref(), terms.as_ref());
         self.reindex(&old.map(lists).unwrap_or_default(), &lists(new));
         Ok(())
+    }
+
+    /// Writes a request's terms, and re-indexes the request under the reviewers that they name.
+    pub(super) fn put_request_terms(&mut self, tenant: &TenantId, new: &RequestTerms) -> Result<(), StoreError> {
+        if let Some(request) = self.reads.get(&ACCESS_REQUEST, tenant, &new.request)? {
+            let (keys, entitlement) = (self.keys, self.reads.get(&ENTITLEMENT, tenant, &request.entitlement)?);
+            let old = self.reads.terms_for_lists(tenant, &request)?;
+            let lists = |terms| lists_of(keys, tenant, &request, entitlement.as_ref(), terms);
+            self.reindex(&lists(old.as_ref()), &lists(Some(new)));
+        }
+        self.put(&REQUEST_TERMS, tenant, &new.request, new)
     }
 }
 
@@ -222,12 +259,13 @@ fn is_pending(request: &AccessRequest) -> bool {
     request.state == RequestState::Pending
 }
 
-/// Returns the index keys of a request, given its entitlement.
+/// Returns the index keys of a request, given its entitlement and its terms.
 pub(crate) fn lists_of(
     keys: Keys,
     tenant: &TenantId,
     request: &AccessRequest,
     entitlement: Option<&Entitlement>,
+    terms: Option<&RequestTerms>,
 ) -> BTreeSet<Key> {
     let persons = [request.requester(), &Subject::Object(request.beneficiary.clone())];
     let mut lists: Vec<List<'_>> = persons.map(List::Of).into();
@@ -236,8 +274,11 @@ pub(crate) fn lists_of(
         let approvals = request.reviews.iter().filter(|review| review.verdict == Verdict::Approve);
         lists.extend(approvals.flat_map(|review| [review.by.person(), &review.by.caller]).map(List::ApprovedBy));
         lists.extend(persons.map(List::OpenOf));
+        lists.extend(
+            request.requested_by.on_behalf_of.as_ref().map(|_| List::SubmittedBy(&request.requested_by.caller)),
+        );
         lists.push(List::OpenBy(&request.entitlement));
-        let reviewers: BTreeSet<&Subject> = entitlement.into_iter().flat_map(|one| asked(request, one)).collect();
+        let reviewers: BTreeSet<&Subject> = asked(request, entitlement, terms).collect();
         // An approval step may name thousands of reviewers, and a request must not need a row for each.
         if reviewers.len() > limit::ENTITLEMENT_ENTRIES_MAX {
             lists.push(List::WaitingForMany);
@@ -250,6 +291,12 @@ pub(crate) fn lists_of(
 
 fn erase(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
     row.renamed(|request: &AccessRequest| request.is_open().then(|| InUse::Request(row.tenant(), request.id.clone())))
+}
+
+fn erase_terms(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
+    let RequestTerms { request, .. } = decode(row.key, row.value)?;
+    let is_open = row.reads.get(&ACCESS_REQUEST, &row.tenant(), &request)?.is_some_and(|request| request.is_open());
+    row.renamed(|_: &RequestTerms| is_open.then(|| InUse::Request(row.tenant(), request)))
 }
 
 fn relist(batch: &mut Batch<'_>, tenant: &TenantId, key: &Key, old: &[u8], new: &[u8]) -> Result<(), StoreError> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use portcullis_machine::Effect;
-use portcullis_machine::elevation::{Put, asked};
+use portcullis_machine::elevation::{ApprovalRules, Put, RequestTerms, asked};
 use portcullis_model::{AccessRequest, Entitlement, EntitlementId, Policy, RequestFilter, RequestState, Tenant, limit};
 
 use super::costs::{Costs, assert_flat};
@@ -104,7 +104,8 @@ fn compare(store: &Store) {
             let reviewers: BTreeSet<Subject> = reviewers.split(' ').map(|one| one.parse().unwrap()).collect();
             let is_asked = |request: &AccessRequest| {
                 let entitlement = present.entitlement(&here, &request.entitlement).unwrap();
-                entitlement.is_some_and(|one| asked(request, &one).any(|reviewer| reviewers.contains(reviewer)))
+                let terms = present.request_terms(&here, &request.id).unwrap();
+                asked(request, entitlement.as_ref(), terms.as_ref()).any(|reviewer| reviewers.contains(reviewer))
             };
             let wanted = (&open, Some(&reviewers));
             let list = |after: Option<&[u8]>, max| present.access_requests(&here, wanted, &is_asked, after, max);
@@ -128,6 +129,14 @@ fn request_indexes_follow_the_current_reviewers() {
     assert_eq!(["user:b", "group:g#member", "user:c"].map(|who| waiting(&bench, who)), [0, 0, 1]);
     put(&mut bench, Put::NoEntitlement("two".parse::<EntitlementId>().unwrap()));
     assert_eq!(waiting(&bench, "user:c"), 0);
+    // Approval rules that the emergency use keeps outlast its entitlement, and take precedence over a new one.
+    let approval = Some(ApprovalRules { steps: vec!["1 of user:b".parse().unwrap()], is_strict: false });
+    put(
+        &mut bench,
+        Put::RequestTerms(Box::new(RequestTerms { approval, ..RequestTerms::none(&"a.b".parse().unwrap()) })),
+    );
+    put(&mut bench, entitlement("two", 3, "1 of user:c"));
+    assert_eq!(["user:b", "user:c"].map(|who| waiting(&bench, who)), [1, 0]);
     put(&mut bench, request("a", "one", "user:a", RequestState::Withdrawn { at: NOW }));
 }
 

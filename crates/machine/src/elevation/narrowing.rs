@@ -1,0 +1,167 @@
+//! Applies an entitlement's narrowing policy to the live grants that it no longer covers.
+
+mod v9;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use portcullis_model::{Entitlement, Grant, Narrowed, Subject, Terms, Timestamp, limit};
+
+use super::membership::Written;
+use super::period::{Period, without_place};
+use super::rules::{Allowance, Case, Occasion, request_of};
+use super::{Group, Put, eligibility};
+use crate::command::{Context, Stop, revoke};
+use crate::{Effect, Read, State, since};
+
+/// A grant that stays, as the new policy allows it.
+struct Kept {
+    grant: Grant,
+    terms: Terms,
+    is_changed: bool,
+}
+
+/// Returns the effects of replacing `old` with `new` on the grants that were made under it.
+pub(super) fn narrow<S: State>(
+    context: &Context<'_, S>,
+    old: &Entitlement,
+    new: &Entitlement,
+    is_strict: bool,
+) -> Result<Vec<Effect>, Stop> {
+    if new.policy.narrowed == Narrowed::Keep {
+        return if is_strict { end_ineligible(context, new) } else { Ok(Vec::new()) };
+    }
+    let mut grants = holders(context, new)?;
+    if context.version < since::UNIFORM_ELEVATION {
+        return v9::narrow(context, &new.policy, grants);
+    }
+    let clock = context.clock;
+    // These have expired, and must not be recorded as revoked.
+    grants.retain(|grant| grant.window.end.is_none_or(|end| clock.earliest() < end));
+    grants.sort_by_key(|grant| (Period::of(grant, None, clock).begins, grant.created));
+    let (mut kept, mut over) = (Vec::new(), Vec::new());
+    let mut periods: BTreeMap<Subject, Vec<Period>> = BTreeMap::new();
+    for grant in grants {
+        let earlier = periods.entry(grant.subject.clone()).or_default();
+        match covered(context, old, new, &grant, earlier)? {
+            Some(one) => {
+                earlier.push(Period::of(&one.grant, Some(&one.terms), clock));
+                kept.push(one);
+            }
+            None => over.push(grant),
+        }
+    }
+    let (surplus, mut effects) = (surplus(context, new, &kept), Vec::new());
+    for (position, one) in kept.into_iter().enumerate() {
+        if surplus.contains(&position) {
+            over.push(one.grant);
+        } else if one.is_changed {
+            effects.extend(changed(context, one.grant, one.terms));
+        }
+    }
+    effects.extend(revoke(context, over).1);
+    Ok(effects)
+}
+
+/// Returns what the new policy leaves of a grant, or `None` if the grant must be revoked.
+fn covered<S: State>(
+    context: &Context<'_, S>,
+    old: &Entitlement,
+    new: &Entitlement,
+    grant: &Grant,
+    earlier: &[Period],
+) -> Read<Option<Kept>> {
+    let (Some(request), Some(terms)) = (request_of(context, grant)?, context.state.terms(context.tenant, &grant.id)?)
+    else {
+        return Ok(None);
+    };
+    let was_covered = old.policy.narrowed != Narrowed::Keep || request.entitlement_version == old.modified;
+    let occasion = Occasion::Narrowing { grant, covered_by: was_covered.then_some(&old.policy), earlier };
+    let period = Period::of(grant, Some(&terms), context.clock);
+    let assessment = Case { context, entitlement: new, request: &request, period, occasion }.assess()?;
+    if !assessment.objections.is_empty() {
+        return Ok(None);
+    }
+    let mut allowance = assessment.allowance;
+    // The start of a grant is known only within the clock's error.
+    if period.ends <= allowance.ends.plus_ms(context.clock.error_ms) && new.policy.narrowed == Narrowed::Revoke {
+        allowance.ends = period.ends;
+    }
+    let (clamped, constrained) = clamped(context, grant, &terms, allowance);
+    let is_changed = (&clamped, &constrained) != (grant, &terms);
+    let stays = !is_changed || new.policy.narrowed == Narrowed::Clamp;
+    Ok(stays.then_some(Kept { grant: clamped, terms: constrained, is_changed }))
+}
+
+/// Returns a grant and its constraints, tightened to an allowance.
+fn clamped<S>(context: &Context<'_, S>, grant: &Grant, terms: &Terms, allowance: Allowance) -> (Grant, Terms) {
+    let period = Period::of(grant, Some(terms), context.clock);
+    let (mut clamped, mut constrained) = (grant.clone(), terms.clone());
+    let mut ends = period.ends.min(allowance.ends);
+    allowance.constrain(&mut constrained, ends);
+    if let Some(ms) = constrained.keep_alive_ms.filter(|ms| Some(*ms) != terms.keep_alive_ms) {
+        ends = ends.min(period.begins.max(context.clock.earliest()).plus_ms(ms.get()));
+    }
+    clamped.window.end = Some(grant.window.end.map_or(ends, |end| end.min(ends)));
+    (clamped, constrained)
+}
+
+/// Returns the positions of the grants for which the limit on holders leaves no place. Earlier grants keep theirs.
+fn surplus<S>(context: &Context<'_, S>, entitlement: &Entitlement, kept: &[Kept]) -> BTreeSet<usize> {
+    let Some(max) = entitlement.policy.holders_max else { return BTreeSet::new() };
+    let future = Period { begins: context.clock.reading, ends: Timestamp::MAX };
+    let rest = |one: &Kept| Period::of(&one.grant, Some(&one.terms), context.clock).within(future);
+    let (positions, periods): (Vec<usize>, Vec<_>) = kept
+        .iter()
+        .enumerate()
+        .filter_map(|(position, one)| Some((position, (&one.grant.subject, rest(one)?))))
+        .unzip();
+    without_place(&periods, max as usize).into_iter().filter_map(|nth| positions.get(nth).copied()).collect()
+}
+
+/// Shortens a live grant, and its renewals, to a total duration in milliseconds.
+pub(super) fn shorten<S: State>(context: &Context<'_, S>, grant: &Grant, total_ms: u64) -> Read<Vec<Effect>> {
+    let Some(terms) = context.state.terms(context.tenant, &grant.id)? else { return Ok(Vec::new()) };
+    let ends = Period::of(grant, None, context.clock).begins.plus_ms(total_ms);
+    let (clamped, mut constrained) =
+        clamped(context, grant, &terms, Allowance { ends, keep_alive_ms: None, uses_max: None });
+    if let Some(renewal) = &mut constrained.renewal {
+        renewal.latest = renewal.latest.min(ends);
+    }
+    let is_changed = (&clamped, &constrained) != (grant, &terms);
+    Ok(if is_changed { changed(context, clamped, constrained).into() } else { Vec::new() })
+}
+
+fn changed<S>(context: &Context<'_, S>, grant: Grant, terms: Terms) -> [Effect; 2] {
+    let (tenant, grant) = (context.tenant.clone(), Box::new(Grant { modified: context.revision, ..grant }));
+    [Effect::Elevation { tenant: tenant.clone(), put: Put::Terms(Box::new(terms)) }, Effect::PutGrant { tenant, grant }]
+}
+
+/// Revokes the grants whose holders could no longer request their role. The other narrowing policies do that anyway.
+fn end_ineligible<S: State>(context: &Context<'_, S>, entitlement: &Entitlement) -> Result<Vec<Effect>, Stop> {
+    let mut over = Vec::new();
+    for grant in holders(context, entitlement)? {
+        let Subject::Object(holder) = &grant.subject else { continue };
+        let is_eligible = grant.role == entitlement.policy.role
+            && eligibility::is_eligible(context, entitlement, holder, &Written::new())?;
+        if !is_eligible && eligibility::is_under(&grant, entitlement) {
+            over.push(grant);
+        }
+    }
+    Ok(eligibility::end(context, &entitlement.id, over))
+}
+
+/// Returns the live grants made under an entitlement. Up to version 9, that includes those of a deleted one with the same id.
+pub(super) fn holders<S: State>(context: &Context<'_, S>, entitlement: &Entitlement) -> Result<Vec<Grant>, Stop> {
+    let is_v9 = context.version < since::UNIFORM_ELEVATION;
+    let max = limit::ENDED_BY_FILTER_MAX;
+    let ids = context.state.grouped(context.tenant, &Group::Entitlement(entitlement.id.clone()), max + 1)?;
+    if ids.len() > max {
+        return Err(crate::Refusal::FilterTooWide { max: max as u64 }.into());
+    }
+    let mut grants = Vec::new();
+    for id in ids {
+        grants.extend(context.state.grant(context.tenant, &id)?);
+    }
+    grants.retain(|grant: &Grant| grant.state.gives() && (is_v9 || eligibility::is_under(grant, entitlement)));
+    Ok(grants)
+}

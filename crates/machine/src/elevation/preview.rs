@@ -1,0 +1,52 @@
+//! Dry runs of requests.
+
+use std::collections::BTreeSet;
+
+use portcullis_model::{AccessRequest, Actor, Clock, Reason, RequestState, Revision, Subject, TenantId};
+
+use super::rules::note;
+use super::{Refusal, RequestAccess};
+use crate::command::Context;
+use crate::{Read, State};
+
+/// The result of a dry run of a request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Preview {
+    /// All violated rules. The request would be refused with the first.
+    pub objections: Vec<crate::Refusal>,
+    /// The resulting request; `None` if it would be refused.
+    pub request: Option<AccessRequest>,
+    /// The reviewers of the first step.
+    pub reviewers: Vec<Subject>,
+}
+
+/// Evaluates a request without changing the state.
+pub fn preview<S: State>(
+    state: &S,
+    tenant: &TenantId,
+    actor: &Actor,
+    clock: Clock,
+    reason: Option<&Reason>,
+    asked: &RequestAccess,
+) -> Read<Preview> {
+    let (version, revision) = (state.active_version()?, Revision(0));
+    let context = Context { state, version, tenant, actor, reason, revision, clock };
+    let mut objections = Vec::new();
+    let Some(entitlement) = note(asked.entitlement(&context), &mut objections)? else {
+        return Ok(Preview { objections, ..Preview::default() });
+    };
+    let (request, _) = asked.attempt(&context, &entitlement, None, &mut objections)?;
+    let is_denied = matches!(request.state, RequestState::Denied { .. });
+    // Alone, the condition has the request recorded as denied. Beside other objections, it would go unmentioned.
+    if let Some(condition) = entitlement.policy.deny_if.as_ref().filter(|_| is_denied && !objections.is_empty()) {
+        let (entitlement, condition) = (entitlement.id.clone(), format!("not ({condition})"));
+        objections.push(Refusal::RequirementNotMet { entitlement, condition, problem: String::new() }.into());
+    }
+    let rules = entitlement.policy.steps.first().into_iter().flat_map(|step| &step.alternatives);
+    let reviewers: BTreeSet<&Subject> = rules.flat_map(|rule| &rule.reviewers).collect();
+    Ok(Preview {
+        request: objections.is_empty().then_some(request),
+        objections,
+        reviewers: reviewers.into_iter().cloned().collect(),
+    })
+}
