@@ -116,6 +116,10 @@ fn admin_grants<S: State>(state: &S, scope: Object, effects: &[Effect]) -> Read<
 }
 
 fn is_admin_key(grant: &Grant) -> bool {
-    grant.role == BuiltInRole::Admin.id()
-        && matches!(&grant.subject, Subject::Object(key) if key.object_type.as_str() == KEY_TYPE)
+    grant.role == BuiltInRole::Admin.id() && is_key(&grant.subject)
+}
+
+/// Returns whether a subject of `system` represents an API key.
+pub(crate) fn is_key(subject: &Subject) -> bool {
+    matches!(subject, Subject::Object(key) if key.object_type.as_str() == KEY_TYPE)
 }

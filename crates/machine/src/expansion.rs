@@ -1,8 +1,11 @@
 //! Detects callers that expand their own access.
 
-use portcullis_model::{Clock, Grant, GrantFilter, Object, Relationship, Role, RoleId, Subject, TenantId, Verified};
+use portcullis_model::{
+    Clock, Grant, GrantFilter, Object, Relationship, Role, RoleId, Subject, TenantId, Verified, limit,
+};
 
-use crate::elevation::{Memberships, Put, memberships};
+use crate::elevation::{Put, memberships};
+use crate::membership::{Bound, Graph};
 use crate::{Change, Effect, Read, State};
 
 /// Returns the object through which the author of a change gained access: `grant:g-1`, `role:editor`, or a group that
@@ -55,14 +58,18 @@ impl<S: State> Person<'_, S> {
     fn by_grant(&self, tenant: &TenantId, grant: &Grant) -> Read<Option<Object>> {
         let is_own = match &grant.subject {
             Subject::Object(subject) => subject == self.who,
-            group => self.groups(tenant)?.is_some_and(|groups| groups.has(group)),
+            group => Graph::new(self.state, tenant, self.clock)?.is_member(self.who, group, Bound::Upper)?,
         };
         Ok(is_own.then(|| object("grant", grant.id.as_str())))
     }
 
     fn by_role(&self, tenant: &TenantId, role: &RoleId) -> Read<Option<Object>> {
-        let Some(groups) = self.groups(tenant)? else { return Ok(None) };
-        for subject in groups.iter() {
+        let filter = GrantFilter { role: Some(role.clone()), ..GrantFilter::default() };
+        let holders = || {
+            let grants = self.state.live_grants(tenant, &filter, limit::ENDED_BY_FILTER_MAX)?;
+            Ok(grants.into_iter().map(|grant| grant.subject).collect())
+        };
+        for subject in memberships(self.state, tenant, self.who, self.clock, &holders)?.iter() {
             if self.has_grant(tenant, subject, Some(role))? {
                 return Ok(Some(object("role", role.as_str())));
             }
@@ -83,11 +90,6 @@ impl<S: State> Person<'_, S> {
     fn has_grant(&self, tenant: &TenantId, subject: &Subject, role: Option<&RoleId>) -> Read<bool> {
         let filter = GrantFilter { subject: Some(subject.clone()), role: role.cloned(), scope: None };
         Ok(!self.state.live_grants(tenant, &filter, 1)?.is_empty())
-    }
-
-    /// Returns the author's memberships, or `None` if there are too many.
-    fn groups(&self, tenant: &TenantId) -> Read<Option<Memberships>> {
-        Ok(memberships(self.state, tenant, self.who, self.clock)?.ok())
     }
 }
 

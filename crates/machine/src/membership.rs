@@ -207,13 +207,22 @@ impl<'a, S: State> Graph<'a, S> {
 /// Returns whether `who` is certainly among the targets, by the rules of the command's version.
 pub(crate) fn is_among<S: State>(
     context: &Context<'_, S>,
-    who: &Object,
+    who: &Subject,
     targets: &BTreeSet<Subject>,
 ) -> Result<bool, Stop> {
+    let Subject::Object(who) = who else { return Ok(false) };
     if context.version < since::MEMBERSHIP_BOUNDS {
         return Ok(
             crate::elevation::Memberships::of(context.state, context.tenant, who, context.clock)?.is_among(targets)
         );
     }
     Ok(Graph::of(context)?.is_among(who, targets, Bound::Lower)?)
+}
+
+/// Returns whether `inner` certainly is `outer` or one of its descendants, by the rules of the command's version.
+pub(crate) fn lies_within<S: State>(context: &Context<'_, S>, inner: &Object, outer: &Object) -> Result<bool, Stop> {
+    if context.version < since::MEMBERSHIP_BOUNDS {
+        return crate::elevation::lies_within(context.state, context.tenant, (inner, outer), context.clock);
+    }
+    Ok(Graph::of(context)?.is_within(inner, &|object| object == outer, Bound::Lower)?)
 }

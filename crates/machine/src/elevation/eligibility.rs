@@ -15,6 +15,7 @@ use portcullis_model::{
 use super::Group;
 use super::membership::{Memberships, Written};
 use crate::command::{Context, Stop, revoke};
+use crate::membership::{Bound, Graph};
 use crate::{Effect, Read, State, WriteSet};
 
 /// The number of affected subjects up to which their grants are looked up, instead of those of every strict entitlement.
@@ -78,13 +79,13 @@ fn in_tenant<S: State>(context: &Context<'_, S>, write_set: &WriteSet, effects: 
         narrowed.retain(|one| !is_of_group(one));
     }
     let subjects: BTreeSet<&Subject> = narrowed.into_iter().map(|relationship| &relationship.subject).collect();
-    let mut ended = Vec::new();
+    let (mut ended, after) = (Vec::new(), After::new(context, effects, written)?);
     for (id, grants) in candidates(context, &subjects)? {
         let Some(entitlement) = context.state.entitlement(context.tenant, &id)? else { continue };
         for grant in grants {
             let Subject::Object(holder) = &grant.subject else { continue };
             let is_bound = is_under(&grant, &entitlement) && grant.role == entitlement.policy.role;
-            if !is_bound || changed.contains(&grant.id) || is_eligible(context, &entitlement, holder, &written)? {
+            if !is_bound || changed.contains(&grant.id) || after.is_eligible(context, &entitlement, holder)? {
                 continue;
             }
             // A restore may repeat, as a replacement, what the command only created.
@@ -196,7 +197,7 @@ pub(crate) fn end_if_ineligible<S: State>(
         && is_under(grant, entitlement)
         && grant.role == entitlement.policy.role
         && context.state.is_strict(context.tenant, &entitlement.id)?
-        && !is_eligible(context, entitlement, holder, &Written::new())?;
+        && !is_eligible(context, entitlement, holder)?;
     Ok(if must_end { end(context, &entitlement.id, vec![grant.clone()]) } else { Vec::new() })
 }
 
@@ -205,17 +206,38 @@ pub(super) fn is_under(grant: &Grant, entitlement: &Entitlement) -> bool {
     grant.created > entitlement.created
 }
 
-/// Returns whether the holder is eligible once the relationships are written. One with too many groups to resolve is not.
+/// Returns whether the holder is eligible now.
 pub(super) fn is_eligible<S: State>(
     context: &Context<'_, S>,
     entitlement: &Entitlement,
     holder: &Object,
-    written: &Written<'_>,
 ) -> Read<bool> {
-    match Memberships::after(context.state, context.tenant, holder, context.clock, written) {
-        Ok(groups) => Ok(groups.is_among(&entitlement.policy.who)),
-        Err(Stop::Refused(_)) => Ok(false),
-        Err(Stop::Unreadable(unreadable)) => Err(unreadable),
+    After::new(context, &[], Written::new())?.is_eligible(context, entitlement, holder)
+}
+
+/// The relationships once a command is applied, in the form that its version resolves.
+enum After<'a, S> {
+    V9(Written<'a>),
+    Graph(Graph<'a, S>),
+}
+
+impl<'a, S: State> After<'a, S> {
+    fn new(context: &Context<'a, S>, effects: &'a [Effect], written: Written<'a>) -> Read<Self> {
+        let is_old = context.version < crate::since::MEMBERSHIP_BOUNDS;
+        Ok(if is_old { Self::V9(written) } else { Self::Graph(Graph::of(context)?.after(effects)) })
+    }
+
+    /// A holder with too many groups to resolve is not eligible.
+    fn is_eligible(&self, context: &Context<'_, S>, entitlement: &Entitlement, holder: &Object) -> Read<bool> {
+        let written = match self {
+            Self::Graph(graph) => return graph.is_among(holder, &entitlement.policy.who, Bound::Lower),
+            Self::V9(written) => written,
+        };
+        match Memberships::after(context.state, context.tenant, holder, context.clock, written) {
+            Ok(groups) => Ok(groups.is_among(&entitlement.policy.who)),
+            Err(Stop::Refused(_)) => Ok(false),
+            Err(Stop::Unreadable(unreadable)) => Err(unreadable),
+        }
     }
 }
 

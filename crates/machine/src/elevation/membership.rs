@@ -1,8 +1,7 @@
-//! Resolves group memberships for requests and reviews, through relations only.
+//! Enumerates all memberships of a subject, through unconditional relationships only.
 //!
-//! The state machine does not use the evaluator, which may stop early on one node and not on another. It traverses all
-//! relationships in row order and follows only unconditional ones: members with a caveat are ignored, and schema
-//! permissions have no members here.
+//! Lists use them to search an index. Commands use them only before [`since::MEMBERSHIP_BOUNDS`](crate::since::MEMBERSHIP_BOUNDS),
+//! because every relation counts against the limit; later ones ask the [`Graph`] about one target.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,6 +9,7 @@ use portcullis_model::{Clock, Object, Relationship, Subject, SubjectFilter, Tena
 
 use super::Refusal;
 use crate::command::Stop;
+use crate::membership::{Bound, Graph};
 use crate::{Read, State};
 
 /// The relation from an object to its parent.
@@ -84,18 +84,26 @@ impl Memberships {
     }
 }
 
-/// Resolves a subject's memberships for list calls. Returns a refusal if there are too many.
+/// Resolves a subject's memberships for list calls. If there are too many, only the subjects that `named` returns are tested.
 pub fn memberships<S: State>(
     state: &S,
     tenant: &TenantId,
     who: &Object,
     clock: Clock,
-) -> Read<Result<Memberships, crate::Refusal>> {
+    named: &dyn Fn() -> Read<BTreeSet<Subject>>,
+) -> Read<Memberships> {
     match Memberships::of(state, tenant, who, clock) {
-        Ok(found) => Ok(Ok(found)),
-        Err(Stop::Refused(refusal)) => Ok(Err(refusal)),
-        Err(Stop::Unreadable(unreadable)) => Err(unreadable),
+        Ok(found) => return Ok(found),
+        Err(Stop::Unreadable(unreadable)) => return Err(unreadable),
+        Err(Stop::Refused(_)) => {}
     }
+    let (graph, mut found) = (Graph::new(state, tenant, clock)?, BTreeSet::from([Subject::Object(who.clone())]));
+    for target in named()? {
+        if graph.is_member(who, &target, Bound::Lower)? {
+            found.insert(target);
+        }
+    }
+    Ok(Memberships(found))
 }
 
 /// Returns whether `inner` is `outer` or one of its descendants.

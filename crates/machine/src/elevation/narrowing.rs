@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{Entitlement, Grant, Narrowed, Subject, Terms, Timestamp, limit};
 
-use super::membership::Written;
 use super::period::{Period, without_place};
 use super::rules::{Allowance, Case, Occasion, request_of};
 use super::{Group, Put, eligibility};
@@ -141,8 +140,8 @@ fn end_ineligible<S: State>(context: &Context<'_, S>, entitlement: &Entitlement)
     let mut over = Vec::new();
     for grant in holders(context, entitlement)? {
         let Subject::Object(holder) = &grant.subject else { continue };
-        let is_eligible = grant.role == entitlement.policy.role
-            && eligibility::is_eligible(context, entitlement, holder, &Written::new())?;
+        let is_eligible =
+            grant.role == entitlement.policy.role && eligibility::is_eligible(context, entitlement, holder)?;
         if !is_eligible && eligibility::is_under(&grant, entitlement) {
             over.push(grant);
         }

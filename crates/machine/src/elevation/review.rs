@@ -9,6 +9,7 @@ use super::request::decided;
 use super::rules::check_impersonator;
 use super::{Memberships, Refusal, RequestTerms, Sight, StrictRequest, holding, locked, narrowing, renewal, strict};
 use crate::command::{Context, Decided, Stop};
+use crate::membership::is_among;
 use crate::{Effect, State, Touch, WriteSet, restriction, since};
 
 /// The permission, granted in `system` on `entitlement:TENANT/ID`, that makes a caller a trusted relay for an entitlement.
@@ -276,10 +277,17 @@ pub(super) fn matching_rules<S: State>(
     who: &Subject,
     step: Option<&Step>,
 ) -> Result<Vec<u32>, Stop> {
-    let Subject::Object(who) = who else { return Ok(Vec::new()) };
-    let groups = Memberships::of(context.state, context.tenant, who, context.clock)?;
-    let rules = (0..).zip(step.into_iter().flat_map(|step| &step.alternatives));
-    Ok(rules.filter(|(_, rule)| groups.is_among(&rule.reviewers)).map(|(position, _)| position).collect())
+    if let (Subject::Object(who), true) = (who, context.version < crate::since::MEMBERSHIP_BOUNDS) {
+        // Too many groups refused the command even without a rule.
+        Memberships::of(context.state, context.tenant, who, context.clock)?;
+    }
+    let mut matching = Vec::new();
+    for (position, rule) in (0..).zip(step.into_iter().flat_map(|step| &step.alternatives)) {
+        if is_among(context, who, &rule.reviewers)? {
+            matching.push(position);
+        }
+    }
+    Ok(matching)
 }
 
 /// Returns whether a caller may pass on both a request and its approvals, as a chat bot does.

@@ -15,11 +15,11 @@ use portcullis_model::{
 use super::approval::unapproved_step;
 use super::condition::{self, Answer};
 use super::eligibility::is_under;
-use super::membership::{Memberships, lies_within};
 use super::period::{Period, without_place};
 use super::review::matching_rules;
 use super::{Group, Refusal, locked, weakening};
 use crate::command::{Context, Stop};
+use crate::membership::{is_among, lies_within};
 use crate::{Read, State, since};
 
 /// The maximum number of live grants that one subject has under an entitlement that limits its holders. Every request reads them.
@@ -261,17 +261,10 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
 
     /// Checks that both the requester and the beneficiary are eligible.
     fn are_entitled(&self) -> Result<(), Stop> {
-        let Context { state, tenant, clock, .. } = self.context;
         let (requester, beneficiary) = (self.request.requester().clone(), self.beneficiary());
         let is_one = requester == beneficiary || self.is_unchanged(|policy| &policy.who);
         for who in if is_one { vec![beneficiary] } else { vec![requester, beneficiary] } {
-            let is_among = match &who {
-                Subject::Object(object) => {
-                    Memberships::of(*state, tenant, object, *clock)?.is_among(&self.entitlement.policy.who)
-                }
-                Subject::Userset { .. } | Subject::Wildcard(_) => false,
-            };
-            if !is_among {
+            if !is_among(self.context, &who, &self.entitlement.policy.who)? {
                 return Err(Refusal::NotEntitled { who, entitlement: self.entitlement.id.clone() }.into());
             }
         }
@@ -297,8 +290,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
 
     fn is_narrow(&self) -> Result<(), Stop> {
         let (asked, entitled) = (&self.request.scope, &self.entitlement.policy.scope);
-        let Context { state, tenant, clock, .. } = self.context;
-        if lies_within(*state, tenant, (asked, entitled), *clock)? {
+        if lies_within(self.context, asked, entitled)? {
             return Ok(());
         }
         Err(Refusal::ScopeTooWide { asked: asked.clone(), entitled: entitled.clone() }.into())

@@ -267,7 +267,7 @@ impl Node {
     }
 
     pub(crate) fn memberships(&self, tenant: &TenantId, who: &Object) -> Result<Memberships, MembershipError> {
-        Ok(self.reader.memberships(tenant, who, self.wall()).map_err(|error| ViewError::failed(&error))??)
+        Ok(self.reader.memberships(tenant, who, self.wall()).map_err(|error| ViewError::failed(&error))?)
     }
 }
 

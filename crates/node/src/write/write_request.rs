@@ -12,8 +12,8 @@ use portcullis_machine::command::{
     SetRisk, SettleLeases, Update, UpdateRole, WitnessHead, WriteRelationships, WriteRoutes, WriteSchema,
 };
 use portcullis_machine::elevation::{Elevation, RoleContents, WriteRole};
-use portcullis_machine::metadata::{Annotatable, Reserved, WithMetadata};
 use portcullis_machine::import::Record;
+use portcullis_machine::metadata::{Annotatable, Reserved, WithMetadata};
 use portcullis_machine::{Command, Envelope, Idempotency, Precondition, Stamp, Target, idp, since};
 use portcullis_model::{
     Actor, Alert, Authority, Clock, ClusterId, Context, Fingerprint, GrantFilter, GrantId, IdempotencyKey, JoinTokenId,

@@ -10,8 +10,8 @@ use portcullis_machine::elevation::access_review::CompleteReview;
 use portcullis_machine::elevation::{self, DueRequest, Memberships, Preview, RequestAccess};
 use portcullis_machine::{Change, Effect, IdempotencyRecord, IdempotencyRecordKey, Read, State, VERSION_SUPPORTED};
 use portcullis_model::{
-    Actor, Clock, ClusterId, Grant, GrantState, NodeId, Object, Reason, Region, Relationship, Revision, TenantId,
-    Timestamp, Trust,
+    Actor, Clock, ClusterId, Entitlement, Grant, GrantState, NodeId, Object, Reason, Region, Relationship, Revision,
+    TenantId, Timestamp, Trust,
 };
 
 use super::compaction::{self, CompactionRange};
@@ -23,7 +23,9 @@ use super::spilled::{Earlier, Spilled, Stored};
 use super::store::Shared;
 use super::sum::Sum;
 use super::table::Global;
+use super::tables::access_reviews::ACCESS_REVIEW;
 use super::tables::cluster::{CHANGE, LEADER_PREFERENCE};
+use super::tables::entitlements::ENTITLEMENT;
 use super::tables::grants::{END_DUE, START_DUE};
 use super::tables::update;
 use crate::resident::Resident;
@@ -244,14 +246,19 @@ impl Reader {
         self.reads().idempotency_record(key)
     }
 
-    /// Returns a subject's current group memberships, or a refusal if there are too many.
-    pub fn memberships(
-        &self,
-        tenant: &TenantId,
-        who: &Object,
-        clock: Clock,
-    ) -> Read<Result<Memberships, portcullis_machine::Refusal>> {
-        elevation::memberships(&**self.reads(), tenant, who, clock)
+    /// Returns a subject's current memberships: at least those that an entitlement or an access review names.
+    pub fn memberships(&self, tenant: &TenantId, who: &Object, clock: Clock) -> Read<Memberships> {
+        let reads = &**self.reads();
+        let named = || {
+            let mut named = std::collections::BTreeSet::new();
+            for Entitlement { policy, .. } in reads.all(&ENTITLEMENT, tenant)? {
+                let rules = policy.steps.into_iter().flat_map(|step| step.alternatives);
+                named.extend(rules.flat_map(|rule| rule.reviewers).chain(policy.who));
+            }
+            named.extend(reads.all(&ACCESS_REVIEW, tenant)?.into_iter().flat_map(|review| review.reviewers));
+            Ok(named)
+        };
+        elevation::memberships(reads, tenant, who, clock, &named)
     }
 
     /// Returns the object through which the author of a published change expanded their own access, if any.

@@ -6,10 +6,12 @@ use portcullis_model::{
 use serde::{Deserialize, Serialize};
 
 use super::{Refusal, decided, effect, open, refused};
+use crate::administrators::is_key;
 use crate::command::{Context, Decided, Stop, revoke};
 use crate::elevation::rules::check_impersonator;
 use crate::elevation::{Memberships, Put, contract_end, locked};
-use crate::{State, Touch, WriteSet, since};
+use crate::membership::{self, Bound, Graph};
+use crate::{Read, State, Touch, WriteSet, since};
 
 /// Certifies or revokes grants in an access review. Revocations take effect in the same commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,9 +24,10 @@ pub struct DecideReview {
     pub fate: Fate,
 }
 
-/// A party to a decision, with its group memberships if it can have any.
+/// A party to a decision.
 struct Party {
     who: Subject,
+    /// Its groups, before [`since::MEMBERSHIP_BOUNDS`].
     groups: Option<Memberships>,
 }
 
@@ -49,8 +52,10 @@ impl DecideReview {
         let (mut effects, mut live) = (Vec::new(), Vec::new());
         for id in &self.grants {
             let (item, grant) = self.undecided(context, id)?;
-            if let Some(Party { who, .. }) = sides.iter().find(|side| side.has(&grant)) {
-                return Err(refused(Refusal::OwnGrant { who: who.clone(), grant: grant.id }));
+            for party in &sides {
+                if party.may_have(context, &grant)? {
+                    return Err(refused(Refusal::OwnGrant { who: party.who.clone(), grant: grant.id }));
+                }
             }
             // Only a certified grant can be decided again.
             recount(context.version, &mut review, item.decision.is_some(), self.fate);
@@ -76,7 +81,7 @@ impl DecideReview {
         if context.version >= since::UNIFORM_ELEVATION {
             contract_end(context, &person.who)?;
         }
-        if !person.groups.as_ref().is_some_and(|groups| groups.is_among(&review.reviewers)) {
+        if !membership::is_among(context, &person.who, &review.reviewers)? {
             return Err(refused(Refusal::NotReviewer { who: person.who, review: review.id.clone() }));
         }
         let calls_for_another = person.who != *caller;
@@ -120,18 +125,25 @@ impl Party {
     fn of<S: State>(context: &Context<'_, S>, who: &Subject) -> Result<Self, Stop> {
         let Context { state, tenant, clock, .. } = context;
         let groups = match who {
-            Subject::Object(object) => Some(Memberships::of(*state, tenant, object, *clock)?),
-            Subject::Userset { .. } | Subject::Wildcard(_) => None,
+            Subject::Object(object) if context.version < since::MEMBERSHIP_BOUNDS => {
+                Some(Memberships::of(*state, tenant, object, *clock)?)
+            }
+            Subject::Object(_) | Subject::Userset { .. } | Subject::Wildcard(_) => None,
         };
         Ok(Self { who: who.clone(), groups })
     }
 
-    /// Returns whether this party benefits from the grant. Wildcard grants are exempt, since otherwise no one could
+    /// Returns whether this party may benefit from the grant. Wildcard grants are exempt, since otherwise no one could
     /// review them.
-    fn has(&self, grant: &Grant) -> bool {
-        match &grant.subject {
-            Subject::Wildcard(_) => false,
-            holder => *holder == self.who || self.groups.as_ref().is_some_and(|groups| groups.has(holder)),
-        }
+    fn may_have<S: State>(&self, context: &Context<'_, S>, grant: &Grant) -> Read<bool> {
+        Ok(match (&grant.subject, &self.who) {
+            (Subject::Wildcard(_), _) => false,
+            (holder, Subject::Object(who)) if context.version >= since::MEMBERSHIP_BOUNDS => {
+                // The grant of an API key has the key's owner as its scope.
+                let is_own_key = *context.tenant == TenantId::system() && is_key(holder) && grant.scope == *who;
+                is_own_key || Graph::of(context)?.is_member(who, holder, Bound::Upper)?
+            }
+            (holder, who) => holder == who || self.groups.as_ref().is_some_and(|groups| groups.has(holder)),
+        })
     }
 }
