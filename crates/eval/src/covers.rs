@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use portcullis_model::{Object, PermissionPattern, Role, RoleId, Subject};
+use portcullis_model::{GrantId, Object, PermissionPattern, Role, RoleId, Subject};
 
 use crate::bounds::Bounds;
 use crate::budget::{Budget, Error};
@@ -26,11 +26,26 @@ pub fn covers<'a, S: Snapshot>(
     eval_context: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Bounds, Error> {
+    covers_by(snapshot, subject, (role, scope), &|_| true, eval_context, budget)
+}
+
+/// Like [`covers`], through only the grants that `is_included` selects.
+pub fn covers_by<'a, S: Snapshot>(
+    snapshot: &'a S,
+    subject: &'a Subject,
+    (role, scope): (&RoleId, &'a Object),
+    is_included: &dyn Fn(&GrantId) -> bool,
+    eval_context: impl Into<EvaluationContext<'a>>,
+    budget: &Budget<'_>,
+) -> Result<Bounds, Error> {
     let eval_context = eval_context.into();
     let mut joined = Evaluator::new(snapshot, (subject, scope), eval_context, budget);
     let (mut held, mut scratch): (Vec<(RoleKey, Value)>, _) = (Vec::new(), Scratch::default());
     let free = Value::YES.without(joined.locked(&mut scratch)?).held();
     joined.by_grants(&mut scratch, Order::AsStored, |row, joined| {
+        if !is_included(&snapshot.grant_id(row.handle)) {
+            return false;
+        }
         let has = joined.and(before(row.end, eval_context.clock).into());
         match held.iter_mut().find(|(role, _)| *role == row.role) {
             Some((_, known)) => *known = std::mem::take(known).or(has),

@@ -21,7 +21,7 @@ use crate::trace::{Step, StepAnswer, StepKind, Tracer};
 use crate::value::Value;
 use crate::walk::{Reached, Scratch, Targets};
 
-pub use locked::locked;
+pub use locked::{locked, subject_locked};
 
 /// The evaluator for one subject and one resource in one snapshot.
 pub(crate) struct Evaluator<'a, 'b, S> {

@@ -48,10 +48,10 @@ mod walk;
 pub use bounds::Bounds;
 pub use budget::{Budget, Error};
 pub use check::{EvaluationContext, Outcome, Query, check, check_with};
-pub use covers::covers;
+pub use covers::{covers, covers_by};
 pub use expand::{Expanded, Parts, expand};
 pub use explain::{Explanation, Path, explain};
-pub use joined::locked;
+pub use joined::{locked, subject_locked};
 pub use key_binding::{KeyBinding, key_binding};
 pub use lookup::{
     DependencySet, IdList, ResourceCandidates, ResourceQuery, SubjectCandidates, SubjectQuery, Verdict, check_anyone,

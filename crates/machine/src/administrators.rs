@@ -11,7 +11,7 @@ use crate::command::{Context, Stop};
 use crate::{Command, Effect, Read, Refusal, State, rights, since};
 
 /// The object type of API keys.
-const KEY_TYPE: &str = "api_key";
+pub(crate) const KEY_TYPE: &str = "api_key";
 
 /// The best API key that any administrator has, from worst to best.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

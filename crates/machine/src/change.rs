@@ -36,6 +36,11 @@ pub struct Change {
 crate::encode_with_metadata!(Change { revision, tenant, actor, reason, at, salt, [command], result, repeats, effects });
 
 impl Change {
+    /// Returns whether the change deletes a tenant.
+    pub fn drops(&self, tenant: &TenantId) -> bool {
+        self.effects.iter().any(|effect| matches!(effect, Effect::DropTenant(gone) if gone == tenant))
+    }
+
     /// Returns whether this change set the time of the log to its own stamp. `previous` is the time of the log before it.
     pub fn resets_time(&self, previous: Timestamp) -> bool {
         // Before `since::RESET_WITH_METADATA`, a reset with metadata left the time as it was. A record does not have its version.

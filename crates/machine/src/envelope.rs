@@ -77,6 +77,14 @@ pub mod since {
     pub const DEACTIVATIONS: u32 = 9;
     /// A write is refused if its caller's rights may have been suspended since it was authorized.
     pub const SUSPENSION_RECHECK: u32 = 9;
+    /// A write is refused if a [`Fact`](crate::Fact) that its handler read has changed, or its tenant has been recreated.
+    pub const OBSERVED_FACTS: u32 = 10;
+    /// Deleting a tenant also removes the entitlements, requests and relationships in `system` that name it.
+    pub const TENANT_REFERENCES: u32 = 10;
+    /// A locked or deactivated party to another subject's request or grant cannot change it.
+    pub const LOCKED_PARTIES: u32 = 10;
+    /// The digest of a request omits the claims of its caller's token.
+    pub const DIGEST_WITHOUT_CLAIMS: u32 = 10;
     /// A write can create a relationship only if it is absent.
     pub const CREATE_IF_ABSENT: u32 = 9;
     /// A relationship that is written after its expiration is not stored.

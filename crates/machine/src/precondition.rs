@@ -4,7 +4,7 @@ use portcullis_model::{GrantId, RelationshipFilter, Revision, RoleId, TenantId, 
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Stop};
-use crate::{Command, NotSuspended, Refusal, State};
+use crate::{Command, NotSuspended, Observed, Refusal, State};
 
 /// A condition on the state. A command whose conditions do not all hold is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +23,10 @@ pub enum Precondition {
     HoldingsSince(TenantId, Revision),
     /// No lock or deactivation has suspended the caller's rights since it was authorized.
     NotSuspended(NotSuspended),
+    /// What the handler read is still true.
+    Observed(Box<Observed>),
+    /// The command's tenant was created at or before this revision, so it is not a later one with the same name.
+    TenantCreatedBy(Revision),
 }
 
 /// The target of a precondition.
@@ -71,10 +75,16 @@ impl std::fmt::Display for Expected {
 }
 
 impl Precondition {
-    pub(crate) fn target(&self) -> Option<&Target> {
+    /// Returns what the precondition is about, if it is one that a caller can state.
+    pub fn target(&self) -> Option<&Target> {
         match self {
             Self::Exists(target) | Self::Missing(target) | Self::At(target, _) => Some(target),
-            Self::OnlyAdds | Self::RightsSince(_) | Self::HoldingsSince(..) | Self::NotSuspended(_) => None,
+            Self::OnlyAdds
+            | Self::RightsSince(_)
+            | Self::HoldingsSince(..)
+            | Self::NotSuspended(_)
+            | Self::Observed(_)
+            | Self::TenantCreatedBy(_) => None,
         }
     }
 
@@ -88,6 +98,12 @@ impl Precondition {
                 // A tenant that was deleted and recreated has lost all earlier access.
                 let made = state.tenant(of)?.map(|tenant| tenant.created).unwrap_or_default();
                 return check_reduced(state.holdings_reduced(of)?.max(made), *looked);
+            }
+            Self::Observed(observed) if observed.holds(state)? => return Ok(()),
+            Self::Observed(_) => return Err(Refusal::RightsChanged(state.rights_reduced()?).into()),
+            Self::TenantCreatedBy(revision) => {
+                let is_same = state.tenant(tenant)?.is_some_and(|tenant| tenant.created <= *revision);
+                return if is_same { Ok(()) } else { Err(Refusal::TenantMissing(tenant.clone()).into()) };
             }
             Self::Exists(target) => (target, None),
             Self::Missing(target) => (target, Some(None)),

@@ -149,6 +149,10 @@ pub trait State: crate::idp::Records {
     }
     /// An entitlement.
     fn entitlement(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Option<Entitlement>>;
+    /// The entitlements with this scope, in the order of their ids. It reads all of the tenant's.
+    fn entitlements_on(&self, tenant: &TenantId, scope: &Object) -> Read<Vec<EntitlementId>>;
+    /// Up to `max` pending requests for this scope, in the order of their ids. It reads all open ones.
+    fn pending_requests_on(&self, tenant: &TenantId, scope: &Object, max: usize) -> Read<Vec<AccessRequest>>;
     /// Whether an entitlement is strict.
     fn is_strict(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<bool>;
     /// Whether a tenant has a strict entitlement. Every deletion of a relationship asks, so this must be cheap.

@@ -1,5 +1,6 @@
 //! Cases that scripts and random histories do not reach.
 
+mod callers;
 mod coverage;
 mod diagnostics;
 mod elevation;

@@ -97,6 +97,17 @@ pub enum WatchError {
     /// The tenant does not exist, or was deleted.
     #[error("tenant `{0}` does not exist: create it, or use another tenant")]
     TenantMissing(TenantId),
+    /// The watch began in a deleted tenant whose name another has now.
+    #[error(
+        "tenant `{tenant}` was deleted, and revision {created} created another of that name: read its current state, \
+         and watch from there"
+    )]
+    TenantRecreated {
+        /// The name.
+        tenant: TenantId,
+        /// When the present tenant was created.
+        created: Revision,
+    },
     /// This node may be partitioned, and would silently miss changes.
     #[error("this node has been unable to confirm that it is up to date for {age:?}: watch on another node")]
     Stale {
@@ -151,7 +162,8 @@ impl Node {
             None => self.prove_fresh(deadline).await?,
         };
         let position = since.map_or(served.view.revision, |token| token.revision);
-        let exists = served.view.resident.tenant(&watched.tenant).is_some();
+        let created = served.view.resident.created(&watched.tenant);
+        let exists = created.is_some();
         if !exists && position >= served.view.revision {
             return Err(WatchError::TenantMissing(watched.tenant));
         }
@@ -165,6 +177,7 @@ impl Node {
             position,
             read: VecDeque::new(),
             reached: position,
+            created,
             exists,
             ear,
             next_checkpoint: Instant::now(),
@@ -212,6 +225,8 @@ pub struct Watcher {
     read: VecDeque<Arc<Change>>,
     /// The revision up to which records were read.
     reached: Revision,
+    /// When the tenant that existed at the start of the watch was created. Earlier changes are another tenant's.
+    created: Option<Revision>,
     /// Whether the tenant was seen to exist.
     exists: bool,
     ear: Subscription,
@@ -223,6 +238,11 @@ impl Watcher {
     /// Returns the revision from which to resume without gaps or duplicates.
     pub fn position(&self) -> Revision {
         self.position
+    }
+
+    /// Returns whether no tenant had the name when the watch started, so that it can deliver only a deleted one's changes.
+    pub fn is_of_deleted_tenant(&self) -> bool {
+        self.created.is_none()
     }
 
     /// Waits for the next event. The first event is a checkpoint. Cancel-safe.
@@ -275,9 +295,17 @@ impl Watcher {
             if !follows && self.place.node.faults.has(Fault::WatchSkipsFailover) {
                 continue;
             }
-            if drops(&change, &self.watched.tenant) {
-                // A tenant with the same name may be created later. A watch resumed from here follows that one.
-                return Err(WatchError::TenantMissing(self.watched.tenant.clone()));
+            let successor = self.created.filter(|created| change.revision <= *created);
+            if change.drops(&self.watched.tenant) {
+                // The client must learn of the deletion, or it would keep what it has cached.
+                let tenant = self.watched.tenant.clone();
+                return Err(match successor {
+                    Some(created) => WatchError::TenantRecreated { tenant, created },
+                    None => WatchError::TenantMissing(tenant),
+                });
+            }
+            if successor.is_some() {
+                continue;
             }
             if let Some(commit) = self.watched.commit(&change) {
                 return Ok(Some(commit));
@@ -302,8 +330,4 @@ impl Watched {
             effects,
         })
     }
-}
-
-fn drops(change: &Change, tenant: &TenantId) -> bool {
-    change.effects.iter().any(|effect| matches!(effect, Effect::DropTenant(gone) if gone == tenant))
 }

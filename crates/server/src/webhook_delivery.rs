@@ -17,7 +17,7 @@ use futures::FutureExt;
 use portcullis_machine::command::Deliveries;
 use portcullis_machine::{Change, Effect};
 use portcullis_model::{DeadLetter, EventPlace, Revision, TenantId, Webhook, WebhookId};
-use portcullis_node::{Node, ViewError};
+use portcullis_node::{Node, ViewError, WebhookStatus};
 use portcullis_service::{About, EventSender, event, events};
 use portcullis_webhook::{Next, Outbox, Progress, Settled, Waiting};
 use tokio::sync::{Semaphore, watch};
@@ -191,9 +191,7 @@ impl DeliveryWorker {
     /// Delivers the events after the stored position, then follows new ones. Returns when the webhook no longer exists
     /// or its secret cannot be decrypted.
     async fn deliver(&self, asked: &mut watch::Receiver<Revision>) -> Result<(), ViewError> {
-        let (Some(standing), Some(cluster)) =
-            (self.node.webhook_now(&self.tenant, &self.webhook.id).await?, self.node.original_cluster())
-        else {
+        let (Some(standing), Some(cluster)) = (self.status().await?, self.node.original_cluster()) else {
             return Ok(());
         };
         let Some(secret) = self.post.open(cluster, &self.webhook) else {
@@ -249,6 +247,10 @@ impl DeliveryWorker {
                     tokio::select! {
                         changes = records.next() => {
                             let changes = changes?;
+                            // The webhook has moved to `system`, and later events are those of another tenant.
+                            if source.deleted.is_none() && changes.iter().any(|change| change.drops(&source.tenant)) {
+                                return Ok(());
+                            }
                             outbox.take(changes.iter().flat_map(|change| self.wanted(&source, change)), records.reached());
                         }
                         Ok(()) = asked.changed() => outbox.enqueue_redeliveries(self.due().await?),
@@ -259,6 +261,12 @@ impl DeliveryWorker {
                 self.note(notes);
             }
         }
+    }
+
+    /// Returns the webhook's stored status, unless it was deleted. Another one may have its tenant's name and its id by now.
+    async fn status(&self) -> Result<Option<WebhookStatus>, ViewError> {
+        let status = self.node.webhook_now(&self.tenant, &self.webhook.id).await?;
+        Ok(status.filter(|status| status.webhook.created == self.webhook.created))
     }
 
     /// Returns the tenant whose events the webhook delivers. Deleting a tenant moves its webhooks to `system`.
@@ -292,7 +300,7 @@ impl DeliveryWorker {
 
     /// Returns the dead letters that are marked for redelivery.
     async fn due(&self) -> Result<Vec<Waiting<Event>>, ViewError> {
-        let standing = self.node.webhook_now(&self.tenant, &self.webhook.id).await?;
+        let standing = self.status().await?;
         let mut due = Vec::new();
         for letter in standing.into_iter().flat_map(|standing| standing.letters).filter(|letter| letter.is_due) {
             let DeadLetter { place, kind, attempts, .. } = letter;

@@ -16,7 +16,7 @@ use portcullis_wire::{self as wire, v1};
 
 use crate::auth::hide_existence::LOCKED;
 use crate::call::{Call, check_dry_run, position};
-use crate::{Error, Request, Service, entitlements, error, paging};
+use crate::{Error, Request, Service, credentials, entitlements, error, paging};
 pub(crate) use details::detailed;
 
 /// Placeholder for the id that the leader generates.
@@ -203,10 +203,11 @@ impl Service {
     ) -> Result<v1::CancelAccessRequestResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let step = close(wire::field("id", &call.message.id).map_err(error::field)?, Close::Cancel);
+        let id: RequestId = wire::field("id", &call.message.id).map_err(error::field)?;
         let options = call.message.options.clone();
-        let written = call.write(tenant, options.as_ref(), step).await?;
+        let written = call.write(tenant.clone(), options.as_ref(), close(id.clone(), Close::Cancel)).await?;
         let (request, position) = decided(&call, written)?;
+        let request = if call.may_see(&tenant, &id).await { request } else { request.map(state_only) };
         Ok(v1::CancelAccessRequestResponse { request, position })
     }
 }
@@ -241,6 +242,7 @@ async fn create(
 async fn asked(call: &Call<v1::CreateAccessRequestRequest>, tenant: &TenantId) -> Result<RequestAccess, Error> {
     let message = &call.message;
     let id = if message.id.is_empty() { TO_BE_MADE } else { &message.id };
+    let id: RequestId = wire::field("id", id).map_err(error::field)?;
     let entitlement: EntitlementId = wire::field("entitlement", &message.entitlement).map_err(error::field)?;
     let scope = wire::optional("scope", &message.scope).map_err(error::field)?;
     let beneficiary: Option<Object> = wire::optional("beneficiary", &message.beneficiary).map_err(error::field)?;
@@ -251,12 +253,13 @@ async fn asked(call: &Call<v1::CreateAccessRequestRequest>, tenant: &TenantId) -
             &format!("`{who}` is not a single subject: specify the subject that should receive the role"),
         )
     })?;
+    credentials::check_is_no_key(tenant, Some(&id), ("beneficiary", &Subject::Object(beneficiary.clone())))?;
     call.check_concerned(tenant, Concern::Entitlement(&entitlement)).await?;
     let source = call.source(None).await?;
     let found = call.node.entitlement(&source, tenant, &entitlement).map_err(|error| error::view(&error))?;
     let policy = found.found.ok_or_else(|| entitlements::missing(&entitlement))?.policy;
     Ok(RequestAccess {
-        id: wire::field("id", id).map_err(error::field)?,
+        id,
         entitlement,
         beneficiary,
         role: policy.role,
@@ -322,6 +325,11 @@ fn decided<T>(call: &Call<T>, written: Written) -> Result<Decided, Error> {
         Outcome::Request(request) => Ok((Some(wire::wire_access_request(&request)), Some(position))),
         other => Err(error::unexpected(&other)),
     }
+}
+
+/// Reduces a request to what a caller that changed it may know without `read`.
+pub(crate) fn state_only(request: v1::AccessRequest) -> v1::AccessRequest {
+    v1::AccessRequest { id: request.id, state: request.state, ..v1::AccessRequest::default() }
 }
 
 fn missing(id: &RequestId) -> Error {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use portcullis_machine::Outcome;
 use portcullis_machine::elevation::Elevation;
 use portcullis_machine::elevation::access_review::{CreateReview, DecideReview, Due, EndReview, ReviewEnd};
-use portcullis_model::{AccessReview, AccessReviewId, Fate, GrantId, limit};
+use portcullis_model::{AccessReview, AccessReviewId, Fate, GrantId, TenantId, limit};
 use portcullis_node::{Action, Node, Written};
 use portcullis_wire::v1::create_access_review_request::Until;
 use portcullis_wire::{self as wire, FieldError, v1};
@@ -106,7 +106,7 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
         let action = end(&call.message.id, ReviewEnd::Complete)?;
         let options = call.message.options.clone();
-        let (review, position) = decided(&self.node, call.write(tenant, options.as_ref(), action).await?)?;
+        let (review, position) = ended(&call.with(()), &tenant, options.as_ref(), action).await?;
         Ok(v1::CompleteAccessReviewResponse { review, position })
     }
 
@@ -118,7 +118,7 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
         let action = end(&call.message.id, ReviewEnd::Cancel)?;
         let options = call.message.options.clone();
-        let (review, position) = decided(&self.node, call.write(tenant, options.as_ref(), action).await?)?;
+        let (review, position) = ended(&call.with(()), &tenant, options.as_ref(), action).await?;
         Ok(v1::CancelAccessReviewResponse { review, position })
     }
 }
@@ -174,6 +174,18 @@ fn named(step: Elevation) -> Action {
 }
 
 type Decided = (Option<v1::AccessReview>, Option<v1::Position>);
+
+/// Ends an access review. A caller without `read` learns only its state.
+async fn ended(
+    call: &Call<()>,
+    tenant: &TenantId,
+    options: Option<&v1::WriteOptions>,
+    action: Action,
+) -> Result<Decided, Error> {
+    let (review, position) = decided(&call.node, call.write(tenant.clone(), options, action).await?)?;
+    let state_only = |v1::AccessReview { id, state, .. }| v1::AccessReview { id, state, ..<_>::default() };
+    Ok((if call.may_read(tenant).await { review } else { review.map(state_only) }, position))
+}
 
 fn decided(node: &Node, written: Written) -> Result<Decided, Error> {
     let position = position(node, &written);

@@ -369,7 +369,7 @@ fn proven(identity: &Identity) -> Credential {
 }
 
 /// Parses the `portcullis-as` metadata, if present.
-fn named(headers: &HeaderMap) -> Result<Option<Object>, Error> {
+pub(crate) fn named(headers: &HeaderMap) -> Result<Option<Object>, Error> {
     let Some(value) = headers.get(AS) else { return Ok(None) };
     let Ok(named) = value.to_str() else {
         return Err(error::invalid(AS, "the caller's name contains non-ASCII characters"));

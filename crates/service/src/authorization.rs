@@ -119,6 +119,7 @@ async fn explain(
     let freshness = call::freshness(call.message.consistency.as_ref())?;
     let why = call.node.explain(freshness, &tenant, &question, call.deadline).await;
     let (mut why, served) = why.map_err(|error| call.hinted(error::decide(&error)))?;
+    call.confirm_rights_at(served.view.revision).await?;
     why.truncated |= size::truncate(&mut why.steps, size::PART_BYTES_MAX) > 0;
     let response = v1::ExplainResponse {
         decision: decision(&why.answer).into(),

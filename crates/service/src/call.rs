@@ -1,5 +1,8 @@
 //! Per-call context: the deadline and the authorized caller.
 
+mod caller;
+mod premises;
+
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,19 +12,20 @@ use futures::{FutureExt, StreamExt};
 use portcullis_consensus::{Ack, Acked};
 use portcullis_decisions::Log;
 use portcullis_machine::{Precondition, Refusal};
-use portcullis_model::{Context, Revision, RoleId, Subject, TenantId, Token, limit};
-use portcullis_node::{
-    Action, Admission, Freshness, Node, Right, RightsError, Source, WriteError, WriteRequest, Written,
-};
+use portcullis_model::{Context, Revision, Subject, TenantId, Token, limit};
+use portcullis_node::{Action, Admission, Freshness, Node, Right, Source, WriteError, WriteRequest, Written};
 use portcullis_transport::{DEADLINE_MAX, ListGuard, asked_timeout};
 use portcullis_wire::{self as wire, FieldError, v1};
 use tokio::time::Instant;
 
+use crate::auth::Handle;
 use crate::auth::refusals::Origin;
 use crate::auth::required_permissions::{self, RequiresPermissions};
-use crate::auth::{Handle, RequestedGrant};
 use crate::check::denials::Denials;
 use crate::{Code, Error, Guarded, Request, Service, Stream, Transaction, error, meter};
+pub(crate) use caller::Caller;
+pub(crate) use premises::Premise;
+use premises::Premises;
 
 /// The header in which a caller sets its timeout.
 const TIMEOUT_HEADER: &str = "grpc-timeout";
@@ -30,10 +34,6 @@ const ANSWER_SHARE: u32 = 10;
 /// Maximum time reserved for sending the response.
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(100);
 
-/// Maximum number of privilege-escalation checks for one write while access is concurrently revoked in the tenant. Each
-/// attempt costs a log entry.
-const ESCALATION_CHECKS_MAX: usize = 8;
-
 /// An authorized request with its deadline and message.
 pub struct Call<T> {
     pub(crate) node: Handle,
@@ -41,8 +41,7 @@ pub struct Call<T> {
     pub(crate) deadline: Instant,
     /// The request message.
     pub message: T,
-    /// The requested grant, if the caller must itself hold what it grants.
-    pub(crate) gives: Option<RequestedGrant>,
+    premises: Premises,
     pub(crate) decisions: Log,
     pub(crate) denials: Option<Arc<Denials>>,
     origin: Origin,
@@ -72,7 +71,7 @@ impl<T: RequiresPermissions> Call<T> {
             service.admit((request, origin), &needed, deadline).await.map_err(|error| hinted(&service.node, error))?;
         let (node, decisions) = (service.node.clone(), service.decisions.clone());
         let denials = service.denials.clone();
-        Ok(Self { node, admission, deadline, message, gives: None, denials, origin, decisions })
+        Ok(Self { node, admission, deadline, message, premises: Premises::default(), denials, origin, decisions })
     }
 
     /// Like [`Call::new`], for streaming methods, which have a longer default deadline.
@@ -90,7 +89,16 @@ impl<T> Call<T> {
         let (deadline, admission) = (deadline(&request), Admission::assumed(caller));
         let (node, decisions) = (node.clone(), Log::default());
         let origin = Origin::of(&request);
-        Self { node, admission, deadline, message: request.message, gives: None, denials: None, origin, decisions }
+        Self {
+            node,
+            admission,
+            deadline,
+            message: request.message,
+            premises: Premises::default(),
+            denials: None,
+            origin,
+            decisions,
+        }
     }
 
     /// Returns a copy of the call with a different message.
@@ -101,7 +109,7 @@ impl<T> Call<T> {
             admission,
             deadline,
             message,
-            gives: self.gives.clone(),
+            premises: self.premises.clone(),
             decisions: self.decisions.clone(),
             denials: self.denials.clone(),
             origin: self.origin,
@@ -115,15 +123,20 @@ impl<T> Call<T> {
 
     /// Returns the consistency token of a revision that satisfies `freshness` and can be read as a snapshot.
     pub async fn standing(&self, freshness: Freshness) -> Result<Token, Error> {
-        let source = self.node.source(freshness, self.deadline).await;
-        let source = source.map_err(|error| self.hinted(error::view(&error)))?;
-        Ok(self.token(source.revision()))
+        Ok(self.token(self.fresh_source(freshness).await?.revision()))
     }
 
     /// Waits for a read source that satisfies `consistency`, for a list or a single record.
     pub(crate) async fn source(&self, consistency: Option<&v1::Consistency>) -> Result<Source, Error> {
-        let freshness = freshness(consistency)?;
-        self.node.source(freshness, self.deadline).await.map_err(|error| self.hinted(error::view(&error)))
+        self.fresh_source(freshness(consistency)?).await
+    }
+
+    /// Waits for a read source that satisfies `freshness`, and that the caller may still read.
+    pub(crate) async fn fresh_source(&self, freshness: Freshness) -> Result<Source, Error> {
+        let source = self.node.source(freshness, self.deadline).await;
+        let source = source.map_err(|error| self.hinted(error::view(&error)))?;
+        self.confirm_rights_at(source.revision()).await?;
+        Ok(source)
     }
 
     /// Waits for a read source that includes a write, which may be acknowledged before this node has applied it.
@@ -172,20 +185,6 @@ impl<T> Call<T> {
         Ok(self)
     }
 
-    /// Returns whether the caller has `rights` in `tenant`.
-    pub(crate) async fn has(&self, rights: &'static [Right], tenant: &TenantId) -> Result<bool, Error> {
-        match self.node.admit_to(&self.admission, rights, tenant.clone(), self.deadline).await {
-            Ok(_) => Ok(true),
-            Err(
-                RightsError::Missing { .. }
-                | RightsError::KeyNarrow { .. }
-                | RightsError::Locked(..)
-                | RightsError::Suspended(..),
-            ) => Ok(false),
-            Err(problem) => Err(self.hinted(error::rights(&problem))),
-        }
-    }
-
     /// Guards a response: it is sent only while the caller is still authorized and `holds` returns `true`.
     pub(crate) fn guard<R>(
         &self,
@@ -232,15 +231,11 @@ impl<T> Call<T> {
     ) -> BoxFuture<'static, Result<Written, WriteError>> {
         let mut call = self.with(());
         async move {
-            call.admission = call.node.readmit_after(&call.admission, call.node.visible(), call.deadline).await?;
+            let visible = call.node.visible();
+            call.reauthorize(visible).await?;
             call.try_write(write_request).await
         }
         .boxed()
-    }
-
-    /// Returns whether the caller's credential covers all permissions of `role`. An API key may be restricted to fewer.
-    pub(crate) async fn key_covers(&self, role: &RoleId) -> Result<bool, Error> {
-        self.with(()).key_holds(role).await.map_err(|problem| self.hinted(error::decide(&problem)))
     }
 
     /// Executes a write on behalf of the caller.
@@ -330,33 +325,9 @@ impl<T> Call<T> {
 impl Call<()> {
     async fn try_write(self, write_request: WriteRequest) -> Result<Written, WriteError> {
         let begun = Instant::now();
-        let written = self.write_as_found(write_request).await;
+        let written = self.write_on_premises(write_request).await;
         meter::wrote(&written, begun.elapsed());
         written
-    }
-
-    /// Executes a write, conditional on the caller's authorization still holding. If any caller has lost a permission
-    /// since then, authorizes this caller again and retries.
-    async fn write_as_found(&self, write_request: WriteRequest) -> Result<Written, WriteError> {
-        let mut admission = self.admission.clone();
-        let mut looks = 0;
-        loop {
-            let held = self.check_escalation().await?;
-            let mut write_request = write_request.clone();
-            write_request.preconditions.extend(admission.precondition().into_iter().chain(held));
-            write_request.preconditions.extend(self.node.unsuspended(&admission));
-            let written = self.node.write(write_request, self.deadline).await;
-            let Err(WriteError::Refused { refusal: Refusal::RightsChanged(reduced), .. }) = &written else {
-                return written;
-            };
-            looks += 1;
-            let again = self.node.readmit_after(&admission, *reduced, self.deadline).await;
-            let is_over = Instant::now() >= self.deadline || (self.gives.is_some() && looks == ESCALATION_CHECKS_MAX);
-            admission = match again {
-                Ok(_) | Err(WriteError::Failed(_)) if is_over => return Err(WriteError::RightsChanging),
-                again => again?,
-            };
-        }
     }
 }
 

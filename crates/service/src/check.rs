@@ -77,8 +77,11 @@ impl Service {
             let traced = call.node.trace(freshness, &tenant, &query, call.deadline).await;
             let (Traced { answer, step, truncated }, served) =
                 traced.map_err(|error| call.undecided(&tenant, &error))?;
-            if truncated && with_tracing {
-                return Err(trace_too_large());
+            if with_tracing {
+                Box::pin(call.confirm_rights_at(served.view.revision)).await?;
+                if truncated {
+                    return Err(trace_too_large());
+                }
             }
             (answer, served, (!truncated).then_some(step))
         };
@@ -130,6 +133,7 @@ impl<T> Call<T> {
         let traced = self.node.trace_all(freshness, &tenant, &queries, self.deadline).await;
         let (answers, steps, served) =
             traced.map_err(|error| self.undecided(&tenant, &error))?.ok_or_else(too_large)?;
+        self.confirm_rights_at(served.view.revision).await?;
         let response = respond(self.basis(&tenant, &served), &queries, &answers, &steps).ok_or_else(too_large)?;
         Ok(self.record_and_guard_all(response, tenant, queries, answers, served))
     }
@@ -175,7 +179,7 @@ impl<T> Call<T> {
             && let Some(denials) = &self.denials
             && served.as_of().is_none()
         {
-            denials.note(tenant, &query.subject, &query.resource);
+            denials.note(tenant, served.view.revision, &query.subject, &query.resource);
         }
     }
 

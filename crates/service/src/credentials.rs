@@ -4,18 +4,21 @@
 //! key, its scope is the subject that the key acts for, and its role limits the key's permissions. Secrets are
 //! therefore listed, expired and revoked like any other grant, on all nodes at once.
 
+mod secrets;
+
 use portcullis_identity::api_key::{ApiKey, OBJECT_TYPE, RANDOM_BYTES};
 use portcullis_machine::command::{CreateGrant, End, SetNotBefore};
 use portcullis_machine::elevation::{Elevation, GrantLabelled};
-use portcullis_machine::{Outcome, Precondition, Target, since};
-use portcullis_model::{BuiltInRole, Grant, GrantFilter, GrantId, KeyId, Object, RoleId, Subject, TenantId, limit};
-use portcullis_node::{Action, Credential, Freshness, Right, WriteError, Written};
+use portcullis_machine::{Fact, Outcome, since};
+use portcullis_model::{BuiltInRole, Grant, GrantFilter, GrantId, KeyId, Object, RoleId, Subject, TenantId};
+use portcullis_node::{Action, Credential, Right, WriteError, Written};
 use portcullis_wire::{self as wire, v1};
 use v1::create_api_key_request::Until;
 
 use crate::auth::default_tenant;
 use crate::call::{Call, position};
 use crate::{Code, Error, Request, Service, error, paging};
+use secrets::Secrets;
 
 /// Maximum number of valid secrets per key.
 const SECRETS_MAX: usize = 2;
@@ -81,44 +84,16 @@ impl Service {
         &self,
         request: Request<v1::RotateApiKeyRequest>,
     ) -> Result<v1::RotateApiKeyResponse, Error> {
-        let (id, call) = self.of_key(request, |message| &message.id).await?;
-        let secrets = secrets(&call, id).await?;
-        let live: Vec<&Grant> = secrets.iter().filter(|grant| grant.state.is_live()).collect();
-        let Some(last) = live.last().filter(|_| live.len() < SECRETS_MAX) else {
-            let message = format!(
-                "API key `{id}` already has {SECRETS_MAX} valid secrets: revoke the older one first with `key \
-                 revoke {id} --secret {}`",
-                number(live.first().copied()).unwrap_or(1)
-            );
-            return Err(Error::new(Code::FailedPrecondition, "TOO_MANY_SECRETS", message));
-        };
-        let key = ApiKey::new(id, call.node.secret());
-        let (nth, end) = (secrets.len() + 1, last.window.end.map_or(End::Never, End::At));
-        let options = call.message.options.clone();
-        let source = call.source(None).await?;
-        let bounds = (last.role.clone(), end, default_tenant::of_key(&call.node, &source, id)?);
-        let made = make(&call, &key, nth, last.scope.clone(), bounds, options.as_ref()).await?;
-        Ok(v1::RotateApiKeyResponse { key: key.reveal(), api_key: Some(made.0), position: Some(made.1) })
+        let (call, message) = Call::new(self, request).await?.split();
+        call.replanning(|call| rotate(call, &message)).await
     }
 
     pub async fn revoke_api_key(
         &self,
         request: Request<v1::RevokeApiKeyRequest>,
     ) -> Result<v1::RevokeApiKeyResponse, Error> {
-        let (id, call) = self.of_key(request, |message| &message.id).await?;
-        let secrets = secrets(&call, id).await?;
-        let wanted = |grant: &&Grant| call.message.secret == 0 || number(Some(grant)) == Some(call.message.secret);
-        let ids = secrets.iter().filter(wanted).map(|grant| grant.id.clone()).collect();
-        // Without this precondition, a secret created concurrently would stay valid.
-        let next = Precondition::Missing(Target::Grant(grant_id(id, secrets.len() + 1)));
-        let options = call.message.options.as_ref();
-        let written = write(&call, vec![next], Action::RevokeGrants(ids), options).await?;
-        let Outcome::Grants(revoked) = &written.outcome else { return Err(error::unexpected(&written.outcome)) };
-        let number = |id: &GrantId| id.as_str().rsplit('.').next().and_then(|nth| nth.parse().ok());
-        Ok(v1::RevokeApiKeyResponse {
-            secrets: revoked.iter().filter_map(number).collect(),
-            position: Some(position(&call.node, &written)),
-        })
+        let (call, message) = Call::new(self, request).await?.split();
+        call.replanning(|call| revoke(call, &message)).await
     }
 
     pub async fn set_not_before(
@@ -154,55 +129,115 @@ impl Service {
         &self,
         request: Request<v1::GetCurrentApiKeyRequest>,
     ) -> Result<v1::GetCurrentApiKeyResponse, Error> {
-        let call = Call::new(self, request).await?;
+        let (call, _) = Call::new(self, request).await?.split();
         let Some(Credential::Key(id, presented)) = call.admission.claim() else {
             return Ok(v1::GetCurrentApiKeyResponse { api_key: None });
         };
-        let (secrets, presented) = (secrets(&call, *id).await?, Subject::Object(presented.clone()));
-        let Some(key) = secrets.iter().filter(|secret| secret.subject == presented).find_map(to_message) else {
+        let presented = Subject::Object(presented.clone());
+        let found = Secrets::read(&call, *id).await?.and_then(|secrets| {
+            let key = secrets.live.iter().filter(|secret| secret.subject == presented).find_map(to_message)?;
+            Some((key, secrets.source))
+        });
+        let Some((key, source)) = found else {
             let message = format!("API key `{id}` was not created by `key create`: create another one");
             return Err(error::not_found("API_KEY_NOT_FOUND", message));
         };
-        let tenant = default_tenant::of_key(&call.node, &call.source(None).await?, *id)?;
+        let tenant = default_tenant::of_key(&call.node, &source, *id)?;
         let api_key = Some(v1::ApiKey { default_tenant: tenant.map(String::from).unwrap_or_default(), ..key });
         Ok(v1::GetCurrentApiKeyResponse { api_key })
     }
 }
 
-impl Service {
-    /// Authorizes a call on an existing key. Callers may rotate and revoke their own keys, and administrators any key.
-    async fn of_key<T>(&self, request: Request<T>, id: impl Fn(&T) -> &str) -> Result<(KeyId, Call<T>), Error>
-    where
-        T: crate::auth::required_permissions::RequiresPermissions,
-    {
-        let call = Call::new(self, request).await?;
-        // The error does not echo the input, which may be the whole key.
-        let id: KeyId = wire::field("id", id(&call.message)).map_err(error::field)?;
-        let is_own = is_own(&call, id, &secrets(&call, id).await?).await?;
-        // Unauthorized callers must not learn whether the key exists.
-        let call = if is_own { call } else { call.needing(OVER_OTHERS, &TenantId::system()).await? };
-        if secrets(&call, id).await?.is_empty() {
-            let message = format!("API key `{id}` does not exist: see `key list`");
-            return Err(error::not_found("API_KEY_NOT_FOUND", message));
-        }
-        Ok((id, call))
+async fn rotate(call: Call<()>, message: &v1::RotateApiKeyRequest) -> Result<v1::RotateApiKeyResponse, Error> {
+    let (id, secrets) = authorize(&call, &message.id).await?;
+    let Some(last) = secrets.live.last() else {
+        let message = format!("API key `{id}` was revoked or has expired: create another with `key create`");
+        return Err(error::not_found("API_KEY_NOT_FOUND", message));
+    };
+    if secrets.live.len() >= SECRETS_MAX {
+        let message = format!(
+            "API key `{id}` already has {SECRETS_MAX} valid secrets: revoke the older one first with `key \
+             revoke {id} --secret {}`",
+            number(secrets.live.first()).unwrap_or(1)
+        );
+        return Err(Error::new(Code::FailedPrecondition, "TOO_MANY_SECRETS", message));
     }
+    // A key that is revoked meanwhile must not get a new secret.
+    call.rely_on(&TenantId::system(), Fact::Grant(last.id.clone(), Some(last.modified)));
+    secrets.rely_on_no_rotation(&call);
+    let (key, end) = (ApiKey::new(id, call.node.secret()), last.window.end.map_or(End::Never, End::At));
+    let bounds = (last.role.clone(), end, default_tenant::of_key(&call.node, &secrets.source, id)?);
+    let made = make(&call, &key, secrets.next, last.scope.clone(), bounds, message.options.as_ref()).await?;
+    Ok(v1::RotateApiKeyResponse { key: key.reveal(), api_key: Some(made.0), position: Some(made.1) })
+}
+
+async fn revoke(call: Call<()>, message: &v1::RevokeApiKeyRequest) -> Result<v1::RevokeApiKeyResponse, Error> {
+    let (_, secrets) = authorize(&call, &message.id).await?;
+    let ids = secrets.to_revoke(&call.node, message.secret as usize).map_err(|problem| error::view(&problem))?;
+    // A secret that is created meanwhile would stay valid.
+    secrets.rely_on_no_rotation(&call);
+    let written = write(&call, Action::RevokeGrants(ids), message.options.as_ref()).await?;
+    let Outcome::Grants(revoked) = &written.outcome else { return Err(error::unexpected(&written.outcome)) };
+    let number = |id: &GrantId| id.as_str().rsplit('.').next().and_then(|nth| nth.parse().ok());
+    Ok(v1::RevokeApiKeyResponse {
+        secrets: revoked.iter().filter_map(number).collect(),
+        position: Some(position(&call.node, &written)),
+    })
+}
+
+/// Authorizes a call on an existing key. Callers may rotate and revoke their own keys, and administrators any key.
+async fn authorize(call: &Call<()>, id: &str) -> Result<(KeyId, Secrets), Error> {
+    // The error does not echo the input, which may be the whole key.
+    let id: KeyId = wire::field("id", id).map_err(error::field)?;
+    let secrets = Secrets::read(call, id).await?;
+    let is_own = match &secrets {
+        Some(secrets) => is_own(call, id, &secrets.first).await?,
+        None => false,
+    };
+    // Unauthorized callers must not learn whether the key exists.
+    if !is_own {
+        call.require(OVER_OTHERS, &TenantId::system()).await?;
+    }
+    let missing = || error::not_found("API_KEY_NOT_FOUND", format!("API key `{id}` does not exist: see `key list`"));
+    Ok((id, secrets.ok_or_else(missing)?))
 }
 
 /// Returns whether a key belongs to the caller. One key may rotate or revoke another of the same owner only if it has
 /// all of that key's permissions.
-async fn is_own<T>(call: &Call<T>, id: KeyId, secrets: &[Grant]) -> Result<bool, Error> {
+async fn is_own(call: &Call<()>, id: KeyId, secret: &Grant) -> Result<bool, Error> {
     let (None, Subject::Object(caller)) = (&call.admission.actor.on_behalf_of, &call.admission.actor.caller) else {
         return Ok(false);
     };
-    let Some(last) = secrets.last() else { return Ok(false) };
-    if secrets.iter().any(|grant| grant.scope != *caller) {
+    if secret.scope != *caller {
         return Ok(false);
     }
     match call.admission.claim() {
         Some(Credential::Key(with, _)) if *with == id => Ok(true),
-        _ => call.key_covers(&last.role).await,
+        _ => call.key_covers(&secret.role).await,
     }
+}
+
+/// Rejects a grant, or a request for one, that would act as an API key or take the id of a secret. Keys are grants in `system`, but
+/// creating them needs its own permissions. `field` is the name of the subject's field.
+pub(crate) fn check_is_no_key(
+    tenant: &TenantId,
+    id: Option<&GrantId>,
+    (field, subject): (&str, &Subject),
+) -> Result<(), Error> {
+    let is_key = |text: &str, ending: char| text.strip_prefix(OBJECT_TYPE).is_some_and(|rest| rest.starts_with(ending));
+    if *tenant != TenantId::system() {
+        return Ok(());
+    }
+    if let Some(id) = id.filter(|id| is_key(id.as_str(), '.')) {
+        return Err(error::invalid(
+            "id",
+            &format!("`{id}` is reserved for API keys: choose another id, or use `key create`"),
+        ));
+    }
+    if is_key(&subject.to_string(), ':') {
+        return Err(error::invalid(field, "an API key gets its permissions from its owner: use `key create`"));
+    }
+    Ok(())
 }
 
 /// Creates a key with its first secret.
@@ -249,7 +284,7 @@ async fn make<T>(
             Action::Elevate { step: Box::new(Elevation::Grant(Box::new(tagged))), is_named: true }
         }
     };
-    let written = write(call, Vec::new(), action, options).await?;
+    let written = write(call, action, options).await?;
     let Outcome::Grant(grant) = &written.outcome else { return Err(error::unexpected(&written.outcome)) };
     let message = to_message(grant).ok_or_else(|| error::unexpected(&written.outcome))?;
     let message = v1::ApiKey { default_tenant: default_tenant.map(String::from).unwrap_or_default(), ..message };
@@ -258,31 +293,10 @@ async fn make<T>(
 
 /// Writes with an idempotency key, so that a leader change does not leave the outcome unknown. If the caller repeats a
 /// call that creates a secret, it is rejected as a reuse of the idempotency key, because the secret differs.
-async fn write<T>(
-    call: &Call<T>,
-    preconditions: Vec<Precondition>,
-    action: Action,
-    options: Option<&v1::WriteOptions>,
-) -> Result<Written, Error> {
+async fn write<T>(call: &Call<T>, action: Action, options: Option<&v1::WriteOptions>) -> Result<Written, Error> {
     let mut write_request = call.write_request(TenantId::system(), options, action).await?;
-    write_request.preconditions.extend(preconditions);
     write_request.idempotency_key.get_or_insert_with(|| call.node.new_key());
     call.execute(write_request).await.map_err(|problem| call.hinted(error::write(&problem)))
-}
-
-/// Returns every secret that a key has had, oldest first.
-async fn secrets<T>(call: &Call<T>, id: KeyId) -> Result<Vec<Grant>, Error> {
-    let source = call.node.source(Freshness::Linearizable, call.deadline).await;
-    let source = source.map_err(|problem| call.hinted(error::view(&problem)))?;
-    let mut secrets = Vec::new();
-    while secrets.len() < limit::PAGE_MAX {
-        let grant = call.node.grant(&source, &TenantId::system(), &grant_id(id, secrets.len() + 1));
-        match grant.map_err(|problem| error::view(&problem))?.found {
-            Some(grant) => secrets.push(grant),
-            None => break,
-        }
-    }
-    Ok(secrets)
 }
 
 /// Returns the id of the grant that stores a key's `nth` secret.
@@ -296,12 +310,16 @@ fn number(grant: Option<&Grant>) -> Option<u32> {
     grant?.id.as_str().strip_prefix(OBJECT_TYPE)?.rsplit('.').next()?.parse().ok()
 }
 
+/// Returns the id of the key whose secret a grant stores.
+fn key_of(grant: &Grant) -> Option<&str> {
+    let Subject::Object(key) = &grant.subject else { return None };
+    Some(key.key.as_str().split_once('.').filter(|_| key.object_type.as_str() == OBJECT_TYPE)?.0)
+}
+
 /// Converts a grant to an `ApiKey` message, or returns `None` if it does not store a key's secret.
 fn to_message(grant: &Grant) -> Option<v1::ApiKey> {
-    let Subject::Object(key) = &grant.subject else { return None };
-    let (id, _) = key.key.as_str().split_once('.').filter(|_| key.object_type.as_str() == OBJECT_TYPE)?;
     Some(v1::ApiKey {
-        id: id.to_owned(),
+        id: key_of(grant)?.to_owned(),
         secret: number(Some(grant))?,
         subject: grant.scope.to_string(),
         role: grant.role.to_string(),

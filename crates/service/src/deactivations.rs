@@ -2,12 +2,11 @@
 
 use portcullis_machine::command::{DeactivateSubject, ReactivateSubject};
 use portcullis_machine::{Outcome, Refusal};
-use portcullis_model::Object;
-use portcullis_node::{Action, Right};
+use portcullis_model::{Object, Subject};
+use portcullis_node::Action;
 use portcullis_wire::{self as wire, v1};
 
-use crate::call::{Call, position};
-use crate::locks::suspends_administrator;
+use crate::call::{Call, Premise, position};
 use crate::{Error, Request, Service, error, paging};
 
 #[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
@@ -16,19 +15,22 @@ impl Service {
         &self,
         request: Request<v1::DeactivateSubjectRequest>,
     ) -> Result<v1::DeactivateSubjectResponse, Error> {
-        let mut call = Call::new(self, request).await?;
+        let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
         let subject: Object = wire::field("subject", &call.message.subject).map_err(error::field)?;
-        if suspends_administrator(&call, &tenant, &subject).await? {
-            call = call.needing(&[Right::Revoke, Right::Administer], &tenant).await?;
-        }
+        call.assume(Premise::Restricts(tenant.clone(), Subject::Object(subject.clone())));
         let action = Action::DeactivateSubject(DeactivateSubject { subject });
-        let written = call.write(tenant, call.message.options.as_ref(), action).await?;
+        let written = call.write(tenant.clone(), call.message.options.as_ref(), action).await?;
         let Outcome::Deactivation(deactivation) = &written.outcome else {
             return Err(error::unexpected(&written.outcome));
         };
         let position = Some(position(&self.node, &written));
-        Ok(v1::DeactivateSubjectResponse { deactivation: Some(wire::wire_deactivation(deactivation)), position })
+        let mut shown = wire::wire_deactivation(deactivation);
+        // An earlier deactivation has another caller's reason.
+        if deactivation.created != written.revision && !call.may_read(&tenant).await {
+            shown = v1::Deactivation { subject: shown.subject, ..v1::Deactivation::default() };
+        }
+        Ok(v1::DeactivateSubjectResponse { deactivation: Some(shown), position })
     }
 
     pub async fn reactivate_subject(

@@ -158,6 +158,10 @@ async fn write(
     let position = Some(position(&call.node, &written));
     let Outcome::Entitlement(entitlement) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
     let (mut message, mut warnings) = (wire::wire_entitlement(&entitlement), Vec::new());
+    if !call.may_read(tenant).await {
+        let shown = if is_edit { v1::Entitlement { id: message.id, ..v1::Entitlement::default() } } else { message };
+        return Ok(Stored { entitlement: sizes::fit(shown, &mut warnings), position, warnings });
+    }
     let examined = async {
         let source = call.source_after(written.revision).await?;
         message = to_message(call, &source, tenant, &entitlement)?;

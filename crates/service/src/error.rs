@@ -225,6 +225,11 @@ pub(crate) fn write(error: &WriteError) -> Error {
     if matches!(error, WriteError::Unknown(_)) { without_retry(converted) } else { converted }
 }
 
+/// Returns whether a write failed because its premises changed.
+pub(crate) fn is_contended(error: &Error) -> bool {
+    error.details().reason.as_deref() == Some("RIGHTS_CHANGING")
+}
+
 /// Forbids an automatic retry, which would apply the write a second time.
 fn without_retry(error: Error) -> Error {
     error.with(|details| details.is_retry_unsafe = true)
@@ -326,7 +331,7 @@ pub(crate) fn watch(error: &WatchError) -> Error {
     let message = error.to_string();
     match error {
         WatchError::View(error) => view(error),
-        WatchError::TenantMissing(_) => not_found("TENANT_NOT_FOUND", message),
+        WatchError::TenantMissing(_) | WatchError::TenantRecreated { .. } => not_found("TENANT_NOT_FOUND", message),
         WatchError::Stale { .. } => Error::new(Code::Unavailable, "NOT_FRESH", message),
         WatchError::OverQuota(over) => over_quota(over),
         WatchError::TooMany { .. } => Error::new(Code::ResourceExhausted, "TOO_MANY_WATCHERS", message),

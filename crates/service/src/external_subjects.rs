@@ -84,9 +84,12 @@ impl Service {
             sponsor: wire::optional("sponsor", &message.sponsor).map_err(error::field)?,
             until: until.transpose().map_err(error::field)?,
         });
-        let written = call.write(tenant, message.options.clone().as_ref(), action(step)).await?;
+        let written = call.write(tenant.clone(), message.options.clone().as_ref(), action(step)).await?;
         let position = Some(position(&self.node, &written));
-        let (external_subject, capped_grants) = external(written.outcome)?;
+        let (mut external_subject, capped_grants) = external(written.outcome)?;
+        if !call.may_read(&tenant).await {
+            external_subject = Some(v1::ExternalSubject { subject: message.subject.clone(), ..<_>::default() });
+        }
         Ok(v1::UpdateExternalSubjectResponse { external_subject, position, capped_grants })
     }
 

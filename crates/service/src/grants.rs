@@ -4,7 +4,6 @@ pub(crate) mod delegation;
 mod derived;
 mod grant_holder;
 
-use portcullis_identity::api_key::OBJECT_TYPE;
 use portcullis_machine::Outcome;
 use portcullis_machine::command::{CreateGrant, End};
 use portcullis_machine::elevation::{Elevation, Ending, Extension, GrantLabelled, Group, RevokeLabelled};
@@ -17,8 +16,9 @@ use std::collections::BTreeSet;
 use crate::access_requests::TO_BE_MADE;
 use crate::auth::RequestedGrant;
 use crate::auth::required_permissions::RequiresPermissions;
-use crate::call::{Call, position};
-use crate::{Error, Request, Service, error, paging, size};
+use crate::call::{Call, Premise, position};
+use crate::{Error, Request, Service, credentials, error, paging, size};
+use delegation::About;
 pub(crate) use derived::Derived;
 use grant_holder::{Change, Changed};
 
@@ -34,7 +34,9 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
         let action = create(&call.message).map_err(error::field)?;
-        check_is_no_key(&tenant, &action)?;
+        if let Action::CreateGrant { id, subject, .. } = &action {
+            credentials::check_is_no_key(&tenant, id.as_ref(), ("subject", subject))?;
+        }
         let labels = labels(&call.message).map_err(error::field)?;
         let call = may_give(call, &tenant, &action).await?;
         let options = call.message.options.clone();
@@ -46,18 +48,19 @@ impl Service {
         let session = call.message.session.clone();
         let usable_for = call.node.usable_ms(&grant, None).map(wire::wire_duration);
         let derived = Derived::of_write(&call.node, &tenant, &grant, call.deadline).await;
-        let grant = Some(derived.add_to(&grant, v1::Grant { session, tags, ..wire::wire_grant(&grant) }));
-        Ok(v1::CreateGrantResponse { grant, position, usable_for })
+        let grant = derived.add_to(&grant, v1::Grant { session, tags, ..wire::wire_grant(&grant) });
+        Ok(v1::CreateGrantResponse { grant: Some(readable(&call, &tenant, grant).await), position, usable_for })
     }
 
     pub async fn get_grant(&self, request: Request<v1::GetGrantRequest>) -> Result<v1::GetGrantResponse, Error> {
-        let (call, message) = Call::new(self, request).await?.split();
+        let about = About::Grant(request.message.id.clone());
+        let (call, message) = delegation::admit(self, request, about).await?;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let (call, reader) = delegation::may_get(call, &tenant, &message.id).await?;
         let id: GrantId = wire::field("id", &message.id).map_err(error::field)?;
         let source = call.source(message.consistency.as_ref()).await?;
         let read = call.node.grant(&source, &tenant, &id).map_err(|error| error::view(&error))?;
-        let grant = read.found.ok_or_else(|| {
+        let grant = read.found.filter(|grant| reader.sees(grant, read.revision)).ok_or_else(|| {
             error::not_found("GRANT_NOT_FOUND", format!("grant `{id}` does not exist: see `grants list`"))
         })?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
@@ -66,7 +69,8 @@ impl Service {
     }
 
     pub async fn list_grants(&self, request: Request<v1::ListGrantsRequest>) -> Result<v1::ListGrantsResponse, Error> {
-        let (call, message) = Call::new(self, request).await?.split();
+        let scope = request.message.filter.as_ref().map(|filter| filter.scope.clone()).unwrap_or_default();
+        let (call, message) = delegation::admit(self, request, About::Scope(scope)).await?;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let about = message.filter.as_ref().map(|filter| (filter.subject.parse().ok(), filter.scope.parse().ok()));
         let (call, reader) = delegation::may_list(call, &tenant, about.unwrap_or_default()).await?;
@@ -83,12 +87,21 @@ impl Service {
         let labels: Vec<Group> =
             labels.session.map(Group::Session).into_iter().chain(labels.tag.map(Group::Tag)).collect();
         let selection = GrantSelection { filter: &filter, labels: &labels, live_only, standing_only };
-        let read = call.node.select_grants(&source, &tenant, selection, after.as_deref(), max);
-        let page = read.map_err(|error| error::view(&error))?.found;
-        let grants: Vec<Grant> = page.items.into_iter().filter(|grant| reader.sees(grant)).collect();
+        let (mut grants, mut next) = (Vec::new(), after);
+        // A page token names the last grant that was read, so a page must not end with one that the caller may not see.
+        loop {
+            let read = call.node.select_grants(&source, &tenant, selection, next.as_deref(), max - grants.len());
+            let page = read.map_err(|error| error::view(&error))?.found;
+            let ends_hidden = page.items.last().is_some_and(|last| !reader.sees(last, source.revision()));
+            grants.extend(page.items.into_iter().filter(|grant| reader.sees(grant, source.revision())));
+            next = page.next;
+            if !ends_hidden || next.is_none() {
+                break;
+            }
+        }
         Ok(v1::ListGrantsResponse {
             grants: reader.restrict(shown(&call, &source, &tenant, &grants).await?),
-            next_page_token: paging::token(&call, &list, page.next.as_deref()),
+            next_page_token: paging::token(&call, &list, next.as_deref()),
             position: Some(wire::position(call.node.group_id(), source.revision())),
         })
     }
@@ -97,7 +110,8 @@ impl Service {
         &self,
         request: Request<v1::RevokeGrantsRequest>,
     ) -> Result<v1::RevokeGrantsResponse, Error> {
-        let (call, message) = Call::new(self, request).await?.split();
+        let about = About::Grant(request.message.ids.first().cloned().unwrap_or_default());
+        let (call, message) = delegation::admit(self, request, about).await?;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let given = &message.ids;
         let call = delegation::may_revoke(call, &tenant, given).await?;
@@ -249,12 +263,16 @@ pub(crate) async fn shown<T: Send + Sync>(
     grants.iter().map(show).collect::<Result<_, ViewError>>().map_err(|error| error::view(&error))
 }
 
+/// Removes the state of the tenant's webhooks from a grant that the caller wrote, unless the caller may read them.
+async fn readable<T>(call: &Call<T>, tenant: &TenantId, mut grant: v1::Grant) -> v1::Grant {
+    if !grant.confirmations.is_empty() && !call.may_read(tenant).await {
+        grant.confirmations.clear();
+    }
+    grant
+}
+
 /// Enables the privilege-escalation check for the call, unless the caller has `escalate`.
-async fn may_give<T: RequiresPermissions>(
-    mut call: Call<T>,
-    tenant: &TenantId,
-    action: &Action,
-) -> Result<Call<T>, Error> {
+async fn may_give<T: RequiresPermissions>(call: Call<T>, tenant: &TenantId, action: &Action) -> Result<Call<T>, Error> {
     let Action::CreateGrant { role, scope, start, end, .. } = action else { return Ok(call) };
     if !call.admission.is_proven() {
         return Ok(call);
@@ -269,34 +287,13 @@ async fn may_give<T: RequiresPermissions>(
         End::At(end) => *end,
         End::After(ms) => start.unwrap_or(now).max(now).plus_ms(ms.get()),
     };
-    call.gives = Some(RequestedGrant {
+    call.assume(Premise::Gives(RequestedGrant {
         tenant: tenant.clone(),
         role: role.clone(),
         scope: scope.clone(),
         end: end.min(END_OF_TIME),
-    });
+    }));
     Ok(call)
-}
-
-/// Rejects a grant that would act as an API key. Keys are grants in `system`, but creating them needs its own
-/// permissions.
-fn check_is_no_key(tenant: &TenantId, action: &Action) -> Result<(), Error> {
-    let Action::CreateGrant { id, subject, .. } = action else { return Ok(()) };
-    let is_key = |text: &str, ending: char| text.strip_prefix(OBJECT_TYPE).is_some_and(|rest| rest.starts_with(ending));
-    if *tenant != TenantId::system() {
-        return Ok(());
-    }
-    if let Some(id) = id.as_ref().filter(|id| is_key(id.as_str(), '.')) {
-        return Err(error::invalid(
-            "id",
-            &format!("`{id}` is reserved for API keys: choose another id, or use `key create`"),
-        ));
-    }
-    let subject = subject.to_string();
-    if is_key(&subject, ':') {
-        return Err(error::invalid("subject", "an API key gets its permissions from its owner: use `key create`"));
-    }
-    Ok(())
 }
 
 fn create(message: &v1::CreateGrantRequest) -> Result<Action, FieldError> {

@@ -1,5 +1,6 @@
 //! `portcullis.v1.IdentityProviders`.
 
+use portcullis_machine::Fact;
 use portcullis_machine::idp::{ConfigureScim, ConfigureTransmitter, Kind, Refusal, ScimSettings, Step, Transmitter};
 use portcullis_model::{Revision, TenantId};
 use portcullis_node::{Action, Freshness, LatestReader, Right, StoreError, ViewError};
@@ -14,22 +15,7 @@ use crate::{Error, Request, Service, error, scim};
 impl Service {
     pub async fn set_scim(&self, request: Request<v1::SetScimRequest>) -> Result<v1::SetScimResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let given = message.settings.unwrap_or_default();
-        let settings = if message.enabled {
-            let current = read(&call, &tenant, |rows, tenant| Ok(rows.scim_settings(tenant)?)).await?;
-            Some(changed(current, given)?)
-        } else if given == v1::ScimSettings::default() {
-            None
-        } else {
-            return Err(error::invalid("settings", "SCIM has no settings while it is disabled: set `enabled`"));
-        };
-        let step = Step::ConfigureScim(ConfigureScim { settings: settings.clone() });
-        let written = call.write(tenant, message.options.as_ref(), action(step)).await?;
-        Ok(v1::SetScimResponse {
-            settings: settings.map(wire_settings),
-            position: Some(position(&self.node, &written)),
-        })
+        call.replanning(|call| set_scim(call, &message)).await
     }
 
     pub async fn get_scim(&self, request: Request<v1::GetScimRequest>) -> Result<v1::GetScimResponse, Error> {
@@ -87,6 +73,23 @@ impl Service {
         })
         .await
     }
+}
+
+async fn set_scim(call: Call<()>, message: &v1::SetScimRequest) -> Result<v1::SetScimResponse, Error> {
+    let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+    let given = message.settings.clone().unwrap_or_default();
+    let settings = if message.enabled {
+        let current = read(&call, &tenant, |rows, tenant| Ok(rows.scim_settings(tenant)?)).await?;
+        call.rely_on(&tenant, Fact::ScimSettings(current.clone()));
+        Some(changed(current, given)?)
+    } else if given == v1::ScimSettings::default() {
+        None
+    } else {
+        return Err(error::invalid("settings", "SCIM has no settings while it is disabled: set `enabled`"));
+    };
+    let step = Step::ConfigureScim(ConfigureScim { settings: settings.clone() });
+    let written = call.write(tenant, message.options.as_ref(), action(step)).await?;
+    Ok(v1::SetScimResponse { settings: settings.map(wire_settings), position: Some(position(&call.node, &written)) })
 }
 
 /// Reads the latest rows of a tenant, which must exist.

@@ -2,12 +2,12 @@
 
 use portcullis_machine::Outcome;
 use portcullis_machine::command::End;
-use portcullis_model::{LockId, Object, Subject, TenantId};
-use portcullis_node::{Action, Right};
+use portcullis_model::LockId;
+use portcullis_node::Action;
 use portcullis_wire::v1::create_lock_request::Until;
 use portcullis_wire::{self as wire, FieldError, v1};
 
-use crate::call::{Call, position};
+use crate::call::{Call, Premise, position};
 use crate::{Error, Request, Service, error, paging};
 
 #[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
@@ -16,7 +16,9 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
         let action = create(&call.message).map_err(error::field)?;
-        let call = authorize_target(call, &tenant, &action).await?;
+        if let Action::CreateLock { target, .. } = &action {
+            call.assume(Premise::Restricts(tenant.clone(), target.as_subject().clone()));
+        }
         let options = call.message.options.clone();
         let written = call.write(tenant, options.as_ref(), action).await?;
         let position = Some(position(&self.node, &written));
@@ -61,30 +63,6 @@ impl Service {
         let written = call.write(tenant, options.as_ref(), action).await?;
         Ok(v1::DeleteLockResponse { position: Some(position(&self.node, &written)) })
     }
-}
-
-/// Requires `administer` for a lock on an administrator of the tenant, because the lock suspends that administrator's
-/// permissions.
-async fn authorize_target<T>(call: Call<T>, tenant: &TenantId, action: &Action) -> Result<Call<T>, Error> {
-    let Action::CreateLock { target, .. } = action else { return Ok(call) };
-    let Subject::Object(target) = target.as_subject() else { return Ok(call) };
-    if suspends_administrator(&call, tenant, target).await? {
-        return call.needing(&[Right::Revoke, Right::Administer], tenant).await;
-    }
-    Ok(call)
-}
-
-/// Returns whether locking or deactivating `target` would suspend an administrator of a tenant other than `system`.
-pub(crate) async fn suspends_administrator<T>(
-    call: &Call<T>,
-    tenant: &TenantId,
-    target: &Object,
-) -> Result<bool, Error> {
-    if !call.admission.is_proven() || *tenant == TenantId::system() {
-        return Ok(false);
-    }
-    let administers = call.node.holds_right((target, &[]), (Right::Administer, tenant), None, call.deadline).await;
-    administers.map_err(|problem| call.hinted(error::decide(&problem)))
 }
 
 fn create(message: &v1::CreateLockRequest) -> Result<Action, FieldError> {

@@ -12,8 +12,7 @@ use portcullis_wire::v1::OffboardedKind as Kind;
 use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 
-use crate::call::{Call, check_dry_run, position};
-use crate::locks::suspends_administrator;
+use crate::call::{Call, Premise, check_dry_run, position};
 use crate::{Error, Request, Service, error};
 
 /// The number of items that one commit ends.
@@ -23,8 +22,6 @@ const REPORT_BYTES_MAX: usize = limit::MESSAGE_BYTES_MAX / 4;
 /// An upper bound on the encoded size of an item without its strings, in bytes.
 const ITEM_BYTES: usize = 12;
 
-/// The rights needed to offboard an administrator of the tenant.
-const OVER_ADMINISTRATOR: &[Right] = &[Right::Read, Right::Revoke, Right::Write, Right::Administer];
 /// The rights needed to offboard from `system`, where relationships give rights.
 const IN_SYSTEM: &[Right] = &[Right::Read, Right::Revoke, Right::Write, Right::Administer, Right::Escalate];
 /// The rights over `system` needed to end another subject's credentials.
@@ -58,8 +55,8 @@ impl Service {
         let subject: Object = wire::field("subject", &message.subject).map_err(error::field)?;
         if tenant == TenantId::system() {
             call = call.needing(IN_SYSTEM, &tenant).await?;
-        } else if suspends_administrator(&call, &tenant, &subject).await? {
-            call = call.needing(OVER_ADMINISTRATOR, &tenant).await?;
+        } else {
+            call.assume(Premise::Restricts(tenant.clone(), Subject::Object(subject.clone())));
         }
         let options = message.options.unwrap_or_default();
         let later = v1::WriteOptions { idempotency_key: String::new(), preconditions: Vec::new(), ..options.clone() };
@@ -149,8 +146,7 @@ impl Step {
     async fn dry_run(&self, options: &v1::WriteOptions) -> Result<Outcome, Error> {
         let call = &self.call;
         let request = call.write_request(self.tenant.clone(), Some(options), self.action.clone()).await?;
-        let decided = call.node.dry_run(request, call.deadline).await;
-        decided.map_err(|problem| call.hinted(error::view(&problem)))?.map_err(|refusal| error::refused(&refusal))
+        call.dry_run(request).await
     }
 
     async fn write(&self, options: &v1::WriteOptions, report: &mut Report) -> Result<(), Error> {

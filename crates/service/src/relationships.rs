@@ -12,7 +12,7 @@ use portcullis_node::Action;
 use portcullis_wire::v1::relationship_update::Operation;
 use portcullis_wire::{self as wire, FieldError, v1};
 
-use crate::call::{Call, position};
+use crate::call::{Call, Caller, position};
 use crate::{Error, Request, Service, Stream, Streamed, error, paging};
 
 #[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
@@ -23,12 +23,12 @@ impl Service {
     ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
         let deadline = crate::call::asked_deadline(&request);
         let default = self.default_tenant(&request).await?;
-        let (call, messages) = Call::streamed(self, request).await?.split();
+        let (caller, messages) = Caller::new(self, request).await?;
         let touch = |v1::ImportRelationshipsRequest { tenant, options, relationships }| {
             let on_conflict = v1::OnConflict::Touch.into();
             v1::LoadRelationshipsRequest { tenant, options, relationships, on_conflict, validate_only: false }
         };
-        bulk::load(call, messages.into_stream().map_ok(touch).boxed(), default, deadline).await
+        bulk::load(caller, messages.into_stream().map_ok(touch).boxed(), default, deadline).await
     }
 
     pub async fn load_relationships(
@@ -37,8 +37,8 @@ impl Service {
     ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
         let deadline = crate::call::asked_deadline(&request);
         let default = self.default_tenant(&request).await?;
-        let (call, messages) = Call::streamed(self, request).await?.split();
-        bulk::load(call, messages.into_stream(), default, deadline).await
+        let (caller, messages) = Caller::new(self, request).await?;
+        bulk::load(caller, messages.into_stream(), default, deadline).await
     }
 
     pub async fn export_relationships(

@@ -80,7 +80,8 @@ impl Service {
         let position = Some(position(&self.node, &written));
         let (role, dormant_grants) = role(written.outcome)?;
         // The write has committed, so it must not be reported as failed.
-        let warning = dropped(&call.with(()), &tenant, &role, written.revision).await;
+        let may_read = call.may_read(&tenant).await;
+        let warning = if may_read { dropped(&call.with(()), &tenant, &role, written.revision).await } else { Ok(None) };
         let warning = warning
             .unwrap_or_else(|_| Some("the role was updated, but its previous version could not be read".to_owned()));
         Ok(v1::UpdateRoleResponse {
@@ -95,9 +96,11 @@ impl Service {
         let (call, message) = Call::new(self, request).await?.split();
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let step = Box::new(Elevation::EditRole(Box::new(edit(&message).map_err(error::field)?)));
-        let written = call.write(tenant, message.options.as_ref(), Action::Elevate { step, is_named: true }).await?;
+        let written =
+            call.write(tenant.clone(), message.options.as_ref(), Action::Elevate { step, is_named: true }).await?;
         let position = Some(position(&self.node, &written));
         let (role, dormant_grants) = role(written.outcome)?;
+        let role = if call.may_read(&tenant).await { role } else { v1::Role { id: role.id, ..v1::Role::default() } };
         Ok(v1::EditRoleResponse { role: Some(role), position, dormant_grants })
     }
 

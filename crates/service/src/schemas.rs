@@ -46,11 +46,7 @@ impl Service {
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         check_dry_run(message.options.as_ref()).map_err(error::field)?;
         let write = call.write_request(tenant, message.options.as_ref(), Action::WriteSchema(message.schema)).await?;
-        let decided = call.node.dry_run(write, call.deadline).await;
-        let decided = decided.map_err(|problem| call.hinted(error::view(&problem)))?;
-        decided.map(drop).map_err(|refusal| {
-            error::refused(&refusal).with(|details| details.cause = Some(error::Cause::Refused(refusal)))
-        })
+        call.dry_run(write).await.map(drop)
     }
 }
 
@@ -64,8 +60,7 @@ impl<T> Call<T> {
 
     /// Returns the text of a tenant's schema, if it has one, and the consistency token of the read.
     pub async fn read_schema(&self, tenant: &TenantId, freshness: Freshness) -> Result<(Option<String>, Token), Error> {
-        let source = self.node.source(freshness, self.deadline).await;
-        let source = source.map_err(|error| self.hinted(error::view(&error)))?;
+        let source = self.fresh_source(freshness).await?;
         let read = self.node.schema(&source, tenant).map_err(|error| error::view(&error))?;
         Ok((read.found.map(|schema| schema.text), self.token(read.revision)))
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use portcullis_consensus::Ack;
 use portcullis_identity::jwt::SecurityEvent;
+use portcullis_machine::Fact;
 use portcullis_machine::idp::{AdvanceNotBefore, Reaction, ReceiveSignal, Received, Step, Transmitter};
 use portcullis_model::{Object, Reason, Subject, TenantId, Verified, limit};
 use portcullis_node::{LatestReader, Right, WriteRequest};
@@ -37,6 +38,16 @@ pub struct SignalRequest {
     pub token: String,
 }
 
+/// A subject to which an event has yet to be applied.
+struct Pending {
+    subject: Object,
+    /// The hash to record.
+    hash: [u8; 32],
+    reaction: Reaction,
+    /// What the reaction was computed from.
+    fact: Option<Fact>,
+}
+
 impl Service {
     /// Verifies and applies a token, and returns once its effects are visible on every node.
     pub async fn receive_signal(&self, request: Request<SignalRequest>) -> Result<(), Error> {
@@ -59,7 +70,7 @@ impl Service {
             call.admission.actor.caller = caller.expect("INVARIANT: a label is the key of an object");
             call.admission.actor.verified = Verified::Token;
         }
-        apply(call, tenant, &receiver, &event).await
+        call.replanning(|call| apply(call, tenant.clone(), &receiver, &event)).await
     }
 }
 
@@ -101,7 +112,11 @@ async fn apply(call: Call<()>, tenant: TenantId, receiver: &Receiver, event: &Se
         return Ok(());
     };
     let reason = Reason::new(&format!("{:.1000} from transmitter {id}", types.join(", "))).ok();
-    for (subject, hash, reaction) in pending {
+    for Pending { subject, hash, reaction, fact } in pending {
+        let call = call.with(());
+        if let Some(fact) = fact {
+            call.rely_on(&tenant, fact);
+        }
         let (transmitter, version, seen) = (id.clone(), *modified, Received { issued: event.issued, event: hash });
         let signal = ReceiveSignal { transmitter, version, received: seen, subject, reaction };
         write(&call, tenant.clone(), reason.clone(), Step::ReceiveSignal(signal)).await?;
@@ -115,7 +130,7 @@ async fn apply(call: Call<()>, tenant: TenantId, receiver: &Receiver, event: &Se
     Ok(())
 }
 
-/// Returns the subjects to which an event has yet to be applied, each with the hash to record and its reaction.
+/// Returns the subjects to which an event has yet to be applied.
 ///
 /// The last subject records the event's own hash, so a delivery that was interrupted resumes, and a complete one is never repeated.
 fn pending(
@@ -124,7 +139,7 @@ fn pending(
     subjects: &[Object],
     event: [u8; 32],
     reaction: Reaction,
-) -> Result<Vec<(Object, [u8; 32], Reaction)>, Error> {
+) -> Result<Vec<Pending>, Error> {
     let mut pending = Vec::new();
     if rows.is_received(tenant, &event)? {
         return Ok(pending);
@@ -139,10 +154,12 @@ fn pending(
             Sha256::new().chain_update(event).chain_update(subject.to_string()).finalize().into()
         };
         // An event that may be about another user must not lower this one's score.
-        let floor = if subjects.len() > 1 { rows.risk(tenant, subject)?.map(|risk| risk.score) } else { None };
+        let has_floor = subjects.len() > 1 && reaction.risk.is_some();
+        let floor = if has_floor { rows.risk(tenant, subject)?.map(|risk| risk.score) } else { None };
         let risk = reaction.risk.filter(|score| floor.is_none_or(|floor| *score > floor));
         if !rows.is_received(tenant, &hash)? {
-            pending.push((subject.clone(), hash, Reaction { risk, ..reaction }));
+            let fact = has_floor.then(|| Fact::Risk(subject.clone(), floor));
+            pending.push(Pending { subject: subject.clone(), hash, reaction: Reaction { risk, ..reaction }, fact });
         }
     }
     Ok(pending)

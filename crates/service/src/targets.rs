@@ -107,7 +107,8 @@ impl Service {
         &self,
         request: Request<v1::GetGrantTargetsRequest>,
     ) -> Result<v1::GetGrantTargetsResponse, Error> {
-        let (call, message) = Call::new(self, request).await?.split();
+        let about = delegation::About::Grant(request.message.grant_id.clone());
+        let (call, message) = delegation::admit(self, request, about).await?;
         let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
         let (call, _) = delegation::may_get(call, &tenant, &message.grant_id).await?;
         let id: GrantId = wire::field("grant_id", &message.grant_id).map_err(error::field)?;

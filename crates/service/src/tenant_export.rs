@@ -57,6 +57,7 @@ impl Service {
     ) -> Result<v1::ImportTenantResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
         let id = movable(&message.id)?;
+        call.require_unlocked(&id).await?;
         let checksum = message.checksum.as_slice().try_into();
         let checksum = checksum.map_err(|_| error::invalid("checksum", "give the 32 bytes of the export's SHA-256"))?;
         let content = Content { checksum, records: message.total_records };

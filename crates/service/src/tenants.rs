@@ -61,6 +61,7 @@ impl Service {
     ) -> Result<v1::ConfigureTenantResponse, Error> {
         let call = Call::new(self, request).await?;
         let id: TenantId = wire::field("id", &call.message.id).map_err(error::field)?;
+        call.require_unlocked(&id).await?;
         let quotas = wire::quotas(call.message.quotas.as_ref(), &call.message.lifted).map_err(error::field)?;
         let (options, action) = (call.message.options.clone(), Action::ConfigureTenant(ConfigureTenant { id, quotas }));
         let written = call.write(TenantId::system(), options.as_ref(), action).await?;
@@ -73,9 +74,17 @@ impl Service {
     ) -> Result<v1::DeleteTenantResponse, Error> {
         let call = Call::new(self, request).await?;
         let id: TenantId = wire::field("id", &call.message.id).map_err(error::field)?;
+        call.require_unlocked(&id).await?;
         let options = call.message.options.clone();
         let written = call.write(TenantId::system(), options.as_ref(), Action::DeleteTenant(id)).await?;
         Ok(v1::DeleteTenantResponse { position: Some(position(&self.node, &written)) })
+    }
+}
+
+impl<T> Call<T> {
+    /// Requires that no lock in `system` closes a tenant, for a call that changes it by rights over `system`.
+    pub(crate) async fn require_unlocked(&self, tenant: &TenantId) -> Result<(), Error> {
+        self.require(&[], tenant).await
     }
 }
 

@@ -11,7 +11,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use portcullis_machine::Effect;
 use portcullis_machine::elevation::{Put, is_elevated_only};
 use portcullis_model::{Grant, GroupId, Revision, TenantId, Token, limit};
-use portcullis_node::{ChangeKind, Node, ViewError, WatchEvent, WatchFilter, Watched, Watcher};
+use portcullis_node::{ChangeKind, Node, Right, ViewError, WatchError, WatchEvent, WatchFilter, Watched, Watcher};
 use portcullis_wire::v1::change::Change;
 use portcullis_wire::{self as wire, FieldError, v1};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -55,8 +55,13 @@ impl Service {
         since: Option<Token>,
         message: impl Fn(GroupId, WatchEvent) -> Option<Result<M, Error>> + Send + 'static,
     ) -> Result<Stream<M>, Error> {
+        let tenant = watched.tenant.clone();
         let begun = call.node.watch(watched, since, call.deadline).await;
         let begun = begun.map_err(|error| call.hinted(error::watch(&error)))?;
+        // Rights over a name that no tenant has are meant for the next one.
+        if begun.is_of_deleted_tenant() && !call.has(&[Right::Read], &TenantId::system()).await? {
+            return Err(error::watch(&WatchError::TenantMissing(tenant)));
+        }
         let messages = events(&self.node, begun, self.stopped.clone(), message)
             .filter_map(|message| std::future::ready(message.unwrap_or_else(|error| Some(Err(error)))));
         Ok(call.while_admitted(messages.boxed()))

@@ -58,6 +58,19 @@ impl Detector {
         room.map(|alert| Raised { tenant: denial.tenant.clone(), alert }).collect()
     }
 
+    /// Forgets the counts of a deleted tenant, so that they do not add to those of a later one with its name.
+    pub fn forget(&mut self, tenant: &TenantId) {
+        if let Some(rule) = &mut self.denial_burst {
+            rule.forget(tenant);
+        }
+        if let Some(rule) = &mut self.probing {
+            rule.forget(tenant);
+        }
+        if let Some(rule) = &mut self.mass_revocation {
+            rule.forget(tenant);
+        }
+    }
+
     /// Processes an activity event.
     pub fn done(&mut self, activity: &Activity) -> Vec<Raised> {
         let seen = [

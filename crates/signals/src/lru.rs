@@ -17,6 +17,12 @@ impl<K: Clone + Eq + Hash, T: Default> LruMap<K, T> {
         Self { max, turn: 0, known: HashMap::new(), by_turn: BTreeMap::new() }
     }
 
+    /// Removes the keys that `is_gone` selects.
+    pub(crate) fn forget(&mut self, is_gone: impl Fn(&K) -> bool) {
+        self.known.retain(|key, _| !is_gone(key));
+        self.by_turn.retain(|_, key| !is_gone(key));
+    }
+
     /// Returns the value for a key, inserting the default if needed, and marks the key as most recently used.
     pub(crate) fn of(&mut self, who: K) -> &mut T {
         self.turn += 1;

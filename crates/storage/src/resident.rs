@@ -28,7 +28,8 @@ use std::sync::Arc;
 use foldhash::fast::FixedState;
 use imbl::shared_ptr::DefaultSharedPtr;
 use portcullis_model::{
-    Grant, Lock, LockId, Object, Quotas, Relationship, Role, RoleId, TenantId, Timestamp, Tuple, Webhook, WebhookId,
+    Grant, Lock, LockId, Object, Quotas, Relationship, Revision, Role, RoleId, Tenant, TenantId, Timestamp, Tuple,
+    Webhook, WebhookId,
 };
 use portcullis_schema::Schema;
 
@@ -58,6 +59,8 @@ pub struct Resident {
     modifications: u64,
     /// The number of spilled tenants.
     spilled: usize,
+    /// The revision at which each tenant was created. Earlier versions that are rebuilt from the history lack it.
+    created: Map<TenantId, Revision>,
     /// The quotas of the tenants that have any. No decision depends on them.
     quotas: Map<TenantId, Arc<Quotas>>,
     /// Each caller's not-before time. Credentials issued earlier are invalid.
@@ -121,12 +124,24 @@ impl Resident {
         self.tenants.entry(tenant.clone()).or_default();
     }
 
+    /// Adds an empty tenant, and records its creation.
+    pub(crate) fn create_tenant(&mut self, tenant: &Tenant) {
+        self.put_tenant(&tenant.id);
+        self.created.insert(tenant.id.clone(), tenant.created);
+    }
+
+    /// Returns the revision at which a tenant was created, which tells it from earlier tenants of the same name.
+    pub fn created(&self, tenant: &TenantId) -> Option<Revision> {
+        self.created.get(tenant).copied()
+    }
+
     /// Removes a tenant and its contents.
     pub fn drop_tenant(&mut self, tenant: &TenantId) {
         if let Some(dropped) = self.tenants.remove(tenant) {
             self.bytes -= dropped.bytes_estimate();
             self.spilled -= usize::from(dropped.is_spilled());
             self.quotas.remove(tenant);
+            self.created.remove(tenant);
             if self.webhooks.keys().any(|(of, _)| of == tenant) {
                 Arc::make_mut(&mut self.webhooks).retain(|(of, _), _| of != tenant);
             }

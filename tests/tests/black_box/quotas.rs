@@ -9,6 +9,8 @@ use portcullis_tests::{Cluster, requests, schedule, wait};
 use v1::relationship_update::Operation::{self, Delete, Touch};
 
 use crate::checks::{VIEWER, make_viewer, may_view, views};
+use crate::credentials::write as write_file;
+use crate::secured::Secured;
 
 const TENANT: &str = "acme";
 
@@ -103,6 +105,84 @@ async fn storage_quotas_are_enforced_on_every_node() -> anyhow::Result<()> {
     assert_eq!(stored(&found), stored(&expected));
     cluster.agreed_hash().await?;
     cluster.finish()
+}
+
+const SCHEMA: &str = "use expiration\ndefinition user {}\ndefinition doc {\n relation reader: user | user with expiration\n \
+    relation banned: user\n permission read = reader - banned\n}";
+
+/// Starts a node whose default tenant has two grants and one relationship.
+async fn start_with_grants() -> anyhow::Result<(Secured, tempfile::TempDir)> {
+    let (node, folder) = (Secured::start(&[]).await?, tempfile::tempdir()?);
+    node.set_up(&format!(
+        "schema write {}
+         relationship create doc:a#reader@user:eve
+         role create operator --permission doc#restart
+         entitlement create now --role operator --scope doc:a --who user:olga user:eve --max 1h --max-total 8h --keep-alive 10m --on-narrow revoke
+         entitlement create two --role operator --scope doc:b --who user:olga --max 1h --approve 2~of~user:lena,user:leo
+         --tenant system grant user:lena reviewer tenant:default
+         --tenant system grant user:leo reviewer tenant:default
+         --as user:olga request create now --id olga --for 30m
+         --as user:eve request create now --id eve --for 30m",
+        write_file(folder.path(), "first.zed", SCHEMA)?
+    ))
+    .await?;
+    Ok((node, folder))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_new_grant_counts_against_the_quota_of_grants() -> anyhow::Result<()> {
+    let (node, _folder) = start_with_grants().await?;
+    node.set_up(
+        "tenant quota default --grants 2
+         --as user:olga keepalive olga
+         --as user:olga renew olga
+         entitlement create more --role operator --scope doc:c --who user:olga --max 1h
+         --as user:olga request create two --id pending
+         --as user:lena review approve pending",
+    )
+    .await?;
+    for line in [
+        "--as user:leo review approve pending",
+        "--as user:olga request create more",
+        "grant user:a operator doc:a --tag t",
+    ] {
+        node.run(&node.root, line).await?.assert_refused(&["quota of 2 grants"]);
+    }
+    let olga = node.client(&node.key("user:olga").await?)?;
+    let request = v1::CreateAccessRequestWithKeepAliveRequest { entitlement: "more".to_owned(), ..<_>::default() };
+    assert_eq!(olga.create_access_request_with_keep_alive(request).await.unwrap_err().reason(), "QUOTA_EXCEEDED");
+    node.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_quota_refuses_a_write_that_only_narrows() -> anyhow::Result<()> {
+    for quotas in ["--grants 0 --relationships 0 --storage-mib 0", "--writes-per-s 0"] {
+        let (node, folder) = start_with_grants().await?;
+        let narrower = SCHEMA.replace("reader - banned", "reader - banned - gone\n relation gone: user");
+        let wider = format!("{narrower}\ndefinition page {{}}");
+        node.set_up(&format!(
+            "tenant quota default {quotas}
+             entitlement edit now --who user:olga
+             entitlement update two --role operator --scope doc:b --who user:olga --max 9m --approve 2~of~user:lena,user:leo
+             access-review create --all --reviewer user:lea --due 1h --reason quota
+             relationship create doc:a#banned@user:eve
+             relationship touch doc:a#reader@user:eve[expiration:2090-01-01T00:00:00Z]
+             risk set user:eve 90
+             schema write {}",
+            write_file(folder.path(), "narrower.zed", &narrower)?
+        ))
+        .await?;
+        let widen = format!("schema write {}", write_file(folder.path(), "wider.zed", &wider)?);
+        for line in [
+            "relationship create doc:a#reader@user:bob",
+            "relationship create doc:a#banned@user:x doc:b#reader@user:x",
+            &widen,
+        ] {
+            node.run(&node.root, line).await?.assert_refused(&["used up its quota"]);
+        }
+        node.cluster.finish()?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -29,12 +29,38 @@ pub fn locked<'a, S: Snapshot>(
     Ok(joined.locked(&mut Scratch::default())?.bounds())
 }
 
+/// Returns whether a lock or a deactivation covers an object as a subject, whatever the resource.
+pub fn subject_locked<S: Snapshot>(
+    snapshot: &S,
+    who: &Object,
+    clock: portcullis_model::Clock,
+    budget: &Budget<'_>,
+) -> Result<Bounds, Error> {
+    if !snapshot.has_locks() {
+        return Ok(Bounds::NO);
+    }
+    let subject = Subject::Object(who.clone());
+    let mut joined = Evaluator::new(snapshot, (&subject, who), Some(clock).into(), budget);
+    Ok(joined.subject_locked(&mut Scratch::default())?.bounds())
+}
+
 impl<S: Snapshot> Evaluator<'_, '_, S> {
     /// Returns whether a lock covers the subject or the resource.
     pub(crate) fn locked(&mut self, scratch: &mut Scratch) -> Result<Value, Error> {
         if !self.snapshot.has_locks() {
             return Ok(Value::NO);
         }
+        let mut locked = self.subject_locked(scratch)?;
+        if !locked.is_yes() {
+            self.resource_locks(scratch, Order::AsStored, |_, covers| {
+                locked = std::mem::take(&mut locked).or(covers);
+                locked.is_yes()
+            })?;
+        }
+        Ok(locked)
+    }
+
+    fn subject_locked(&mut self, scratch: &mut Scratch) -> Result<Value, Error> {
         let mut locked = self.deactivated();
         if let Some(known) = &self.locked_subject {
             locked = known.clone();
@@ -44,12 +70,6 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
                 locked.is_yes()
             })?;
             self.locked_subject = Some(locked.clone());
-        }
-        if !locked.is_yes() {
-            self.resource_locks(scratch, Order::AsStored, |_, covers| {
-                locked = std::mem::take(&mut locked).or(covers);
-                locked.is_yes()
-            })?;
         }
         Ok(locked)
     }

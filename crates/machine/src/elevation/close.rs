@@ -31,9 +31,11 @@ impl CloseRequest {
         let (who, at) = (context.actor.person(), context.clock.reading);
         request.state = match self.how {
             Close::Withdraw => {
-                let is_own = request.requester() == who || Subject::Object(request.beneficiary.clone()) == *who;
-                if !is_own {
-                    return Err(Refusal::NotRequester { who: who.clone(), request: request.id }.into());
+                if Subject::Object(request.beneficiary.clone()) != *who {
+                    if request.requester() != who {
+                        return Err(Refusal::NotRequester { who: who.clone(), request: request.id }.into());
+                    }
+                    super::locked::check_party(context)?;
                 }
                 RequestState::Withdrawn { at }
             }

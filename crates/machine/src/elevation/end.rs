@@ -40,8 +40,11 @@ impl EndGrant {
                 if is_holder(&grant, who) {
                     return Ok(ended(context, grant, GrantState::Relinquished { at }));
                 }
-                if !self.by_right && !is_party(context, &grant)? {
-                    return Err(Refusal::NotHolder { who: who.clone(), grant: grant.id }.into());
+                if !self.by_right {
+                    if !is_party(context, &grant)? {
+                        return Err(Refusal::NotHolder { who: who.clone(), grant: grant.id }.into());
+                    }
+                    locked::check_party(context)?;
                 }
                 let (by, reason) = (context.actor.clone(), context.reason.cloned());
                 Ok(ended(context, grant, GrantState::Revoked { at, by, reason }))

@@ -120,7 +120,7 @@ impl DeleteEntitlement {
         WriteSet { may_add: Vec::new(), may_remove: any_grant(tenant) }
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let old = context.state.entitlement(context.tenant, &self.id)?;
         let old = old.ok_or_else(|| Refusal::EntitlementMissing(self.id.clone()))?;
         let put = Put::NoEntitlement(self.id.clone());

@@ -1,5 +1,5 @@
 //! Locks in elevation. Locked access cannot be granted or extended, and a locked subject cannot request or approve.
-//! A deactivation counts as a lock on its subject. Relinquishing is always allowed.
+//! A deactivation counts as a lock on its subject. It can always give up its own access.
 
 use portcullis_model::{Lock, Object, Subject};
 
@@ -12,6 +12,12 @@ use crate::{State, since};
 /// Refuses the command if a lock covers `who`.
 pub(super) fn check_person<S: State>(context: &Context<'_, S>, who: &Subject) -> Result<(), Stop> {
     check(context, &context.state.locks(context.tenant)?, who)
+}
+
+/// Refuses a change to another subject's request or grant by a party to it that is locked. It needs no right, so the
+/// suspension of the caller's rights does not stop it.
+pub(super) fn check_party<S: State>(context: &Context<'_, S>) -> Result<(), Stop> {
+    if context.version < crate::since::LOCKED_PARTIES { Ok(()) } else { check_person(context, context.actor.person()) }
 }
 
 /// Refuses to grant or extend access if a lock covers its holder or scope.

@@ -26,6 +26,7 @@ impl RetractReview {
         let Some(review) = request.reviews.iter().find(|review| review.by.person() == who).cloned() else {
             return Err(Refusal::NotReviewed { who: who.clone(), request: request.id }.into());
         };
+        locked::check_party(context)?;
         // Taking back a denial helps the request, as an approval does.
         if review.verdict == Verdict::Deny {
             locked::check_person(context, who)?;

@@ -201,6 +201,17 @@ impl State for Memory {
         Ok(self.contents(tenant).and_then(|contents| contents.entitlements.get(entitlement).cloned()))
     }
 
+    fn entitlements_on(&self, tenant: &TenantId, scope: &Object) -> Read<Vec<EntitlementId>> {
+        let all = self.contents(tenant).into_iter().flat_map(|contents| contents.entitlements.values());
+        Ok(all.filter(|one| one.policy.scope == *scope).map(|one| one.id.clone()).collect())
+    }
+
+    fn pending_requests_on(&self, tenant: &TenantId, scope: &Object, max: usize) -> Read<Vec<AccessRequest>> {
+        let all = self.contents(tenant).into_iter().flat_map(|contents| contents.requests.values());
+        let pending = all.filter(|request| request.state == portcullis_model::RequestState::Pending);
+        Ok(pending.filter(|request| request.scope == *scope).take(max).cloned().collect())
+    }
+
     fn is_strict(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<bool> {
         Ok(self.contents(tenant).is_some_and(|contents| contents.strict.contains(entitlement)))
     }

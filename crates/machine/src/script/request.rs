@@ -20,7 +20,7 @@ use crate::command::{
     SetNotBefore, SetRisk, SettleLeases, SkipEntry, StartGrants, Update, UpdateRole, WitnessHead, WriteRelationships,
     WriteRoutes, WriteSchema,
 };
-use crate::{Command, Envelope, Idempotency, Precondition, Target};
+use crate::{Command, Envelope, Fact, Idempotency, Observed, Precondition, Target};
 
 /// Settings for a single command.
 #[derive(Default)]
@@ -211,6 +211,10 @@ fn precondition(words: &[&str]) -> Result<Precondition, LineError> {
             let (tenant, subject, since) = (tenant.parse()?, subject.parse()?, Revision(number(since)?));
             return Ok(Precondition::NotSuspended(crate::NotSuspended { tenant, subject, since, is_exempt: false }));
         }
+        ["tenant-created-by", revision] => return Ok(Precondition::TenantCreatedBy(Revision(number(revision)?))),
+        ["observed", tenant, words @ ..] => {
+            return Ok(Precondition::Observed(Box::new(Observed { tenant: tenant.parse()?, fact: fact(words)? })));
+        }
         ["holdings-since", tenant, revision] => {
             return Ok(Precondition::HoldingsSince(tenant.parse()?, Revision(number(revision)?)));
         }
@@ -229,6 +233,17 @@ fn precondition(words: &[&str]) -> Result<Precondition, LineError> {
         ["at", revision] => Ok(Precondition::At(target, Revision(number(revision)?))),
         _ => Err(LineError::Unclear),
     }
+}
+
+fn fact(words: &[&str]) -> Result<Fact, LineError> {
+    Ok(match words {
+        ["grant", id, "missing"] => Fact::Grant(id.parse()?, None),
+        ["grant", id, "at", revision] => Fact::Grant(id.parse()?, Some(Revision(number(revision)?))),
+        ["no-scim"] => Fact::ScimSettings(None),
+        ["no-risk", subject] => Fact::Risk(subject.parse()?, None),
+        ["no-administrator", target] => Fact::NoAdministrator(target.parse()?),
+        _ => return Err(LineError::Unclear),
+    })
 }
 
 fn command(text: &str) -> Result<Command, LineError> {

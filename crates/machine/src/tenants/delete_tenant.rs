@@ -1,12 +1,18 @@
-use portcullis_model::{EventKind, GrantFilter, Right, Tenant, TenantId, Webhook, WebhookId, limit};
+use std::collections::BTreeSet;
+
+use portcullis_model::{
+    AccessRequest, EventKind, GrantFilter, Object, RequestState, Right, Subject, SubjectFilter, Tenant, TenantId,
+    TupleFilter, Webhook, WebhookId, limit,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
+use crate::elevation::{DeleteEntitlement, Put};
 use crate::rbac::revoke_grants::revoke;
-use crate::{Effect, Outcome, Refusal, State, Touch, WebhookEffect, WriteSet, since};
+use crate::{Effect, Outcome, Read, Refusal, State, Touch, WebhookEffect, WriteSet, since};
 
-/// Deletes a tenant and all its data except change records, and revokes the rights granted over it. Runs in the
-/// `system` tenant.
+/// Deletes a tenant and all its data except change records, and removes whatever gives rights over it. Runs in
+/// the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteTenant {
     /// Its id.
@@ -17,7 +23,20 @@ impl DeleteTenant {
     pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         let rights = Touch::Grants(TenantId::system(), self.rights());
         let may_add = (self.id == TenantId::default_tenant()).then(|| Touch::Tenant(self.id.clone()));
-        WriteSet { may_add: may_add.into_iter().collect(), may_remove: vec![Touch::Tenant(self.id.clone()), rights] }
+        let mut may_remove = vec![Touch::Tenant(self.id.clone()), rights];
+        may_remove.extend(self.relationships().map(|filter| Touch::Relationships(TenantId::system(), filter)));
+        WriteSet { may_add: may_add.into_iter().collect(), may_remove }
+    }
+
+    /// Selects the relationships in `system` that have the tenant at either end.
+    fn relationships(&self) -> [TupleFilter; 2] {
+        let scope = Right::scope(&self.id);
+        let subject = Some(SubjectFilter::from(&Subject::Object(scope.clone())));
+        let Object { object_type, key } = scope;
+        [
+            TupleFilter { resource_type: Some(object_type), resource_key: Some(key), ..TupleFilter::default() },
+            TupleFilter { subject, ..TupleFilter::default() },
+        ]
     }
 
     /// Selects the grants of rights over the tenant. A later tenant with the same name must not inherit them.
@@ -42,14 +61,39 @@ impl DeleteTenant {
         let mut effects = if context.version >= since::WEBHOOK_DRAINING { self.drain(context)? } else { Vec::new() };
         effects.push(Effect::DropTenant(self.id.clone()));
         if context.version >= since::CALLERS {
-            let max = limit::ENDED_BY_FILTER_MAX;
-            let rights = context.state.live_grants(context.tenant, &self.rights(), max + 1)?;
-            if rights.len() > max {
-                return Err(Refusal::FilterTooWide { max: max as u64 }.into());
-            }
+            let rights = all(|max| context.state.live_grants(context.tenant, &self.rights(), max))?;
             effects.extend(revoke(context, rights).1);
         }
+        if context.version >= since::TENANT_REFERENCES {
+            effects.extend(self.remove_references(context)?);
+        }
         Ok((Outcome::Done, effects))
+    }
+
+    /// Removes the rows of `system` through which somebody could get rights over a later tenant of the same name, or its
+    /// administrators over other tenants.
+    fn remove_references<S: State>(&self, context: &Context<'_, S>) -> Result<Vec<Effect>, Stop> {
+        let Context { state, tenant: system, revision, .. } = *context;
+        let (scope, mut effects) = (Right::scope(&self.id), Vec::new());
+        for request in all(|max| state.pending_requests_on(system, &scope, max))? {
+            let (at, by, reason) = (context.clock.reading, context.actor.clone(), context.reason.cloned());
+            let request =
+                AccessRequest { state: RequestState::Cancelled { at, by, reason }, modified: revision, ..request };
+            effects.push(Effect::Elevation { tenant: system.clone(), put: Put::Request(Box::new(request)) });
+        }
+        for id in state.entitlements_on(system, &scope)? {
+            // Its grants on this tenant are revoked already. Those on tenants below it run out, because declaring them would
+            // make every caller of the cluster wait for this command.
+            let (_, deleted) = DeleteEntitlement { id }.decide(context)?;
+            effects.extend(deleted.into_iter().filter(|effect| !matches!(effect, Effect::PutGrant { .. })));
+        }
+        let mut relationships = BTreeSet::new();
+        for filter in self.relationships() {
+            relationships.extend(all(|max| state.relationships(system, &filter, max))?);
+        }
+        let delete = |relationship| Effect::DeleteRelationship { tenant: system.clone(), relationship };
+        effects.extend(relationships.into_iter().map(delete));
+        Ok(effects)
     }
 
     /// Revokes the tenant's grants if a webhook subscribes to revocations, and moves its webhooks to `system`.
@@ -61,11 +105,7 @@ impl DeleteTenant {
         let webhooks = state.webhooks(&self.id)?;
         let mut effects = Vec::new();
         if webhooks.iter().any(|webhook| webhook.wants(EventKind::GrantRevoked)) {
-            let max = limit::ENDED_BY_FILTER_MAX;
-            let live = state.live_grants(&self.id, &GrantFilter::default(), max + 1)?;
-            if live.len() > max {
-                return Err(Refusal::FilterTooWide { max: max as u64 }.into());
-            }
+            let live = all(|max| state.live_grants(&self.id, &GrantFilter::default(), max))?;
             effects = revoke(&Context { tenant: &self.id, ..*context }, live).1;
         }
         let taken: Vec<WebhookId> = state.webhooks(system)?.into_iter().map(|webhook| webhook.id).collect();
@@ -83,4 +123,11 @@ impl DeleteTenant {
         }
         Ok(effects)
     }
+}
+
+/// Returns all that `read` finds, unless that is more than one command may end.
+fn all<T>(read: impl FnOnce(usize) -> Read<Vec<T>>) -> Result<Vec<T>, Stop> {
+    let max = limit::ENDED_BY_FILTER_MAX;
+    let found = read(max + 1)?;
+    if found.len() > max { Err(Refusal::FilterTooWide { max: max as u64 }.into()) } else { Ok(found) }
 }

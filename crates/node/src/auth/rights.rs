@@ -16,8 +16,8 @@ use portcullis_consensus::ReadWatermark;
 use portcullis_eval::{self as eval, Bounds, Budget, KeyBinding, Query, Scratch, Snapshot};
 use portcullis_machine::{Precondition, since};
 use portcullis_model::{
-    Actor, Clock, Context, KeyId, Object, Permission, RelationName, Revision, RoleId, Subject, TenantId, Timestamp,
-    Verified,
+    Actor, Clock, Context, GrantId, KeyId, Object, Permission, RelationName, Revision, RoleId, Subject, TenantId,
+    Timestamp, Verified,
 };
 use tokio::time::Instant;
 
@@ -178,6 +178,26 @@ enum Finding {
     Locked(Object),
 }
 
+impl RightsError {
+    /// Returns whether a valid credential lacks a right.
+    pub fn is_denial(&self) -> bool {
+        match self {
+            Self::Missing { .. } | Self::KeyNarrow { .. } | Self::Locked(..) | Self::Suspended(..) => true,
+            Self::KeyUnknown(_) | Self::Outdated(_) | Self::Expired(_) | Self::Undecided(_) => false,
+        }
+    }
+}
+
+impl From<RightsError> for WriteError {
+    fn from(error: RightsError) -> Self {
+        if let RightsError::Undecided(_) = error {
+            Self::Failed(error.to_string())
+        } else {
+            Self::RightLost(error.to_string())
+        }
+    }
+}
+
 impl Admission {
     /// Accepts the caller's stated identity, on a listener without authentication.
     pub fn assumed(caller: Subject) -> Self {
@@ -195,6 +215,11 @@ impl Admission {
     /// Returns the precondition for the caller's writes: no caller has lost a right since this one was authorized.
     pub fn precondition(&self) -> Option<Precondition> {
         self.decided.as_ref().map(|decided| Precondition::RightsSince(decided.served.view.revision))
+    }
+
+    /// Returns the revision that authorized the caller; `None` on a listener without authentication.
+    pub fn revision(&self) -> Option<Revision> {
+        self.decided.as_ref().map(|decided| decided.served.view.revision)
     }
 
     /// Returns whether the caller is authenticated.
@@ -309,16 +334,7 @@ impl Node {
     ) -> Result<Admission, WriteError> {
         let reached = self.group.unless_cut_off(self.group.wait_published(revision.0, deadline)).await;
         reached.map_err(|error| WriteError::Failed(error.to_string()))?;
-        self.admit_again(admission, deadline).await.map_err(|error| match error {
-            RightsError::Undecided(error) => WriteError::Failed(error.to_string()),
-            lost @ (RightsError::KeyUnknown(_)
-            | RightsError::Outdated(_)
-            | RightsError::Expired(_)
-            | RightsError::KeyNarrow { .. }
-            | RightsError::Locked(..)
-            | RightsError::Suspended(..)
-            | RightsError::Missing { .. }) => WriteError::RightLost(lost.to_string()),
-        })
+        Ok(self.admit_again(admission, deadline).await?)
     }
 
     /// Authorizes the same caller for other rights or another tenant.
@@ -329,8 +345,20 @@ impl Node {
         tenant: TenantId,
         deadline: Instant,
     ) -> Result<Admission, RightsError> {
-        match &admission.decided {
-            Some(decided) => self.admit(Request { needs, tenant, ..(*decided.request).clone() }, deadline).await,
+        let on_behalf_of = admission.decided.as_ref().and_then(|decided| decided.request.on_behalf_of.clone());
+        self.admit_as(admission, on_behalf_of, (needs, tenant), deadline).await
+    }
+
+    /// Like [`Node::admit_to`], for the same caller acting for `on_behalf_of`.
+    pub async fn admit_as(
+        &self,
+        admission: &Admission,
+        on_behalf_of: Option<Object>,
+        (needs, tenant): (&'static [Right], TenantId),
+        deadline: Instant,
+    ) -> Result<Admission, RightsError> {
+        match admission.claim().cloned() {
+            Some(claim) => self.admit(Request { claim, on_behalf_of, needs, tenant }, deadline).await,
             None => Ok(admission.clone()),
         }
     }
@@ -341,7 +369,7 @@ impl Node {
         let allowed = Finding::Allowed(admission.actor.clone());
         self.revalidate(&decided.served, &TenantId::system(), |read_context| {
             self.find(read_context, &decided.request, deadline).is_ok_and(|(found, _)| found == allowed)
-        })
+        }) && self.revalidate_suspension(decided, &admission.actor)
     }
 
     /// Returns whether a subject holds a right over a tenant now and, if `until` is given, keeps it up to that time.
@@ -373,6 +401,7 @@ impl Node {
     }
 
     /// Returns whether a subject holds, by grants, all that a role gives on a scope, and keeps it up to `until` if that is given.
+    /// A grant with a limit on its uses does not count, because any use may end it.
     pub fn holds_role<'a>(
         &'a self,
         who: &'a Subject,
@@ -395,18 +424,24 @@ impl Node {
         // Read the version before evaluating, because older cluster versions do not record lost access.
         let is_noted = self.active_version().is_none_or(|version| version >= since::HOLDINGS);
         let nothing = Context::default();
+        let is_unlimited = |grant: &GrantId| {
+            let terms = self.reader.present().and_then(|present| present.terms(tenant, grant));
+            terms.is_ok_and(|terms| terms.is_none_or(|terms| terms.uses_left.is_none()))
+        };
         let evaluate = |read_context: &ReadContext<'_>| {
             let (stored, overlay) = read_context.tenant(tenant)?;
             let is_late = || Instant::now() >= deadline;
-            let (now, budget) = (eval_context(read_context.now(self), &nothing), Budget::new(&is_late));
-            let (held, exists) = over!(stored, overlay, |snapshot| {
-                eval::covers(snapshot, who, role, scope, now, &budget).map(|held| (held, snapshot.role(role).is_some()))
-            })?;
+            let budget = Budget::new(&is_late);
+            let covers = |clock| {
+                over!(stored, overlay, |snapshot| {
+                    eval::covers_by(snapshot, who, (role, scope), &is_unlimited, eval_context(clock, &nothing), &budget)
+                        .map(|held| (held, snapshot.role(role).is_some()))
+                })
+            };
+            let (held, exists) = covers(read_context.now(self))?;
             let mut is_all = held.decided().ok_or(CheckError::Undecided)?;
             if let (true, Some(until)) = (is_all, until) {
-                let then = eval_context(just_before(until), &nothing);
-                is_all =
-                    over!(stored, overlay, |snapshot| eval::covers(snapshot, who, role, scope, then, &budget))?.lower;
+                is_all = covers(just_before(until))?.0.lower;
             }
             Ok(Evaluated { value: (exists, is_all), allows: is_all })
         };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use foldhash::fast::FixedState;
 use imbl::shared_ptr::DefaultSharedPtr;
-use portcullis_model::TenantId;
+use portcullis_model::{Revision, TenantId};
 use tokio::time::Instant;
 
 use crate::quotas::bucket::Bucket;
@@ -19,6 +19,8 @@ type Map = imbl::GenericHashMap<TenantId, Arc<Account>, FixedState, DefaultShare
 /// A tenant's request counts since this node started, and its current number of watchers.
 #[derive(Debug, Default)]
 pub(crate) struct Account {
+    /// When its tenant was created. A later tenant with the same name starts a new account.
+    created: Revision,
     pub(crate) checks: Meter,
     pub(crate) writes: Meter,
     pub(crate) watchers: AtomicU64,
@@ -57,25 +59,24 @@ impl Accounts {
         self.started.elapsed()
     }
 
-    /// Calls `at` with the tenant's account, if it has one.
-    pub(crate) fn look<T>(&self, tenant: &TenantId, at: impl FnOnce(&Account) -> T) -> Option<T> {
-        self.by_tenant.load().get(tenant).map(|account| at(account))
+    /// Calls `at` with the account of the tenant that was created at `created`, if it has one.
+    pub(crate) fn look<T>(&self, tenant: &TenantId, created: Revision, at: impl FnOnce(&Account) -> T) -> Option<T> {
+        self.by_tenant.load().get(tenant).filter(|account| account.created == created).map(|account| at(account))
     }
 
     /// Returns or creates a tenant's account. Call this only for existing tenants, or callers could exhaust memory with
     /// made-up names.
-    pub(crate) fn open(&self, tenant: &TenantId) -> Arc<Account> {
-        if let Some(account) = self.by_tenant.load().get(tenant) {
-            return Arc::clone(account);
+    pub(crate) fn open(&self, tenant: &TenantId, created: Revision) -> Arc<Account> {
+        let current = |accounts: &Map| accounts.get(tenant).filter(|account| account.created >= created).cloned();
+        if let Some(account) = current(&self.by_tenant.load()) {
+            return account;
         }
-        let new = Arc::new(Account::default());
+        let new = Arc::new(Account { created, ..Account::default() });
         self.by_tenant.rcu(|accounts| {
             // Another thread may have inserted it first.
-            let mut accounts = Map::clone(accounts);
-            accounts.entry(tenant.clone()).or_insert_with(|| Arc::clone(&new));
-            accounts
+            accounts.update(tenant.clone(), current(accounts).unwrap_or_else(|| Arc::clone(&new)))
         });
-        self.by_tenant.load().get(tenant).map_or(new, Arc::clone)
+        current(&self.by_tenant.load()).unwrap_or(new)
     }
 
     /// Removes the accounts of deleted tenants.
@@ -103,10 +104,10 @@ mod tests {
         let tenants: Vec<TenantId> = (0..50).map(|nth| format!("t{nth}").parse().unwrap()).collect();
         std::thread::scope(|scope| {
             for _ in 0..8 {
-                scope.spawn(|| tenants.iter().for_each(|tenant| accounts.open(tenant).checks.count(3)));
+                scope.spawn(|| tenants.iter().for_each(|tenant| accounts.open(tenant, Revision(1)).checks.count(3)));
             }
         });
-        let checks = |tenant| accounts.look(tenant, |account| account.checks.total());
+        let checks = |tenant| accounts.look(tenant, Revision(1), |account| account.checks.total());
         assert!(tenants.iter().all(|tenant| checks(tenant) == Some(24)));
         accounts.close(|tenant| *tenant != tenants[7]);
         assert_eq!((checks(&tenants[7]), checks(&tenants[8])), (Some(24), None));

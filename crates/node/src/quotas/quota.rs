@@ -1,23 +1,22 @@
 //! Tenant quota enforcement.
 //!
 //! Each node enforces rate and watcher quotas locally. The leader enforces storage quotas before proposing a write, as
-//! of the last applied command, so concurrent writes may exceed a quota by the amount that they add. Revocations and
-//! deletions are never refused.
+//! of the last applied command, so concurrent writes may exceed a quota by the amount that they add. A write that
+//! only narrows access is never refused.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use portcullis_machine::command::Update;
 use portcullis_machine::idp::Step;
-use portcullis_machine::{IdempotencyRecordKey, Read};
-use portcullis_model::{Quota, Quotas, Relationship, TenantId};
+use portcullis_machine::{Demand, Envelope, IdempotencyRecordKey, Read, VERSION_SUPPORTED};
+use portcullis_model::{Quota, Quotas, Revision, TenantId};
 use portcullis_storage::resident::Usage;
 use serde::{Deserialize, Serialize};
 
 use crate::node::Node;
 use crate::quotas::accounts::Account;
+use crate::read::past::blocking;
 use crate::write::write_request::{Action, Adds, WriteRequest};
 
 /// A tenant has exhausted a quota. The request had no effect.
@@ -89,13 +88,21 @@ impl Node {
     pub(crate) fn charge(&self, tenant: &TenantId, load: Load) -> Result<(), OverQuota> {
         let view = self.reader.view();
         let quotas = view.resident.quotas(tenant);
-        match self.accounts.look(tenant, |account| self.charge_to(tenant, account, quotas, load)) {
-            Some(charged) => charged,
-            None if view.resident.tenant(tenant).is_some() => {
-                self.charge_to(tenant, &self.accounts.open(tenant), quotas, load)
-            }
-            // The request itself will report the missing tenant.
-            None => Ok(()),
+        // The request itself will report a missing tenant.
+        let Some(created) = view.resident.created(tenant) else { return Ok(()) };
+        self.accounts
+            .look(tenant, created, |account| self.charge_to(tenant, account, quotas, load))
+            .unwrap_or_else(|| self.charge_to(tenant, &self.accounts.open(tenant, created), quotas, load))
+    }
+
+    /// Counts a write against the tenant's rate quota. One that only narrows access may overdraw it.
+    pub(crate) async fn charge_write(&self, write_request: &WriteRequest) -> Result<(), OverQuota> {
+        let tenant = &write_request.tenant;
+        let Err(over) = self.charge(tenant, Load::Write(write_request.action.adds())) else { return Ok(()) };
+        let (reader, (revision, envelope)) = (self.reader.clone(), self.rehearsal(write_request));
+        match blocking(move || Ok(reader.demand(revision, &envelope))).await {
+            Ok(Ok(demand)) if demand.narrows => self.charge(tenant, Load::Write(Adds::Not)),
+            _ => Err(over),
         }
     }
 
@@ -125,10 +132,8 @@ impl Node {
     /// Counts a watcher against the tenant's quota until the returned guard is dropped.
     pub(crate) fn admit_watcher(&self, tenant: &TenantId) -> Result<Option<Watching>, OverQuota> {
         let view = self.reader.view();
-        if view.resident.tenant(tenant).is_none() {
-            return Ok(None);
-        }
-        let (account, quota) = (self.accounts.open(tenant), Quota::Watchers);
+        let Some(created) = view.resident.created(tenant) else { return Ok(None) };
+        let (account, quota) = (self.accounts.open(tenant, created), Quota::Watchers);
         let max = view.resident.quotas(tenant).and_then(|quotas| quotas.get(&quota)).copied().unwrap_or(u64::MAX);
         let one_more = |watchers| (watchers < max).then_some(watchers + 1);
         match account.watchers.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
@@ -140,11 +145,11 @@ impl Node {
     /// Returns a tenant's usage as known to this node; `None` if the tenant does not exist.
     pub fn measured(&self, tenant: &TenantId) -> Option<Measured> {
         let view = self.reader.view();
-        let index = view.resident.tenant(tenant)?;
+        let (index, created) = view.resident.tenant(tenant).zip(view.resident.created(tenant))?;
         let asked = |account: &Account| {
             (account.checks.total(), account.writes.total(), account.watchers.load(Ordering::Relaxed))
         };
-        let (checks, writes, watchers) = self.accounts.look(tenant, asked).unwrap_or_default();
+        let (checks, writes, watchers) = self.accounts.look(tenant, created, asked).unwrap_or_default();
         let quotas = view.resident.quotas(tenant).cloned().unwrap_or_default();
         Some(Measured { quotas, stored: index.usage(), checks, writes, watchers })
     }
@@ -161,7 +166,7 @@ impl Node {
         let (quotas, index) =
             (view.resident.quotas(&write_request.tenant), view.resident.tenant(&write_request.tenant));
         let Some((quotas, index)) = quotas.zip(index) else { return Ok(None) };
-        let exceeded = self.exceeded(&write_request.tenant, quotas, index.usage(), &write_request.action)?;
+        let exceeded = self.exceeded(quotas, index.usage(), write_request)?;
         let Some((quota, max)) = exceeded else { return Ok(None) };
         // A retry of an applied write gets its stored outcome, regardless of the quota.
         if let Some(key) = write_request.idempotency_key.clone() {
@@ -177,56 +182,38 @@ impl Node {
         Ok(Some(OverQuota { tenant: write_request.tenant.clone(), quota, max, wait: None }))
     }
 
-    fn exceeded(
-        &self,
-        tenant: &TenantId,
-        quotas: &Quotas,
-        usage: Usage,
-        action: &Action,
-    ) -> Read<Option<(Quota, u64)>> {
-        if let Action::Idp(step) = action
-            && let Step::Provision(change) = &**step
-            && !change.add.is_empty()
-            && let over @ Some(_) =
-                self.exceeded(tenant, quotas, usage, &Action::WriteRelationships(change.updates()))?
-        {
-            return Ok(over);
+    fn exceeded(&self, quotas: &Quotas, usage: Usage, write_request: &WriteRequest) -> Read<Option<(Quota, u64)>> {
+        let first_exceeded = |demand: Demand| {
+            let reached = [
+                (Quota::Relationships, demand.relationships, usage.relationships),
+                (Quota::Grants, demand.adds_grant.into(), usage.grants),
+                (Quota::StorageBytes, demand.adds_bytes.into(), usage.bytes),
+            ];
+            reached.into_iter().find_map(|(quota, added, used)| {
+                let max = *quotas.get(&quota)?;
+                (added > 0 && used + added > max).then_some((quota, max))
+            })
+        };
+        // The exact demand costs reads, so it is determined only if the largest possible one would be refused.
+        let (adds_grant, relationships) = match &write_request.action {
+            action if action.adds() == Adds::Not => return Ok(None),
+            Action::WriteRelationships(updates) => (false, updates.len() as u64),
+            Action::Idp(step) if let Step::Provision(change) = &**step => (false, change.add.len() as u64),
+            _ => (true, 0),
+        };
+        if first_exceeded(Demand { adds_grant, relationships, adds_bytes: true, narrows: false }).is_none() {
+            return Ok(None);
         }
-        let max = |quota| quotas.get(&quota).copied().unwrap_or(u64::MAX);
-        let [grants, relationships, bytes] = [Quota::Grants, Quota::Relationships, Quota::StorageBytes].map(max);
-        let is_full = usage.bytes >= bytes;
-        let mut adds = action.adds() != Adds::Not;
-        if let Action::WriteRelationships(updates) = action {
-            if !is_full && usage.relationships.saturating_add(updates.len() as u64) <= relationships {
-                return Ok(None);
-            }
-            let (new, gone) = turnover(updates, |one| self.reader.has_relationship(tenant, one))?;
-            adds = new > gone;
-            if adds && usage.relationships + new - gone > relationships {
-                return Ok(Some((Quota::Relationships, relationships)));
-            }
-        }
-        if action.may_grant() && usage.grants >= grants {
-            return Ok(Some((Quota::Grants, grants)));
-        }
-        Ok((is_full && adds).then_some((Quota::StorageBytes, bytes)))
+        let (revision, envelope) = self.rehearsal(write_request);
+        Ok(first_exceeded(self.reader.demand(revision, &envelope)?))
     }
-}
 
-/// Returns how many relationships the updates would add and remove.
-fn turnover(updates: &[Update], is_stored: impl Fn(&Relationship) -> Read<bool>) -> Read<(u64, u64)> {
-    // The last update of a relationship wins.
-    let stay: BTreeMap<&Relationship, bool> =
-        updates.iter().map(|update| (update.relationship(), !matches!(update, Update::Delete(_)))).collect();
-    let (mut new, mut gone) = (0, 0);
-    for (relationship, stays) in stay {
-        match (is_stored(relationship)?, stays) {
-            (false, true) => new += 1,
-            (true, false) => gone += 1,
-            (true, true) | (false, false) => {}
-        }
+    /// Returns the command that a write would be if it were applied next. A failed precondition would hide its demand.
+    fn rehearsal(&self, write_request: &WriteRequest) -> (Revision, Envelope) {
+        let version = self.active_version().unwrap_or(VERSION_SUPPORTED);
+        let request = WriteRequest { preconditions: Vec::new(), ..write_request.clone() };
+        (Revision(self.visible().0 + 1), request.stamp(version, self.wall(), [0; 16], self.entropy.bytes()))
     }
-    Ok((new, gone))
 }
 
 /// A guard that counts one watcher of a tenant.
@@ -243,18 +230,6 @@ impl Drop for Watching {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn turnover_counts_only_added_and_removed_relationships() {
-        let relationship = |user: &str| format!("group:g#member@user:{user}").parse::<Relationship>().unwrap();
-        let [a, b, c] = ["a", "b", "c"].map(relationship);
-        let turnover = |updates: &[Update]| turnover(updates, |asked| Ok(*asked == a)).unwrap();
-        let (touch, delete) =
-            (|one: &Relationship| Update::Touch(one.clone()), |one: &Relationship| Update::Delete(one.clone()));
-        assert_eq!(turnover(&[touch(&a), touch(&b), Update::Create(c.clone())]), (2, 0));
-        assert_eq!(turnover(&[touch(&b), touch(&b), delete(&a), delete(&c)]), (1, 1));
-        assert_eq!(turnover(&[touch(&b), delete(&b), delete(&a), touch(&a)]), (0, 0));
-    }
 
     #[test]
     fn the_error_names_the_quota_and_the_remedy() {

@@ -52,6 +52,8 @@ pub struct Reviewer {
     who: Subject,
     /// The reviewer and all its groups.
     groups: BTreeSet<Subject>,
+    /// A deactivated reviewer sees no request of others.
+    is_deactivated: bool,
     present: LatestReader,
     /// Cached, because many requests share a few entitlements.
     known: RefCell<BTreeMap<EntitlementId, Option<Entitlement>>>,
@@ -231,7 +233,20 @@ impl Node {
             Subject::Userset { .. } | Subject::Wildcard(_) => BTreeSet::new(),
         };
         let present = self.reader.present().map_err(|error| ViewError::failed(&error))?;
-        Ok(Reviewer { tenant: tenant.clone(), who: who.clone(), groups, present, known: RefCell::default() })
+        let is_deactivated = match who {
+            Subject::Object(who) => {
+                present.deactivation(tenant, who).map_err(|error| ViewError::failed(&error))?.is_some()
+            }
+            Subject::Userset { .. } | Subject::Wildcard(_) => false,
+        };
+        Ok(Reviewer {
+            tenant: tenant.clone(),
+            who: who.clone(),
+            groups,
+            is_deactivated,
+            present,
+            known: RefCell::default(),
+        })
     }
 
     /// Returns a grant's constraints other than its validity window, if any.
@@ -253,7 +268,9 @@ impl Node {
             }
             terms => terms,
         };
-        Ok(terms?)
+        // A later tenant of the same name may have a grant with the same id.
+        let is_same_tenant = self.tenant_created(tenant).is_some_and(|created| created <= grant.modified);
+        Ok(terms?.filter(|_| is_same_tenant))
     }
 
     /// Evaluates an access request as a dry run.
@@ -274,12 +291,12 @@ impl Node {
 impl Reviewer {
     /// Returns whether this subject has a part in a request, or is asked to review it.
     pub fn may_read(&self, request: &AccessRequest) -> bool {
-        has_part_in(request, &self.who) || self.is_asked(request)
+        !self.is_deactivated && (has_part_in(request, &self.who) || self.is_asked(request))
     }
 
     /// Returns whether a request awaits this reviewer.
     fn is_asked(&self, request: &AccessRequest) -> bool {
-        if has_part_in(request, &self.who) {
+        if self.is_deactivated || has_part_in(request, &self.who) {
             return false;
         }
         let mut known = self.known.borrow_mut();

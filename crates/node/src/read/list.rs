@@ -3,7 +3,7 @@
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_lease::Configuration;
-use portcullis_machine::StoredSchema;
+use portcullis_machine::{Observed, Precondition, StoredSchema, since};
 use portcullis_model::{
     Grant, GrantFilter, GrantId, Lock, LockId, Object, Relationship, Revision, Risk, Role, RoleId, Tenant, TenantId,
     Token, Tuple, TupleFilter,
@@ -90,6 +90,22 @@ impl Node {
 
     async fn source_of_past(&self, token: Token, deadline: Instant) -> Result<Source, ViewError> {
         Ok(Source { revision: token.revision, rows: Rows::Past(self.past(token, deadline).await?).into() })
+    }
+
+    /// Returns whether a fact is true of this node's latest state.
+    pub fn is_true(&self, observed: &Observed) -> Result<bool, ViewError> {
+        self.reader.holds(observed).map_err(|error| ViewError::failed(&error))
+    }
+
+    /// Returns the revision at which a tenant was created, as published on this node.
+    pub fn tenant_created(&self, tenant: &TenantId) -> Option<Revision> {
+        self.reader.view().resident.created(tenant)
+    }
+
+    /// Returns the precondition that a write goes to the tenant that had its name at `revision`, if the cluster supports it.
+    pub fn same_tenant(&self, revision: Revision) -> Option<Precondition> {
+        let is_supported = self.active_version().is_some_and(|version| version >= since::OBSERVED_FACTS);
+        is_supported.then_some(Precondition::TenantCreatedBy(revision))
     }
 
     /// Returns a role.

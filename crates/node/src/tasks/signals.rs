@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use portcullis_consensus::Ack;
 use portcullis_machine::{Change, IdempotencyRecord, IdempotencyRecordKey, Refusal, Unreadable, since};
-use portcullis_model::{Actor, Alert, IdempotencyKey, Object, Subject, TenantId, Verified, limit};
+use portcullis_model::{Actor, Alert, IdempotencyKey, Object, Revision, Subject, TenantId, Verified, limit};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
@@ -32,12 +32,19 @@ impl Node {
         blocking(move || Ok(read())).await?.map_err(|error: Unreadable| ViewError::failed(&error))
     }
 
-    /// Raises an alert and returns whether it is new. Duplicates are suppressed for a day.
-    pub async fn raise(&self, tenant: &TenantId, alert: Alert, deadline: Instant) -> Result<bool, WriteError> {
+    /// Raises an alert in the tenant that was created at `created`, and returns whether it is new. Duplicates are suppressed for a
+    /// day.
+    pub async fn raise(
+        &self,
+        tenant: &TenantId,
+        created: Revision,
+        alert: Alert,
+        deadline: Instant,
+    ) -> Result<bool, WriteError> {
         let caller: Subject = CALLER.parse().expect("INVARIANT: the name matches the grammar");
         let key = key(&alert);
         let memory = IdempotencyRecordKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
-        if self.was_raised(&memory)? {
+        if self.tenant_created(tenant) != Some(created) || self.was_raised(&memory)? {
             return Ok(false);
         }
         let write_request = WriteRequest {
@@ -45,7 +52,7 @@ impl Node {
             actor: Actor { caller, on_behalf_of: None, verified: Verified::Internal },
             reason: None,
             idempotency_key: Some(key),
-            preconditions: Vec::new(),
+            preconditions: Vec::from_iter(self.same_tenant(created)),
             ack: Ack::Everywhere,
             metadata: None,
             action: Action::RaiseAlert(alert),

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::internal::Answer;
 use crate::node::Node;
-use crate::quotas::quota::{Load, OverQuota};
+use crate::quotas::quota::OverQuota;
 use crate::span::{Kind, Span, Value};
 use crate::tasks::health::LowDisk;
 use crate::write::fair_queue::{Overloaded, Place, Places};
@@ -121,10 +121,9 @@ pub enum WriteError {
     /// The caller lost a required right while the write was in flight. Nothing was changed.
     #[error("{0}")]
     RightLost(String),
-    /// Concurrent revocations repeatedly invalidated the caller's authorization. Nothing was changed; a retry is safe.
+    /// Concurrent changes invalidated the caller's authorization, or what its write was based on. Nothing was changed; a retry is safe.
     #[error(
-        "concurrent revocations repeatedly forced the caller's rights and access to be checked again: retry \
-         the request"
+        "concurrent changes invalidated the caller's rights, or the data that the write relies on: retry the request"
     )]
     RightsChanging,
     /// This node cannot accept the write. Nothing was changed; a retry at another node is safe.
@@ -156,7 +155,7 @@ impl Node {
         if let (Some(_), Some(version)) = (self.cluster(), self.active_version()) {
             write_request.check_ids(version).map_err(WriteError::Failed)?;
         }
-        self.charge(&write_request.tenant, Load::Write(write_request.action.adds()))?;
+        self.charge_write(&write_request).await?;
         if self.faults.has(Fault::FilterByTaker) {
             write_request.action = self.by_ids(&write_request.tenant, write_request.action);
         }

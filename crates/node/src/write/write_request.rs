@@ -213,7 +213,7 @@ pub(crate) enum Adds {
 impl WriteRequest {
     /// Builds the command envelope with the values that the leader chooses.
     pub(crate) fn stamp(self, version: u32, clock: Clock, salt: [u8; 16], new_id: [u8; 16]) -> Envelope {
-        let digest = self.digest();
+        let digest = self.digest(version);
         let idempotency = self.idempotency_key.map(|key| Idempotency { key, digest });
         let mut preconditions = self.preconditions;
         if self.ack == Ack::Quorum && version >= since::SCHEMAS {
@@ -280,6 +280,7 @@ impl WriteRequest {
             | Precondition::At(Target::Tuples(_), _) => since::TUPLE_FILTERS,
             Precondition::HoldingsSince(..) => since::HOLDINGS,
             Precondition::NotSuspended(_) => since::SUSPENSION_RECHECK,
+            Precondition::Observed(_) | Precondition::TenantCreatedBy(_) => since::OBSERVED_FACTS,
             Precondition::Exists(_)
             | Precondition::Missing(_)
             | Precondition::At(..)
@@ -307,19 +308,15 @@ impl WriteRequest {
     }
 
     /// Hashes the request for idempotency. Excludes the idempotency key and the caller, which identify the record.
-    fn digest(&self) -> [u8; 32] {
+    fn digest(&self, version: u32) -> [u8; 32] {
         if matches!(self.action, Action::RaiseAlert(_)) {
             return ALERT_DIGEST;
         }
-        // The revisions at which the caller's rights and holdings were checked are not part of the request.
-        let asked = |precondition: &&Precondition| {
-            !matches!(
-                precondition,
-                Precondition::RightsSince(_) | Precondition::HoldingsSince(..) | Precondition::NotSuspended(_)
-            )
-        };
-        let preconditions: Vec<&Precondition> = self.preconditions.iter().filter(asked).collect();
-        let action = WithMetadata(self.metadata.as_ref(), &self.action);
+        // The preconditions that the service adds are not part of the request.
+        let preconditions: Vec<&Precondition> =
+            self.preconditions.iter().filter(|precondition| precondition.target().is_some()).collect();
+        let unclaimed = self.action.without_claims().filter(|_| version >= since::DIGEST_WITHOUT_CLAIMS);
+        let action = WithMetadata(self.metadata.as_ref(), unclaimed.as_ref().unwrap_or(&self.action));
         let request = codec::encode(&(&self.actor.on_behalf_of, &self.reason, preconditions, action));
         Sha256::digest(request).into()
     }
@@ -334,15 +331,17 @@ impl Action {
         }
     }
 
-    /// Returns whether the action may create a grant.
-    pub(crate) fn may_grant(&self) -> bool {
-        match self {
-            Self::CreateGrant { .. } => true,
-            Self::Elevate { step, .. } => {
-                matches!(**step, Elevation::Grant(_) | Elevation::Request(_)) || elevates(step) != Adds::Not
-            }
-            _ => false,
+    /// Returns the action without the claims of the caller's token, if it has any. A retry may present a newer token.
+    fn without_claims(&self) -> Option<Self> {
+        let Self::Elevate { step, is_named } = self else { return None };
+        let mut step = step.clone();
+        match &mut *step {
+            Elevation::Request(request) => request.identity = Context::default(),
+            Elevation::RequestWithKeepAlive(asked) => asked.request.identity = Context::default(),
+            Elevation::Extend(extend) => extend.identity = Context::default(),
+            _ => return None,
         }
+        Some(Self::Elevate { step, is_named: *is_named })
     }
 
     /// Returns whether the action adds data.

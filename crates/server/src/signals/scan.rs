@@ -1,11 +1,11 @@
 //! Periodically runs the detection rules over denials and changes, and raises the resulting alerts.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use portcullis_machine::Effect;
-use portcullis_model::{AlertRule, Revision, Timestamp};
+use portcullis_model::{AlertRule, Revision, TenantId, Timestamp};
 use portcullis_node::{Node, ViewError, WriteError};
 use portcullis_signals::{Denial, Detector, Raised};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -31,7 +31,10 @@ struct Scanner {
     detector: Detector,
     /// The last revision that was scanned.
     reached: Revision,
-    waiting: VecDeque<Raised>,
+    /// When the tenants that the detector has seen were created.
+    tenants: BTreeMap<TenantId, Revision>,
+    /// The alerts to raise, each with the creation of its tenant.
+    waiting: VecDeque<(Raised, Revision)>,
 }
 
 /// Scans periodically until the node is dropped.
@@ -39,14 +42,15 @@ pub(super) async fn run_scanner(node: Weak<Node>, shared: Arc<Shared>) {
     let mut looks = tokio::time::interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let detector = Detector::new(&shared.rules);
-    let mut looking = Scanner { detector, reached: Revision(0), waiting: VecDeque::new() };
+    let mut looking = Scanner { detector, reached: Revision(0), tenants: BTreeMap::new(), waiting: VecDeque::new() };
     loop {
         looks.tick().await;
         let Some(node) = node.upgrade() else { return };
         let at = node.wall().reading;
-        for (tenant, subject, resource) in shared.denials.take() {
+        for (tenant, revision, subject, resource) in shared.denials.take() {
+            let Some(created) = looking.creation(&node, &tenant, revision) else { continue };
             let raised = looking.detector.denied(&Denial { at, tenant, subject, resource });
-            looking.waiting.extend(raised);
+            looking.waiting.extend(raised.into_iter().map(|raised| (raised, created)));
         }
         if node.runs_detection_rules()
             && let Err(error) = looking.follow(&node, at).await
@@ -63,6 +67,15 @@ fn is_weakening(effect: &Effect) -> bool {
 }
 
 impl Scanner {
+    /// Returns when the tenant of an event at `revision` was created, or `None` if it has been deleted since.
+    fn creation(&mut self, node: &Node, tenant: &TenantId, revision: Revision) -> Option<Revision> {
+        let created = node.tenant_created(tenant).filter(|created| *created <= revision)?;
+        if self.tenants.insert(tenant.clone(), created).is_some_and(|known| known != created) {
+            self.detector.forget(tenant);
+        }
+        Some(created)
+    }
+
     /// Scans all currently visible changes. Later ones are left to the next scan.
     async fn follow(&mut self, node: &Arc<Node>, now: Timestamp) -> Result<(), ViewError> {
         let upto = node.visible();
@@ -74,9 +87,10 @@ impl Scanner {
                 if now < change.at.plus_ms(AGE_MS_MAX) && change.effects.iter().any(is_weakening) {
                     meter::alert_raised(AlertRule::ApprovalWeakened);
                 }
+                let Some(created) = self.creation(node, &change.tenant, change.revision) else { continue };
                 for activity in activities(change, expansion) {
-                    let raised = self.detector.done(&activity);
-                    self.waiting.extend(raised.into_iter().filter(|_| now < change.at.plus_ms(AGE_MS_MAX)));
+                    let raised = self.detector.done(&activity).into_iter().map(|raised| (raised, created));
+                    self.waiting.extend(raised.filter(|_| now < change.at.plus_ms(AGE_MS_MAX)));
                 }
             }
             self.reached = reached;
@@ -89,9 +103,9 @@ impl Scanner {
         while self.waiting.len() > WAITING_MAX {
             self.waiting.pop_front();
         }
-        while let Some(Raised { tenant, alert }) = self.waiting.front().filter(|_| node.can_alert()) {
+        while let Some((Raised { tenant, alert }, created)) = self.waiting.front().filter(|_| node.can_alert()) {
             let rule = alert.rule;
-            match node.raise(tenant, alert.clone(), Instant::now() + SAY_TIMEOUT).await {
+            match node.raise(tenant, *created, alert.clone(), Instant::now() + SAY_TIMEOUT).await {
                 Ok(true) => {
                     meter::alert_raised(rule);
                     tracing::info!(%tenant, %rule, "an alert was raised");

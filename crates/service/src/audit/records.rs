@@ -9,7 +9,7 @@ use portcullis_wire::v1::read_records_request::From;
 use portcullis_wire::{self as wire, v1};
 
 use super::refused;
-use crate::call::Call;
+use crate::call::{Call, Caller};
 use crate::{Error, Request, Service, Stream, error};
 
 /// The maximum size of the JSON, and of the evidence, in one part of a record.
@@ -26,8 +26,8 @@ impl Service {
         request: Request<v1::ReadRecordsRequest>,
     ) -> Result<Stream<v1::ReadRecordsResponse>, Error> {
         let default = self.default_tenant(&request).await?;
-        let (call, message) = Call::streamed(self, request).await?.split();
-        let (call, tenant, floor) = scope(call, &message.tenant, &default).await?;
+        let (caller, message) = Caller::new(self, request).await?;
+        let (call, tenant, floor) = scope(caller, &message.tenant, &default).await?;
         call.source_of_now(message.consistency.as_ref()).await?;
         let log = call.node.evidence().map_err(|problem| refused(&problem))?;
         if message.evidence && tenant.is_some() {
@@ -82,8 +82,8 @@ impl Service {
         request: Request<v1::ListRefusedCallsRequest>,
     ) -> Result<Stream<v1::ListRefusedCallsResponse>, Error> {
         let default = self.default_tenant(&request).await?;
-        let (call, message) = Call::streamed(self, request).await?.split();
-        let (call, tenant, floor) = scope(call, &message.tenant, &default).await?;
+        let (caller, message) = Caller::new(self, request).await?;
+        let (call, tenant, floor) = scope(caller, &message.tenant, &default).await?;
         let actor: Option<Subject> = wire::optional("actor", &message.actor).map_err(error::field)?;
         let actor = actor.map(|actor| actor.to_string());
         let since = message.since.map(|since| wire::timestamp("since", &since)).transpose().map_err(error::field)?;
@@ -103,13 +103,13 @@ impl Service {
 
 /// Returns the tenant to read, if it is only one, and the first revision that the caller may see. Only an auditor of
 /// the whole cluster sees deleted tenants of the same name.
-async fn scope(call: Call<()>, given: &str, default: &str) -> Result<(Call<()>, Option<TenantId>, Revision), Error> {
+async fn scope(caller: Caller, given: &str, default: &str) -> Result<(Call<()>, Option<TenantId>, Revision), Error> {
     let tenant: Option<TenantId> = wire::optional("tenant", given).map_err(error::field)?;
-    if call.has(&[Right::Audit], &TenantId::system()).await? {
-        return Ok((call.needing(&[Right::Audit], &TenantId::system()).await?, tenant, Revision::default()));
+    if let Some(call) = caller.having(&[Right::Audit], &TenantId::system()).await? {
+        return Ok((call, tenant, Revision::default()));
     }
     let tenant = tenant.map_or_else(|| wire::tenant(default), Ok).map_err(error::field)?;
-    let call = call.needing(&[Right::Audit], &tenant).await?;
+    let call = caller.needing(&[Right::Audit], &tenant).await?;
     let source = call.source(None).await?;
     let found = call.node.tenant(&source, &tenant).map_err(|problem| error::view(&problem))?.found;
     let found = found.ok_or_else(|| error::refused(&Refusal::TenantMissing(tenant.clone())))?;

@@ -19,8 +19,11 @@ pub(crate) struct RequestedGrant {
 impl Call<()> {
     /// Prevents privilege escalation: the caller must hold everything that it grants. Returns the precondition under
     /// which it still does.
-    pub(crate) async fn check_escalation(&self) -> Result<Option<Precondition>, WriteError> {
-        let Some(requested @ RequestedGrant { tenant, role, scope, end }) = &self.gives else { return Ok(None) };
+    pub(crate) async fn check_escalation(
+        &self,
+        requested: &RequestedGrant,
+    ) -> Result<Option<Precondition>, WriteError> {
+        let RequestedGrant { tenant, role, scope, end } = requested;
         let who = self.admission.actor.person();
         let over = self.admission.tenant().unwrap_or(tenant);
         let failed = |problem: DecideError| WriteError::Failed(problem.to_string());
@@ -46,7 +49,7 @@ impl Call<()> {
             ),
             Holding::Less | Holding::NoRole(_) => format!(
                 "`{who}` cannot grant role `{role}` on `{scope}` because it, or its API key, does not hold \
-                 all of the role's permissions there: grant it `escalate` on `tenant:{over}` in tenant \
+                 all of the role's permissions there without a limit on their use: grant it `escalate` on `tenant:{over}` in tenant \
                  `system`, or have another caller create the grant"
             ),
         }))

@@ -4,7 +4,7 @@
 //! INVARIANT: an unauthorized caller is rejected before anything is proposed. A refusal by the state machine reveals
 //! information about the tenant, and even a refused write uses the tenant's quota and idempotency records.
 
-use portcullis_model::TenantId;
+use portcullis_model::{GrantId, TenantId};
 use portcullis_node::{Concern, Right};
 
 use crate::call::Call;
@@ -29,15 +29,19 @@ pub(crate) const LOCKED: (&str, &str) = ("LOCKED", "a lock denies this operation
 impl<T> Call<T> {
     /// Rejects a caller that cannot read the tenant and is not a party to the resource in question.
     pub(crate) async fn check_concerned(&self, tenant: &TenantId, concern: Concern<'_>) -> Result<(), Error> {
-        if self.has(&[Right::Read], tenant).await? {
+        let source = self.source(None).await?;
+        // Tested first, so that a party's write does not depend on a right that it does not need.
+        let concerns = self.node.concerns(&source, tenant, concern, self.admission.actor.person());
+        if matches!(concerns, Ok(true)) || self.has(&[Right::Read], tenant).await? {
             return Ok(());
         }
-        let source = self.source(None).await?;
-        match self.node.concerns(&source, tenant, concern, self.admission.actor.person()) {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(self.nothing_there(tenant)),
-            Err(problem) => Err(entitlements::membership(&problem)),
-        }
+        Err(concerns.map_or_else(|problem| entitlements::membership(&problem), |_| self.nothing_there(tenant)))
+    }
+
+    /// Returns whether the response to a write may show a request or a grant: the caller reads the tenant, or is a party to it.
+    pub(crate) async fn may_see(&self, tenant: &TenantId, id: &GrantId) -> bool {
+        let is_party = |source| self.node.concerns(&source, tenant, Concern::Access(id), self.admission.actor.person());
+        self.may_read(tenant).await || self.source(None).await.is_ok_and(|source| matches!(is_party(source), Ok(true)))
     }
 
     /// Returns `error`, or, if the caller cannot read the tenant, an error that does not reveal what exists.

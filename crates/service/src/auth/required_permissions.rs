@@ -8,7 +8,7 @@ use portcullis_node::Right;
 use portcullis_wire::authzed::v1 as authzed;
 use portcullis_wire::{self as wire, v1};
 
-use crate::auth::RequiredPermissions;
+use crate::auth::{AS, RequiredPermissions};
 use crate::{Error, Streamed, error};
 
 /// Metadata key for the tenant of an `authzed.api.v1` call.
@@ -16,8 +16,8 @@ pub const TENANT_HEADER: &str = "portcullis-tenant";
 
 /// A request type that requires permissions.
 pub trait RequiresPermissions: Sync {
-    /// The caller must have all of these.
-    const RIGHTS: &'static [Right];
+    /// Returns the rights that the caller must have.
+    fn rights(&self) -> &'static [Right];
 
     /// Returns the tenant in which the permissions are required; empty for the default tenant.
     fn over<'a>(&'a self, headers: &'a HeaderMap) -> Cow<'a, str>;
@@ -29,7 +29,7 @@ pub trait RequiresPermissions: Sync {
 /// Returns the permissions that a request requires, and their tenant.
 pub(crate) fn needed<T: RequiresPermissions>(message: &T, headers: &HeaderMap) -> Result<RequiredPermissions, Error> {
     let tenant = wire::tenant(&message.over(headers)).map_err(error::field)?;
-    Ok(RequiredPermissions { rights: over(T::RIGHTS, &tenant), tenant })
+    Ok(RequiredPermissions { rights: over(message.rights(), &tenant), tenant })
 }
 
 /// Adjusts the required permissions for `tenant`. Writing relationships in `system` also requires `escalate`, because
@@ -42,12 +42,17 @@ pub(crate) fn over(rights: &'static [Right], tenant: &TenantId) -> &'static [Rig
 }
 
 /// Implements `RequiresPermissions` for a list of request types and their permissions. `$over` extracts the tenant,
-/// and `$field` is `tenant_field`.
+/// and `$field` is `tenant_field`. After `if`, a flag of the request and the rights that replace the others when it is set.
 macro_rules! needs {
     ($over:expr => $($list:tt)+) => { needs! { $over, |_| None => $($list)+ } };
-    ($over:expr, $field:expr => $($message:ty: [$($right:ident),*];)+) => {$(
+    ($over:expr, $field:expr => $($message:ty: [$($right:ident),*] $(if $flag:ident [$($more:ident),+])?;)+) => {$(
         impl RequiresPermissions for $message {
-            const RIGHTS: &'static [Right] = &[$(Right::$right),*];
+            fn rights(&self) -> &'static [Right] {
+                $(if self.$flag {
+                    return &[$(Right::$more),+];
+                })?
+                &[$(Right::$right),*]
+            }
 
             fn over<'a>(&'a self, headers: &'a HeaderMap) -> Cow<'a, str> {
                 let over: fn(&'a Self, &'a HeaderMap) -> Cow<'a, str> = $over;
@@ -203,18 +208,14 @@ needs! { |message, _| over_scope(&message.tenant, message.filter.as_ref().map_or
     v1::RevokeGrantsByFilterRequest: [Revoke];
 }
 
-// Without a tenant, these read whatever the caller may audit, so the handler checks `audit`.
-needs! { |message, _| Cow::Borrowed(if message.tenant.is_empty() { SYSTEM } else { message.tenant.as_str() }) =>
-    v1::ReadRecordsRequest: [];
-    v1::ListRefusedCallsRequest: [];
-}
-
 needs! { |message, _| Cow::Borrowed(&message.id) =>
     v1::GetTenantRequest: [Read];
     v1::ExportTenantRequest: [Read];
 }
 
-needs! { |_, _| Cow::Borrowed(SYSTEM), |message| Some(&mut message.tenant) =>
+// A caller may ask about any tenant, and about another subject only where it may act for it.
+needs! { |message, headers| Cow::Borrowed(if headers.contains_key(AS) { message.tenant.as_str() } else { SYSTEM }),
+    |message| Some(&mut message.tenant) =>
     v1::WhoAmIRequest: [];
 }
 
@@ -270,6 +271,9 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::GetCurrentApiKeyRequest: [];
     v1::RotateApiKeyRequest: [];
     v1::RevokeApiKeyRequest: [];
+    // Without a tenant, these read whatever the caller may audit, so the handler checks `audit`.
+    v1::ReadRecordsRequest: [];
+    v1::ListRefusedCallsRequest: [];
     // The tenant is in the first message, so the handler authorizes these.
     Streamed<v1::ImportRelationshipsRequest>: [];
     Streamed<v1::LoadRelationshipsRequest>: [];
@@ -281,8 +285,9 @@ needs! { |_, headers| headers.get(TENANT_HEADER).map_or(Cow::Borrowed(""), |valu
         // Map a non-ASCII value to an invalid tenant name.
         Cow::Borrowed(value.to_str().unwrap_or("?"))
     }) =>
-    authzed::CheckPermissionRequest: [Check];
-    authzed::CheckBulkPermissionsRequest: [Check];
+    // A trace contains the schema and stored relationships.
+    authzed::CheckPermissionRequest: [Check] if with_tracing [Check, Read];
+    authzed::CheckBulkPermissionsRequest: [Check] if with_tracing [Check, Read];
     authzed::LookupResourcesRequest: [Check];
     authzed::LookupSubjectsRequest: [Check];
     authzed::ExpandPermissionTreeRequest: [Check, Read];

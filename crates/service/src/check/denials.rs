@@ -9,15 +9,15 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use foldhash::fast::RandomState;
-use portcullis_model::{Object, Subject, TenantId};
+use portcullis_model::{Object, Revision, Subject, TenantId};
 
 /// Maximum number of denials queued between two scans.
 const QUEUE_MAX: usize = 4_096;
 /// Number of counter slots (128 KiB in total). Subjects may share a slot.
 const PLACES: usize = 16_384;
 
-/// A denial: its tenant, subject and resource.
-pub type Denied = (TenantId, Subject, Object);
+/// A denial: its tenant, revision, subject and resource.
+pub type Denied = (TenantId, Revision, Subject, Object);
 
 /// The denials queued since the last scan.
 pub struct Denials {
@@ -40,10 +40,10 @@ impl Denials {
         Self { max, hasher, places, look, queue, waiting: Mutex::new(waiting) }
     }
 
-    pub(super) fn note(&self, tenant: &TenantId, subject: &Subject, resource: &Object) {
+    pub(super) fn note(&self, tenant: &TenantId, revision: Revision, subject: &Subject, resource: &Object) {
         if self.is_wanted(tenant, subject) {
             // A full queue means a flood, so dropping one denial is acceptable.
-            let _ = self.queue.try_send((tenant.clone(), subject.clone(), resource.clone()));
+            let _ = self.queue.try_send((tenant.clone(), revision, subject.clone(), resource.clone()));
         }
     }
 
@@ -79,11 +79,11 @@ mod tests {
         let denials = Denials::new(3);
         let (tenant, plan) = (TenantId::default_tenant(), "document:plan".parse().unwrap());
         let deny = |subject: &str, times| {
-            (0..times).for_each(|_| denials.note(&tenant, &subject.parse().unwrap(), &plan));
+            (0..times).for_each(|_| denials.note(&tenant, Revision(1), &subject.parse().unwrap(), &plan));
         };
         let taken = |subject: &str| {
             let subject: Subject = subject.parse().unwrap();
-            denials.take().iter().filter(|(_, who, _)| *who == subject).count()
+            denials.take().iter().filter(|(_, _, who, _)| *who == subject).count()
         };
         deny("user:eve", 10_000);
         assert_eq!(taken("user:eve"), 3);
@@ -100,7 +100,7 @@ mod tests {
         let denials = Denials::new(u64::MAX);
         let (tenant, subject) = (TenantId::default_tenant(), "user:eve".parse().unwrap());
         for _ in 0..2 * QUEUE_MAX {
-            denials.note(&tenant, &subject, &"document:plan".parse().unwrap());
+            denials.note(&tenant, Revision(1), &subject, &"document:plan".parse().unwrap());
         }
         assert_eq!((denials.take().len(), denials.take().len()), (QUEUE_MAX, 0));
     }

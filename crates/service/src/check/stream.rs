@@ -15,7 +15,7 @@ use portcullis_node::CheckError;
 use portcullis_wire::v1;
 use tokio::time::Instant;
 
-use crate::call::{Call, until_error};
+use crate::call::{Call, Caller, until_error};
 use crate::{Code, Error, Guarded, Request, Service, Stream, Streamed, error};
 
 /// The most checks of one stream that may wait at once, for a pending write or the worker pool.
@@ -34,7 +34,7 @@ impl Service {
         request: Request<Streamed<v1::StreamCheckRequest>>,
     ) -> Result<Stream<Guarded<v1::StreamCheckResponse>>, Error> {
         let session = Arc::new(Session::new(self, &request));
-        let (_, requests) = Call::new(self, request).await?.split();
+        let (_, requests) = Caller::new(self, request).await?;
         let (mut stopping, stopped) = (self.stopped.clone(), self.stopped.clone());
         let stop = async move { stopping.wait_for(|stopped| *stopped).await.is_ok() };
         let service = self.clone();

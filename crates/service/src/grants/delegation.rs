@@ -7,13 +7,23 @@ use portcullis_model::{Grant, GrantId, Object, Revision, Subject, TenantId, limi
 use portcullis_node::Right;
 use portcullis_wire::v1;
 
-use crate::call::Call;
-use crate::{Error, error};
+use crate::auth::AS;
+use crate::auth::required_permissions::RequiresPermissions;
+use crate::call::{Call, Caller, deadline};
+use crate::{Error, Request, Service, error};
 
 /// The rights over a tenant with which a caller reads the rights granted over it.
 const MANAGES_RIGHTS: &[Right] = &[Right::Read, Right::Administer];
 /// The rights over a tenant with which a caller revokes those. They may be another administrator's.
 const REVOKES_RIGHTS: &[Right] = &[Right::Revoke, Right::Administer];
+
+/// What a request for grants names.
+pub(crate) enum About {
+    /// A grant, by its id.
+    Grant(String),
+    /// A scope.
+    Scope(String),
+}
 
 /// Why a caller may read grants.
 #[derive(Clone, Copy)]
@@ -27,11 +37,11 @@ pub(crate) enum Reader {
 }
 
 impl Reader {
-    /// Returns `false` for a right over a deleted tenant of the same name.
-    pub(super) fn sees(self, grant: &Grant) -> bool {
+    /// Returns `false` for a right over a deleted tenant of the same name. `grant` is as it was at `revision`.
+    pub(super) fn sees(self, grant: &Grant, revision: Revision) -> bool {
         match self {
             Self::Tenant | Self::Holder => true,
-            Self::Manager(created) => grant.modified >= created || grant.state.is_live(),
+            Self::Manager(created) => grant.modified >= created || (grant.state.is_live() && revision >= created),
         }
     }
 
@@ -44,6 +54,31 @@ impl Reader {
         }
         grants
     }
+}
+
+/// Authenticates a request for grants. To act for another subject on the rights over a tenant, `impersonate` over that tenant is
+/// enough, although they are stored in `system`.
+pub(crate) async fn admit<T: RequiresPermissions + Clone>(
+    service: &Service,
+    request: Request<T>,
+    about: About,
+) -> Result<(Call<()>, T), Error> {
+    if service.callers.are_authenticated() && request.headers.contains_key(AS) {
+        let (mut caller, mut message) = Caller::new(service, request.clone()).await?;
+        caller.own.deadline = deadline(&request);
+        let system = TenantId::system();
+        let scope = match about {
+            _ if message.tenant_field().is_none_or(|tenant| tenant.as_str() != system.as_str()) => None,
+            About::Grant(id) => find(&caller.own, &system, &id).await?.0.map(|grant| grant.scope),
+            About::Scope(scope) => scope.parse().ok(),
+        };
+        if let Some(over) = scope.and_then(|scope| managed(&system, &scope))
+            && let Some(call) = caller.having(&[], &over).await?
+        {
+            return Ok((call, message));
+        }
+    }
+    Ok(Call::new(service, request).await?.split())
 }
 
 /// Authorizes reading the grants that have a subject and a scope.
@@ -70,11 +105,14 @@ pub(super) async fn may_list(
 
 /// Authorizes reading one grant.
 pub(crate) async fn may_get(call: Call<()>, tenant: &TenantId, id: &str) -> Result<(Call<()>, Reader), Error> {
-    let grant = if call.has(&[Right::Read], tenant).await? { None } else { find(&call, tenant, id).await? };
-    let about = grant.clone().map(|grant| (grant.subject, grant.scope)).unzip();
-    let (delegated, reader) = may_list(call.with(()), tenant, about).await?;
-    if grant.is_none_or(|grant| reader.sees(&grant)) {
-        return Ok((delegated, reader));
+    if !call.has(&[Right::Read], tenant).await?
+        && let (Some(grant), revision) = find(&call, tenant, id).await?
+    {
+        let about = (Some(grant.subject.clone()), Some(grant.scope.clone()));
+        let (delegated, reader) = may_list(call.with(()), tenant, about).await?;
+        if reader.sees(&grant, revision) {
+            return Ok((delegated, reader));
+        }
     }
     Ok((call.needing(&[Right::Read], tenant).await?, Reader::Tenant))
 }
@@ -84,7 +122,7 @@ pub(super) async fn may_revoke(call: Call<()>, tenant: &TenantId, ids: &[String]
     let mut over = None;
     if *tenant == TenantId::system() && ids.len() <= limit::UPDATES_MAX && !call.has(&[Right::Revoke], tenant).await? {
         for id in ids {
-            let of = find(&call, tenant, id).await?.and_then(|grant| managed(tenant, &grant.scope));
+            let of = find(&call, tenant, id).await?.0.and_then(|grant| managed(tenant, &grant.scope));
             if of.is_none() || (over.is_some() && over != of) {
                 over = None;
                 break;
@@ -108,10 +146,11 @@ pub(super) async fn may_revoke_by_filter(call: Call<()>, tenant: &TenantId) -> R
     }
 }
 
-async fn find(call: &Call<()>, tenant: &TenantId, id: &str) -> Result<Option<Grant>, Error> {
-    let Ok(id) = id.parse::<GrantId>() else { return Ok(None) };
+/// Returns a grant, and the revision that was read.
+async fn find(call: &Call<()>, tenant: &TenantId, id: &str) -> Result<(Option<Grant>, Revision), Error> {
     let source = call.source(None).await?;
-    Ok(call.node.grant(&source, tenant, &id).map_err(|problem| error::view(&problem))?.found)
+    let Ok(id) = id.parse::<GrantId>() else { return Ok((None, source.revision())) };
+    Ok((call.node.grant(&source, tenant, &id).map_err(|problem| error::view(&problem))?.found, source.revision()))
 }
 
 /// Returns the tenant over which a grant in `tenant` on `scope` gives rights.

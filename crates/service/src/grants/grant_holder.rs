@@ -6,8 +6,8 @@ use portcullis_model::{GrantId, TenantId};
 use portcullis_node::{Action, Concern, Right, Written};
 use portcullis_wire::{self as wire, v1};
 
-use super::Derived;
-use crate::access_requests::detailed;
+use super::{Derived, readable};
+use crate::access_requests::{detailed, state_only};
 use crate::call::{Call, position};
 use crate::{Error, error};
 
@@ -25,6 +25,13 @@ pub(crate) struct Changed {
     pub(crate) request: Option<v1::AccessRequest>,
 }
 
+impl Changed {
+    fn states_only(self) -> Self {
+        let grant = self.grant.map(|v1::Grant { id, state, .. }| v1::Grant { id, state, ..v1::Grant::default() });
+        Self { grant, position: self.position, request: self.request.map(state_only) }
+    }
+}
+
 /// Extends or ends a grant. The caller must be its holder, or be permitted to grant or revoke for others.
 pub(crate) async fn change<T: Sync>(
     call: &Call<T>,
@@ -36,9 +43,10 @@ pub(crate) async fn change<T: Sync>(
     let tenant = wire::tenant(tenant).map_err(error::field)?;
     let id: GrantId = wire::field("id", id).map_err(error::field)?;
     let changed = async {
-        let step = step(call, &tenant, id.clone(), how).await?;
+        let (step, by_right) = step(call, &tenant, id.clone(), how).await?;
         let written = call.write(tenant.clone(), options, Action::Elevate { step: Box::new(step), is_named: true });
-        changed(call, &tenant, &id, written.await?).await
+        let changed = changed(call, &tenant, &id, written.await?).await?;
+        Ok(if by_right && !call.may_see(&tenant, &id).await { changed.states_only() } else { changed })
     };
     match changed.await {
         Ok(changed) => Ok(changed),
@@ -46,28 +54,32 @@ pub(crate) async fn change<T: Sync>(
     }
 }
 
-async fn step<T>(call: &Call<T>, tenant: &TenantId, grant: GrantId, how: Change) -> Result<Elevation, Error> {
+/// Returns the command, and whether the caller acts by its rights.
+async fn step<T>(call: &Call<T>, tenant: &TenantId, grant: GrantId, how: Change) -> Result<(Elevation, bool), Error> {
     let for_others: &[Right] = match how {
         Change::End(_) => &[Right::Revoke],
         Change::Extend(_) => &[Right::Grant, Right::Escalate],
     };
-    let by_right = call.has(for_others, tenant).await?;
-    if !by_right {
+    let source = call.source(None).await?;
+    let found = call.node.grant(&source, tenant, &grant).map_err(|error| error::view(&error))?.found;
+    // A holder's write must not depend on a right that it does not need.
+    let is_holder = found.as_ref().is_some_and(|found| found.subject == *call.admission.actor.person());
+    let by_right = !is_holder && call.has(for_others, tenant).await?;
+    if !is_holder && !by_right {
         call.check_concerned(tenant, Concern::Access(&grant)).await?;
     }
-    match how {
-        Change::End(how) => Ok(Elevation::End(EndGrant { grant, how, by_right })),
+    let step = match how {
+        Change::End(how) => Elevation::End(EndGrant { grant, how, by_right }),
         Change::Extend(how) => {
-            let source = call.source(None).await?;
-            let found = call.node.grant(&source, tenant, &grant).map_err(|error| error::view(&error))?.found;
             let found = found.ok_or_else(|| {
                 error::not_found("GRANT_NOT_FOUND", format!("grant `{grant}` does not exist: see `grants list`"))
             })?;
             let sight = Sight { subject: found.subject, role: found.role, scope: found.scope };
             let identity = call.admission.identity();
-            Ok(Elevation::Extend(Box::new(ExtendGrant { grant, sight, how, identity, by_right })))
+            Elevation::Extend(Box::new(ExtendGrant { grant, sight, how, identity, by_right }))
         }
-    }
+    };
+    Ok((step, by_right))
 }
 
 /// Returns the grant that a write changed, with its constraints.
@@ -87,6 +99,6 @@ async fn changed<T>(call: &Call<T>, tenant: &TenantId, id: &GrantId, written: Wr
     let Some(grant) = grant else { return Ok(Changed { grant: None, position, request }) };
     let terms = source.and_then(|source| call.node.terms(&source, tenant, id).ok()?.found);
     let derived = Derived::of_write(&call.node, tenant, &grant, call.deadline).await;
-    let grant = Some(derived.add_to(&grant, wire::wire_grant_under(&grant, terms.as_ref())));
-    Ok(Changed { grant, position, request })
+    let grant = derived.add_to(&grant, wire::wire_grant_under(&grant, terms.as_ref()));
+    Ok(Changed { grant: Some(readable(call, tenant, grant).await), position, request })
 }

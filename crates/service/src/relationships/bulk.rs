@@ -1,12 +1,12 @@
 //! Bulk import and export of relationships, shared by both APIs.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 use portcullis_consensus::Ack;
 use portcullis_machine::command::{Update, check_storable};
-use portcullis_model::{Context, IdempotencyKey, Reason, TenantId, Tuple, limit};
+use portcullis_model::{Context, IdempotencyKey, Reason, Revision, TenantId, Tuple, limit};
 use portcullis_node::{Action, Right, WriteError, WriteRequest, Written};
 use portcullis_wire::v1::OnConflict;
 use portcullis_wire::{self as wire, FieldError, v1};
@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
 use crate::auth::required_permissions;
-use crate::call::{Call, freshness, position};
+use crate::call::{Call, Caller, freshness, position};
 use crate::relationships::counts;
 use crate::relationships::reading::{Place, Reading};
 use crate::{Error, Stream, error};
@@ -41,6 +41,8 @@ struct Import {
     ack: Ack,
     /// The deadline of the whole import, if it has one.
     deadline: Option<Instant>,
+    /// The revision of the first write. The others must not go to a later tenant of the same name.
+    first: Arc<OnceLock<Revision>>,
 }
 
 impl Import {
@@ -61,6 +63,7 @@ impl Import {
             key: wire::idempotency_key(options)?,
             ack: crate::call::ack(options)?,
             deadline,
+            first: Arc::default(),
         })
     }
 
@@ -102,7 +105,7 @@ impl Import {
             actor: call.admission.actor.clone(),
             reason: self.reason,
             idempotency_key: Some(key.unwrap_or_else(|| call.node.new_key())),
-            preconditions: Vec::new(),
+            preconditions: Vec::from_iter(self.first.get().and_then(|first| call.node.same_tenant(*first))),
             ack: self.ack,
             metadata: crate::call::given(self.metadata),
             action: Action::WriteRelationships(updates),
@@ -123,7 +126,8 @@ impl Import {
                     | WriteError::NoLeader
                     | WriteError::Unknown(_))
             );
-            if written.is_ok() {
+            if let Ok(written) = &written {
+                self.first.get_or_init(|| written.revision);
                 *progressed_at() = Instant::now();
             }
             if !is_transient || Instant::now() + RETRY_PAUSE >= deadline() {
@@ -138,7 +142,8 @@ impl Call<()> {
     /// Applies a stream of updates in atomic writes, and yields the number of updates in each completed write.
     pub fn import(self, tenant: TenantId, updates: Stream<Vec<Update>>, deadline: Instant) -> Stream<usize> {
         let (metadata, deadline) = (Context::default(), Some(deadline));
-        let import = Import { tenant, reason: None, metadata, key: None, ack: Ack::Everywhere, deadline };
+        let import =
+            Import { tenant, reason: None, metadata, key: None, ack: Ack::Everywhere, deadline, first: Arc::default() };
         let writes = updates.map_ok(|updates| pieces(&updates)).try_flatten();
         import.execute(self, writes).map_ok(|(count, _)| count).boxed()
     }
@@ -160,7 +165,7 @@ fn pieces(updates: &[Update]) -> impl futures::Stream<Item = Result<Vec<Update>,
 
 /// Writes, or only validates, all relationships of a stream.
 pub(crate) async fn load(
-    call: Call<()>,
+    caller: Caller,
     mut messages: Stream<v1::LoadRelationshipsRequest>,
     default_tenant: String,
     deadline: Option<Instant>,
@@ -172,7 +177,7 @@ pub(crate) async fn load(
         first.tenant = default_tenant;
     }
     let tenant = wire::tenant(&first.tenant).map_err(error::field)?;
-    let call = call.needing(required_permissions::over(&[Right::Write], &tenant), &tenant).await?;
+    let call = caller.needing(required_permissions::over(&[Right::Write], &tenant), &tenant).await?;
     let import = Import::new(tenant, first.options.as_ref(), deadline).map_err(error::field)?;
     let update: fn(Tuple) -> Update = match OnConflict::try_from(first.on_conflict) {
         Ok(OnConflict::Unspecified | OnConflict::Skip) => |tuple| Update::CreateIfAbsent(Box::new(tuple)),

@@ -18,6 +18,10 @@ impl DenialBurst {
         Self { limit, denied: LruMap::new(SUBJECTS_MAX) }
     }
 
+    pub(crate) fn forget(&mut self, tenant: &portcullis_model::TenantId) {
+        self.denied.forget(|(of, _)| of == tenant);
+    }
+
     pub(crate) fn see(&mut self, denial: &Denial) -> Option<Alert> {
         let Denial { at, tenant, subject, .. } = denial;
         let times = self.denied.of((tenant.clone(), subject.clone())).add(self.limit, *at, 1)?;

@@ -19,6 +19,10 @@ impl MassRevocation {
         Self { limit, revoked: LruMap::new(SUBJECTS_MAX) }
     }
 
+    pub(crate) fn forget(&mut self, tenant: &portcullis_model::TenantId) {
+        self.revoked.forget(|(of, _)| of == tenant);
+    }
+
     pub(crate) fn see(&mut self, activity: &Activity) -> Option<Alert> {
         let ActivityKind::Revoked(grants) = activity.what else { return None };
         let times =

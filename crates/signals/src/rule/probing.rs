@@ -22,6 +22,10 @@ impl Probing {
         Self { limit, denied: LruMap::new(SUBJECTS_MAX) }
     }
 
+    pub(crate) fn forget(&mut self, tenant: &portcullis_model::TenantId) {
+        self.denied.forget(|(of, _)| of == tenant);
+    }
+
     pub(crate) fn see(&mut self, denial: &Denial) -> Option<Alert> {
         let Denial { at, tenant, subject, resource } = denial;
         let denied = self.denied.of((tenant.clone(), subject.clone()));

@@ -14,7 +14,7 @@ use portcullis_machine::command::{
     SetNotBefore, SetRisk, SettleLeases, StartGrants, Succession, Update, UpdateRole, WitnessHead, WriteRelationships,
     WriteSchema,
 };
-use portcullis_machine::{Command, Idempotency, Precondition, Target};
+use portcullis_machine::{Command, Fact, Idempotency, Observed, Precondition, Target};
 use portcullis_model::{ClusterId, EventKind, GrantFilter, NodeId, Quota, Revision, Timestamp};
 
 use super::{GoldenFile, lock, relationship, role, scope, subject, tenant, tuple};
@@ -25,6 +25,7 @@ pub(super) fn check(frozen: &mut GoldenFile) {
     frozen.chain("Update", update_after);
     frozen.chain("Target", target_after);
     frozen.chain("Precondition", precondition_after);
+    frozen.chain("Fact", fact_after);
     frozen.value("Idempotency", &Idempotency { key: "k".parse().unwrap(), digest: [5; 32] });
 }
 
@@ -254,6 +255,21 @@ pub(super) fn precondition_after(previous: Option<&Precondition>) -> Option<Prec
             since: Revision(300),
             is_exempt: true,
         })),
-        Some(Precondition::NotSuspended(_)) => None,
+        Some(Precondition::NotSuspended(_)) => {
+            let fact = Fact::NoAdministrator("user:a".parse().unwrap());
+            Some(Precondition::Observed(Box::new(Observed { tenant: tenant(), fact })))
+        }
+        Some(Precondition::Observed(_)) => Some(Precondition::TenantCreatedBy(Revision(300))),
+        Some(Precondition::TenantCreatedBy(_)) => None,
+    }
+}
+
+fn fact_after(previous: Option<&Fact>) -> Option<Fact> {
+    match previous {
+        None => Some(Fact::Grant("g".parse().unwrap(), Some(Revision(300)))),
+        Some(Fact::Grant(..)) => Some(Fact::ScimSettings(None)),
+        Some(Fact::ScimSettings(_)) => Some(Fact::Risk("user:a".parse().unwrap(), None)),
+        Some(Fact::Risk(..)) => Some(Fact::NoAdministrator("user:a".parse().unwrap())),
+        Some(Fact::NoAdministrator(_)) => None,
     }
 }

@@ -25,7 +25,9 @@ pub(super) fn check(frozen: &mut GoldenFile) {
             Precondition::OnlyAdds
             | Precondition::RightsSince(_)
             | Precondition::HoldingsSince(..)
-            | Precondition::NotSuspended(_) => continue,
+            | Precondition::NotSuspended(_)
+            | Precondition::Observed(_)
+            | Precondition::TenantCreatedBy(_) => continue,
         };
         frozen.value(name, &refused(one));
     }

@@ -50,6 +50,7 @@ pub(super) fn everything(reads: &Reads, budget: u64, progress: Progress<'_>) -> 
     let mut loader =
         Loader { rows: reads, resident: Resident::default(), budget, count: 0, usage: Usage::default(), progress };
     for tenant in reads.all(&TENANT, Global)? {
+        loader.resident.create_tenant(&tenant);
         loader.tenant(&tenant.id)?;
         spill_to_budget(&mut loader.resident, budget);
     }

@@ -221,6 +221,15 @@ impl State for Reads {
         })
     }
 
+    fn entitlements_on(&self, tenant: &TenantId, scope: &Object) -> Read<Vec<EntitlementId>> {
+        let all = self.all(&ENTITLEMENT, tenant)?.into_iter();
+        Ok(all.filter(|one| one.policy.scope == *scope).map(|one| one.id).collect())
+    }
+
+    fn pending_requests_on(&self, tenant: &TenantId, scope: &Object, max: usize) -> Read<Vec<AccessRequest>> {
+        Ok(self.pending_on(tenant, scope, max)?)
+    }
+
     fn strict_entitlements(&self, tenant: &TenantId) -> Read<Vec<EntitlementId>> {
         Ok(self.all(&STRICT, tenant)?.into_iter().map(|(id, _)| id).collect())
     }

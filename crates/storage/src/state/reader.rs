@@ -10,8 +10,8 @@ use portcullis_machine::elevation::access_review::CompleteReview;
 use portcullis_machine::elevation::{self, DueRequest, Memberships, Preview, RequestAccess};
 use portcullis_machine::{Change, Effect, IdempotencyRecord, IdempotencyRecordKey, Read, State, VERSION_SUPPORTED};
 use portcullis_model::{
-    Actor, Clock, ClusterId, Entitlement, Grant, GrantState, NodeId, Object, Reason, Region, Relationship, Revision,
-    TenantId, Timestamp, Trust,
+    Actor, Clock, ClusterId, Entitlement, Grant, GrantState, NodeId, Object, Reason, Region, Revision, TenantId,
+    Timestamp, Trust,
 };
 
 use super::compaction::{self, CompactionRange};
@@ -231,9 +231,18 @@ impl Reader {
         TableReader { rows: Historical { reads: self.shared.reads.load_full(), revision } }
     }
 
-    /// Whether a relationship is stored.
-    pub fn has_relationship(&self, tenant: &TenantId, relationship: &Relationship) -> Read<bool> {
-        self.reads().has_relationship(tenant, relationship)
+    /// Returns what a command would do to the quotas of a tenant. Blocks on disk I/O.
+    pub fn demand(
+        &self,
+        revision: Revision,
+        envelope: &portcullis_machine::Envelope,
+    ) -> Read<portcullis_machine::Demand> {
+        portcullis_machine::Demand::of(&**self.reads(), revision, envelope)
+    }
+
+    /// Returns whether a fact is true of the latest state.
+    pub fn holds(&self, observed: &portcullis_machine::Observed) -> Read<bool> {
+        observed.holds(&**self.reads())
     }
 
     /// Returns the revision and time of the last command that this process refused for breaking an invariant.

@@ -299,7 +299,7 @@ fn elevation_key(keys: Keys, tenant: &TenantId, put: &Put) -> Key {
 /// Applies an effect to the in-memory index.
 pub(super) fn update(resident: &mut Resident, effect: &Effect) {
     match effect {
-        Effect::PutTenant(tenant) => resident.put_tenant(&tenant.id),
+        Effect::PutTenant(tenant) => resident.create_tenant(tenant),
         Effect::DropTenant(tenant) => resident.drop_tenant(tenant),
         Effect::PutRole { tenant, role } => resident.put_role(tenant, role),
         Effect::DeleteRole { tenant, role } => resident.delete_role(tenant, role),

@@ -18,9 +18,6 @@ use crate::read::decide::{DecideError, Evaluated, ReadContext};
 use crate::read::over::over;
 use crate::read::view::{Freshness, Served};
 
-/// A placeholder resource, for when only the subject's locks matter.
-const NO_RESOURCE: &str = "portcullis:caller";
-
 /// A subject whose rights a request uses.
 struct Holder<'a> {
     subject: &'a Object,
@@ -131,6 +128,23 @@ impl Node {
         })
     }
 
+    /// Returns whether an admitted caller has certainly not been suspended since. An exempt one relies only on rights in `system`.
+    pub(super) fn revalidate_suspension(&self, decided: &Decided, actor: &Actor) -> bool {
+        let Decided { request, served, is_exempt, .. } = decided;
+        let tenant = &request.tenant;
+        let is_free = |read_context: &ReadContext<'_>, holder: Holder<'_>| {
+            if holder.is_lockable {
+                self.locked(read_context, tenant, holder.subject, &|| false).is_ok_and(|locked| !locked.upper)
+            } else {
+                !read_context.deactivated(tenant, holder.subject).upper
+            }
+        };
+        *is_exempt
+            || self.revalidate(served, tenant, |read_context| {
+                holders(request, actor).all(|holder| is_free(read_context, holder))
+            })
+    }
+
     async fn check_holder(
         &self,
         holder: &Holder<'_>,
@@ -212,10 +226,8 @@ impl Node {
         subject: &Object,
         is_late: &dyn Fn() -> bool,
     ) -> Result<Bounds, CheckError> {
-        let resource: Object = NO_RESOURCE.parse().expect("INVARIANT: the name matches the grammar");
         let (stored, overlay) = read_context.tenant(tenant)?;
-        let (subject, clock, budget) =
-            (Subject::Object(subject.clone()), Some(read_context.now(self)), Budget::new(is_late));
-        over!(stored, overlay, |snapshot| eval::locked(snapshot, (&subject, &resource), clock, &budget))
+        let (clock, budget) = (read_context.now(self), Budget::new(is_late));
+        over!(stored, overlay, |snapshot| eval::subject_locked(snapshot, subject, clock, &budget))
     }
 }

@@ -198,6 +198,18 @@ impl Reads {
         if request.is_emergency() { self.get(&REQUEST_TERMS, tenant, &request.id) } else { Ok(None) }
     }
 
+    /// Returns up to `max` pending requests for a scope, ordered by ID.
+    pub(crate) fn pending_on(
+        &self,
+        tenant: &TenantId,
+        scope: &Object,
+        max: usize,
+    ) -> Result<Vec<AccessRequest>, StoreError> {
+        let open = RequestFilter { open: true, ..RequestFilter::default() };
+        let is_wanted = |request: &AccessRequest| is_pending(request) && request.scope == *scope;
+        Ok(page(self, tenant, &open, &is_wanted, None, max)?.items)
+    }
+
     /// Returns the due-index keys of a tenant's pending requests.
     pub(super) fn request_dues(&self, tenant: &TenantId) -> Result<Vec<Key>, StoreError> {
         let mut dues = Vec::new();

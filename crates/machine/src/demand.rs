@@ -1,0 +1,137 @@
+//! What a command demands of its tenant's quotas.
+//!
+//! The leader asks this before it proposes a write, so nothing here is replicated. In doubt a command is taken to narrow access:
+//! exceeding a quota slightly is harmless, and refusing a restriction is not.
+
+use std::collections::BTreeMap;
+
+use portcullis_model::{Qualifier, Relationship, RequestState, Revision, Subject, TenantId};
+use portcullis_schema::{Edition, Shared, diff};
+
+use crate::command::{Update, WriteSchema};
+use crate::elevation::{Elevation, RoleContents, WriteRole};
+use crate::idp::{Expected, Provision, Step};
+use crate::{Command, Envelope, Outcome, Read, State, dry_run};
+
+/// What a command would add to the data that quotas measure.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Demand {
+    /// Whether it adds a live grant.
+    pub adds_grant: bool,
+    /// How many more relationships it adds than it deletes, not counting those that only take access away.
+    pub relationships: u64,
+    /// Whether it adds to the measured storage.
+    pub adds_bytes: bool,
+    /// Whether it may do nothing but narrow access. It then adds nothing that counts.
+    pub narrows: bool,
+}
+
+impl Demand {
+    const NARROWS: Self = Self { adds_grant: false, relationships: 0, adds_bytes: false, narrows: true };
+    const BYTES: Self = Self { adds_grant: false, relationships: 0, adds_bytes: true, narrows: false };
+    const GRANT: Self = Self { adds_grant: true, ..Self::BYTES };
+
+    /// Returns the demand of a command that is not a plain removal, if it were applied at `revision`.
+    pub fn of<S: State>(state: &S, revision: Revision, envelope: &Envelope) -> Read<Self> {
+        let tenant = &envelope.tenant;
+        Ok(match &envelope.command {
+            Command::CreateGrant(_) => Self::GRANT,
+            Command::CreateRole(_) | Command::ImportRecords(_) => Self::BYTES,
+            Command::WriteRelationships(write) => Self::of_updates(state, tenant, &write.updates)?,
+            Command::WriteSchema(write) => Self::of_schema(state, tenant, write)?,
+            // One rule can hide another, so only the first rules certainly do not narrow.
+            Command::WriteRoutes(_) if state.routes(tenant)?.is_empty() => Self::BYTES,
+            Command::WriteRoutes(_) => Self::NARROWS,
+            Command::SetRisk(set) => {
+                let old = state.risk(tenant, &set.subject)?;
+                let is_lowered = old.zip(set.score).is_some_and(|(old, new)| new < old.score);
+                Self { narrows: !is_lowered, ..Self::default() }
+            }
+            Command::Idp(step) if let Step::Provision(change) = &**step => Self::of_provision(state, tenant, change)?,
+            Command::Elevate(step) => Self::of_elevation(state, (revision, envelope), step)?,
+            // No quota measures the rows of other commands.
+            _ => Self::default(),
+        })
+    }
+
+    fn of_elevation<S: State>(state: &S, (revision, envelope): (Revision, &Envelope), step: &Elevation) -> Read<Self> {
+        Ok(match step {
+            Elevation::Grant(_) => Self::GRANT,
+            Elevation::WriteRole(WriteRole { role: RoleContents::New(_), .. }) => Self::BYTES,
+            Elevation::PutEntitlement(put) if put.replaces => Self::NARROWS,
+            Elevation::WriteEntitlement(write) if write.put.replaces => Self::NARROWS,
+            Elevation::EditEntitlement(_) | Elevation::CreateReview(_) => Self::NARROWS,
+            Elevation::Review(review)
+                if state
+                    .access_request(&envelope.tenant, &review.request)?
+                    .is_some_and(|one| one.awaits_judgement()) =>
+            {
+                Self { narrows: review.shorter_ms.is_some(), ..Self::default() }
+            }
+            // Only the step that approves a request creates its grant.
+            Elevation::Request(_) | Elevation::RequestWithKeepAlive(_) | Elevation::Review(_) => {
+                match dry_run(state, revision, envelope)? {
+                    Ok(Outcome::Request(request)) if matches!(request.state, RequestState::Approved { .. }) => {
+                        Self::GRANT
+                    }
+                    Ok(_) | Err(_) => Self::default(),
+                }
+            }
+            _ => Self::default(),
+        })
+    }
+
+    fn of_updates<S: State>(state: &S, tenant: &TenantId, updates: &[Update]) -> Read<Self> {
+        let (schema, locks) = (state.schema(tenant)?, state.locks(tenant)?);
+        let mut known = BTreeMap::new();
+        let mut only_restricts = |Relationship { resource, relation, .. }: &Relationship| {
+            let members = Subject::Userset { object: resource.clone(), relation: relation.clone() };
+            let is_exclusion = || {
+                schema.as_ref().is_some_and(|schema| schema.only_takes_away(&resource.object_type, relation.as_str()))
+            };
+            locks.iter().any(|lock| *lock.target.as_subject() == members)
+                || *known.entry((resource.object_type.clone(), relation.clone())).or_insert_with(is_exclusion)
+        };
+        // The last update of a relationship wins.
+        let last: BTreeMap<&Relationship, &Update> = updates.iter().map(|one| (one.relationship(), one)).collect();
+        let (mut new, mut gone, mut narrows) = (0_u64, 0, true);
+        for (relationship, update) in last {
+            match (state.qualifier(tenant, relationship)?, update) {
+                (old, Update::Delete(_)) => gone += u64::from(old.is_some()),
+                _ if only_restricts(relationship) => {}
+                (None, _) => (new, narrows) = (new + 1, false),
+                (Some(old), Update::TouchQualified(tuple)) => narrows &= may_be_narrower(&tuple.qualifier, &old),
+                (Some(_), _) => narrows = false,
+            }
+        }
+        Ok(Self { adds_grant: false, relationships: new.saturating_sub(gone), adds_bytes: new > gone, narrows })
+    }
+
+    fn of_schema<S: State>(state: &S, tenant: &TenantId, write: &WriteSchema) -> Read<Self> {
+        let Some(old) = state.schema(tenant)? else { return Ok(Self::BYTES) };
+        // An invalid schema is refused with its own error.
+        let Ok(new) = Shared::compile(Edition::LATEST, &write.text).schema() else { return Ok(Self::default()) };
+        let changes = diff(&old, &new);
+        Ok(match (changes.iter().any(|change| change.takes_access), changes.is_empty()) {
+            (true, _) => Self::NARROWS,
+            (false, true) => Self::default(),
+            (false, false) => Self::BYTES,
+        })
+    }
+
+    fn of_provision<S: State>(state: &S, tenant: &TenantId, change: &Provision) -> Read<Self> {
+        if change.relation.is_none() && !change.is_active {
+            return Ok(Self::NARROWS);
+        }
+        let members = Self::of_updates(state, tenant, &change.updates())?;
+        let narrows = members.narrows && !(change.add.is_empty() && change.remove.is_empty());
+        let adds_entry = change.expected == Expected::Absent || (change.profile.is_some() && !narrows);
+        Ok(Self { adds_bytes: members.adds_bytes || adds_entry, narrows: narrows && !adds_entry, ..members })
+    }
+}
+
+/// Returns whether a relationship with the qualifier `new` may hold less often than with `old`, and lasts no longer.
+fn may_be_narrower(new: &Qualifier, old: &Qualifier) -> bool {
+    let ends_no_later = old.expires.is_none_or(|old| new.expires.is_some_and(|new| new <= old));
+    new != old && ends_no_later && (new.caveat.is_some() || old.caveat.is_none())
+}

@@ -1,0 +1,100 @@
+//! Finds the secrets of an API key, in a time that does not depend on how often it was rotated.
+
+use std::collections::BTreeSet;
+
+use portcullis_machine::Fact;
+use portcullis_model::{Grant, GrantFilter, GrantId, KeyId, TenantId, limit};
+use portcullis_node::{Node, Source, ViewError};
+
+use super::{grant_id, key_of, number};
+use crate::call::Call;
+use crate::{Error, error};
+
+/// How many of a key's last secrets a revocation names even if they have ended, so that its retry is the same request.
+const NAMED_MAX: usize = 100;
+
+/// An API key at one revision.
+pub(super) struct Secrets {
+    pub(super) source: Source,
+    id: KeyId,
+    /// The first secret. All have its owner and its role.
+    pub(super) first: Grant,
+    /// The secrets that have not ended, oldest first.
+    pub(super) live: Vec<Grant>,
+    /// The number of the secret that a rotation would create.
+    pub(super) next: usize,
+}
+
+impl Secrets {
+    /// Reads a key, if it exists.
+    pub(super) async fn read(call: &Call<()>, id: KeyId) -> Result<Option<Self>, Error> {
+        Self::at(&call.node, call.source(None).await?, id).map_err(|problem| error::view(&problem))
+    }
+
+    /// Makes the call's write depend on there being no further secret.
+    pub(super) fn rely_on_no_rotation(&self, call: &Call<()>) {
+        call.rely_on(&TenantId::system(), Fact::Grant(grant_id(self.id, self.next), None));
+    }
+
+    /// Returns the grants to revoke for one secret, or for all if `wanted` is 0.
+    pub(super) fn to_revoke(&self, node: &Node, wanted: usize) -> Result<BTreeSet<GrantId>, ViewError> {
+        let (mut ids, numbers) = match wanted {
+            0 => (
+                self.live.iter().map(|grant| grant.id.clone()).collect(),
+                self.next.saturating_sub(NAMED_MAX).max(1)..=self.next,
+            ),
+            nth => (BTreeSet::new(), nth..=nth),
+        };
+        for nth in numbers {
+            ids.extend(secret(node, &self.source, self.id, nth)?.map(|grant| grant.id));
+        }
+        Ok(ids)
+    }
+
+    fn at(node: &Node, source: Source, id: KeyId) -> Result<Option<Self>, ViewError> {
+        let Some(first) = secret(node, &source, id, 1)? else { return Ok(None) };
+        let of_owner = GrantFilter { scope: Some(first.scope.clone()), ..GrantFilter::default() };
+        let (mut live, mut after) = (Vec::new(), None);
+        loop {
+            let page =
+                node.grants(&source, &TenantId::system(), (&of_owner, true), after.as_deref(), limit::PAGE_MAX)?;
+            live.extend(page.found.items.into_iter().filter(|grant| is_secret(grant, id)));
+            after = page.found.next;
+            if after.is_none() {
+                break;
+            }
+        }
+        live.sort_by_key(|grant| number(Some(grant)));
+        let next = next_number(node, &source, id)?;
+        Ok(Some(Self { source, id, first, live, next }))
+    }
+}
+
+/// Searches for a free number that follows a taken one. The result depends only on which are taken, so a rotation and a revocation
+/// agree on it.
+fn next_number(node: &Node, source: &Source, id: KeyId) -> Result<usize, ViewError> {
+    let system = TenantId::system();
+    // Before 0.3.0, an access request could take such an id.
+    let is_taken = |nth| -> Result<bool, ViewError> {
+        let id = grant_id(id, nth);
+        Ok(node.grant(source, &system, &id)?.found.is_some()
+            || node.access_request(source, &system, &id)?.found.is_some())
+    };
+    let (mut taken, mut free) = (1, 2);
+    while is_taken(free)? && free < 1 << 31 {
+        (taken, free) = (free, 2 * free);
+    }
+    while free - taken > 1 {
+        let middle = usize::midpoint(taken, free);
+        if is_taken(middle)? { taken = middle } else { free = middle }
+    }
+    Ok(free)
+}
+
+fn secret(node: &Node, source: &Source, id: KeyId, nth: usize) -> Result<Option<Grant>, ViewError> {
+    Ok(node.grant(source, &TenantId::system(), &grant_id(id, nth))?.found.filter(|grant| is_secret(grant, id)))
+}
+
+fn is_secret(grant: &Grant, id: KeyId) -> bool {
+    key_of(grant).is_some_and(|key| key == id.to_string())
+}
