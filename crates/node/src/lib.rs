@@ -45,7 +45,7 @@ pub use read::audit_records::{RecordFilter, SelectedRecord};
 pub use read::check::{Answer, CheckError, CheckQuery, Decision, ExplainedDecision, Pair, Permissions};
 pub use read::decide::DecideError;
 pub use read::delegated::Alternatives;
-pub use read::elevation::{Concern, MembershipError, Origin, Reviewer};
+pub use read::elevation::{Concern, Origin, Reviewer};
 pub use read::export::TenantExport;
 pub use read::list::{Listed, Source};
 pub use read::lookup::{

@@ -23,7 +23,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::node::Node;
 use crate::tasks::health::Alarm;
-use crate::write::write_request::Action;
+use crate::write::write_request::{Action, Adds};
 use estimate::{Certainty, Estimate, Range, Round, Sample};
 pub(crate) use reset::reset_after_first_sync;
 pub use reset::{TimeFinding, TimeReport};
@@ -94,7 +94,8 @@ impl TimeUse {
             {
                 Self::Records
             }
-            action if action.may_grant() => Self::Grants,
+            Action::CreateGrant { .. } => Self::Grants,
+            Action::Elevate { .. } if action.adds() != Adds::Not => Self::Grants,
             _ => Self::Records,
         }
     }

@@ -113,7 +113,7 @@ impl Service {
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let reviewer = message.to_review.then(|| call.node.reviewer(&tenant, who)).transpose();
-        let reviewer = reviewer.map_err(|error| entitlements::membership(&error))?;
+        let reviewer = reviewer.map_err(|error| error::view(&error))?;
         let is_wanted =
             |request: &AccessRequest| state.is_none_or(|state| wire::wire_access_request(request).state() == state);
         let wanted = (&filter, reviewer.as_ref());

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 
 use portcullis_machine::Outcome;
-use portcullis_machine::elevation::Elevation;
-use portcullis_machine::elevation::access_review::{CreateReview, DecideReview, Due, EndReview, ReviewEnd};
-use portcullis_model::{AccessReview, AccessReviewId, Fate, GrantId, TenantId, limit};
-use portcullis_node::{Action, Node, Written};
+use portcullis_machine::elevation::{self, Elevation};
+use portcullis_machine::elevation::access_review::{CreateReview, DecideReview, Due, EndReview, Refusal, ReviewEnd};
+use portcullis_model::{AccessReview, AccessReviewId, Fate, GrantId, Subject, TenantId, limit};
+use portcullis_node::{Action, Credential, Node, Written};
 use portcullis_wire::v1::create_access_review_request::Until;
 use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::access_requests::TO_BE_MADE;
 use crate::call::{Call, position};
-use crate::{Error, Request, Service, entitlements, error, grants, paging};
+use crate::{Error, Request, Service, error, grants, paging};
 
 #[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
@@ -72,7 +72,7 @@ impl Service {
         call.require_tenant(&source, &tenant).await?;
         let person = call.admission.actor.person();
         let certifies = message.to_review.then(|| call.node.certifies(&tenant, person)).transpose();
-        let certifies = certifies.map_err(|error| entitlements::membership(&error))?;
+        let certifies = certifies.map_err(|error| error::view(&error))?;
         let is_wanted = |review: &AccessReview| {
             state.is_none_or(|state| wire::wire_access_review(review).state() == state)
                 && certifies.as_ref().is_none_or(|certifies| certifies(review))
@@ -92,7 +92,9 @@ impl Service {
     ) -> Result<v1::DecideAccessReviewResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let step = Elevation::DecideReview(decide(&call.message)?);
+        let decision = decide(&call.message)?;
+        check_token_groups(&call, &tenant, &decision.grants).await?;
+        let step = Elevation::DecideReview(decision);
         let options = call.message.options.clone();
         let (review, position) = decided(&self.node, call.write(tenant, options.as_ref(), named(step)).await?)?;
         Ok(v1::DecideAccessReviewResponse { review, position })
@@ -163,6 +165,24 @@ fn decide(message: &v1::DecideAccessReviewRequest) -> Result<DecideReview, Error
     let fate = wire::fate("decision", message.decision).map_err(error::field)?;
     let fate = fate.ok_or_else(|| error::invalid("decision", "a value is required: specify keep or revoke"))?;
     Ok(DecideReview { review: wire::field("id", &message.id).map_err(error::field)?, grants, fate })
+}
+
+/// Refuses a decision on a grant that the caller may hold through the groups in its token. The command checks every other way.
+async fn check_token_groups<T>(call: &Call<T>, tenant: &TenantId, grants: &BTreeSet<GrantId>) -> Result<(), Error> {
+    let caller = &call.admission.actor.caller;
+    let (Some(Credential::Proven { groups, .. }), Subject::Object(who)) = (call.admission.claim(), caller) else {
+        return Ok(());
+    };
+    if groups.is_empty() {
+        return Ok(());
+    }
+    // This node must have the grants and the nesting of groups that the command will meet.
+    call.source(None).await?;
+    let held = call.node.held_through_token(tenant, (who, groups), grants).map_err(|problem| error::view(&problem))?;
+    held.map_or(Ok(()), |grant| {
+        let own = Refusal::OwnGrant { who: caller.clone(), grant: grant.clone() };
+        Err(error::refused(&elevation::Refusal::from(own).into()))
+    })
 }
 
 fn end(id: &str, how: ReviewEnd) -> Result<Action, Error> {

@@ -7,7 +7,7 @@ mod warnings;
 use portcullis_machine::Outcome;
 use portcullis_machine::elevation::{DeleteEntitlement, Elevation, PutEntitlement, WriteEntitlement};
 use portcullis_model::{Entitlement, EntitlementId, Object, TenantId};
-use portcullis_node::{Action, MembershipError, Right, Source};
+use portcullis_node::{Action, Right, Source};
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
@@ -71,7 +71,7 @@ impl Service {
         let after = after.as_deref();
         let read = if let Some(who) = who {
             let read = call.node.entitlements_of(&source, &tenant, &who, after, max);
-            read.map_err(|error| membership(&error))?
+            read.map_err(|error| error::view(&error))?
         } else {
             call.node.entitlements(&source, &tenant, after, max).map_err(|error| error::view(&error))?
         };
@@ -199,12 +199,4 @@ fn to_message<T>(
 /// Returns the error for an entitlement that does not exist.
 pub(crate) fn missing(id: &EntitlementId) -> Error {
     error::not_found("ENTITLEMENT_NOT_FOUND", format!("entitlement `{id}` does not exist: see `entitlement list`"))
-}
-
-/// Converts a failure to resolve a subject's group memberships.
-pub(crate) fn membership(error: &MembershipError) -> Error {
-    match error {
-        MembershipError::Refused(refusal) => error::refused(refusal),
-        MembershipError::View(error) => error::view(error),
-    }
 }

@@ -14,6 +14,7 @@ use v1::create_access_review_request::Until;
 
 use crate::callers::{key_of, right};
 use crate::checks::{VIEWER, assert_allowed, assert_denied, make_viewer, may_view, views};
+use crate::credentials::{Issuer, write};
 
 /// A review of all grants, with `user:lea` as the reviewer.
 fn review(id: &str, lasts: Duration) -> anyhow::Result<v1::CreateAccessReviewRequest> {
@@ -92,6 +93,25 @@ async fn a_reviewer_needs_the_permission_and_an_assignment() -> anyhow::Result<(
     assert_eq!(max.decide_access_review(answer.clone()).await.unwrap_err().reason(), "NOT_REVIEWER");
     root.create_grant(right("user:lea", "reviewer", "default")).await?;
     lea.decide_access_review(answer).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reviewer_does_not_certify_a_grant_of_a_group_in_its_token() -> anyhow::Result<()> {
+    let (issuer, folder) = (Issuer::new(1), tempfile::tempdir()?);
+    let callers = write(folder.path(), "callers.toml", &issuer.trusted(folder.path())?)?;
+    let cluster = Cluster::start_authenticated(1, &["--callers-file", &callers]).await?;
+    let root = cluster.client(1);
+    make_viewer(root).await?;
+    root.create_grant(right("user:lea", "reviewer", "default")).await?;
+    for group in ["eng", "sales"] {
+        root.create_grant(requests::grant(group, &format!("group:{group}#member"), VIEWER, "document:plan")).await?;
+    }
+    root.create_access_review(review("q1", Duration::from_hours(1))?).await?;
+    let lea = cluster.node(1).client_of(&issuer.token(3_600, &serde_json::json!({"sub": "lea", "groups": ["eng"]})))?;
+    let refused = lea.decide_access_review(decision("q1", "eng", v1::Fate::Keep)).await.unwrap_err();
+    assert!(refused.to_string().contains("`user:lea` benefits from grant `eng`"), "{refused}");
+    lea.decide_access_review(decision("q1", "sales", v1::Fate::Keep)).await?;
     cluster.finish()
 }
 

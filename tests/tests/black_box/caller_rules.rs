@@ -92,11 +92,8 @@ async fn a_granter_over_system_cannot_lock_out_an_administrator() -> anyhow::Res
          --tenant system grant group:admins#member admin tenant:system",
     )
     .await?;
-    let secrets = node.post(
-        &node.root,
-        "portcullis.v1.Grants/ListGrants",
-        &json!({"tenant": "system", "filter": {"scope": "user:ada"}}),
-    );
+    let list = json!({"tenant": "system", "filter": {"scope": "user:ada"}});
+    let secrets = node.post(&node.root, "portcullis.v1.Grants/ListGrants", &list);
     let secret = secrets.await?.ok()["grants"][0]["subject"].as_str().unwrap_or_default().to_owned();
     for target in ["user:ada", "user:adam", &secret, "group:ops#member", "group:admins#member", "group:staff#member"] {
         node.run(&sam, &format!("--tenant system lock add --reason test {target}"))

@@ -118,7 +118,7 @@ impl Fixture {
             let events = json!({RISK_CHANGE: {"principal": "USER", "current_level": level}});
             self.accept(&self.key, id, json!({"events": events, "iat": now() - age_s})).await?;
             let scored = v1::GetRiskScoreRequest { subject: "user:ann".to_owned(), ..<_>::default() };
-            assert_eq!(root.get_risk_score(request).await?.risk_score.map(|risk| risk.score), Some(expected));
+            assert_eq!(root.get_risk_score(scored).await?.risk_score.map(|risk| risk.score), Some(expected));
         }
 
         let subject = json!({"subject_type": "iss-sub", "iss": ISSUER, "sub": "ann"});
@@ -171,7 +171,7 @@ impl Fixture {
         }
         for (subject, expected) in [("user:bo", 90), ("user:cy", 50)] {
             let request = v1::GetRiskScoreRequest { subject: subject.to_owned(), ..<_>::default() };
-            assert_eq!(root.get_risk_score(scored).await?.risk_score.map(|risk| risk.score), Some(expected));
+            assert_eq!(root.get_risk_score(request).await?.risk_score.map(|risk| risk.score), Some(expected));
         }
         // The second delivery finds the locks lifted, and adds none.
         for expected in [2, 0] {

@@ -444,34 +444,44 @@ fn check(
             account.over.insert(grant.id.clone(), (**grant).clone());
             coverage.count("over");
         }
-        Effect::PutGrant { grant, .. } => {
-            // A reviewer's duration shortens emergency access, whatever has become of its entitlement and its holder.
-            if let Some(old) = before.grant(&tenant, &grant.id).unwrap()
-                && grant.window.end <= old.window.end
-            {
-                prop_assert!(old.state.is_live(), "{old:?}");
-                return Ok(());
-            }
-            let entitlement = before.entitlement(&tenant, &account.asked[&grant.id]).unwrap().unwrap();
-            let policy = &entitlement.policy;
-            let end = grant.window.end.unwrap().0;
-            let lasts = u64::try_from(end - grant.granted_at.0).unwrap();
-            prop_assert!(lasts <= policy.total_ms.max(policy.duration.most_ms), "{grant:?} by {policy:?}");
-            prop_assert!(grant.scope.to_string() != "server:elsewhere" && grant.role == policy.role);
-            prop_assert!(account.is_in(&grant.subject, &"group:oncall#member".parse().unwrap()), "{grant:?}");
-            if let Some(old) = before.grant(&tenant, &grant.id).unwrap() {
-                prop_assert!(old.state.is_live() && old.window.end.unwrap() > Timestamp(now), "{old:?}");
-                coverage.count("renewed");
-            }
-            let group = crate::elevation::Group::Entitlement(entitlement.id.clone());
-            let others = before.grouped(&tenant, &group, usize::MAX).unwrap().into_iter();
-            let others = others.map(|id| before.grant(&tenant, &id).unwrap().unwrap());
-            let holders: BTreeSet<Subject> =
-                others.filter(|other| other.window.end > Some(Timestamp(now))).map(|other| other.subject).collect();
-            let is_new = !holders.contains(&grant.subject);
-            prop_assert!(!is_new || policy.holders_max.is_none_or(|max| holders.len() < max as usize));
-        }
+        Effect::PutGrant { grant, .. } => check_live(grant, before, account, now, coverage)?,
         _ => {}
     }
+    Ok(())
+}
+
+fn check_live(
+    grant: &Grant,
+    before: &Memory,
+    account: &Model,
+    now: i64,
+    coverage: &Coverage,
+) -> Result<(), TestCaseError> {
+    let tenant = TenantId::default_tenant();
+    // A reviewer's duration shortens emergency access, whatever has become of its entitlement and its holder.
+    if let Some(old) = before.grant(&tenant, &grant.id).unwrap()
+        && grant.window.end <= old.window.end
+    {
+        prop_assert!(old.state.is_live(), "{old:?}");
+        return Ok(());
+    }
+    let entitlement = before.entitlement(&tenant, &account.asked[&grant.id]).unwrap().unwrap();
+    let policy = &entitlement.policy;
+    let end = grant.window.end.unwrap().0;
+    let lasts = u64::try_from(end - grant.granted_at.0).unwrap();
+    prop_assert!(lasts <= policy.total_ms.max(policy.duration.most_ms), "{grant:?} by {policy:?}");
+    prop_assert!(grant.scope.to_string() != "server:elsewhere" && grant.role == policy.role);
+    prop_assert!(account.is_in(&grant.subject, &"group:oncall#member".parse().unwrap()), "{grant:?}");
+    if let Some(old) = before.grant(&tenant, &grant.id).unwrap() {
+        prop_assert!(old.state.is_live() && old.window.end.unwrap() > Timestamp(now), "{old:?}");
+        coverage.count("renewed");
+    }
+    let group = crate::elevation::Group::Entitlement(entitlement.id.clone());
+    let others = before.grouped(&tenant, &group, usize::MAX).unwrap().into_iter();
+    let others = others.map(|id| before.grant(&tenant, &id).unwrap().unwrap());
+    let holders: BTreeSet<Subject> =
+        others.filter(|other| other.window.end > Some(Timestamp(now))).map(|other| other.subject).collect();
+    let is_new = !holders.contains(&grant.subject);
+    prop_assert!(!is_new || policy.holders_max.is_none_or(|max| holders.len() < max as usize));
     Ok(())
 }

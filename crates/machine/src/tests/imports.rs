@@ -157,7 +157,7 @@ fn a_record_that_no_command_produces_is_refused() {
     for (nth, (expected, edit)) in cases.into_iter().enumerate() {
         match Imported::new(VERSION_SUPPORTED, edit).err() {
             Some(Refusal::Import(import::Refusal::Invalid { defect, .. })) => {
-                assert_eq!(defect, expected, "case {nth}")
+                assert_eq!(defect, expected, "case {nth}");
             }
             other => panic!("case {nth}: {other:?}"),
         }

@@ -1,10 +1,11 @@
 //! Reads of access reviews and the grants under review.
 
-use portcullis_model::{AccessReview, AccessReviewId, Grant, ReviewedGrant, Subject, TenantId};
+use std::collections::BTreeSet;
+
+use portcullis_model::{AccessReview, AccessReviewId, Grant, GrantId, Object, ReviewedGrant, Subject, TenantId};
 use portcullis_storage::state::Page;
 
 use crate::node::Node;
-use crate::read::elevation::MembershipError;
 use crate::read::list::{Listed, Source};
 use crate::read::view::ViewError;
 
@@ -55,12 +56,22 @@ impl Node {
         Ok(Page { items: items.into_iter().map(with_grant).collect::<Result<_, ViewError>>()?, next })
     }
 
+    /// Returns the first of the grants that a subject may hold through the groups in its token. Blocks on disk I/O.
+    pub fn held_through_token<'a>(
+        &self,
+        tenant: &TenantId,
+        holder: (&Object, &[Object]),
+        grants: &'a BTreeSet<GrantId>,
+    ) -> Result<Option<&'a GrantId>, ViewError> {
+        self.reader.held_through_token(tenant, self.wall(), holder, grants).map_err(|error| ViewError::failed(&error))
+    }
+
     /// Returns a predicate that matches open reviews with undecided grants that `who` can currently decide.
     pub fn certifies(
         &self,
         tenant: &TenantId,
         who: &Subject,
-    ) -> Result<impl Fn(&AccessReview) -> bool + use<>, MembershipError> {
+    ) -> Result<impl Fn(&AccessReview) -> bool + use<>, ViewError> {
         let groups = match who {
             Subject::Object(object) => Some(self.memberships(tenant, object)?),
             Subject::Userset { .. } | Subject::Wildcard(_) => None,

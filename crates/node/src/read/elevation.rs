@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_machine::elevation::{Memberships, Preview, RequestAccess, RequestTerms, StrictRequest, asked};
-use portcullis_machine::{Refusal, since};
+use portcullis_machine::since;
 use portcullis_model::{
     AccessRequest, Actor, Entitlement, EntitlementId, External, Grant, GrantId, Object, Reason, RequestFilter,
     RequestId, RoleId, Separation, Subject, TenantId, Terms,
@@ -33,17 +33,6 @@ pub enum Concern<'a> {
     Entitlement(&'a EntitlementId),
     /// A request and the grant with the same id involve the holder, the requester and those who reviewed it.
     Access(&'a GrantId),
-}
-
-/// Why a subject's group memberships could not be resolved.
-#[derive(Debug, thiserror::Error)]
-pub enum MembershipError {
-    /// A limit was exceeded.
-    #[error(transparent)]
-    Refused(#[from] Refusal),
-    /// This node cannot read its state.
-    #[error(transparent)]
-    View(#[from] ViewError),
 }
 
 /// A potential reviewer of access requests.
@@ -81,7 +70,7 @@ impl Node {
         tenant: &TenantId,
         concern: Concern<'_>,
         who: &Subject,
-    ) -> Result<bool, MembershipError> {
+    ) -> Result<bool, ViewError> {
         match concern {
             Concern::Entitlement(id) => {
                 let found = self.entitlement(source, tenant, id)?.found;
@@ -188,13 +177,13 @@ impl Node {
         who: &Object,
         after: Option<&[u8]>,
         max: usize,
-    ) -> Result<Listed<Page<Entitlement>>, MembershipError> {
+    ) -> Result<Listed<Page<Entitlement>>, ViewError> {
         let groups = self.memberships(tenant, who)?;
         let found = |present: &LatestReader| present.entitlements_of(tenant, groups.iter(), after, max);
         let now = |_: &HistoricalReader| {
             self.reader.present().and_then(|present| found(&present)).map_err(HistoryError::from)
         };
-        Ok(source.read(now, found)?)
+        source.read(now, found)
     }
 
     /// Returns an access request.
@@ -227,7 +216,7 @@ impl Node {
     }
 
     /// Resolves `who` as a reviewer, using the latest state.
-    pub fn reviewer(&self, tenant: &TenantId, who: &Subject) -> Result<Reviewer, MembershipError> {
+    pub fn reviewer(&self, tenant: &TenantId, who: &Subject) -> Result<Reviewer, ViewError> {
         let groups = match who {
             Subject::Object(object) => self.memberships(tenant, object)?.iter().cloned().collect(),
             Subject::Userset { .. } | Subject::Wildcard(_) => BTreeSet::new(),
@@ -283,8 +272,8 @@ impl Node {
         self.reader.preview(tenant, by, self.wall(), asked).map_err(|error| ViewError::failed(&error))
     }
 
-    pub(crate) fn memberships(&self, tenant: &TenantId, who: &Object) -> Result<Memberships, MembershipError> {
-        Ok(self.reader.memberships(tenant, who, self.wall()).map_err(|error| ViewError::failed(&error))?)
+    pub(crate) fn memberships(&self, tenant: &TenantId, who: &Object) -> Result<Memberships, ViewError> {
+        self.reader.memberships(tenant, who, self.wall()).map_err(|error| ViewError::failed(&error))
     }
 }
 

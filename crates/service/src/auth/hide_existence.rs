@@ -8,7 +8,7 @@ use portcullis_model::{GrantId, TenantId};
 use portcullis_node::{Concern, Right};
 
 use crate::call::Call;
-use crate::{Error, entitlements};
+use crate::{Error, error};
 
 /// Error reasons that reveal whether something exists.
 const REVEALING_REASONS: [&str; 9] = [
@@ -35,7 +35,7 @@ impl<T> Call<T> {
         if matches!(concerns, Ok(true)) || self.has(&[Right::Read], tenant).await? {
             return Ok(());
         }
-        Err(concerns.map_or_else(|problem| entitlements::membership(&problem), |_| self.nothing_there(tenant)))
+        Err(concerns.map_or_else(|problem| error::view(&problem), |_| self.nothing_there(tenant)))
     }
 
     /// Returns whether the response to a write may show a request or a grant: the caller reads the tenant, or is a party to it.

@@ -87,6 +87,17 @@ async fn a_released_tenant_export_imports_whole() -> anyhow::Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_an_approval_stopped_in_a_release_starts_and_counts_the_approval() -> anyhow::Result<()> {
+    for unpacked in releases_with("stuck")? {
+        let mut server = Server::start(&unpacked.path().join("stuck"), &[]).await?;
+        server.until_succeeds(&["role", "create", "viewer", "--permission", "document#view"]).await?;
+        let request = server.run(&["-o", "json", "request", "get", "outage"]).await?.done();
+        ensure!(request.contains("user:leo") && request.contains("VERDICT_APPROVE"), "{request}");
+    }
+    Ok(())
+}
+
 #[test]
 fn an_answer_may_gain_fields_and_nothing_else() {
     let old = json!([{"id": "a", "tags": ["x"], "position": 1}]);

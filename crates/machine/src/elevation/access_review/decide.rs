@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    AccessReview, AccessReviewId, Actor, Fate, Grant, GrantId, ReviewDecision, ReviewedGrant, Subject, TenantId, limit,
+    AccessReview, AccessReviewId, Actor, Clock, Fate, Grant, GrantId, Object, Relationship, ReviewDecision, ReviewedGrant, Subject, TenantId, limit,
 };
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,8 @@ use crate::command::{Context, Decided, Stop, revoke};
 use crate::elevation::rules::check_impersonator;
 use crate::elevation::{Memberships, Put, contract_end, locked};
 use crate::membership::{self, Bound, Graph};
-use crate::{Read, State, Touch, WriteSet, since};
+use crate::relationships::schemaless::MEMBER;
+use crate::{Effect, Read, State, Touch, WriteSet, since};
 
 /// Certifies or revokes grants in an access review. Revocations take effect in the same commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,4 +147,30 @@ impl Party {
             (holder, who) => holder == who || self.groups.as_ref().is_some_and(|groups| groups.has(holder)),
         })
     }
+}
+
+/// Returns the first of the grants that `who` may hold if it is also a member of the groups in its token, which commands do not see.
+pub fn held_through_token<'a, S: State>(
+    state: &S,
+    tenant: &TenantId,
+    clock: Clock,
+    (who, groups): (&Object, &[Object]),
+    grants: &'a BTreeSet<GrantId>,
+) -> Read<Option<&'a GrantId>> {
+    let membership = |group: &Object| {
+        let (resource, subject) = (group.clone(), Subject::Object(who.clone()));
+        let relationship = Relationship { resource, relation: MEMBER.parse().ok()?, subject };
+        Some(Effect::PutRelationship { tenant: tenant.clone(), relationship })
+    };
+    let memberships: Vec<Effect> = groups.iter().filter_map(membership).collect();
+    let (graph, mut seen) = (Graph::new(state, tenant, clock)?.after(&memberships), BTreeSet::new());
+    for id in grants {
+        if let Some(Grant { subject: group @ Subject::Userset { .. }, .. }) = state.grant(tenant, id)?
+            && seen.insert(group.clone())
+            && graph.is_member(who, &group, Bound::Upper)?
+        {
+            return Ok(Some(id));
+        }
+    }
+    Ok(None)
 }

@@ -7,13 +7,14 @@ use futures::future::BoxFuture;
 use portcullis_consensus::{ReadWatermark, View};
 use portcullis_eval::{self as eval, Bounds, Budget};
 use portcullis_machine::{NotSuspended, Precondition, since};
-use portcullis_model::{Actor, Object, Subject, TenantId, Timestamp, limit};
+use portcullis_model::{Actor, Contextual, Object, Subject, TenantId, Timestamp, limit};
 use tokio::time::Instant;
 
 use super::{Admission, Credential, Decided, Request, RightsError};
 use crate::auth::right::Right;
 use crate::node::Node;
 use crate::read::check::CheckError;
+use crate::read::contextual;
 use crate::read::decide::{DecideError, Evaluated, ReadContext};
 use crate::read::over::over;
 use crate::read::view::{Freshness, Served};
@@ -121,7 +122,7 @@ impl Node {
             let read_context = || ReadContext::with_pending(view, tenant, false);
             if holder.is_lockable {
                 // Membership of a locked group can depend on the time, so it is evaluated even if nothing was written.
-                self.locked(&read_context(), tenant, holder.subject, &|| false).is_ok_and(|locked| !locked.upper)
+                self.locked(&read_context(), tenant, &holder, &|| false).is_ok_and(|locked| !locked.upper)
             } else {
                 !view.may_revoke(counted, tenant) || !read_context().deactivated(tenant, holder.subject).upper
             }
@@ -134,7 +135,7 @@ impl Node {
         let tenant = &request.tenant;
         let is_free = |read_context: &ReadContext<'_>, holder: Holder<'_>| {
             if holder.is_lockable {
-                self.locked(read_context, tenant, holder.subject, &|| false).is_ok_and(|locked| !locked.upper)
+                self.locked(read_context, tenant, &holder, &|| false).is_ok_and(|locked| !locked.upper)
             } else {
                 !read_context.deactivated(tenant, holder.subject).upper
             }
@@ -154,7 +155,7 @@ impl Node {
     ) -> Result<bool, RightsError> {
         let (who, system) = ((holder.subject, holder.groups), TenantId::system());
         if !self.is_deactivated(holder.subject, tenant, served, deadline).await? {
-            if !holder.is_lockable || !self.is_locked(holder.subject, tenant, deadline).await? {
+            if !holder.is_lockable || !self.is_locked(holder, tenant, deadline).await? {
                 return Ok(false);
             }
             if self.holds_right(who, (Right::Administer, tenant), None, deadline).await?
@@ -202,9 +203,9 @@ impl Node {
         Ok(self.decide(Freshness::Linearizable, tenant, deadline, evaluate).await?.0)
     }
 
-    async fn is_locked(&self, subject: &Object, tenant: &TenantId, deadline: Instant) -> Result<bool, DecideError> {
+    async fn is_locked(&self, holder: &Holder<'_>, tenant: &TenantId, deadline: Instant) -> Result<bool, DecideError> {
         let evaluate = |read_context: &ReadContext<'_>| {
-            let value = match self.locked(read_context, tenant, subject, &|| Instant::now() >= deadline) {
+            let value = match self.locked(read_context, tenant, holder, &|| Instant::now() >= deadline) {
                 Ok(locked) => locked.decided().ok_or(CheckError::Undecided)?,
                 Err(CheckError::TenantMissing(_) | CheckError::TenantImporting(_)) => false,
                 Err(error @ (CheckError::DeadlineExceeded | CheckError::Unreadable | CheckError::Undecided)) => {
@@ -218,15 +219,24 @@ impl Node {
         Ok(self.decide(Freshness::Linearizable, tenant, deadline, evaluate).await?.0)
     }
 
-    /// Returns whether a lock or a deactivation in the tenant covers the subject.
+    /// Returns whether a lock or a deactivation in the tenant covers the holder.
     fn locked(
         &self,
         read_context: &ReadContext<'_>,
         tenant: &TenantId,
-        subject: &Object,
+        Holder { subject, groups, .. }: &Holder<'_>,
         is_late: &dyn Fn() -> bool,
     ) -> Result<Bounds, CheckError> {
         let (stored, overlay) = read_context.tenant(tenant)?;
+        // A group of the token counts as a stored one does, unless the schema does not allow that membership.
+        let with = |groups: &[Object]| {
+            contextual::overlay((stored, overlay), &Contextual::memberships(subject, groups.iter().cloned()))
+        };
+        let extended = with(groups).or_else(|_| {
+            let allowed = groups.iter().filter(|group| with(std::slice::from_ref(group)).is_ok());
+            with(&allowed.cloned().collect::<Vec<_>>())
+        })?;
+        let overlay = extended.as_ref().or(overlay);
         let (clock, budget) = (read_context.now(self), Budget::new(is_late));
         over!(stored, overlay, |snapshot| eval::subject_locked(snapshot, subject, clock, &budget))
     }
