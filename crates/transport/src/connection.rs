@@ -14,6 +14,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 use tower::Service;
 
+use crate::ConnectionInfo;
+
 /// An ordered, bidirectional byte stream.
 pub trait Connection: AsyncRead + AsyncWrite + Unpin + Send + 'static {}
 
@@ -42,13 +44,15 @@ impl Service<Uri> for Dialler {
     }
 }
 
-/// An accepted connection without connection info.
+/// A connection that a custom network has accepted.
 pub(crate) struct Accepted(pub(crate) Box<dyn Connection>);
 
 impl Connected for Accepted {
-    type ConnectInfo = ();
+    type ConnectInfo = ConnectionInfo;
 
-    fn connect_info(&self) {}
+    fn connect_info(&self) -> ConnectionInfo {
+        ConnectionInfo::in_process()
+    }
 }
 
 impl AsyncRead for Accepted {

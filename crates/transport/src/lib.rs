@@ -26,7 +26,7 @@ mod tls;
 pub use call_meter::{MeasuredCall, meter_calls, render_calls};
 pub use cluster_identity::require_own_cluster;
 pub use connection::{Connection, Dial};
-pub use listen::{serve_clients, serve_http, serve_peer_listener, serve_peers};
+pub use listen::{serve_clients, serve_http, serve_local_clients, serve_peer_listener, serve_peers};
 pub use peer_transport::GrpcTransport;
 pub use response_guard::{Guarded, ListGuard, Replacement, grpc_stream, http_stream};
 pub use serving::{Encoded, HttpHandler, InlineMethod, InlineRequest, Services};

@@ -58,6 +58,15 @@ where
     serving::serve_grpc("peer", connections, Limits::of_peers(), services, stopped)
 }
 
+/// Like [`serve_peers`], for clients in the same process.
+pub fn serve_local_clients<C>(connections: C, services: Services, stopped: watch::Receiver<bool>) -> JoinHandle<()>
+where
+    C: Stream<Item = Box<dyn Connection>> + Send + 'static,
+{
+    let connections = connections.map(|connection| Ok(Accepted(connection)));
+    serving::serve_grpc("client", connections, Limits::of_clients(), services, stopped)
+}
+
 /// Serves HTTP/1.
 pub fn serve_http(
     listener: TcpListener,

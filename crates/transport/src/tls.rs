@@ -68,6 +68,12 @@ pub struct ConnectionInfo {
 }
 
 impl ConnectionInfo {
+    /// Describes a connection within this process, which has no certificate.
+    pub(crate) fn in_process() -> Self {
+        let (from, intermediates) = (Some(std::net::Ipv4Addr::LOCALHOST.into()), Arc::default());
+        Self { from, is_local: true, certificate: None, intermediates, node: None, state: Arc::default() }
+    }
+
     /// Returns the state that the calls of this connection share, and creates it on first use.
     ///
     /// # Panics
