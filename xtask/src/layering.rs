@@ -134,8 +134,18 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("openraft*", &["portcullis-consensus"]),
     ("tonic-prost*", &["portcullis-wire", "portcullis-bench"]),
     // Fuzz targets decode raw messages without a listener, and one test calls every RPC method. The JSON API converts
-    // messages by their descriptors.
-    ("prost*", &["portcullis-wire", "portcullis-bench", "portcullis-api-http", "portcullis-fuzz", "portcullis-tests"]),
+    // messages by their descriptors, and the simulation draws them from those.
+    (
+        "prost*",
+        &[
+            "portcullis-wire",
+            "portcullis-bench",
+            "portcullis-api-http",
+            "portcullis-fuzz",
+            "portcullis-tests",
+            "portcullis-sim",
+        ],
+    ),
     ("protox*", &["portcullis-wire"]),
     // The harness and the benchmark call other systems, which the client library does not support.
     (
@@ -150,6 +160,7 @@ const OWNERS: &[(&str, &[&str])] = &[
             "portcullis-tests",
             "portcullis-jepsen",
             "portcullis-bench",
+            "portcullis-sim",
         ],
     ),
 ];

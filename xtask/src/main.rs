@@ -59,6 +59,8 @@ usage: cargo xtask COMMAND
                     model-check the lease protocol, and check that every broken rule is detected
   sim [--seed N | --from N --seeds N | --mutants | --regions] [--seconds N]
                     run the real node in a deterministic simulation; a seed replays a run exactly
+  sim --histories [--seed N | --from N --seeds N --budget SECONDS]
+                    send generated histories through the public API, and check every answer and change
   differential [--cases N] [--seed S] [--keep-going]
                     compare the evaluator with a real SpiceDB on random data; a seed replays a case exactly
   jepsen ARGS...    inject faults into a cluster of real nodes and check its history; see `jepsen --help`

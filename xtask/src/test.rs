@@ -26,6 +26,9 @@ use steps::{Outcome, Steps};
 /// Simulation seeds of the default run. From 50 seeds on, the simulation also requires that every failpoint was reached.
 const SEEDS: &str = "60";
 const SEEDS_FULL: &str = "300";
+/// Generated histories of the default run, and how many seconds a full run generates them for.
+const HISTORIES: &str = "48";
+const HISTORIES_FULL_S: &str = "600";
 const CARGO_DENY_VERSION: &str = "0.22.3";
 
 /// Runs the steps that the arguments select, prints a summary, and fails if any step failed.
@@ -96,6 +99,10 @@ impl Run<'_> {
         steps.run("model", || self.model(&built));
         steps.check("sim", || {
             cargo::finish(sim::command(self.cargo, &["--seeds", if full { SEEDS_FULL } else { SEEDS }]))
+        });
+        steps.check("histories", || {
+            let budget = if full { HISTORIES_FULL_S } else { "0" };
+            cargo::finish(sim::command(self.cargo, &["--histories", "--seeds", HISTORIES, "--budget", budget]))
         });
         steps.run("jepsen", || self.harness(&jepsen::DEFAULT, None));
         if full {

@@ -20,15 +20,13 @@ use crate::bulk::Import;
 use crate::clocks::Clocks;
 use crate::disk::Disk;
 use crate::failpoints::FailpointHook;
+use crate::generator::Port;
 use crate::history::{Key, Operation};
 use crate::network::{Counted, PEER_PORT, dial, listen};
 use crate::time::{TICK, pass};
 use crate::world::World;
 use crate::{client, formation, watcher};
 
-/// The wall clock error bound. Drift alone never exceeds it within a run, and the nemesis leaves room for drift when it
-/// sets a clock.
-const CLOCK_ERROR_MS: u64 = 1_500;
 /// The history retention. It is shorter than a run, so that compaction happens during faults.
 const HISTORY_RETENTION: Duration = Duration::from_secs(5);
 /// The write buffer size of the log and the state. It exceeds what a run writes, because the timing of a flush depends
@@ -75,6 +73,8 @@ pub struct Host {
     pub bandwidth: Arc<Bandwidth>,
     /// How many writes of imports have succeeded through its node.
     pub imported: AtomicU64,
+    /// The calls of the generator of histories.
+    pub(crate) port: Port,
     folder: PathBuf,
     seed: u64,
     starts: AtomicU64,
@@ -107,6 +107,7 @@ impl Host {
             sent: AtomicU64::new(0),
             bandwidth: Arc::default(),
             imported: AtomicU64::new(0),
+            port: Port::default(),
             folder,
             seed,
             starts: AtomicU64::new(0),
@@ -186,6 +187,9 @@ impl Host {
         transport.identify(&node);
         *self.node.lock().expect("INVARIANT: nothing panics while holding the node") = Arc::downgrade(&node);
         let (stop, stopped) = watch::channel(false);
+        if world.shape.serves_api {
+            Port::serve(&self, &node, &self.folder.with_extension("jwks"), stopped.clone())?;
+        }
         let serving = serve_peers(&node, listen(PEER_PORT, &self).await?, stopped);
         formation::take_part(&world, &self, &node);
         client::start(&world, &self, &node, seed);
@@ -247,7 +251,7 @@ impl Host {
             region: world.shape.region(self.id),
             peer: format!("{}:{PEER_PORT}", self.name()),
             client: format!("{}:{}", self.name(), PEER_PORT + 1),
-            max_clock_error_ms: CLOCK_ERROR_MS,
+            max_clock_error_ms: world.shape.clock_error_ms,
             clock_sync: ClockSync::Ignore,
             // A run without clients is a measurement, so it has no background compaction.
             active_version_max: None,

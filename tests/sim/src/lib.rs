@@ -7,9 +7,11 @@
 //! Faults are injected from outside ([`fault`]) and at failpoints ([`trap`]). One seed in ten checks liveness on slow
 //! links instead ([`bulk`]).
 //!
-//! Two things are not covered. A power loss only truncates files ([`disk`]). Clients call the node directly and not
-//! through its listener, so the revalidation of a response before it is sent (`crates/transport/src/response_guard.rs`) is not
-//! exercised.
+//! The clients of [`client`] grant, revoke and check by calling the node directly. Those of [`generator`] send random
+//! histories through the whole public API.
+//!
+//! Two things are not covered. A power loss only truncates files ([`disk`]). No client reads slowly, so no response waits
+//! between its revalidation and its connection (`crates/transport/src/response_guard.rs`).
 
 pub mod bandwidth;
 pub mod bulk;
@@ -21,6 +23,7 @@ mod disk;
 pub mod failpoints;
 pub mod fault;
 mod formation;
+pub mod generator;
 pub mod history;
 pub mod host;
 mod late;

@@ -1,5 +1,6 @@
 //! Runs simulation seeds, each in its own process so that no state leaks from one run into the next.
 
+mod histories;
 mod mutants;
 mod sweep;
 mod table;
@@ -20,7 +21,14 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Runs the real node in a deterministic simulation and checks for incorrect decisions.
 #[derive(Debug, Parser)]
 #[command(name = "sim")]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags of the command line")]
 struct Flags {
+    /// Send generated histories through the public API, on single nodes and on clusters under faults.
+    #[arg(long, conflicts_with_all = ["regions", "mutants", "fault", "seconds"])]
+    histories: bool,
+    /// Print a history's findings and coverage as JSON, for the process that runs many.
+    #[arg(long, hide = true, requires_all = ["histories", "seed"])]
+    quiet: bool,
     /// Run this seed and print what happened.
     #[arg(long, conflicts_with_all = ["seeds", "from"])]
     seed: Option<u64>,
@@ -65,8 +73,11 @@ fn main() -> Result<ExitCode> {
     }
     let Some(seed) = flags.seed else {
         let seeds = sweep::Seeds { from: flags.from, least: flags.seeds, budget: Duration::from_secs(flags.budget) };
-        return sweep::run(&seeds, flags.seconds);
+        return if flags.histories { histories::run(&seeds) } else { sweep::run(&seeds, flags.seconds) };
     };
+    if flags.histories {
+        return histories::run_one(seed, flags.quiet);
+    }
     let report = run(seed, Duration::from_secs(flags.seconds), mutants::named(flags.fault.as_deref())?)?;
     tell(&report);
     Ok(if report.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -101,12 +101,7 @@ impl Nemesis {
     /// Ends the faults that have expired and starts those that are due.
     pub fn act(&mut self, run: &mut Run) {
         let now = run.world.now();
-        let (over, lasting) = self.lasting.drain(..).partition(|(end, _)| *end <= now);
-        self.lasting = lasting;
-        for (_, fault) in over {
-            run.end(fault);
-            self.meet_again(fault, run);
-        }
+        self.end_expired(run);
         if now >= self.next_move {
             self.next_move = now + self.ms(100, 1_500);
             let nth = self.rng.random_range(0..WATCHERS);
@@ -120,6 +115,26 @@ impl Nemesis {
             && let Some(fault) = self.draw(&run.world)
         {
             self.begin(fault, run);
+        }
+    }
+
+    /// Ends the faults that have expired.
+    pub(crate) fn end_expired(&mut self, run: &mut Run) {
+        let now = run.world.now();
+        let (over, lasting) = self.lasting.drain(..).partition(|(end, _)| *end <= now);
+        self.lasting = lasting;
+        for (_, fault) in over {
+            run.end(fault);
+            self.meet_again(fault, run);
+        }
+    }
+
+    /// Cuts off the leader, so that its messages in flight are lost, unless another fault is active.
+    pub(crate) fn isolate_leader(&mut self, run: &mut Run) {
+        if let Some(leader) = leader(&run.world).filter(|_| self.lasting.is_empty()) {
+            // Long enough for an election, and for writes under the next leader.
+            let lasts = self.ms(3_000, 5_000);
+            self.begin_for(Fault::Isolate(leader), lasts, run);
         }
     }
 
@@ -143,6 +158,10 @@ impl Nemesis {
             | Fault::Remove(_)
             | Fault::Length(..) => self.ms(0, 500),
         };
+        self.begin_for(fault, lasts, run);
+    }
+
+    fn begin_for(&mut self, fault: Fault, lasts: Duration, run: &mut Run) {
         let leads = leader(&run.world) == Some(fault.node());
         let holds = run.world.hosts[&fault.node()].node().is_some_and(|node| node.lease().epoch.is_some());
         self.met.push((fault, leads, holds));

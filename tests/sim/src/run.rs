@@ -82,7 +82,7 @@ impl Shape {
         let (voters, learners) = [(3, 0), (3, 0), (3, 1), (3, 2), (5, 0)][rng.random_range(0..5)];
         let (timing, way_ms_max) = if rng.random_bool(0.2) { (Timing::WAN, 120) } else { (Timing::LAN, 6) };
         let snapshot_every = if rng.random_bool(0.5) { SNAPSHOT_EVERY } else { NEVER };
-        Self { voters, learners, timing, clients: 3, way_ms_max, snapshot_every, faults: Faults::default() }
+        Self { voters, learners, timing, clients: 3, way_ms_max, snapshot_every, ..Self::plain() }
     }
 }
 
@@ -303,7 +303,7 @@ fn same_revision(world: &World) -> Option<u64> {
 }
 
 /// Creates a directory for the machines' files, in memory if possible, since durability is simulated.
-fn folder() -> Result<TempDir> {
+pub(crate) fn folder() -> Result<TempDir> {
     let memory = std::path::Path::new("/dev/shm");
     let made = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
     made.context("cannot create a directory for the machines' files")

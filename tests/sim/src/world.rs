@@ -15,6 +15,9 @@ use crate::watcher::Watchers;
 
 /// More entries than any run writes.
 pub const NEVER: u64 = 1_000_000;
+/// The wall clock error bound. Drift alone never exceeds it within a run, and the nemesis leaves room for drift when it
+/// sets a clock.
+const CLOCK_ERROR_MS: u64 = 1_500;
 
 /// The configuration of the simulated cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,13 +36,26 @@ pub struct Shape {
     pub snapshot_every: u64,
     /// The enabled mutant, if any.
     pub faults: Faults,
+    /// The wall clock error bound, in milliseconds.
+    pub clock_error_ms: u64,
+    /// Whether the nodes serve the public API, for the generator of histories.
+    pub serves_api: bool,
 }
 
 impl Shape {
     /// Returns three nearby voters with no background clients and no snapshots.
     pub fn plain() -> Self {
-        let faults = Faults::default();
-        Self { voters: 3, learners: 0, timing: Timing::LAN, clients: 0, way_ms_max: 6, snapshot_every: NEVER, faults }
+        Self {
+            voters: 3,
+            learners: 0,
+            timing: Timing::LAN,
+            clients: 0,
+            way_ms_max: 6,
+            snapshot_every: NEVER,
+            faults: Faults::default(),
+            clock_error_ms: CLOCK_ERROR_MS,
+            serves_api: false,
+        }
     }
 
     /// The ids of all nodes.
@@ -159,6 +175,11 @@ impl World {
     pub fn event(&self, text: impl Into<String>) {
         let now = self.truth.now();
         self.shared().history.event(now, text);
+    }
+
+    /// Returns the events after the first `seen`.
+    pub(crate) fn events_after(&self, seen: usize) -> Vec<String> {
+        self.shared().history.events[seen..].iter().map(|(_, event)| event.clone()).collect()
     }
 
     /// Records the start of a call.

@@ -1,0 +1,32 @@
+//! Generates whole histories of calls to the public API, and checks every answer and every change.
+//!
+//! Requests are drawn from the protobuf descriptors ([`api`], [`request`]) and from a few names ([`values`]), so a new
+//! RPC or field is sent without being listed, and calls collide. They reach the real listener, authentication and
+//! node over HTTP/2 in memory ([`port`]). [`workload`] decides what is sent, and [`probes`] asks every node about
+//! whatever has just changed.
+//!
+//! The generator runs between the steps of the simulation ([`session`]). It reads each change record as soon as any node
+//! shows it, and keeps the facts of every revision ([`ledger`]). An answer is right if the naive [`model`] gives it at some
+//! revision between its call and its return. [`checks`] lists all rules.
+
+mod api;
+mod call;
+mod callers;
+mod checks;
+pub mod coverage;
+mod export_edit;
+mod features;
+mod ledger;
+mod model;
+mod port;
+mod probes;
+mod request;
+mod restore;
+mod run;
+mod session;
+mod values;
+mod workload;
+
+pub(crate) use port::Port;
+pub use run::{Report, run};
+pub use session::Finding;

@@ -1,0 +1,170 @@
+//! The features of an episode: a random subset of the services, fields and habits of clients.
+//!
+//! With everything enabled, calls that undo each other keep the state shallow. An episode therefore concentrates on a few
+//! services and on those that they refer to, and favours some fields and omits others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use rand::Rng;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+
+use super::api::{METHODS, Method};
+use super::model::SYSTEM;
+
+/// The tenant of most calls.
+pub(super) const TENANT: &str = "acme";
+/// Another tenant, which may not exist.
+pub(super) const OTHER_TENANT: &str = "beta";
+
+/// The weight of a write of an enabled service is drawn from these. Other methods weigh less than any but the first.
+const WRITE_WEIGHTS: [f64; 5] = [0.5, 2.0, 4.0, 6.0, 9.0];
+const READ_WEIGHT: f64 = 0.3;
+const DISABLED_WEIGHT: f64 = 0.015;
+/// The probability that an enabled optional field is set is drawn from these.
+const DENSITIES: [f64; 2] = [0.3, 0.8];
+
+pub(super) struct Features {
+    /// The creations of the services that the enabled ones refer to.
+    pub(super) prerequisites: Vec<&'static Method>,
+    /// The probability that a call is sent together with a second one.
+    pub(super) overlaps: f64,
+    /// The probability that a call is replaced by an export and an edited import, while a request or a review is open.
+    pub(super) imports: f64,
+    /// The probability that a client lets time pass after a call.
+    pub(super) pauses: f64,
+    /// The probability that a caller acts for another subject.
+    pub(super) impersonations: f64,
+    /// The probability that a value is extreme or malformed.
+    pub(super) extremes: f64,
+    /// Whether users have various roles over the tenant. Otherwise all administer it.
+    pub(super) are_rights_limited: bool,
+    /// How often in a row each method has failed.
+    failures: BTreeMap<&'static str, f64>,
+    /// How many of 256 optional fields are enabled.
+    enabled_share: u8,
+    system_share: f64,
+    weights: Vec<(&'static Method, f64)>,
+    salt: u64,
+}
+
+impl Features {
+    /// `always` names methods that are enabled in any case.
+    pub(super) fn draw(rng: &mut StdRng, always: &[&str]) -> Self {
+        let services: BTreeSet<&str> = METHODS.iter().filter(|it| it.is_write).map(Method::service).collect();
+        let (services, count) = (Vec::from_iter(services), rng.random_range(1..=2));
+        let chosen = services.choose_multiple_weighted(rng, count, |service| complexity(service));
+        let chosen: Vec<&str> = chosen.expect("INVARIANT: weights are positive").copied().collect();
+        let direct: Vec<&str> = chosen.iter().flat_map(|service| referred_by(service)).collect();
+        let mut referred: Vec<&str> = direct.iter().flat_map(|service| referred_by(service)).collect();
+        referred.extend(direct);
+        let mut weight =
+            |method: &Method| match (chosen.contains(&method.service()), referred.contains(&method.service())) {
+                _ if always.contains(&method.name()) => 1.5,
+                (false, false) => DISABLED_WEIGHT,
+                _ if !method.is_write => READ_WEIGHT,
+                (true, _) => pick(rng, &WRITE_WEIGHTS) * depth(method),
+                (false, true) => pick(rng, &WRITE_WEIGHTS) * depth(method) / 4.0,
+            };
+        let weights = METHODS.iter().map(|method| (method, weight(method))).collect();
+        // Every tenant begins with roles and grants.
+        referred.retain(|service| !["Roles", "Grants"].contains(service));
+        let creates = |service| METHODS.iter().find(|it| it.service() == service && it.name().starts_with("Create"));
+        Self {
+            prerequisites: referred.into_iter().filter_map(creates).collect(),
+            are_rights_limited: rng.random_bool(0.15),
+            failures: BTreeMap::new(),
+            enabled_share: pick(rng, &[30, 70, 140]),
+            overlaps: pick(rng, &[0.0, 0.05, 0.4]),
+            imports: pick(rng, &[0.0, 0.0, 0.0, 0.15]),
+            pauses: pick(rng, &[0.0, 0.0, 0.01, 0.025]),
+            impersonations: pick(rng, &[0.0, 0.0, 0.03, 0.25]),
+            extremes: pick(rng, &[0.0, 0.0, 0.003, 0.03]),
+            system_share: pick(rng, &[0.0, 0.0, 0.0, 0.0, 0.0, 0.1, 0.9]),
+            weights,
+            salt: rng.random(),
+        }
+    }
+
+    /// Draws a method. One that keeps failing becomes less likely.
+    pub(super) fn method(&self, rng: &mut StdRng) -> &'static Method {
+        loop {
+            let method =
+                self.weights.choose_weighted(rng, |(_, weight)| *weight).expect("INVARIANT: weights are positive").0;
+            if self
+                .failures
+                .get(method.path.as_str())
+                .is_none_or(|failures| rng.random_bool(1.0 / (1.0 + failures * failures / 16.0)))
+            {
+                return method;
+            }
+        }
+    }
+
+    pub(super) fn note_result(&mut self, method: &'static Method, has_failed: bool) {
+        let failures = self.failures.entry(&method.path).or_default();
+        *failures = if has_failed { *failures + 1.0 } else { 0.0 };
+    }
+
+    pub(super) fn tenant(&self, rng: &mut StdRng) -> &'static str {
+        if rng.random_bool(self.system_share) {
+            SYSTEM
+        } else if rng.random_bool(0.01) {
+            OTHER_TENANT
+        } else {
+            TENANT
+        }
+    }
+
+    /// Returns the probability that an optional field with this name is set.
+    pub(super) fn density(&self, field: &str) -> f64 {
+        let mut hasher = DefaultHasher::new();
+        (self.salt, field).hash(&mut hasher);
+        let [share, nth, ..] = hasher.finish().to_le_bytes();
+        if share < self.enabled_share { DENSITIES[usize::from(nth) % DENSITIES.len()] } else { 0.0 }
+    }
+}
+
+/// Returns the services after which a field of a write of `service` is named, as `role` is after `Roles`, or whose objects
+/// it returns.
+fn referred_by(service: &str) -> Vec<&'static str> {
+    let mut nouns = BTreeSet::new();
+    for Method { descriptor, .. } in writes_of(service) {
+        nouns.extend(descriptor.input().fields().map(|field| field.name().trim_end_matches('s').to_owned()));
+        nouns.extend(
+            descriptor.output().fields().filter_map(|field| Some(field.kind().as_message()?.name().to_lowercase())),
+        );
+    }
+    let services: BTreeSet<&str> = METHODS.iter().map(Method::service).collect();
+    let is_named = |other: &&str| nouns.contains(other.to_lowercase().trim_end_matches('s'));
+    services.into_iter().filter(|other| *other != service && *other != "Tenants").filter(is_named).collect()
+}
+
+/// Favours the writes that take something a step further over those that end it, so that things live through several calls.
+fn depth(method: &Method) -> f64 {
+    let begins = |verbs: &[&str]| verbs.iter().any(|verb| method.name().starts_with(verb));
+    if begins(&["Delete", "Revoke", "Cancel", "Withdraw", "Relinquish", "Complete"]) {
+        0.25
+    } else if begins(&["Review", "Decide"]) {
+        5.0
+    } else if begins(&["Create", "Edit", "Update", "Renew"]) {
+        2.0
+    } else {
+        1.0
+    }
+}
+
+/// Estimates how many rules a service has: by its writes, and more if they depend on other services.
+fn complexity(service: &str) -> f64 {
+    let writes = writes_of(service).fold(0.0, |sum: f64, _| sum + 1.0).min(6.0);
+    referred_by(service).iter().fold(writes, |sum, other| sum + writes * if *other == "Roles" { 0.25 } else { 3.0 })
+}
+
+fn writes_of(service: &str) -> impl Iterator<Item = &'static Method> {
+    METHODS.iter().filter(move |method| method.is_write && method.service() == service)
+}
+
+pub(super) fn pick<T: Clone>(rng: &mut StdRng, pool: &[T]) -> T {
+    pool.choose(rng).expect("INVARIANT: pools are not empty").clone()
+}

@@ -1,0 +1,210 @@
+//! The state at every revision, rebuilt from the effects in the change records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use portcullis_machine::elevation::Put;
+use portcullis_machine::{Change, Effect};
+use portcullis_model::{AccessRequest, Entitlement, Grant, GrantState, Qualifier, Relationship, TenantId, Terms};
+
+use super::model::{self, Edge, Facts, Moment};
+
+/// The state at one revision.
+#[derive(Clone, Default)]
+pub(super) struct State {
+    pub(super) facts: Facts,
+    /// The lease length, if it was ever changed.
+    pub(super) lease_length: Option<Duration>,
+    records: BTreeMap<String, Arc<Records>>,
+}
+
+/// What a tenant stores besides the facts that decisions depend on.
+#[derive(Clone, Default)]
+pub(super) struct Records {
+    pub(super) entitlements: BTreeMap<String, Arc<Entitlement>>,
+    pub(super) requests: BTreeMap<String, Request>,
+    pub(super) terms: BTreeMap<String, Arc<Terms>>,
+    /// The access reviews, and whether each is open.
+    pub(super) reviews: BTreeMap<String, bool>,
+    /// Each access review with each of its grants.
+    pub(super) reviewed: BTreeSet<(String, String)>,
+}
+
+#[derive(Clone)]
+pub(super) struct Request {
+    pub(super) record: Arc<AccessRequest>,
+    /// The entitlement when the request was made, unless the request was imported.
+    pub(super) made_under: Option<Arc<Entitlement>>,
+    /// Whether a reviewer has ever shortened the duration.
+    pub(super) was_shortened: bool,
+}
+
+/// The states so far, each with the revision at which it began.
+pub(super) struct Ledger {
+    states: Vec<(u64, Arc<State>)>,
+    /// The last revision that is included.
+    pub(super) revision: u64,
+}
+
+impl Ledger {
+    pub(super) fn new() -> Self {
+        Self { states: vec![(0, Arc::default())], revision: 0 }
+    }
+
+    pub(super) fn latest(&self) -> &Arc<State> {
+        &self.states.last().expect("INVARIANT: the first state is never removed").1
+    }
+
+    /// Returns the states from revision `first` to `last`.
+    pub(super) fn between(&self, first: u64, last: u64) -> &[(u64, Arc<State>)] {
+        let after = |revision| self.states.partition_point(|(began, _)| *began <= revision);
+        &self.states[after(first) - 1..after(last.max(first))]
+    }
+
+    pub(super) fn apply(&mut self, change: &Change) {
+        self.revision = change.revision.0;
+        if !change.effects.iter().all(is_bookkeeping) {
+            let mut state = State::clone(self.latest());
+            change.effects.iter().for_each(|effect| state.apply(effect));
+            self.states.push((self.revision, Arc::new(state)));
+        }
+    }
+}
+
+impl State {
+    pub(super) fn at(&self, now: i64) -> Moment<'_> {
+        Moment { facts: &self.facts, now, ends_late: false }
+    }
+
+    /// Returns a tenant's facts, which are empty if it does not exist.
+    pub(super) fn tenant(&self, tenant: &str) -> Arc<model::Tenant> {
+        self.facts.tenants.get(tenant).cloned().unwrap_or_default()
+    }
+
+    /// Returns a tenant's records, which are empty if it does not exist.
+    pub(super) fn records(&self, tenant: &str) -> Arc<Records> {
+        self.records.get(tenant).cloned().unwrap_or_default()
+    }
+
+    fn apply(&mut self, effect: &Effect) {
+        match effect {
+            Effect::PutTenant(tenant) => {
+                let empty = model::Tenant { created: tenant.created.0, ..model::Tenant::default() };
+                self.facts.tenants.insert(tenant.id.to_string(), Arc::new(empty));
+            }
+            Effect::DropTenant(tenant) => {
+                self.facts.tenants.remove(tenant.as_str());
+                self.records.remove(tenant.as_str());
+            }
+            Effect::Import { tenant, progress } => {
+                self.edit(tenant).is_importing = progress.imported < progress.content.records;
+            }
+            Effect::Leases(leases) => self.lease_length = Some(leases.parameters().length()),
+            Effect::PutSchema { tenant, schema } => self.edit(tenant).schema = Some(schema.text.as_str().into()),
+            Effect::PutRole { tenant, role } => {
+                let permissions = role.permissions.iter().map(ToString::to_string).collect();
+                let inherits = role.inherits.iter().map(ToString::to_string).collect();
+                self.edit(tenant).roles.insert(role.id.to_string(), Arc::new(model::Role { permissions, inherits }));
+            }
+            Effect::DeleteRole { tenant, role } => drop(self.edit(tenant).roles.remove(role.as_str())),
+            Effect::PutGrant { tenant, grant } => self.put_grant(tenant, grant),
+            Effect::PutRelationship { tenant, relationship } => {
+                self.put_edge(tenant, relationship, &Qualifier::default());
+            }
+            Effect::PutTuple { tenant, tuple } => self.put_edge(tenant, &tuple.relationship, &tuple.qualifier),
+            Effect::DeleteRelationship { tenant, relationship } => {
+                Arc::make_mut(&mut self.edit(tenant).relationships).remove(relationship.to_string().as_str());
+            }
+            Effect::PutLock { tenant, lock } => {
+                let (target, end) = (lock.target.to_string(), lock.end.map(|end| end.0));
+                self.edit(tenant).locks.insert(lock.id.to_string(), model::Lock { target, end });
+            }
+            Effect::DeleteLock { tenant, id, .. } => drop(self.edit(tenant).locks.remove(id.as_str())),
+            Effect::PutDeactivation { tenant, deactivation } => {
+                self.edit(tenant).deactivated.insert(deactivation.subject.to_string());
+            }
+            Effect::DeleteDeactivation { tenant, subject } => {
+                self.edit(tenant).deactivated.remove(&subject.to_string());
+            }
+            Effect::PutNotBefore { subject, time } => _ = self.facts.not_before.insert(subject.to_string(), time.0),
+            Effect::EraseSubject { subject, last: true, .. } => _ = self.facts.not_before.remove(&subject.to_string()),
+            Effect::Elevation { tenant, put } => {
+                let is_imported = self.tenant(tenant.as_str()).is_importing;
+                Arc::make_mut(self.records.entry(tenant.to_string()).or_default()).apply(put, is_imported);
+            }
+            // If decisions depend on a new effect, they differ from the model's until it is added here.
+            _ => {}
+        }
+    }
+
+    fn edit(&mut self, tenant: &TenantId) -> &mut model::Tenant {
+        Arc::make_mut(
+            self.facts.tenants.get_mut(tenant.as_str()).expect("INVARIANT: effects are for tenants that exist"),
+        )
+    }
+
+    fn put_grant(&mut self, tenant: &TenantId, grant: &Grant) {
+        let grants = &mut self.edit(tenant).grants;
+        if !matches!(grant.state, GrantState::Scheduled | GrantState::Active | GrantState::Dormant) {
+            grants.remove(grant.id.as_str());
+            return;
+        }
+        let fact = model::Grant {
+            subject: grant.subject.to_string(),
+            role: grant.role.to_string(),
+            scope: grant.scope.to_string(),
+            is_active: grant.state == GrantState::Active,
+            start: grant.window.start.unwrap_or(grant.granted_at).0,
+            end: grant.window.end.map(|end| end.0),
+        };
+        grants.insert(grant.id.to_string(), Arc::new(fact));
+    }
+
+    fn put_edge(&mut self, tenant: &TenantId, relationship: &Relationship, qualifier: &Qualifier) {
+        let open = qualifier.caveat.as_ref().and_then(|caveat| parameter(&caveat.context.to_string()));
+        let edge = Edge { has_caveat: qualifier.caveat.is_some(), open, end: qualifier.expires.map(|end| end.0) };
+        Arc::make_mut(&mut self.edit(tenant).relationships).insert(relationship.to_string().into(), edge);
+    }
+}
+
+impl Records {
+    /// Returns whether a request or an access review is open.
+    pub(super) fn has_open(&self) -> bool {
+        self.requests.values().any(|request| request.record.is_open()) || self.reviews.values().any(|is_open| *is_open)
+    }
+
+    fn apply(&mut self, put: &Put, is_imported: bool) {
+        match put {
+            Put::Entitlement(new) => drop(self.entitlements.insert(new.id.to_string(), Arc::from(new.clone()))),
+            Put::NoEntitlement(id) => drop(self.entitlements.remove(id.as_str())),
+            Put::Terms(terms) => drop(self.terms.insert(terms.grant.to_string(), Arc::from(terms.clone()))),
+            Put::AccessReview(review) => _ = self.reviews.insert(review.id.to_string(), review.is_open()),
+            Put::ReviewedGrant(item) => _ = self.reviewed.insert((item.review.to_string(), item.grant.to_string())),
+            Put::Request(request) => {
+                let old = self.requests.get(request.id.as_str());
+                let was_shortened =
+                    old.is_some_and(|old| old.was_shortened || request.duration_ms < old.record.duration_ms);
+                let made_under = match old {
+                    Some(old) => old.made_under.clone(),
+                    None => self.entitlements.get(request.entitlement.as_str()).filter(|_| !is_imported).cloned(),
+                };
+                self.requests.insert(
+                    request.id.to_string(),
+                    Request { record: Arc::from(request.clone()), made_under, was_shortened },
+                );
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Returns whether an effect only concerns idempotency records.
+pub(super) fn is_bookkeeping(effect: &Effect) -> bool {
+    matches!(effect, Effect::Remember { .. } | Effect::Forget { .. })
+}
+
+/// Returns the value of the caveat's parameter in a JSON context.
+pub(super) fn parameter(context: &str) -> Option<bool> {
+    serde_json::from_str::<serde_json::Value>(context).ok()?["open"].as_bool()
+}

@@ -1,0 +1,299 @@
+//! A naive model of the manual: how a check is decided (`docs/concepts.md`, `docs/schema.md`, `docs/locks.md`) and which
+//! rights a caller has (`docs/authentication.md`).
+//!
+//! INVARIANT: this file uses only the standard library, so that it cannot share a mistake with the product. Names are
+//! text, every question is answered by plain recursion, and a schema is interpreted from its text. That text has one
+//! declaration on each line, no parentheses, and one caveat, which is true if its parameter is.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The tenant that holds the rights of callers.
+pub(super) const SYSTEM: &str = "system";
+
+/// Everything that decisions depend on. Times are milliseconds since 1970.
+#[derive(Clone, Default)]
+pub(super) struct Facts {
+    pub(super) tenants: BTreeMap<String, Arc<Tenant>>,
+    pub(super) not_before: BTreeMap<String, i64>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Tenant {
+    pub(super) created: u64,
+    pub(super) is_importing: bool,
+    pub(super) schema: Option<Arc<str>>,
+    pub(super) roles: BTreeMap<String, Arc<Role>>,
+    /// The grants that have not ended.
+    pub(super) grants: BTreeMap<String, Arc<Grant>>,
+    /// By `resource#relation@subject`.
+    pub(super) relationships: Arc<BTreeMap<Arc<str>, Edge>>,
+    pub(super) locks: BTreeMap<String, Lock>,
+    pub(super) deactivated: BTreeSet<String>,
+}
+
+pub(super) struct Role {
+    pub(super) permissions: Vec<String>,
+    pub(super) inherits: Vec<String>,
+}
+
+pub(super) struct Grant {
+    pub(super) subject: String,
+    pub(super) role: String,
+    pub(super) scope: String,
+    pub(super) is_active: bool,
+    pub(super) start: i64,
+    pub(super) end: Option<i64>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Edge {
+    pub(super) has_caveat: bool,
+    /// The caveat's parameter, if the relationship stores it.
+    pub(super) open: Option<bool>,
+    pub(super) end: Option<i64>,
+}
+
+#[derive(Clone)]
+pub(super) struct Lock {
+    pub(super) target: String,
+    pub(super) end: Option<i64>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Question {
+    pub(super) tenant: String,
+    pub(super) subject: String,
+    pub(super) permission: String,
+    pub(super) resource: String,
+    /// The caveat's parameter, if the check supplies it.
+    pub(super) open: Option<bool>,
+    pub(super) contextual: Vec<String>,
+}
+
+/// Ordered so that `max` is a union and `min` an intersection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Decision {
+    Deny,
+    Conditional,
+    Allow,
+}
+
+/// A decision, or the reason of an error.
+pub(super) type Answer = Result<Decision, &'static str>;
+
+/// The reasons of the errors that the model gives.
+pub(super) const ERRORS: [&str; 3] = ["TENANT_NOT_FOUND", "TENANT_IMPORTING", "PERMISSION_NOT_FOUND"];
+
+/// The facts at a time.
+#[derive(Clone, Copy)]
+pub(super) struct Moment<'a> {
+    pub(super) facts: &'a Facts,
+    pub(super) now: i64,
+    /// Whether locks and relationships count until they are deleted. A restriction may end late, but a grant never does.
+    pub(super) ends_late: bool,
+}
+
+/// The evaluation of one question.
+struct Walk<'a> {
+    moment: Moment<'a>,
+    tenant: &'a Tenant,
+    question: &'a Question,
+    /// The usersets that are being evaluated. Traversal stops where a cycle repeats.
+    path: Vec<String>,
+}
+
+impl Moment<'_> {
+    pub(super) fn answer(self, question: &Question) -> Answer {
+        let tenant = self.facts.tenants.get(&question.tenant).ok_or("TENANT_NOT_FOUND")?;
+        if tenant.is_importing {
+            return Err("TENANT_IMPORTING");
+        }
+        let Question { resource, permission, .. } = question;
+        let declared = tenant.declaration(type_of(resource), permission);
+        let is_in_role = tenant.roles.keys().any(|role| tenant.gives(role, type_of(resource), permission));
+        if tenant.schema.is_some() && declared.is_none() && !is_in_role {
+            return Err("PERMISSION_NOT_FOUND");
+        }
+        let mut walk = Walk { moment: self, tenant, question, path: Vec::new() };
+        let by_schema = if declared.is_some() { walk.has(resource, permission) } else { Decision::Deny };
+        let names_grants = declared.is_some_and(|expression| expression.contains("granted"));
+        let by_grant = if names_grants { Decision::Deny } else { walk.granted(resource, permission) };
+        Ok(by_schema.max(by_grant).min(not(walk.locked())))
+    }
+
+    /// Returns whether `subject` is `set` or one of its members.
+    pub(super) fn is_in(self, tenant: &str, subject: &str, set: &str) -> Decision {
+        self.walk(tenant, subject, "", &|walk| walk.is(set))
+    }
+
+    /// Returns whether a lock or a deactivation covers the subject, or a lock the resource.
+    pub(super) fn is_locked(self, tenant: &str, subject: &str, resource: &str) -> Decision {
+        self.walk(tenant, subject, resource, &|walk| walk.locked())
+    }
+
+    /// Returns whether a caller, with the groups of its credential, is blocked by a lock in `system`.
+    pub(super) fn is_blocked(self, subjects: &[String], tenant: &str) -> bool {
+        subjects.iter().any(|subject| self.is_locked(SYSTEM, subject, &format!("tenant:{tenant}")) != Decision::Deny)
+    }
+
+    /// Returns whether a caller, with the groups of its credential, has a right over a tenant.
+    pub(super) fn has_right(self, subjects: &[String], right: &str, tenant: &str) -> bool {
+        let holds = |subject: &String, over: &str| {
+            let (subject, permission, resource) = (subject.clone(), right.to_owned(), format!("tenant:{over}"));
+            let question = Question { tenant: SYSTEM.to_owned(), subject, permission, resource, ..Question::default() };
+            self.answer(&question) == Ok(Decision::Allow)
+        };
+        !self.is_blocked(subjects, tenant) && subjects.iter().any(|who| holds(who, tenant) || holds(who, SYSTEM))
+    }
+
+    pub(super) fn is_in_force(self, grant: &Grant) -> bool {
+        grant.is_active && grant.end.is_none_or(|end| self.now < end)
+    }
+
+    fn lasts(self, end: Option<i64>) -> bool {
+        self.ends_late || end.is_none_or(|end| self.now < end)
+    }
+
+    fn walk(self, tenant: &str, subject: &str, resource: &str, ask: &dyn Fn(&mut Walk<'_>) -> Decision) -> Decision {
+        let Some(tenant) = self.facts.tenants.get(tenant) else { return Decision::Deny };
+        let question = Question { subject: subject.to_owned(), resource: resource.to_owned(), ..Question::default() };
+        ask(&mut Walk { moment: self, tenant, question: &question, path: Vec::new() })
+    }
+}
+
+impl Tenant {
+    /// Returns whether a role contains or inherits a permission.
+    pub(super) fn gives(&self, role: &str, object_type: &str, permission: &str) -> bool {
+        let Some(role) = self.roles.get(role) else { return false };
+        let matches = |(of, name)| of == object_type && (name == permission || name == "*");
+        role.permissions.iter().any(|pattern| pattern.split_once('#').is_some_and(matches))
+            || role.inherits.iter().any(|role| self.gives(role, object_type, permission))
+    }
+
+    /// Returns the times at which something ends.
+    pub(super) fn ends(&self) -> Vec<i64> {
+        let (grants, locks) = (self.grants.values().map(|grant| grant.end), self.locks.values().map(|lock| lock.end));
+        grants.chain(locks).chain(self.relationships.values().map(|edge| edge.end)).flatten().collect()
+    }
+
+    /// Returns the expression of a permission, or the empty text for a relation.
+    fn declaration(&self, object_type: &str, name: &str) -> Option<&str> {
+        let mut lines = self.schema.as_ref()?.lines();
+        lines.find(|line| {
+            line.strip_prefix("definition ").and_then(|rest| rest.strip_suffix(" {")) == Some(object_type)
+        })?;
+        lines.take_while(|line| *line != "}").find_map(|line| {
+            let rest = line.trim_start().split_once(' ')?.1.strip_prefix(name)?;
+            rest.strip_prefix(" = ").or(rest.starts_with(':').then_some(""))
+        })
+    }
+}
+
+impl Walk<'_> {
+    /// Returns whether the subject has a relation or a permission on an object.
+    fn has(&mut self, object: &str, name: &str) -> Decision {
+        let userset = format!("{object}#{name}");
+        if self.path.contains(&userset) {
+            return Decision::Deny;
+        }
+        self.path.push(userset);
+        let decision = match self.tenant.declaration(type_of(object), name) {
+            None | Some("") => any(self.edges(object, name), |(subject, holds)| holds.min(self.is(&subject))),
+            Some(expression) => self.evaluate(object, name, expression),
+        };
+        self.path.pop();
+        decision
+    }
+
+    /// `+` binds tighter than `&`, and `&` tighter than `-`.
+    fn evaluate(&mut self, object: &str, name: &str, expression: &str) -> Decision {
+        if let Some((left, right)) = expression.rsplit_once(" - ") {
+            self.evaluate(object, name, left).min(not(self.evaluate(object, name, right)))
+        } else if let Some((left, right)) = expression.rsplit_once(" & ") {
+            self.evaluate(object, name, left).min(self.evaluate(object, name, right))
+        } else if let Some((left, right)) = expression.rsplit_once(" + ") {
+            self.evaluate(object, name, left).max(self.evaluate(object, name, right))
+        } else if let Some((relation, then)) = expression.split_once("->") {
+            any(self.edges(object, relation), |(next, holds)| holds.min(self.has(&next, then)))
+        } else if expression == "granted" {
+            self.granted(object, name)
+        } else {
+            self.has(object, expression)
+        }
+    }
+
+    /// Returns whether the subject is `set`, is covered by that wildcard, or is a member of that userset.
+    fn is(&mut self, set: &str) -> Decision {
+        let subject = &self.question.subject;
+        if set == subject || (set.strip_suffix(":*") == Some(type_of(subject)) && !subject.contains('#')) {
+            return Decision::Allow;
+        }
+        set.split_once('#').map_or(Decision::Deny, |(object, name)| self.has(object, name))
+    }
+
+    fn granted(&mut self, object: &str, permission: &str) -> Decision {
+        let (tenant, moment, scopes) = (self.tenant, self.moment, self.ancestors(object));
+        let applies = |grant: &&Arc<Grant>| {
+            moment.is_in_force(grant)
+                && scopes.contains(&grant.scope)
+                && tenant.gives(&grant.role, type_of(object), permission)
+        };
+        any(tenant.grants.values().filter(applies).collect(), |grant| self.is(&grant.subject))
+    }
+
+    fn locked(&mut self) -> Decision {
+        let (tenant, moment, Question { subject, resource, .. }) = (self.tenant, self.moment, self.question);
+        if tenant.deactivated.contains(subject) {
+            return Decision::Allow;
+        }
+        let scopes = self.ancestors(resource);
+        let locks = tenant.locks.values().filter(|lock| moment.lasts(lock.end)).collect();
+        any(locks, |lock| if scopes.contains(&lock.target) { Decision::Allow } else { self.is(&lock.target) })
+    }
+
+    /// Returns the object and everything above it through `parent`.
+    fn ancestors(&self, object: &str) -> BTreeSet<String> {
+        let (mut found, mut next) = (BTreeSet::new(), vec![object.to_owned()]);
+        while let Some(object) = next.pop() {
+            if found.insert(object.clone()) {
+                next.extend(self.edges(&object, "parent").into_iter().map(|(parent, _)| parent));
+            }
+        }
+        found
+    }
+
+    /// Returns the subjects of a relation, each with the value of its caveat.
+    fn edges(&self, object: &str, relation: &str) -> Vec<(String, Decision)> {
+        let prefix = format!("{object}#{relation}@");
+        let holds = |edge: &Edge| match edge.open.or(self.question.open) {
+            _ if !edge.has_caveat => Decision::Allow,
+            Some(true) => Decision::Allow,
+            Some(false) => Decision::Deny,
+            None => Decision::Conditional,
+        };
+        let stored = self.tenant.relationships.range(Arc::<str>::from(prefix.as_str())..);
+        let stored = stored.map_while(|(text, edge)| Some((text.strip_prefix(&prefix)?, edge)));
+        let stored =
+            stored.filter(|(_, edge)| self.moment.lasts(edge.end)).map(|(subject, edge)| (subject, holds(edge)));
+        let contextual = self.question.contextual.iter().filter_map(|text| text.strip_prefix(&prefix));
+        let all = stored.chain(contextual.map(|subject| (subject, Decision::Allow)));
+        all.map(|(subject, holds)| (subject.to_owned(), holds)).collect()
+    }
+}
+
+fn any<T>(items: Vec<T>, decide: impl FnMut(T) -> Decision) -> Decision {
+    items.into_iter().map(decide).max().unwrap_or(Decision::Deny)
+}
+
+fn not(decision: Decision) -> Decision {
+    match decision {
+        Decision::Deny => Decision::Allow,
+        Decision::Conditional => Decision::Conditional,
+        Decision::Allow => Decision::Deny,
+    }
+}
+
+pub(super) fn type_of(object: &str) -> &str {
+    object.split_once(':').map_or(object, |(object_type, _)| object_type)
+}

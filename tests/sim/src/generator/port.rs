@@ -1,0 +1,200 @@
+//! Carries the generator's calls into a simulated machine, where an HTTP/2 client sends them to the node's listener.
+//!
+//! Each credential has its own connection, which lasts as long as the node, so the listener's auth cache is in use.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use futures::FutureExt;
+use futures::channel::mpsc;
+use h2::client::SendRequest;
+use http::HeaderMap;
+use portcullis_node::Node;
+use portcullis_service::{Backups, Callers, Dependencies, EventSender, Service, Webhooks};
+use portcullis_transport::{Connection, Services, serve_local_clients};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tonic::{Code, Status};
+use tonic_types::StatusExt;
+
+use super::call::Failure;
+use super::callers::{self, Caller, ROOT};
+use super::restore::Image;
+use crate::clocks::Clocks;
+use crate::host::Host;
+use crate::time::{TICK, pass};
+
+/// The capacity of a connection in each direction.
+const BUFFER_BYTES: usize = 256 * 1_024;
+/// How long a client reads a watch, which never ends.
+const WATCH_TIME: Duration = Duration::from_millis(15);
+/// How long, in real time, a node may take to read the issuer's key.
+const KEY_LOAD_MAX: Duration = Duration::from_mins(1);
+
+/// The queues between the generator and a machine.
+#[derive(Default)]
+pub(crate) struct Port(Mutex<Queues>);
+
+#[derive(Default)]
+pub(super) struct Queues {
+    pub(super) calls: Vec<Outgoing>,
+    pub(super) replies: Vec<Incoming>,
+    pub(super) wants_image: bool,
+    pub(super) image: Option<Image>,
+}
+
+/// An encoded call.
+pub(super) struct Outgoing {
+    pub(super) id: u64,
+    pub(super) head: http::Request<()>,
+    pub(super) body: Bytes,
+    /// The size at which the client stops reading.
+    pub(super) read_bytes_max: usize,
+}
+
+/// An encoded reply.
+#[derive(Default)]
+pub(super) struct Incoming {
+    pub(super) id: u64,
+    pub(super) body: Vec<u8>,
+    pub(super) error: Option<Failure>,
+    pub(super) is_complete: bool,
+    /// The node's visible revision when the reply ended.
+    pub(super) visible: u64,
+}
+
+impl Port {
+    /// Serves the public API of a node, and sends it the calls that are queued from now on.
+    pub(crate) fn serve(
+        host: &Arc<Host>,
+        node: &Arc<Node>,
+        key_file: &Path,
+        stopped: watch::Receiver<bool>,
+    ) -> Result<()> {
+        let dependencies = Dependencies {
+            backups: Backups::new(<_>::default(), None),
+            callers: Callers::authenticated(&callers::trusted(key_file)?)?,
+            gateway_users: Callers::unauthenticated(),
+            credentials: None,
+            decisions: portcullis_decisions::Log::default(),
+            denials: None,
+            post: EventSender::new(node, Webhooks::default(), None),
+            stopped: stopped.clone(),
+        };
+        let service = Service::new(node, dependencies);
+        await_issuer_key(&service)?;
+        let (routes, inline) =
+            (portcullis_api_grpc::apis(&service, None), portcullis_api_grpc::inline_methods(&service, None));
+        let (listener, connections) = mpsc::unbounded();
+        serve_local_clients(connections, Services::of_clients(node, routes, inline), stopped);
+        host.port.queues().calls.clear();
+        tokio::spawn(forward(Arc::clone(host), listener));
+        Ok(())
+    }
+
+    pub(super) fn queues(&self) -> MutexGuard<'_, Queues> {
+        self.0.lock().expect("INVARIANT: nothing panics while holding the queues")
+    }
+}
+
+/// Blocks until a thread of the service has read the issuer's key, so that no run depends on that thread's speed.
+fn await_issuer_key(service: &Service) -> Result<()> {
+    let bearer = format!("Bearer {}", Caller::with_token(ROOT, Clocks::true_wall(0).0 - 60_000).bearer);
+    let headers = HeaderMap::from_iter([(http::header::AUTHORIZATION, bearer.parse()?)]);
+    let (request, began) =
+        (portcullis_service::Request { headers, connection: None, message: () }, std::time::Instant::now());
+    loop {
+        let Some(Err(error)) = service.authorize_monitoring(&request, Instant::now() + TICK).now_or_never() else {
+            return Ok(());
+        };
+        if !matches!(error.details().reason.as_deref(), Some("UNAUTHENTICATED" | "TOO_MANY_FAILURES"))
+            || error.details().message.contains("not-before")
+        {
+            return Ok(());
+        }
+        ensure!(began.elapsed() < KEY_LOAD_MAX, "the node does not accept the issuer's tokens: {error}");
+        std::thread::yield_now();
+    }
+}
+
+async fn forward(host: Arc<Host>, listener: mpsc::UnboundedSender<Box<dyn Connection>>) {
+    let mut connections = BTreeMap::new();
+    loop {
+        pass(TICK).await;
+        if std::mem::take(&mut host.port.queues().wants_image) {
+            tokio::spawn(take_image(Arc::clone(&host)));
+        }
+        let calls = std::mem::take(&mut host.port.queues().calls);
+        for call in calls {
+            let credential = call.head.headers().get(http::header::AUTHORIZATION).cloned();
+            let known: Option<SendRequest<Bytes>> = connections.get(&credential).cloned();
+            let connection = if let Some(Ok(open)) = known.and_then(|known| known.ready().now_or_never()) {
+                open
+            } else {
+                // The listener has stopped if this fails, and the call times out.
+                let Ok(new) = connect(&listener).await else { continue };
+                connections.insert(credential, new.clone());
+                new
+            };
+            tokio::spawn(send(Arc::clone(&host), connection, call));
+        }
+    }
+}
+
+async fn take_image(host: Arc<Host>) {
+    let Some(node) = host.node() else { return };
+    // Under faults, the node may be unable to prove that it is up to date. Coverage requires that some runs restore.
+    if let Ok(image) = Image::take(&node).await {
+        host.port.queues().image = Some(image);
+    }
+}
+
+async fn connect(listener: &mpsc::UnboundedSender<Box<dyn Connection>>) -> Result<SendRequest<Bytes>> {
+    let (client, server) = tokio::io::duplex(BUFFER_BYTES);
+    ensure!(listener.unbounded_send(Box::new(server)).is_ok(), "the listener has stopped");
+    let (sender, connection) = h2::client::handshake(client).await?;
+    tokio::spawn(connection);
+    Ok(sender)
+}
+
+async fn send(host: Arc<Host>, connection: SendRequest<Bytes>, call: Outgoing) {
+    let mut reply = Incoming { id: call.id, ..Incoming::default() };
+    let patience = if call.head.uri().path().contains("Watch") { WATCH_TIME } else { Duration::from_mins(1) };
+    if let Ok(Err(error)) = tokio::time::timeout(patience, exchange(connection, call, &mut reply)).await {
+        reply.error = Some(Failure::unanswered(error.to_string()));
+    }
+    if let Some(node) = host.node().filter(|_| !host.trap.is_dead()) {
+        reply.visible = node.visible().0;
+        host.port.queues().replies.push(reply);
+    }
+}
+
+async fn exchange(connection: SendRequest<Bytes>, call: Outgoing, reply: &mut Incoming) -> Result<(), h2::Error> {
+    let (response, mut request) = connection.ready().await?.send_request(call.head, false)?;
+    request.send_data(call.body, true)?;
+    let (head, mut body) = response.await?.into_parts();
+    while let Some(data) = body.data().await.transpose()? {
+        reply.body.extend_from_slice(&data);
+        if reply.body.len() > call.read_bytes_max {
+            return Ok(());
+        }
+        body.flow_control().release_capacity(data.len())?;
+    }
+    let status = Status::from_header_map(&body.trailers().await?.unwrap_or(head.headers));
+    let status = status.unwrap_or_else(|| Status::internal("the response has no status"));
+    reply.error = (status.code() != Code::Ok).then(|| failure(&status));
+    reply.is_complete = true;
+    Ok(())
+}
+
+fn failure(status: &Status) -> Failure {
+    let (code, message) = (status.code(), status.message().to_owned());
+    let Some(mut info) = status.get_details_error_info() else {
+        return Failure { code, reason: format!("{code:?}"), message, quota: String::new() };
+    };
+    Failure { code, reason: info.reason, message, quota: info.metadata.remove("quota").unwrap_or_default() }
+}

@@ -1,0 +1,47 @@
+//! Restores a dump of a node, replays the later changes onto it, and compares the state hash with the cluster's.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use portcullis_model::GroupId;
+use portcullis_node::Node;
+use portcullis_storage::state::{ArchivedChange, Chunk, Header, Options, Store};
+use tokio::time::Instant;
+
+/// How long a node may take to prove that it is up to date.
+const DUMP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The contents of a backup.
+pub(super) struct Image {
+    header: Header,
+    chunks: Vec<Chunk>,
+}
+
+impl Image {
+    pub(super) async fn take(node: &Arc<Node>) -> Result<Self> {
+        let dump = node.dump(Instant::now() + DUMP_TIMEOUT).await?;
+        let (mut chunks, mut after) = (Vec::new(), None);
+        while let Some(rows) = dump.next_rows(after.as_deref())? {
+            let chunk = Chunk::of_encoded(after, rows, false);
+            after = chunk.decode_rows()?.last().map(|(key, _)| key.to_vec());
+            chunks.push(chunk);
+        }
+        Ok(Self { header: dump.header, chunks })
+    }
+
+    /// Fails unless the image and the changes after it, up to `revision`, give a state with this hash.
+    pub(super) fn check(self, changes: &[ArchivedChange], revision: u64, hash: [u8; 32]) -> Result<()> {
+        let folder = crate::run::folder()?;
+        let options = Options { wal_bytes: 64 * 1_024, opening_threads: 1, ..Options::new(GroupId::FIRST) };
+        let mut store = Store::open(&folder.path().join("state"), &options, &mut |_| ())?;
+        let received = store.inbox().load(&self.header, &mut self.chunks.into_iter())?;
+        store.install(&received)?;
+        let dumped = store.applied().map_or(0, |applied| applied.index);
+        for record in changes.iter().filter(|record| (dumped + 1..=revision).contains(&record.change.revision.0)) {
+            store.replay(record)?;
+        }
+        ensure!(store.state_hash() == hash, "a dump of revision {dumped}, replayed up to {revision}, has another hash");
+        Ok(())
+    }
+}
