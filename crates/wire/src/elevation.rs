@@ -14,6 +14,9 @@ use crate::from_model::{wire_actor, wire_grant, wire_timestamp};
 use crate::to_model::{duration_ms, field, fields};
 use crate::v1;
 
+/// The longest duration that protobuf defines: 10,000 years.
+const DURATION_S_MAX: i64 = 315_576_000_000;
+
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 
@@ -112,7 +115,8 @@ pub fn wire_step(step: &Step) -> v1::ReviewStep {
 /// Converts milliseconds to a protobuf duration.
 pub fn wire_duration(ms: u64) -> prost_types::Duration {
     let nanos = i32::try_from(ms % 1_000 * 1_000_000).expect("INVARIANT: below a second");
-    prost_types::Duration { seconds: i64::try_from(ms / 1_000).unwrap_or(i64::MAX), nanos }
+    // A longer one has no JSON form, so every response that held it would fail.
+    prost_types::Duration { seconds: i64::try_from(ms / 1_000).unwrap_or(i64::MAX).min(DURATION_S_MAX), nanos }
 }
 
 /// Converts an entitlement to its message. Leaves `strict` unset, because that setting is stored separately.
@@ -295,5 +299,16 @@ pub fn wire_separation(separation: &Separation) -> v1::Separation {
         roles: separation.roles.iter().map(ToString::to_string).collect(),
         max: separation.most,
         kind: kind.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_stays_within_the_range_of_protobuf() {
+        assert_eq!(wire_duration(1_500), prost_types::Duration { seconds: 1, nanos: 500_000_000 });
+        assert_eq!(wire_duration(u64::MAX).seconds, DURATION_S_MAX);
     }
 }
