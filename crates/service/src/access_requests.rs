@@ -4,12 +4,12 @@ mod details;
 
 use std::num::NonZeroU64;
 
-use portcullis_machine::Outcome;
 use portcullis_machine::elevation::{
     CloseRequest, Elevation, RequestAccess, RequestWithKeepAlive, RetractReview, ReviewRenewal, ReviewRequest,
 };
+use portcullis_machine::{IdempotencyRecordKey, Outcome};
 use portcullis_model::{
-    AccessRequest, Close, EntitlementId, Object, RequestFilter, RequestId, RequestState, Subject, TenantId,
+    AccessRequest, Close, EntitlementId, Object, RequestFilter, RequestId, RequestState, RoleId, Subject, TenantId,
 };
 use portcullis_node::{Action, Concern, Right, Written};
 use portcullis_wire::{self as wire, v1};
@@ -254,22 +254,40 @@ async fn asked(call: &Call<v1::CreateAccessRequestRequest>, tenant: &TenantId) -
         )
     })?;
     credentials::check_is_no_key(tenant, Some(&id), ("beneficiary", &Subject::Object(beneficiary.clone())))?;
-    call.check_concerned(tenant, Concern::Entitlement(&entitlement)).await?;
-    let source = call.source(None).await?;
-    let found = call.node.entitlement(&source, tenant, &entitlement).map_err(|error| error::view(&error))?;
-    let policy = found.found.ok_or_else(|| entitlements::missing(&entitlement))?.policy;
+    let (role, whole_scope) = role_and_scope(call, tenant, &entitlement).await?;
     Ok(RequestAccess {
         id,
         entitlement,
         beneficiary,
-        role: policy.role,
-        scope: scope.unwrap_or(policy.scope),
+        role,
+        scope: scope.unwrap_or(whole_scope),
         duration_ms: wire::optional_ms("duration", message.duration.as_ref()).map_err(error::field)?,
         start: message.start.as_ref().map(|start| wire::timestamp("start", start)).transpose().map_err(error::field)?,
         ticket: wire::optional("ticket", &message.ticket).map_err(error::field)?,
         identity: call.admission.identity(),
         session: wire::optional("session", &message.session).map_err(error::field)?,
     })
+}
+
+/// Returns the entitlement's role and scope, which the command repeats. A retry takes them from the request that it created,
+/// because an edit of the entitlement would otherwise make it another command.
+async fn role_and_scope(
+    call: &Call<v1::CreateAccessRequestRequest>,
+    tenant: &TenantId,
+    entitlement: &EntitlementId,
+) -> Result<(RoleId, Object), Error> {
+    let key = wire::idempotency_key(call.message.options.as_ref()).map_err(error::field)?;
+    let source = call.source(None).await?;
+    if let Some(key) = key.filter(|_| !call.message.validate_only) {
+        let key = IdempotencyRecordKey { tenant: tenant.clone(), caller: call.admission.actor.caller.clone(), key };
+        if let Some(first) = call.node.requested_with(&key).map_err(|error| error::view(&error))? {
+            return Ok((first.role, first.scope));
+        }
+    }
+    call.check_concerned(tenant, Concern::Entitlement(entitlement)).await?;
+    let found = call.node.entitlement(&source, tenant, entitlement).map_err(|error| error::view(&error))?;
+    let policy = found.found.ok_or_else(|| entitlements::missing(entitlement))?.policy;
+    Ok((policy.role, policy.scope))
 }
 
 async fn preview(

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use portcullis_machine::Outcome;
-use portcullis_machine::elevation::{self, Elevation};
 use portcullis_machine::elevation::access_review::{CreateReview, DecideReview, Due, EndReview, Refusal, ReviewEnd};
+use portcullis_machine::elevation::{self, Elevation};
 use portcullis_model::{AccessReview, AccessReviewId, Fate, GrantId, Subject, TenantId, limit};
 use portcullis_node::{Action, Credential, Node, Written};
 use portcullis_wire::v1::create_access_review_request::Until;

@@ -291,7 +291,8 @@ async fn a_lock_on_a_group_suspends_a_granter_who_is_in_it_by_token() -> anyhow:
     let callers = crate::credentials::write(folder.path(), "callers.toml", &issuer.trusted(folder.path())?)?;
     let cluster = Cluster::start_authenticated(1, &["--callers-file", &callers]).await?;
     cluster.client(1).create_grant(crate::callers::right("group:eng#member", "granter", "default")).await?;
-    let alice = cluster.node(1).client_of(&issuer.token(3_600, &serde_json::json!({"sub": "alice", "groups": ["eng"]})))?;
+    let alice =
+        cluster.node(1).client_of(&issuer.token(3_600, &serde_json::json!({"sub": "alice", "groups": ["eng"]})))?;
     alice.create_lock(requests::lock("first", "user:bob")).await?;
     cluster.client(1).create_lock(requests::lock("incident", "group:eng#member")).await?;
     let refused = alice.create_lock(requests::lock("second", "user:cy")).await.unwrap_err();

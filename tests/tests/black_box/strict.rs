@@ -153,3 +153,15 @@ async fn a_grant_with_no_usable_time_gets_a_warning() -> anyhow::Result<()> {
     assert!(!grant("1h").await?.stderr.contains("usable"));
     office.cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retried_request_gets_its_first_result_after_its_entitlement_has_changed() -> anyhow::Result<()> {
+    let office = Office::start().await?;
+    office.run("ada", &format!("entitlement create {PROD}")).await?.done();
+    for change in ["entitlement list", "entitlement edit prod --scope document:other", "entitlement delete prod"] {
+        office.run("ada", change).await?.done();
+        let answer = office.run("olga", "request create prod --id hers --idempotency-key once").await?.done();
+        assert_has(&answer, &["hers APPROVED"]);
+    }
+    Ok(())
+}

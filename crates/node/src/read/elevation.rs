@@ -4,10 +4,10 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_machine::elevation::{Memberships, Preview, RequestAccess, RequestTerms, StrictRequest, asked};
-use portcullis_machine::since;
+use portcullis_machine::{IdempotencyRecordKey, Outcome, since};
 use portcullis_model::{
     AccessRequest, Actor, Entitlement, EntitlementId, External, Grant, GrantId, Object, Reason, RequestFilter,
-    RequestId, RoleId, Separation, Subject, TenantId, Terms,
+    RequestId, RoleId, Separation, Subject, TenantId, Terms, limit,
 };
 use portcullis_storage::state::{HistoricalReader, HistoryError, LatestReader, Page, StoreError};
 
@@ -194,6 +194,18 @@ impl Node {
         id: &RequestId,
     ) -> Result<Listed<Option<AccessRequest>>, ViewError> {
         source.read(|past| past.access_request(tenant, id), |present| present.access_request(tenant, id))
+    }
+
+    /// Returns the request that a caller's earlier call with this idempotency key created, as far as this node knows.
+    pub fn requested_with(&self, key: &IdempotencyRecordKey) -> Result<Option<AccessRequest>, ViewError> {
+        let record = self.reader.idempotency_record(key).map_err(|error| ViewError::failed(&error))?;
+        let now = self.wall().reading.0;
+        let record = record.filter(|record| now.saturating_sub(record.at.0) < limit::IDEMPOTENCY_RETENTION_MS);
+        Ok(if let Some(Ok(Outcome::Request(request))) = record.map(|record| record.result) {
+            Some(*request)
+        } else {
+            None
+        })
     }
 
     /// Lists the requests that match the filter and `is_wanted` and, if a reviewer is given, await its review.

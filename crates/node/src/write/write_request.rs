@@ -331,14 +331,15 @@ impl Action {
         }
     }
 
-    /// Returns the action without the claims of the caller's token, if it has any. A retry may present a newer token.
+    /// Returns the action without what it states about the caller, if anything. A retry may have a newer token or other rights.
     fn without_claims(&self) -> Option<Self> {
         let Self::Elevate { step, is_named } = self else { return None };
         let mut step = step.clone();
         match &mut *step {
             Elevation::Request(request) => request.identity = Context::default(),
             Elevation::RequestWithKeepAlive(asked) => asked.request.identity = Context::default(),
-            Elevation::Extend(extend) => extend.identity = Context::default(),
+            Elevation::Extend(extend) => (extend.identity, extend.by_right) = (Context::default(), false),
+            Elevation::End(end) => end.by_right = false,
             _ => return None,
         }
         Some(Self::Elevate { step, is_named: *is_named })

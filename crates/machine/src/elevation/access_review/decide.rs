@@ -1,7 +1,8 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    AccessReview, AccessReviewId, Actor, Clock, Fate, Grant, GrantId, Object, Relationship, ReviewDecision, ReviewedGrant, Subject, TenantId, limit,
+    AccessReview, AccessReviewId, Actor, Clock, Fate, Grant, GrantId, Object, Relationship, ReviewDecision,
+    ReviewedGrant, Subject, TenantId, limit,
 };
 use serde::{Deserialize, Serialize};
 
