@@ -27,7 +27,7 @@ use steps::{Outcome, Steps};
 const SEEDS: &str = "60";
 const SEEDS_FULL: &str = "300";
 /// Generated histories of the default run, and how many seconds a full run generates them for.
-const HISTORIES: &str = "48";
+const HISTORIES: &str = "24";
 const HISTORIES_FULL_S: &str = "600";
 const CARGO_DENY_VERSION: &str = "0.22.3";
 

@@ -2,7 +2,7 @@
 //!
 //! Requests are drawn from the protobuf descriptors ([`api`], [`request`]) and from a few names ([`values`]), so a new
 //! RPC or field is sent without being listed, and calls collide. They reach the real listener, authentication and
-//! node over HTTP/2 in memory ([`port`]). [`workload`] decides what is sent, and [`probes`] asks every node about
+//! node over HTTP/2 in memory ([`port`]). [`workload`] decides what is sent, and [`probes`] asks lagging nodes about
 //! whatever has just changed.
 //!
 //! The generator runs between the steps of the simulation ([`session`]). It reads each change record as soon as any node

@@ -14,6 +14,8 @@ use super::model::{self, Edge, Facts, Moment};
 #[derive(Clone, Default)]
 pub(super) struct State {
     pub(super) facts: Facts,
+    /// The number of steps of erasures so far.
+    pub(super) erasures: u64,
     /// The lease length, if it was ever changed.
     pub(super) lease_length: Option<Duration>,
     records: BTreeMap<String, Arc<Records>>,
@@ -128,7 +130,10 @@ impl State {
                 self.edit(tenant).deactivated.remove(&subject.to_string());
             }
             Effect::PutNotBefore { subject, time } => _ = self.facts.not_before.insert(subject.to_string(), time.0),
-            Effect::EraseSubject { subject, last: true, .. } => _ = self.facts.not_before.remove(&subject.to_string()),
+            Effect::EraseSubject { subject, last, .. } => {
+                self.erasures += 1;
+                self.facts.not_before.retain(|who, _| !last || *who != subject.to_string());
+            }
             Effect::Elevation { tenant, put } => {
                 let is_imported = self.tenant(tenant.as_str()).is_importing;
                 Arc::make_mut(self.records.entry(tenant.to_string()).or_default()).apply(put, is_imported);

@@ -164,7 +164,7 @@ impl Draw<'_> {
     fn presence(&self, message: &MessageDescriptor, field: &str) -> f64 {
         match (message.name(), field) {
             (_, "tenant") => 1.0,
-            ("EraseSubjectRequest", "options") => 0.1,
+            ("EraseSubjectRequest", "options") | (_, "elevated_only") => 0.1,
             ("CreateAccessRequestRequest" | "CreateAccessRequestWithKeepAliveRequest", "scope") => 0.06,
             ("CreateAccessRequestWithKeepAliveRequest", "keep_alive") | ("Consistency", _) => 0.95,
             ("CreateGrantRequest" | "CreateLockRequest" | "CreateApiKeyRequest", "until")
@@ -174,7 +174,7 @@ impl Draw<'_> {
             ("GrantFilter", "session" | "tag") | ("RelationshipFilter", "subject_filter") => 0.05,
             ("CreateAccessReviewRequest", "all") => 0.7,
             ("CreateAccessReviewRequest", "filter") => 0.3,
-            (_, "elevated_only") => 0.1,
+
             ("GrantFilter" | "LeaseRoster", _) => 0.45,
             ("ListEntitlementsRequest", "who") => 0.2,
             (name, _) if name.ends_with("Filter") && field != "subject_type" => 0.3,

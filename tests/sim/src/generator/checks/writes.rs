@@ -111,12 +111,12 @@ pub(super) fn retry_repeats(answered: &Answered<'_>) -> Result<()> {
             && call.method.name() != "RotateSigningKey";
     let is_admitted = !matches!(reply.code(), Code::Unauthenticated | Code::PermissionDenied)
         && reply.reason() != "TOO_MANY_FAILURES";
-    // Idempotency records are deleted with their tenant.
+    // Idempotency records are deleted with their tenant, and by an erasure of a subject that they name.
     let tenants = answered
         .ledger
         .between(written, answered.revisions.1)
         .iter()
-        .map(|(_, state)| state.tenant(&call.tenant).created);
+        .map(|(_, state)| (state.tenant(&call.tenant).created, state.erasures));
     let is_kept = tenants.collect::<std::collections::BTreeSet<_>>().len() == 1;
     let is_throttled = reply.error.as_ref().is_some_and(|error| error.quota.contains("per"));
     if is_repeatable && is_admitted && is_kept && !is_throttled && !reply.is_unavailable() {
