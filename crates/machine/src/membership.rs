@@ -13,7 +13,7 @@ pub(crate) mod v9;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use portcullis_model::{Clock, Lock, Object, Subject, TenantId, TupleFilter, limit};
+use portcullis_model::{Clock, Lock, Object, Subject, TenantId, Timestamp, TupleFilter, limit};
 use portcullis_schema::{Edition, Schema, Shared};
 
 use crate::command::{Context, Stop};
@@ -179,10 +179,11 @@ impl<'a, S: State> Graph<'a, S> {
         who: &Object,
         effects: &'a [Effect],
     ) -> Read<Option<&'l Lock>> {
-        let Relationships { state, tenant, clock, .. } = self.relationships;
-        let mut later = Self::new(state, tenant, clock)?.after(effects);
-        later.relationships.changes.distrust_expirations();
-        let mut before = Search::new(self, who, Bound::Upper);
+        let Relationships { state, tenant, .. } = self.relationships;
+        // At this time every expiration is uncertain. Otherwise a subject could keep only a membership that expires, and wait.
+        let clock = Clock { reading: Timestamp::MAX, error_ms: 0 };
+        let (earlier, later) = (Self::new(state, tenant, clock)?, Self::new(state, tenant, clock)?.after(effects));
+        let mut before = Search::new(&earlier, who, Bound::Upper);
         let mut after = Search::new(&later, who, Bound::Upper);
         for lock in locks {
             let target = lock.target.as_subject();
@@ -191,7 +192,7 @@ impl<'a, S: State> Graph<'a, S> {
                 Truth::Yes => after.is_in(target)? != Truth::Yes,
                 Truth::Maybe => match after.is_in(target)? {
                     Truth::No => true,
-                    // Two uncertain results need not be the same: another caveat may apply now.
+                    // Two uncertain results need not be the same: another caveat or expiration may apply now.
                     Truth::Maybe => later.has_new_schema || after.depends_on_changes(),
                     Truth::Yes => false,
                 },

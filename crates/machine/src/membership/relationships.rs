@@ -20,8 +20,6 @@ pub(super) struct Changes<'a> {
     all: BTreeMap<&'a Relationship, Change<'a>>,
     /// The keys of `all` that are not deleted. A command may delete many more than it writes.
     written: Vec<&'a Relationship>,
-    /// Whether a relationship that is written with an expiration counts as uncertain already.
-    distrusts_expirations: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -53,11 +51,7 @@ impl<'a> Changes<'a> {
         });
         let all: BTreeMap<_, _> = changes.collect();
         let written = all.iter().filter(|(_, change)| !matches!(change, Change::Deleted)).map(|(one, _)| *one);
-        Self { written: written.collect(), all, distrusts_expirations: false }
-    }
-
-    pub(super) fn distrust_expirations(&mut self) {
-        self.distrusts_expirations = true;
+        Self { written: written.collect(), all }
     }
 
     /// Returns the relationships that the command writes or deletes.
@@ -102,7 +96,6 @@ impl<S: State> Relationships<'_, S> {
         let holds = match change {
             Change::Deleted => Truth::No,
             Change::Plain => Truth::Yes,
-            Change::Qualified(_) if self.changes.distrusts_expirations => Truth::Maybe,
             Change::Qualified(qualifier) => self.holds(qualifier),
         };
         Edge { relationship, holds, is_changed: true }
