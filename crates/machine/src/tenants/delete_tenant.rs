@@ -23,7 +23,7 @@ impl DeleteTenant {
     pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
         let rights = Touch::Grants(TenantId::system(), self.rights());
         let may_add = (self.id == TenantId::default_tenant()).then(|| Touch::Tenant(self.id.clone()));
-        let mut may_remove = vec![Touch::Tenant(self.id.clone()), rights];
+        let mut may_remove = vec![Touch::Tenant(self.id.clone()), rights, Touch::StrictGrants(TenantId::system())];
         may_remove.extend(self.relationships().map(|filter| Touch::Relationships(TenantId::system(), filter)));
         WriteSet { may_add: may_add.into_iter().collect(), may_remove }
     }
@@ -83,9 +83,14 @@ impl DeleteTenant {
         }
         for id in state.entitlements_on(system, &scope)? {
             // Its grants on this tenant are revoked already. Those on tenants below it run out, because declaring them would
-            // make every caller of the cluster wait for this command.
+            // make every caller of the cluster wait for this command. Strict ones must end, since nothing would end them
+            // when their holders stop being eligible.
+            let is_strict = state.is_strict(system, &id)?;
             let (_, deleted) = DeleteEntitlement { id }.decide(context)?;
-            effects.extend(deleted.into_iter().filter(|effect| !matches!(effect, Effect::PutGrant { .. })));
+            effects.extend(deleted.into_iter().filter(|effect| match effect {
+                Effect::PutGrant { grant, .. } => is_strict && grant.scope != scope,
+                _ => true,
+            }));
         }
         let mut relationships = BTreeSet::new();
         for filter in self.relationships() {

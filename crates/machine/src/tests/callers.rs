@@ -114,3 +114,21 @@ fn a_deleted_tenant_leaves_no_way_to_rights_and_a_locked_caller_changes_nothing_
         assert!(coverage.of(what) > 0, "no history reached `{what}`: {coverage:?}");
     }
 }
+
+#[test]
+fn deleting_a_tenant_ends_the_strict_grants_on_tenants_below_it() {
+    let state = super::scripts::state_after(&format!(
+        "{SETUP}write-relationships create tenant:branch#parent@tenant:acme
+strict yes create-entitlement near owner tenant:acme user:olga
+create-entitlement lax owner tenant:acme user:olga
+as user:olga
+request own near user:olga owner tenant:acme
+request below near user:olga owner tenant:branch
+request kept lax user:olga owner tenant:branch
+as user:admin
+delete-tenant acme
+"
+    ));
+    let live = state.live_grants(&TenantId::system(), &GrantFilter::default(), 10).unwrap();
+    assert_eq!(live.iter().map(|grant| grant.id.as_str()).collect::<Vec<_>>(), ["kept"]);
+}
