@@ -116,6 +116,31 @@ async fn a_reviewer_does_not_certify_a_grant_of_a_group_in_its_token() -> anyhow
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_lock_on_a_group_stops_a_reviewer_who_is_in_it_by_token() -> anyhow::Result<()> {
+    let (issuer, folder) = (Issuer::new(1), tempfile::tempdir()?);
+    let callers = write(folder.path(), "callers.toml", &issuer.trusted(folder.path())?)?;
+    let cluster = Cluster::start_authenticated(1, &["--callers-file", &callers]).await?;
+    let root = cluster.client(1);
+    make_viewer(root).await?;
+    root.create_grant(right("user:lea", "reviewer", "default")).await?;
+    for user in ["ann", "bob"] {
+        root.create_grant(requests::grant(user, &format!("user:{user}"), VIEWER, "document:plan")).await?;
+    }
+    root.create_access_review(review("q1", Duration::from_hours(1))?).await?;
+    let claims = serde_json::json!({"sub": "lea", "groups": ["eng"]});
+    let lea = cluster.node(1).client_of(&issuer.token(3_600, &claims))?;
+    lea.decide_access_review(decision("q1", "ann", v1::Fate::Keep)).await?;
+    root.create_lock(requests::lock("incident", "group:eng#member")).await?;
+    let refused = lea.decide_access_review(decision("q1", "bob", v1::Fate::Keep)).await.unwrap_err();
+    assert!(refused.to_string().contains("are suspended"), "{refused}");
+    // A lock that the stored data shows is still named.
+    root.create_lock(requests::lock("by-name", "user:lea")).await?;
+    let refused = lea.decide_access_review(decision("q1", "bob", v1::Fate::Keep)).await.unwrap_err();
+    assert!(refused.to_string().contains("by-name"), "{refused}");
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_large_review_is_paginated_and_completes_in_one_call() -> anyhow::Result<()> {
     const GRANTS: usize = 1_200;
     let _machine = schedule::exclusive().await;

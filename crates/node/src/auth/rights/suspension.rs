@@ -33,12 +33,12 @@ fn holders<'a>(request: &'a Request, actor: &'a Actor) -> impl Iterator<Item = H
     let Request { claim, on_behalf_of, needs, tenant } = request;
     let needs: &[Right] = needs;
     let only_reads = !needs.is_empty() && needs.iter().all(|right| matches!(right, Right::Check | Right::Read));
-    // The state machine refuses a locked reviewer, with an error that names the lock.
+    // The state machine refuses a locked reviewer, with an error that names the lock, but does not know the groups of a token.
     let holder = |subject: &'a Object, groups: &'a [Object], needs: &'a [Right]| Holder {
         subject,
         groups,
         needs,
-        is_lockable: !only_reads && *needs != [Right::Review],
+        is_lockable: !only_reads && (*needs != [Right::Review] || !groups.is_empty()),
     };
     let groups = match claim {
         Credential::Proven { groups, .. } => groups.as_slice(),
@@ -156,6 +156,10 @@ impl Node {
         let (who, system) = ((holder.subject, holder.groups), TenantId::system());
         if !self.is_deactivated(holder.subject, tenant, served, deadline).await? {
             if !holder.is_lockable || !self.is_locked(holder, tenant, deadline).await? {
+                return Ok(false);
+            }
+            let stored = Holder { groups: &[], ..*holder };
+            if *holder.needs == [Right::Review] && self.is_locked(&stored, tenant, deadline).await? {
                 return Ok(false);
             }
             if self.holds_right(who, (Right::Administer, tenant), None, deadline).await?
