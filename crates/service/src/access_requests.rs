@@ -186,6 +186,11 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
         let id: RequestId = wire::field("id", &call.message.id).map_err(error::field)?;
         call.check_concerned(&tenant, Concern::Access(&id)).await?;
+        let source = call.source(None).await?;
+        let found = call.node.access_request(&source, &tenant, &id).map_err(|error| error::view(&error))?.found;
+        if found.is_some_and(|request| Subject::Object(request.beneficiary) != *call.admission.actor.person()) {
+            call.check_token_locks(&tenant).await?;
+        }
         let step = close(id, Close::Withdraw);
         let options = call.message.options.clone();
         match call.write(tenant.clone(), options.as_ref(), step).await {
@@ -254,6 +259,7 @@ async fn asked(call: &Call<v1::CreateAccessRequestRequest>, tenant: &TenantId) -
         )
     })?;
     credentials::check_is_no_key(tenant, Some(&id), ("beneficiary", &Subject::Object(beneficiary.clone())))?;
+    call.check_token_locks(tenant).await?;
     let (role, whole_scope) = role_and_scope(call, tenant, &entitlement).await?;
     Ok(RequestAccess {
         id,

@@ -8,7 +8,7 @@ use serde_json::json;
 use v1::authorization_client::AuthorizationClient;
 
 use crate::checks::{make_viewer, may_view, views};
-use crate::credentials::write;
+use crate::credentials::{Issuer, write};
 use crate::secured::Secured;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -52,6 +52,42 @@ async fn a_suspended_party_changes_nothing_of_others() -> anyhow::Result<()> {
         node.cluster.finish()?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_party_whose_token_group_is_locked_changes_nothing_of_others() -> anyhow::Result<()> {
+    let (issuer, folder) = (Issuer::new(1), tempfile::tempdir()?);
+    let callers = write(folder.path(), "callers.toml", &issuer.trusted(folder.path())?)?;
+    let node = Secured::start(&["--callers-file", &callers]).await?;
+    let ann = issuer.token(3_600, &json!({"sub": "ann", "groups": ["eng"]}));
+    node.set_up(
+        "role create operator --permission server#restart
+         entitlement create free --role operator --scope server:db --who user:ann user:bob --max 1h
+         entitlement create slow --role operator --scope server:db --who user:ann user:bob --max 1h --approve 1~of~user:lena",
+    )
+    .await?;
+    for line in [
+        "free --id held --beneficiary user:bob",
+        "slow --id asked --beneficiary user:bob",
+        "free --id own",
+        "slow --id mine",
+    ] {
+        node.by(&ann, &format!("request create {line}")).await?;
+    }
+
+    node.set_up("lock add --reason test group:eng#member --id l").await?;
+    let to_others = ["relinquish held", "request withdraw asked", "request create free --beneficiary user:bob"];
+    for line in to_others {
+        assert_eq!(node.run(&ann, line).await?.status, Some(2), "`{line}`");
+    }
+    for line in ["relinquish own", "request withdraw mine"] {
+        node.by(&ann, line).await?;
+    }
+    node.set_up("lock remove l").await?;
+    for line in to_others {
+        node.by(&ann, line).await?;
+    }
+    node.cluster.finish()
 }
 
 #[tokio::test(flavor = "multi_thread")]

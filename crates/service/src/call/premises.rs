@@ -84,6 +84,12 @@ impl<T> Call<T> {
         Ok(())
     }
 
+    /// Refuses a call that needs no right if a lock covers a group in the caller's token.
+    pub(crate) async fn check_token_locks(&self, tenant: &TenantId) -> Result<(), Error> {
+        let checked = self.node.check_token_locks(&self.admission, tenant, self.deadline).await;
+        checked.map_err(|problem| self.hinted(error::rights(&problem)))
+    }
+
     /// Returns whether the response to a write may show more of a record than the caller sent. It cannot fail, because the write
     /// has committed.
     pub(crate) async fn may_read(&self, tenant: &TenantId) -> bool {

@@ -67,6 +67,7 @@ async fn step<T>(call: &Call<T>, tenant: &TenantId, grant: GrantId, how: Change)
     let by_right = !is_holder && call.has(for_others, tenant).await?;
     if !is_holder && !by_right {
         call.check_concerned(tenant, Concern::Access(&grant)).await?;
+        call.check_token_locks(tenant).await?;
     }
     let step = match how {
         Change::End(how) => Elevation::End(EndGrant { grant, how, by_right }),

@@ -92,6 +92,28 @@ impl Node {
         })
     }
 
+    /// Fails if a lock in `tenant` covers the caller only through the groups in its token. The state machine refuses other locked
+    /// callers, also in calls that need no right.
+    pub fn check_token_locks<'a>(
+        &'a self,
+        admission: &'a Admission,
+        tenant: &'a TenantId,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), RightsError>> {
+        Box::pin(async move {
+            let Subject::Object(subject) = &admission.actor.caller else { return Ok(()) };
+            let holder = Holder { subject, groups: admission.groups(), needs: &[], is_lockable: true };
+            let stored = Holder { groups: &[], ..holder };
+            if !holder.groups.is_empty()
+                && self.is_locked(&holder, tenant, deadline).await?
+                && !self.is_locked(&stored, tenant, deadline).await?
+            {
+                return Err(RightsError::Suspended(subject.clone(), tenant.clone()));
+            }
+            Ok(())
+        })
+    }
+
     /// Fails if a lock or a deactivation suspends a right that the request needs. Returns whether one covers a holder that is
     /// exempt from it. `served` is the version that authorized the request.
     pub(super) async fn check_suspension(
