@@ -347,3 +347,35 @@ fn a_pending_write_may_put_a_failing_caveat_under_an_all_arrow() {
         assert_eq!(outcome.bounds, expected, "{written}");
     }
 }
+
+/// A write without a caveat declares only an addition, and yet replaces the stored caveat.
+#[test]
+fn a_pending_write_may_take_a_failing_caveat_from_under_an_all_arrow() {
+    let schema = "caveat is_open(open bool) { open }
+        definition user {} definition folder { relation blocked: user }
+        definition document {
+            relation parent: folder | folder with is_open
+            relation viewer: user
+            permission view = viewer - parent.all(blocked)
+        }";
+    let mut resident = resident();
+    resident.put_schema(&tenant(), &portcullis_schema::compile(schema).unwrap());
+    for tuple in
+        ["folder:a#blocked@user:ann", "document:d#viewer@user:ann", r#"document:d#parent@folder:a[is_open:{"open":false}]"#]
+    {
+        resident.put_tuple(&tenant(), &tuple.parse().unwrap());
+    }
+    let (subject, permission) = ("user:ann".parse().unwrap(), "view".parse().unwrap());
+    let resource = "document:d".parse().unwrap();
+    let query = Query { subject: &subject, permission: &permission, resource: &resource };
+    for (written, expected) in
+        [("document:d#parent@folder:a", Bounds::MAYBE), ("document:other#parent@folder:a", Bounds::YES)]
+    {
+        let may_add = vec![Touch::Relationship(tenant(), written.parse().unwrap())];
+        let writes = WriteSet { may_add, may_remove: Vec::new() };
+        let pending = PendingOverlay::new(&resident, &tenant(), std::iter::once(Some(&writes)));
+        let snapshot = index(&resident).with_overlay(pending.in_tenant().unwrap());
+        let outcome = check(&snapshot, query, Some(CLOCK), &Budget::new(&in_time)).unwrap();
+        assert_eq!(outcome.bounds, expected, "{written}");
+    }
+}

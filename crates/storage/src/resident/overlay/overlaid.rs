@@ -45,9 +45,14 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
     }
 
     /// Returns the certainty of a relationship in the index.
-    fn certainty(&self, subject: NodeKey, userset: NodeKey) -> Bounds {
+    fn certainty(&self, subject: NodeKey, userset: NodeKey, qualifier: Option<QualifierKey>) -> Bounds {
         let removed = &self.overlay.removed;
-        let in_doubt = removed.edges.contains(&(subject, userset))
+        // Writing a relationship again replaces its caveat. Under `.all`, one that fails is not outweighed by the added edge.
+        let may_lose_caveat = qualifier.is_some_and(|key| {
+            self.overlay.added.up.contains(&(subject, userset)) && self.rows.qualifier(key).caveat.is_some()
+        });
+        let in_doubt = may_lose_caveat
+            || removed.edges.contains(&(subject, userset))
             || !removed.relationships.is_empty() && {
                 let relationship = self.relationship(subject, userset);
                 removed.relationships.iter().any(|filter| filter.matches(&relationship))
@@ -112,7 +117,7 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         userset: NodeKey,
         ends: [NodeKey; 2],
     ) -> impl Iterator<Item = Edge> {
-        let known = known.map(move |edge| Edge { certainty: self.certainty(edge.node, userset), ..edge });
+        let known = known.map(move |edge| Edge { certainty: self.certainty(edge.node, userset, edge.qualifier), ..edge });
         let added = Self::added(&self.overlay.added.down, userset, ends);
         let edges = known.chain(added.filter(move |edge| !self.is_known(userset, edge.node)));
         Self::with_given(edges, &self.overlay.given.down, userset, ends)
@@ -188,7 +193,7 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
 
     fn usersets_of(&self, subject: NodeKey, relation: RelationKey) -> impl Iterator<Item = Edge> {
         let known = self.rows.usersets_of(subject, relation);
-        let known = known.map(move |edge| Edge { certainty: self.certainty(subject, edge.node), ..edge });
+        let known = known.map(move |edge| Edge { certainty: self.certainty(subject, edge.node, edge.qualifier), ..edge });
         let added = Self::added(&self.overlay.added.up, subject, NodeKey::all_of(relation));
         let edges = known.chain(added.filter(move |edge| !self.is_known(edge.node, subject)));
         Self::with_given(edges, &self.overlay.given.up, subject, NodeKey::all_of(relation))
