@@ -16,7 +16,7 @@ use futures::stream::FuturesUnordered;
 use portcullis_consensus::{NodeRole, NodeStatus};
 use portcullis_machine::command::{End, Update};
 use portcullis_machine::elevation::Elevation;
-use portcullis_machine::idp::Step;
+use portcullis_machine::idp::{SIGNAL_RETENTION_MS, Step};
 use portcullis_machine::since;
 use portcullis_model::{Clock, Timestamp};
 use tokio::sync::{Notify, watch};
@@ -223,8 +223,8 @@ impl Node {
         (ahead_ms > 0 && ahead_ms.unsigned_abs() > self.deviation_ms_max()).then_some(ahead_ms)
     }
 
-    /// Returns how far the log is ahead, if the action writes a relationship that has expired only by the time of the log. The
-    /// state machine would drop it and report success, although it may be an exclusion.
+    /// Returns how far the log is ahead, if the action has a relationship or an event that has expired only by the time of the
+    /// log. The state machine would drop the relationship, which may be an exclusion, and reject the event for good.
     fn premature_expiry_ms(&self, action: &Action, now: &Now) -> Option<i64> {
         let expires = first_expiry(action, now.earliest)?;
         let ahead_ms = self.last_stamp().filter(|logged| expires <= *logged)?.0 - now.earliest.0;
@@ -261,7 +261,7 @@ impl Node {
     }
 }
 
-/// Returns the first expiration after a time among the relationships that an action writes.
+/// Returns the first expiration after a time among the relationships that an action writes, or that of its security event.
 fn first_expiry(action: &Action, after: Timestamp) -> Option<Timestamp> {
     let expiry = |update: &Update| match update {
         Update::CreateQualified(tuple) | Update::TouchQualified(tuple) | Update::CreateIfAbsent(tuple) => {
@@ -272,6 +272,9 @@ fn first_expiry(action: &Action, after: Timestamp) -> Option<Timestamp> {
     match action {
         Action::WriteRelationships(updates) => {
             updates.iter().filter_map(expiry).filter(|expires| *expires > after).min()
+        }
+        Action::Idp(step) if let Step::ReceiveSignal(signal) = &**step => {
+            Some(signal.received.issued.plus_ms(SIGNAL_RETENTION_MS)).filter(|expires| *expires > after)
         }
         _ => None,
     }

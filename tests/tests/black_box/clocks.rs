@@ -11,6 +11,8 @@ use portcullis_tests::{Cluster, wait};
 use tempfile::TempDir;
 
 use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
+use crate::curl::send;
+use crate::shared_signals::{ACCOUNT_DISABLED, ISSUER, key_set, signed};
 use crate::shell::{CommandOutput, run_in};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
@@ -288,5 +290,28 @@ async fn a_relationship_that_has_expired_only_by_the_log_is_refused() -> anyhow:
     run(&cluster, &ban(in_days(365)?)).await?.done();
     run(&cluster, &format!("--timeout 1s {}", ban(in_days(7)?))).await?.assert_refused(&["reset-time"]);
     assert_denied(&cluster, &views("eve", "plan")).await;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_security_event_that_is_too_old_only_by_the_log_can_be_repeated() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    make_viewer(cluster.client(1)).await?;
+    run(&cluster, "grant user:ann viewer document:plan").await?.done();
+    let folder = tempfile::tempdir()?;
+    let keys = crate::credentials::write(folder.path(), "set.json", &key_set())?;
+    let set = run(&cluster, &format!("transmitter set idp --issuer {ISSUER} --audience client/* --jwks-file {keys}")).await?;
+    assert_eq!(set.status, Some(0), "{set:?}");
+    put_log_ahead(&mut cluster).await?;
+    let claims = serde_json::json!({"iat": in_days(-1)?.0 / 1_000, "events": {ACCOUNT_DISABLED: {}}});
+    let (url, token) = (format!("http://{}/t/default/ssf/idp", cluster.node(1).http_address), signed(1, "1", &claims));
+    let args = ["-H", "Content-Type: application/secevent+jwt"];
+    send(&url, &args, Some(token.as_bytes())).await?.assert_refused(503, "reset-time");
+    assert_allowed(&cluster, &views("ann", "plan")).await;
+    let reset = run(&cluster, "cluster reset-time").await?;
+    assert_eq!(reset.status, Some(0), "{reset:?}");
+    let repeated = send(&url, &args, Some(token.as_bytes())).await?;
+    assert_eq!(repeated.status, 202, "{repeated:?}");
+    assert_denied(&cluster, &views("ann", "plan")).await;
     cluster.finish()
 }

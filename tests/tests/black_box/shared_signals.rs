@@ -16,11 +16,11 @@ use crate::curl::{Reply, send};
 use crate::scim::{Provider, key_with};
 use crate::shell::{CommandOutput, run_by};
 
-const ISSUER: &str = "https://idp.example.org";
+pub(crate) const ISSUER: &str = "https://idp.example.org";
 const SESSION_REVOKED: &str = "https://schemas.openid.net/secevent/caep/event-type/session-revoked";
 const CREDENTIAL_CHANGE: &str = "https://schemas.openid.net/secevent/caep/event-type/credential-change";
 const RISK_CHANGE: &str = "https://schemas.openid.net/secevent/caep/event-type/risk-level-change";
-const ACCOUNT_DISABLED: &str = "https://schemas.openid.net/secevent/risc/event-type/account-disabled";
+pub(crate) const ACCOUNT_DISABLED: &str = "https://schemas.openid.net/secevent/risc/event-type/account-disabled";
 const VERIFICATION: &str = "https://schemas.openid.net/secevent/ssf/event-type/verification";
 
 struct Fixture {
@@ -35,12 +35,18 @@ fn signer(seed: u8) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[seed; 32]).expect("a seed has 32 bytes")
 }
 
+/// Returns the key set that verifies the tokens of `signer(1)`.
+pub(crate) fn key_set() -> String {
+    let public = URL_SAFE_NO_PAD.encode(signer(1).public_key());
+    json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "one", "x": public}]}).to_string()
+}
+
 fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
 /// Returns a token in which an administrator signs `ann` out, as Keycloak sends it, with some claims changed.
-fn signed(seed: u8, id: &str, changed: &Value) -> String {
+pub(crate) fn signed(seed: u8, id: &str, changed: &Value) -> String {
     let user = json!({"format": "iss_sub", "iss": ISSUER, "sub": "ann"});
     let subject = json!({"format": "complex", "user": user, "session": {"format": "opaque", "id": "ALL"}});
     let mut claims = json!({"iss": ISSUER, "aud": ["client/stream"], "jti": id, "iat": now(), "sub_id": subject, "events": {SESSION_REVOKED: {}}});
@@ -219,9 +225,7 @@ impl Fixture {
 #[tokio::test(flavor = "multi_thread")]
 async fn verified_events_restrict_their_subject_on_every_node() -> anyhow::Result<()> {
     let (folder, login) = (tempfile::tempdir()?, Issuer::new(3));
-    let public = URL_SAFE_NO_PAD.encode(signer(1).public_key());
-    let keys = json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "one", "x": public}]});
-    std::fs::write(folder.path().join("set.json"), keys.to_string())?;
+    std::fs::write(folder.path().join("set.json"), key_set())?;
     let callers = folder.path().join("callers.toml");
     std::fs::write(&callers, login.trusted(folder.path())?)?;
     let cluster = Cluster::start_authenticated(3, &["--callers-file", &callers.display().to_string()]).await?;
