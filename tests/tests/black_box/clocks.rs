@@ -300,7 +300,8 @@ async fn a_security_event_that_is_too_old_only_by_the_log_can_be_repeated() -> a
     run(&cluster, "grant user:ann viewer document:plan").await?.done();
     let folder = tempfile::tempdir()?;
     let keys = crate::credentials::write(folder.path(), "set.json", &key_set())?;
-    let set = run(&cluster, &format!("transmitter set idp --issuer {ISSUER} --audience client/* --jwks-file {keys}")).await?;
+    let set =
+        run(&cluster, &format!("transmitter set idp --issuer {ISSUER} --audience client/* --jwks-file {keys}")).await?;
     assert_eq!(set.status, Some(0), "{set:?}");
     put_log_ahead(&mut cluster).await?;
     let claims = serde_json::json!({"iat": in_days(-1)?.0 / 1_000, "events": {ACCOUNT_DISABLED: {}}});

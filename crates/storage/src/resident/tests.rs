@@ -360,9 +360,11 @@ fn a_pending_write_may_take_a_failing_caveat_from_under_an_all_arrow() {
         }";
     let mut resident = resident();
     resident.put_schema(&tenant(), &portcullis_schema::compile(schema).unwrap());
-    for tuple in
-        ["folder:a#blocked@user:ann", "document:d#viewer@user:ann", r#"document:d#parent@folder:a[is_open:{"open":false}]"#]
-    {
+    for tuple in [
+        "folder:a#blocked@user:ann",
+        "document:d#viewer@user:ann",
+        r#"document:d#parent@folder:a[is_open:{"open":false}]"#,
+    ] {
         resident.put_tuple(&tenant(), &tuple.parse().unwrap());
     }
     let (subject, permission) = ("user:ann".parse().unwrap(), "view".parse().unwrap());

@@ -117,7 +117,8 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         userset: NodeKey,
         ends: [NodeKey; 2],
     ) -> impl Iterator<Item = Edge> {
-        let known = known.map(move |edge| Edge { certainty: self.certainty(edge.node, userset, edge.qualifier), ..edge });
+        let known =
+            known.map(move |edge| Edge { certainty: self.certainty(edge.node, userset, edge.qualifier), ..edge });
         let added = Self::added(&self.overlay.added.down, userset, ends);
         let edges = known.chain(added.filter(move |edge| !self.is_known(userset, edge.node)));
         Self::with_given(edges, &self.overlay.given.down, userset, ends)
@@ -193,7 +194,8 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
 
     fn usersets_of(&self, subject: NodeKey, relation: RelationKey) -> impl Iterator<Item = Edge> {
         let known = self.rows.usersets_of(subject, relation);
-        let known = known.map(move |edge| Edge { certainty: self.certainty(subject, edge.node, edge.qualifier), ..edge });
+        let known =
+            known.map(move |edge| Edge { certainty: self.certainty(subject, edge.node, edge.qualifier), ..edge });
         let added = Self::added(&self.overlay.added.up, subject, NodeKey::all_of(relation));
         let edges = known.chain(added.filter(move |edge| !self.is_known(edge.node, subject)));
         Self::with_given(edges, &self.overlay.given.up, subject, NodeKey::all_of(relation))

@@ -98,8 +98,10 @@ fn cover(change: &Change, covered: &mut BTreeSet<Kind>) {
     }
     let Err(refusal) = &change.result else {
         covered.insert(kind("Command", &change.command));
-        if let Command::Elevate(step) = &change.command {
-            covered.insert(kind("Elevation", step));
+        match &change.command {
+            Command::Elevate(step) => covered.extend([kind("Elevation", step)]),
+            Command::Idp(step) => covered.extend([kind("IdpStep", step)]),
+            _ => {}
         }
         return;
     };
@@ -107,6 +109,7 @@ fn cover(change: &Change, covered: &mut BTreeSet<Kind>) {
     match refusal {
         Refusal::LeaseParameters(error) => covered.extend([kind("ParametersError", error)]),
         Refusal::Witnessed(refusal) => covered.extend([kind("Witnessed/Refusal", refusal)]),
+        Refusal::Idp(refusal) => covered.extend([kind("IdpRefusal", refusal)]),
         Refusal::Elevation(refusal) => {
             covered.insert(kind("Elevation/Refusal", refusal));
             if let elevation::Refusal::AccessReview(refusal) = &**refusal {
