@@ -5,13 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use portcullis_model::{Qualifier, Relationship, RequestState, Revision, Subject, TenantId};
+use portcullis_model::{Clock, Lock, Qualifier, Relationship, RequestState, Revision, Subject, TenantId};
 use portcullis_schema::{Edition, Shared, diff};
 
 use crate::command::{Update, WriteSchema};
 use crate::elevation::{Elevation, RoleContents, WriteRole};
 use crate::idp::{Expected, Provision, Step};
-use crate::{Command, Envelope, Outcome, Read, State, dry_run};
+use crate::membership::{Bound, Graph};
+use crate::relationships::schemaless::PARENT;
+use crate::{Command, Effect, Envelope, Outcome, Read, State, dry_run};
 
 /// What a command would add to the data that quotas measure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,7 +39,7 @@ impl Demand {
         Ok(match &envelope.command {
             Command::CreateGrant(_) => Self::GRANT,
             Command::CreateRole(_) | Command::ImportRecords(_) => Self::BYTES,
-            Command::WriteRelationships(write) => Self::of_updates(state, tenant, &write.updates)?,
+            Command::WriteRelationships(write) => Self::of_updates(state, envelope, &write.updates)?,
             Command::WriteSchema(write) => Self::of_schema(state, tenant, write)?,
             // One rule can hide another, so only the first rules certainly do not narrow.
             Command::WriteRoutes(_) if state.routes(tenant)?.is_empty() => Self::BYTES,
@@ -47,7 +49,7 @@ impl Demand {
                 let is_lowered = old.zip(set.score).is_some_and(|(old, new)| new < old.score);
                 Self { narrows: !is_lowered, ..Self::default() }
             }
-            Command::Idp(step) if let Step::Provision(change) = &**step => Self::of_provision(state, tenant, change)?,
+            Command::Idp(step) if let Step::Provision(change) = &**step => Self::of_provision(state, envelope, change)?,
             Command::Elevate(step) => Self::of_elevation(state, (revision, envelope), step)?,
             // No quota measures the rows of other commands.
             _ => Self::default(),
@@ -81,7 +83,8 @@ impl Demand {
         })
     }
 
-    fn of_updates<S: State>(state: &S, tenant: &TenantId, updates: &[Update]) -> Read<Self> {
+    fn of_updates<S: State>(state: &S, envelope: &Envelope, updates: &[Update]) -> Read<Self> {
+        let tenant = &envelope.tenant;
         let (schema, locks) = (state.schema(tenant)?, state.locks(tenant)?);
         let mut known = BTreeMap::new();
         let mut only_restricts = |Relationship { resource, relation, .. }: &Relationship| {
@@ -99,6 +102,7 @@ impl Demand {
             match (state.qualifier(tenant, relationship)?, update) {
                 (old, Update::Delete(_)) => gone += u64::from(old.is_some()),
                 _ if only_restricts(relationship) => {}
+                (None, _) if extends_lock(state, envelope, &locks, relationship)? => {}
                 (None, _) => (new, narrows) = (new + 1, false),
                 (Some(old), Update::TouchQualified(tuple)) => narrows &= may_be_narrower(&tuple.qualifier, &old),
                 (Some(_), _) => narrows = false,
@@ -119,15 +123,33 @@ impl Demand {
         })
     }
 
-    fn of_provision<S: State>(state: &S, tenant: &TenantId, change: &Provision) -> Read<Self> {
+    fn of_provision<S: State>(state: &S, envelope: &Envelope, change: &Provision) -> Read<Self> {
         if change.relation.is_none() && !change.is_active {
             return Ok(Self::NARROWS);
         }
-        let members = Self::of_updates(state, tenant, &change.updates())?;
+        let members = Self::of_updates(state, envelope, &change.updates())?;
         let narrows = members.narrows && !(change.add.is_empty() && change.remove.is_empty());
         let adds_entry = change.expected == Expected::Absent || (change.profile.is_some() && !narrows);
         Ok(Self { adds_bytes: members.adds_bytes || adds_entry, narrows: narrows && !adds_entry, ..members })
     }
+}
+
+/// Returns whether a new relationship may bring its subject under a lock, or its resource under that of a parent.
+fn extends_lock<S: State>(state: &S, envelope: &Envelope, locks: &[Lock], relationship: &Relationship) -> Read<bool> {
+    let (Subject::Object(who) | Subject::Userset { object: who, .. }) = &relationship.subject else { return Ok(false) };
+    if locks.is_empty() {
+        return Ok(false);
+    }
+    // An object stands in for the members of its userset.
+    let probe = Relationship { subject: Subject::Object(who.clone()), ..relationship.clone() };
+    let effects = [Effect::PutRelationship { tenant: envelope.tenant.clone(), relationship: probe }];
+    let graph = || Graph::new(state, &envelope.tenant, Clock::from(envelope.stamp));
+    let (before, after) = (graph()?, graph()?.after(&effects));
+    if relationship.relation.as_str() == PARENT && before.lock_on_resource(locks, who)?.is_some() {
+        return Ok(true);
+    }
+    let Some(lock) = after.lock_on_subject(locks, who)? else { return Ok(false) };
+    Ok(!before.is_member(who, lock.target.as_subject(), Bound::Upper)?)
 }
 
 /// Returns whether a relationship with the qualifier `new` may hold less often than with `old`, and lasts no longer.

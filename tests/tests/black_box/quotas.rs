@@ -186,6 +186,29 @@ async fn no_quota_refuses_a_write_that_only_narrows() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_quota_refuses_a_relationship_that_extends_a_lock() -> anyhow::Result<()> {
+    let schema = "definition user {}\ndefinition team {\n relation parent: team\n relation member: user | team#member\n \
+        permission all = member\n}";
+    let (node, folder) = (Secured::start(&[]).await?, tempfile::tempdir()?);
+    node.set_up(&format!(
+        "schema write {}
+         lock add team:a#all --reason test
+         lock add team:top --reason test
+         tenant quota default --relationships 0
+         relationship create team:a#member@user:eve
+         relationship create team:a#member@team:b#member
+         relationship create team:b#member@user:bob
+         relationship create team:c#parent@team:top",
+        write_file(folder.path(), "teams.zed", schema)?
+    ))
+    .await?;
+    for line in ["relationship create team:d#member@user:eve", "relationship create team:d#parent@team:e"] {
+        node.run(&node.root, line).await?.assert_refused(&["used up its quota"]);
+    }
+    node.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn rates_and_watchers_have_limits_at_each_node() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let cluster = Cluster::start(1).await?;
