@@ -4,7 +4,8 @@ use portcullis_client::v1;
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::{Cluster, requests, wait};
 
-use crate::checks::{assert_denied, make_viewer, may_view, views};
+use crate::checks::{assert_allowed, assert_denied, make_viewer, may_view, views};
+use crate::tenant_export::{assert_fails, run};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_nearly_full_disk_refuses_grants_and_accepts_revocations() -> anyhow::Result<()> {
@@ -38,6 +39,41 @@ async fn a_nearly_full_disk_refuses_grants_and_accepts_revocations() -> anyhow::
     client.revoke_grants(requests::revoke("plan")).await?;
     client.delete_lock(requests::unlock(&lock.id)).await?;
     assert_denied(&cluster, &views("alice", "plan")).await;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_nearly_full_disk_accepts_writes_that_only_narrow_access() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    make_viewer(cluster.client(1)).await?;
+    for line in [
+        "entitlement|create|prod|--role|viewer|--scope|document:plan|--max|1d|--on-narrow|revoke|--who|user:eve",
+        "--as|user:eve|request|create|prod|--for|1h",
+        "grant|user:bob|viewer|document:plan",
+        "lock|add|group:suspects#member|--reason|incident",
+    ] {
+        let output = run(&cluster, line).await;
+        assert_eq!(output.status, Some(0), "{output:?}");
+    }
+    cluster.kill(1)?;
+    cluster.set_flags(1, &["--disk-reserve-mib", "1000000000000"]);
+    cluster.restart(1).await?;
+    let client = cluster.client(1);
+    wait::until_true("the disk to count as full", WAIT_TIMEOUT, async || {
+        let created = client.create_grant(requests::grant("", "user:ann", "viewer", "document:memo")).await;
+        Ok(created.is_err_and(|error| error.reason() == "DISK_RESERVE"))
+    })
+    .await?;
+
+    for (line, user) in
+        [("entitlement|edit|prod|--who|user:ann", "eve"), ("relationship|create|group:suspects#member@user:bob", "bob")]
+    {
+        assert_allowed(&cluster, &views(user, "plan")).await;
+        let output = run(&cluster, line).await;
+        assert_eq!(output.status, Some(0), "{output:?}");
+        assert_denied(&cluster, &views(user, "plan")).await;
+    }
+    assert_fails(&cluster, "relationship|create|group:eng#member@user:bob", "of disk left").await;
     cluster.finish()
 }
 

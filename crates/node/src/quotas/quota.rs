@@ -99,11 +99,14 @@ impl Node {
     pub(crate) async fn charge_write(&self, write_request: &WriteRequest) -> Result<(), OverQuota> {
         let tenant = &write_request.tenant;
         let Err(over) = self.charge(tenant, Load::Write(write_request.action.adds())) else { return Ok(()) };
+        if self.only_narrows(write_request).await { self.charge(tenant, Load::Write(Adds::Not)) } else { Err(over) }
+    }
+
+    /// Returns whether a write that is not a plain removal may do nothing but narrow access.
+    pub(crate) async fn only_narrows(&self, write_request: &WriteRequest) -> bool {
         let (reader, (revision, envelope)) = (self.reader.clone(), self.rehearsal(write_request));
-        match blocking(move || Ok(reader.demand(revision, &envelope))).await {
-            Ok(Ok(demand)) if demand.narrows => self.charge(tenant, Load::Write(Adds::Not)),
-            _ => Err(over),
-        }
+        let demand = blocking(move || Ok(reader.demand(revision, &envelope))).await;
+        matches!(demand, Ok(Ok(demand)) if demand.narrows)
     }
 
     fn charge_to(

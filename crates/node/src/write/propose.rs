@@ -10,6 +10,7 @@ use portcullis_consensus::{
 };
 use portcullis_fault::Point;
 use portcullis_lease::Fault;
+use portcullis_machine::elevation::Elevation;
 use portcullis_machine::{Outcome, Refusal};
 use portcullis_model::{NodeId, Revision, TenantId, limit};
 use portcullis_storage::codec;
@@ -259,13 +260,14 @@ impl Node {
         write_request: WriteRequest,
         taken_by: Option<(NodeId, Ticket)>,
     ) -> Answer {
-        let adds = write_request.action.adds() != Adds::Not;
-        if let Some(low) = self.low_disk().filter(|_| adds) {
-            return Answer::LowDisk(low);
-        }
         let Ok(_precompiled) = self.precompile(&write_request).await else {
             return Answer::Crowded(write_request.tenant);
         };
+        if let Some(low) = self.low_disk()
+            && !self.may_use_reserve(&write_request).await
+        {
+            return Answer::LowDisk(low);
+        }
         let (place, permit) = match self.admit_write(&write_request).await {
             Ok(admitted) => admitted,
             Err(Overloaded(tenant)) => return Answer::Crowded(tenant),
@@ -275,14 +277,14 @@ impl Node {
             Ok(Some(over)) => return Answer::OverQuota(over),
             Err(error) => return Answer::Failed(error.to_string()),
         }
+        let pending = self.group.newest().pending();
+        if pending > PENDING_MAX && !self.may_use_reserve(&write_request).await {
+            return Answer::TooManyPending(pending);
+        }
         let clock = match self.clock_for(&write_request.action).await {
             Ok(clock) => clock,
             Err(by_ms) => return Answer::ClockDeviates(by_ms),
         };
-        let pending = self.group.newest().pending();
-        if pending > PENDING_MAX && adds {
-            return Answer::TooManyPending(pending);
-        }
         let version = match self.version_to_propose() {
             Ok(Some(version)) => version,
             Ok(None) => return Answer::NotLeader,
@@ -318,6 +320,15 @@ impl Node {
             // On a stopping node it is also unknown whether the entry is in the log.
             Err(ProposeError::Unknown | ProposeError::Stopped) => Answer::Unknown,
         }
+    }
+
+    /// Returns whether a write is accepted while a disk is nearly full or too many entries are pending.
+    async fn may_use_reserve(&self, write_request: &WriteRequest) -> bool {
+        let action = &write_request.action;
+        // A new access review revokes nothing yet, and stores a row for each of its grants.
+        let opens_review =
+            matches!(action, Action::Elevate { step, .. } if matches!(**step, Elevation::CreateReview(_)));
+        action.adds() == Adds::Not || (!opens_review && self.only_narrows(write_request).await)
     }
 
     /// Waits until a write may be proposed. Only writes that add can be refused.
