@@ -17,6 +17,7 @@ use portcullis_consensus::{NodeRole, NodeStatus};
 use portcullis_machine::command::{End, Update};
 use portcullis_machine::elevation::Elevation;
 use portcullis_machine::idp::{SIGNAL_RETENTION_MS, Step};
+use portcullis_machine::import::Record;
 use portcullis_machine::since;
 use portcullis_model::{Clock, Timestamp};
 use tokio::sync::{Notify, watch};
@@ -223,8 +224,9 @@ impl Node {
         (ahead_ms > 0 && ahead_ms.unsigned_abs() > self.deviation_ms_max()).then_some(ahead_ms)
     }
 
-    /// Returns how far the log is ahead, if the action has a relationship or an event that has expired only by the time of the
-    /// log. The state machine would drop the relationship, which may be an exclusion, and reject the event for good.
+    /// Returns how far the log is ahead, if the action has a relationship, an event or an imported grant that has expired only by
+    /// the time of the log. The state machine would drop the relationship, which may be an exclusion, reject the event for good,
+    /// and overlook the grant when its entitlement is narrowed.
     fn premature_expiry_ms(&self, action: &Action, now: &Now) -> Option<i64> {
         let expires = first_expiry(action, now.earliest)?;
         let ahead_ms = self.last_stamp().filter(|logged| expires <= *logged)?.0 - now.earliest.0;
@@ -261,7 +263,8 @@ impl Node {
     }
 }
 
-/// Returns the first expiration after a time among the relationships that an action writes, or that of its security event.
+/// Returns the first expiration after a time among the relationships that an action writes or the live grants that it imports, or
+/// that of its security event.
 fn first_expiry(action: &Action, after: Timestamp) -> Option<Timestamp> {
     let expiry = |update: &Update| match update {
         Update::CreateQualified(tuple) | Update::TouchQualified(tuple) | Update::CreateIfAbsent(tuple) => {
@@ -269,7 +272,12 @@ fn first_expiry(action: &Action, after: Timestamp) -> Option<Timestamp> {
         }
         Update::Create(_) | Update::Touch(_) | Update::Delete(_) => None,
     };
+    let end = |record: &Record| match record {
+        Record::Grant(record) if record.grant.state.is_live() => record.grant.window.end,
+        _ => None,
+    };
     match action {
+        Action::ImportRecords(import) => import.records.iter().filter_map(end).filter(|ends| *ends > after).min(),
         Action::WriteRelationships(updates) => {
             updates.iter().filter_map(expiry).filter(|expires| *expires > after).min()
         }

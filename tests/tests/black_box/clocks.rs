@@ -294,6 +294,26 @@ async fn a_relationship_that_has_expired_only_by_the_log_is_refused() -> anyhow:
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_imported_grant_that_has_expired_only_by_the_log_is_refused() -> anyhow::Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    make_viewer(cluster.client(1)).await?;
+    run(&cluster, "grant user:eve viewer document:plan --for 7d").await?.done();
+    let exported = run(&cluster, "tenant export default -").await?;
+    assert_eq!(exported.status, Some(0), "{exported:?}");
+    let folder = tempfile::tempdir()?;
+    let file = crate::credentials::write(folder.path(), "tenant.jsonl", &exported.stdout)?;
+    put_log_ahead(&mut cluster).await?;
+    let import = format!("tenant import {file} --name copy");
+    let refused = run(&cluster, &format!("--timeout 2s {import}")).await?;
+    assert!(refused.status == Some(2) && refused.stderr.contains("reset-time"), "{refused:?}");
+    for line in ["cluster reset-time", import.as_str(), "--tenant copy check user:eve view document:plan"] {
+        let output = run(&cluster, line).await?;
+        assert_eq!(output.status, Some(0), "{output:?}");
+    }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_security_event_that_is_too_old_only_by_the_log_can_be_repeated() -> anyhow::Result<()> {
     let mut cluster = Cluster::start(1).await?;
     make_viewer(cluster.client(1)).await?;
