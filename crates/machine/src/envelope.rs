@@ -115,6 +115,8 @@ pub mod since {
     pub const MEMBERSHIP_BOUNDS: u32 = 10;
     /// A reset of the time takes effect although it carries metadata.
     pub const RESET_WITH_METADATA: u32 = 10;
+    /// Every node can decode the alarm for a broken invariant.
+    pub const INVARIANT_ALARM: u32 = 10;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

@@ -178,8 +178,10 @@ impl Node {
 
     /// Returns the alarms in a form that every node of the cluster can decode.
     pub(crate) fn alarms_for_peers(&self) -> Vec<Alarm> {
-        let is_understood = self.active_version().is_some_and(|version| version >= since::TIME_RESET);
+        let is_active = |since| self.active_version().is_some_and(|version| version >= since);
+        let is_understood = is_active(since::TIME_RESET);
         let translate = |alarm| match alarm {
+            Alarm::InvariantBroken { .. } if !is_active(since::INVARIANT_ALARM) => None,
             Alarm::TimeUnconfirmed { by_ms } if !is_understood => Some(Alarm::ClockDeviates { by_ms }),
             Alarm::TimeAhead { .. }
             | Alarm::JwksStale { .. }
