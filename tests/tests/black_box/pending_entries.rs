@@ -1,5 +1,6 @@
 //! Every kind of answer waits for a pending entry that could change it.
 
+use anyhow::Context;
 use futures::future::join;
 use portcullis_client::{Error, v1};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
@@ -8,8 +9,16 @@ use serde_json::json;
 
 use crate::checks::{make_viewer, may_view};
 use crate::credentials::{Issuer, write};
+use crate::shell::run_in;
 
 const SCHEMA: &str = "definition user {} definition document { relation reader: user }";
+
+/// Reads a node's last log index through its local socket, which needs no credential.
+async fn last_index(data_dir: &str) -> anyhow::Result<u64> {
+    let metrics = run_in(&[("PORTCULLIS_DATA_DIR", data_dir)], &["node", "metrics"]).await?.done();
+    let line = metrics.lines().find(|line| line.starts_with("portcullis_raft_last_log_index"));
+    Ok(line.and_then(|line| line.rsplit(' ').next()).context("the metric is missing")?.parse()?)
+}
 
 /// Reads once a write is in the leader's log. A paused lease holder keeps the write from becoming visible.
 async fn read_while_pending<W, R>(
@@ -19,11 +28,11 @@ async fn read_while_pending<W, R>(
 ) -> anyhow::Result<R> {
     let (leader, holder) = (cluster.leader().await?, cluster.followers().await?[0]);
     cluster.until_leased().await?;
-    let last_index = async |cluster: &Cluster| cluster.node(leader).gauge("portcullis_raft_last_log_index").await;
-    let before = last_index(cluster).await?;
+    let data_dir = cluster.node(leader).data_dir.display().to_string();
+    let before = last_index(&data_dir).await?;
     cluster.pause(holder)?;
     let read = async {
-        wait::until_true("the write to be appended", WAIT_TIMEOUT, async || Ok(last_index(cluster).await? > before))
+        wait::until_true("the write to be appended", WAIT_TIMEOUT, async || Ok(last_index(&data_dir).await? > before))
             .await?;
         anyhow::Ok(read.await)
     };

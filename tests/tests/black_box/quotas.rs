@@ -136,11 +136,12 @@ async fn only_a_new_grant_counts_against_the_quota_of_grants() -> anyhow::Result
         "tenant quota default --grants 2
          --as user:olga keepalive olga
          --as user:olga renew olga
-         entitlement create more --role operator --scope doc:c --who user:olga --max 1h
-         --as user:olga request create two --id pending
-         --as user:lena review approve pending",
+         entitlement create more --role operator --scope doc:c --who user:olga --max 1h",
     )
     .await?;
+    // Whoever makes a request for another subject cannot review it, and one caller counts as one reviewer.
+    node.by(&node.key("user:olga").await?, "request create two --id pending").await?;
+    node.by(&node.key("user:lena").await?, "review approve pending").await?;
     for line in [
         "--as user:leo review approve pending",
         "--as user:olga request create more",
