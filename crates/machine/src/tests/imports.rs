@@ -103,6 +103,7 @@ impl Imported {
     fn apply(&mut self, command: Command) -> Result<Outcome, Refusal> {
         self.revision += 1;
         let envelope = Envelope {
+            metadata: None,
             version: self.version,
             tenant: if command.is_system_command() { TenantId::system() } else { tenant() },
             actor: admin(),
