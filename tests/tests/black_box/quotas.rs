@@ -173,11 +173,11 @@ async fn no_quota_refuses_a_write_that_only_narrows() -> anyhow::Result<()> {
             write_file(folder.path(), "narrower.zed", &narrower)?
         ))
         .await?;
-        let widen = format!("schema write {}", write_file(folder.path(), "wider.zed", &wider)?);
+        let write_wider = format!("schema write {}", write_file(folder.path(), "wider.zed", &wider)?);
         for line in [
             "relationship create doc:a#reader@user:bob",
             "relationship create doc:a#banned@user:x doc:b#reader@user:x",
-            &widen,
+            &write_wider,
         ] {
             node.run(&node.root, line).await?.assert_refused(&["used up its quota"]);
         }

@@ -147,11 +147,8 @@ async fn an_import_does_not_continue_in_a_successor() -> anyhow::Result<()> {
     let (messages, queued) = unbounded();
     let send = |user: &str| {
         let relationships = vec![format!("group:board#member@user:{user}")];
-        messages.unbounded_send(v1::LoadRelationshipsRequest {
-            tenant: "acme".to_owned(),
-            relationships,
-            ..<_>::default()
-        })
+        let message = v1::LoadRelationshipsRequest { tenant: "acme".to_owned(), relationships, ..<_>::default() };
+        messages.unbounded_send(message).map_err(anyhow::Error::from)
     };
     send("first")?;
     let mut relationships = v1::relationships_client::RelationshipsClient::new(root.channel());
