@@ -77,7 +77,7 @@ impl TimeUse {
     fn of(action: &Action) -> Self {
         match action {
             Action::CreateGrant { start: None, end: End::Never, .. } => Self::Records,
-            Action::CreateJoinToken(_) | Action::AdmitByToken(_) => Self::Grants,
+            Action::CreateGrant { .. } | Action::CreateJoinToken(_) | Action::AdmitByToken(_) => Self::Grants,
             Action::CreateLock { end: End::After(_), .. } | Action::SetNotBefore(_) => Self::Restricts,
             Action::Idp(step) if matches!(**step, Step::ReceiveSignal(_) | Step::AdvanceNotBefore(_)) => {
                 Self::Restricts
@@ -95,7 +95,6 @@ impl TimeUse {
             {
                 Self::Records
             }
-            Action::CreateGrant { .. } => Self::Grants,
             Action::Elevate { .. } if action.adds() != Adds::Not => Self::Grants,
             _ => Self::Records,
         }
