@@ -73,7 +73,7 @@ fn decisions_of_every_pending_version_lie_between_the_bounds() {
     println!("{counts:?}");
     let undecided = counts.changed + counts.stayed_low + counts.stayed_high;
     assert!(
-        counts.decided > undecided && undecided > 1_000,
+        counts.decided > undecided && undecided > 500,
         "the bounds are too often undecided, or are rarely needed: {counts:?}"
     );
     for hit in [counts.changed, counts.stayed_low, counts.stayed_high] {

@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use portcullis_machine::memory::Memory;
+use portcullis_machine::script::Machine;
 use portcullis_machine::{Change, Command, Refusal, elevation};
 use portcullis_model::Revision;
 use serde::Serialize;
@@ -88,7 +90,18 @@ fn verify(recording: &Path) -> Result<Vec<Change>, String> {
     compare(&replay(&mut opened, &entries[split..]), split, usize::MAX)?;
 
     let reader = opened.reader();
-    Ok(entries.iter().map(|entry| reader.change(Revision(entry.id.index)).unwrap().unwrap()).collect())
+    let stored: Option<_> = entries.iter().map(|entry| reader.change(Revision(entry.id.index)).unwrap()).collect();
+    Ok(stored.unwrap_or_else(|| changes_of(&entries)))
+}
+
+/// Returns the change records of a log that prunes its own.
+fn changes_of(entries: &[log::Entry]) -> Vec<Change> {
+    let mut memory = Memory::default();
+    let apply = |entry: &log::Entry| {
+        let envelope = codec::decode(&entry.payload).unwrap();
+        Machine::apply(&mut memory, Revision(entry.id.index), envelope).unwrap().change
+    };
+    entries.iter().map(apply).collect()
 }
 
 /// Adds the command of a change if it was accepted, or else its refusal.
