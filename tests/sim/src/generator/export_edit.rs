@@ -35,11 +35,7 @@ pub(super) fn edit(lines: &mut Vec<String>, rng: &mut StdRng) -> String {
     let mut places = Vec::new();
     for (nth, record) in records.iter().enumerate().take(500) {
         let (mut found, count) = (vec![Place { pointer: String::new(), weight: 0.3 }], count(record));
-        let count = if record.to_string().contains("\"pending\"") || record["state"] == "open" {
-            count.min(2.0)
-        } else {
-            count
-        };
+        let count = if is_open(record) { count.min(2.0) } else { count };
         find_places(record, "", &mut found);
         places.extend(found.into_iter().map(|place| (nth, Place { weight: place.weight / count, ..place })));
     }
@@ -55,6 +51,36 @@ pub(super) fn edit(lines: &mut Vec<String>, rng: &mut StdRng) -> String {
     let description = format!("{pointer} from {old} to {value} in {}", lines[*nth]);
     lines[*nth] = record.to_string();
     description
+}
+
+/// Returns each export in which one count or flag of an open record is changed by one step, with a description of the edit.
+pub(super) fn neighbours(lines: &[String]) -> Vec<(Vec<String>, String)> {
+    let mut exports = Vec::new();
+    for (nth, line) in lines.iter().enumerate() {
+        let (record, mut places): (Value, _) = (serde_json::from_str(line).unwrap_or_default(), Vec::new());
+        if is_open(&record) {
+            find_places(&record, "", &mut places);
+        }
+        for Place { pointer, .. } in places {
+            let steps: Vec<Value> = match record.pointer(&pointer).map(|old| (old.as_bool(), old.as_u64())) {
+                Some((Some(flag), _)) => vec![(!flag).into()],
+                Some((_, Some(count @ 1..=9))) => vec![(count - 1).into(), (count + 1).into()],
+                Some(_) | None => continue,
+            };
+            for step in steps {
+                let (mut edited, mut export) = (record.clone(), lines.to_vec());
+                let description = format!("{pointer} to {step} in {line}");
+                *edited.pointer_mut(&pointer).expect("INVARIANT: the place was found in this record") = step;
+                export[nth] = edited.to_string();
+                exports.push((export, description));
+            }
+        }
+    }
+    exports
+}
+
+fn is_open(record: &Value) -> bool {
+    record.to_string().contains("\"pending\"") || record["state"] == "open"
 }
 
 /// Counts, flags and states have the most rules that depend on them.

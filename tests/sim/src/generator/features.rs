@@ -146,13 +146,18 @@ fn depth(method: &Method) -> f64 {
     let begins = |verbs: &[&str]| verbs.iter().any(|verb| method.name().starts_with(verb));
     if begins(&["Delete", "Revoke", "Cancel", "Withdraw", "Relinquish", "Complete"]) {
         0.25
-    } else if begins(&["Review", "Decide"]) {
+    } else if is_step(method) {
         5.0
     } else if begins(&["Create", "Edit", "Update", "Renew"]) {
         2.0
     } else {
         1.0
     }
+}
+
+/// Whether a write is one of several that something open needs.
+pub(super) fn is_step(method: &Method) -> bool {
+    ["Review", "Decide"].iter().any(|verb| method.name().starts_with(verb))
 }
 
 /// Estimates how many rules a service has: by its writes, and more if they depend on other services.

@@ -13,14 +13,14 @@ use base64::prelude::BASE64_STANDARD as BASE64;
 use futures::future::join_all;
 use rand::Rng;
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use serde_json::{Value, json};
 
 use super::api::Method;
 use super::call::{Call, list, text};
 use super::callers::{Caller, ROOT};
 use super::export_edit;
-use super::features::{Features, OTHER_TENANT, TENANT, pick};
+use super::features::{Features, OTHER_TENANT, TENANT, is_step, pick};
 use super::model::{Decision, SYSTEM};
 use super::session::{Flight, Session};
 use super::values::{ROLES, USERS, schema};
@@ -31,6 +31,9 @@ const EPISODE_CALLS: usize = 120;
 const PAUSE_MS_MAX: u64 = 120;
 /// The number of times that a client follows a cursor or a page token.
 const CONTINUATIONS_MAX: usize = 6;
+/// The most edits of one export that are tried, and the number of calls that follow each.
+const NEIGHBOURS_MAX: usize = 12;
+const CALLS_AFTER_IMPORT: usize = 3;
 /// The methods that every episode of a cluster under faults enables: those that the promise is about.
 const UNDER_FAULTS: [&str; 5] = ["CreateGrant", "RevokeGrants", "CreateLock", "DeleteLock", "SetNotBefore"];
 
@@ -70,6 +73,8 @@ impl Workload<'_> {
     async fn client(self, calls: usize) {
         let Features { imports, overlaps, pauses, .. } = self.session.borrow().features;
         let is_cluster = self.session.borrow().world.hosts.len() > 1;
+        // Seldom, because it takes as many calls as an episode.
+        let mut may_sweep = !is_cluster && calls == EPISODE_CALLS;
         for _ in 0..calls {
             let call = self.draw_any();
             let state = self.session.borrow().ledger.latest().clone();
@@ -85,7 +90,11 @@ impl Workload<'_> {
                 }
                 join_all([call, other].map(|call| self.converse(call))).await;
             } else {
-                self.converse(call).await;
+                let (method, subject) = (call.method, call.request["id"].clone());
+                if self.converse(call).await && may_sweep && is_step(method) && self.is_pending(&subject) {
+                    may_sweep = false;
+                    self.sweep_imports(method).await;
+                }
             }
             if self.chance(0.25) {
                 self.repair().await;
@@ -255,12 +264,7 @@ impl Workload<'_> {
 
     /// Exports the tenant and imports it with one value changed, usually in its own place, so that the history continues there.
     async fn move_tenant(self) {
-        let export = self.by_root("ExportTenant", json!({"id": TENANT})).await;
-        let lines = export.reply().messages.iter().flat_map(|message| list(&message["records"]));
-        let original: Vec<String> = lines.map(|line| text(line).to_owned()).collect();
-        if export.reply().error.is_some() || original.len() > 1_000 {
-            return;
-        }
+        let Some(original) = self.export().await else { return };
         let mut edited = original.clone();
         let edit = self.roll(|rng| export_edit::edit(&mut edited, rng));
         self.session.borrow().note(format_args!("the export is edited: {edit}"));
@@ -272,6 +276,39 @@ impl Workload<'_> {
             self.import(TENANT, &original, true).await;
         }
         self.give_rights().await;
+    }
+
+    /// Whether an access request or a review with this id is still open.
+    fn is_pending(self, id: &Value) -> bool {
+        let records = self.session.borrow().ledger.latest().records(TENANT);
+        records.requests.get(text(id)).is_some_and(|request| request.record.is_open())
+            || records.reviews.get(text(id)) == Some(&true)
+    }
+
+    /// Something is half done, which few histories reach. Imports it with each small edit in turn, and takes its next step there.
+    async fn sweep_imports(self, step: &'static Method) {
+        let Some(original) = self.export().await else { return };
+        let mut neighbours = export_edit::neighbours(&original);
+        self.roll(|rng| neighbours.shuffle(rng));
+        for (edited, edit) in neighbours.into_iter().take(NEIGHBOURS_MAX) {
+            self.session.borrow().note(format_args!("the export is edited: {edit}"));
+            if self.import(TENANT, &edited, true).await {
+                self.give_rights().await;
+                for _ in 0..CALLS_AFTER_IMPORT {
+                    self.converse(self.draw(step).0).await;
+                }
+            }
+        }
+        self.import(TENANT, &original, true).await;
+        self.give_rights().await;
+    }
+
+    /// Returns the tenant's records, unless they are many.
+    async fn export(self) -> Option<Vec<String>> {
+        let export = self.by_root("ExportTenant", json!({"id": TENANT})).await;
+        let lines = export.reply().messages.iter().flat_map(|message| list(&message["records"]));
+        let records: Vec<String> = lines.map(|line| text(line).to_owned()).collect();
+        (export.reply().error.is_none() && records.len() <= 1_000).then_some(records)
     }
 
     async fn import(self, tenant: &str, records: &[String], deletes: bool) -> bool {
