@@ -61,6 +61,8 @@ usage: cargo xtask COMMAND
                     run the real node in a deterministic simulation; a seed replays a run exactly
   sim --histories [--seed N | --from N --seeds N --budget SECONDS]
                     send generated histories through the public API, and check every answer and change
+  sim --topologies [--seed N | --from N --seeds N]
+                    break links and disks at random, and check that a connected majority keeps serving
   differential [--cases N] [--seed S] [--keep-going]
                     compare the evaluator with a real SpiceDB on random data; a seed replays a case exactly
   jepsen ARGS...    inject faults into a cluster of real nodes and check its history; see `jepsen --help`

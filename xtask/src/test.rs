@@ -29,6 +29,9 @@ const SEEDS_FULL: &str = "300";
 /// Generated histories of the default run, and how many seconds a full run generates them for.
 const HISTORIES: &str = "24";
 const HISTORIES_FULL_S: &str = "600";
+/// Drawn topologies of the default run and of a full one.
+const TOPOLOGIES: &str = "30";
+const TOPOLOGIES_FULL: &str = "300";
 const CARGO_DENY_VERSION: &str = "0.22.3";
 
 /// Runs the steps that the arguments select, prints a summary, and fails if any step failed.
@@ -99,6 +102,10 @@ impl Run<'_> {
         steps.run("model", || self.model(&built));
         steps.check("sim", || {
             cargo::finish(sim::command(self.cargo, &["--seeds", if full { SEEDS_FULL } else { SEEDS }]))
+        });
+        steps.check("topologies", || {
+            let seeds = if full { TOPOLOGIES_FULL } else { TOPOLOGIES };
+            cargo::finish(sim::command(self.cargo, &["--topologies", "--seeds", seeds]))
         });
         steps.check("histories", || {
             let budget = if full { HISTORIES_FULL_S } else { "0" };

@@ -35,6 +35,8 @@ pub(crate) struct Confirmer {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) rounds: AtomicU64,
+    /// The number of rounds that a majority has confirmed.
+    pub(crate) confirmed: AtomicU64,
 }
 
 /// The leader's state at the start of a round.
@@ -47,6 +49,16 @@ struct Start {
 }
 
 impl Confirmer {
+    pub(crate) fn new(
+        me: u64,
+        raft: Raft,
+        transport: Arc<dyn Transport>,
+        clock: Arc<dyn Clock>,
+        leases: Arc<Leases>,
+    ) -> Arc<Self> {
+        Arc::new(Self { me, raft, transport, clock, leases, rounds: AtomicU64::new(1), confirmed: AtomicU64::new(0) })
+    }
+
     /// Confirms leadership and returns an index that covers all writes acknowledged before the call.
     pub(crate) async fn read_index(&self, timeout: Duration) -> Result<u64, ReadError> {
         if let Some(policy) = raft_read::policy(self.leases.faults()) {
@@ -62,6 +74,9 @@ impl Confirmer {
         let asked = self.clock.read();
         let start = self.start().await?;
         let term = start.vote.term;
+        if self.leases.verdict.is_silent(term) {
+            return Err(ReadError::GivingWay);
+        }
         let number = self.leases.begin_round(asked, term, start.membership.get_joint_config().clone());
         let count = |voter: u64| {
             if let Some(number) = number {
@@ -83,6 +98,7 @@ impl Confirmer {
             .collect();
         loop {
             if is_majority(start.membership.get_joint_config(), &said_yes) {
+                self.confirmed.fetch_add(1, Ordering::Relaxed);
                 // Let the calls to distant voters finish. Cancelling a call resets its stream, and a connection that
                 // receives replies on many reset streams is closed, along with all other calls in flight on it.
                 tokio::spawn(async move { while answers.next().await.is_some() {} });

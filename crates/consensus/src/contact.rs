@@ -15,10 +15,6 @@ use crate::group::Group;
 use crate::read_index::ReadError;
 use crate::timing::Timing;
 
-/// The number of election timeouts that reads wait even if leases are shorter: one to notice the failure, one for the
-/// election, and one for a split vote.
-const ELECTION_TIMEOUTS: u32 = 3;
-
 /// This node's latest contact with a leader.
 pub(crate) struct Contact(Mutex<Latest>);
 
@@ -47,7 +43,7 @@ impl Contact {
             };
             // A node that was paused has not tried to reach the leader yet, so it gets the two round trips that this takes.
             let tried = waiting_since + timing.round_trip_max() * 2;
-            let lost = tried.max(at + lease.max(timing.election_max * ELECTION_TIMEOUTS));
+            let lost = tried.max(at + lease.max(timing.election()));
             if Instant::now() >= lost {
                 return ReadError::CutOff { silent_ms: at.elapsed().as_millis() };
             }

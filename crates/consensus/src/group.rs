@@ -5,7 +5,6 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -24,6 +23,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::backstep::BackstepGuard;
+use crate::candidacy::Candidacy;
 use crate::clock::{Clock, WallAsElapsed};
 use crate::confirm::Confirmer;
 use crate::convert::{self, log_id, position, vote, wire_vote};
@@ -45,6 +45,7 @@ use crate::tiebreak::Tiebreak;
 use crate::timing::Timing;
 use crate::transport::{Traffic, Transport, TransportError};
 use crate::types::{Peer, Raft, Runtime, Types};
+use crate::watchdog::{self, Cause};
 
 /// The pause before a failed read index request is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -168,6 +169,7 @@ impl Group {
                 leases: Arc::clone(&leases),
                 followers: Arc::clone(&followers),
                 tiebreak: Arc::clone(&tiebreak),
+                candidacy: Arc::new(Candidacy::new(options.timing)),
                 log: log_store.clone(),
             };
             let raft = Raft::build(me, Arc::new(config), network, log_store, machine).await;
@@ -175,14 +177,8 @@ impl Group {
             hold_elections(&raft, Arc::clone(&gate));
             routes.follow(&raft);
             raft.run();
-            let confirmer = Arc::new(Confirmer {
-                me,
-                raft: raft.clone(),
-                transport,
-                clock,
-                leases: Arc::clone(&leases),
-                rounds: AtomicU64::new(1),
-            });
+            let confirmer = Confirmer::new(me, raft.clone(), transport, clock, Arc::clone(&leases));
+            watchdog::start(&confirmer, &followers, options.timing);
             drive(&leases, &confirmer, options.timing.election_max);
             let read_index = ReadIndex::start(Arc::clone(&confirmer), options.timing.election_max);
             Ok(Arc::new(Self {
@@ -329,7 +325,7 @@ impl Group {
                     // Read after the vote is on disk, from which point this node no longer supports any older leader.
                     Response::Vote(convert::ballot_answer(&answer, self.leases.silent()))
                 }
-                Request::PreVote(ballot) => {
+                Request::PreVote(ballot) | Request::PaddedPreVote(ballot, _) => {
                     self.check_gate()?;
                     let answer = self.raft.pre_vote(convert::vote_request(&ballot)).await.map_err(stopped)?;
                     let answer = convert::ballot_answer(&answer, Duration::ZERO);
@@ -414,6 +410,12 @@ impl Group {
     /// Whether this node takes part in elections. A restarted node briefly does not.
     pub fn may_lead(&self) -> bool {
         self.gate.is_open()
+    }
+
+    /// Whether this node recently gave way because a majority that answered it did not accept its entries. Probes do not show such
+    /// a fault, so leadership should not be moved back here.
+    pub fn has_stalled(&self) -> bool {
+        self.leases.verdict.demotion() == Some(Cause::Stalled)
     }
 
     /// Waits until the presumed leader is a node other than `than`.

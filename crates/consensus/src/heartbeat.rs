@@ -57,9 +57,12 @@ impl Heartbeats {
 
 async fn exchange(link: Arc<Link>, term: u64, heartbeat: Request) -> Reply {
     let sent_at = Instant::now();
-    let Response::Append(answer) = link.call(RPCTypes::AppendEntries, heartbeat, REPLY_TIMEOUT).await? else {
-        return Err(link.unexpected_reply());
-    };
+    if link.leases.verdict.is_silent(term) {
+        return Err(link.unusable("gets no heartbeats while this leader gives way"));
+    }
+    let response = link.call(RPCTypes::AppendEntries, heartbeat, REPLY_TIMEOUT).await;
+    link.leases.round_trip(link.to, sent_at.elapsed());
+    let Response::Append(answer) = response? else { return Err(link.unexpected_reply()) };
     // A heartbeat names the last entry that the follower acknowledged, so a conflict means that its log has reverted.
     let is_reverted = answer == AppendAnswer::Conflict;
     link.follower(term, |follower| {

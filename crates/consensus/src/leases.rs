@@ -38,6 +38,7 @@ use crate::contact::Contact;
 use crate::propose::Acked;
 use crate::transport::Transport;
 use crate::types::Peer;
+use crate::watchdog::Verdict;
 
 #[cfg(test)]
 pub(crate) use direct::Direct;
@@ -66,6 +67,7 @@ pub(crate) struct Leases {
     /// The failpoint observer.
     pub(crate) points: Points,
     pub(crate) contact: Contact,
+    pub(crate) verdict: Verdict,
     core: Mutex<Core>,
     shown: PublishedReadState,
     /// The highest index that this node knows to be visible.
@@ -123,6 +125,8 @@ struct Core {
     desk: GatewayWrites,
     /// The durable position that this node last reported.
     stored: Option<Stored>,
+    /// Since when appended entries have been waiting for the disk, and how long the last ones waited.
+    syncs: (Option<Reading>, Duration),
     /// The nodes that watch this node's registered and durable positions, with the time of each watch request.
     watchers: BTreeMap<u64, Reading>,
 }
@@ -201,6 +205,7 @@ impl Leases {
             stalled_since: None,
             desk: GatewayWrites::new(faults),
             stored: None,
+            syncs: (None, Duration::ZERO),
             watchers: BTreeMap::new(),
         };
         let ((visible, _), (stopped, _)) = (watch::channel(core.holder.visible()), watch::channel(false));
@@ -212,6 +217,7 @@ impl Leases {
             faults,
             points,
             contact: Contact::new(),
+            verdict: Verdict::default(),
             core: Mutex::new(core),
             visible,
             stopped,
@@ -287,6 +293,7 @@ impl Leases {
             core.entries.push_back(Pending::new(*position, command.clone()));
         }
         let Some(registered) = registered else { return };
+        core.syncs.0.get_or_insert(now);
         if !self.faults.has(Fault::AckBeforeRegister) {
             self.show(&core, true);
         }
@@ -315,8 +322,11 @@ impl Leases {
 
     /// Records that the log is on disk up to `last`, as appended by `leader` in `term` (R5b).
     pub(crate) fn stored(&self, last: Position, term: u64, leader: u64) {
-        let Some(stored) = Stored::new(self.me, Some(Epoch(term)), last, self.faults) else { return };
         let mut core = self.core();
+        let now = self.clock.read();
+        let took = core.syncs.0.map_or(Duration::ZERO, |since| now.lazy_since(&since));
+        core.syncs = ((last < core.holder.registration().entry).then_some(now), took);
+        let Some(stored) = Stored::new(self.me, Some(Epoch(term)), last, self.faults) else { return };
         core.stored = Some(stored);
         self.points.pass(Point::LeaseStoredBeforeSend);
         core.desk.stored(stored);

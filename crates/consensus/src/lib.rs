@@ -7,6 +7,7 @@
 //! This crate is internal: its API may change in any release.
 
 mod backstep;
+mod candidacy;
 pub mod clock;
 mod confirm;
 mod contact;
@@ -38,6 +39,7 @@ mod tiebreak;
 mod timing;
 mod transport;
 mod types;
+mod watchdog;
 mod window;
 
 pub use group::{AnswerError, Application, CallError, Group, Options, Parts, StartError};

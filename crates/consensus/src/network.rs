@@ -15,16 +15,18 @@ use openraft::raft::{
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use portcullis_fault::Point;
+use portcullis_lease::Fault;
 use portcullis_model::NodeId;
 use portcullis_storage::codec;
 use tokio::time::Instant;
 
+use crate::candidacy::{Candidacy, PADDING_BYTES, PreVote};
 use crate::convert::{self, log_id, position, vote, wire_vote};
 use crate::followers::{Follower, Followers};
 use crate::heartbeat::Heartbeats;
 use crate::leases::Leases;
 use crate::log_store::LogStore;
-use crate::peer::{Request, Response, Transfer, TransferAnswer};
+use crate::peer::{Ballot, Request, Response, Transfer, TransferAnswer};
 use crate::pipeline;
 use crate::snapshot::{self, SnapshotData};
 use crate::tiebreak::Tiebreak;
@@ -38,6 +40,7 @@ pub(crate) struct Network {
     pub(crate) leases: Arc<Leases>,
     pub(crate) followers: Arc<Followers>,
     pub(crate) tiebreak: Arc<Tiebreak>,
+    pub(crate) candidacy: Arc<Candidacy>,
     pub(crate) log: LogStore,
 }
 
@@ -48,12 +51,13 @@ pub(crate) struct Connection {
     log: Option<LogStore>,
     heartbeats: Heartbeats,
     tiebreak: Arc<Tiebreak>,
+    candidacy: Arc<Candidacy>,
 }
 
 /// Sends requests to one peer.
 pub(crate) struct Link {
     me: u64,
-    to: u64,
+    pub(crate) to: u64,
     peer: Peer,
     transport: Arc<dyn Transport>,
     followers: Arc<Followers>,
@@ -75,6 +79,7 @@ impl Network {
             log,
             heartbeats: Heartbeats::default(),
             tiebreak: Arc::clone(&self.tiebreak),
+            candidacy: Arc::clone(&self.candidacy),
         }
     }
 }
@@ -109,10 +114,26 @@ impl Link {
         decoded(to, reply).map_err(|error| self.failed(kind, &error))
     }
 
-    /// Queues an encoded append or snapshot part; see [`Transport::enqueue`].
+    /// Queues an encoded append or snapshot part; see [`Transport::enqueue`]. Fails while this leader gives way, because either
+    /// would restart the peer's election timer.
     pub(crate) fn enqueue(&self, message: Vec<u8>) -> BoxFuture<'static, Result<Response, TransportError>> {
         let to = NodeId(self.to);
+        if self.leases.verdict.is_giving_way() {
+            let (address, why) = (self.peer.peer.clone(), "this leader is giving way".to_owned());
+            return future::ready(Err(TransportError::Unreachable { to, address, why })).boxed();
+        }
         self.transport.enqueue(to, &self.peer.peer, Traffic::Log, message).map(move |reply| decoded(to, reply)).boxed()
+    }
+
+    /// Sends a pre-vote as an entry would be sent. Falls back to a plain one if the peer rejects it, as releases before 0.3.0 do.
+    async fn padded_pre_vote(&self, ballot: Ballot, timeout: Duration) -> Result<Response, RPCError<Types>> {
+        let request = Request::PaddedPreVote(ballot.clone(), vec![0; PADDING_BYTES]);
+        self.leases.points.wait(sent(&request)).await;
+        match tokio::time::timeout(timeout, self.enqueue(codec::encode(&request))).await {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(_)) => self.call(RPCTypes::Vote, Request::PreVote(ballot), timeout).await,
+            Err(_) => Err(self.timed_out(RPCTypes::Vote, timeout)),
+        }
     }
 
     /// Reads or updates what the leader of `term` has observed of the peer.
@@ -204,8 +225,21 @@ impl RaftNetworkV2<Types> for Connection {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.link.call(RPCTypes::Vote, Request::PreVote(convert::ballot(&rpc)), option.hard_ttl()).await? {
+        let (ballot, timeout, leases) = (convert::ballot(&rpc), option.hard_ttl(), &self.link.leases);
+        let is_unfit = leases.verdict.demotion().is_some() || self.candidacy.is_too_slow(leases.sync_time());
+        let response = match self.candidacy.pre_vote(Instant::now(), is_unfit) {
+            PreVote::Skipped => return Err(self.link.unusable("is not asked for a vote yet, so that others go first")),
+            PreVote::Padded if !leases.faults().has(Fault::PlainPreVote) => {
+                self.link.padded_pre_vote(ballot, timeout).await?
+            }
+            PreVote::Padded | PreVote::Plain => {
+                self.link.call(RPCTypes::Vote, Request::PreVote(ballot), timeout).await?
+            }
+        };
+        match response {
             Response::Vote(mut answer) => {
+                // openraft would pause this campaign in favour of a node with a longer log, which may be unable to lead.
+                answer.last = None;
                 answer.granted &= !self.tiebreak.has_withdrawn(Instant::now(), rpc.vote.leader_id.term);
                 Ok(convert::vote_response(&answer))
             }
@@ -252,7 +286,7 @@ fn sent(request: &Request) -> Point {
     match request {
         Request::Append(_) => Point::TransportAppendBeforeSend,
         Request::Vote(_) => Point::TransportVoteBeforeSend,
-        Request::PreVote(_) => Point::TransportPreVoteBeforeSend,
+        Request::PreVote(_) | Request::PaddedPreVote(..) => Point::TransportPreVoteBeforeSend,
         Request::TransferLeader(_) => Point::TransportTransferBeforeSend,
         Request::Confirm(_) => Point::TransportConfirmBeforeSend,
         Request::ReadIndex => Point::TransportReadIndexBeforeSend,
@@ -266,7 +300,7 @@ pub(crate) fn received(request: &Request) -> Point {
     match request {
         Request::Append(_) => Point::TransportAppendReceived,
         Request::Vote(_) => Point::TransportVoteReceived,
-        Request::PreVote(_) => Point::TransportPreVoteReceived,
+        Request::PreVote(_) | Request::PaddedPreVote(..) => Point::TransportPreVoteReceived,
         Request::TransferLeader(_) => Point::TransportTransferReceived,
         Request::Confirm(_) => Point::TransportConfirmReceived,
         Request::ReadIndex => Point::TransportReadIndexReceived,

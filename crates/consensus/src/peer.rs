@@ -31,6 +31,8 @@ pub(crate) enum Request {
     Snapshot(Box<SnapshotPart>),
     /// An application-layer message.
     Application(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// Like `PreVote`, with bytes that only make the message large; see [`crate::candidacy`].
+    PaddedPreVote(Ballot, #[serde(with = "serde_bytes")] Vec<u8>),
 }
 
 /// The reply to a [`Request`] of the same kind.

@@ -95,6 +95,9 @@ impl Group {
         taken_by: Option<(NodeId, Ticket)>,
     ) -> BoxFuture<'a, Result<Proposed, ProposeError>> {
         async move {
+            if self.leases.verdict.is_giving_way() {
+                return Err(ProposeError::NotLeader { leader: None });
+            }
             let appended = taken_by.map(|_| Arc::new(SetOnce::new()));
             let proposal = Proposal { command: Bytes::from(codec::encode(envelope)), appended: appended.clone() };
             let tells_repeated = self.leases.faults().has(Fault::OutcomeBeforeVisible);

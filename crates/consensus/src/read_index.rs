@@ -43,6 +43,9 @@ pub enum ReadError {
         /// The number of voters that confirmed.
         reached: usize,
     },
+    /// The leader has fallen silent so that another can be elected.
+    #[error("the leader has not reached a majority of the voters, and is giving way to another")]
+    GivingWay,
     /// The leader did not reply with an index.
     #[error("the leader did not confirm the read: {0}")]
     Unproven(String),

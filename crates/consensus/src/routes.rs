@@ -69,6 +69,10 @@ impl Transport for Routes {
         self.transport.enqueue(to, self.get(to).as_deref().unwrap_or(address), traffic, message)
     }
 
+    fn chunks_delivered(&self, to: NodeId, address: &str) -> u64 {
+        self.transport.chunks_delivered(to, self.get(to).as_deref().unwrap_or(address))
+    }
+
     fn connect(&self, to: NodeId, address: &str) {
         self.transport.connect(to, self.get(to).as_deref().unwrap_or(address));
     }

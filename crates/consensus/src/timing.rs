@@ -35,6 +35,11 @@ impl Timing {
         self.election_min / 2
     }
 
+    /// The time allowed for an election: one timeout to notice the failure, one for the votes, and one for a split vote.
+    pub fn election(&self) -> Duration {
+        self.election_max * 3
+    }
+
     /// How long to wait for another node's reply to a small query.
     pub fn query_timeout(&self) -> Duration {
         (self.round_trip_max() * 2).max(Duration::from_millis(500))

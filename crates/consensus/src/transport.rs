@@ -84,6 +84,12 @@ pub trait Transport: Send + Sync + 'static {
         message: Vec<u8>,
     ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>>;
 
+    /// Returns a count that rises whenever the node acknowledges a part of the [`Traffic::Log`] sent to it. It shows progress within
+    /// a large message.
+    fn chunks_delivered(&self, _to: NodeId, _address: &str) -> u64 {
+        0
+    }
+
     /// Opens any missing connection that an election or a new leader would need. Returns at once.
     fn connect(&self, _to: NodeId, _address: &str) {}
 

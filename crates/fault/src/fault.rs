@@ -160,6 +160,18 @@ faults! {
     LeafOutsideBatch,
     /// Applying the deletion of a role panics, on every replica and at every restart.
     ApplyPanics,
+    /// A leader whose entries reach no majority keeps sending heartbeats.
+    StalledLeaderStays,
+    /// A leader that no majority answers keeps sending heartbeats.
+    UnconfirmedLeaderStays,
+    /// A leader that gave way campaigns at once, and the leader preference may choose it.
+    StalledLeaderReturns,
+    /// A candidate does not test whether its links carry large packets.
+    PlainPreVote,
+    /// A lost holder gets a lease again after one second.
+    ShortQuarantine,
+    /// A holder that acknowledges slowly is renewed.
+    SlowHolderRenewed,
 }
 
 /// The enabled mutants. Empty outside of test builds.
@@ -178,14 +190,15 @@ impl Faults {
         Self { planted: Some(fault), without_gates: false }
     }
 
-    /// Disables the progress gate and the quarantine, for the model checker. They only refuse leases, and refusing a
-    /// lease never makes a read incorrect.
+    /// Disables the progress gate, the quarantine and the leader's watchdog. They serve liveness only, and would hide
+    /// the executions in which some safety rules matter.
     #[cfg(feature = "planted-faults")]
     pub fn without_gates(self) -> Self {
         Self { without_gates: true, ..self }
     }
 
-    /// Returns whether leases are refused to holders that make no progress or have blocked writes.
+    /// Returns whether leases are refused to holders that make no progress or have blocked writes, and a leader that
+    /// makes none gives way.
     pub fn has_gates(self) -> bool {
         #[cfg(feature = "planted-faults")]
         return !self.without_gates;

@@ -66,13 +66,12 @@ pub enum Refusal {
         /// How long ago the entry was appended.
         since: Duration,
     },
-    /// The node's session expired while it was blocking writes, or it repeatedly acknowledged slowly. It may request a
-    /// lease again after the quarantine.
-    #[error("node {node} has held up writes and gets no lease for another {left:?}")]
+    /// The node's session expired while it was blocking writes, or it acknowledged slowly.
+    #[error("node {node} has held up writes and gets no lease until it has been healthy for another {left:?}")]
     Quarantined {
         /// The requesting node.
         node: u64,
-        /// The remaining quarantine time.
+        /// How much longer it must be healthy.
         left: Duration,
     },
     /// The request is no newer than one already granted, or a release has voided it.

@@ -186,8 +186,8 @@ impl Leader {
         self.log.last()
     }
 
-    fn may_grant(&self, now: &Reading, request: &Request) -> Result<Duration, Refusal> {
-        let Request { node, incarnation, number, registered, base } = *request;
+    fn may_grant(&mut self, now: &Reading, request: &Request) -> Result<Duration, Refusal> {
+        let Request { node, incarnation, number, .. } = *request;
         if !self.roster.contains(&node) && !self.faults.has(Fault::GrantToRemoved) {
             return Err(Refusal::NotRostered { node });
         }
@@ -195,20 +195,40 @@ impl Leader {
         if voided || self.sessions.get(&(node, incarnation)).is_some_and(|session| number <= session.granted) {
             return Err(Refusal::Stale { node, number });
         }
-        let left = self.quarantine.left(node, now);
+        if let Err(refusal) = self.keeps_up(now, request) {
+            self.quarantine.interrupted(node);
+            return Err(refusal);
+        }
+        let left = self.quarantine.asked((node, incarnation), now, &self.parameters);
         if !left.is_zero() {
             return Err(Refusal::Quarantined { node, left });
         }
+        self.authority.left(now, self.parameters.length()).ok_or(Refusal::Unconfirmed)
+    }
+
+    fn keeps_up(&self, now: &Reading, request: &Request) -> Result<(), Refusal> {
+        let Request { node, registered, base, .. } = *request;
         let behind = self.committed.index.saturating_sub(base);
         if behind > BASE_BEHIND_MAX {
             return Err(Refusal::BaseBehind { node, behind });
         }
-        if let Some(since) = self.unacknowledged(now, registered)
-            && since > self.parameters.lag()
-        {
-            return Err(Refusal::NoProgress { node, since });
+        match self.unacknowledged(now, registered) {
+            Some(since) if since > self.parameters.lag() => Err(Refusal::NoProgress { node, since }),
+            Some(_) | None => Ok(()),
         }
-        self.authority.left(now, self.parameters.length()).ok_or(Refusal::Unconfirmed)
+    }
+
+    /// Records how long a node took to answer a heartbeat. Between writes, only this shows that a quarantined node is still slow (R10).
+    pub fn round_trip(&mut self, node: u64, took: Duration) {
+        if took > self.parameters.lag() {
+            self.quarantine.interrupted(node);
+        }
+    }
+
+    /// Returns the nodes on the roster that ask for leases and are refused because they blocked writes, each with the time for which it
+    /// must be healthy (R10).
+    pub fn quarantined(&self, now: &Reading) -> impl Iterator<Item = (u64, Duration)> {
+        self.quarantine.refused(now).filter(|(node, _)| self.roster.contains(node))
     }
 
     /// Returns the age of the first entry that a holder has not registered, to within one step. Returns `None` if it
@@ -295,11 +315,11 @@ impl Leader {
         if self.faults.has(Fault::SessionByEitherClock) {
             return self.sessions.retain(|_, session| !session.expires.is_over_by_either(now));
         }
-        let Self { sessions, quarantine, epoch, faults, .. } = self;
-        sessions.retain(|(node, _), session| {
+        let Self { sessions, quarantine, epoch, parameters, faults, .. } = self;
+        sessions.retain(|holder, session| {
             let is_over = session.expires.is_over(now);
             if is_over && session.holds_up.is_some_and(|(index, _)| session.lacks(*epoch, index, *faults)) {
-                quarantine.lost(*node, now);
+                quarantine.lost(*holder, now, parameters);
             }
             !is_over
         });
@@ -312,9 +332,10 @@ impl Leader {
             return;
         }
         let (lag, committed) = (self.parameters.lag(), self.committed.index);
-        for ((node, _), session) in &mut self.sessions {
-            if session.caught_up(self.epoch, self.faults).is_some_and(|since| now.lazy_since(&since) > lag) {
-                self.quarantine.slow(*node, now);
+        for (holder, session) in &mut self.sessions {
+            let delay = session.caught_up(self.epoch, self.faults).map(|since| now.lazy_since(&since));
+            if let Some(delay) = delay.filter(|delay| *delay > lag) {
+                self.quarantine.slow(*holder, delay, now, &self.parameters);
             }
             if session.lacks(self.epoch, committed, self.faults) {
                 session.holds_up.get_or_insert((committed, *now));
@@ -356,7 +377,8 @@ impl Leader {
 
     /// Enables the mutants in `faults`.
     pub fn with_mutants(self, faults: Faults) -> Self {
-        Self { authority: self.authority.with_mutants(faults), faults, ..self }
+        let (authority, quarantine) = (self.authority.with_mutants(faults), self.quarantine.with_mutants(faults));
+        Self { authority, quarantine, faults, ..self }
     }
 
     /// Returns the holders that keep `index` from being declared visible, with their remaining session times.

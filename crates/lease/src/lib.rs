@@ -46,5 +46,4 @@ pub use leader::{BASE_BEHIND_MAX, Leader};
 pub use log::{Epoch, LogShape, Position};
 pub use parameters::{Drift, Parameters, ParametersError};
 pub use portcullis_fault::{Fault, Faults};
-pub use quarantine::{FORGIVEN_AFTER, RETURN_AFTER, RETURN_AFTER_MAX, SLOW_MAX};
 pub use voter::Voter;

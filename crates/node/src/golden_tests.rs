@@ -240,7 +240,8 @@ fn message_after(previous: Option<&Message>) -> Option<Message> {
         Some(Message::Process) => {
             Message::Announce(Announcement { address: "p:1".to_owned(), process: 7, is_agreed: true })
         }
-        Some(Message::Announce(_)) => return None,
+        Some(Message::Announce(_)) => Message::ShouldLead,
+        Some(Message::ShouldLead) => return None,
     })
 }
 

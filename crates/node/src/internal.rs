@@ -42,6 +42,8 @@ pub(crate) enum Message {
     Process,
     /// Says where the sender runs.
     Announce(Announcement),
+    /// Like `MayLead`, and also whether the receiver has not recently stalled as the leader.
+    ShouldLead,
 }
 
 /// A membership or leadership change.

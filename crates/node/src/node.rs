@@ -345,6 +345,7 @@ impl Node {
             Ok(Message::Administer(change)) => self.administer_as_leader(change).await,
             Ok(Message::About) => Answer::About(self.about()),
             Ok(Message::MayLead) => Answer::MayLead(self.group.may_lead()),
+            Ok(Message::ShouldLead) => Answer::MayLead(self.group.may_lead() && !self.group.has_stalled()),
             Ok(Message::Proofs) => Answer::Proofs(self.proofs()),
             Ok(Message::StateHash(revision)) => Answer::StateHash(self.state_hash(revision).map(Sum::to_bytes)),
             Ok(Message::CompileSchema(tenant, version, text)) => {

@@ -299,6 +299,10 @@ impl Transport for GrpcTransport {
         .boxed()
     }
 
+    fn chunks_delivered(&self, to: NodeId, address: &str) -> u64 {
+        self.queue(to, address, Traffic::Log).map_or(0, |queue| queue.receipts())
+    }
+
     fn connect(&self, to: NodeId, address: &str) {
         // The one-way stream keeps the control connection open. An unusable address is reported by later calls to it.
         self.post(to, address);

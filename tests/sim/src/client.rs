@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use portcullis_consensus::Ack;
-use portcullis_machine::command::{ConfigureLeases, End};
-use portcullis_model::{Actor, Context, GrantId, NodeId, Object, Subject, TenantId, Verified};
+use portcullis_machine::command::{ConfigureLeases, End, SetLeaderPreference};
+use portcullis_model::{Actor, Context, GrantId, NodeId, Object, Region, Subject, TenantId, Verified};
 use portcullis_node::{Action, CheckQuery, Contextual, Decision, Freshness, Node, ServedBy, WriteError, WriteRequest};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::clocks::Clocks;
 use crate::history::{By, Key, Operation, Outcome, Window};
-use crate::host::Host;
+use crate::host::{Host, Order};
 use crate::time::pass;
 use crate::world::{Phase, World};
 
@@ -46,6 +46,29 @@ pub(crate) fn ask(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>, key: K
     tokio::spawn(async move { client.call(key, asked).await });
 }
 
+/// Revokes and checks each grant, and repeats either call until it succeeds.
+pub(crate) fn keep_revoking(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>, keys: Vec<Key>, pause: Duration) {
+    let client = Client { world: Arc::clone(world), host: Arc::clone(host), node: Arc::clone(node) };
+    tokio::spawn(async move {
+        for key in keys {
+            client.host.wait_since(Some(client.world.now()));
+            for asked in [Operation::Revoke, Operation::Check] {
+                while matches!(client.call(key, asked).await, Outcome::Unknown | Outcome::Nothing) {
+                    pass(Duration::from_millis(PAUSE_MS_MAX)).await;
+                }
+                client
+                    .world
+                    .hosts
+                    .values()
+                    .filter(|_| asked.is_write())
+                    .for_each(|host| host.order(Order::Ask(key, Operation::Check)));
+            }
+            client.host.wait_since(None);
+            pass(pause).await;
+        }
+    });
+}
+
 /// Checks a grant under a node's lease, if that completes immediately, without waiting for a timer or another node.
 pub fn check_at_once(node: &Arc<Node>, key: Key) -> Option<bool> {
     let (tenant, question) = (TenantId::default_tenant(), question(key));
@@ -57,8 +80,17 @@ pub fn check_at_once(node: &Arc<Node>, key: Key) -> Option<bool> {
 
 /// Changes the lease length or roster through this node, as an administrator would. Failure is ignored.
 pub(crate) fn configure(node: &Arc<Node>, change: ConfigureLeases) {
+    administer(node, Action::ConfigureLeases(change));
+}
+
+/// Sets the leader preference through this node. Failure is ignored.
+pub(crate) fn prefer(node: &Arc<Node>, regions: Vec<Region>) {
+    administer(node, Action::SetLeaderPreference(SetLeaderPreference { regions }));
+}
+
+fn administer(node: &Arc<Node>, action: Action) {
     let node = Arc::clone(node);
-    let write_request = WriteRequest { tenant: TenantId::system(), ..write_request(Action::ConfigureLeases(change)) };
+    let write_request = WriteRequest { tenant: TenantId::system(), ..write_request(action) };
     tokio::spawn(async move { node.write(write_request, Instant::now() + WRITE_TIMEOUT).await });
 }
 
@@ -231,7 +263,7 @@ impl Client {
 }
 
 /// Whether the writes for a grant have an idempotency key.
-fn has_key(key: Key) -> bool {
+pub(crate) fn has_key(key: Key) -> bool {
     key.0.is_multiple_of(2)
 }
 

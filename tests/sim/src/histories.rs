@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use portcullis_sim::generator::coverage::Coverage;
 use portcullis_sim::generator::{self, Finding};
 
-use crate::sweep::Seeds;
+use crate::sweep::{Seeds, on_every_processor};
 
 /// The prefix of the line with a seed's findings and coverage.
 const RESULT: &str = "result: ";
@@ -48,18 +48,13 @@ pub(crate) fn run_one(seed: u64, is_quiet: bool) -> Result<ExitCode> {
 /// Runs the seeds. Fails if any breaks a rule, or if something never occurred.
 pub(crate) fn run(seeds: &Seeds) -> Result<ExitCode> {
     let (outcome, began) = (Mutex::new(Outcome::default()), Instant::now());
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| {
-        let work = || -> Result<()> {
-            loop {
-                let Some(seed) = lock(&outcome).next_seed(seeds, began) else { return Ok(()) };
-                let began = Instant::now();
-                let (findings, coverage) = run_apart(seed)?;
-                lock(&outcome).add(seed, began.elapsed(), findings, coverage);
-            }
-        };
-        let workers: Vec<_> = (0..processors).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().try_for_each(|worker| worker.join().expect("INVARIANT: a worker returns its errors"))
+    on_every_processor(|| {
+        loop {
+            let Some(seed) = lock(&outcome).next_seed(seeds, began) else { return Ok(()) };
+            let began = Instant::now();
+            let (findings, coverage) = run_apart(seed)?;
+            lock(&outcome).add(seed, began.elapsed(), findings, coverage);
+        }
     })?;
     let Outcome { started, failed, coverage, .. } = &*lock(&outcome);
     println!("{coverage}\n");

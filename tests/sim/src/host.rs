@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use portcullis_machine::command::ConfigureLeases;
-use portcullis_model::{NodeId, limit};
+use portcullis_model::{NodeId, Region, limit};
 use portcullis_node::{ClockSync, Config, Databases, Dependencies, Entropy, Node};
 use portcullis_server::{GrpcTransport, serve_peers};
 use rand::rngs::StdRng;
@@ -22,6 +22,7 @@ use crate::disk::Disk;
 use crate::failpoints::FailpointHook;
 use crate::generator::Port;
 use crate::history::{Key, Operation};
+use crate::impairment::Impairments;
 use crate::network::{Counted, PEER_PORT, dial, listen};
 use crate::time::{TICK, pass};
 use crate::world::World;
@@ -55,6 +56,10 @@ pub enum Order {
     Configure(ConfigureLeases),
     /// Imports relationships through the host's node.
     Import(Import),
+    /// Sets the leader preference through the host's node.
+    Prefer(Vec<Region>),
+    /// Revokes and checks these grants one after the other, with a pause between them.
+    KeepRevoking(Vec<Key>, Duration),
 }
 
 /// A machine.
@@ -71,6 +76,10 @@ pub struct Host {
     pub sent: AtomicU64,
     /// The rate of its outgoing links.
     pub bandwidth: Arc<Bandwidth>,
+    /// The faults of its incoming links.
+    pub(crate) impairments: Arc<Impairments>,
+    /// When its client of [`Order::KeepRevoking`] began with its current grant.
+    waiting_since: Mutex<Option<Duration>>,
     /// How many writes of imports have succeeded through its node.
     pub imported: AtomicU64,
     /// The calls of the generator of histories.
@@ -106,6 +115,8 @@ impl Host {
             disk,
             sent: AtomicU64::new(0),
             bandwidth: Arc::default(),
+            impairments: Arc::new(Impairments::new(seed ^ 0x1055)),
+            waiting_since: Mutex::default(),
             imported: AtomicU64::new(0),
             port: Port::default(),
             folder,
@@ -130,6 +141,15 @@ impl Host {
     /// Queues a command.
     pub fn order(&self, order: Order) {
         self.orders.lock().expect("INVARIANT: nothing panics while holding the orders").push_back(order);
+    }
+
+    /// Returns when its client began the revocation that it is waiting for, or whose check it is waiting for.
+    pub(crate) fn waiting_since(&self) -> Option<Duration> {
+        *self.waiting_since.lock().expect("INVARIANT: nothing panics while holding the time")
+    }
+
+    pub(crate) fn wait_since(&self, since: Option<Duration>) {
+        *self.waiting_since.lock().expect("INVARIANT: nothing panics while holding the time") = since;
     }
 
     /// Whether its process is stopped.
@@ -170,7 +190,7 @@ impl Host {
         self.trap.revive();
         let start = self.starts.fetch_add(1, Ordering::Relaxed);
         let seed = self.seed.wrapping_add(start.wrapping_mul(0x9E37_79B9_7F4A_7C15));
-        let transport = GrpcTransport::dialling(NodeId(self.id), dial(&self));
+        let transport = GrpcTransport::dialling(NodeId(self.id), dial(&self, &world));
         let seams = Dependencies {
             transport: Arc::new(Counted { transport: Arc::clone(&transport), host: Arc::clone(&self) }),
             clock: Arc::clone(&self.clocks) as Arc<_>,
@@ -210,6 +230,8 @@ impl Host {
                     Some(Order::Remove(id)) => client::remove(&node, id),
                     Some(Order::Configure(change)) => client::configure(&node, change),
                     Some(Order::Import(import)) => import.start(&self, &node),
+                    Some(Order::Prefer(regions)) => client::prefer(&node, regions),
+                    Some(Order::KeepRevoking(keys, pause)) => client::keep_revoking(&world, &self, &node, keys, pause),
                     None => {}
                 }
             }

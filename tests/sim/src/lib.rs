@@ -5,7 +5,7 @@
 //! and log syncs ([`host`], [`disk`]). It uses turmoil's runtime, in which hosts run in turn for one millisecond each.
 //!
 //! Faults are injected from outside ([`fault`]) and at failpoints ([`trap`]). One seed in ten checks liveness on slow
-//! links instead ([`bulk`]).
+//! links instead ([`bulk`]), and [`liveness`] checks it on drawn topologies.
 //!
 //! The clients of [`client`] grant, revoke and check by calling the node directly. Those of [`generator`] send random
 //! histories through the whole public API.
@@ -26,8 +26,10 @@ mod formation;
 pub mod generator;
 pub mod history;
 pub mod host;
+pub mod impairment;
 mod late;
 mod links;
+pub mod liveness;
 pub mod nemesis;
 mod network;
 pub mod passed;

@@ -4,6 +4,7 @@ mod histories;
 mod mutants;
 mod sweep;
 mod table;
+mod topologies;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -26,6 +27,9 @@ struct Flags {
     /// Send generated histories through the public API, on single nodes and on clusters under faults.
     #[arg(long, conflicts_with_all = ["regions", "mutants", "fault", "seconds"])]
     histories: bool,
+    /// Check that a connected majority makes progress, whatever the other links and disks do.
+    #[arg(long, conflicts_with_all = ["histories", "regions", "mutants", "seconds"])]
+    topologies: bool,
     /// Print a history's findings and coverage as JSON, for the process that runs many.
     #[arg(long, hide = true, requires_all = ["histories", "seed"])]
     quiet: bool,
@@ -73,12 +77,19 @@ fn main() -> Result<ExitCode> {
     }
     let Some(seed) = flags.seed else {
         let seeds = sweep::Seeds { from: flags.from, least: flags.seeds, budget: Duration::from_secs(flags.budget) };
+        if flags.topologies {
+            return topologies::run(&seeds);
+        }
         return if flags.histories { histories::run(&seeds) } else { sweep::run(&seeds, flags.seconds) };
     };
     if flags.histories {
         return histories::run_one(seed, flags.quiet);
     }
-    let report = run(seed, Duration::from_secs(flags.seconds), mutants::named(flags.fault.as_deref())?)?;
+    let faults = mutants::named(flags.fault.as_deref())?;
+    if flags.topologies {
+        return Ok(topologies::run_one(seed, faults));
+    }
+    let report = run(seed, Duration::from_secs(flags.seconds), faults)?;
     tell(&report);
     Ok(if report.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

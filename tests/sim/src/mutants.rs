@@ -9,6 +9,8 @@ mod planted {
     use anyhow::{Context, Result};
     use portcullis_lease::{Fault, Faults};
 
+    use crate::sweep::on_every_processor;
+
     /// The mutants that must be detected. `StoredOfAnyEpoch` is not among them: it requires two elections around one
     /// write, and 30 seeds hit no case in which it matters.
     const NOTICED: [Fault; 6] = [
@@ -32,28 +34,23 @@ mod planted {
     /// Enables each mutant in turn and runs seeds until one finds an incorrect decision.
     pub(crate) fn run(seconds: u64) -> Result<ExitCode> {
         let (next, all_noticed) = (AtomicUsize::new(0), AtomicBool::new(true));
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        std::thread::scope(|scope| {
-            let work = || -> Result<()> {
-                while let Some(fault) = NOTICED.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let name = format!("{fault:?}");
-                    let mut seeds = (1..=SEEDS_MAX).map(|seed| Ok((seed, noticed(&name, seed, seconds)?)));
-                    let found = seeds.find_map(|ran: Result<_>| match ran {
-                        Ok((_, None)) => None,
-                        Ok((seed, Some(wrong))) => Some(Ok((seed, wrong))),
-                        Err(error) => Some(Err(error)),
-                    });
-                    if let Some((seed, wrong)) = found.transpose()? {
-                        println!("{name:<20} noticed by seed {seed:>2}: {wrong}");
-                    } else {
-                        all_noticed.store(false, Ordering::Relaxed);
-                        eprintln!("{name:<20} NOT NOTICED by seeds 1 to {SEEDS_MAX}");
-                    }
+        on_every_processor(|| {
+            while let Some(fault) = NOTICED.get(next.fetch_add(1, Ordering::Relaxed)) {
+                let name = format!("{fault:?}");
+                let mut seeds = (1..=SEEDS_MAX).map(|seed| Ok((seed, noticed(&name, seed, seconds)?)));
+                let found = seeds.find_map(|ran: Result<_>| match ran {
+                    Ok((_, None)) => None,
+                    Ok((seed, Some(wrong))) => Some(Ok((seed, wrong))),
+                    Err(error) => Some(Err(error)),
+                });
+                if let Some((seed, wrong)) = found.transpose()? {
+                    println!("{name:<20} noticed by seed {seed:>2}: {wrong}");
+                } else {
+                    all_noticed.store(false, Ordering::Relaxed);
+                    eprintln!("{name:<20} NOT NOTICED by seeds 1 to {SEEDS_MAX}");
                 }
-                Ok(())
-            };
-            let workers: Vec<_> = (0..processors).map(|_| scope.spawn(work)).collect();
-            workers.into_iter().try_for_each(|worker| worker.join().expect("INVARIANT: a worker returns its errors"))
+            }
+            Ok(())
         })?;
         Ok(if all_noticed.into_inner() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }

@@ -19,8 +19,10 @@ use turmoil::net::{TcpListener, TcpStream};
 use crate::bandwidth::Bandwidth;
 use crate::failpoints::FailpointHook;
 use crate::host::Host;
+use crate::impairment::{Impairments, InTransit};
 use crate::late::LateDataFilter;
 use crate::time::pass;
+use crate::world::World;
 
 /// The port of a node's peer listener.
 pub(crate) const PEER_PORT: u16 = 7_001;
@@ -54,6 +56,10 @@ impl Transport for Counted {
         self.transport.enqueue(to, address, traffic, message)
     }
 
+    fn chunks_delivered(&self, to: NodeId, address: &str) -> u64 {
+        self.transport.chunks_delivered(to, address)
+    }
+
     fn connect(&self, to: NodeId, address: &str) {
         self.transport.connect(to, address);
     }
@@ -65,13 +71,19 @@ impl Transport for Counted {
 }
 
 /// Returns a dialer that resolves `host:port` within the simulation.
-pub(crate) fn dial(host: &Arc<Host>) -> Dial {
-    let host = Arc::clone(host);
+pub(crate) fn dial(host: &Arc<Host>, world: &Arc<World>) -> Dial {
+    let (host, world) = (Arc::clone(host), Arc::clone(world));
     Arc::new(move |address: String| {
-        let from = Arc::clone(&host);
+        let (from, world) = (Arc::clone(&host), Arc::clone(&world));
         async move {
             let place = address.rsplit_once(':').and_then(|(host, port)| Some((host.to_owned(), port.parse().ok()?)));
             let place: (String, u16) = place.ok_or_else(|| io::Error::other("the address is not `host:port`"))?;
+            let to = world.hosts.values().find(|host| host.name() == place.0).map(|host| &host.impairments);
+            let (here, there) = (turmoil::lookup(from.name()), turmoil::lookup(&*place.0));
+            if !(from.impairments.carries(there, 0) && to.is_none_or(|to| to.carries(here, 0))) {
+                // The handshake is lost, and the attempt times out.
+                std::future::pending::<()>().await;
+            }
             let stream = TcpStream::connect(place).await?;
             Ok(Box::new(Wire::new(stream, &from, None)) as Box<dyn Connection>)
         }
@@ -101,12 +113,15 @@ pub(crate) struct Wire {
     bandwidth: Arc<Bandwidth>,
     /// Lasts until the link has carried the last write.
     transmitting: Option<BoxFuture<'static, ()>>,
+    impairments: Arc<Impairments>,
+    in_transit: InTransit,
 }
 
 impl Wire {
     fn new(stream: TcpStream, host: &Host, sieve: Option<LateDataFilter>) -> Self {
         let (trap, bandwidth) = (Arc::clone(&host.trap), Arc::clone(&host.bandwidth));
-        Self { stream, trap, sieve, bandwidth, transmitting: None }
+        let (impairments, in_transit) = (Arc::clone(&host.impairments), InTransit::default());
+        Self { stream, trap, sieve, bandwidth, transmitting: None, impairments, in_transit }
     }
 
     /// Returns the connection, or `Pending` once the machine has crashed. No waker is needed, because the waiting task
@@ -120,11 +135,11 @@ impl Wire {
 impl AsyncRead for Wire {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         ready!(self.as_mut().alive());
-        let Self { stream, sieve, .. } = self.get_mut();
-        let Some(sieve) = sieve else { return Pin::new(stream).poll_read(context, bytes) };
+        let Self { stream, sieve, impairments, in_transit, .. } = self.get_mut();
+        let Some(sieve) = sieve else { return in_transit.poll_read(stream, impairments, context, bytes) };
         while sieve.sifted.is_empty() {
             let mut arrived = bytes.take(bytes.remaining());
-            ready!(Pin::new(&mut *stream).poll_read(context, &mut arrived))?;
+            ready!(in_transit.poll_read(stream, impairments, context, &mut arrived))?;
             if arrived.filled().is_empty() {
                 break;
             }

@@ -29,6 +29,31 @@ pub(crate) struct Seeds {
     pub(crate) budget: Duration,
 }
 
+impl Seeds {
+    /// Calls `run` with each seed.
+    pub(crate) fn for_each(&self, run: impl Fn(u64) -> Result<()> + Sync) -> Result<()> {
+        let (next, started) = (AtomicU64::new(self.from), Instant::now());
+        on_every_processor(|| {
+            loop {
+                let seed = next.fetch_add(1, Ordering::Relaxed);
+                if seed >= self.from + self.least && started.elapsed() >= self.budget {
+                    return Ok(());
+                }
+                run(seed)?;
+            }
+        })
+    }
+}
+
+/// Runs `work` once for each processor, at the same time.
+pub(crate) fn on_every_processor(work: impl Fn() -> Result<()> + Sync) -> Result<()> {
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..processors).map(|_| scope.spawn(&work)).collect();
+        workers.into_iter().try_for_each(|worker| worker.join().expect("INVARIANT: a worker returns its errors"))
+    })
+}
+
 /// The result of one seed.
 enum Ran {
     Held(Coverage, Passed),
@@ -46,22 +71,11 @@ struct Outcome {
 
 /// Runs the seeds and reports those that fail. Also fails if their combined coverage is too low.
 pub(crate) fn run(seeds: &Seeds, seconds: u64) -> Result<ExitCode> {
-    let (next, started) = (AtomicU64::new(seeds.from), Instant::now());
-    let outcome: Mutex<Outcome> = Mutex::default();
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| {
-        let work = || -> Result<()> {
-            loop {
-                let seed = next.fetch_add(1, Ordering::Relaxed);
-                if seed >= seeds.from + seeds.least && started.elapsed() >= seeds.budget {
-                    return Ok(());
-                }
-                let ran = run_apart(seed, seconds)?;
-                outcome.lock().expect("INVARIANT: nothing panics while holding the outcome").add(seed, seconds, ran);
-            }
-        };
-        let workers: Vec<_> = (0..processors).map(|_| scope.spawn(work)).collect();
-        workers.into_iter().try_for_each(|worker| worker.join().expect("INVARIANT: a worker returns its errors"))
+    let (outcome, started) = (Mutex::new(Outcome::default()), Instant::now());
+    seeds.for_each(|seed| {
+        let ran = run_apart(seed, seconds)?;
+        outcome.lock().expect("INVARIANT: nothing panics while holding the outcome").add(seed, seconds, ran);
+        Ok(())
     })?;
     let outcome = outcome.into_inner().expect("INVARIANT: no worker panicked");
     Ok(if outcome.tell(started.elapsed()) { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -84,11 +84,12 @@ async fn a_killed_holder_stalls_writes_once_and_is_reported() -> anyhow::Result<
 async fn a_resumed_holder_never_returns_a_stale_allow() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let mut cluster = cluster_with(&[]).await?;
-    for round in 0..3 {
+    for round in 0..2 {
         let document = format!("plan-{round}");
         cluster.client_of_all()?.create_grant(may_view("alice", &document)).await?;
         assert_allowed(&cluster, &views("alice", &document)).await;
-        let (leader, frozen) = (cluster.leader().await?, cluster.followers().await?[0]);
+        // The follower of the previous round is quarantined, and has no lease.
+        let (leader, frozen) = (cluster.leader().await?, cluster.followers().await?[round]);
         cluster.pause(frozen)?;
         cluster.client(leader).revoke_grants(requests::revoke(&document)).await?;
         cluster.resume(frozen)?;

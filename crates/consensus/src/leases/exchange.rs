@@ -1,7 +1,7 @@
 //! Both sides of the message exchange between lease holders and the leader (R3, R4, R8).
 
 use portcullis_fault::Point;
-use portcullis_lease::{Epoch, Registered, Request};
+use portcullis_lease::{Epoch, Fault, Refusal, Registered, Request};
 use portcullis_model::NodeId;
 use portcullis_storage::codec;
 
@@ -123,7 +123,8 @@ impl Leases {
     pub(super) fn grant(&self, core: &mut Core, request: Request) -> LeaseMessage {
         let now = self.clock.read();
         let leader = core.leader.as_mut().expect("INVARIANT: only a leader is asked to grant");
-        match leader.request(&now, request) {
+        let is_silent = self.verdict.is_silent(leader.epoch().0) && !self.faults.has(Fault::GrantWithoutProof);
+        match if is_silent { Err(Refusal::Unconfirmed) } else { leader.request(&now, request) } {
             Ok(grant) => {
                 self.counts.granted();
                 self.points.pass(Point::LeaseGrantBuilt);

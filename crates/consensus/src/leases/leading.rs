@@ -115,6 +115,13 @@ impl Leases {
         }
     }
 
+    /// Records how long a node took to answer a heartbeat, or to fail to (R10).
+    pub(crate) fn round_trip(&self, node: u64, took: Duration) {
+        if let Some(leader) = &mut self.core().leader {
+            leader.round_trip(node, took);
+        }
+    }
+
     pub(super) fn declare(&self, core: &mut Core) {
         let now = self.clock.read();
         let Some(leader) = &mut core.leader else { return };

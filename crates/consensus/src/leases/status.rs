@@ -27,6 +27,8 @@ pub struct LeaseStatus {
     pub fenced_for: Duration,
     /// On the leader: the nodes that may hold a lease, each with its maximum remaining time.
     pub sessions: Vec<(u64, Duration)>,
+    /// On the leader: the nodes that are refused leases because they blocked writes, each with the time for which it must be healthy.
+    pub quarantined: Vec<(u64, Duration)>,
     /// Counters since the process started.
     pub counts: LeaseCounts,
 }
@@ -131,6 +133,7 @@ impl Leases {
             registered: core.holder.registration().entry.index,
             fenced_for: leader.map_or(Duration::ZERO, |leader| leader.fence_left(&now)),
             sessions: leader.map_or_else(Vec::new, |leader| leader.sessions(&now).collect()),
+            quarantined: leader.map_or_else(Vec::new, |leader| leader.quarantined(&now).collect()),
             counts: self.counts.read(),
         }
     }
@@ -138,6 +141,13 @@ impl Leases {
     /// Returns how long a lease from any applied configuration may last, by this node's clock.
     pub(crate) fn length_max(&self) -> Duration {
         self.core().configuration.terms().fence()
+    }
+
+    /// Returns how long the last sync of the log took, or the current one has taken if that is longer.
+    pub(crate) fn sync_time(&self) -> Duration {
+        let core = self.core();
+        let (since, last) = core.syncs;
+        since.map_or(last, |since| last.max(self.clock.read().lazy_since(&since)))
     }
 
     /// Returns the configured lease length.

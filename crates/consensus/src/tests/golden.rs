@@ -44,7 +44,8 @@ fn request_after(previous: Option<&Request>) -> Option<Request> {
             Request::Snapshot(Box::new(SnapshotPart { vote: VOTE, header: header(), piece: Some(piece) }))
         }
         Some(Request::Snapshot(_)) => Request::Application(vec![4, 5]),
-        Some(Request::Application(_)) => return None,
+        Some(Request::Application(_)) => Request::PaddedPreVote(ballot, vec![0, 0]),
+        Some(Request::PaddedPreVote(..)) => return None,
     })
 }
 

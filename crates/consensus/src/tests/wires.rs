@@ -197,9 +197,9 @@ impl Cluster {
         Self::start_with(LASTING, Faults::default()).await
     }
 
-    /// Starts three voters with the given mutants. The first is the leader until it is partitioned.
+    /// Starts three voters with the given mutants. The first is the leader until it is partitioned, and does not give way.
     pub(super) async fn start_electing(broken: Faults) -> Self {
-        Self::start_with(ELECTING, broken).await
+        Self::start_with(ELECTING, broken.without_gates()).await
     }
 
     async fn start_with(timing: Timing, broken: Faults) -> Self {

@@ -193,11 +193,15 @@ fn r10_a_holder_that_expires_while_blocking_an_entry_is_quarantined() {
     leader.committed(Position::new(2, 5));
     assert_eq!(leader.declare(&at(1_100)), None);
     assert_eq!(leader.declare(&at(2_010)), Some(5));
-    prove(&mut leader, 2_100);
-    let refused = Refusal::Quarantined { node: 2, left: ms(910) };
-    assert_eq!(leader.request(&at(2_100), ask(2, Position::new(2, 5))), Err(refused));
-    prove(&mut leader, 3_010);
-    assert!(leader.request(&at(3_010), ask(2, Position::new(2, 5))).is_ok());
+    assert_eq!(leader.quarantined(&at(6_100)).count(), 0, "it has not come back");
+    for step in 0..40 {
+        let refused = Refusal::Quarantined { node: 2, left: ms(4_000 - step * 100) };
+        assert_eq!(leader.request(&at(2_100 + step * 100), ask(2, Position::new(2, 5))), Err(refused));
+    }
+    assert_eq!(leader.quarantined(&at(6_100)).collect::<Vec<_>>(), [(2, ms(4_000))]);
+    prove(&mut leader, 6_100);
+    assert!(leader.request(&at(6_100), ask(2, Position::new(2, 5))).is_ok());
+    assert_eq!(leader.quarantined(&at(6_100)).count(), 0);
 }
 
 #[test]
@@ -215,28 +219,22 @@ fn r10_a_holder_that_expires_without_blocking_is_not_quarantined() {
 }
 
 #[test]
-fn r3_a_holder_that_keeps_acknowledging_slowly_gets_no_lease() {
+fn r3_a_slow_holder_keeps_its_session_and_is_renewed_once_it_is_prompt() {
     let mut leader = leader();
-    let mut asked = 0;
-    let mut slow = |leader: &mut Leader, index: u64| {
-        let start = index * 1_000;
-        asked += 1;
-        prove(leader, start);
-        let answer = leader.request(&at(start), ask(asked, Position::new(2, index - 1)));
-        leader.appended(at(start), Position::new(2, index));
-        leader.committed(Position::new(2, index));
-        leader.declare(&at(start));
-        leader.registered(2, 7, Position::new(2, index));
-        // One tick beyond the lag.
-        leader.declare(&at(start + 161));
-        answer
-    };
-    for index in 6..6 + u64::from(crate::SLOW_MAX) {
-        assert!(slow(&mut leader, index).is_ok());
-    }
-    let next = 6 + u64::from(crate::SLOW_MAX);
-    let refused = Refusal::Quarantined { node: 2, left: ms(161) };
-    assert_eq!(slow(&mut leader, next), Err(refused));
+    leader.request(&at(1_000), ask(1, Position::new(1, 4))).unwrap();
+    leader.committed(Position::new(2, 5));
+    leader.declare(&at(1_000));
+    leader.registered(2, 7, Position::new(2, 5));
+    // One tick beyond the lag.
+    assert_eq!(leader.declare(&at(1_161)), Some(5));
+    let request = |leader: &mut Leader, millis| leader.request(&at(millis), ask(2, Position::new(2, 5))).map(drop);
+    let refused = Err(Refusal::Quarantined { node: 2, left: ms(250) });
+    assert_eq!(request(&mut leader, 1_200), refused);
+    assert_eq!(leader.sessions(&at(1_200)).collect::<Vec<_>>(), [(2, ms(810))]);
+    leader.round_trip(2, ms(161));
+    assert_eq!(request(&mut leader, 1_450), refused);
+    leader.round_trip(2, ms(160));
+    assert_eq!(request(&mut leader, 1_700), Ok(()));
 }
 
 fn prove(leader: &mut Leader, millis: u64) {

@@ -163,6 +163,12 @@ fn noticed_in(fault: Fault) -> Option<&'static str> {
         | Fault::HashByBatch
         | Fault::LeafOutsideBatch
         | Fault::ApplyPanics
+        | Fault::StalledLeaderStays
+        | Fault::UnconfirmedLeaderStays
+        | Fault::StalledLeaderReturns
+        | Fault::PlainPreVote
+        | Fault::ShortQuarantine
+        | Fault::SlowHolderRenewed
         | Fault::GrantEndsByLocalClock => return None,
     })
 }

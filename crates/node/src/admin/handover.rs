@@ -112,7 +112,7 @@ impl Node {
         let is_retired = |id| self.reader.is_retired(id).unwrap_or(true);
         let mut able = Vec::new();
         for follower in &followers {
-            if self.may_lead(follower).await {
+            if self.ask_voter(follower, &Message::MayLead).await {
                 able.push(follower.id);
             }
             // The wanted follower is first in the list.
@@ -126,10 +126,9 @@ impl Node {
         None
     }
 
-    /// Asks a voter whether it takes part in elections, which it does not just after starting. An older node that does
-    /// not know the message is assumed to.
-    pub(crate) async fn may_lead(&self, voter: &NodeStatus) -> bool {
-        let message = codec::encode(&Message::MayLead);
+    /// Asks a voter whether it may or should lead. An older node that does not know the question is assumed to agree.
+    pub(crate) async fn ask_voter(&self, voter: &NodeStatus, question: &Message) -> bool {
+        let message = codec::encode(question);
         let answer = self.group.call(voter.id, &voter.peer, message, self.config.timing.query_timeout()).await.ok();
         match answer.and_then(|answer| codec::decode(&answer).ok()) {
             Some(Answer::MayLead(may)) => may,

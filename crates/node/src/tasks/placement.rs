@@ -16,6 +16,7 @@ use portcullis_model::{NodeId, Region};
 use tokio::time::Instant;
 
 use crate::admin::administer::LEADER_PAUSE;
+use crate::internal::Message;
 use crate::node::Node;
 use crate::read::list::{Listed, Source};
 use crate::read::view::ViewError;
@@ -94,13 +95,15 @@ impl Node {
         }
     }
 
-    /// Whether a voter could lead now: it has the log up to `needed`, takes part in elections, and its clock agrees.
+    /// Whether a voter could lead now: it has the log up to `needed`, takes part in elections, has not just stalled as
+    /// the leader, and its clock agrees.
     async fn is_fit_to_lead(&self, voter: &NodeStatus, needed: Option<u64>) -> bool {
         if voter.matched < needed || !self.reader.is_retired(voter.id).is_ok_and(|retired| !retired) {
             return false;
         }
         let Some(about) = self.fetch_status(voter).await else { return false };
-        about.wall_ms.abs_diff(self.wall().reading.0) <= CLOCK_DIFFERENCE_MS_MAX && self.may_lead(voter).await
+        about.wall_ms.abs_diff(self.wall().reading.0) <= CLOCK_DIFFERENCE_MS_MAX
+            && self.ask_voter(voter, &Message::ShouldLead).await
     }
 }
 

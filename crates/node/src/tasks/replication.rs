@@ -106,7 +106,18 @@ pub(crate) async fn monitor_replication(node: Weak<Node>) {
         let Some(node) = node.upgrade() else { return };
         let progress = node.group.replication();
         let alarms = progress.as_ref().map(|progress| monitor.evaluate(Instant::now(), node.config.timing, progress));
-        let alarms = alarms.map(|alarms| [alarms, node.replication_alarms.links.alarms()].concat());
+        let alarms = alarms.map(|alarms| {
+            let quarantined = node.group.lease_status().quarantined.into_iter().map(quarantine_alarm).collect();
+            [alarms, node.replication_alarms.links.alarms(), quarantined].concat()
+        });
         node.replication_alarms.replace(alarms.unwrap_or_default(), progress.is_some());
     }
+}
+
+fn quarantine_alarm((node, healthy_for): (u64, Duration)) -> ReplicationAlarm {
+    let description = format!(
+        "node {node} has held up writes, and confirms its checks with the leader until it has been healthy for {healthy_for:?}: \
+         repair its link, or leave it out of `cluster lease-config set --roster`"
+    );
+    ReplicationAlarm { node: NodeId(node), name: "HOLDER_QUARANTINED".to_owned(), description }
 }

@@ -7,6 +7,8 @@
 //! Nodes before cluster version 9 lack the RPC. They get unary calls instead, one at a time where order matters.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use portcullis_consensus::{InFlight, TargetDelay, Traffic, Window};
@@ -48,6 +50,7 @@ pub(super) struct Channels {
 pub(super) struct Queue {
     /// `None` asks for the stream to be opened.
     calls: mpsc::Sender<Option<Call>>,
+    receipts: Arc<AtomicU64>,
 }
 
 struct Call {
@@ -58,8 +61,14 @@ struct Call {
 impl Queue {
     pub(super) fn start(runtime: &Handle, channels: Channels, traffic: Traffic) -> Self {
         let (calls, queued) = mpsc::channel(QUEUED_MAX);
-        runtime.spawn(run(channels, traffic, queued));
-        Self { calls }
+        let receipts = Arc::default();
+        runtime.spawn(run(channels, traffic, queued, Arc::clone(&receipts)));
+        Self { calls, receipts }
+    }
+
+    /// Returns the number of chunks that the node has acknowledged, on all streams so far.
+    pub(super) fn receipts(&self) -> u64 {
+        self.receipts.load(Ordering::Relaxed)
     }
 
     /// Queues a call. It is skipped if the returned receiver is dropped before its first byte is sent.
@@ -78,7 +87,7 @@ impl Queue {
     }
 }
 
-async fn run(channels: Channels, traffic: Traffic, mut queued: mpsc::Receiver<Option<Call>>) {
+async fn run(channels: Channels, traffic: Traffic, mut queued: mpsc::Receiver<Option<Call>>, receipts: Arc<AtomicU64>) {
     let mut unary_until = None;
     while let Some(call) = queued.recv().await {
         if unary_until.is_none_or(|until| Instant::now() >= until) {
@@ -86,7 +95,7 @@ async fn run(channels: Channels, traffic: Traffic, mut queued: mpsc::Receiver<Op
             let (chunks, sent) = mpsc::unbounded_channel();
             match client(channels.stream.clone()).exchange(UnboundedReceiverStream::new(sent)).await {
                 Ok(responses) => {
-                    Stream::new(chunks).run(call, responses.into_inner(), &mut queued).await;
+                    Stream::new(chunks, Arc::clone(&receipts)).run(call, responses.into_inner(), &mut queued).await;
                     continue;
                 }
                 Err(status) if status.code() == Code::Unimplemented => unary_until = Some(Instant::now() + UNARY_FOR),
@@ -137,6 +146,7 @@ fn fail(call: Option<Call>, status: &Status) {
 struct Stream {
     chunks: mpsc::UnboundedSender<ExchangeRequest>,
     window: Window,
+    receipts: Arc<AtomicU64>,
     /// One for each receipt that is due, oldest first.
     in_flight: VecDeque<InFlight>,
     /// Bytes sent since a receipt was last requested.
@@ -149,9 +159,10 @@ struct Stream {
 }
 
 impl Stream {
-    fn new(chunks: mpsc::UnboundedSender<ExchangeRequest>) -> Self {
+    fn new(chunks: mpsc::UnboundedSender<ExchangeRequest>, receipts: Arc<AtomicU64>) -> Self {
         Self {
             chunks,
+            receipts,
             window: Window::new(TargetDelay::RoundTrip),
             in_flight: VecDeque::new(),
             unreceipted_bytes: 0,
@@ -227,6 +238,7 @@ impl Stream {
     fn receive(&mut self, response: ExchangeResponse) {
         match response.kind {
             Some(Kind::Receipt(_)) => {
+                self.receipts.fetch_add(1, Ordering::Relaxed);
                 if let Some(sent) = self.in_flight.pop_front() {
                     self.window.delivered(Instant::now(), sent);
                 }
