@@ -65,6 +65,11 @@ impl Follower {
         self.replied_at = Some(now);
     }
 
+    /// When the heartbeat that it answered last was sent.
+    pub(crate) fn asked_at(&self) -> Option<Instant> {
+        self.replied_at?.checked_sub(*self.round_trips.back()?)
+    }
+
     /// The shortest recent round trip.
     pub(crate) fn round_trip(&self) -> Option<Duration> {
         self.round_trips.iter().min().copied()

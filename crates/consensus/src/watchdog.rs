@@ -106,7 +106,7 @@ async fn watch(confirmer: Weak<Confirmer>, followers: Arc<Followers>, timing: Ti
             }
             None => {}
         }
-        verdict.silent_in.store(if watchdog.silent_for.is_some() { term } else { 0 }, Ordering::Relaxed);
+        verdict.silent_in.store(if watchdog.silence_left.is_some() { term } else { 0 }, Ordering::Relaxed);
         if verdict.is_giving_way() {
             probe(&confirmer, &followers, term, timing.election());
         }
@@ -140,8 +140,9 @@ fn sample(confirmer: &Confirmer, followers: &Followers, timing: Timing) -> Optio
         let matched = matched.get(&id).copied().flatten().map_or(0, |entry| entry.index);
         let chunks =
             membership.get_node(&id).map_or(0, |peer| confirmer.transport.chunks_delivered(NodeId(id), &peer.peer));
-        let (pieces, replied_at) = followers.with(term, id, |follower| (follower.snapshot_pieces, follower.replied_at));
-        let answers = id == confirmer.me || replied_at.is_some_and(|at| at.elapsed() <= timing.election_max);
+        let (pieces, asked_at) = followers.with(term, id, |follower| (follower.snapshot_pieces, follower.asked_at()));
+        let answers =
+            id == confirmer.me || asked_at.is_some_and(|at| at.elapsed() <= timing.election_max + timing.heartbeat);
         (id, Voter { matched, progress: matched + chunks + pieces, answers })
     };
     Some(Sample {
@@ -176,6 +177,7 @@ struct Voter {
     matched: u64,
     /// Changes whenever it accepts an entry, or a part of a large entry or of a snapshot.
     progress: u64,
+    /// Whether it answers quickly enough for a Confirm round.
     answers: bool,
 }
 
@@ -204,7 +206,8 @@ struct Watchdog {
     waiting: Option<(u64, u64, Duration)>,
     /// Each voter's progress, and how long it has been unchanged.
     idle: BTreeMap<u64, (u64, Duration)>,
-    silent_for: Option<Duration>,
+    /// While this leader is silent: the least time until it resumes.
+    silence_left: Option<Duration>,
 }
 
 impl Watchdog {
@@ -215,9 +218,9 @@ impl Watchdog {
             *self = fresh;
             return None;
         }
-        if let Some(silent_for) = &mut self.silent_for {
-            *silent_for += timing.heartbeat;
-            if *silent_for < timing.election() || !sample.has_majority(|_, voter| voter.answers) {
+        if let Some(left) = &mut self.silence_left {
+            *left = left.saturating_sub(timing.heartbeat);
+            if !left.is_zero() || !sample.has_majority(|_, voter| voter.answers) {
                 return None;
             }
             *self = fresh;
@@ -234,7 +237,8 @@ impl Watchdog {
             // Every majority includes this node, so no other leader could do better.
             return None;
         }
-        self.silent_for = Some(Duration::ZERO);
+        // If rounds go unanswered, heartbeats may still be on their way, and each postpones the election.
+        self.silence_left = Some(timing.election() * if cause == Cause::Unconfirmed { 2 } else { 1 });
         Some(Change::GiveWay(cause))
     }
 
@@ -332,12 +336,12 @@ mod tests {
     #[test]
     fn a_leader_without_a_majority_is_silent_until_one_answers() {
         let cut_off = check(5, |tenth, sample| {
-            if tenth < 45 {
+            if tenth < 48 {
                 append(sample);
                 sample.rounds_confirmed = 0;
                 sample.voters.iter_mut().for_each(|(id, voter)| voter.answers = *id <= 2);
             }
         });
-        assert_eq!(cut_off, [(10, UNCONFIRMED), (45, Change::Resume)]);
+        assert_eq!(cut_off, [(10, UNCONFIRMED), (48, Change::Resume)]);
     }
 }

@@ -17,8 +17,10 @@ const LIMIT_BYTES_MIN: usize = 64 * 1_024;
 const LIMIT_BYTES_MAX: usize = 16 * 1_024 * 1_024;
 /// A path with fewer bytes in flight is empty enough to measure the base latency.
 const DRAINED_BYTES: usize = 16 * 1_024;
-/// How long a measurement of the base latency is trusted.
+/// How long a measurement of the base latency is trusted. A measurement idles the path, so on a long one it is trusted for a number
+/// of round trips, but at most twice as long.
 const BASE_LIFETIME: Duration = Duration::from_secs(10);
+const BASE_LIFETIME_ROUND_TRIPS: u32 = 40;
 /// A longer measurement comes from a stall or a huge message, not from distance.
 const BASE_MAX: Duration = Duration::from_secs(1);
 /// Bounds of the target queueing delay. The lower one covers batching and scheduling on a local network.
@@ -45,6 +47,8 @@ pub struct Window {
     base: Duration,
     /// When the last measurement of the base latency began.
     measured_at: Option<Instant>,
+    /// Whether the message that measures it is in flight, and must not be followed by a burst.
+    is_measuring: bool,
 }
 
 /// Bytes in flight. Return it to [`Window::delivered`] or [`Window::abandoned`].
@@ -68,12 +72,14 @@ impl Window {
             peak_bytes: 0,
             base: BASE_MAX,
             measured_at: None,
+            is_measuring: false,
         }
     }
 
     /// Whether a message of any size may be sent now. Always true while nothing is in flight.
     pub fn has_room(&self, now: Instant) -> bool {
-        self.in_flight_bytes < if self.is_base_stale(now) { DRAINED_BYTES } else { self.limit_bytes }
+        self.in_flight_bytes
+            < if self.is_measuring || self.is_base_stale(now) { DRAINED_BYTES } else { self.limit_bytes }
     }
 
     /// Counts bytes as in flight, whether or not there is room for them.
@@ -81,6 +87,9 @@ impl Window {
         let measures_base = self.is_base_stale(now) && self.in_flight_bytes < DRAINED_BYTES;
         if measures_base {
             self.measured_at = Some(now);
+            // Writes are synced and applied in batches, so a burst delays the write before it too. The base would then include the queue,
+            // and grow with each measurement.
+            self.is_measuring = self.target == TargetDelay::HalfRoundTrip;
             // An empty path is refilled in one burst, all of which is queued at first. A limit that was not used may be outdated.
             self.limit_bytes = (self.limit_bytes.min(std::mem::take(&mut self.peak_bytes)) / 2).max(LIMIT_BYTES_MIN);
         }
@@ -121,10 +130,12 @@ impl Window {
     #[expect(clippy::needless_pass_by_value, reason = "bytes are released once")]
     pub fn abandoned(&mut self, sent: InFlight) {
         self.in_flight_bytes -= sent.bytes;
+        self.is_measuring &= !sent.measures_base;
     }
 
     fn is_base_stale(&self, now: Instant) -> bool {
-        self.measured_at.is_none_or(|at| now.saturating_duration_since(at) >= BASE_LIFETIME)
+        let lifetime = (self.base * BASE_LIFETIME_ROUND_TRIPS).clamp(BASE_LIFETIME, BASE_LIFETIME * 2);
+        self.measured_at.is_none_or(|at| now.saturating_duration_since(at) >= lifetime)
     }
 }
 
@@ -209,6 +220,16 @@ mod tests {
             link.window.delivered(link.now, sent);
         }
         assert_eq!(link.window.limit_bytes, LIMIT_BYTES_MIN);
+    }
+
+    #[test]
+    fn no_burst_follows_the_write_that_measures_the_base() {
+        let (mut window, now) = (Window::new(TargetDelay::HalfRoundTrip), Instant::now());
+        let first = window.send(now, DRAINED_BYTES);
+        assert!(!window.has_room(now));
+        window.delivered(now + DELAY_MIN, first);
+        let _second = window.send(now + DELAY_MIN, DRAINED_BYTES);
+        assert!(window.has_room(now + DELAY_MIN));
     }
 
     #[test]

@@ -2,12 +2,13 @@
 //! lease lengths and an election, whatever the other links do.
 //!
 //! A run gives each direction of each link a random state, and each disk a random speed. It then repairs the links and disks of one
-//! majority, keeps all other faults, and judges the rule from that moment on. Any majority may be the one that serves.
+//! majority, keeps all other faults, and judges the rule from that moment on. Any voter may be the one that serves: a leader that still
+//! commits over slow links stays in office, although its followers may be too far from it to hold leases.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use portcullis_consensus::Timing;
 use portcullis_lease::{Faults, Parameters};
 use portcullis_machine::command::ConfigureLeases;
@@ -42,6 +43,15 @@ pub struct Topology {
     pub repaired_after: Duration,
 }
 
+/// The longest times without a revocation and its check.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Outage {
+    /// At every voter. The rule limits this.
+    pub everywhere: Duration,
+    /// At so many voters that the others were no majority.
+    pub at_majority: Duration,
+}
+
 impl Topology {
     /// Draws a topology from a seed.
     pub fn draw(seed: u64, faults: Faults) -> Self {
@@ -69,8 +79,8 @@ impl Topology {
         Self { shape, links, disks, majority, repaired_after }
     }
 
-    /// Runs the topology. Returns the longest time for which no majority of the voters served, or fails if that broke the rule.
-    pub fn run(&self, seed: u64) -> Result<Duration> {
+    /// Runs the topology. Fails if that breaks the rule.
+    pub fn run(&self, seed: u64) -> Result<Outage> {
         let mut run = formed(seed, self.shape.clone())?;
         let judged = limit(&self.shape) + lease(&self.shape).length();
         keep_revoking(&mut run, self.repaired_after + judged)?;
@@ -149,11 +159,10 @@ pub fn keep_revoking(run: &mut Run, time: Duration) -> Result<()> {
     Ok(())
 }
 
-/// Judges the rule for `time`, while the leader is given an entry of several packets in each lease length. Returns the longest time for
-/// which no majority of the voters served.
-pub fn judge(run: &mut Run, time: Duration) -> Result<Duration> {
+/// Judges the rule for `time`, while the leader is given an entry of several packets in each lease length.
+pub fn judge(run: &mut Run, time: Duration) -> Result<Outage> {
     let (start, limit, lease) = (run.sim.elapsed(), limit(&run.world.shape), lease(&run.world.shape).length());
-    let (mut longest, mut imports) = (Duration::ZERO, 0);
+    let (mut longest, mut imports) = (Outage::default(), 0);
     while run.sim.elapsed() < start + time {
         if run.sim.elapsed() >= start + lease * imports {
             imports += 1;
@@ -162,9 +171,13 @@ pub fn judge(run: &mut Run, time: Duration) -> Result<Duration> {
         }
         run.step()?;
         let waits = waits(&run.world, start);
-        // The wait of the last voter that a majority needs.
-        longest = longest.max(*waits.get(waits.len() / 2).context("there are voters")?);
-        ensure!(longest <= limit, "no majority revoked and checked for {limit:?}, until {:?}", run.sim.elapsed());
+        longest.everywhere = longest.everywhere.max(waits[0]);
+        longest.at_majority = longest.at_majority.max(waits[waits.len() / 2]);
+        ensure!(
+            longest.everywhere <= limit,
+            "no voter revoked and checked for {limit:?}, until {:?}",
+            run.sim.elapsed()
+        );
     }
     let (violations, _) = check(&run.world.history());
     ensure!(violations.is_empty(), "{violations:?}");

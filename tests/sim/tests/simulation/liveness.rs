@@ -41,7 +41,8 @@ fn recovers(seed: u64, shape: Shape, fault: impl Fn(&mut Run)) -> Result<Run> {
     let mut run = formed(seed, shape)?;
     keep_revoking(&mut run, time)?;
     fault(&mut run);
-    judge(&mut run, time)?;
+    let outage = judge(&mut run, time)?.at_majority;
+    ensure!(outage <= limit(&run.world.shape), "no majority served for {outage:?}");
     Ok(run)
 }
 
@@ -51,7 +52,7 @@ fn term(world: &World, node: u64) -> Option<u64> {
 
 #[test]
 fn a_leader_whose_links_drop_large_packets_gives_way() -> Result<()> {
-    needs(Fault::StalledLeaderStays, "no majority revoked", |faults| {
+    needs(Fault::StalledLeaderStays, "no voter revoked", |faults| {
         [Timing::LAN, Timing::WAN].into_iter().try_for_each(|timing| {
             recovers(1, shape(3, timing, faults), |run| separate(run, &[1], &[2, 3], Impairment::SizeLimited)).map(drop)
         })
@@ -60,7 +61,7 @@ fn a_leader_whose_links_drop_large_packets_gives_way() -> Result<()> {
 
 #[test]
 fn a_leader_that_reaches_only_a_minority_falls_silent() -> Result<()> {
-    needs(Fault::UnconfirmedLeaderStays, "no majority revoked", |faults| {
+    needs(Fault::UnconfirmedLeaderStays, "no voter revoked", |faults| {
         let fault = |run: &mut Run| {
             separate(run, &[1], &[3, 4], Impairment::Cut);
             separate(run, &[5], &[1, 2, 3, 4], Impairment::Cut);
