@@ -49,7 +49,8 @@ const USES: &[(&str, &[&str])] = &[
     ("portcullis-server", &["portcullis-api-http", "portcullis-console", "portcullis-signals", "portcullis-backup"]),
     ("portcullis-client", &["portcullis-wire", "portcullis-model"]),
     ("portcullis-broker", &["portcullis-client", "portcullis-input"]),
-    ("portcullis", &["portcullis-server", "portcullis-client", "portcullis-broker"]),
+    ("portcullis-checker", &["portcullis-client"]),
+    ("portcullis", &["portcullis-server", "portcullis-client", "portcullis-broker", "portcullis-checker"]),
     ("portcullis-example", &["portcullis-client"]),
     ("xtask", &[]),
     // Black-box tests use only the client. The simulation runs the node in its own process.
@@ -58,7 +59,7 @@ const USES: &[(&str, &[&str])] = &[
     ("portcullis-sim", &["portcullis-server"]),
     ("portcullis-differential", &["portcullis-eval", "portcullis-machine"]),
     // The harness needs the names of the faults that it injects into nodes.
-    ("portcullis-jepsen", &["portcullis-client", "portcullis-fault"]),
+    ("portcullis-jepsen", &["portcullis-checker", "portcullis-fault"]),
     // The crates that parse external input.
     (
         "portcullis-fuzz",

@@ -1,25 +1,14 @@
-//! Checks the revocation guarantee: once a revocation returns, no node allows.
-//!
-//! For every allow, no revocation of its grant may have returned before the check was invoked, and no node may have
-//! returned a deny that revealed the revocation. The allow is valid if a grant could have taken effect after that
-//! revocation, so that is tested first. A grant with an unknown outcome can take effect at any time until an allow
-//! shows that it has, because a write takes effect only once.
+//! Checks the revocation guarantee with [`portcullis_checker::revocation`], which `portcullis verify` also uses.
 
-use crate::history::{Action, Answer, History, Operation};
+use portcullis_checker::revocation::{self, Margin, WrongAllow};
+
+use crate::history::History;
 
 use super::{Checker, Findings, Rule, Violation, wrong};
 
 /// The checker.
 pub const CHECKER: Checker =
     Checker { name: "revocation", what: "no allow once a revocation has returned or was seen", analyse };
-
-/// How close the history came to a violation.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Margin {
-    /// The shortest time, in microseconds, between the invocation of an allowed check and the return of a later
-    /// revocation.
-    pub smallest_us: Option<u64>,
-}
 
 fn analyse(history: &History) -> Findings {
     let (violations, Margin { smallest_us: margin_us }) = check(history);
@@ -48,76 +37,21 @@ fn staleness(violations: &[Violation]) -> Option<(u64, usize)> {
 }
 
 /// Returns the invalid allows and the margin of the valid ones.
-pub fn check(history: &History) -> (Vec<Violation>, Margin) {
-    let (mut violations, mut margin) = (Vec::new(), Margin::default());
-    for operations in history.by_key().values() {
-        let grant = Grant::of(operations);
-        for allow in operations.iter().copied().filter(|operation| operation.is_check_answered(Answer::Allow)) {
-            violations.extend(grant.wrong_about(allow));
-            margin.smallest_us = [margin.smallest_us, grant.margin_us(allow)].into_iter().flatten().min();
-        }
-    }
-    (violations, margin)
-}
-
-/// The operations on one grant, by kind.
-struct Grant<'a> {
-    /// Grants that took effect or may have, each with the latest time at which it did.
-    grants: Vec<(&'a Operation, u64)>,
-    /// Revocations that returned.
-    revoked: Vec<&'a Operation>,
-    denials: Vec<&'a Operation>,
-}
-
-impl<'a> Grant<'a> {
-    fn of(operations: &[&'a Operation]) -> Self {
-        let all =
-            |wanted: fn(&Operation) -> bool| operations.iter().copied().filter(move |operation| wanted(operation));
-        let grants: Vec<&Operation> =
-            all(|operation| operation.action == Action::Grant && operation.may_have_written()).collect();
-        // With two grants, an allow does not show which one took effect.
-        let shown_us = all(|operation| operation.is_check_answered(Answer::Allow))
-            .map(Operation::until_us)
-            .min()
-            .filter(|_| grants.len() == 1);
-        let until_us = |grant: &Operation| shown_us.unwrap_or(u64::MAX).min(grant.until_us());
-        Self {
-            grants: grants.into_iter().map(|grant| (grant, until_us(grant))).collect(),
-            revoked: all(|operation| operation.action == Action::Revoke && operation.answer().is_some()).collect(),
-            denials: all(|operation| operation.is_check_answered(Answer::Deny)).collect(),
-        }
-    }
-
-    fn wrong_about(&self, allow: &Operation) -> Option<Violation> {
-        let mut reasons = self.reasons(allow).peekable();
-        if reasons.peek().is_none() {
-            return Some(wrong(Rule::AllowBeforeGrant, &[allow]));
-        }
-        let latest_us = reasons.map(|(_, until_us)| *until_us).max().unwrap_or_default();
-        // Every candidate grant took effect before `end` was invoked.
-        let ends = |end: &&&Operation| end.completed_us < allow.invoked_us && latest_us < end.invoked_us;
-        if let Some(revoked) = self.revoked.iter().find(ends) {
-            return Some(wrong(Rule::AllowAfterRevoke, &[revoked, allow]));
-        }
-        self.denials.iter().find(ends).map(|denial| wrong(Rule::AllowAfterDeny, &[denial, allow]))
-    }
-
-    /// Returns the grants that could explain an allow.
-    fn reasons(&self, allow: &Operation) -> impl Iterator<Item = &(&'a Operation, u64)> {
-        let completed_us = allow.completed_us;
-        self.grants.iter().filter(move |(grant, _)| grant.invoked_us <= completed_us)
-    }
-
-    fn margin_us(&self, allow: &Operation) -> Option<u64> {
-        let margins = self.revoked.iter().filter_map(|revoked| revoked.completed_us.checked_sub(allow.invoked_us));
-        margins.min()
-    }
+fn check(history: &History) -> (Vec<Violation>, Margin) {
+    let (allows, margin) = revocation::check(&history.operations);
+    let violation = |allow| match allow {
+        WrongAllow::BeforeGrant { allow } => wrong(Rule::AllowBeforeGrant, &[allow]),
+        WrongAllow::AfterRevoke { revoke, allow } => wrong(Rule::AllowAfterRevoke, &[revoke, allow]),
+        WrongAllow::AfterDeny { deny, allow } => wrong(Rule::AllowAfterDeny, &[deny, allow]),
+    };
+    (allows.into_iter().map(violation).collect(), margin)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::history::samples::{check as asked, done, fail, history, unknown};
+    use crate::history::{Action, Answer, Operation};
     use Answer::{Allow, Deny};
 
     fn found(operations: &[Operation]) -> Vec<Rule> {
