@@ -51,7 +51,8 @@ impl Node {
         let client_address = address()?;
         Ok(Self {
             id,
-            client: Client::new(Options { timeout: CALL_TIMEOUT, ..Options::new([&client_address]) })?,
+            client: Client::new(Options { timeout: CALL_TIMEOUT, ..Options::new([&client_address]) })?
+                .with_removal_timeout(CALL_TIMEOUT),
             client_address,
             peer_address: address()?,
             http_address: address()?,
@@ -99,7 +100,7 @@ impl Node {
     ) -> anyhow::Result<Client> {
         let trust = self.trust.clone();
         let options = Options::new([&self.client_address]);
-        Ok(Client::new(Options { timeout, trust, credential, certificate, ..options })?)
+        Ok(Client::new(Options { timeout, trust, credential, certificate, ..options })?.with_removal_timeout(timeout))
     }
 
     /// Sets the credential of the node's clients.

@@ -3,6 +3,8 @@
 //! Each method takes the request message and fills in the client's tenant if the message has none. Most writes get an
 //! idempotency key if the caller gave none, so that they can be retried safely. Futures are boxed so that they are
 //! compiled once here instead of in every calling crate.
+//!
+//! A write that deletes something or can take access away is declared with `remove`, which repeats it for longer.
 
 use std::time::Duration;
 
@@ -138,12 +140,12 @@ impl Client {
     method!(
         /// Creates, touches and deletes relationships.
         write_relationships: RelationshipsClient,
-        WriteRelationshipsRequest => WriteRelationshipsResponse, write, tenant, key
+        WriteRelationshipsRequest => WriteRelationshipsResponse, write_or_remove, tenant, key
     );
     method!(
         /// Deletes every relationship that matches a filter.
         delete_relationships: RelationshipsClient,
-        DeleteRelationshipsRequest => DeleteRelationshipsResponse, write, tenant, key
+        DeleteRelationshipsRequest => DeleteRelationshipsResponse, remove, tenant, key
     );
     method!(
         /// Lists relationships.
@@ -175,15 +177,15 @@ impl Client {
     );
     method!(
         /// Replaces a role's permissions and inherited roles.
-        update_role: RolesClient, UpdateRoleRequest => UpdateRoleResponse, write, tenant, key
+        update_role: RolesClient, UpdateRoleRequest => UpdateRoleResponse, remove, tenant, key
     );
     method!(
         /// Changes some fields of a role.
-        edit_role: RolesClient, EditRoleRequest => EditRoleResponse, write, tenant, key
+        edit_role: RolesClient, EditRoleRequest => EditRoleResponse, remove, tenant, key
     );
     method!(
         /// Deletes a role.
-        delete_role: RolesClient, DeleteRoleRequest => DeleteRoleResponse, write, tenant, key
+        delete_role: RolesClient, DeleteRoleRequest => DeleteRoleResponse, remove, tenant, key
     );
     method!(
         /// Grants a role.
@@ -199,12 +201,12 @@ impl Client {
     );
     method!(
         /// Revokes grants. After the call returns, no node returns ALLOW because of them.
-        revoke_grants: GrantsClient, RevokeGrantsRequest => RevokeGrantsResponse, write, tenant, key
+        revoke_grants: GrantsClient, RevokeGrantsRequest => RevokeGrantsResponse, remove, tenant, key
     );
     method!(
         /// Revokes every live grant that matches a filter.
         revoke_grants_by_filter: GrantsClient,
-        RevokeGrantsByFilterRequest => RevokeGrantsByFilterResponse, write, tenant, key
+        RevokeGrantsByFilterRequest => RevokeGrantsByFilterResponse, remove, tenant, key
     );
     method!(
         /// Extends a grant that was obtained through an access request.
@@ -216,7 +218,7 @@ impl Client {
     );
     method!(
         /// Relinquishes a grant.
-        relinquish_grant: GrantsClient, RelinquishGrantRequest => RelinquishGrantResponse, write, tenant, key
+        relinquish_grant: GrantsClient, RelinquishGrantRequest => RelinquishGrantResponse, remove, tenant, key
     );
     method!(
         /// Consumes one use of a grant.
@@ -238,16 +240,16 @@ impl Client {
     method!(
         /// Replaces an entitlement.
         update_entitlement: EntitlementsClient,
-        UpdateEntitlementRequest => UpdateEntitlementResponse, write, tenant, key
+        UpdateEntitlementRequest => UpdateEntitlementResponse, remove, tenant, key
     );
     method!(
         /// Changes the named fields of an entitlement.
-        edit_entitlement: EntitlementsClient, EditEntitlementRequest => EditEntitlementResponse, write, tenant, key
+        edit_entitlement: EntitlementsClient, EditEntitlementRequest => EditEntitlementResponse, remove, tenant, key
     );
     method!(
         /// Deletes an entitlement.
         delete_entitlement: EntitlementsClient,
-        DeleteEntitlementRequest => DeleteEntitlementResponse, write, tenant, key
+        DeleteEntitlementRequest => DeleteEntitlementResponse, remove, tenant, key
     );
     method!(
         /// Registers a subject as external.
@@ -267,12 +269,12 @@ impl Client {
     method!(
         /// Changes the end of an external subject's contract.
         update_external_subject: ExternalSubjectsClient,
-        UpdateExternalSubjectRequest => UpdateExternalSubjectResponse, write, tenant, key
+        UpdateExternalSubjectRequest => UpdateExternalSubjectResponse, remove, tenant, key
     );
     method!(
         /// Removes a subject's registration as external.
         delete_external_subject: ExternalSubjectsClient,
-        DeleteExternalSubjectRequest => DeleteExternalSubjectResponse, write, tenant, key
+        DeleteExternalSubjectRequest => DeleteExternalSubjectResponse, remove, tenant, key
     );
     method!(
         /// Creates a separation-of-duties rule for roles.
@@ -284,7 +286,7 @@ impl Client {
     );
     method!(
         /// Deletes a separation-of-duties rule.
-        delete_separation: SeparationsClient, DeleteSeparationRequest => DeleteSeparationResponse, write, tenant, key
+        delete_separation: SeparationsClient, DeleteSeparationRequest => DeleteSeparationResponse, remove, tenant, key
     );
     method!(
         /// Requests a role.
@@ -306,7 +308,7 @@ impl Client {
     );
     method!(
         /// Deletes the record of a target.
-        delete_target: TargetsClient, DeleteTargetRequest => DeleteTargetResponse, write, tenant, key
+        delete_target: TargetsClient, DeleteTargetRequest => DeleteTargetResponse, remove, tenant, key
     );
     method!(
         /// Lists the grants that may be present in a target.
@@ -327,7 +329,7 @@ impl Client {
     );
     method!(
         /// Takes back the caller's review of an open access request.
-        retract_review: AccessRequestsClient, RetractReviewRequest => RetractReviewResponse, write, tenant, key
+        retract_review: AccessRequestsClient, RetractReviewRequest => RetractReviewResponse, remove, tenant, key
     );
     method!(
         /// Approves or denies an access request.
@@ -337,12 +339,12 @@ impl Client {
     method!(
         /// Withdraws the caller's own access request.
         withdraw_access_request: AccessRequestsClient,
-        WithdrawAccessRequestRequest => WithdrawAccessRequestResponse, write, tenant, key
+        WithdrawAccessRequestRequest => WithdrawAccessRequestResponse, remove, tenant, key
     );
     method!(
         /// Cancels another subject's access request.
         cancel_access_request: AccessRequestsClient,
-        CancelAccessRequestRequest => CancelAccessRequestResponse, write, tenant, key
+        CancelAccessRequestRequest => CancelAccessRequestResponse, remove, tenant, key
     );
     method!(
         /// Starts an access review, in which reviewers decide which grants to keep.
@@ -362,12 +364,12 @@ impl Client {
     method!(
         /// Certifies or revokes grants in an access review.
         decide_access_review: AccessReviewsClient,
-        DecideAccessReviewRequest => DecideAccessReviewResponse, write, tenant, key
+        DecideAccessReviewRequest => DecideAccessReviewResponse, remove, tenant, key
     );
     method!(
         /// Completes an access review before it is due.
         complete_access_review: AccessReviewsClient,
-        CompleteAccessReviewRequest => CompleteAccessReviewResponse, write, tenant, key
+        CompleteAccessReviewRequest => CompleteAccessReviewResponse, remove, tenant, key
     );
     method!(
         /// Cancels an access review.
@@ -377,7 +379,7 @@ impl Client {
     method!(
         /// Locks a subject or an object. After the call returns, no node returns ALLOW for a check that the lock
         /// covers.
-        create_lock: LocksClient, CreateLockRequest => CreateLockResponse, write, tenant, key
+        create_lock: LocksClient, CreateLockRequest => CreateLockResponse, remove, tenant, key
     );
     method!(
         /// Returns a lock.
@@ -389,16 +391,16 @@ impl Client {
     );
     method!(
         /// Deletes a lock before it expires.
-        delete_lock: LocksClient, DeleteLockRequest => DeleteLockResponse, write, tenant, key
+        delete_lock: LocksClient, DeleteLockRequest => DeleteLockResponse, remove, tenant, key
     );
     method!(
         /// Deactivates a subject and ends its grants, relationships, requests, approvals and rights. Call it again while the
         /// response has `more`.
-        offboard_subject: OffboardingClient, OffboardSubjectRequest => OffboardSubjectResponse, write, tenant, key
+        offboard_subject: OffboardingClient, OffboardSubjectRequest => OffboardSubjectResponse, remove, tenant, key
     );
     method!(
         /// Deactivates a subject. After the call returns, no node returns ALLOW for it in the tenant.
-        deactivate_subject: OffboardingClient, DeactivateSubjectRequest => DeactivateSubjectResponse, write, tenant, key
+        deactivate_subject: OffboardingClient, DeactivateSubjectRequest => DeactivateSubjectResponse, remove, tenant, key
     );
     method!(
         /// Lifts a subject's deactivation.
@@ -422,7 +424,7 @@ impl Client {
     );
     method!(
         /// Deletes a transmitter.
-        delete_transmitter: IdentityProvidersClient, DeleteTransmitterRequest => DeleteTransmitterResponse, write, tenant, key
+        delete_transmitter: IdentityProvidersClient, DeleteTransmitterRequest => DeleteTransmitterResponse, remove, tenant, key
     );
     method!(
         /// Lists transmitters.
@@ -434,7 +436,7 @@ impl Client {
     );
     method!(
         /// Sets a subject's risk score. After the call returns, no node uses the previous score.
-        set_risk_score: RiskScoresClient, SetRiskScoreRequest => SetRiskScoreResponse, write, tenant, key
+        set_risk_score: RiskScoresClient, SetRiskScoreRequest => SetRiskScoreResponse, remove, tenant, key
     );
     method!(
         /// Returns the risk score of a subject.
@@ -446,11 +448,11 @@ impl Client {
     );
     method!(
         /// Deletes the risk score of a subject.
-        delete_risk_score: RiskScoresClient, DeleteRiskScoreRequest => DeleteRiskScoreResponse, write, tenant, key
+        delete_risk_score: RiskScoresClient, DeleteRiskScoreRequest => DeleteRiskScoreResponse, remove, tenant, key
     );
     method!(
         /// Writes and deletes route rules. After the call returns, no node allows a request by the previous rules.
-        write_routes: RoutesClient, WriteRoutesRequest => WriteRoutesResponse, write, tenant, key
+        write_routes: RoutesClient, WriteRoutesRequest => WriteRoutesResponse, remove, tenant, key
     );
     method!(
         /// Lists route rules.
@@ -474,7 +476,7 @@ impl Client {
     );
     method!(
         /// Deletes a tenant and everything in it.
-        delete_tenant: TenantsClient, DeleteTenantRequest => DeleteTenantResponse, write, key
+        delete_tenant: TenantsClient, DeleteTenantRequest => DeleteTenantResponse, remove, key
     );
     method!(
         /// Streams all of a tenant's data at one revision.
@@ -564,7 +566,7 @@ impl Client {
     );
     method!(
         /// Revokes a join token.
-        revoke_join_token: ClusterClient, RevokeJoinTokenRequest => RevokeJoinTokenResponse, write, key
+        revoke_join_token: ClusterClient, RevokeJoinTokenRequest => RevokeJoinTokenResponse, remove, key
     );
     method!(
         /// Rotates the certificate authority that signs node certificates. A retry may be refused because the first
@@ -581,7 +583,7 @@ impl Client {
     );
     method!(
         /// Removes a certificate authority from the trust bundle.
-        drop_authority: ClusterClient, DropAuthorityRequest => DropAuthorityResponse, write, key
+        drop_authority: ClusterClient, DropAuthorityRequest => DropAuthorityResponse, remove, key
     );
 
     method!(
@@ -603,11 +605,11 @@ impl Client {
     );
     method!(
         /// Revokes an API key. After the call returns, no node accepts the key.
-        revoke_api_key: CredentialsClient, RevokeApiKeyRequest => RevokeApiKeyResponse, write
+        revoke_api_key: CredentialsClient, RevokeApiKeyRequest => RevokeApiKeyResponse, remove, key
     );
     method!(
         /// Invalidates a caller's certificates and tokens issued before a given time.
-        set_not_before: CredentialsClient, SetNotBeforeRequest => SetNotBeforeResponse, write, key
+        set_not_before: CredentialsClient, SetNotBeforeRequest => SetNotBeforeResponse, remove, key
     );
     method!(
         /// Returns the caller's identity and permissions.
@@ -639,7 +641,7 @@ impl Client {
     );
     method!(
         /// Deletes a webhook, which stops its deliveries.
-        delete_webhook: WebhooksClient, DeleteWebhookRequest => DeleteWebhookResponse, write, tenant, key
+        delete_webhook: WebhooksClient, DeleteWebhookRequest => DeleteWebhookResponse, remove, tenant, key
     );
     method!(
         /// Sends a test event and returns the result of the delivery.

@@ -23,6 +23,14 @@ use crate::identity::Identities;
 use crate::node::Node;
 use crate::tls::{TlsError, Trust};
 
+/// The default of [`Options::timeout`].
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+/// The default timeout of a removal. A wide-area cluster recovers from one failure within 14.5 s, and one attempt may
+/// then still go to the failed node.
+const REMOVAL_TIMEOUT_DEFAULT: Duration = Duration::from_secs(20);
+/// A longer removal timeout is cut to this, so that its deadline cannot overflow.
+const REMOVAL_TIMEOUT_MAX: Duration = Duration::from_hours(24);
+
 /// Client configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -38,7 +46,8 @@ pub struct Options {
     pub credential: Option<Credential>,
     /// The client certificate presented to each node. Requires TLS.
     pub certificate: Option<Certificate>,
-    /// The timeout for a call, including all retries.
+    /// The timeout for a call, including all retries. While it is the default of 5 seconds, a removal may take
+    /// [longer](Client::with_removal_timeout).
     pub timeout: Duration,
     /// The maximum age of a decision when it is acted on.
     pub max_decision_age: Duration,
@@ -54,7 +63,7 @@ impl Options {
             trust: None,
             credential: None,
             certificate: None,
-            timeout: Duration::from_secs(5),
+            timeout: TIMEOUT_DEFAULT,
             max_decision_age: Duration::from_secs(5),
         }
     }
@@ -106,6 +115,7 @@ pub struct Client {
     pub(crate) identities: Arc<Identities>,
     pub(crate) options: Arc<Options>,
     pub(crate) watch_connections: Arc<check_watch::Connections>,
+    pub(crate) removal_timeout: Duration,
     run_as: Option<MetadataValue<Ascii>>,
     authorization: Option<MetadataValue<Ascii>>,
 }
@@ -155,6 +165,7 @@ impl Client {
             hedges: Arc::default(),
             identities: Arc::default(),
             watch_connections: Arc::default(),
+            removal_timeout: if options.timeout == TIMEOUT_DEFAULT { REMOVAL_TIMEOUT_DEFAULT } else { Duration::ZERO },
             options: Arc::new(options),
             run_as,
             authorization,
@@ -166,6 +177,16 @@ impl Client {
     pub fn for_tenant(&self, tenant: &str) -> Self {
         let options = Options { tenant: tenant.to_owned(), ..(*self.options).clone() };
         Self { options: Arc::new(options), ..self.clone() }
+    }
+
+    /// Returns a client that shares this client's connections and repeats a removal for this long, at most a day.
+    ///
+    /// A removal is a write that deletes something or can take access away, such as a revocation, a lock or a change
+    /// to a role. It gets 20 seconds if [`Options::timeout`] has its default, which outlasts the failure of one node,
+    /// and otherwise that timeout. It never gets less than that timeout, and gets no more if it reaches no node.
+    #[must_use]
+    pub fn with_removal_timeout(&self, timeout: Duration) -> Self {
+        Self { removal_timeout: timeout.min(REMOVAL_TIMEOUT_MAX), ..self.clone() }
     }
 
     /// Returns a client that shares this client's connections and acts on behalf of `subject`, with that subject's

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tonic::{Code, Status};
+use tonic::{Code, ConnectError, Status};
 use tonic_types::StatusExt;
 
 /// The category of an error, which determines how a caller should handle it.
@@ -119,6 +119,12 @@ impl Error {
 /// `ResourceExhausted`, whatever the call's outcome.
 pub(crate) fn is_transport_error(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
+}
+
+/// Returns whether no connection could be opened, so that the request was never sent.
+pub(crate) fn is_connect_error(status: &Status) -> bool {
+    let mut causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
+    causes.any(<dyn std::error::Error>::is::<ConnectError>)
 }
 
 /// Formats a status message together with its root cause.

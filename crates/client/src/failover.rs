@@ -3,6 +3,9 @@
 //! After a failure, the next attempt goes at once to a node that the call has not tried, and backoff begins only when it
 //! has tried all. A decision is also hedged: if its node is slow, a second attempt runs beside the first, and the first
 //! response wins. Writes are never hedged.
+//!
+//! A removal that has reached a node gets a later deadline. Its attempts stay as short as those of other calls, so that
+//! a hung node delays it no longer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -18,7 +21,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use crate::client::{Client, is_retryable};
-use crate::error::{Error, in_words};
+use crate::error::{Error, in_words, is_connect_error};
 use crate::identity::is_mismatch;
 use crate::node::{HEDGE_DELAY_MIN, Node};
 
@@ -51,10 +54,11 @@ pub(crate) struct Policy {
     /// The deadline to send, for a response stream that outlasts its attempt.
     pub(crate) lasting: Option<Duration>,
     pub(crate) is_hedged: bool,
+    pub(crate) is_removal: bool,
 }
 
 impl Policy {
-    pub(crate) const UNARY: Self = Self { is_retryable, lasting: None, is_hedged: false };
+    pub(crate) const UNARY: Self = Self { is_retryable, lasting: None, is_hedged: false, is_removal: false };
 }
 
 /// Limits hedges to a share of the decisions, so that they cannot double the load on a cluster that is slow everywhere.
@@ -125,7 +129,7 @@ impl Client {
         })
     }
 
-    fn gave_up(&self, last: &Status) -> Error {
+    fn gave_up(&self, last: &Status, waited: Duration) -> Error {
         let error = Error::answered(last);
         // A mismatch means that the client's own cluster is not responding, so it is reported as unreachable, not as a
         // refusal.
@@ -136,7 +140,7 @@ impl Client {
         let trouble = self.endpoints.nodes().iter().find_map(|node| node.trouble());
         let last = trouble.map_or_else(|| in_words(last), |trouble| trouble.to_string());
         let last = self.identities.conflict().unwrap_or(last);
-        Error::Unreachable { endpoints, waited: self.options.timeout, last }
+        Error::Unreachable { endpoints, waited, last }
     }
 }
 
@@ -151,6 +155,7 @@ struct Attempt {
 struct Call<'a> {
     client: &'a Client,
     policy: Policy,
+    began: Instant,
     deadline: Instant,
     /// When the next attempt is due, if one is scheduled.
     next: Option<Instant>,
@@ -170,7 +175,17 @@ impl<'a> Call<'a> {
         }
         let (now, running, failures) = (Instant::now(), Vec::new(), Vec::new());
         let deadline = now + client.options.timeout;
-        Self { client, policy, deadline, next: Some(now), pause: PAUSE_MIN, running, failures, leader: None }
+        Self {
+            client,
+            policy,
+            began: now,
+            deadline,
+            next: Some(now),
+            pause: PAUSE_MIN,
+            running,
+            failures,
+            leader: None,
+        }
     }
 
     fn start_if_due(&mut self) -> Option<Attempt> {
@@ -191,7 +206,7 @@ impl<'a> Call<'a> {
         }
         node.attempted(now);
         self.running.push(Arc::clone(&node));
-        let left = self.deadline.saturating_duration_since(now);
+        let left = self.deadline.saturating_duration_since(now).min(self.client.options.timeout);
         // With a single node, there is no other node to leave time for.
         let share = if nodes.len() == 1 { left } else { left / ATTEMPT_SHARE };
         Some(Attempt { node, began: now, share })
@@ -222,6 +237,11 @@ impl<'a> Call<'a> {
             }
             Err(status) if (self.policy.is_retryable)(&status) || is_mismatch(&status) => {
                 self.client.endpoints.failed(&node);
+                // A wrong address or a wrong TLS setting is reported at the usual timeout.
+                let is_reached = !is_connect_error(&status) && !is_mismatch(&status) && node.trouble().is_none();
+                if self.policy.is_removal && is_reached {
+                    self.deadline = self.deadline.max(self.began + self.client.removal_timeout);
+                }
                 self.failures.push((node, if began.elapsed() >= share / 2 { TIMEOUT_WEIGHT } else { 1 }));
                 return self.schedule_retry(&status).map(Err);
             }
@@ -247,7 +267,8 @@ impl<'a> Call<'a> {
             self.pause = (self.pause * 2).min(PAUSE_MAX);
         }
         self.next = (!self.is_too_late(at)).then_some(at);
-        (self.next.is_none() && self.running.is_empty()).then(|| self.client.gave_up(status))
+        (self.next.is_none() && self.running.is_empty())
+            .then(|| self.client.gave_up(status, self.deadline - self.began))
     }
 
     fn failures_of(&self, node: &Arc<Node>) -> usize {

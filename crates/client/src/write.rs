@@ -2,17 +2,56 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use portcullis_wire::v1::WriteRelationshipsRequest;
+use portcullis_wire::v1::relationship_update::Operation;
 use tonic::transport::Channel;
-use tonic::{ConnectError, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 use crate::client::Client;
-use crate::error::{Error, Kind};
+use crate::error::{Error, Kind, is_connect_error};
+use crate::failover::Policy;
 
 const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
 
 impl Client {
     /// Like [`Client::call`], for a write.
     pub(crate) async fn write<M, R, F, Fut>(&self, message: M, method: F) -> Result<R, Error>
+    where
+        M: Clone + Send + Sync,
+        R: Send,
+        F: Fn(Channel, Request<M>) -> Fut + Send + Sync,
+        Fut: Future<Output = Result<Response<R>, Status>> + Send,
+    {
+        self.write_with(message, method, Policy::UNARY).await
+    }
+
+    /// Like [`Client::write`], for a removal. It is repeated until the [removal timeout](Client::with_removal_timeout).
+    pub(crate) async fn remove<M, R, F, Fut>(&self, message: M, method: F) -> Result<R, Error>
+    where
+        M: Clone + Send + Sync,
+        R: Send,
+        F: Fn(Channel, Request<M>) -> Fut + Send + Sync,
+        Fut: Future<Output = Result<Response<R>, Status>> + Send,
+    {
+        self.write_with(message, method, Policy { is_removal: true, ..Policy::UNARY }).await
+    }
+
+    /// Writes relationships, as a removal if any is deleted.
+    pub(crate) async fn write_or_remove<R, F, Fut>(
+        &self,
+        message: WriteRelationshipsRequest,
+        method: F,
+    ) -> Result<R, Error>
+    where
+        R: Send,
+        F: Fn(Channel, Request<WriteRelationshipsRequest>) -> Fut + Send + Sync,
+        Fut: Future<Output = Result<Response<R>, Status>> + Send,
+    {
+        let is_removal = message.updates.iter().any(|update| update.operation() == Operation::Delete);
+        self.write_with(message, method, Policy { is_removal, ..Policy::UNARY }).await
+    }
+
+    async fn write_with<M, R, F, Fut>(&self, message: M, method: F, policy: Policy) -> Result<R, Error>
     where
         M: Clone + Send + Sync,
         R: Send,
@@ -29,7 +68,7 @@ impl Client {
             }
             result
         };
-        let result = self.call(message, counted).await;
+        let result = self.call_with(&message, &counted, policy).await.map(|(_, response)| response);
         result
             .map_err(|error| if uncertain.load(Ordering::Relaxed) > 0 { after_uncertain_attempt(error) } else { error })
     }
@@ -37,9 +76,8 @@ impl Client {
 
 /// Returns whether the attempt was never sent or was rejected by a node.
 fn changed_nothing(status: &Status) -> bool {
-    let mut causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
     let error = Error::answered(status);
-    causes.any(<dyn std::error::Error>::is::<ConnectError>)
+    is_connect_error(status)
         || !matches!(error.kind(), Kind::Unavailable | Kind::Internal)
         || !matches!(error.reason(), "" | OUTCOME_UNKNOWN | "DEADLINE_EXCEEDED" | "UNEXPECTED_OUTCOME")
 }

@@ -125,3 +125,29 @@ async fn a_decision_is_hedged_with_the_same_message_and_a_write_is_not() {
         assert_eq!(first_choice(&client).await, '2', "the hung node is avoided");
     }
 }
+
+/// Returns whether a write succeeds if every attempt hangs until the cluster recovers.
+async fn outlasts(client: &Client, is_removal: bool, outage: Duration) -> bool {
+    let recovered = Instant::now() + outage;
+    let send = |_: Channel, _: Request<u8>| async move {
+        if Instant::now() < recovered {
+            pending::<()>().await;
+        }
+        Ok::<_, Status>(Response::new(()))
+    };
+    if is_removal { client.remove(7, send).await.is_ok() } else { client.write(7, send).await.is_ok() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_removal_with_the_default_timeout_outlasts_a_leader_that_gives_way() {
+    let outage = Duration::from_millis(14_500);
+    let one_node = || Options::new(["127.0.0.1:1"]);
+    for client in [three_nodes(), Client::new(one_node()).unwrap()] {
+        assert!(outlasts(&client, true, outage).await);
+        assert!(!outlasts(&client, true, Duration::from_secs(21)).await);
+        assert!(!outlasts(&client, false, outage).await);
+        assert!(!outlasts(&client.with_removal_timeout(Duration::from_secs(5)), true, outage).await);
+    }
+    let chosen = Client::new(Options { timeout: Duration::from_secs(6), ..one_node() }).unwrap();
+    assert!(!outlasts(&chosen, true, outage).await);
+}
