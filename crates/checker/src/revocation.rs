@@ -42,7 +42,7 @@ pub struct Margin {
 }
 
 /// Returns the invalid allows and the margin of the valid ones.
-pub fn check(operations: &[Operation]) -> (Vec<WrongAllow<'_>>, Margin) {
+pub fn check<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> (Vec<WrongAllow<'a>>, Margin) {
     let mut by_key: BTreeMap<Key, Vec<&Operation>> = BTreeMap::new();
     for operation in operations {
         by_key.entry(operation.key).or_default().push(operation);

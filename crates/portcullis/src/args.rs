@@ -50,9 +50,12 @@ pub(crate) struct Global {
     /// Output format.
     #[arg(long, short, global = true, value_name = "FORMAT", default_value = "table")]
     pub output: Output,
-    /// Timeout for the command.
+    /// Timeout for the command. If it is not given, a revocation or other removal is repeated for up to 20s.
     #[arg(long, global = true, value_name = "DURATION", default_value = "5s", value_parser = duration)]
     pub timeout: Duration,
+    /// Whether the timeout was given on the command line.
+    #[arg(skip)]
+    pub has_timeout_flag: bool,
     /// CA certificates (PEM) for verifying nodes, such as `tls/ca.crt` in a node's data folder. Enables TLS.
     #[arg(long, global = true, value_name = "FILE", env = "PORTCULLIS_CA_FILE")]
     pub ca_file: Option<PathBuf>,
@@ -245,6 +248,9 @@ pub(crate) enum Command {
     },
     /// Benchmark a running cluster against a baseline measured in the same run.
     Bench(bench::Flags),
+    /// Test revocations on a running cluster while you inject faults. Exit status: 0 no stale answer, 1 a stale answer, 2 too
+    /// little was observed.
+    Verify(crate::command::verify::Flags),
     /// Serve a no-op service, which `bench` uses as its baseline.
     #[command(hide = true)]
     EmptyService,

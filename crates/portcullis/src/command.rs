@@ -51,6 +51,7 @@ pub(crate) mod tenant;
 pub(crate) mod transmitter;
 mod validate;
 mod validation_file;
+pub(crate) mod verify;
 mod watch;
 pub(crate) mod webhook;
 pub(crate) mod who;
@@ -165,6 +166,7 @@ async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::
         | Command::AwsCredentials(_)
         | Command::Completion { .. }
         | Command::Validate { .. }
+        | Command::Verify(_)
         | Command::Version => {
             unreachable!("INVARIANT: these commands need no client")
         }
@@ -188,10 +190,11 @@ pub(crate) fn client(endpoints: &[String], global: &Global) -> anyhow::Result<Cl
 }
 
 fn client_with(options: Options, global: &Global) -> anyhow::Result<Client> {
-    match global.tls_server_name.as_deref().filter(|name| !name.is_empty()) {
-        Some(name) => Client::with_server_name(options, name).context("--tls-server-name"),
-        None => Ok(Client::new(options)?),
-    }
+    let client = match global.tls_server_name.as_deref().filter(|name| !name.is_empty()) {
+        Some(name) => Client::with_server_name(options, name).context("--tls-server-name")?,
+        None => Client::new(options)?,
+    };
+    Ok(if global.has_timeout_flag { client.with_removal_timeout(global.timeout) } else { client })
 }
 
 fn options(endpoints: &[String], global: &Global) -> anyhow::Result<Options> {

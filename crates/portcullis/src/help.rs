@@ -16,7 +16,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Mirror to other systems", &["broker", "target", "aws-credentials"]),
     ("Govern", &["entitlement", "sod", "external", "risk", "access-review", "report", "audit", "webhook"]),
     ("Authenticate", &["key", "not-before", "whoami", "id", "scim", "transmitter"]),
-    ("Operate", &["serve", "config", "cluster", "node", "tenant", "backup", "bench"]),
+    ("Operate", &["serve", "config", "cluster", "node", "tenant", "backup", "bench", "verify"]),
     ("Other", &["completion", "man", "version"]),
 ];
 
@@ -47,6 +47,7 @@ const EXAMPLES: &[&str] = &[
     "audit tail",
     "backup create ./backups/",
     "backup verify ./backups/",
+    "verify --endpoint node1:8620,node2:8620,node3:8620 --for 60s --report report.html",
 ];
 
 /// Returns the command line parser with its help.

@@ -63,6 +63,7 @@ fn main() -> ExitCode {
         cli.global.tenant.clear();
     }
     cli.global.has_tenant_flag = matches.value_source("tenant") == Some(clap::parser::ValueSource::CommandLine);
+    cli.global.has_timeout_flag = matches.value_source("timeout") == Some(clap::parser::ValueSource::CommandLine);
     match unused_flags::refuse(&matches).and_then(|()| run(cli)) {
         Ok(code) => code,
         Err(error) => {
@@ -132,6 +133,7 @@ async fn do_command(global: Global, command: Command) -> anyhow::Result<ExitCode
             Ok(ExitCode::SUCCESS)
         }
         Command::Bench(flags) => bench::run(&global, flags).await,
+        Command::Verify(flags) => Box::pin(command::verify::run(&global, &flags)).await,
         Command::Exec(flags) => Ok(Box::pin(command::exec::run(&global, *flags)).await),
         Command::ExecGuard => command::exec::guard().map(|()| ExitCode::SUCCESS),
         Command::Broker(flags) => command::broker::run(&global, flags).await,

@@ -68,6 +68,7 @@ pub(crate) fn refuse(matches: &ArgMatches) -> anyhow::Result<()> {
         Some(("node", given)) if given.subcommand_name() == Some("metrics") => ("node metrics", given, UNUSED_BY_DEMO),
         Some(("node", given)) => ("node status", given, UNUSED_BY_NODE_STATUS),
         Some((name @ ("exec" | "broker"), given)) => (name, given, ["output"].as_slice()),
+        Some(("verify", given)) => ("verify", given, ["tenant"].as_slice()),
         Some(("aws-credentials", given)) => ("aws-credentials", given, UNUSED_BY_AWS_CREDENTIALS),
         Some(("serve", given)) => ("serve", given, ["tls_server_name"].as_slice()),
         Some(("bench", given)) if is(given, "revoke") => ("bench revoke", given, UNUSED_BY_BENCH_REVOKE),
