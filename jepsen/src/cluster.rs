@@ -62,7 +62,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts nodes 1 to `count` with their data and logs in `folder`, and forms a cluster in which all are voters.
+    /// Starts nodes 1 to `count` with their data and logs in `folder`, and forms a cluster in which all but the
+    /// rig's learners are voters.
     pub async fn start(
         network: Network,
         rig: Rig,
@@ -89,7 +90,9 @@ impl Cluster {
         for id in 2..=count {
             cluster.until_joined(id).await?;
             cluster.prove_clock(id).await?;
-            membership::promote(&cluster.client(1, LOOK_TIMEOUT)?, id).await?;
+            if id + cluster.rig.learners <= count {
+                membership::promote(&cluster.client(1, LOOK_TIMEOUT)?, id).await?;
+            }
         }
         for id in 1..=count {
             cluster.until_ready(id).await?;
@@ -111,7 +114,8 @@ impl Cluster {
 
     /// Returns a client for a single node, with its own connections.
     pub fn client(&self, id: u64, timeout: Duration) -> anyhow::Result<Client> {
-        Ok(Client::new(Options { timeout, ..self.identities.options([self.node(id).client_address()]) })?)
+        let options = Options { timeout, ..self.identities.options([self.node(id).client_address()]) };
+        Ok(Client::new(options)?.with_removal_timeout(timeout))
     }
 
     /// Returns a client for all nodes that are not known to be retired.

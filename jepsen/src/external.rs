@@ -66,6 +66,7 @@ fn described(plan: &Plan, nodes: u64) -> Run {
         nemeses: Vec::new(),
         skipped: Vec::new(),
         nodes,
+        learners: 0,
         clients: plan.clients,
         writes: plan.writes,
         time_s: plan.time.as_secs(),

@@ -192,6 +192,9 @@ pub struct Run {
     pub skipped: Vec<String>,
     /// The number of nodes.
     pub nodes: u64,
+    /// How many of them, from the last, are learners.
+    #[serde(default)]
+    pub learners: u64,
     /// The number of clients.
     pub clients: u32,
     /// The duration of the fault phase, in seconds.
@@ -339,6 +342,7 @@ pub(crate) mod samples {
             nemeses: vec!["partition".to_owned()],
             skipped: Vec::new(),
             nodes: 3,
+            learners: 0,
             clients: 4,
             time_s: 10,
             network: "namespaces".to_owned(),

@@ -16,8 +16,8 @@ use scenario::Scenario;
 /// The environment variable that selects the mutant.
 pub const VARIABLE: &str = "PORTCULLIS_PLANTED_FAULT";
 
-/// The suffix to a mutant's name that makes the leader also grant leases to nodes that make no progress. Neither
-/// granting nor refusing such a lease causes a wrong decision, but some rules matter only if it is granted.
+/// The suffix to a mutant's name that makes the leader also grant leases to nodes that make no progress, and stay in
+/// office when it makes none itself. Neither causes a wrong decision, but some rules matter only then.
 const WITHOUT_GATES: &str = " without gates";
 
 /// A rule that nodes deliberately break.

@@ -23,6 +23,7 @@ mod election;
 mod fsync;
 mod kill;
 mod leases;
+mod links;
 mod loss;
 mod membership;
 mod operator;
@@ -106,11 +107,19 @@ pub enum Nemesis {
     Wan,
     /// Simulates operator mistakes.
     Operator,
+    /// Drops large packets on the leader's links.
+    Mtu,
+    /// Lets the leader reach only a minority.
+    Minority,
+    /// Takes a lease holder's links down and up.
+    Flap,
+    /// Delays a lease holder's packets.
+    Lag,
 }
 
 impl Nemesis {
     /// All nemeses.
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 31] = [
         Self::Partition,
         Self::Kill,
         Self::Pause,
@@ -138,6 +147,10 @@ impl Nemesis {
         Self::ClockWild,
         Self::Wan,
         Self::Operator,
+        Self::Mtu,
+        Self::Minority,
+        Self::Flap,
+        Self::Lag,
     ];
 
     /// Returns the nemesis's implementation.
@@ -170,6 +183,10 @@ impl Nemesis {
             Self::ClockWild => &clock_wild::ClockWild,
             Self::Wan => &wan::Wan,
             Self::Operator => &operator::Operator,
+            Self::Mtu => &links::Defect::Mtu,
+            Self::Minority => &links::Defect::Minority,
+            Self::Flap => &links::Defect::Flap,
+            Self::Lag => &links::Defect::Lag,
         }
     }
 

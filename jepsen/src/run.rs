@@ -57,6 +57,8 @@ pub struct Plan {
     pub skipped: Vec<String>,
     /// The number of nodes.
     pub nodes: u64,
+    /// How many of them, from the last, stay learners.
+    pub learners: u64,
     /// The number of clients.
     pub clients: u32,
     /// The percentage of calls that write, if specified.
@@ -80,6 +82,7 @@ pub async fn run(plan: &Plan, network: Network) -> anyhow::Result<Assessment> {
     eprintln!("starting {} nodes, connected by {}", plan.nodes, network.name());
     let mut rig = Rig::make(&plan.needs, Mark::own()?, &plan.folder)?;
     rig.serves_http = plan.workload.uses_http();
+    rig.learners = plan.learners;
     let callers = plan.workload.callers();
     let first = plan.upgrade_from.as_ref().unwrap_or(&plan.binary);
     let mut cluster = Cluster::start(network, rig, callers, plan.nodes, first, &plan.folder).await?;
@@ -179,6 +182,7 @@ async fn described(plan: &Plan, cluster: &Cluster) -> anyhow::Result<Run> {
         nemeses: plan.nemeses.iter().map(|nemesis| nemesis.name().to_owned()).collect(),
         skipped: plan.skipped.clone(),
         nodes: plan.nodes,
+        learners: plan.learners,
         clients: plan.clients,
         writes: plan.writes,
         time_s: plan.time.as_secs(),

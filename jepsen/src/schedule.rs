@@ -120,7 +120,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_mins(1);
 
     /// The second and third fault of each nemesis after the first five.
-    const LATER: [&str; 22] = [
+    const LATER: [&str; 26] = [
         "cpu: 10909+3609 Starve(Holder, 10), 17257+5583 Starve(Leader, 5)",
         "power: 6931+1781 CutPower(Holder), 9811+3516 CutPower(Holder)",
         "disk-slow: 11156+8880 Slow(Holder, 31), 21553+2355 Slow(Holder, 10)",
@@ -139,10 +139,14 @@ mod tests {
         "slow: 10932+3131 Delay(Of(Holder), Impairment { delay_ms: 192, jitter_ms: 14, overtake_percent: 19, twice_percent: 9 }), 17334+8784 Delay(Of(Leader), Impairment { delay_ms: 96, jitter_ms: 5, overtake_percent: 0, twice_percent: 0 })",
         "stall: 6837+365 Freeze(Holder), 9979+12486 Freeze(Holder)",
         "aimed: 8008+4911 At(Holder, LeaseRegistrationBeforeSend, Killed), 16726+4722 At(Leader, LeaseGrantBuilt, Frozen)",
-        "region: 8885+5013 Lost(Holder, Killed), 15191+5840 Lost(Leader, Killed)",
+        "region: 14406+10818 Lost(Holder, Killed), 26517+11976 Lost(Leader, Killed)",
         "clock-wild: 14183+9320 Swing(Holder, 22), 26249+9020 Swing(Leader, 22)",
         "wan: 18715+12128 Link { one_way_ms: 26, mbit: 20 }, 33046+14953 Link { one_way_ms: 39, mbit: 11 }",
         "operator: 12385+9992 RemoveLiveVoter, 24298+9725 MoveLog(Leader)",
+    "mtu: 17033+12440 Break(Mtu, Leader), 33258+13254 Break(Mtu, Leader)",
+    "minority: 15825+11134 Break(Minority, Leader), 30843+11982 Break(Minority, Leader)",
+    "flap: 14738+11839 Break(Flap, Holder), 28952+10086 Break(Flap, Holder)",
+    "lag: 15655+11114 Break(Lag, Holder), 28937+11740 Break(Lag, Holder)",
     ];
 
     fn of(nemesis: Nemesis, steps: &[Step]) -> Vec<&Step> {

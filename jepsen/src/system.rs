@@ -6,6 +6,7 @@
 
 pub mod http;
 pub mod portcullis;
+pub mod restrictions;
 pub mod spicedb;
 
 use futures::future::BoxFuture;
@@ -50,6 +51,11 @@ pub trait NodeClient: Send + Sync {
 
     /// Checks an access.
     fn check(&self, access: Access) -> BoxFuture<'_, Outcome>;
+
+    /// Returns the name of the mechanism that grants and revokes an access.
+    fn way(&self, access: Access) -> &'static str {
+        access.way().name()
+    }
 }
 
 /// The kind of a write.

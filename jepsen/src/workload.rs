@@ -73,7 +73,8 @@ impl Kind {
 
     /// Returns whether the workload requires authentication.
     pub fn callers(&self) -> AuthMode {
-        if self.name == keys::KIND.name { AuthMode::Proven } else { AuthMode::Believed }
+        let secured = [keys::KIND.name, revocation::STREAM.name, revocation::LOCKS.name];
+        if secured.contains(&self.name) { AuthMode::Proven } else { AuthMode::Believed }
     }
 }
 
@@ -93,6 +94,8 @@ pub const ALL: &[Kind] = &[
     backup::KIND,
     revocation::JSON,
     revocation::AUTHZEN,
+    revocation::STREAM,
+    revocation::LOCKS,
 ];
 
 /// A workload instance for one run.

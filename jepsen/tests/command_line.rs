@@ -26,6 +26,7 @@ fn records(last: Answer) -> Vec<Record> {
         nemeses: Vec::new(),
         skipped: Vec::new(),
         nodes: 1,
+        learners: 0,
         clients: 1,
         time_s: 1,
         network: "loopback".to_owned(),

@@ -34,6 +34,12 @@ pub(crate) const BACKUP: Plan = Plan {
     name: "backup",
     args: "--nodes 3 --workload backup --nemesis partition,pause,kill --seed 7 --time 40 --clients 12",
 };
+pub(crate) const LINKS: Plan = Plan {
+    name: "links",
+    args: "--nodes 4 --learners 1 --workload revocation-stream --nemesis mtu,flap --seed 1 --time 35 --clients 12",
+};
+pub(crate) const REGIONS: Plan =
+    Plan { name: "regions", args: "--nodes 3 --workload locks --nemesis region --seed 1 --time 35 --clients 12" };
 /// With this seed, each operator mistake is injected once.
 pub(crate) const OPERATOR: Plan = Plan { name: "operator", args: "--nodes 3 --nemesis operator --seed 103 --time 58" };
 /// The seed aims half of the faults at the leader.

@@ -119,6 +119,8 @@ impl Run<'_> {
             steps.run("authzen", || self.harness(&jepsen::AUTHZEN, None));
             steps.run("bulk", || self.harness(&jepsen::BULK, None));
             steps.run("backup", || self.harness(&jepsen::BACKUP, None));
+            steps.run("links", || self.harness(&jepsen::LINKS, None));
+            steps.run("regions", || self.harness(&jepsen::REGIONS, None));
             steps.run("operator", || self.harness(&jepsen::OPERATOR, None));
             steps.run("clocks", || self.harness(&jepsen::CLOCKS, None));
             steps.run("upgrade", || self.harness(&jepsen::UPGRADE, Some(&previous_release::binary(self.checkout)?)));

@@ -1,28 +1,31 @@
 //! A connected majority keeps acknowledging revocations. In workloads without revocations, any write stands in for them.
 //!
 //! The run is cut into periods in which the same nodes are down or cut off. Each change may cost an election or a lease, so the
-//! bound starts again with each period. A period is exempt if half of the nodes are affected, or a fault is active under which
+//! bound starts again with each period. A period is exempt if half of the voters are affected, or a fault is active under which
 //! progress is not promised.
 
 use std::collections::BTreeSet;
 
 use super::{Checker, Findings, Rule, Violation, about};
+use crate::cluster::facility::Facility;
 use crate::history::{Action, Call, FaultStart, History, Phase};
 use crate::nemesis::Nemesis;
 
 /// The checker.
 pub const CHECKER: Checker = Checker {
     name: "liveness",
-    what: "a connected majority acknowledges a revocation at least every 8 s",
+    what: "a connected majority acknowledges a revocation at least every 8 s, or 14.5 s after a wide-area failure",
     analyse: check,
 };
 
 /// Covers an election, a lease and the transmission of a large entry.
 const STALL_US_MAX: u64 = 8_000_000;
+/// Two leases and an election with `--wide-area`.
+const WIDE_AREA_STALL_US_MAX: u64 = 14_500_000;
 /// A stall is a violation only if at least this many calls were attempted during it.
 const ATTEMPTS_MIN: usize = 3;
 /// Faults that take their victims out of the cluster without affecting the other nodes.
-const OUTAGES: [Nemesis; 7] = [
+const OUTAGES: [Nemesis; 11] = [
     Nemesis::Kill,
     Nemesis::Pause,
     Nemesis::Stall,
@@ -30,6 +33,10 @@ const OUTAGES: [Nemesis; 7] = [
     Nemesis::Power,
     Nemesis::Region,
     Nemesis::Operator,
+    Nemesis::Mtu,
+    Nemesis::Minority,
+    Nemesis::Flap,
+    Nemesis::Lag,
 ];
 
 /// An interval during which the same faults are active.
@@ -44,6 +51,7 @@ fn check(history: &History) -> Findings {
     let writes = history.calls().filter(|call| call.writes);
     let calls: Vec<Call> = if history.operations.is_empty() { writes.collect() } else { revocations.collect() };
     let (mut findings, mut longest_us) = (Findings::default(), 0);
+    let stall_us_max = stall_us_max(history);
     for Period { from_us, until_us, affected } in periods(history) {
         // An isolated leader may still serve its own clients, but that does not help the majority's clients.
         let acknowledged =
@@ -55,7 +63,7 @@ fn check(history: &History) -> Findings {
             let gap_us = gap.end - gap.start;
             longest_us = longest_us.max(gap_us);
             let is_attempt = |call: &&Call| gap.contains(&call.invoked_us) && !affected.contains(&call.node);
-            if gap_us > STALL_US_MAX && calls.iter().filter(is_attempt).count() >= ATTEMPTS_MIN {
+            if gap_us > stall_us_max && calls.iter().filter(is_attempt).count() >= ATTEMPTS_MIN {
                 let detail = format!("none for {} ms, from {} ms into the run", gap_us / 1_000, gap.start / 1_000);
                 findings.violations.push(Violation { detail, ..about(Rule::Liveness, &[]) });
             }
@@ -63,6 +71,14 @@ fn check(history: &History) -> Findings {
     }
     findings.facts.push(format!("liveness: the longest pause with a connected majority was {} ms", longest_us / 1_000));
     findings
+}
+
+/// Slow links alone cost no lease and no election, so they do not raise the bound.
+fn stall_us_max(history: &History) -> u64 {
+    let mut nemeses = history.run.nemeses.iter().filter_map(|name| Nemesis::named(name));
+    let has_failures = nemeses.clone().any(|nemesis| nemesis != Nemesis::Wan);
+    let is_wide_area = nemeses.any(|nemesis| nemesis.needs().contains(&Facility::WideArea));
+    if has_failures && is_wide_area { WIDE_AREA_STALL_US_MAX } else { STALL_US_MAX }
 }
 
 /// Returns the periods in which the cluster must make progress.
@@ -82,7 +98,9 @@ fn periods(history: &History) -> Vec<Period> {
         let retired = history.retired.iter().filter(|retired| retired.at_us < pair[1]).map(|retired| retired.node);
         let affected: BTreeSet<u64> = active().flat_map(|strike| strike.victims.clone()).chain(retired).collect();
         let are_outages = active().all(|strike| OUTAGES.iter().any(|outage| outage.name() == strike.nemesis));
-        let is_minority = (affected.len() as u64) * 2 < history.run.nodes;
+        let voters = history.run.nodes.saturating_sub(history.run.learners);
+        let is_learner = |node: &&u64| (voters + 1..=history.run.nodes).contains(*node);
+        let is_minority = (affected.iter().filter(|node| !is_learner(node)).count() as u64) * 2 < voters;
         (are_outages && is_minority).then_some(Period { from_us: pair[0], until_us: pair[1], affected })
     };
     changes.windows(2).filter_map(period).collect()

@@ -43,6 +43,8 @@ pub enum Facility {
     Tripwires,
     /// Nodes can be in several regions.
     Regions,
+    /// Nodes can use the timing and the leases of `--wide-area`.
+    WideArea,
 }
 
 /// The environment in which facilities are probed.
@@ -56,7 +58,7 @@ pub struct Prober<'a> {
 
 impl Facility {
     /// All facilities.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Namespaces,
         Self::Loss,
         Self::Cpu,
@@ -72,6 +74,7 @@ impl Facility {
         Self::Switch,
         Self::Tripwires,
         Self::Regions,
+        Self::WideArea,
     ];
 
     /// Returns the facility's name.
@@ -92,6 +95,7 @@ impl Facility {
             Self::Switch => "switch",
             Self::Tripwires => "tripwires",
             Self::Regions => "regions",
+            Self::WideArea => "wide area",
         }
     }
 
@@ -112,7 +116,7 @@ impl Facility {
             Self::Tripwires => {
                 "the binary reports failpoint support; a fault counts once its node reaches the failpoint"
             }
-            Self::ShortLogs | Self::Regions => "it is a node setting",
+            Self::ShortLogs | Self::Regions | Self::WideArea => "it is a node setting",
             Self::Bandwidth => "a transfer between two namespaces took longer",
             Self::Switch => "packets were delayed and duplicated in one direction only",
         }
@@ -145,7 +149,7 @@ impl<'a> Prober<'a> {
             Facility::WallClocks => told(clocks::try_clocks(Which::Wall, self.mark, self.folder)),
             Facility::Clocks => told(clocks::try_clocks(Which::All, self.mark, self.folder)),
             Facility::Fsync => told(shim::try_shim(self.mark, &self.folder.join("trial-shim"))),
-            Facility::ShortLogs | Facility::Regions => Ok(()),
+            Facility::ShortLogs | Facility::Regions | Facility::WideArea => Ok(()),
             Facility::Tripwires => told(tripwires::try_tripwires(self.binary)),
             Facility::Switch => told(self.network.try_slow()),
             Facility::Bandwidth => told(self.network.try_limit()),

@@ -121,6 +121,14 @@ impl Network {
         }
     }
 
+    /// Limits the packet size on exactly these directed links. Returns the number of packets dropped since the last call.
+    pub fn limit_size(&self, links: BTreeSet<(u64, u64)>) -> anyhow::Result<u64> {
+        match &self.0 {
+            Joined::Namespaces(namespaces) => namespaces.limit_size(links),
+            Joined::Loopback(_) => bail!("loopback does not support packet size limits"),
+        }
+    }
+
     /// Drops or admits connections to the peer port of a node. Its outgoing connections are not affected.
     pub fn block_peer_port(&self, node: u64, is_blocked: bool) -> anyhow::Result<()> {
         match &self.0 {

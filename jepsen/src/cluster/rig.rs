@@ -23,6 +23,9 @@ pub struct Rig {
     shim: Option<Shim>,
     tripwires: Option<Tripwires>,
     has_regions: bool,
+    is_wide_area: bool,
+    /// The number of initial nodes, from the last, that stay learners.
+    pub learners: u64,
     /// Whether nodes serve the HTTP APIs. Without authentication, a node that is not on loopback must be told to.
     pub serves_http: bool,
     /// The number of entries after which a node snapshots and purges its log, if not the default.
@@ -65,6 +68,7 @@ impl Rig {
                 Facility::Clocks => rig.clocks = Some(Clocks::make(Which::All, folder)?),
                 Facility::Tripwires => rig.tripwires = Some(Tripwires::new(folder)),
                 Facility::Regions => rig.has_regions = true,
+                Facility::WideArea => rig.is_wide_area = true,
                 Facility::Fsync => rig.shim = Some(Shim::make(folder)?),
                 Facility::SlowDisk => rig.io = Some(Cgroups::find(Controller::Io, mark)?),
             }
@@ -151,7 +155,8 @@ impl Rig {
         let snapshots = self.snapshot_every.map(|entries| format!("--snapshot-every={entries}"));
         let region = self.has_regions.then(|| format!("--region={}", region_of(node)));
         let http = self.serves_http.then(|| "--http-api-host=localhost".to_owned());
-        snapshots.into_iter().chain(region).chain(http).collect()
+        let wide_area = self.is_wide_area.then(|| "--wide-area".to_owned());
+        snapshots.into_iter().chain(region).chain(wide_area).chain(http).collect()
     }
 
     /// Moves a newly started node into its control groups.

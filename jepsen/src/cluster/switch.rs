@@ -1,11 +1,11 @@
-//! A user-space switch that randomly delays, reorders or duplicates frames between nodes.
+//! A user-space switch that randomly delays, reorders or duplicates frames between nodes, or drops large ones.
 //!
 //! Instead of a veth pair, each node has one TAP device in its namespace and one on the bridge, and the switch copies
 //! frames between them. Frames for another node are queued for their delay. Partitions, packet loss and bandwidth
 //! limits are applied on the bridge and the devices, and work unchanged.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,6 +15,9 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tun_rs::{DeviceBuilder, Layer, SyncDevice};
 
+/// The largest IP packet that a size-limited link carries.
+pub const PACKET_BYTES_LIMITED: usize = 1_400;
+const ETHERNET_HEADER_BYTES: usize = 14;
 /// The maximum frame size.
 const FRAME_BYTES: usize = 2_048;
 /// The maximum number of queued frames per node. Further frames are dropped.
@@ -42,19 +45,35 @@ struct Rules {
     rng: StdRng,
 }
 
+/// The size-limited (sender, receiver) links, and the number of frames that they have dropped.
+#[derive(Debug, Default)]
+struct SizeLimit {
+    links: BTreeSet<(u64, u64)>,
+    dropped: u64,
+}
+
 /// The switch. Its threads end with the process.
 #[derive(Clone, Debug)]
-pub(super) struct Switch(Arc<Mutex<Rules>>);
+pub(super) struct Switch {
+    rules: Arc<Mutex<Rules>>,
+    size_limit: Arc<Mutex<SizeLimit>>,
+}
 
 impl Switch {
     /// Creates a switch with no nodes.
     pub(super) fn new() -> Self {
-        Self(Arc::new(Mutex::new(Rules { ways: BTreeMap::new(), rng: StdRng::seed_from_u64(0) })))
+        let rules = Rules { ways: BTreeMap::new(), rng: StdRng::seed_from_u64(0) };
+        Self { rules: Arc::new(Mutex::new(rules)), size_limit: Arc::default() }
     }
 
     /// Applies these impairments to exactly these links, using this random seed.
     pub(super) fn slow(&self, ways: BTreeMap<(u64, u64), Impairment>, seed: u64) {
-        *self.0.lock().expect(UNBROKEN) = Rules { ways, rng: StdRng::seed_from_u64(seed) };
+        *self.rules.lock().expect(UNBROKEN) = Rules { ways, rng: StdRng::seed_from_u64(seed) };
+    }
+
+    /// Limits the packet size on exactly these links. Returns the number of frames dropped since the last call.
+    pub(super) fn limit_size(&self, links: BTreeSet<(u64, u64)>) -> u64 {
+        std::mem::replace(&mut *self.size_limit.lock().expect(UNBROKEN), SizeLimit { links, dropped: 0 }).dropped
     }
 
     /// Connects a node's device to its device on the bridge.
@@ -65,10 +84,11 @@ impl Switch {
         spawn("switch-in", move || forward(&from, |frame| drop(to.send(frame))))?;
         let (waiting, to) = (Arc::clone(&queue), Arc::clone(&bridge));
         spawn("switch-late", move || waiting.send_when_due(&to))?;
-        let (rules, to) = (Arc::clone(&self.0), bridge);
+        let (Self { rules, size_limit }, to) = (self.clone(), bridge);
         spawn("switch-out", move || {
             let mut last = BTreeMap::new();
             forward(&own, |frame| match late(&rules, node, frame, &mut last) {
+                _ if drops(&size_limit, node, frame) => {}
                 // A frame that the kernel rejects is dropped, as on any network.
                 None => drop(to.send(frame)),
                 Some(dues) => dues.into_iter().for_each(|due| queue.push(due, frame)),
@@ -93,6 +113,16 @@ fn forward(from: &SyncDevice, mut give: impl FnMut(&[u8])) {
     while let Ok(length) = from.recv(&mut frame) {
         give(frame.get(..length).unwrap_or_default());
     }
+}
+
+/// Returns whether a frame is too large for its link, and counts it if so.
+fn drops(limit: &Mutex<SizeLimit>, node: u64, frame: &[u8]) -> bool {
+    let is_large = frame.len() > ETHERNET_HEADER_BYTES + PACKET_BYTES_LIMITED;
+    let Some(listener) = listener(frame).filter(|_| is_large) else { return false };
+    let mut limit = limit.lock().expect(UNBROKEN);
+    let is_limited = limit.links.contains(&(node, listener));
+    limit.dropped += u64::from(is_limited);
+    is_limited
 }
 
 /// Returns the delivery time of each copy of a frame, or `None` to deliver it immediately.

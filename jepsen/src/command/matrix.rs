@@ -156,6 +156,10 @@ mod tests {
             ("elevation", Nemesis::ClockRate),
             ("keys", Nemesis::Membership),
             ("keys", Nemesis::Corrupt),
+            ("revocation-stream", Nemesis::Membership),
+            ("revocation-stream", Nemesis::Corrupt),
+            ("locks", Nemesis::Membership),
+            ("locks", Nemesis::Corrupt),
             ("backup", Nemesis::Membership),
             ("backup", Nemesis::Corrupt),
         ];

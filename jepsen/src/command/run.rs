@@ -32,6 +32,9 @@ pub(crate) struct Flags {
     /// The number of nodes
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=9))]
     nodes: u64,
+    /// How many of the nodes stay learners, which hold leases and serve clients but do not vote
+    #[arg(long, default_value_t = 0, conflicts_with = "address")]
+    learners: u64,
     /// The duration of the fault phase, in seconds
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub(super) time: u64,
@@ -113,6 +116,7 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
     if flags.elsewhere.is_asked_for() {
         return external::run(flags, &flags.elsewhere);
     }
+    check_learners(flags)?;
     let removed = leftovers::remove()?;
     if removed != leftovers::Removed::default() {
         eprintln!("removed the leftovers of a dead harness: {removed}");
@@ -152,6 +156,7 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
         nemeses,
         skipped,
         nodes: flags.nodes,
+        learners: flags.learners,
         clients: flags.clients,
         time: Duration::from_secs(flags.time),
         revokes_min: flags.revokes_min,
@@ -163,6 +168,18 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
     network.enter()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(until_stopped(&plan, network))
+}
+
+fn check_learners(flags: &Flags) -> anyhow::Result<()> {
+    let Flags { nodes, learners, .. } = flags;
+    anyhow::ensure!(learners < nodes, "--learners {learners} leaves no voter among {nodes} nodes: give more --nodes");
+    let replaces_voters = |asked: &Asked| matches!(asked, Asked::Somebody(Nemesis::Operator | Nemesis::Corrupt));
+    let needs_voters = flags.workload.name == workload::backup::KIND.name || flags.nemesis.iter().any(replaces_voters);
+    anyhow::ensure!(
+        *learners == 0 || !needs_voters,
+        "`backup`, `operator` and `corrupt` take every node for a voter: leave out --learners {learners}"
+    );
+    Ok(())
 }
 
 /// Runs to completion or until interrupted. Either way the cluster is dropped, which removes its processes and
@@ -212,9 +229,9 @@ fn obstacle(workload: Kind, nemesis: Nemesis, acting: &[Nemesis]) -> Option<Stri
 
 /// Returns the reason why a nemesis conflicts with those already selected, if it does.
 fn conflict(nemesis: Nemesis, acting: &[Nemesis]) -> Option<String> {
-    let shapes = |other: Nemesis| [Nemesis::Slow, Nemesis::Bandwidth].contains(&other);
-    let clashes =
-        |other: &&Nemesis| (nemesis == Nemesis::Wan && shapes(**other)) || (**other == Nemesis::Wan && shapes(nemesis));
+    let exclusive: [&[Nemesis]; 2] =
+        [&[Nemesis::Wan, Nemesis::Slow, Nemesis::Lag], &[Nemesis::Wan, Nemesis::Bandwidth]];
+    let clashes = |other: &&Nemesis| exclusive.iter().any(|group| group.contains(&nemesis) && group.contains(other));
     if let Some(first) = acting.iter().find(clashes) {
         return Some(format!("it would undo the link settings of `{}`, which is part of this run", first.name()));
     }

@@ -101,9 +101,10 @@ impl Scenario {
         if self == Self::Stalled { LinkKind::Switch } else { LinkKind::Kernel }
     }
 
-    /// Returns whether nodes that make no progress are refused leases, as in a normal build.
+    /// Returns whether nodes that make no progress are refused leases and a leader that makes none gives way, as in a
+    /// normal build.
     pub fn has_gates(self) -> bool {
-        self != Self::Overwritten
+        !matches!(self, Self::Overwritten | Self::Stalled)
     }
 
     /// Returns the environment variables that configure the nodes.
@@ -157,6 +158,9 @@ impl Scenario {
         for time in 1..=self.times() {
             let access = Access(time);
             stage.tell(&format!("scenario {}, repetition {time}", self.name()));
+            if time > 1 && matches!(self, Self::Restarted | Self::Retried | Self::LeftBehind) {
+                stage.end_quarantines().await?;
+            }
             let wrong = match self {
                 Self::Frozen => frozen::play(&mut stage, access).await?,
                 Self::Restarted => restarted::play(&mut stage, access).await?,

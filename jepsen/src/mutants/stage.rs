@@ -104,6 +104,15 @@ impl Stage {
         Ok(Roles { leader, holder: others[0], other: others[1] })
     }
 
+    /// Transfers leadership. A holder that has blocked writes would otherwise wait several lease lengths for its next lease.
+    pub async fn end_quarantines(&self) -> anyhow::Result<()> {
+        let client = self.cluster.changes()?;
+        wait::until_true("a leadership transfer", PATIENCE, async || {
+            Ok(client.transfer_leader(v1::TransferLeaderRequest { to: 0 }).await.is_ok())
+        })
+        .await
+    }
+
     /// Waits until a node reports that it holds a lease.
     pub async fn until_leased(&self, node: u64, client: &Client) -> anyhow::Result<()> {
         wait::until_true("the lease of a node", PATIENCE, async || {

@@ -31,11 +31,12 @@ impl Kind for Region {
     }
 
     fn needs(&self) -> &'static [Facility] {
-        &[Facility::Namespaces, Facility::Regions]
+        &[Facility::Namespaces, Facility::Regions, Facility::WideArea]
     }
 
     fn lasts_ms(&self) -> (u64, u64) {
-        (3_000, 8_000)
+        // Longer than a wide-area election and lease, so that writes are acknowledged during the fault.
+        (8_000, 15_000)
     }
 
     fn draw(&self, target: Target, _simple: bool, rng: &mut StdRng) -> Arc<dyn Fault> {

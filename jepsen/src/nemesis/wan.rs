@@ -1,4 +1,4 @@
-//! `wan`: gives all links high latency and low bandwidth, within the limits of the default timing profile. Unlike
+//! `wan`: gives all links high latency and low bandwidth, and runs the nodes with `--wide-area`. Unlike
 //! `slow` and `bandwidth`, it does not exempt the cluster from the liveness check, and it outlasts that check's bound.
 
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ impl Kind for Wan {
     }
 
     fn needs(&self) -> &'static [Facility] {
-        &[Facility::Namespaces, Facility::Switch, Facility::Bandwidth]
+        &[Facility::Namespaces, Facility::Switch, Facility::Bandwidth, Facility::WideArea]
     }
 
     fn lasts_ms(&self) -> (u64, u64) {

@@ -2,7 +2,7 @@
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use portcullis_client::{Client, Error, v1};
+use portcullis_client::{CheckStream, Client, Error, v1};
 
 use super::{Change, NodeClient, NodeClients, System};
 use crate::history::Outcome;
@@ -17,8 +17,8 @@ const MAY_VIEW: &str = "document#view";
 /// The permission that replaces `view` in a role in order to revoke access.
 pub(super) const MAY_LIST: &str = "document#list";
 
-/// A Portcullis cluster.
-pub struct Portcullis(pub Vec<Connections>);
+/// A Portcullis cluster, and how its nodes are called.
+pub struct Portcullis(pub Vec<Connections>, pub fn(Client) -> Box<dyn NodeClient>);
 
 impl System for Portcullis {
     fn nodes(&self) -> Vec<u64> {
@@ -29,14 +29,24 @@ impl System for Portcullis {
         let found = self.0.iter().find(|connections| connections.node == node);
         let Connections { node, check, write, impatient, last, .. } =
             found.cloned().ok_or_else(|| anyhow::anyhow!("there is no node {node}"))?;
-        let [check, write, impatient, last] =
-            [check, write, impatient, last].map(|client| Box::new(Own(client)) as Box<dyn NodeClient>);
+        let [check, write, impatient, last] = [check, write, impatient, last].map(self.1);
         Ok(NodeClients { node, check, write, impatient, last })
     }
 }
 
+/// Returns a connection that sends each check as a call of its own.
+pub fn unary(client: Client) -> Box<dyn NodeClient> {
+    Box::new(Own(client, None))
+}
+
+/// Returns a connection that sends its checks over one stream.
+pub fn streamed(client: Client) -> Box<dyn NodeClient> {
+    let stream = client.check_stream();
+    Box::new(Own(client, Some(stream)))
+}
+
 /// A connection to one Portcullis node.
-struct Own(Client);
+struct Own(Client, Option<CheckStream>);
 
 impl NodeClient for Own {
     fn set_up(&self) -> BoxFuture<'_, anyhow::Result<()>> {
@@ -60,9 +70,12 @@ impl NodeClient for Own {
 
     fn check(&self, access: Access) -> BoxFuture<'_, Outcome> {
         let (subject, resource) = access.question();
-        let item = Some(may_view(&subject, &resource));
-        async move { outcome::of_check(self.0.check(v1::CheckRequest { item, ..v1::CheckRequest::default() }).await) }
-            .boxed()
+        let request = v1::CheckRequest { item: Some(may_view(&subject, &resource)), ..v1::CheckRequest::default() };
+        let response = match &self.1 {
+            Some(stream) => stream.check(request),
+            None => self.0.check(request),
+        };
+        response.map(outcome::of_check).boxed()
     }
 }
 

@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt, StreamExt, stream};
+use portcullis_client::Client;
 use rand::Rng;
 use rand::RngCore;
 
@@ -31,7 +32,8 @@ use crate::checker;
 use crate::history::{Action, Key, Outcome};
 use crate::recorder::Call;
 use crate::system::http::{Http, Protocol};
-use crate::system::portcullis::Portcullis;
+use crate::system::portcullis::{self, Portcullis};
+use crate::system::restrictions::Restricting;
 use crate::system::{Change, NodeClient, NodeClients, System};
 use crate::traffic::{Connections, FINAL_READS_AT_ONCE, SharedState, Worker};
 
@@ -42,10 +44,7 @@ pub const KIND: Kind = Kind {
      role change, by filter",
     checkers: &[checker::revocation::CHECKER, checker::linearizable::CHECKER, checker::by_revision::CHECKER],
     for_elle: super::as_recorded,
-    make: |desk| {
-        let system = Portcullis(desk.nodes.clone());
-        Arc::new(Revocation::on(&system, desk).expect("INVARIANT: the Portcullis nodes are already connected"))
-    },
+    make: |desk| over_grpc(portcullis::unary, desk),
 };
 /// The workload through the JSON API.
 pub const JSON: Kind = Kind {
@@ -60,6 +59,21 @@ pub const AUTHZEN: Kind = Kind {
     what: "`revocation` with checks through AuthZEN, and writes through the JSON API",
     checkers: &[checker::revocation::CHECKER, checker::linearizable::CHECKER],
     make: |desk| over_http(Protocol::Authzen, desk),
+    ..KIND
+};
+/// The workload on a secured cluster, with checks over streams.
+pub const STREAM: Kind = Kind {
+    name: "revocation-stream",
+    what: "`revocation` with TLS and authentication, and checks over streams",
+    make: |desk| over_grpc(portcullis::streamed, desk),
+    ..KIND
+};
+/// The workload on a secured cluster, where restrictions take the place of revocations.
+pub const LOCKS: Kind = Kind {
+    name: "locks",
+    what: "`revocation` with TLS and authentication, where access ends by a lock on the subject, a lock on the object \
+     or a deactivation",
+    make: |desk| over_grpc(|client| Box::new(Restricting(client)), desk),
     ..KIND
 };
 /// The workload's name.
@@ -103,7 +117,7 @@ impl Revocation {
 
     async fn check(&self, client: u32, access: Access, node: u64, line: &dyn NodeClient) {
         self.desk.count(false);
-        let (key, way, action) = (access.key, access.way().name(), Action::Check);
+        let (key, way, action) = (access.key, line.way(access), Action::Check);
         let open = self.desk.recorder.begin(Call { client, node, key, way, action });
         open.end(line.check(access).await);
     }
@@ -180,7 +194,7 @@ impl Revocation {
         let at = self.any(worker);
         let is_impatient = (worker.id / WRITERS_SHARE).is_multiple_of(2);
         self.desk.count(true);
-        let (key, way, action) = (access.key, access.way().name(), change.action());
+        let (key, way, action) = (access.key, at.write.way(access), change.action());
         let open = self.desk.recorder.begin(Call { client: worker.id, node: at.node, key, way, action });
         let outcome = if is_impatient { &at.impatient } else { &at.write }.change(access, change).await;
         open.end(outcome.clone());
@@ -211,6 +225,11 @@ impl Workload for Revocation {
     fn last_reads<'a>(&'a self, at: &'a Connections) -> BoxFuture<'a, ()> {
         self.read_all(at.node).boxed()
     }
+}
+
+fn over_grpc(connect: fn(Client) -> Box<dyn NodeClient>, desk: Arc<SharedState>) -> Arc<dyn Workload> {
+    let system = Portcullis(desk.nodes.clone(), connect);
+    Arc::new(Revocation::on(&system, desk).expect("INVARIANT: the Portcullis nodes are already connected"))
 }
 
 fn over_http(protocol: Protocol, desk: Arc<SharedState>) -> Arc<dyn Workload> {

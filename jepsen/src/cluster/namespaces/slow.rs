@@ -1,13 +1,13 @@
 //! Packet delay, reordering and duplication between nodes, and the probe that verifies them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
 use super::{Namespaces, host, within};
-use crate::cluster::switch::Impairment;
+use crate::cluster::switch::{Impairment, Switch};
 
 /// The delay and duplication used by the probe.
 const PROBE: Impairment = Impairment { delay_ms: 200, jitter_ms: 0, overtake_percent: 0, twice_percent: 100 };
@@ -19,11 +19,13 @@ const PROBE_PORT: u16 = 8603;
 impl Namespaces {
     /// Applies these impairments to exactly these directed links, given as (sender, receiver), using this random seed.
     pub(in crate::cluster) fn slow(&self, ways: BTreeMap<(u64, u64), Impairment>, seed: u64) -> anyhow::Result<()> {
-        self.switch
-            .as_ref()
-            .context("nodes are connected by veth pairs, not by the user-space switch")?
-            .slow(ways, seed);
+        self.switch()?.slow(ways, seed);
         Ok(())
+    }
+
+    /// Limits the packet size on exactly these directed links. Returns the number of packets dropped since the last call.
+    pub(in crate::cluster) fn limit_size(&self, links: BTreeSet<(u64, u64)>) -> anyhow::Result<u64> {
+        Ok(self.switch()?.limit_size(links))
     }
 
     /// Verifies that packets can be delayed and duplicated on this machine.
@@ -43,6 +45,10 @@ impl Namespaces {
             ensure!(arrivals.len() == 1 && arrivals[0] < delay, "{what}, a packet arrived after {arrivals:?}");
         }
         Ok(())
+    }
+
+    fn switch(&self) -> anyhow::Result<&Switch> {
+        self.switch.as_ref().context("nodes are connected by veth pairs, not by the user-space switch")
     }
 
     /// Sends one packet and returns the delay of each copy that arrives.
