@@ -9,9 +9,6 @@ use portcullis_tests::{Cluster, schedule, wait};
 use crate::checks::make_viewer;
 use crate::writers::Writers;
 
-/// The time limit for a graceful shutdown.
-const STOP: Duration = Duration::from_secs(5);
-
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_transferred_to_the_requested_node() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
@@ -49,11 +46,10 @@ async fn a_leader_transfers_leadership_before_shutting_down() -> anyhow::Result<
     // The second transfer may target the node that was just restarted.
     for _ in 0..2 {
         let leader = cluster.leader().await?;
-        let started = Instant::now();
         let status = cluster.terminate(leader).await?;
-        let stopped = started.elapsed();
         assert!(status.success(), "node {leader} ended with {status}");
-        assert!(stopped < STOP, "stopping took {stopped:?}");
+        let aborted = cluster.node(leader).log().contains("aborting in-flight calls after the shutdown timeout");
+        assert!(!aborted, "node {leader} stopped only by its shutdown timeout");
         let kept = cluster.node(leader).log().contains("leadership transfer before shutdown failed");
         assert!(!kept, "node {leader} stopped as the leader");
         assert_ne!(cluster.leader().await?, leader);

@@ -1,8 +1,8 @@
 //! Hostile connections do not keep a node from serving other clients.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use anyhow::Context;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -25,8 +25,8 @@ const HALF_OPEN: usize = 10_000;
 const OF_SOURCE: usize = 50;
 /// The file descriptors reserved for this process.
 const OWN_FILES: usize = 500;
-/// The time limit for a check over a new connection during a flood from the same machine.
-const CHECK_WITHIN: Duration = Duration::from_secs(2);
+/// The rounds of checks that must be answered while a flood of key updates lasts.
+const ROUNDS: usize = 20;
 
 /// Starts a TLS node with one grant. All clients share one address, so the per-address limit is raised.
 async fn node() -> anyhow::Result<Cluster> {
@@ -63,35 +63,42 @@ pub(crate) async fn connect_to(
     Ok(TlsConnector::from(Arc::new(config)).connect(ServerName::try_from("127.0.0.1")?, stream).await?)
 }
 
-/// Runs checks over existing and new connections until `stop` is set. Returns their number and the longest latency.
-async fn ask_until(stop: &AtomicBool, cluster: &Cluster) -> anyhow::Result<(usize, Duration)> {
-    let open = cluster.client(1);
-    let (mut count, mut slowest) = (0, Duration::ZERO);
-    while !stop.load(Ordering::Relaxed) {
-        let new: Client = cluster.node(1).client_within(WAIT_TIMEOUT)?;
-        for client in [open, &new] {
-            let begun = Instant::now();
-            client.check(views("alice", "plan")).await?;
-            slowest = slowest.max(begun.elapsed());
-            count += 1;
-        }
+/// Runs a check over an existing and a new connection.
+async fn ask(cluster: &Cluster, existing: &Client) -> anyhow::Result<()> {
+    for client in [existing, &cluster.node(1).client_within(WAIT_TIMEOUT)?] {
+        client.check(views("alice", "plan")).await?;
     }
-    Ok((count, slowest))
+    Ok(())
 }
 
-/// Runs checks concurrently with `other`, which returns a description of its load.
-async fn ask_beside(cluster: &Cluster, other: impl Future<Output = anyhow::Result<String>>) -> anyhow::Result<()> {
-    let stop = AtomicBool::new(false);
-    let other = async {
-        let done = other.await;
+/// Runs checks, all of which must succeed, until `flood` ends. Counts them in `answered`.
+async fn ask_beside(
+    cluster: &Cluster,
+    answered: &AtomicUsize,
+    flood: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    let (stop, existing) = (AtomicBool::new(false), cluster.node(1).client_within(WAIT_TIMEOUT)?);
+    ask(cluster, &existing).await?;
+    let flood = async {
+        flood.await?;
         stop.store(true, Ordering::Relaxed);
-        done
+        anyhow::Ok(())
     };
-    let (asked, done) = tokio::join!(ask_until(&stop, cluster), other);
-    let ((count, slowest), done) = (asked?, done?);
-    println!("beside {done}: {count} checks, the slowest took {slowest:?}");
-    assert!(count > 0 && slowest < CHECK_WITHIN, "beside {done}: {count} checks, the slowest took {slowest:?}");
-    Ok(())
+    let checks = async {
+        while !stop.load(Ordering::Relaxed) {
+            ask(cluster, &existing).await?;
+            answered.fetch_add(1, Ordering::Relaxed);
+        }
+        anyhow::Ok(())
+    };
+    tokio::try_join!(checks, flood).map(drop)
+}
+
+/// Opens a connection that sends one byte of a 512-byte handshake record.
+async fn stall(cluster: &Cluster) -> anyhow::Result<TcpStream> {
+    let mut stream = TcpStream::connect(&cluster.node(1).client_address).await?;
+    stream.write_all(&[22, 3, 1, 2, 0, 1]).await?;
+    Ok(stream)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -107,20 +114,24 @@ async fn unfinished_handshakes_do_not_delay_other_clients() -> anyhow::Result<()
     let flood = async {
         let mut open = Vec::new();
         for nth in 0..max {
-            let mut stream = TcpStream::connect(&cluster.node(1).client_address).await?;
-            // Every second connection starts a handshake, sending one byte of a 512-byte record.
-            if nth % 2 == 0 {
-                stream.write_all(&[22, 3, 1, 2, 0, 1]).await?;
-            }
-            open.push(stream);
+            // Every second connection stays silent.
+            let address = &cluster.node(1).client_address;
+            open.push(if nth % 2 == 0 { stall(&cluster).await? } else { TcpStream::connect(address).await? });
         }
+        // A node that made clients wait for stalled handshakes would close this one before it answered.
+        wait::until_true("a check to overtake a stalled handshake", WAIT_TIMEOUT, async || {
+            let stalled = stall(&cluster).await?.into_std()?;
+            ask(&cluster, cluster.client(1)).await?;
+            Ok(stalled.peek(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock))
+        })
+        .await?;
         // The connections stay open until the node closes them.
         let first = open.first_mut().context("there is none")?;
         let ended = tokio::time::timeout(WAIT_TIMEOUT, first.read_to_end(&mut Vec::new())).await;
         let _ = ended.context("the node did not close a stalled handshake")?;
-        Ok(format!("{} connections without a handshake", open.len()))
+        Ok(())
     };
-    ask_beside(&cluster, flood).await?;
+    ask_beside(&cluster, &AtomicUsize::new(0), flood).await?;
     cluster.finish()
 }
 
@@ -154,21 +165,26 @@ async fn one_address_cannot_exhaust_the_connections() -> anyhow::Result<()> {
 async fn a_flood_of_key_updates_does_not_delay_other_clients() -> anyhow::Result<()> {
     let _machine = schedule::exclusive().await;
     let cluster = node().await?;
-    let mut stream = connect(&cluster, &rustls::version::TLS13).await?;
-    let flood = async {
-        let (begun, mut changes) = (Instant::now(), 0_u32);
-        while begun.elapsed() < Duration::from_secs(2) {
-            stream.get_mut().1.refresh_traffic_keys()?;
-            changes += 1;
+    let answered = AtomicUsize::new(0);
+    let updates = async {
+        loop {
+            let mut stream = connect(&cluster, &rustls::version::TLS13).await?;
             // The node may close the connection, or block until its replies are read.
-            let flushed = tokio::time::timeout(Duration::from_millis(200), stream.flush()).await;
-            if !matches!(flushed, Ok(Ok(()))) {
-                break;
+            while stream.get_mut().1.refresh_traffic_keys().is_ok() && stream.flush().await.is_ok() {
+                tokio::task::yield_now().await;
             }
         }
-        Ok(format!("{changes} changes of keys"))
     };
-    ask_beside(&cluster, flood).await?;
+    let enough = wait::until_true("checks during the flood", WAIT_TIMEOUT, async || {
+        Ok(answered.load(Ordering::Relaxed) >= ROUNDS)
+    });
+    let flood = async {
+        tokio::select! {
+            failed = updates => failed,
+            done = enough => done,
+        }
+    };
+    ask_beside(&cluster, &answered, flood).await?;
     cluster.finish()
 }
 

@@ -43,13 +43,13 @@ struct Memory {
 
 /// Runs the benchmark and prints its results.
 pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<()> {
-    sample(&global.endpoint)?;
+    let processes = processes(&global.endpoint)?;
     let clients = loaded(&Dataset::new(Shape::Grants, SIZE), &clients(&global.endpoint, global)?).await?;
     let rate = Some(flags.rate.unwrap_or(RATE));
     let load = Load { concurrency: flags.concurrency, rate, warm_up: WARM_UP, period: flags.period };
     let memory = async {
-        let first = peaks(&global.endpoint, flags.period / 2).await?;
-        anyhow::Ok(first.into_iter().zip(peaks(&global.endpoint, flags.period / 2).await?))
+        let first = peaks(&processes, flags.period / 2).await?;
+        anyhow::Ok(first.into_iter().zip(peaks(&processes, flags.period / 2).await?))
     };
     let (measured, halves) = tokio::join!(load.drive(&clients, &global.endpoint, grants()), memory);
     let nodes = global.endpoint.iter().cloned().zip(halves?);
@@ -66,24 +66,26 @@ fn grants() -> Call {
     })
 }
 
-async fn peaks(endpoints: &[String], period: Duration) -> anyhow::Result<Vec<u32>> {
-    let (mut peaks, started) = (vec![0; endpoints.len()], tokio::time::Instant::now());
+async fn peaks(processes: &[u32], period: Duration) -> anyhow::Result<Vec<u32>> {
+    let (mut peaks, started) = (vec![0; processes.len()], tokio::time::Instant::now());
     for nth in 1..=SAMPLES {
         tokio::time::sleep_until(started + period / SAMPLES * nth).await;
-        for (peak, kib) in peaks.iter_mut().zip(sample(endpoints)?) {
+        for (peak, id) in peaks.iter_mut().zip(processes) {
+            let kib =
+                process::resident_kib_of(*id).with_context(|| format!("the node with process id {id} has ended"))?;
             *peak = kib.max(*peak);
         }
     }
     Ok(peaks)
 }
 
-fn sample(endpoints: &[String]) -> anyhow::Result<Vec<u32>> {
-    let resident = |endpoint: &String| {
-        process::resident_kib(endpoint).with_context(|| {
+fn processes(endpoints: &[String]) -> anyhow::Result<Vec<u32>> {
+    let find = |endpoint: &String| {
+        process::at(endpoint).with_context(|| {
             format!("cannot read the memory of `{endpoint}`: run the benchmark on the node's machine, as its user")
         })
     };
-    endpoints.iter().map(resident).collect()
+    endpoints.iter().map(find).collect()
 }
 
 fn print(format: Output, report: &Report) -> anyhow::Result<()> {

@@ -14,15 +14,23 @@ const LISTENING: &str = "0A";
 pub(super) fn cpu_time(endpoints: &[String]) -> Option<Duration> {
     let mut processes = BTreeSet::new();
     for endpoint in endpoints {
-        let port = endpoint.rsplit_once(':')?.1.parse().ok()?;
-        processes.insert(listener(port)?);
+        processes.insert(at(endpoint)?);
     }
     processes.into_iter().map(processor_time).sum()
 }
 
 /// Returns the resident memory of the process that listens at an endpoint, in KiB, or `None` if it is not found.
 pub(super) fn resident_kib(endpoint: &str) -> Option<u32> {
-    let process = listener(endpoint.rsplit_once(':')?.1.parse().ok()?)?;
+    resident_kib_of(at(endpoint)?)
+}
+
+/// Returns the id of the process that listens at an endpoint. It reads the open files of every process, which is slow.
+pub(super) fn at(endpoint: &str) -> Option<u32> {
+    listener(endpoint.rsplit_once(':')?.1.parse().ok()?)
+}
+
+/// Returns the resident memory of a process, in KiB, or `None` if it has ended.
+pub(super) fn resident_kib_of(process: u32) -> Option<u32> {
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?.split_whitespace().next()?.parse().ok()
 }
