@@ -17,10 +17,6 @@ fn main() {
         println!("cargo::rustc-link-arg-bins=-Wl,--icf=all");
         // Merges strings that end alike.
         println!("cargo::rustc-link-arg-bins=-Wl,-O2");
-        // Packed relocations save 2.9 MB, and need the same glibc to run.
-        if is("HOST", "x86_64-unknown-linux-gnu") && glibc_version().is_some_and(|version| version >= (2, 36)) {
-            println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
-        }
     }
 }
 
@@ -35,13 +31,6 @@ fn uses_bundled_linker() -> bool {
     libraries.is_some_and(|output| {
         Path::new(String::from_utf8_lossy(&output.stdout).trim()).join("../bin/gcc-ld/ld.lld").exists()
     })
-}
-
-fn glibc_version() -> Option<(u32, u32)> {
-    let output = Command::new("getconf").arg("GNU_LIBC_VERSION").output().ok()?;
-    let version = String::from_utf8(output.stdout).ok()?;
-    let mut numbers = version.trim().strip_prefix("glibc ")?.split('.');
-    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
 fn from_git() -> Option<String> {

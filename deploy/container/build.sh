@@ -2,13 +2,15 @@
 # Builds the container image from a binary and this machine's libraries. See docs/containers.md.
 set -eu
 
-if [ $# -lt 1 ] || [ $# -gt 2 ] || [ ! -x "$1" ] || [ ! -f "$1" ]; then
-    echo "usage: [BUILDER=buildah|podman|docker] $0 BINARY [TAG]" >&2
+if [ $# -lt 1 ] || [ $# -gt 3 ] || [ ! -x "$1" ] || [ ! -f "$1" ]; then
+    echo "usage: [BUILDER=buildah|podman|docker] $0 BINARY [TAG [ARCHIVE]]" >&2
     echo "BINARY is an executable file, such as target/release/portcullis from \`cargo xtask build\`" >&2
+    echo "ARCHIVE is a file to save the image to, for \`docker load\`" >&2
     exit 2
 fi
 binary=$1
 tag=${2:-localhost/portcullis:latest}
+builder=${BUILDER:-buildah}
 here=$(dirname "$0")
 
 umask 022
@@ -33,9 +35,20 @@ for file in /etc/ssl/certs/ca-certificates.crt /usr/share/doc/libc6/copyright /u
 done
 
 mkdir -p "$rootfs/etc" "$rootfs/var/lib" "$context/volume"
+mkdir -m 1777 "$rootfs/tmp"
+mkdir -m 770 "$context/volume/portcullis"
 echo 'portcullis:x:65532:65532::/var/lib/portcullis:/sbin/nologin' >"$rootfs/etc/passwd"
 echo 'portcullis:x:65532:' >"$rootfs/etc/group"
 printf 'passwd: files\ngroup: files\nhosts: files dns\n' >"$rootfs/etc/nsswitch.conf"
 
-"${BUILDER:-buildah}" build --file "$here/Containerfile" --label "org.opencontainers.image.version=${version#portcullis }" \
+# The default format of buildah and podman has no health check.
+export BUILDAH_FORMAT=docker
+"$builder" build --file "$here/Containerfile" --label "org.opencontainers.image.version=${version#portcullis }" \
     --tag "$tag" "$context"
+
+if [ $# -eq 3 ]; then
+    case $builder in
+        *buildah) "$builder" push "$tag" "docker-archive:$3:$tag" ;;
+        *) "$builder" save --output "$3" "$tag" ;;
+    esac
+fi

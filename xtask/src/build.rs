@@ -1,4 +1,4 @@
-//! `build` and `install`: the release binary. `demo` and `dist` use the same compilation.
+//! `build` and `install`: the release binary. `dist` compiles it again, with line tables.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use crate::cargo::{self, Cargo};
 use crate::files;
 
 /// The release profile plus debug symbols.
-const PROFILE: &str = "release-symbols";
+const SYMBOLS_PROFILE: &str = "release-symbols";
 /// Every release build selects these packages. Cargo unifies the features of the selected packages, so a different selection
 /// would recompile dependencies.
 const PACKAGES: [&str; 6] =
@@ -19,6 +19,14 @@ const PACKAGES: [&str; 6] =
 /// Builds `portcullis` and returns the path of the stripped binary.
 pub(crate) fn portcullis(cargo: &Cargo) -> Result<PathBuf> {
     binary(cargo, "portcullis")
+}
+
+/// Builds `portcullis` with line tables, and returns the path of a stripped copy that has its symbols beside it.
+pub(crate) fn with_symbols(cargo: &Cargo) -> Result<PathBuf> {
+    let built = compile(cargo, SYMBOLS_PROFILE, "portcullis")?;
+    let stripped = built.with_file_name("stripped").join("portcullis");
+    split_symbols(&built, &stripped)?;
+    Ok(stripped)
 }
 
 /// Builds `portcullis` and the fault-injection harness, and returns the path of the former.
@@ -60,12 +68,14 @@ pub(crate) fn split_symbols(binary: &Path, stripped: &Path) -> Result<()> {
     std::fs::rename(&temporary, stripped).with_context(|| format!("cannot replace `{}`", stripped.display()))
 }
 
-/// Builds a binary, and returns the path of its stripped copy.
+/// Builds a stripped release binary, and returns its path.
 pub(crate) fn binary(cargo: &Cargo, name: &str) -> Result<PathBuf> {
-    cargo.run(["build", "--locked", "--profile", PROFILE, "--bin", name].into_iter().chain(PACKAGES))?;
-    let stripped = cargo.target().join("release").join(name);
-    split_symbols(&cargo.target().join(PROFILE).join(name), &stripped)?;
-    Ok(stripped)
+    compile(cargo, "release", name)
+}
+
+fn compile(cargo: &Cargo, profile: &str, name: &str) -> Result<PathBuf> {
+    cargo.run(["build", "--locked", "--profile", profile, "--bin", name].into_iter().chain(PACKAGES))?;
+    Ok(cargo.target().join(profile).join(name))
 }
 
 fn install_folder(variable: impl Fn(&str) -> Option<OsString>) -> Result<PathBuf> {

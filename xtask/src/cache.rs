@@ -9,7 +9,6 @@
 //!   model/<hash>                      marks inputs with which the model check passed
 //!   spicedb/, authzed-python/         see `interop`
 //!   cargo-deb/                        see `dist`
-//!   cargo-deny/                       see `test`
 //!   build/                            cargo's intermediate artefacts, see `cargo`
 //! ```
 

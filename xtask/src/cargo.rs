@@ -71,7 +71,9 @@ impl Cargo {
     /// Builds the development targets that these arguments select.
     pub(crate) fn build(&self, targets: &[&str]) -> Result<()> {
         let mut command = self.workspace_command("build");
-        command.args(targets);
+        // Cargo adds the features of dev-dependencies only if it is asked for tests, benchmarks or examples, and without them
+        // it would compile most crates again. The workspace has no example targets, so this selects nothing more.
+        command.args(targets).arg("--examples");
         finish(command)
     }
 

@@ -1,17 +1,24 @@
-//! `demo`: builds the release binary and runs `portcullis demo`.
+//! `demo`: builds the development binary, which `test` shares, and runs `portcullis demo`.
 
 use std::process::{Command, ExitStatus};
 
 use anyhow::{Context, Result};
 
 use crate::cargo::{self, Cargo};
-use crate::{build, env};
+use crate::env;
+use crate::heartbeat::Heartbeat;
 
-/// Runs the demo with these arguments and returns its exit status.
-pub(crate) fn run(cargo: &Cargo, args: &[&str]) -> Result<ExitStatus> {
-    let portcullis = build::portcullis(cargo)?;
+/// Runs the demo with these arguments and returns its exit status. The heartbeat ends with the build.
+pub(crate) fn run(cargo: &Cargo, args: &[&str], heartbeat: Heartbeat) -> Result<ExitStatus> {
+    cargo.build(&["--bin", "portcullis"])?;
+    drop(heartbeat);
+    let portcullis = cargo.binary("portcullis");
     let folder = portcullis.parent().context("the binary has no folder")?;
-    let hint = format!("To put `portcullis` on the path:\n  {}", env::path_export(folder));
+    let hint = format!(
+        "This is a lightly optimised test build with fault hooks; `cargo xtask install` makes the fast one, for \
+         benchmarks and production.\nTo put this `portcullis` on the path:\n  {}",
+        env::path_export(folder)
+    );
     // A demo that keeps running ends with Ctrl-C, which also ends xtask.
     if args.contains(&"--keep") {
         println!("{hint}\n");

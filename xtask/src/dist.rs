@@ -1,4 +1,5 @@
-//! `dist`: packages a binary as a tarball and a `.deb`, with separate debug symbols and checksums, in `target/dist`.
+//! `dist`: packages a binary as a tarball, a `.deb` and optionally an image, with the Helm chart, separate debug symbols and
+//! checksums, in `target/dist`.
 //!
 //! The binary generates its own man pages and completions. The contents of the `.deb` are listed in
 //! `crates/portcullis/Cargo.toml`.
@@ -14,7 +15,7 @@ use sha2::{Digest, Sha256};
 
 use crate::{build, cargo, files, interop, toolchain, workspace};
 
-const BINARY_BYTES_MAX: u64 = 60_000_000;
+const BINARY_BYTES_MAX: u64 = 120_000_000;
 const CARGO_DEB_VERSION: &str = "3.8.0";
 /// Each shell, and the name under which it looks for completions.
 const COMPLETIONS: &[(&str, &str)] = &[("bash", "portcullis"), ("zsh", "_portcullis"), ("fish", "portcullis.fish")];
@@ -47,7 +48,7 @@ impl Packages {
 }
 
 /// Packages a binary. Its debug symbols are either in the binary or in a file `BINARY.debug` beside it.
-pub(crate) fn run(root: &Path, binary: &Path) -> Result<Packages> {
+pub(crate) fn run(root: &Path, binary: &Path, with_image: bool) -> Result<Packages> {
     ensure!(binary.is_file(), "`{}` is not a file; give the path of a `portcullis` binary", binary.display());
     let binary = std::path::absolute(binary)?;
     let version = version_of(&binary)?;
@@ -63,11 +64,16 @@ pub(crate) fn run(root: &Path, binary: &Path) -> Result<Packages> {
     let symbols = output.join(format!("{name}.debug"));
     std::fs::rename(staged_symbols, &symbols).with_context(|| format!("cannot write `{}`", symbols.display()))?;
     let deb = deb(root, &work, &version, &output)?;
-    let tarball = tarball(root, &staged, &name, &output)?;
+    let mut others = vec![symbols, chart(root, &version, &output)?];
+    if with_image {
+        others.push(image(root, &staged.join("portcullis"), &version, &output.join(format!("{name}.image.tar")))?);
+    }
+    others.push(tarball(root, &staged, &name, &output)?);
     let checksums = output.join("SHA256SUMS");
-    files::write(&checksums, checksum_lines(&[&deb, &tarball, &symbols])?)?;
+    files::write(&checksums, checksum_lines(std::iter::once(&deb).chain(&others))?)?;
+    others.push(checksums);
     files::remove_dir(&work)?;
-    Ok(Packages { deb, others: vec![tarball, symbols, checksums] })
+    Ok(Packages { deb, others })
 }
 
 fn version_of(binary: &Path) -> Result<String> {
@@ -136,15 +142,35 @@ fn tarball(root: &Path, staged: &Path, name: &str, output: &Path) -> Result<Path
     let folder = staged.with_file_name(name);
     std::fs::rename(staged, &folder).with_context(|| format!("cannot create `{}`", folder.display()))?;
     let tarball = output.join(format!("{name}.tar.gz"));
-    let mut tar = Command::new("tar");
-    tar.args(["--create", "--gzip", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mode=u+w,go=rX"]);
-    tar.arg("--file").arg(&tarball).arg("--directory").arg(folder.with_file_name("")).arg(name);
-    cargo::finish(tar)?;
+    archive(&folder.with_file_name(""), name, &tarball)?;
     Ok(tarball)
 }
 
+/// Packages the Helm chart, which is an archive of its folder.
+fn chart(root: &Path, version: &str, output: &Path) -> Result<PathBuf> {
+    let chart = output.join(format!("portcullis-{version}.tgz"));
+    archive(&root.join("deploy/helm"), "portcullis", &chart)?;
+    Ok(chart)
+}
+
+/// Builds the container image, and saves it as a file for `docker load` or `podman load`.
+fn image(root: &Path, binary: &Path, version: &str, file: &Path) -> Result<PathBuf> {
+    let tag = format!("localhost/portcullis:{version}");
+    let mut build = Command::new(root.join("deploy/container/build.sh"));
+    build.arg(binary).arg(&tag).arg(file).stdout(std::io::stderr());
+    cargo::finish(build).context("cannot build the image; it needs buildah, or BUILDER=podman or BUILDER=docker")?;
+    Ok(file.to_owned())
+}
+
+fn archive(parent: &Path, name: &str, file: &Path) -> Result<()> {
+    let mut tar = Command::new("tar");
+    tar.args(["--create", "--gzip", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mode=u+w,go=rX"]);
+    tar.arg("--file").arg(file).arg("--directory").arg(parent).arg(name);
+    cargo::finish(tar)
+}
+
 /// Returns checksums in the format that `sha256sum --check` reads.
-fn checksum_lines(paths: &[&Path]) -> Result<String> {
+fn checksum_lines<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> Result<String> {
     let mut lines = String::new();
     for path in paths {
         let name = path.file_name().context("a package has no file name")?;
@@ -164,14 +190,14 @@ mod tests {
         let path = scratch.0.join("a.deb");
         files::write(&path, "abc").unwrap();
         let expected = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad  a.deb\n";
-        assert_eq!(checksum_lines(&[&path]).unwrap(), expected);
+        assert_eq!(checksum_lines([&path]).unwrap(), expected);
     }
 
     #[test]
     fn a_file_that_is_not_portcullis_is_refused() {
         let scratch = Scratch::new("dist-test").unwrap();
         let path = scratch.0.join("notes.txt");
-        let error = || run(&scratch.0, &path).err().unwrap().to_string();
+        let error = || run(&scratch.0, &path, false).err().unwrap().to_string();
         assert!(error().contains("notes.txt` is not a file"), "{}", error());
         files::write(&path, "text").unwrap();
         assert!(error().contains("cargo xtask build"), "{}", error());

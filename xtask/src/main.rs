@@ -8,10 +8,12 @@ mod build;
 mod cache;
 mod cargo;
 mod demo;
+mod deny;
 mod differential;
 mod dist;
 mod env;
 mod files;
+mod heartbeat;
 mod interop;
 mod jepsen;
 mod layering;
@@ -33,16 +35,18 @@ use std::process::{ExitCode, ExitStatus};
 
 use anyhow::Result;
 use cargo::Cargo;
+use heartbeat::Heartbeat;
 use tree::Tree;
 
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
-  demo [ARGS...]    build `portcullis`, run `portcullis demo ARGS...`, and print the line that puts it on the path
-  install           build `portcullis` and copy it to ~/.cargo/bin
+  demo [ARGS...]    make the test build of `portcullis`, run `portcullis demo ARGS...`, and print how to put it on the path
+  install           build the fast release binary and copy it to ~/.cargo/bin
   build             build the release binaries; the last line printed is the path of `portcullis`
-  dist [--binary FILE]
-                    write a tarball, a .deb, debug symbols and checksums to target/dist
+  dist [--image] [--binary FILE]
+                    write a tarball, a .deb, the Helm chart, debug symbols and checksums to target/dist
+                    --image   add the container image, built by $BUILDER: buildah (the default), podman or docker
   test [--full] [--mirror] [FILTER...]
                     run every check that must pass before a commit; filters select tests by name
                     --full    add more simulation seeds, the mutants, a rolling upgrade and the packaged release binary
@@ -67,6 +71,7 @@ usage: cargo xtask COMMAND
                     compare the evaluator with a real SpiceDB on random data; a seed replays a case exactly
   jepsen ARGS...    inject faults into a cluster of real nodes and check its history; see `jepsen --help`
   layering          check the dependencies between crates
+  deny              check the licences, bans and sources of dependencies
   tidy              check the rules for files that no compiler checks
   setup             install missing system packages and compile RocksDB, once per machine
   env               print the environment for calling cargo directly: eval \"$(cargo xtask env)\"
@@ -89,13 +94,20 @@ fn main() -> ExitCode {
 fn dispatch(args: &[&str]) -> Result<ExitCode> {
     let root = workspace::root();
     let cargo = || Cargo::prepare(&root);
+    let heartbeat = Heartbeat::start();
     match args {
         ["setup"] => println!("nothing is missing\n{}", env::exports(&cargo()?)?.trim_end()),
         ["build"] => println!("{}", build::all(&cargo()?)?.display()),
         ["install"] => build::install(&cargo()?)?,
-        ["demo", args @ ..] => return Ok(success_or_failure(demo::run(&cargo()?, args)?)),
-        ["dist"] => dist::run(&root, &build::portcullis(&cargo()?)?)?.print(),
-        ["dist", "--binary", binary] => dist::run(&root, Path::new(binary))?.print(),
+        ["demo", args @ ..] => return Ok(success_or_failure(demo::run(&cargo()?, args, heartbeat)?)),
+        ["dist"] | ["dist", "--image"] => {
+            dist::run(&root, &build::with_symbols(&cargo()?)?, args.contains(&"--image"))?.print();
+        }
+        ["dist", "--binary", binary]
+        | ["dist", "--image", "--binary", binary]
+        | ["dist", "--binary", binary, "--image"] => {
+            dist::run(&root, Path::new(binary), args.contains(&"--image"))?.print();
+        }
         ["test", args @ ..] => return test::run(&root, args),
         ["bench", args @ ..] => bench::run(&cargo()?, args)?,
         ["failover", faults @ ..] => interop::stock_clients::bench(&cargo()?, faults)?,
@@ -109,6 +121,7 @@ fn dispatch(args: &[&str]) -> Result<ExitCode> {
             return Ok(code.map_or(ExitCode::FAILURE, ExitCode::from));
         }
         ["layering"] => return Ok(report(&layering::check(&workspace::metadata(&root)?, &Tree::read(&root)?)?)),
+        ["deny"] => return Ok(report(&deny::check(&root)?)),
         ["tidy"] => return Ok(report(&tidy::check(&Tree::read(&root)?))),
         ["env"] => print!("{}", env::exports(&cargo()?)?),
         ["help" | "--help" | "-h"] => print!("{USAGE}"),

@@ -17,7 +17,7 @@ use crate::files::Scratch;
 use crate::mirror::Mirror;
 use crate::tree::{Finding, Tree};
 use crate::{
-    build, cache, dist, files, interop, jepsen, layering, model, previous_release, sim, tidy, toolchain, workspace,
+    build, cache, deny, dist, files, jepsen, layering, model, previous_release, sim, tidy, toolchain, workspace,
 };
 use executables::{BLACK_BOX, Executables};
 use options::Options;
@@ -32,7 +32,6 @@ const HISTORIES_FULL_S: &str = "600";
 /// Drawn topologies of the default run and of a full one.
 const TOPOLOGIES: &str = "30";
 const TOPOLOGIES_FULL: &str = "300";
-const CARGO_DENY_VERSION: &str = "0.22.3";
 
 /// Runs the steps that the arguments select, prints a summary, and fails if any step failed.
 pub(crate) fn run(checkout: &Path, args: &[&str]) -> Result<ExitCode> {
@@ -73,7 +72,7 @@ impl Run<'_> {
             no_findings(&layering::check(&workspace::metadata(self.checkout)?, &Tree::read(self.checkout)?)?)
         });
         steps.check("tidy", || no_findings(&tidy::check(&Tree::read(self.checkout)?)));
-        steps.run("deny", || deny(self.cargo, self.options.full));
+        steps.check("deny", || no_findings(&deny::check(self.checkout)?));
         steps.check("clippy", || clippy(self.cargo));
     }
 
@@ -164,7 +163,7 @@ impl Run<'_> {
 
     /// Tests the binary that users get, which has no fault hooks, and its package.
     fn release(&self, steps: &mut Steps, built: &Executables) {
-        let Some(binary) = steps.produce("release", || build::portcullis(self.cargo)) else { return };
+        let Some(binary) = steps.produce("release", || build::with_symbols(self.cargo)) else { return };
         steps.check("no-hooks", || {
             let version = toolchain::output(Command::new(&binary).arg("version"))?;
             ensure!(!version.contains("planted faults"), "the release binary has fault hooks: {version}");
@@ -175,7 +174,7 @@ impl Run<'_> {
         steps.check("package", || {
             let scratch = Scratch::new("package")?;
             let mut unpack = Command::new("dpkg-deb");
-            unpack.arg("--extract").arg(dist::run(self.cargo.root(), &binary)?.deb).arg(&scratch.0);
+            unpack.arg("--extract").arg(dist::run(self.cargo.root(), &binary, false)?.deb).arg(&scratch.0);
             cargo::finish(unpack)?;
             let mut demo = Command::new(scratch.0.join("usr/bin/portcullis"));
             demo.arg("demo").current_dir(&scratch.0);
@@ -194,18 +193,6 @@ fn clippy(cargo: &Cargo) -> Result<()> {
     command.args(["--all-targets", "--", "-D", "warnings", "--check-cfg", "cfg(checkout, values(any()))"]);
     command.arg("--cfg").arg(format!("checkout={checkout:?}"));
     cargo::finish(command)
-}
-
-/// Checks licences and bans. Only a full run installs cargo-deny; other runs use it if it is in the cache.
-fn deny(cargo: &Cargo, full: bool) -> Result<Outcome> {
-    if !full && !interop::is_installed("cargo-deny", CARGO_DENY_VERSION.as_bytes())? {
-        return Ok(Outcome::Skipped("cargo-deny is not in the cache; `--full` installs it".to_owned()));
-    }
-    let mut command = Command::new(interop::cargo_tool("cargo-deny", CARGO_DENY_VERSION)?);
-    cargo::clean_environment(&mut command);
-    command.args(["--workspace", "--locked", "check", "bans", "licenses", "sources"]).current_dir(cargo.root());
-    cargo::finish(command)?;
-    Ok(Outcome::Passed)
 }
 
 fn no_findings(findings: &[Finding]) -> Result<()> {
