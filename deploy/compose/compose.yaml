@@ -21,6 +21,13 @@ x-node: &node
     # The nodes share one clock.
     - --clock-sync=ignore
   secrets: [bootstrap-secret, admin-key, authority, monitoring-token]
+  # An application waits for a node with `depends_on: {node-1: {condition: service_healthy}}`.
+  healthcheck:
+    test: [CMD, /usr/bin/portcullis, health]
+    interval: 5s
+    timeout: 10s
+    # A node loads its data before it is ready.
+    start_period: 5m
   restart: unless-stopped
   stop_grace_period: 30s
   mem_limit: 2g

@@ -42,12 +42,17 @@ struct Ready {
 impl Dev {
     /// Runs `portcullis dev` with these additional flags, and waits until it is ready.
     pub async fn start(flags: &[&str]) -> anyhow::Result<Self> {
+        Self::start_in(&[], flags).await
+    }
+
+    /// Like [`Dev::start`], with these environment variables.
+    pub async fn start_in(environment: &[(&str, &str)], flags: &[&str]) -> anyhow::Result<Self> {
         let reservation = schedule::shared().await;
         let folder = tempfile::Builder::new().prefix("portcullis-test-").tempdir()?;
         let (ready_file, log) = (folder.path().join("ready.json"), folder.path().join("dev.log"));
         let mut command = Command::new(binary::portcullis()?);
         command.args(["dev", "--base-port", "0", "--ready-file"]).arg(&ready_file).args(flags);
-        command.env_clear().env("TMPDIR", folder.path());
+        command.env_clear().env("TMPDIR", folder.path()).envs(environment.iter().copied());
         command.stdin(Stdio::null()).stdout(File::create(folder.path().join("dev.out"))?).stderr(File::create(&log)?);
         let process = command.spawn().context("cannot start `portcullis dev`")?;
         let mut dev = Self { nodes: Vec::new(), process, folder, _reservation: reservation };
@@ -67,7 +72,7 @@ impl Dev {
         self.process.id()
     }
 
-    /// A temporary folder that is removed with the cluster. Its file `dev.out` has the standard output.
+    /// A temporary folder that is removed with the cluster. Its files `dev.out` and `dev.log` have the standard output and error.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }

@@ -51,6 +51,12 @@ pub struct Databases {
     pub log_buffer_bytes: usize,
     /// The write buffer size of the state, in bytes.
     pub state_buffer_bytes: usize,
+    /// The size of the recent log entries that stay in memory, in bytes.
+    pub log_tail_bytes: usize,
+    /// The block cache size of the state, in bytes.
+    pub state_cache_bytes: usize,
+    /// The memory of the lookups that are kept between their pages, in bytes.
+    pub lookup_cache_bytes: usize,
     /// Disk space preallocated for a write-ahead log, in bytes; capped at the write buffer size.
     pub wal_bytes: u64,
     /// The number of threads that open each database's tables.
@@ -63,6 +69,9 @@ impl Default for Databases {
         Self {
             log_buffer_bytes: log.write_buffer_bytes,
             state_buffer_bytes: state.write_buffer_bytes,
+            log_tail_bytes: log.tail_bytes,
+            state_cache_bytes: state.block_cache_bytes,
+            lookup_cache_bytes: 128 * 1_024 * 1_024,
             wal_bytes: u64::MAX,
             opening_threads: OPENING_THREADS,
         }

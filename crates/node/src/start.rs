@@ -192,9 +192,9 @@ impl Node {
                 uses: Uses::read(&config.data_dir),
                 refused: RefusedCalls::default(),
                 recovery: Pending::read(&config.data_dir),
+                lookups: LookupCache::new(config.databases.lookup_cache_bytes),
                 config,
                 remade: HistoricalViewCache::default(),
-                lookups: LookupCache::default(),
                 watchers: Watchers::default(),
                 accounts: Accounts::new(),
                 pool: Arc::new(WorkerPool::new(long)),
@@ -259,11 +259,12 @@ fn open(
         made.map(|()| path.clone()).map_err(|source| StartError::Folder { path, source })
     };
     let (log_folder, state_folder) = (folder("log")?, folder("state")?);
-    let Databases { log_buffer_bytes, state_buffer_bytes, wal_bytes, opening_threads } = config.databases;
+    let Databases { log_buffer_bytes, state_buffer_bytes, wal_bytes, opening_threads, .. } = config.databases;
     let options = log::Options {
         writing,
         faults,
         write_buffer_bytes: log_buffer_bytes,
+        tail_bytes: config.databases.log_tail_bytes,
         wal_bytes,
         opening_threads,
         points: points.clone(),
@@ -279,6 +280,7 @@ fn open(
     let options = state::Options {
         memory_budget_bytes: config.memory_budget_bytes,
         write_buffer_bytes: state_buffer_bytes,
+        block_cache_bytes: config.databases.state_cache_bytes,
         wal_bytes,
         opening_threads,
         points: points.clone(),

@@ -142,6 +142,8 @@ pub(crate) enum Command {
     /// Inspect a node on this machine; needs no credential and no majority.
     #[command(subcommand)]
     Node(crate::command::node::Command),
+    /// Check whether a node is ready; needs no credential. Exit status: 0 ready, 1 not ready or unreachable, 2 error.
+    Health(crate::health::Flags),
     /// Manage tenants.
     #[command(subcommand)]
     Tenant(tenant::Command),

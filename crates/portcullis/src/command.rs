@@ -155,6 +155,7 @@ async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::
         | Command::Backup(_)
         | Command::Id(_)
         | Command::Node(_)
+        | Command::Health(_)
         | Command::Man { .. }
         | Command::Serve(_)
         | Command::Config(_)

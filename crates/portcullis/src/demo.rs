@@ -65,6 +65,7 @@ pub(crate) async fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
         regions: flags.regions.clone(),
         link_mbit: None,
         base_port: 0,
+        bind: std::net::Ipv4Addr::LOCALHOST.into(),
         secure: false,
         authzed_key: None,
         inherit_settings: false,

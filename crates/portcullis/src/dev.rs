@@ -11,6 +11,7 @@ mod socket_owner;
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -22,7 +23,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::args::{Global, Output};
 use crate::secret::Secret;
-use crate::{hardening, output};
+use crate::{hardening, output, settings};
 use cluster::{Cluster, NodeInfo, Plan};
 use control::Request;
 use regions::Region;
@@ -52,6 +53,13 @@ pub(crate) struct Flags {
     /// First port: node i listens at base + 10 (i - 1), +1 for peers and +2 for HTTP. 0 picks free ports.
     #[arg(long, value_name = "PORT", default_value_t = 8620)]
     base_port: u16,
+    /// IP address of the client and HTTP listeners, such as 0.0.0.0 in a container; 127.0.0.1 by default. Beyond loopback,
+    /// it needs `--secure` or `--insecure`.
+    #[arg(long, value_name = "IP", conflicts_with = "regions")]
+    bind: Option<IpAddr>,
+    /// Allow `--bind` beyond loopback without authentication: anyone who can connect has every right.
+    #[arg(long, requires = "bind", conflicts_with = "secure")]
+    insecure: bool,
     /// Bearer token required from `authzed.api.v1` callers; by default any token is accepted.
     #[arg(long, value_name = "KEY")]
     authzed_key: Option<Secret>,
@@ -128,9 +136,13 @@ async fn run_cluster(output: Output, flags: &Flags) -> anyhow::Result<()> {
     let hangup = signal(SignalKind::hangup())?;
     let temporary;
     let folder = if let Some(folder) = &flags.data_dir {
+        hardening::check_writable(folder)?;
         folder.as_path()
     } else {
-        temporary = tempfile::Builder::new().prefix("portcullis-dev-").tempdir()?;
+        temporary = tempfile::Builder::new()
+            .prefix("portcullis-dev-")
+            .tempdir()
+            .context("cannot create a temporary folder: set TMPDIR to a writable one, or give --data-dir")?;
         temporary.path()
     };
     let mut cluster = Cluster::new(plan, folder);
@@ -144,7 +156,15 @@ async fn run_cluster(output: Output, flags: &Flags) -> anyhow::Result<()> {
 }
 
 fn plan(flags: &Flags) -> anyhow::Result<Plan> {
+    let bind = flags.bind.unwrap_or(Ipv4Addr::LOCALHOST.into());
+    if !(bind.is_loopback() || flags.secure || flags.insecure) {
+        bail!(
+            "--bind: `{bind}` is not on loopback, and anyone who can connect would have every right: add `--secure`, or \
+             `--insecure` if the network is trusted"
+        );
+    }
     Ok(Plan {
+        bind,
         nodes: node_count(flags.nodes, &flags.regions)?,
         regions: flags.regions.clone(),
         link_mbit: flags.link_mbit,
@@ -180,7 +200,9 @@ async fn start_and_watch(
     mut hangup: Signal,
 ) -> anyhow::Result<()> {
     let had_terminal = std::io::stderr().is_terminal();
-    cluster.start().await?;
+    let started = cluster.start().await;
+    warn_of_overrides(cluster, flags);
+    started?;
     if flags.sample && !Box::pin(sample::load(&cluster.client(1, SAMPLE_TIMEOUT)?, flags.secure)).await? {
         eprintln!("The tenant `default` already has a schema or roles, so the sample was not loaded.");
     }
@@ -195,6 +217,10 @@ async fn start_and_watch(
         output::line(document);
     } else {
         announce(&ready);
+        if let Some(bind) = flags.bind.filter(|bind| !bind.is_loopback()) {
+            let who = if flags.secure { "" } else { "; anyone who can connect has every right" };
+            println!("The client and HTTP ports are open on {bind}{who}.");
+        }
         if let Some(secured) = cluster.secured() {
             secured.announce();
         }
@@ -213,6 +239,25 @@ async fn start_and_watch(
         }
         cluster.signal(nix::sys::signal::Signal::SIGHUP);
         eprintln!("The nodes are reloading their settings; each reports the result in its node.log.");
+    }
+}
+
+/// Warns of each setting in the environment or the configuration file that the nodes do not use.
+fn warn_of_overrides(cluster: &Cluster, flags: &Flags) {
+    let mut names = cluster.settings();
+    let has_other_key = |key: &Secret| std::env::var("PORTCULLIS_AUTHZED_KEY").ok().as_deref() != Some(key.reveal());
+    if flags.authzed_key.as_ref().is_some_and(has_other_key) {
+        names.insert("authzed-key".to_owned());
+    }
+    for name in names {
+        let Some(source) = settings::inherited_source(&name) else { continue };
+        let remedy = match name.as_str() {
+            "listen" | "http-listen" | "advertise-client" => ": use --bind and --base-port",
+            "peer-listen" => ": use --base-port",
+            "data-dir" => ": use --data-dir",
+            _ => "",
+        };
+        eprintln!("warning: `dev` overrides the setting `{name}` from {source}{remedy}");
     }
 }
 

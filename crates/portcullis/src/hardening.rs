@@ -4,10 +4,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::{Context, bail};
+use nix::errno::Errno;
 use nix::sys::prctl;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
-use nix::unistd::{Gid, Group, User, getegid, geteuid, getgroups};
+use nix::unistd::{AccessFlags, Gid, Group, User, access, getegid, geteuid, getgroups};
 
 /// The umask, which removes all group and other permissions.
 const OTHERS: Mode = Mode::S_IRWXG.union(Mode::S_IRWXO);
@@ -45,11 +46,12 @@ pub(crate) fn open_many_files() -> anyhow::Result<()> {
 
 /// Refuses a data folder that other users can write to, and warns if they can read it. The folder need not exist yet.
 ///
-/// Kubernetes gives a volume to a pod through `fsGroup`: root stays the owner, and a group of the process may write.
+/// Kubernetes gives a volume to a pod through `fsGroup`: root stays the owner, and a group of the process may write. The
+/// image's volume is writable by root's group, in which a container may run under any user id.
 pub(crate) fn check_folder(folder: &Path) -> anyhow::Result<()> {
-    let Ok(found) = std::fs::metadata(folder) else { return Ok(()) };
+    let Ok(found) = std::fs::metadata(folder) else { return check_writable(folder) };
     let (path, me) = (folder.display(), geteuid().as_raw());
-    match exposure(found.uid(), found.mode(), me, is_own_group(Gid::from_raw(found.gid()))) {
+    match exposure(found.uid(), found.mode(), me, is_trusted_group(Gid::from_raw(found.gid()))) {
         Exposure::ForeignOwner => bail!(
             "the data folder `{path}` belongs to user {}, and the node runs as user {me}: `chown {me} {path}`, or \
              set `fsGroup` in Kubernetes",
@@ -64,7 +66,28 @@ pub(crate) fn check_folder(folder: &Path) -> anyhow::Result<()> {
         }
         Exposure::Private => {}
     }
-    Ok(())
+    check_writable(folder)
+}
+
+/// Refuses a folder that this process may not write to or, if it does not exist yet, may not create.
+pub(crate) fn check_writable(folder: &Path) -> anyhow::Result<()> {
+    let folder = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
+    let nearest = folder.ancestors().find_map(|path| Some((path, std::fs::metadata(path).ok()?)));
+    // Other failures are reported by the write that meets them.
+    let Some((path, found)) = nearest.filter(|(_, found)| found.is_dir()) else { return Ok(()) };
+    if access(path, AccessFlags::W_OK | AccessFlags::X_OK) != Err(Errno::EACCES) {
+        return Ok(());
+    }
+    let (me, wanted, path) = (geteuid(), folder.display(), path.display());
+    bail!(
+        "permission denied: user {me} (group {}) cannot write to the data folder `{wanted}`, because `{path}` belongs to \
+         user {} (group {}) and has mode {:o}: as root, run `install -d -m 700 -o {me} {wanted}`; for a bind mount, \
+         `chown {me}` the folder on the host; in Kubernetes, set `fsGroup`",
+        getegid(),
+        found.uid(),
+        found.gid(),
+        found.mode() & 0o7777
+    )
 }
 
 /// What other users can do with a folder.
@@ -76,9 +99,9 @@ enum Exposure {
     ForeignOwner,
 }
 
-fn exposure(owner: u32, mode: u32, me: u32, is_own_group: bool) -> Exposure {
-    let is_volume = owner == 0 && is_own_group && mode & GROUP == GROUP;
-    let granted = if is_own_group { mode & !GROUP } else { mode };
+fn exposure(owner: u32, mode: u32, me: u32, is_trusted_group: bool) -> Exposure {
+    let is_volume = owner == 0 && is_trusted_group && mode & GROUP == GROUP;
+    let granted = if is_trusted_group { mode & !GROUP } else { mode };
     if owner != me && !is_volume {
         Exposure::ForeignOwner
     } else if granted & WRITTEN_BY_OTHERS != 0 {
@@ -91,9 +114,9 @@ fn exposure(owner: u32, mode: u32, me: u32, is_own_group: bool) -> Exposure {
     }
 }
 
-/// Returns whether this process is in a group, and the system lists no other member of it.
-fn is_own_group(group: Gid) -> bool {
-    if group != getegid() && !getgroups().is_ok_and(|groups| groups.contains(&group)) {
+/// Returns whether a group is root's or one of this process, and the system lists no other member of it.
+fn is_trusted_group(group: Gid) -> bool {
+    if group.as_raw() != 0 && group != getegid() && !getgroups().is_ok_and(|groups| groups.contains(&group)) {
         return false;
     }
     // A container's user and groups often have no entries.
@@ -109,7 +132,7 @@ mod tests {
     #[test]
     fn only_the_user_and_its_own_group_may_write_to_the_folder() {
         const ME: u32 = 1_000;
-        for (owner, mode, is_own_group, expected) in [
+        for (owner, mode, is_trusted_group, expected) in [
             (ME, 0o700, false, Exposure::Private),
             (ME, 0o750, false, Exposure::Readable),
             (ME, 0o755, true, Exposure::Readable),
@@ -122,9 +145,9 @@ mod tests {
             (0, 0o755, true, Exposure::ForeignOwner),
             (ME + 1, 0o2770, true, Exposure::ForeignOwner),
         ] {
-            assert_eq!(exposure(owner, mode, ME, is_own_group), expected, "{owner} {mode:o} {is_own_group}");
+            assert_eq!(exposure(owner, mode, ME, is_trusted_group), expected, "{owner} {mode:o} {is_trusted_group}");
         }
-        assert!(!is_own_group(Gid::from_raw(u32::MAX - 1)));
+        assert!(!is_trusted_group(Gid::from_raw(u32::MAX - 1)));
         assert!(check_folder(&tempfile::tempdir().unwrap().path().join("none")).is_ok());
     }
 }

@@ -16,7 +16,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Mirror to other systems", &["broker", "target", "aws-credentials"]),
     ("Govern", &["entitlement", "sod", "external", "risk", "access-review", "report", "audit", "webhook"]),
     ("Authenticate", &["key", "not-before", "whoami", "id", "scim", "transmitter"]),
-    ("Operate", &["serve", "config", "cluster", "node", "tenant", "backup", "bench", "verify"]),
+    ("Operate", &["serve", "config", "cluster", "node", "health", "tenant", "backup", "bench", "verify"]),
     ("Other", &["completion", "man", "version"]),
 ];
 

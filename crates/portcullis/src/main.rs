@@ -9,6 +9,7 @@ mod demo;
 mod dev;
 mod failpoints;
 mod hardening;
+mod health;
 mod help;
 mod logging;
 mod mutants;
@@ -115,6 +116,7 @@ async fn do_command(global: Global, command: Command) -> anyhow::Result<ExitCode
         Command::Serve(_) => unreachable!("INVARIANT: `serve` has its own runtimes"),
         Command::Demo(flags) => demo::run(&flags).await,
         Command::Dev(flags) => dev::run(&global, &flags).await,
+        Command::Health(flags) => health::run(&global, flags),
         Command::Config(flags) => settings::print(flags, global.output),
         Command::Completion { shell } => {
             let mut script = Vec::new();

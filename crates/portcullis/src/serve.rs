@@ -8,7 +8,7 @@ pub(crate) mod console_url;
 mod fatal;
 mod folder;
 pub(crate) mod join_key;
-mod memory;
+pub(crate) mod memory;
 mod observability;
 mod problem;
 mod reload;
@@ -25,7 +25,7 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use portcullis_client::{Client, Options, Trust, v1};
 use portcullis_consensus::{Peer, Timing};
 use portcullis_model::{ClusterId, NodeId};
-use portcullis_node::{ClockSync, Config, Databases, Dependencies, Node};
+use portcullis_node::{ClockSync, Config, Dependencies, Node};
 use portcullis_pki::NodeCredentials;
 use portcullis_pki::tls::Credentials;
 use portcullis_server::{GrpcTransport, Listeners, Serving, Signals, Webhooks, check_insecure, renew};
@@ -67,9 +67,7 @@ async fn serve(
     clients: &Handle,
     long: &Handle,
 ) -> anyhow::Result<ExitCode> {
-    confine(&settings).and_then(|()| check(&settings))?;
-    settings.data_dir.value.as_deref().map_or(Ok(()), portcullis_node::Rebuild::recover)?;
-    warn_of_unused(&settings);
+    let memory = prepare(&settings)?;
     let (callers, webhooks) = (callers::get(&settings)?, webhooks(&settings)?);
     let gateway_users = callers::gateway_users(&settings, &callers)?;
     // This calibrates the CPU clock for up to 0.2 s. A node that had already requested its lease would block writes for
@@ -77,7 +75,7 @@ async fn serve(
     let metrics = install_recorder()?;
     let listeners = open_listeners(&settings).await?;
     let bootstrap = Bootstrap::start(&settings, &listeners).await?;
-    let config = config(&settings, &listeners, bootstrap.as_ref())?;
+    let config = config(&settings, &listeners, bootstrap.as_ref(), &memory)?;
     let recorded = decisions::options(&settings, &config)?;
     let monitoring = observability::start(&settings, &config, clients)?;
     let node_credentials = node_credentials::get(&settings, &config).await?;
@@ -140,6 +138,14 @@ async fn serve(
     node.stop().await;
     decisions.stop();
     Ok(code)
+}
+
+/// Refuses settings, a data folder or a memory limit with which the node cannot run, and completes an interrupted restore.
+fn prepare(settings: &Settings) -> anyhow::Result<memory::Plan> {
+    confine(settings).and_then(|()| check(settings))?;
+    settings.data_dir.value.as_deref().map_or(Ok(()), portcullis_node::Rebuild::recover)?;
+    warn_of_unused(settings);
+    memory::plan(&settings.memory_budget_mib)
 }
 
 /// Starts the workers that maintain the node's certificates.
@@ -284,7 +290,12 @@ fn data_dir(settings: &Settings) -> anyhow::Result<PathBuf> {
     settings.data_dir.value.clone().ok_or_else(|| anyhow!("there is no data folder: set one with `--data-dir DIR`"))
 }
 
-fn config(settings: &Settings, listeners: &Listeners, bootstrap: Option<&Bootstrap>) -> anyhow::Result<Config> {
+fn config(
+    settings: &Settings,
+    listeners: &Listeners,
+    bootstrap: Option<&Bootstrap>,
+    memory: &memory::Plan,
+) -> anyhow::Result<Config> {
     let id = settings.node_id.value.map(NodeId).or(bootstrap.map(|bootstrap| bootstrap.id));
     let id = id.ok_or_else(|| anyhow!("there is no node id: set one with `--node-id N`"))?;
     let Peer { peer, client, region } = match bootstrap {
@@ -306,12 +317,12 @@ fn config(settings: &Settings, listeners: &Listeners, bootstrap: Option<&Bootstr
         history_retention: Duration::from_secs(settings.history_retention_s.value),
         active_version_max: settings.active_version_max.value,
         disk_reserve_bytes: settings.disk_reserve_mib.value.saturating_mul(MIB),
-        memory_budget_bytes: memory::budget_bytes(&settings.memory_budget_mib),
+        memory_budget_bytes: memory.budget_bytes,
         watchers_max: settings.watchers_max.value,
         watcher_patience: Duration::from_secs(settings.watcher_patience_s.value),
         timing: if settings.wide_area.value { Timing::WAN } else { Timing::LAN },
         snapshot_every: settings.snapshot_every.value.max(1),
-        databases: Databases::default(),
+        databases: memory.databases,
     })
 }
 

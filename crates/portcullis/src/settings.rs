@@ -266,6 +266,19 @@ impl Settings {
     }
 }
 
+/// Returns the variable or the file that gives a setting to a node which inherits this process's environment.
+pub(crate) fn inherited_source(name: &str) -> Option<String> {
+    let variable = format!("PORTCULLIS_{}", name.replace('-', "_").to_uppercase());
+    if std::env::var_os(&variable).is_some() {
+        return Some(variable);
+    }
+    // The node itself reports a file that it cannot read.
+    let path = Flags::default().config_file()?;
+    let file: toml::Table =
+        toml::from_str(&portcullis_input::read(&path, portcullis_input::SMALL_BYTES_MAX).ok()?).ok()?;
+    file.contains_key(name).then(|| format!("`{}`", path.display()))
+}
+
 /// Prints the effective settings.
 pub(crate) fn print(flags: Flags, output: Output) -> anyhow::Result<ExitCode> {
     let settings = Settings::read(flags)?;

@@ -29,6 +29,10 @@ const UNUSED_BY_NODE_STATUS: &[&str] = &[
     "certificate_key_file",
 ];
 
+/// `health` calls the HTTP listener, with no credential.
+const UNUSED_BY_HEALTH: &[&str] =
+    &["endpoint", "tenant", "ca_file", "tls_server_name", "api_key_file", "certificate_file", "certificate_key_file"];
+
 /// `aws-credentials` calls only the broker, which knows the cluster and the tenant.
 const UNUSED_BY_AWS_CREDENTIALS: &[&str] = &[
     "endpoint",
@@ -67,6 +71,7 @@ pub(crate) fn refuse(matches: &ArgMatches) -> anyhow::Result<()> {
         Some(("demo", given)) => ("demo", given, UNUSED_BY_DEMO),
         Some(("node", given)) if given.subcommand_name() == Some("metrics") => ("node metrics", given, UNUSED_BY_DEMO),
         Some(("node", given)) => ("node status", given, UNUSED_BY_NODE_STATUS),
+        Some(("health", given)) => ("health", given, UNUSED_BY_HEALTH),
         Some((name @ ("exec" | "broker"), given)) => (name, given, ["output"].as_slice()),
         Some(("verify", given)) => ("verify", given, ["tenant"].as_slice()),
         Some(("aws-credentials", given)) => ("aws-credentials", given, UNUSED_BY_AWS_CREDENTIALS),

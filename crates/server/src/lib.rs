@@ -11,6 +11,7 @@ mod http;
 mod listen;
 mod meter;
 pub mod monitoring;
+pub mod probe;
 mod pruning;
 mod ready;
 pub mod renew;

@@ -12,15 +12,19 @@ import ssl
 import sys
 import tempfile
 import unittest
+import urllib.request
 from pathlib import Path
 
 import kubernetes
+from containers import Container, memory_limit
 from machines import Machine, Network, isolate, run, until
 
 DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 CHART = DEPLOY / "helm/portcullis"
 REGIONS = ["us-east", "us-west", "eu-west"]
 SCHEMA = "definition user {}\ndefinition document {\n relation viewer: user\n permission view = viewer\n}\n"
+ENTRY = "/usr/bin/portcullis"
+SERVE = [ENTRY, "serve", "--node-id=1", "--data-dir=/var/lib/portcullis/data", "--clock-sync=ignore"]
 CALLERS = """[[issuers]]
 issuer = "https://localhost"
 audiences = ["portcullis"]
@@ -40,7 +44,7 @@ def build_image(binary, folder):
     manifest = json.loads((exported / "manifest.json").read_text())
     files.mkdir()
     for layer in manifest["layers"]:
-        run("tar", "--numeric-owner", "-xf", exported / layer["digest"].split(":")[1], "-C", files)
+        run("tar", "--numeric-owner", "-xpf", exported / layer["digest"].split(":")[1], "-C", files)
     config = json.loads((exported / manifest["config"]["digest"].split(":")[1]).read_text())["config"]
     shutil.rmtree(exported)
     shutil.rmtree(folder / "graph")
@@ -137,6 +141,59 @@ class Deployment(unittest.TestCase):
             self.assertTrue("=>" not in line or f"=> {FILES}/" in line, f"the image lacks {line}")
         self.assertIn(IMAGE["Labels"]["org.opencontainers.image.version"], run(*load, PROGRAM, "--version"))
 
+    def container(self, user=None, cgroup=None):
+        """Returns a container with a new volume, which other machines reach under the name `container`."""
+        volume = Path(tempfile.mkdtemp(dir=self.folder)) / "volume"
+        run("cp", "-a", FILES / "var/lib/portcullis", volume)
+        self.volume = volume
+        return Container(FILES, NETWORK.attach("container"), volume, user or IMAGE["User"], cgroup)
+
+    def until_healthy(self, container):
+        kind, *command = IMAGE["Healthcheck"]["Test"]
+        self.assertEqual(kind, "CMD", "the image has no shell")
+        until("the health check to pass", lambda: run(*container.command(*command)))
+
+    def test_dev_in_the_image(self):
+        container = self.container()
+        run(*container.command(ENTRY, "health"), succeeds=False)
+        dev = [ENTRY, "dev", "--nodes", "1", "--bind", "0.0.0.0", "--insecure"]
+        with container.running(self.folder / "log", *dev):
+            self.until_healthy(container)
+            run(*container.command(ENTRY, "schema", "write", "-"), input=SCHEMA)
+            run(*container.command(ENTRY, "relationship", "import", "-"), input="document:plan#viewer@user:alice\n")
+            self.assertIn("ALLOW", portcullis("--endpoint=container:8620", "check", "user:alice", "view", "document:plan"))
+            console = f"http://{NETWORK.addresses['container']}:8622/ui/"
+            with urllib.request.urlopen(urllib.request.Request(console, headers={"Host": "localhost:9622"})) as page:
+                self.assertIn(b"Portcullis", page.read())
+
+    def test_users_of_a_volume(self):
+        for user, folder in [("1234:0", "data"), (IMAGE["User"], "")]:
+            container = self.container(user)
+            with container.running(self.folder / "log", *SERVE[:3], f"--data-dir=/var/lib/portcullis/{folder}"):
+                until("a new cluster", lambda container=container: run(*container.command(ENTRY, "cluster", "init")))
+                self.until_healthy(container)
+        container = self.container()
+        os.chown(self.volume, 0, 0)
+        self.volume.chmod(0o755)
+        error = run(*container.command(*SERVE), succeeds=False)
+        for part in ["user 65532", "belongs to user 0", "chown 65532"]:
+            self.assertIn(part, error)
+
+    def test_memory_limit(self):
+        with memory_limit(100) as cgroup:
+            self.assertIn("at least 256 MiB", run(*self.container(cgroup=cgroup).command(*SERVE), succeeds=False))
+        with memory_limit(256) as cgroup:
+            container = self.container(cgroup=cgroup)
+            self.assertIn("3 nodes need", run(*container.command(ENTRY, "dev"), succeeds=False))
+            with container.running(self.folder / "log", *SERVE, "--listen=0.0.0.0:8620", "--insecure"):
+                until("a new cluster", lambda: run(*container.command(ENTRY, "cluster", "init")))
+                endpoint = "--endpoint=container:8620"
+                portcullis(endpoint, "schema", "write", "-", input=SCHEMA)
+                for part in range(6):
+                    lines = "".join(f"document:d{part}-{n}#viewer@user:u{n}\n" for n in range(100_000))
+                    portcullis(endpoint, "--timeout=1m", "relationship", "import", "-", input=lines)
+                self.assertIn("ALLOW", portcullis(endpoint, "check", "user:u7", "view", "document:d5-7"))
+
     def test_compose(self):
         shutil.copy(DEPLOY / "compose/compose.yaml", self.folder)
         token = run("openssl", "rand", "-hex", "32")
@@ -161,6 +218,9 @@ class Deployment(unittest.TestCase):
         self.until_voters(machines)
         self.write_example(machines[0])
         self.assert_secured(machines[1], token.strip())
+        for machine in machines:
+            self.assertEqual(project["services"][machine.name]["healthcheck"]["test"], IMAGE["Healthcheck"]["Test"])
+            portcullis("health", f"{machine.name}:8622")
         self.replace_volume(machines, lambda: machine_of(machines[0].name))
 
     def test_values(self):

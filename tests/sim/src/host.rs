@@ -289,6 +289,7 @@ impl Host {
                 state_buffer_bytes: BUFFER_BYTES,
                 wal_bytes: WAL_BYTES,
                 opening_threads: 1,
+                ..Databases::default()
             },
         }
     }

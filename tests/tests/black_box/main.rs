@@ -24,6 +24,7 @@ mod clocks;
 mod command_line;
 mod conformance;
 mod console;
+mod containers;
 mod contention;
 mod contextual;
 mod crashes;

@@ -1,6 +1,7 @@
 //! A cluster of child processes on this machine, for `dev` and `demo`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -22,6 +23,8 @@ use super::regions::Region;
 use super::secured::{ADMIN, Secured};
 use super::{control, ports};
 use crate::secret::Secret;
+use crate::serve::memory;
+use crate::{health, settings};
 
 /// How long to wait for the cluster to reach a state.
 const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
@@ -39,6 +42,8 @@ pub(crate) struct Plan {
     pub link_mbit: Option<u32>,
     /// The first port, or 0 for free ports.
     pub base_port: u16,
+    /// The address of the client and HTTP listeners. Peers always use loopback.
+    pub bind: IpAddr,
     /// Whether nodes and callers authenticate, over TLS.
     pub secure: bool,
     pub authzed_key: Option<Secret>,
@@ -73,7 +78,7 @@ pub(crate) struct NodeInfo {
 
 struct Node {
     info: NodeInfo,
-    /// Arguments of `serve` in addition to those that follow from `info`.
+    /// The arguments of `serve` except the data folder, each as `--NAME` or `--NAME=VALUE`.
     flags: Vec<String>,
     /// `None` once the process is known to have ended.
     process: Option<Child>,
@@ -90,6 +95,7 @@ impl Cluster {
 
     /// Starts the nodes, forms the cluster unless the folder already holds one, and waits until every node serves reads.
     pub(crate) async fn start(&mut self) -> anyhow::Result<()> {
+        memory::share_bytes(self.plan.nodes)?;
         self.record_regions()?;
         // With TLS, the other nodes need join tokens, so the cluster must exist before they start.
         let initialize_first = self.secured.as_ref().is_some_and(|secured| !secured.has_authority());
@@ -130,6 +136,12 @@ impl Cluster {
     /// Returns the simulated network, if the plan has regions.
     pub(crate) fn network(&self) -> Option<&Network> {
         self.network.as_deref()
+    }
+
+    /// Returns the names of the settings that any node was given as a flag.
+    pub(super) fn settings(&self) -> BTreeSet<String> {
+        let flags = self.nodes.iter().flat_map(|node| &node.flags).filter_map(|flag| flag.strip_prefix("--"));
+        flags.filter_map(|flag| flag.split('=').next()).chain(["data-dir"]).map(str::to_owned).collect()
     }
 
     pub(super) fn secured(&self) -> Option<&Secured> {
@@ -234,7 +246,9 @@ impl Cluster {
     }
 
     async fn add(&mut self, id: u64, ports: [u16; 3]) -> anyhow::Result<()> {
-        let [client, peer, http] = ports.map(|port| format!("127.0.0.1:{port}"));
+        let [listen, _, http_listen] = ports.map(|port| SocketAddr::new(self.plan.bind, port));
+        let [client, http] = [listen, http_listen].map(|listener| health::reachable(listener).to_string());
+        let peer = format!("127.0.0.1:{}", ports[1]);
         let region = self.network().map(|network| network.region_of(id).to_string());
         let data_dir = self.folder.join(format!("node-{id}"));
         let info = NodeInfo { id, client, peer, http, pid: None, data_dir, region };
@@ -244,6 +258,26 @@ impl Cluster {
             None => Vec::new(),
         };
         flags.extend(first.map(|first| format!("--join={first}")));
+        flags.extend([
+            format!("--node-id={id}"),
+            format!("--listen={listen}"),
+            format!("--peer-listen={}", info.peer),
+            format!("--http-listen={http_listen}"),
+            // All nodes share this machine's clock, whether or not it is synchronized.
+            "--clock-sync=ignore".to_owned(),
+            // During development, webhook receivers run on this machine.
+            "--webhook-allow=127.0.0.0/8,::1/128".to_owned(),
+        ]);
+        if self.plan.bind.is_unspecified() {
+            flags.push(format!("--advertise-client={}", info.client));
+        }
+        if !self.plan.bind.is_loopback() && !self.plan.secure {
+            flags.push("--insecure".to_owned());
+            // Without a name, such a node serves neither the HTTP APIs nor the console. IP addresses need none.
+            if settings::inherited_source("http-api-host").is_none() {
+                flags.push("--http-api-host=localhost".to_owned());
+            }
+        }
         if let Some(network) = &self.network {
             network.relay(id, [ports[0], ports[1]], &mut self.tasks)?;
             control::serve(network, ports[0], &mut self.tasks)?;
@@ -325,15 +359,11 @@ impl Node {
             .with_context(|| format!("cannot create `{}`", info.data_dir.display()))?;
         let log = std::fs::File::options().create(true).append(true).open(self.log_path())?;
         let mut command = Command::new(std::env::current_exe()?);
-        command.arg("serve").args(["--node-id", &info.id.to_string()]).arg("--data-dir").arg(&info.data_dir);
-        command.args(["--listen", &info.client, "--peer-listen", &info.peer, "--http-listen", &info.http]);
-        // All nodes share this machine's clock, whether or not it is synchronized.
-        command.args(["--clock-sync", "ignore"]).args(&self.flags);
-        // During development, webhook receivers run on this machine.
-        command.args(["--webhook-allow", "127.0.0.0/8,::1/128"]);
+        command.arg("serve").arg("--data-dir").arg(&info.data_dir).args(&self.flags);
         if !plan.inherit_settings {
             remove_settings(&mut command);
         }
+        command.env(memory::SHARED_BY_VARIABLE, plan.nodes.to_string());
         // A shared clock also has almost no error, which keeps short grants usable. The user's own settings take precedence.
         let is_configured =
             [CLOCK_ERROR_SETTING, "PORTCULLIS_CONFIG"].iter().any(|name| std::env::var_os(name).is_some());

@@ -58,7 +58,7 @@ impl Secured {
             let token = client.create_join_token(v1::CreateJoinTokenRequest::default()).await?.token;
             let file = self.folder.join(format!("node-{}.token", node.id));
             write_secret(&file, &token)?;
-            flags.extend(["--join-token-file".to_owned(), file.display().to_string()]);
+            flags.push(format!("--join-token-file={}", file.display()));
         }
         Ok(flags)
     }

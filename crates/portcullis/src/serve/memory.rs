@@ -1,17 +1,78 @@
-//! Fits the memory budget to the limit of the node's control group, beyond which the kernel kills it.
+//! Fits the memory budget, the caches and the write buffers to the limit of the node's control group, beyond which the
+//! kernel kills it.
 
 use std::path::{Path, PathBuf};
+
+use anyhow::ensure;
+use portcullis_node::Databases;
 
 use super::MIB;
 use crate::settings::Setting;
 
 /// Memory left for caches, write buffers and connections under a small limit.
 const OVERHEAD_BYTES: u64 = 512 * MIB;
+/// The smallest limit under which a node keeps serving while it imports relationships.
+const LIMIT_BYTES_MIN: u64 = 256 * MIB;
+/// Under a lower limit than this, caches and write buffers shrink in proportion.
+const FULL_SIZE_LIMIT_MIB: usize = 1_024;
+
+/// The number of nodes that `dev` or `demo` runs in the node's control group.
+pub(crate) const SHARED_BY_VARIABLE: &str = "PORTCULLIS_DEV_NODES";
+
+/// How a node uses its memory.
+pub(super) struct Plan {
+    /// The memory for the data that checks read.
+    pub budget_bytes: u64,
+    pub databases: Databases,
+}
+
+/// Divides this node's memory. Fails if the limit is too low for any node.
+pub(super) fn plan(budget_mib: &Setting<u64>) -> anyhow::Result<Plan> {
+    let nodes = std::env::var(SHARED_BY_VARIABLE).ok().and_then(|nodes| nodes.parse().ok());
+    let limit = share_bytes(nodes.unwrap_or(1))?;
+    Ok(Plan {
+        budget_bytes: budget_bytes(budget_mib, limit),
+        databases: limit.map_or_else(Databases::default, databases),
+    })
+}
+
+/// Returns the part of this process's memory limit that each of `nodes` may use. Fails if it is too small.
+pub(crate) fn share_bytes(nodes: u16) -> anyhow::Result<Option<u64>> {
+    limit_bytes(&|path| std::fs::read_to_string(path).ok()).map(|limit| share(limit, nodes.max(1).into())).transpose()
+}
+
+fn share(limit_bytes: u64, nodes: u64) -> anyhow::Result<u64> {
+    let (limit_mib, needed_mib) = (limit_bytes / MIB, nodes * LIMIT_BYTES_MIN / MIB);
+    let who = if nodes == 1 { "a node needs".to_owned() } else { format!("{nodes} nodes need") };
+    ensure!(
+        limit_mib >= needed_mib,
+        "the memory limit is {limit_mib} MiB, and {who} at least {needed_mib} MiB: raise the limit of the container or \
+         the service"
+    );
+    Ok(limit_bytes / nodes)
+}
+
+fn databases(limit_bytes: u64) -> Databases {
+    let full = Databases::default();
+    let Some(limit_mib) = usize::try_from(limit_bytes / MIB).ok().filter(|mib| *mib < FULL_SIZE_LIMIT_MIB) else {
+        return full;
+    };
+    let percent = 100 * limit_mib / FULL_SIZE_LIMIT_MIB;
+    tracing::info!(limit_mib, percent, "caches and write buffers follow the cgroup's memory limit");
+    let scaled = |bytes: usize| bytes / FULL_SIZE_LIMIT_MIB * limit_mib;
+    Databases {
+        log_buffer_bytes: scaled(full.log_buffer_bytes),
+        state_buffer_bytes: scaled(full.state_buffer_bytes),
+        log_tail_bytes: scaled(full.log_tail_bytes),
+        state_cache_bytes: scaled(full.state_cache_bytes),
+        lookup_cache_bytes: scaled(full.lookup_cache_bytes),
+        ..full
+    }
+}
 
 /// Returns the memory budget in bytes. The default shrinks to fit the limit; an operator's value stands.
-pub(super) fn budget_bytes(budget_mib: &Setting<u64>) -> u64 {
+fn budget_bytes(budget_mib: &Setting<u64>, limit: Option<u64>) -> u64 {
     let wanted = budget_mib.value.saturating_mul(MIB);
-    let limit = limit_bytes(&|path| std::fs::read_to_string(path).ok());
     let Some(limit) = limit.filter(|limit| fitting_bytes(*limit) < wanted) else { return wanted };
     let (limit_mib, fitting_mib) = (limit / MIB, fitting_bytes(limit) / MIB);
     if budget_mib.is_default() {
@@ -98,6 +159,28 @@ mod tests {
             [("/cg/memory.limit_in_bytes", "900"), ("/cg/memory.stat", "rss 1\nhierarchical_memory_limit 800")];
         assert_eq!(limit(groups, r"/a\134x2d1/b", V1, &container), Some(800));
         assert_eq!(limit(groups, "/other", V1, &container), None);
+    }
+
+    #[test]
+    fn caches_and_write_buffers_shrink_under_a_small_limit() {
+        let Databases {
+            log_buffer_bytes,
+            state_buffer_bytes,
+            log_tail_bytes,
+            state_cache_bytes,
+            lookup_cache_bytes,
+            ..
+        } = databases(256 * MIB);
+        let sizes = [log_buffer_bytes, state_buffer_bytes, log_tail_bytes, state_cache_bytes, lookup_cache_bytes];
+        assert_eq!(sizes.map(|bytes| bytes >> 20), [4, 8, 16, 8, 32]);
+        assert_eq!([1_024 * MIB, u64::MAX].map(databases), [Databases::default(); 2]);
+    }
+
+    #[test]
+    fn a_limit_that_is_too_low_is_refused_with_the_minimum() {
+        assert_eq!(share(768 * MIB, 3).unwrap(), 256 * MIB);
+        assert!(share(255 * MIB, 1).unwrap_err().to_string().contains("255 MiB, and a node needs at least 256 MiB"));
+        assert!(share(512 * MIB, 3).unwrap_err().to_string().contains("3 nodes need at least 768 MiB"));
     }
 
     #[test]

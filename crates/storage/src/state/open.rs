@@ -29,8 +29,6 @@ use crate::log::LogId;
 use crate::resident::Resident;
 use crate::wal::{self, CorruptRecord};
 
-/// The size of the block cache.
-const BLOCK_CACHE_BYTES: usize = 32 * 1_024 * 1_024;
 /// Gives a false positive rate of about 1%.
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 /// The size of the memtable Bloom filter, as a fraction of the write buffer.
@@ -50,6 +48,8 @@ pub struct Options {
     pub group: GroupId,
     /// Memory for rows that are not yet on disk, in bytes.
     pub write_buffer_bytes: usize,
+    /// The size of the block cache, in bytes.
+    pub block_cache_bytes: usize,
     /// The disk space preallocated for the write-ahead log, in bytes. It is never more than for the write buffer.
     pub wal_bytes: u64,
     /// The number of threads that open SST files.
@@ -70,6 +70,7 @@ impl Options {
         Self {
             group,
             write_buffer_bytes: 32 * 1_024 * 1_024,
+            block_cache_bytes: 32 * 1_024 * 1_024,
             wal_bytes: u64::MAX,
             opening_threads: OPENING_THREADS,
             memory_budget_bytes: u64::MAX,
@@ -243,7 +244,7 @@ pub(super) fn rocks_options(options: &Options) -> RocksOptions {
     rocks.set_memtable_whole_key_filtering(true);
     let mut table = BlockBasedOptions::default();
     table.set_bloom_filter(BLOOM_BITS_PER_KEY, false);
-    table.set_block_cache(&Cache::new_lru_cache(BLOCK_CACHE_BYTES));
+    table.set_block_cache(&Cache::new_lru_cache(options.block_cache_bytes));
     // Indexes and filters grow with the history, so they share the cache's limit. Partitions keep a miss cheap.
     table.set_cache_index_and_filter_blocks(true);
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);

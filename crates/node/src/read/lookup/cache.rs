@@ -19,17 +19,18 @@ use crate::read::past::blocking;
 
 /// The maximum number of lookups kept.
 const LOOKUPS_MAX: usize = 256;
-/// The maximum memory of the lookups kept, with the parts of their versions that later writes have replaced. The most recent
-/// one is kept whatever its size.
-const BYTES_MAX: usize = 128 * 1_024 * 1_024;
 /// How long a lookup is kept for its second page, which many callers never request, and for each later one.
 const FIRST_IDLE_MAX: Duration = Duration::from_mins(1);
 const IDLE_MAX: Duration = Duration::from_mins(5);
 const EXPIRE_EVERY: Duration = Duration::from_secs(1);
 
 /// The lookups that may get another page, least recently used first.
-#[derive(Default)]
-pub(crate) struct LookupCache(Mutex<VecDeque<Entry>>);
+pub(crate) struct LookupCache {
+    entries: Mutex<VecDeque<Entry>>,
+    /// The maximum memory of the lookups kept, with the parts of their versions that later writes have replaced. The most
+    /// recent one is kept whatever its size.
+    bytes_max: usize,
+}
 
 struct Entry {
     prepared: Arc<Prepared>,
@@ -49,6 +50,10 @@ impl Entry {
 }
 
 impl LookupCache {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self { entries: Mutex::default(), bytes_max }
+    }
+
     /// Returns a lookup, unless it predates the erasure at `erased`.
     pub(super) fn get(&self, request: &Request, at: (Revision, Clock), erased: Revision) -> Option<Arc<Prepared>> {
         let mut entries = self.lock();
@@ -70,7 +75,7 @@ impl LookupCache {
         }
         let (erased, expires) = (erased.max(at.0), Instant::now() + FIRST_IDLE_MAX);
         entries.push_back(Entry { prepared: Arc::clone(prepared), erased, view_bytes, replaced_bytes: 0, expires });
-        evicted.extend(take_excess(&mut entries));
+        evicted.extend(take_excess(&mut entries, self.bytes_max));
     }
 
     /// Drops every lookup, and with it any database snapshot that would keep erased rows on disk.
@@ -88,24 +93,24 @@ impl LookupCache {
         shared.sort_by_key(|entry| entry.prepared.view.revision);
         let mut later = latest;
         for Entry { prepared, replaced_bytes, .. } in shared.into_iter().rev() {
-            *replaced_bytes = usize::try_from(prepared.view.resident.bytes_beyond(later)).unwrap_or(BYTES_MAX);
+            *replaced_bytes = usize::try_from(prepared.view.resident.bytes_beyond(later)).unwrap_or(self.bytes_max);
             later = &prepared.view.resident;
         }
-        expired.extend(take_excess(&mut entries));
+        expired.extend(take_excess(&mut entries, self.bytes_max));
         expired
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Entry>> {
-        self.0.lock().expect("INVARIANT: nothing panics while holding the lookups")
+        self.entries.lock().expect("INVARIANT: nothing panics while holding the lookups")
     }
 }
 
 /// Removes the least recently used lookups that exceed a limit.
-fn take_excess(entries: &mut VecDeque<Entry>) -> Vec<Entry> {
+fn take_excess(entries: &mut VecDeque<Entry>, bytes_max: usize) -> Vec<Entry> {
     let mut bytes = 0;
     let fits = |entry: &&Entry| {
         bytes += entry.prepared.bytes() + entry.view_bytes + entry.replaced_bytes;
-        bytes <= BYTES_MAX
+        bytes <= bytes_max
     };
     let kept = entries.iter().rev().take_while(fits).count().clamp(1, LOOKUPS_MAX);
     entries.drain(..entries.len().saturating_sub(kept)).collect()
