@@ -106,7 +106,7 @@ async fn watch(confirmer: Weak<Confirmer>, followers: Arc<Followers>, timing: Ti
             }
             None => {}
         }
-        verdict.silent_in.store(if watchdog.silence_left.is_some() { term } else { 0 }, Ordering::Relaxed);
+        verdict.silent_in.store(if watchdog.silence.is_some() { term } else { 0 }, Ordering::Relaxed);
         if verdict.is_giving_way() {
             probe(&confirmer, &followers, term, timing.election());
         }
@@ -206,8 +206,8 @@ struct Watchdog {
     waiting: Option<(u64, u64, Duration)>,
     /// Each voter's progress, and how long it has been unchanged.
     idle: BTreeMap<u64, (u64, Duration)>,
-    /// While this leader is silent: the least time until it resumes.
-    silence_left: Option<Duration>,
+    /// While this leader is silent: why, and the time until it may resume.
+    silence: Option<(Cause, Duration)>,
 }
 
 impl Watchdog {
@@ -218,9 +218,11 @@ impl Watchdog {
             *self = fresh;
             return None;
         }
-        if let Some(left) = &mut self.silence_left {
+        if let Some((cause, left)) = &mut self.silence {
             *left = left.saturating_sub(timing.heartbeat);
-            if !left.is_zero() || !sample.has_majority(|_, voter| voter.answers) {
+            // Entries that were on their way have been stored after all, as slow disks do. An election would only add to the delay.
+            let has_caught_up = *cause == Cause::Stalled && sample.committed >= sample.last_log;
+            if !(left.is_zero() || has_caught_up) || !sample.has_majority(|_, voter| voter.answers) {
                 return None;
             }
             *self = fresh;
@@ -238,7 +240,7 @@ impl Watchdog {
             return None;
         }
         // If rounds go unanswered, heartbeats may still be on their way, and each postpones the election.
-        self.silence_left = Some(timing.election() * if cause == Cause::Unconfirmed { 2 } else { 1 });
+        self.silence = Some((cause, timing.election() * if cause == Cause::Unconfirmed { 2 } else { 1 }));
         Some(Change::GiveWay(cause))
     }
 
@@ -319,6 +321,15 @@ mod tests {
     fn a_stalled_leader_gives_way_and_resumes_if_nobody_takes_over() {
         assert_eq!(check(3, |_, sample| append(sample)), [(11, STALLED), (29, Change::Resume), (40, STALLED)]);
         assert_eq!(check(2, |_, sample| append(sample)), [], "the other voter is no majority");
+    }
+
+    #[test]
+    fn a_stalled_leader_resumes_as_soon_as_all_its_entries_commit() {
+        let late = check(3, |tenth, sample| {
+            append(sample);
+            sample.committed += u64::from(tenth >= 15);
+        });
+        assert_eq!(late, [(11, STALLED), (15, Change::Resume)]);
     }
 
     #[test]

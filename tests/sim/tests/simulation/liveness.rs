@@ -73,7 +73,7 @@ fn a_leader_that_reaches_only_a_minority_falls_silent() -> Result<()> {
 #[test]
 fn a_voter_behind_the_same_broken_tunnel_is_not_elected() -> Result<()> {
     needs(Fault::PlainPreVote, "", |faults| {
-        (1..=4).try_for_each(|seed| {
+        (1..=10).try_for_each(|seed| {
             let fault = |run: &mut Run| separate(run, &[1, 2], &[3, 4, 5], Impairment::SizeLimited);
             let run = recovers(seed, shape(5, Timing::LAN, faults), fault)?;
             let led = run.world.hosts[&2].node().is_some_and(|node| node.lease_status().counts.granted > 0);
