@@ -9,6 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use portcullis_machine::memory::Memory;
+use portcullis_machine::metadata::WithMetadata;
 use portcullis_machine::script::Machine;
 use portcullis_machine::{Change, Command, Refusal, elevation};
 use portcullis_model::Revision;
@@ -18,8 +19,9 @@ use super::{folder, rows, sum_of_all};
 use crate::{codec, log, state};
 use recorder::{STATE_ENTRIES_MAX, open_log, open_state, record, replay};
 
-/// Variants that no recording covers. This one needs 100,001 grants; a state machine test covers it in memory.
-const NOT_RECORDED: [&str; 1] = ["Elevation/Refusal::TooManyGrants"];
+/// Refusals at limits that no recording reaches. State machine tests cover them in memory.
+const NOT_RECORDED: [&str; 3] =
+    ["Elevation/Refusal::TooManyGrants", "IdpRefusal::TransmittersFull", "Refusal::RoutesFull"];
 
 /// Identifies a variant by its enum's name and its position, which unlike the variant's name never changes.
 type Kind = (&'static str, u8);
@@ -41,7 +43,9 @@ fn recorded_folders_open_and_replay_and_cover_every_command_and_refusal() {
             }
         }
         let kinds = fs::read_to_string(release.join("kinds.txt")).unwrap();
-        assert_eq!(uncovered(&kinds, &covered), NOT_RECORDED, "{}: kinds that no log covers", release.display());
+        let mut missing = uncovered(&kinds, &covered);
+        missing.retain(|kind| !NOT_RECORDED.contains(kind));
+        assert!(missing.is_empty(), "{}: no log covers {missing:?}", release.display());
     }
 }
 
@@ -111,6 +115,7 @@ fn cover(change: &Change, covered: &mut BTreeSet<Kind>) {
     }
     let Err(refusal) = &change.result else {
         covered.insert(kind("Command", &change.command));
+        covered.insert(kind("Command", &WithMetadata(change.metadata.as_ref(), &change.command)));
         match &change.command {
             Command::Elevate(step) => covered.extend([kind("Elevation", step)]),
             Command::Idp(step) => covered.extend([kind("IdpStep", step)]),
