@@ -3,14 +3,13 @@
 //! The file has the format of cargo-deny, which takes too long to compile for every machine. Advisories are not checked here,
 //! because they need a database from the network.
 
-mod licence;
-
 use std::path::Path;
 
 use anyhow::{Context, Result};
 use cargo_metadata::Metadata;
 use cargo_metadata::semver::VersionReq;
 use serde::Deserialize;
+use spdx::{Expression, Licensee, ParseMode};
 
 use crate::tree::Finding;
 use crate::{files, workspace};
@@ -106,7 +105,7 @@ impl Policy {
         let allowed: Vec<&str> = allowed.map(String::as_str).collect();
         let mut found = Vec::new();
         match package.licence {
-            Some(expression) if licence::is_satisfied(expression, &allowed) => {}
+            Some(expression) if is_satisfied(expression, &allowed) => {}
             Some(expression) => found.push(format!("the licence of `{name}` is not allowed: {expression}")),
             None => found.push(format!("`{name}` declares no licence")),
         }
@@ -120,6 +119,14 @@ impl Policy {
         found.extend(package.wildcards.iter().map(|other| format!("`{name}` accepts any version of `{other}`")));
         found
     }
+}
+
+/// Returns whether the allowed licences satisfy an SPDX expression. A malformed one is never satisfied.
+fn is_satisfied(expression: &str, allowed: &[&str]) -> bool {
+    let allowed: Vec<Licensee> = allowed.iter().filter_map(|licence| Licensee::parse(licence).ok()).collect();
+    // Older manifests write a slash for OR.
+    Expression::parse_mode(expression, ParseMode::LAX)
+        .is_ok_and(|expression| expression.evaluate(|needed| allowed.iter().any(|licence| licence.satisfies(needed))))
 }
 
 #[cfg(test)]
