@@ -180,11 +180,11 @@ class Deployment(unittest.TestCase):
             self.assertIn(part, error)
 
     def test_memory_limit(self):
-        with memory_limit(100) as cgroup:
+        with memory_limit(64) as cgroup:
             self.assertIn("at least 256 MiB", run(*self.container(cgroup=cgroup).command(*SERVE), succeeds=False))
         with memory_limit(256) as cgroup:
             container = self.container(cgroup=cgroup)
-            self.assertIn("3 nodes need", run(*container.command(ENTRY, "dev"), succeeds=False))
+            self.assertIn("5 nodes need", run(*container.command(ENTRY, "dev", "--nodes=5"), succeeds=False))
             with container.running(self.folder / "log", *SERVE, "--listen=0.0.0.0:8620", "--insecure"):
                 until("a new cluster", lambda: run(*container.command(ENTRY, "cluster", "init")))
                 endpoint = "--endpoint=container:8620"

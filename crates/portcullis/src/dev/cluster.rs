@@ -95,7 +95,9 @@ impl Cluster {
 
     /// Starts the nodes, forms the cluster unless the folder already holds one, and waits until every node serves reads.
     pub(crate) async fn start(&mut self) -> anyhow::Result<()> {
-        memory::share_bytes(self.plan.nodes)?;
+        if let Some(warning) = memory::own_share(self.plan.nodes)?.and_then(|share| share.warning) {
+            eprintln!("warning: {warning}");
+        }
         self.record_regions()?;
         // With TLS, the other nodes need join tokens, so the cluster must exist before they start.
         let initialize_first = self.secured.as_ref().is_some_and(|secured| !secured.has_authority());

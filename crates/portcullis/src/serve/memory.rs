@@ -13,6 +13,8 @@ use crate::settings::Setting;
 const OVERHEAD_BYTES: u64 = 512 * MIB;
 /// The smallest limit under which a node keeps serving while it imports relationships.
 const LIMIT_BYTES_MIN: u64 = 256 * MIB;
+/// Under this limit even an empty node does not fit. Between the two, one with little data works, and so is only warned.
+const START_BYTES_MIN: u64 = 64 * MIB;
 /// Under a lower limit than this, caches and write buffers shrink in proportion.
 const FULL_SIZE_LIMIT_MIB: usize = 1_024;
 
@@ -26,30 +28,42 @@ pub(super) struct Plan {
     pub databases: Databases,
 }
 
+/// The part of a memory limit that one node may use.
+#[derive(Debug)]
+pub(crate) struct Share {
+    bytes: u64,
+    /// Set if the share is below the minimum.
+    pub warning: Option<String>,
+}
+
 /// Divides this node's memory. Fails if the limit is too low for any node.
 pub(super) fn plan(budget_mib: &Setting<u64>) -> anyhow::Result<Plan> {
     let nodes = std::env::var(SHARED_BY_VARIABLE).ok().and_then(|nodes| nodes.parse().ok());
-    let limit = share_bytes(nodes.unwrap_or(1))?;
+    let share = own_share(nodes.unwrap_or(1))?;
+    if let Some(problem) = share.as_ref().and_then(|share| share.warning.as_deref()) {
+        tracing::warn!(problem, "this node may hang or be killed under load");
+    }
+    let limit = share.map(|share| share.bytes);
     Ok(Plan {
         budget_bytes: budget_bytes(budget_mib, limit),
         databases: limit.map_or_else(Databases::default, databases),
     })
 }
 
-/// Returns the part of this process's memory limit that each of `nodes` may use. Fails if it is too small.
-pub(crate) fn share_bytes(nodes: u16) -> anyhow::Result<Option<u64>> {
+/// Returns the part of this process's memory limit that each of `nodes` may use. Fails if no node can start with it.
+pub(crate) fn own_share(nodes: u16) -> anyhow::Result<Option<Share>> {
     limit_bytes(&|path| std::fs::read_to_string(path).ok()).map(|limit| share(limit, nodes.max(1).into())).transpose()
 }
 
-fn share(limit_bytes: u64, nodes: u64) -> anyhow::Result<u64> {
-    let (limit_mib, needed_mib) = (limit_bytes / MIB, nodes * LIMIT_BYTES_MIN / MIB);
+fn share(limit_bytes: u64, nodes: u64) -> anyhow::Result<Share> {
+    let (bytes, limit_mib, needed_mib) = (limit_bytes / nodes, limit_bytes / MIB, nodes * LIMIT_BYTES_MIN / MIB);
     let who = if nodes == 1 { "a node needs".to_owned() } else { format!("{nodes} nodes need") };
-    ensure!(
-        limit_mib >= needed_mib,
+    let problem = format!(
         "the memory limit is {limit_mib} MiB, and {who} at least {needed_mib} MiB: raise the limit of the container or \
          the service"
     );
-    Ok(limit_bytes / nodes)
+    ensure!(bytes > START_BYTES_MIN, problem);
+    Ok(Share { bytes, warning: (bytes < LIMIT_BYTES_MIN).then_some(problem) })
 }
 
 fn databases(limit_bytes: u64) -> Databases {
@@ -177,10 +191,11 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_is_too_low_is_refused_with_the_minimum() {
-        assert_eq!(share(768 * MIB, 3).unwrap(), 256 * MIB);
-        assert!(share(255 * MIB, 1).unwrap_err().to_string().contains("255 MiB, and a node needs at least 256 MiB"));
-        assert!(share(512 * MIB, 3).unwrap_err().to_string().contains("3 nodes need at least 768 MiB"));
+    fn a_limit_that_is_too_low_is_reported_with_the_minimum() {
+        let enough = share(768 * MIB, 3).unwrap();
+        assert_eq!((enough.bytes, enough.warning), (256 * MIB, None));
+        assert!(share(512 * MIB, 3).unwrap().warning.unwrap().contains("3 nodes need at least 768 MiB"));
+        assert!(share(64 * MIB, 1).unwrap_err().to_string().contains("64 MiB, and a node needs at least 256 MiB"));
     }
 
     #[test]
