@@ -143,10 +143,10 @@ mod tests {
         "clock-wild: 14183+9320 Swing(Holder, 22), 26249+9020 Swing(Leader, 22)",
         "wan: 18715+12128 Link { one_way_ms: 26, mbit: 20 }, 33046+14953 Link { one_way_ms: 39, mbit: 11 }",
         "operator: 12385+9992 RemoveLiveVoter, 24298+9725 MoveLog(Leader)",
-    "mtu: 17033+12440 Break(Mtu, Leader), 33258+13254 Break(Mtu, Leader)",
-    "minority: 15825+11134 Break(Minority, Leader), 30843+11982 Break(Minority, Leader)",
-    "flap: 14738+11839 Break(Flap, Holder), 28952+10086 Break(Flap, Holder)",
-    "lag: 15655+11114 Break(Lag, Holder), 28937+11740 Break(Lag, Holder)",
+        "mtu: 17033+12440 Break(Mtu, Leader), 33258+13254 Break(Mtu, Leader)",
+        "minority: 15825+11134 Break(Minority, Leader), 30843+11982 Break(Minority, Leader)",
+        "flap: 14738+11839 Break(Flap, Holder), 28952+10086 Break(Flap, Holder)",
+        "lag: 15655+11114 Break(Lag, Holder), 28937+11740 Break(Lag, Holder)",
     ];
 
     fn of(nemesis: Nemesis, steps: &[Step]) -> Vec<&Step> {

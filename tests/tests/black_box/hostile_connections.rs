@@ -184,7 +184,7 @@ async fn a_flood_of_key_updates_does_not_delay_other_clients() -> anyhow::Result
             done = enough => done,
         }
     };
-    ask_beside(&cluster, &answered, flood).await?;
+    Box::pin(ask_beside(&cluster, &answered, flood)).await?;
     cluster.finish()
 }
 

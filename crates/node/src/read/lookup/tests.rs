@@ -111,7 +111,8 @@ fn only_writes_below_the_resource_are_related_to_a_wildcard() {
 
 #[test]
 fn the_cache_is_bounded_and_forgets_lookups_that_predate_an_erasure() {
-    let (cache, request) = (LookupCache::default(), Arc::clone(&readers([], 1).request));
+    let (cache, request) =
+        (LookupCache::new(crate::Databases::default().lookup_cache_bytes), Arc::clone(&readers([], 1).request));
     let has = |revision, erased| cache.get(&request, (Revision(revision), NOW), Revision(erased)).is_some();
     for revision in 1..=300 {
         cache.put(&readers([], revision), Revision(0), 0);
@@ -124,7 +125,7 @@ fn the_cache_is_bounded_and_forgets_lookups_that_predate_an_erasure() {
 
 #[test]
 fn the_cache_counts_the_memory_that_only_its_versions_keep() {
-    let (cache, first) = (LookupCache::default(), readers([], 1));
+    let (cache, first) = (LookupCache::new(crate::Databases::default().lookup_cache_bytes), readers([], 1));
     let (tenant, mut latest) = (TenantId::default_tenant(), first.view.resident.clone());
     let long = "x".repeat(1_000);
     let rows = (0..25_000).map(|nth| format!("note:{long}{nth}#reader@user:{long}{nth}").parse().unwrap());
