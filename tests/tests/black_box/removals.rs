@@ -52,8 +52,9 @@ async fn removals_outlast_a_dead_holder_unless_a_timeout_is_given() -> anyhow::R
     assert_eq!(key_revoked?.secrets, [1]);
     locked?;
     assert_eq!(granted.expect_err("a grant keeps the default timeout").kind(), Kind::Unavailable);
-    for (user, document) in grants {
-        assert_eq!(client.check(views(user, document)).await?.decision(), v1::Decision::Deny);
+    // The outcome of the third revocation is unknown: its caller may still have been waiting for admission.
+    for (user, document) in &grants[..2] {
+        assert_eq!(client.check(views(user, document)).await?.decision(), v1::Decision::Deny, "{document}");
     }
     cluster.finish()
 }
