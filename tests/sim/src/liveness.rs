@@ -61,11 +61,11 @@ impl Topology {
         let shape = Shape { voters, learners, timing, way_ms_max, faults, ..Shape::plain() };
         let lease = lease(&shape).length();
         // Independent draws would hardly ever give all links of a node the same fault, as one broken tunnel does.
-        let (faulty, usual) = (rng.random_range(0.2..=1.0), draw_impairment(&mut rng, lease));
+        let (density, usual) = (rng.random_range(0.2..=1.0), draw_impairment(&mut rng, lease));
         let is_uniform = rng.random_bool(0.4);
         let mut links = BTreeMap::new();
         for link in shape.nodes().flat_map(|from| shape.nodes().map(move |to| (from, to))) {
-            if link.0 != link.1 && rng.random_bool(faulty) {
+            if link.0 != link.1 && rng.random_bool(density) {
                 links.insert(link, if is_uniform { usual } else { draw_impairment(&mut rng, lease) });
             }
         }
