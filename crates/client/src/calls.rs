@@ -4,7 +4,7 @@
 //! idempotency key if the caller gave none, so that they can be retried safely. Futures are boxed so that they are
 //! compiled once here instead of in every calling crate.
 //!
-//! A write that deletes something or can take access away is declared with `remove`, which repeats it for longer.
+//! A write that is declared with `remove` is retried for longer: see [`Client::with_removal_timeout`].
 
 use std::time::Duration;
 

@@ -181,8 +181,8 @@ impl Client {
 
     /// Returns a client that shares this client's connections and repeats a removal for this long, at most a day.
     ///
-    /// A removal is a write that deletes something or can take access away, such as a revocation, a lock or a change
-    /// to a role. It gets 20 seconds if [`Options::timeout`] has its default, which outlasts the failure of one node,
+    /// Removals include revocations, deletions, locks and changes to roles, but not schema writes or erasures. A
+    /// removal gets 20 seconds if [`Options::timeout`] has its default, which outlasts the failure of one node,
     /// and otherwise that timeout. It never gets less than that timeout, and gets no more if it reaches no node.
     #[must_use]
     pub fn with_removal_timeout(&self, timeout: Duration) -> Self {

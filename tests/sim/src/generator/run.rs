@@ -47,7 +47,7 @@ pub fn run(seed: u64, prints: bool) -> Result<Report> {
     let mut session = run_once(seed, Mode { prints, inverts_metadata: false })?;
     if seed % KINDS == 1 && session.findings.is_empty() {
         let mut twin = run_once(seed, Mode { prints, inverts_metadata: true })?;
-        // Streams that one change ends are told in no fixed order. Each result names its call or its revision.
+        // When one change closes several streams, their order varies. Each result names its call or its revision.
         session.results.sort();
         twin.results.sort();
         let differs = session.results.iter().zip(&twin.results).find(|(one, other)| one != other);
