@@ -27,7 +27,7 @@ struct Place {
 
 /// Edits one record, or leaves it out. Returns a description of the edit.
 pub(super) fn edit(lines: &mut Vec<String>, rng: &mut StdRng) -> String {
-    let records: Vec<Value> = lines.iter().map(|line| serde_json::from_str(line).unwrap_or_default()).collect();
+    let records = parse(lines);
     // Each kind of record is edited in proportion to its places, however many records it has, and open ones more often.
     let count = |record: &Value| {
         records.iter().filter(|other| other["type"] == record["type"]).fold(0.0, |sum: f64, _| sum + 1.0)
@@ -53,13 +53,15 @@ pub(super) fn edit(lines: &mut Vec<String>, rng: &mut StdRng) -> String {
     description
 }
 
-/// Returns each export in which one count or flag of an open record is changed by one step, with a description of the edit.
-pub(super) fn neighbours(lines: &[String]) -> Vec<(Vec<String>, String)> {
-    let mut exports = Vec::new();
-    for (nth, line) in lines.iter().enumerate() {
-        let (record, mut places): (Value, _) = (serde_json::from_str(line).unwrap_or_default(), Vec::new());
-        if is_open(&record) {
-            find_places(&record, "", &mut places);
+/// Returns each export in which one count or flag is changed by one step, with a description of the edit. The edits are in the
+/// open record with this id, and in the records that it refers to.
+pub(super) fn neighbours(lines: &[String], id: &Value) -> Vec<(Vec<String>, String)> {
+    let (records, mut exports) = (parse(lines), Vec::new());
+    let open: Vec<&Value> = records.iter().filter(|record| record["id"] == *id && is_open(record)).collect();
+    for (nth, (record, line)) in records.iter().zip(lines).enumerate() {
+        let mut places = Vec::new();
+        if open.iter().any(|open| *open == record || refers_to(open, record)) {
+            find_places(record, "", &mut places);
         }
         for Place { pointer, .. } in places {
             let steps: Vec<Value> = match record.pointer(&pointer).map(|old| (old.as_bool(), old.as_u64())) {
@@ -77,6 +79,15 @@ pub(super) fn neighbours(lines: &[String]) -> Vec<(Vec<String>, String)> {
         }
     }
     exports
+}
+
+fn parse(lines: &[String]) -> Vec<Value> {
+    lines.iter().map(|line| serde_json::from_str(line).unwrap_or_default()).collect()
+}
+
+/// A reference is a field that is named after the type of the other record.
+fn refers_to(record: &Value, other: &Value) -> bool {
+    record.get(text(&other["type"])).is_some_and(|id| *id == other["id"])
 }
 
 fn is_open(record: &Value) -> bool {

@@ -33,7 +33,11 @@ const PAUSE_MS_MAX: u64 = 120;
 const CONTINUATIONS_MAX: usize = 6;
 /// The most edits of one export that are tried, and the number of calls that follow each.
 const NEIGHBOURS_MAX: usize = 12;
-const CALLS_AFTER_IMPORT: usize = 3;
+const CALLS_AFTER_IMPORT: usize = 6;
+/// The most calls that are drawn in search of those that follow an edit.
+const DRAWS_MAX: usize = 24;
+/// The most exports of an episode whose edits are tried in turn.
+const SWEEPS_MAX: usize = 4;
 /// The methods that every episode of a cluster under faults enables: those that the promise is about.
 const UNDER_FAULTS: [&str; 5] = ["CreateGrant", "RevokeGrants", "CreateLock", "DeleteLock", "SetNotBefore"];
 
@@ -73,8 +77,8 @@ impl Workload<'_> {
     async fn client(self, calls: usize) {
         let Features { imports, overlaps, pauses, .. } = self.session.borrow().features;
         let is_cluster = self.session.borrow().world.hosts.len() > 1;
-        // Seldom, because it takes as many calls as an episode.
-        let mut may_sweep = !is_cluster && calls == EPISODE_CALLS;
+        // Seldom, because a few take as many calls as an episode.
+        let mut sweeps_left = if !is_cluster && calls == EPISODE_CALLS { SWEEPS_MAX } else { 0 };
         for _ in 0..calls {
             let call = self.draw_any();
             let state = self.session.borrow().ledger.latest().clone();
@@ -91,9 +95,9 @@ impl Workload<'_> {
                 join_all([call, other].map(|call| self.converse(call))).await;
             } else {
                 let (method, subject) = (call.method, call.request["id"].clone());
-                if self.converse(call).await && may_sweep && is_step(method) && self.is_pending(&subject) {
-                    may_sweep = false;
-                    self.sweep_imports(method).await;
+                if self.converse(call).await && sweeps_left > 0 && is_step(method) && self.is_pending(&subject) {
+                    sweeps_left -= 1;
+                    self.sweep_imports(method, &subject).await;
                 }
             }
             if self.chance(0.25) {
@@ -286,16 +290,20 @@ impl Workload<'_> {
     }
 
     /// Something is half done, which few histories reach. Imports it with each small edit in turn, and takes its next step there.
-    async fn sweep_imports(self, step: &'static Method) {
+    async fn sweep_imports(self, step: &'static Method, id: &Value) {
         let Some(original) = self.export().await else { return };
-        let mut neighbours = export_edit::neighbours(&original);
+        let mut neighbours = export_edit::neighbours(&original, id);
         self.roll(|rng| neighbours.shuffle(rng));
         for (edited, edit) in neighbours.into_iter().take(NEIGHBOURS_MAX) {
             self.session.borrow().note(format_args!("the export is edited: {edit}"));
             if self.import(TENANT, &edited, true).await {
                 self.give_rights().await;
-                for _ in 0..CALLS_AFTER_IMPORT {
-                    self.converse(self.draw(step).0).await;
+                let calls = std::iter::repeat_with(|| self.draw(step).0).take(DRAWS_MAX);
+                for call in calls.filter(|call| call.request["id"] == *id).take(CALLS_AFTER_IMPORT) {
+                    self.converse(call).await;
+                    if !self.is_pending(id) {
+                        break;
+                    }
                 }
             }
         }
