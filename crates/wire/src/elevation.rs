@@ -215,7 +215,7 @@ fn wire_review(review: &Review) -> v1::Review {
         }
         .into(),
         reason: review.reason.as_ref().map(ToString::to_string).unwrap_or_default(),
-        step: review.step + 1,
+        step: review.step.saturating_add(1),
     }
 }
 

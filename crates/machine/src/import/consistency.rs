@@ -73,6 +73,8 @@ impl<S: State> Importer<'_, S> {
     ) -> Result<(), Stop> {
         let Context { state, tenant, .. } = *self.context;
         self.require_consistent(request.duration_ms <= limit::ELEVATION_MS_MAX, Defect::TooLarge)?;
+        let have_steps = request.reviews.iter().all(|review| (review.step as usize) < limit::REVIEW_STEPS_MAX);
+        self.require_consistent(have_steps, Defect::Reviews)?;
         let is_granted = matches!(request.state, RequestState::Approved { .. }) && renews.is_none();
         self.require_consistent(is_granted || state.grant(tenant, &request.id)?.is_none(), Defect::RequestMismatch)?;
         self.require_consistent(renews.is_none() || !request.is_emergency(), Defect::RequestMismatch)?;

@@ -125,10 +125,14 @@ fn tenant() -> TenantId {
 #[test]
 fn a_record_that_no_command_produces_is_refused() {
     type Edit = fn(&mut Export);
-    let cases: [(Defect, Edit); 20] = [
+    let cases: [(Defect, Edit); 21] = [
         (Defect::Reviews, |it| it.policy.steps[0].alternatives[0].approvals = 1),
         (Defect::Reviews, |it| it.policy.steps.clear()),
         (Defect::Reviews, |it| it.request().reviews[0].step = 1),
+        (Defect::Reviews, |it| {
+            it.open.entitlement_changed = true;
+            it.request().reviews[0].step = u32::MAX;
+        }),
         (Defect::Reviews, |it| it.request().reviews[0].counts_for = vec![1]),
         (Defect::Reviews, |it| it.request().reviews[0].by.caller = "user:olga".parse().unwrap()),
         (Defect::Reviews, |it| {
