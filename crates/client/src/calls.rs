@@ -157,7 +157,7 @@ impl Client {
     );
     method!(
         /// Sets a tenant's schema.
-        write_schema: SchemasClient, WriteSchemaRequest => WriteSchemaResponse, write, tenant, key
+        write_schema: SchemasClient, WriteSchemaRequest => WriteSchemaResponse, remove, tenant, key
     );
     method!(
         /// Returns the schema of a tenant.
@@ -334,7 +334,7 @@ impl Client {
     method!(
         /// Approves or denies an access request.
         review_access_request: AccessRequestsClient,
-        ReviewAccessRequestRequest => ReviewAccessRequestResponse, write, tenant, key
+        ReviewAccessRequestRequest => ReviewAccessRequestResponse, remove, tenant, key
     );
     method!(
         /// Withdraws the caller's own access request.
@@ -412,7 +412,7 @@ impl Client {
     );
     method!(
         /// Enables, changes or disables SCIM.
-        set_scim: IdentityProvidersClient, SetScimRequest => SetScimResponse, write, tenant, key
+        set_scim: IdentityProvidersClient, SetScimRequest => SetScimResponse, remove, tenant, key
     );
     method!(
         /// Returns the SCIM settings.
@@ -420,7 +420,7 @@ impl Client {
     );
     method!(
         /// Creates or replaces a transmitter of security events.
-        set_transmitter: IdentityProvidersClient, SetTransmitterRequest => SetTransmitterResponse, write, tenant, key
+        set_transmitter: IdentityProvidersClient, SetTransmitterRequest => SetTransmitterResponse, remove, tenant, key
     );
     method!(
         /// Deletes a transmitter.

@@ -181,7 +181,7 @@ impl Client {
 
     /// Returns a client that shares this client's connections and repeats a removal for this long, at most a day.
     ///
-    /// Removals include revocations, deletions, locks and changes to roles, but not schema writes or erasures. A
+    /// Removals include revocations, deletions, locks, reviews, and changes to roles and to the schema. A
     /// removal gets 20 seconds if [`Options::timeout`] has its default, which outlasts the failure of one node,
     /// and otherwise that timeout. It never gets less than that timeout, and gets no more if it reaches no node.
     #[must_use]

@@ -36,7 +36,7 @@ impl Client {
         self.write_with(message, method, Policy { is_removal: true, ..Policy::UNARY }).await
     }
 
-    /// Writes relationships, as a removal if any is deleted.
+    /// Writes relationships, as a removal if any is deleted, or is touched with a caveat or an expiration.
     pub(crate) async fn write_or_remove<R, F, Fut>(
         &self,
         message: WriteRelationshipsRequest,
@@ -47,7 +47,11 @@ impl Client {
         F: Fn(Channel, Request<WriteRelationshipsRequest>) -> Fut + Send + Sync,
         Fut: Future<Output = Result<Response<R>, Status>> + Send,
     {
-        let is_removal = message.updates.iter().any(|update| update.operation() == Operation::Delete);
+        let is_removal = message.updates.iter().any(|update| match update.operation() {
+            Operation::Delete => true,
+            Operation::Touch => update.relationship.ends_with(']'),
+            Operation::Create | Operation::Unspecified => false,
+        });
         self.write_with(message, method, Policy { is_removal, ..Policy::UNARY }).await
     }
 

@@ -18,7 +18,7 @@ use crate::command::{credential, grants, request, target};
 const POLL: Duration = Duration::from_millis(200);
 /// The number of keep-alives within the time after which the grant would lapse.
 const KEEP_ALIVES_PER_PERIOD: u32 = 4;
-/// The time limit for giving the grant back. It lapses anyway.
+/// How long the cluster may be silent before the grant is left to lapse instead of being given back.
 const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The caller, with its request and the grant of the same id.
@@ -143,27 +143,20 @@ impl Holder<'_> {
         let (client, id) = (self.client(), &self.id);
         let give_back = async {
             let read = v1::GetAccessRequestRequest { id: id.clone(), ..v1::GetAccessRequestRequest::default() };
-            let state = client.get_access_request(read).await?.request.unwrap_or_default().state();
+            let found = tokio::time::timeout(GIVE_BACK_TIMEOUT, client.get_access_request(read)).await;
+            let state = found.ok().context("the cluster did not answer")??.request.unwrap_or_default().state();
             let withdraw =
                 v1::WithdrawAccessRequestRequest { id: id.clone(), ..v1::WithdrawAccessRequestRequest::default() };
             // The withdrawal fails if an approval overtakes it.
             let is_granted = state == RequestState::Approved
                 || (state == RequestState::Pending && client.withdraw_access_request(withdraw).await.is_err());
             if is_granted && self.read().await?.ended_at.is_none() {
-                client
-                    .relinquish_grant(v1::RelinquishGrantRequest {
-                        id: id.clone(),
-                        ..v1::RelinquishGrantRequest::default()
-                    })
-                    .await?;
+                let relinquish = v1::RelinquishGrantRequest { id: id.clone(), ..v1::RelinquishGrantRequest::default() };
+                client.relinquish_grant(relinquish).await?;
             }
-            Ok::<(), Error>(())
+            anyhow::Ok(())
         };
-        let problem = match tokio::time::timeout(GIVE_BACK_TIMEOUT, give_back).await {
-            Ok(Ok(())) => return,
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "the cluster did not answer".to_owned(),
-        };
+        let Err(problem) = give_back.await else { return };
         say(&format!("warning: `{id}` was not given back, and its grant lapses without keep-alives: {problem}"));
     }
 
