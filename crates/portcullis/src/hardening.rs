@@ -5,10 +5,11 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use nix::errno::Errno;
+use nix::fcntl::{OFlag, open};
 use nix::sys::prctl;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
-use nix::unistd::{AccessFlags, Gid, Group, User, access, getegid, geteuid, getgroups};
+use nix::unistd::{Gid, Group, User, getegid, geteuid, getgroups};
 
 /// The umask, which removes all group and other permissions.
 const OTHERS: Mode = Mode::S_IRWXG.union(Mode::S_IRWXO);
@@ -75,7 +76,8 @@ pub(crate) fn check_writable(folder: &Path) -> anyhow::Result<()> {
     let nearest = folder.ancestors().find_map(|path| Some((path, std::fs::metadata(path).ok()?)));
     // Other failures are reported by the write that meets them.
     let Some((path, found)) = nearest.filter(|(_, found)| found.is_dir()) else { return Ok(()) };
-    if access(path, AccessFlags::W_OK | AccessFlags::X_OK) != Err(Errno::EACCES) {
+    // Unlike `access`, creating a nameless file takes the capabilities of the process into account.
+    if open(path, OFlag::O_TMPFILE | OFlag::O_WRONLY, Mode::empty()).err() != Some(Errno::EACCES) {
         return Ok(());
     }
     let (me, wanted, path) = (geteuid(), folder.display(), path.display());
