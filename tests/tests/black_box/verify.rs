@@ -128,6 +128,19 @@ async fn too_little_to_tell_exits_with_2() -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_given_twice_does_not_hide_one_that_is_left_out() -> anyhow::Result<()> {
+    let cluster = Cluster::start(3).await?;
+    let [first, second, third] = addresses(&cluster);
+    for (last, warns) in [(first.replace("127.0.0.1", "localhost"), true), (third, false)] {
+        let endpoints = format!("{first},{second},{last}");
+        let run = run_in(&[], &["verify", "--endpoint", &endpoints, "--for", "1ms", "-o", "csv"]).await?;
+        assert_eq!(run.stderr.contains("only 2 of the cluster's 3 nodes"), warns, "{run:?}");
+        assert!(run.stdout.starts_with("endpoint,checks,") && run.stdout.lines().count() == 4, "{run:?}");
+    }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn bad_flags_are_refused_before_anything_is_called() -> anyhow::Result<()> {
     let (folder, dead) = (tempfile::tempdir()?, format!("127.0.0.1:{}", ports::free()?));
     let report = folder.path().join("missing/report.html").display().to_string();

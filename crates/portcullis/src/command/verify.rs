@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::{Args, ValueEnum};
+use futures::future::join_all;
 use portcullis_client::{Client, Error, Kind, Options, v1};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
@@ -71,7 +72,7 @@ pub(crate) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<ExitCo
     let cluster = super::client(&global.endpoint, global)?.for_tenant(&tenant);
     cluster.verify_endpoints().await?;
     let endpoints = endpoints(global, &tenant).await?;
-    let notes = Vec::from_iter(missing_nodes(&cluster, endpoints.len()).await);
+    let notes = Vec::from_iter(missing_nodes(&endpoints).await);
     output::warnings(&notes);
 
     let mut interrupts = Interrupts([signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?]);
@@ -92,7 +93,8 @@ pub(crate) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<ExitCo
     });
     match global.output {
         Output::Json => output::line(serde_json::to_string(&summary)?),
-        Output::Table | Output::Csv => text::print(&summary),
+        Output::Table => text::print(&summary),
+        Output::Csv => text::print_csv(&summary),
     }
     match written {
         // A violation keeps its exit status.
@@ -149,12 +151,20 @@ async fn endpoints(global: &Global, tenant: &str) -> anyhow::Result<Vec<Endpoint
     Ok(endpoints)
 }
 
-/// Returns a warning if the cluster has more nodes than were given.
-async fn missing_nodes(cluster: &Client, given: usize) -> Option<String> {
-    let nodes = cluster.status(v1::StatusRequest {}).await.ok()?.nodes;
+/// Returns a warning if some node of the cluster is not behind any endpoint. Nodes are told apart by their ids, because
+/// one node has many addresses.
+async fn missing_nodes(endpoints: &[Endpoint]) -> Option<String> {
+    let statuses = join_all(endpoints.iter().map(|endpoint| endpoint.client.status(v1::StatusRequest {}))).await;
+    let statuses: Vec<v1::StatusResponse> = statuses.into_iter().flatten().collect();
+    let Some(nodes) = statuses.iter().map(|status| &status.nodes).max_by_key(|nodes| nodes.len()) else {
+        return Some("no endpoint gave the cluster's status, so some nodes may not be checked".to_owned());
+    };
+    let reached: BTreeSet<u64> = statuses.iter().map(|status| status.answered_by).collect();
+    // An endpoint that is silent may be any node. If it stays silent, the run is inconclusive.
+    let checked = reached.len() + endpoints.len() - statuses.len();
     let all: Vec<&str> = nodes.iter().map(|node| node.client.as_str()).collect();
-    (all.len() > given).then(|| {
-        format!("only {given} of the cluster's {} nodes are checked: give `--endpoint {}`", all.len(), all.join(","))
+    (all.len() > checked).then(|| {
+        format!("only {checked} of the cluster's {} nodes are checked: give `--endpoint {}`", all.len(), all.join(","))
     })
 }
 

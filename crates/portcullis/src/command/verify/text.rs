@@ -17,6 +17,13 @@ pub(super) fn print(summary: &Summary) {
     output::line(summary.verdict.sentence());
 }
 
+/// Prints the table of endpoints as CSV, and the findings and the verdict to standard error.
+pub(super) fn print_csv(summary: &Summary) {
+    let [(header, rows), _] = tables(summary);
+    output::rows(Output::Csv, header, &rows);
+    eprintln!("{}\n{}", findings(summary).join("\n"), summary.verdict.sentence());
+}
+
 pub(super) fn tables(summary: &Summary) -> [Table; 2] {
     let endpoints = summary.endpoints.iter().map(|endpoint| {
         let [ok, failed, gap, p50, p99, _] = cells(&endpoint.checks);
