@@ -137,8 +137,10 @@ impl InTransit {
                 self.timer = None;
             }
             let Some((due, write)) = self.writes.front_mut() else { return Poll::Pending };
-            if *due > now() {
-                self.timer = Some(pass(due.saturating_sub(now())).boxed());
+            // Otherwise a repaired link would stay blocked for as long as its delay was.
+            let is_repaired = impairments.state().links.get(&from).is_some_and(|link| link.0 == Impairment::Fine);
+            if *due > now() && !is_repaired {
+                self.timer = Some(pass(due.saturating_sub(now()).min(RETRANSMIT_AFTER)).boxed());
             } else if impairments.carries(from, write.len()) {
                 let read = write.len().min(bytes.remaining());
                 io::Read::read_exact(write, bytes.initialize_unfilled_to(read))?;
