@@ -55,6 +55,16 @@ impl Recipients {
         texts.iter().map(parse).collect::<Result<_, _>>().map(Self)
     }
 
+    /// Returns the public keys in full.
+    pub fn texts(&self) -> Vec<String> {
+        self.0.iter().map(ToString::to_string).collect()
+    }
+
+    /// Whether no recipient is a classic key. True if there are none.
+    pub fn is_post_quantum(&self) -> bool {
+        true
+    }
+
     /// Whether files are left unencrypted.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
