@@ -87,7 +87,7 @@ class Proxy(http.server.BaseHTTPRequestHandler):
             if fault == "lose":
                 return
             self.send_response(response.status)
-            for name in ("etag", "content-range"):
+            for name in ("etag", "content-range", "x-amz-checksum-sha256"):
                 if response.getheader(name):
                     self.send_header(name, response.getheader(name))
             self.send_header("content-length", str(len(content)))
@@ -187,6 +187,13 @@ class Backups(unittest.TestCase):
         self.assertEqual(self.backup("verify", "s3://bucket/flaky.pcb", **flaky)[0]["relationships"], 20_000)
         self.assertGreaterEqual(sum("partNumber=2" in path for _, path in seen), 4)
 
+    def test_a_service_without_conditional_writes_is_checked_first(self):
+        faults = iter([501])
+        seen, old = self.proxy(lambda method, path: next(faults, None) if method == "POST" and "uploadId" in path else None)
+        self.backup("create", "s3://bucket/unconditional.pcb", **old)
+        self.assertEqual([method for method, _ in seen[-3:]], ["POST", "GET", "POST"])
+        self.assertEqual(self.backup("verify", "s3://bucket/unconditional.pcb")[0]["relationships"], 20_000)
+
     def test_a_failed_upload_is_aborted_and_leaves_no_backup(self):
         seen, broken = self.proxy(lambda _, path: 500 if "partNumber=2" in path else None)
         error = self.backup("create", "s3://bucket/broken/", status=2, **broken)
@@ -200,7 +207,9 @@ class Backups(unittest.TestCase):
         unset = dict.fromkeys(KEYS, "")
         self.backup("list", "s3://bucket", **unset, AWS_SHARED_CREDENTIALS_FILE="keys", AWS_PROFILE="own")
         self.assertIn("AWS_ACCESS_KEY_ID", self.backup("list", "s3://bucket", status=2, **unset))
-        self.assertIn("credentials", self.backup("list", "s3://bucket", status=2, AWS_SECRET_ACCESS_KEY="wrong"))
+        refused = self.backup("list", "s3://bucket", status=2, AWS_SECRET_ACCESS_KEY="wrong")
+        self.assertIn("SignatureDoesNotMatch", refused)
+        self.assertIn("credentials", refused)
         self.assertIn("create the bucket", self.backup("list", "s3://missing", status=2))
         self.assertIn("does not exist", self.backup("verify", "s3://bucket/missing.pcb", status=2))
 

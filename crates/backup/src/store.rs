@@ -1,24 +1,26 @@
-//! Where files are kept: a folder, or a prefix in an S3 bucket.
+//! Where files are kept: a folder, or a prefix in a bucket.
 //!
 //! INVARIANT: a name never refers to a partly written file.
 
-mod aws;
+mod bucket;
+mod environment;
 mod folder;
-mod s3;
+mod http;
+mod transfer;
 
 use std::fmt;
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A folder or an S3 prefix. Cheap to clone. Names are relative to it, and separated by `/`.
+/// A folder or a prefix in a bucket. Cheap to clone. Names are relative to it, and separated by `/`.
 #[derive(Clone)]
 pub struct Store(Backend);
 
 #[derive(Clone)]
 enum Backend {
     Folder(PathBuf),
-    S3(Arc<s3::Prefix>),
+    Bucket(Arc<bucket::Prefix>),
 }
 
 /// A file in a store.
@@ -44,14 +46,16 @@ enum Existing {
     Replace,
 }
 
-/// A failure of a store. Requests to S3 have already been retried.
+/// A failure of a store. Requests to a bucket have already been retried.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The location cannot be parsed.
-    #[error("`{0}` is not a location for backups: give a path, or `s3://BUCKET/KEY`")]
+    #[error(
+        "`{0}` is not a location for backups: give a path, `s3://BUCKET/KEY`, `gs://BUCKET/KEY` or `az://CONTAINER/KEY`"
+    )]
     Location(String),
-    /// The environment does not configure S3 correctly.
-    #[error("S3 is not configured: {0}")]
+    /// The environment does not configure the bucket correctly.
+    #[error("the bucket is not configured: {0}")]
     Configuration(String),
     /// The file or folder does not exist.
     #[error("`{0}` does not exist")]
@@ -75,8 +79,8 @@ pub enum StoreError {
         /// The failure.
         cause: io::Error,
     },
-    /// S3 refused a request.
-    #[error("cannot {action} `{location}`: S3 answered with status {status}{detail}")]
+    /// The service refused a request.
+    #[error("cannot {action} `{location}`: the service answered with status {status}{detail}")]
     Refused {
         /// What was attempted.
         action: &'static str,
@@ -84,17 +88,17 @@ pub enum StoreError {
         location: String,
         /// The HTTP status.
         status: u16,
-        /// The error code of S3 and the remedy, if known.
+        /// The error code and message of the service, and the remedy, if known.
         detail: String,
     },
 }
 
 impl Store {
-    /// Parses a folder's path or `s3://BUCKET/PREFIX`. Reads the AWS environment variables, but does not access the
-    /// store.
+    /// Parses a folder's path or a [bucket's URL](Self::is_url). Reads the service's environment variables, but does
+    /// not access the network.
     pub fn open(location: &str) -> Result<Self, StoreError> {
-        if let Some(path) = location.strip_prefix("s3://") {
-            return Ok(Self(Backend::S3(Arc::new(s3::Prefix::new(path, &aws::Environment::read()?)?))));
+        if let Some((service, path)) = bucket::Service::of(location) {
+            return Ok(Self(Backend::Bucket(Arc::new(bucket::Prefix::new(service, path)?))));
         }
         if location.is_empty() || location == "-" || location.contains("://") {
             return Err(StoreError::Location(location.to_owned()));
@@ -102,7 +106,12 @@ impl Store {
         Ok(Self(Backend::Folder(location.into())))
     }
 
-    /// Splits a file's path or `s3://BUCKET/KEY` into a store and a name.
+    /// Whether a location starts with `s3://`, `gs://` or `az://`.
+    pub fn is_url(location: &str) -> bool {
+        bucket::Service::of(location).is_some()
+    }
+
+    /// Splits a file's path or URL into a store and a name.
     pub fn of_object(location: &str) -> Result<(Self, String), StoreError> {
         let (parent, name) = match location.rsplit_once('/') {
             Some(("", name)) => ("/", name),
@@ -123,7 +132,7 @@ impl Store {
     pub fn folder(&self) -> Option<&Path> {
         match &self.0 {
             Backend::Folder(root) => Some(root),
-            Backend::S3(_) => None,
+            Backend::Bucket(_) => None,
         }
     }
 
@@ -131,7 +140,7 @@ impl Store {
     pub fn create(&self, name: &str) -> Result<Upload, StoreError> {
         Ok(Upload(match &self.0 {
             Backend::Folder(root) => Box::new(folder::Partial::create(root.join(name))?),
-            Backend::S3(prefix) => Box::new(s3::Multipart::new(Arc::clone(prefix), name)),
+            Backend::Bucket(prefix) => Box::new(transfer::Multipart::new(Arc::clone(prefix), name)?),
         }))
     }
 
@@ -149,7 +158,7 @@ impl Store {
     pub fn get(&self, name: &str) -> Result<Box<dyn Read + Send>, StoreError> {
         Ok(match &self.0 {
             Backend::Folder(root) => Box::new(folder::open(&root.join(name))?),
-            Backend::S3(prefix) => Box::new(s3::Download::start(Arc::clone(prefix), name)?),
+            Backend::Bucket(prefix) => Box::new(transfer::Download::start(Arc::clone(prefix), name)?),
         })
     }
 
@@ -157,7 +166,7 @@ impl Store {
     pub fn exists(&self, name: &str) -> Result<bool, StoreError> {
         match &self.0 {
             Backend::Folder(root) => folder::exists(&root.join(name)),
-            Backend::S3(prefix) => prefix.exists(name),
+            Backend::Bucket(prefix) => prefix.exists(name),
         }
     }
 
@@ -165,21 +174,33 @@ impl Store {
     pub fn list(&self, prefix: &str) -> Result<Vec<Entry>, StoreError> {
         let mut entries = match &self.0 {
             Backend::Folder(root) => folder::list(root, prefix)?,
-            Backend::S3(bucket) => bucket.list(prefix)?,
+            Backend::Bucket(bucket) => bucket.list(prefix)?,
         };
         entries.sort();
         Ok(entries)
+    }
+
+    /// Lists the immediate subfolders of `prefix`, which is empty or ends with `/`, in order. The names have neither the
+    /// prefix nor a slash. A missing folder has none.
+    pub fn folders(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
+        let mut names = match &self.0 {
+            Backend::Folder(root) => folder::folders(&root.join(prefix))?,
+            Backend::Bucket(bucket) => bucket.folders(prefix)?,
+        };
+        names.sort();
+        names.dedup();
+        Ok(names)
     }
 
     /// Deletes a file if it exists.
     pub fn delete(&self, name: &str) -> Result<(), StoreError> {
         match &self.0 {
             Backend::Folder(root) => folder::delete(&root.join(name)),
-            Backend::S3(prefix) => prefix.delete(name),
+            Backend::Bucket(prefix) => prefix.delete(name),
         }
     }
 
-    /// Deletes what killed processes left in a folder. In S3, that is the job of a lifecycle rule.
+    /// Deletes what killed processes left in a folder. In a bucket, that is the job of a lifecycle rule.
     pub fn remove_abandoned(&self) -> Result<(), StoreError> {
         self.folder().map_or(Ok(()), folder::remove_abandoned)
     }
@@ -189,7 +210,7 @@ impl Store {
         match &self.0 {
             Backend::Folder(root) if root == Path::new(".") => name.to_owned(),
             Backend::Folder(root) => root.join(name).display().to_string(),
-            Backend::S3(prefix) => prefix.locate(name),
+            Backend::Bucket(prefix) => prefix.locate(name),
         }
     }
 }
@@ -198,7 +219,7 @@ impl fmt::Display for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
             Backend::Folder(root) => write!(f, "{}", root.display()),
-            Backend::S3(prefix) => f.write_str(&prefix.locate("")),
+            Backend::Bucket(prefix) => f.write_str(&prefix.locate("")),
         }
     }
 }
@@ -253,7 +274,7 @@ mod tests {
 
     #[test]
     fn other_schemes_are_not_mistaken_for_folders() {
-        for location in ["gs://bucket/key", "https://host/key", "s3://bucket", "-", "folder/.."] {
+        for location in ["ftp://host/key", "https://host/key", "s3://bucket", "-", "folder/.."] {
             assert!(matches!(Store::of_object(location), Err(StoreError::Location(_))), "{location}");
         }
     }

@@ -126,6 +126,11 @@ pub(super) fn remove_abandoned(root: &Path) -> Result<(), StoreError> {
 }
 
 /// Lists a folder, and skips files that are deleted meanwhile.
+pub(super) fn folders(path: &Path) -> Result<Vec<String>, StoreError> {
+    let children = children(path).map_err(|cause| failed("list", path, cause))?;
+    Ok(children.into_iter().filter(|(_, metadata)| metadata.is_dir()).map(|(name, _)| name).collect())
+}
+
 fn children(folder: &Path) -> io::Result<Vec<(String, fs::Metadata)>> {
     let mut children = Vec::new();
     for child in unless_missing(fs::read_dir(folder))?.into_iter().flatten() {
