@@ -6,6 +6,10 @@ tests:
   - name: PortcullisDown
     interval: 1m
     input_series:
+      # Without any node, PortcullisNoMetrics would fire too.
+      - &healthy
+        series: 'portcullis_ready{job="healthy",instance="z"}'
+        values: 1x120
       - series: 'up{job="portcullis",instance="a"}'
         values: 0x60
       - series: 'up{job="portcullis",instance="b"}'
@@ -17,6 +21,7 @@ tests:
   - name: PortcullisAllNodesDown
     interval: 1m
     input_series:
+      - *healthy
       - series: 'up{job="portcullis",instance="a"}'
         values: 0x60
       - series: 'up{job="portcullis",instance="b"}'
@@ -50,6 +55,7 @@ tests:
   - name: PortcullisFrequentElections
     interval: 1m
     input_series:
+      - *healthy
       - series: 'portcullis_raft_term{job="portcullis",instance="a"}'
         values: 1+1x60
     promql_expr_test:
@@ -59,6 +65,7 @@ tests:
   - name: PortcullisCriticalAlarm
     interval: 1m
     input_series:
+      - *healthy
       - series: 'portcullis_alarm{job="portcullis",instance="a",alarm="DISK_RESERVE"}'
         values: 1x60
     promql_expr_test:
@@ -74,6 +81,7 @@ tests:
   - name: PortcullisAlarm
     interval: 1m
     input_series:
+      - *healthy
       - series: 'portcullis_alarm{job="portcullis",instance="a",alarm="CLOCK_ERROR"}'
         values: 1x60
     promql_expr_test:
@@ -83,6 +91,7 @@ tests:
   - name: PortcullisServerErrors
     interval: 1m
     input_series:
+      - *healthy
       - series: 'portcullis_rpc_requests_total{job="portcullis",instance="a",type="unary",code="OK"}'
         values: 0+90x60
       - series: 'portcullis_rpc_requests_total{job="portcullis",instance="a",type="unary",code="UNAVAILABLE"}'
@@ -94,6 +103,7 @@ tests:
   - name: PortcullisSlowChecks
     interval: 1m
     input_series:
+      - *healthy
       - series: 'portcullis_rpc_duration_seconds_bucket{job="portcullis",instance="a",method="Check",le="0.1"}'
         values: 0+90x60
       - series: 'portcullis_rpc_duration_seconds_bucket{job="portcullis",instance="a",method="Check",le="0.25"}'
@@ -107,6 +117,7 @@ tests:
   - name: PortcullisSlowWrites
     interval: 1m
     input_series:
+      - *healthy
       - series: 'portcullis_write_seconds_sum{job="portcullis",instance="a"}'
         values: 0+20x60
       - series: 'portcullis_write_seconds_count{job="portcullis",instance="a"}'
@@ -118,6 +129,7 @@ tests:
   - name: PortcullisDiskFilling
     interval: 1m
     input_series:
+      - *healthy
       - series: 'portcullis_disk_free_bytes{job="portcullis",instance="a"}'
         values: 1000-1x120
     promql_expr_test:
@@ -127,6 +139,7 @@ tests:
   - name: PortcullisFileDescriptors
     interval: 1m
     input_series:
+      - *healthy
       - series: 'process_open_fds{job="portcullis",instance="a"}'
         values: 900x60
       - series: 'process_max_fds{job="portcullis",instance="a"}'
@@ -140,6 +153,7 @@ tests:
   - name: PortcullisStorageErrors
     interval: 1m
     input_series:
+      - *healthy
       - series: 'portcullis_rocksdb_background_errors_total{job="portcullis",instance="a",db="state"}'
         values: 0 1x60
     promql_expr_test:
@@ -149,6 +163,7 @@ tests:
   - name: PortcullisStorageStalled
     interval: 1m
     input_series:
+      - *healthy
       - series: 'portcullis_rocksdb_write_stalled{job="portcullis",instance="a",db="state"}'
         values: 1x60
     promql_expr_test:
@@ -158,6 +173,7 @@ tests:
   - name: PortcullisBackupOverdue
     interval: 1m
     input_series:
+      - *healthy
       - series: 'portcullis_backup_last_success_timestamp_seconds{job="portcullis",instance="a"}'
         values: 60x60
       - series: 'portcullis_backup_interval_seconds{job="portcullis",instance="a"}'
@@ -169,6 +185,7 @@ tests:
   - name: PortcullisArchiveLagging
     interval: 1m
     input_series:
+      - *healthy
       - series: 'portcullis_archive_lag_seconds{job="portcullis",instance="a"}'
         values: 0+60x60
     promql_expr_test:
@@ -178,6 +195,7 @@ tests:
   - name: PortcullisReloadFailed
     interval: 1m
     input_series:
+      - *healthy
       - series: 'portcullis_config_last_reload_successful{job="portcullis",instance="a"}'
         values: 0x60
     promql_expr_test:
@@ -187,6 +205,7 @@ tests:
   - name: PortcullisWebhookLagging
     interval: 1m
     input_series:
+      - *healthy
       - series: 'portcullis_webhook_lag_seconds{job="portcullis",instance="a"}'
         values: 0+60x60
     promql_expr_test:
@@ -196,12 +215,104 @@ tests:
   - name: PortcullisDecisionsDropped
     interval: 1m
     input_series:
+      - *healthy
       - series: 'portcullis_decision_log_dropped_total{job="portcullis",instance="a"}'
         values: 0 0 5x60
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 5m
         exp_samples: [{ labels: '{alertname="PortcullisDecisionsDropped"}', value: 1 }]
+  - name: all targets of one cluster vanish, and return with other addresses
+    interval: 1m
+    input_series:
+      - *healthy
+      - series: 'up{job="authz",instance="a"}'
+        values: 1x10 stale
+      - series: 'portcullis_ready{job="authz",instance="a"}'
+        values: 1x10 stale
+      - series: 'portcullis_ready{job="authz",instance="b"}'
+        values: _x60 1x10
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 14m
+        exp_samples: [{ labels: '{alertname="PortcullisNodesMissing"}', value: 1 }]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 59m
+        exp_samples: [{ labels: '{alertname="PortcullisNodesMissing"}', value: 1 }]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 61m
+        exp_samples: []
+  - name: the only cluster stays away for more than a day
+    interval: 1m
+    input_series:
+      - series: 'portcullis_ready{job="authz",instance="a"}'
+        values: 1x10 stale
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 23h
+        exp_samples: [{ labels: '{alertname="PortcullisNodesMissing"}', value: 1 }]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25h
+        exp_samples: [{ labels: '{alertname="PortcullisNoMetrics"}', value: 1 }]
+  - name: no node was ever scraped
+    interval: 1m
+    input_series:
+      - series: 'up{job="authz",instance="a"}'
+        values: 0x60
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: '{alertname="PortcullisNoMetrics"}', value: 1 }]
+  - name: the job has another name, and other targets
+    interval: 1m
+    input_series:
+      - series: 'up{job="authz",instance="a"}'
+        values: 1x10 0x60
+      - series: 'portcullis_ready{job="authz",instance="a"}'
+        values: 1x10 stale
+      - series: 'up{job="authz",instance="proxy"}'
+        values: 1x70
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="PortcullisAllNodesDown"}', value: 1 }
+          - { labels: '{alertname="PortcullisDown"}', value: 1 }
+  - name: the time of the last backup is missing
+    interval: 1m
+    input_series:
+      - *healthy
+      - series: 'portcullis_backup_interval_seconds{job="authz",instance="a"}'
+        values: 86400x60
+      - series: 'portcullis_backup_last_success_timestamp_seconds{job="authz",instance="a"}'
+        values: _x40 2400x20
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 29m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples: [{ labels: '{alertname="PortcullisBackupMissing"}', value: 1 }]
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 41m
+        exp_samples: []
+  - name: the alarms of recovery are critical
+    interval: 1m
+    input_series:
+      - *healthy
+      - series: 'portcullis_alarm{job="authz",instance="a",alarm="ARCHIVE_FAILED"}'
+        values: 1x60
+      - series: 'portcullis_alarm{job="authz",instance="a",alarm="BACKUP_FAILED"}'
+        values: 1x60
+      - series: 'portcullis_alarm{job="authz",instance="a",alarm="CLUSTER_SPLIT"}'
+        values: 1x60
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{ labels: '{alertname="PortcullisCriticalAlarm"}', value: 3 }]
   - name: a healthy cluster with one short restart, beside another job that is failing
     interval: 1m
     input_series:

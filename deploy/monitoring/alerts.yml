@@ -3,8 +3,9 @@
 groups:
   - name: portcullis
     rules:
+      # A target is a node if its job is named so, or if it has reported a node's metrics within a day.
       - alert: PortcullisDown
-        expr: up{job=~".*portcullis.*"} == 0
+        expr: (up{job=~".*portcullis.*"} or up and on (job, instance) last_over_time(portcullis_ready[1d])) == 0
         for: 2m
         labels:
           severity: warning
@@ -12,13 +13,34 @@ groups:
           summary: "Prometheus cannot scrape {{ $labels.instance }}."
           runbook: "docs/runbook.md#portcullisdown"
       - alert: PortcullisAllNodesDown
-        expr: max by (namespace, job) (up{job=~".*portcullis.*"}) == 0
+        expr: |
+          max by (namespace, job) (up{job=~".*portcullis.*"} or up and on (job, instance) last_over_time(portcullis_ready[1d])) == 0
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: "Prometheus cannot scrape any node of {{ $labels.job }}."
           runbook: "docs/runbook.md#portcullisallnodesdown"
+      # Service discovery drops the target of a deleted pod, so `up` ends instead of becoming 0.
+      - alert: PortcullisNodesMissing
+        expr: |
+          group by (namespace, job) (last_over_time(portcullis_ready[1d]))
+            unless on (namespace, job) portcullis_ready
+            unless on (namespace, job) ALERTS{alertname="PortcullisAllNodesDown",alertstate="firing"}
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "All nodes of {{ $labels.job }} have disappeared from Prometheus."
+          runbook: "docs/runbook.md#portcullisnodesmissing"
+      - alert: PortcullisNoMetrics
+        expr: absent(portcullis_ready) unless on () ALERTS{alertname=~"PortcullisAllNodesDown|PortcullisNodesMissing",alertstate="firing"}
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Prometheus has no metrics of any Portcullis node."
+          runbook: "docs/runbook.md#portcullisnometrics"
       - alert: PortcullisNotReady
         expr: portcullis_ready == 0
         for: 2m
@@ -44,7 +66,7 @@ groups:
           summary: "{{ $labels.job }} has had more than five elections in 15 minutes."
           runbook: "docs/runbook.md#portcullisfrequentelections"
       - alert: PortcullisCriticalAlarm
-        expr: portcullis_alarm{alarm=~"DISK_RESERVE|COMMITS_STALLED|LOG_REVERTED|TIME_UNCONFIRMED|TIME_AHEAD|JWKS_UNAVAILABLE|CERTIFICATE_ENDS|SERVING_CERTIFICATE_ENDS|INVARIANT_BROKEN"} == 1
+        expr: portcullis_alarm{alarm=~"DISK_RESERVE|COMMITS_STALLED|LOG_REVERTED|TIME_UNCONFIRMED|TIME_AHEAD|JWKS_UNAVAILABLE|CERTIFICATE_ENDS|SERVING_CERTIFICATE_ENDS|INVARIANT_BROKEN|ARCHIVE_FAILED|BACKUP_FAILED|CLUSTER_SPLIT"} == 1
         for: 1m
         labels:
           severity: critical
@@ -52,7 +74,7 @@ groups:
           summary: "{{ $labels.instance }} has raised {{ $labels.alarm }}."
           runbook: "docs/runbook.md#{{ $labels.alarm | toLower }}"
       - alert: PortcullisAlarm
-        expr: portcullis_alarm{alarm!~"DISK_RESERVE|COMMITS_STALLED|LOG_REVERTED|TIME_UNCONFIRMED|TIME_AHEAD|JWKS_UNAVAILABLE|CERTIFICATE_ENDS|SERVING_CERTIFICATE_ENDS|INVARIANT_BROKEN"} == 1
+        expr: portcullis_alarm{alarm!~"DISK_RESERVE|COMMITS_STALLED|LOG_REVERTED|TIME_UNCONFIRMED|TIME_AHEAD|JWKS_UNAVAILABLE|CERTIFICATE_ENDS|SERVING_CERTIFICATE_ENDS|INVARIANT_BROKEN|ARCHIVE_FAILED|BACKUP_FAILED|CLUSTER_SPLIT"} == 1
         for: 5m
         labels:
           severity: warning
@@ -128,6 +150,16 @@ groups:
         annotations:
           summary: "The newest backup of {{ $labels.job }} is older than two intervals."
           runbook: "docs/runbook.md#portcullisbackupoverdue"
+      - alert: PortcullisBackupMissing
+        expr: |
+          group by (namespace, job) (portcullis_backup_interval_seconds)
+            unless on (namespace, job) portcullis_backup_last_success_timestamp_seconds
+        for: 30m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has a backup schedule, but no node reports a backup."
+          runbook: "docs/runbook.md#portcullisbackupmissing"
       - alert: PortcullisArchiveLagging
         expr: portcullis_archive_lag_seconds > 60
         for: 5m

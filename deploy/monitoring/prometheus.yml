@@ -7,7 +7,7 @@ rule_files:
   - alerts.yml
 
 scrape_configs:
-  # One job for each cluster. The rule PortcullisDown expects "portcullis" in its name.
+  # One job for each cluster. With "portcullis" in its name, PortcullisDown also covers a node that was never scraped.
   - job_name: portcullis
     scheme: https
     # The file that the nodes read with `--monitoring-token-file`. Unlike an API key, it works without a majority.

@@ -35,7 +35,7 @@ class Rules(unittest.TestCase):
     def test_every_rule_has_a_passing_case(self):
         subprocess.run([TOOLS / "promtool", "test", "rules", "alerts.test.yml"], cwd=SHIPPED, check=True)
         rules = re.findall(r"alert: (\w+)", (SHIPPED / "alerts.yml").read_text())
-        self.assertCountEqual(rules, re.findall(r'alertname="(\w+)"', (SHIPPED / "alerts.test.yml").read_text()))
+        self.assertCountEqual(rules, set(re.findall(r'alertname="(\w+)"', (SHIPPED / "alerts.test.yml").read_text())))
 
 
 class Scraping(unittest.TestCase):
