@@ -9,6 +9,9 @@ image:
 
 # Nodes of this release. All of them vote, so use an odd total.
 replicas: 3
+# `guarded`: an update restarts a ready pod only while all pods are available. This installs admission policies, which needs
+# cluster-wide rights. `manual`: no policies, and a pod is updated when you delete it.
+updates: guarded
 # Replaces the names of the resources. The default is the release's name, with `-portcullis` unless it contains that.
 fullnameOverride: ""
 # The DNS suffix of this Kubernetes cluster.
@@ -60,7 +63,7 @@ resources:
     memory: 2Gi
 
 backup:
-  # `s3://BUCKET/PREFIX`, or a folder below /var/backups/portcullis with `existingClaim`. Empty turns backups off.
+  # An `s3://`, `gs://` or `az://` location, or a folder below /var/backups/portcullis with `existingClaim`. Empty turns backups off.
   to: ""
   # Public keys from `portcullis backup keygen`. Required with `to`.
   recipients: []
@@ -68,23 +71,26 @@ backup:
   keep: 7
   # Also archive every change there, so that a restore does not bring back revoked access.
   archive: true
-  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and optionally AWS_REGION and AWS_ENDPOINT_URL.
+  # A Secret with environment variables for the nodes and the Jobs, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
   credentialsSecret: ""
   # A ReadWriteMany claim, mounted at /var/backups/portcullis.
   existingClaim: ""
 
-# Stops all nodes, and runs a Job on one node's volume.
 recovery:
-  # `restore`, `force-new`, `stop` (no Job), or empty for normal operation.
+  # `restore` and `force-new` stop all nodes, and run a Job on one node's volume. `stop` runs no Job. Empty is normal operation.
   mode: ""
   # The pod whose volume is used.
   ordinal: 0
-  # The backup to restore. The default is the newest in `backup.to`, if all there are of one cluster.
+  # The backup to verify or restore. The default is the newest in `backup.to`.
   from: ""
-  # A Secret whose key `identity` is the file of `portcullis backup keygen`. Required to restore.
+  # A Secret whose key `identity` is the file of `portcullis backup keygen`. Required to verify and to restore; `force-new` uses it if set.
   identitySecret: ""
   # More flags, such as `--to=TIME` or `--confirm-others-stopped`.
   extraArgs: []
+  # Runs `backup verify` as a Job with a scratch volume of `persistence.size`. It touches neither the nodes nor their claims.
+  verify: false
+  # More flags for it, such as `--archive=LOCATION`.
+  verifyArgs: []
 
 monitoring:
   # A Secret whose key `token` is the monitoring token. By default the chart generates FULLNAME-monitoring.
@@ -133,13 +139,17 @@ podSecurityContext:
   seccompProfile:
     type: RuntimeDefault
 
+# The service account of the nodes and the Jobs.
 serviceAccountName: ""
+# If there are any, the chart creates that account with them, by default as FULLNAME. For web identity, such as `eks.amazonaws.com/role-arn`.
+serviceAccountAnnotations: {}
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []
 affinity: {}
 podLabels: {}
 podAnnotations: {}
+# For the nodes and the Jobs.
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []

@@ -54,7 +54,7 @@ def control_plane(folder: Path) -> Iterator[None]:
         )
         start(
             "kube-controller-manager --kubeconfig=kubeconfig --leader-elect=false --secure-port=0 "
-            "--controllers=statefulset,job,serviceaccount"
+            "--controllers=statefulset,job,serviceaccount --use-service-account-credentials"
         )
         yield
 
@@ -141,4 +141,5 @@ def machine_of(pod: Object, objects: dict[str, Object], program: Path, folder: P
         [security["fsGroup"]],
         mounts | {command[0]: program},
         folder / f"{name}.log",
+        {variable["name"]: variable["value"] for variable in container["env"] if "value" in variable},
     )

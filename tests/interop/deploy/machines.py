@@ -93,7 +93,8 @@ class Machine:
         groups = "--groups=" + ",".join(map(str, self.groups)) if self.groups else "--clear-groups"
         enter = ["ip", "netns", "exec", network.attach(self.name)]
         drop = ["setpriv", f"--reuid={self.user[0]}", f"--regid={self.user[1]}", groups, "--no-new-privs"]
-        environment = self.environment | {"PATH": os.environ["PATH"]}
+        environment = {name: self.locate(value) for name, value in self.environment.items()}
+        environment["PATH"] = os.environ["PATH"]
         with self.log.open("ab") as log:
             command = enter + drop + [self.locate(word) for word in self.command]
             self.process = subprocess.Popen(command, env=environment, cwd="/", stdout=log, stderr=log)

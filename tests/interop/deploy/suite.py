@@ -18,6 +18,7 @@ from pathlib import Path
 import kubernetes
 from containers import Container, memory_limit
 from machines import Machine, Network, isolate, run, until
+from updates import Updates  # noqa: F401 (unittest finds it here)
 
 DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 CHART = DEPLOY / "helm/portcullis"
@@ -233,8 +234,13 @@ class Deployment(unittest.TestCase):
             ("monitoring.podMonitor=true,tls.existingSecret=serving", "monitoring.tlsConfig"),
             ("settings.data-dir=/data", "settings.data-dir"),
             ("recovery.mode=restore,recovery.from=s3://bucket", "recovery.identitySecret"),
+            ("recovery.verify=true,recovery.from=az://container", "recovery.identitySecret"),
+            ("updates=fast", "updates"),
         ]:
             self.assertIn(message, run("helm", "template", CHART, "--set", values, succeeds=False))
+        for scheme in ["s3", "gs", "az"]:
+            values = f"backup.to={scheme}://a/b,backup.recipients={{age1a}}"
+            self.assertIn(f"--backup-to={scheme}://a/b", run("helm", "template", CHART, "--set", values))
         run("helm", "lint", "--strict", CHART)
         rules = f"monitoring.rules={DEPLOY}/monitoring/alerts.yml"
         rendered = run("helm", "template", CHART, "--set", "monitoring.podMonitor=true", "--set-file", rules)
@@ -288,7 +294,10 @@ class Deployment(unittest.TestCase):
         stages["new"] = single(3)
         stages["formed"] = single(3, "bootstrap.joinOnly=true")
         stages["larger"] = single(4, "bootstrap.joinOnly=true,replicas=4,tls.existingSecret=serving", CALLERS)
-        stages["force-new"] = single(1, "recovery.mode=force-new,recovery.extraArgs={--confirm-others-stopped}")
+        decrypt = "recovery.identitySecret=backup-identity"
+        stages["verify"] = single(1, f"recovery.mode=stop,recovery.verify=true,{decrypt}")
+        run("kubectl", "-n", "single", "delete", "jobs,pods", "-l", "app.kubernetes.io/component=verify", "--wait=false")
+        stages["force-new"] = single(1, f"recovery.mode=force-new,recovery.extraArgs={{--confirm-others-stopped}},{decrypt}")
         single(1, "recovery.mode=stop")
         run("kubectl", "-n", "single", "delete", "pods", "--all", "--wait=false")
         # Finalizers are removed by controllers that do not run here.
@@ -296,7 +305,7 @@ class Deployment(unittest.TestCase):
         run("kubectl", "-n", "single", "patch", "pvc/data-portcullis-0", *unprotect)
         run("kubectl", "-n", "single", "delete", "pvc/data-portcullis-0")
         kubernetes.read("single", 0)
-        stages["restore"] = single(1, "recovery.mode=restore,recovery.identitySecret=backup-identity")
+        stages["restore"] = single(1, f"recovery.mode=restore,{decrypt}")
         example = DEPLOY / "helm/three-regions"
         for region in REGIONS:
             stages[region] = self.install(
@@ -393,6 +402,8 @@ class Deployment(unittest.TestCase):
             )
 
         until("the deletion to be archived", archived)
+        (verify,) = self.machines_of(stages["verify"])
+        self.assertEqual(self.start(verify).wait(), 0, verify.log.read_text())
         for machine in machines:
             machine.kill()
             shutil.rmtree(machine.mounts["/var/lib/portcullis"])

@@ -50,8 +50,8 @@
     {{- if not .recipients -}}
       {{- fail "backup.to needs backup.recipients: create a key with `portcullis backup keygen`" -}}
     {{- end -}}
-    {{- if not (or (hasPrefix "s3://" .to) (and .existingClaim (hasPrefix "/var/backups/portcullis/" (printf "%s/" .to)))) -}}
-      {{- fail (printf "backup.to `%s` is not shared by the nodes: use s3://BUCKET/PREFIX, or backup.existingClaim and a folder below /var/backups/portcullis" .to) -}}
+    {{- if not (or (regexMatch "^(s3|gs|az)://" .to) (and .existingClaim (hasPrefix "/var/backups/portcullis/" (printf "%s/" .to)))) -}}
+      {{- fail (printf "backup.to `%s` is not shared by the nodes: use an s3://, gs:// or az:// location, or backup.existingClaim and a folder below /var/backups/portcullis" .to) -}}
     {{- end -}}
     {{- $_ := merge $flags (dict "backup-to" .to "backup-recipient" .recipients "backup-every-s" .everySeconds "backup-keep" .keep) -}}
     {{- $_ := set $flags "archive-changes" .archive -}}

@@ -3,7 +3,7 @@
 {{- .Values.fullnameOverride | default $name | trunc 40 | trimSuffix "-" -}}
 {{- end }}
 
-{{/* Selects the nodes, and not the recovery Job. */}}
+{{/* Selects the nodes, and not the Jobs. */}}
 {{- define "portcullis.selector" -}}
 app.kubernetes.io/name: portcullis
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
@@ -30,6 +30,10 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{ .Values.monitoring.existingSecret | default (printf "%s-monitoring" (include "portcullis.fullname" .)) }}
 {{- end }}
 
+{{- define "portcullis.serviceAccount" -}}
+{{ .Values.serviceAccountName | default (ternary "" (include "portcullis.fullname" .) (empty .Values.serviceAccountAnnotations)) }}
+{{- end }}
+
 {{/* A folder below the volume's root, which some provisioners leave writable by everyone. */}}
 {{- define "portcullis.dataDir" -}}
 /var/lib/portcullis/data
@@ -45,7 +49,7 @@ resources:
     storage: {{ .Values.persistence.size | quote }}
 {{- end }}
 
-{{/* The rest of this file is shared by the nodes and the recovery Job. */}}
+{{/* The rest of this file is shared by the nodes and the Jobs. */}}
 {{- define "portcullis.pod" -}}
 automountServiceAccountToken: false
 # Service links would add variables named PORTCULLIS_*, which is the prefix of the settings.
@@ -54,7 +58,10 @@ securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
 {{- with .Values.image.pullSecrets }}
 imagePullSecrets: {{- toYaml . | nindent 2 }}
 {{- end }}
-{{- range $key := list "serviceAccountName" "priorityClassName" "nodeSelector" "tolerations" "affinity" }}
+{{- with include "portcullis.serviceAccount" . }}
+serviceAccountName: {{ quote . }}
+{{- end }}
+{{- range $key := list "priorityClassName" "nodeSelector" "tolerations" "affinity" }}
 {{- with get $.Values $key }}
 {{ $key }}: {{ toJson . }}
 {{- end }}
@@ -71,6 +78,12 @@ securityContext:
   capabilities:
     drop: [ALL]
 resources: {{- toYaml .Values.resources | nindent 2 }}
+{{- with .Values.backup.credentialsSecret }}
+envFrom:
+  - secretRef:
+      name: {{ . | quote }}
+{{- end }}
+{{- /* Last, so that a Job can append its own. */}}
 env:
   - name: POD_NAME
     valueFrom:
@@ -79,11 +92,6 @@ env:
   {{- with .Values.extraEnv }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
-{{- with .Values.backup.credentialsSecret }}
-envFrom:
-  - secretRef:
-      name: {{ . | quote }}
-{{- end }}
 {{- end }}
 
 {{- define "portcullis.mounts" -}}

@@ -2,6 +2,7 @@
 {{- $name := include "portcullis.fullname" . }}
 {{- $claim := printf "data-%s-%d" $name (int .Values.recovery.ordinal) }}
 {{- $restores := eq .Values.recovery.mode "restore" }}
+{{- $decrypts := or $restores .Values.recovery.identitySecret }}
 {{- if ge (int .Values.recovery.ordinal) (int .Values.replicas) }}
 {{- fail (printf "recovery.ordinal %d names no pod: use one below replicas" (int .Values.recovery.ordinal)) }}
 {{- end }}
@@ -36,6 +37,9 @@ spec:
       containers:
         - name: recovery
           {{- include "portcullis.container" . | nindent 10 }}
+            {{- if and $decrypts (not $restores) }}
+            - {name: PORTCULLIS_BACKUP_IDENTITY_FILE, value: /etc/portcullis/identity/identity}
+            {{- end }}
           args:
             {{- if $restores }}
             - backup
@@ -53,7 +57,7 @@ spec:
             {{- end }}
           volumeMounts:
             {{- include "portcullis.mounts" . | nindent 12 }}
-            {{- if $restores }}
+            {{- if $decrypts }}
             - {name: identity, mountPath: /etc/portcullis/identity, readOnly: true}
             {{- end }}
       volumes:
@@ -61,7 +65,7 @@ spec:
         - name: data
           persistentVolumeClaim:
             claimName: {{ $claim }}
-        {{- if $restores }}
+        {{- if $decrypts }}
         - name: identity
           secret:
             secretName: {{ .Values.recovery.identitySecret | required "a restore needs recovery.identitySecret" | quote }}

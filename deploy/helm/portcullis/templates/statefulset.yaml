@@ -5,6 +5,10 @@ metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "portcullis.labels" . | nindent 4 }}
+  {{- if include "portcullis.hasOtherReleases" . }}
+  annotations:
+    portcullis/other-releases: "true"
+  {{- end }}
 spec:
   replicas: {{ if .Values.recovery.mode }}0{{ else }}{{ .Values.replicas }}{{ end }}
   serviceName: {{ $name }}-peers
@@ -12,6 +16,15 @@ spec:
   podManagementPolicy: Parallel
   # A restarted node stays out of elections for a moment, and a replaced one must be promoted.
   minReadySeconds: 10
+  updateStrategy:
+    {{- if include "portcullis.guarded" . }}
+    type: RollingUpdate
+    rollingUpdate:
+      partition: {{ include "portcullis.heldPods" . | default 0 }}
+    {{- else }}
+    type: OnDelete
+    rollingUpdate: null
+    {{- end }}
   selector:
     matchLabels: {{- include "portcullis.selector" . | nindent 6 }}
   template:
