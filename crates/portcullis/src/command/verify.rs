@@ -71,6 +71,8 @@ pub(crate) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<ExitCo
     let tenant = format!("verify-{:012x}", rand::random::<u64>() >> 16);
     let cluster = super::client(&global.endpoint, global)?.for_tenant(&tenant);
     cluster.verify_endpoints().await?;
+    // A write that fails for a wrong port or a missing CA would leave it unknown whether the tenant exists.
+    cluster.list_tenants(v1::ListTenantsRequest::default()).await.map_err(|error| setup_error(&tenant, &error))?;
     let endpoints = endpoints(global, &tenant).await?;
     let notes = Vec::from_iter(missing_nodes(&endpoints).await);
     output::warnings(&notes);
@@ -187,7 +189,7 @@ async fn record(
 
 fn setup_error(tenant: &str, error: &Error) -> anyhow::Error {
     let remedy = match error.kind() {
-        Kind::Unavailable => "check --endpoint, and inject faults only after the run has started",
+        Kind::Unavailable => "check --endpoint and --ca-file, and inject faults only after the run has started",
         Kind::Refused => "run it as an administrator of the cluster",
         Kind::Invalid | Kind::NotFound | Kind::AlreadyExists | Kind::TooMuch | Kind::Internal => "see `cluster status`",
     };
