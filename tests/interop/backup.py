@@ -269,6 +269,15 @@ class Backups(unittest.TestCase):
         self.assertEqual([fact["encrypted"] for fact in facts], [True, False, True])
         self.assertEqual(len({fact["stateHash"] for fact in facts}), 1)
 
+    def test_classic_keys_work_but_not_beside_post_quantum_ones(self):
+        self.run_program(TOOLS / "age-keygen", "-o", "classic")
+        recipient = self.run_program(TOOLS / "age-keygen", "-y", "classic").stdout.strip()
+        self.backup("create", "classic.pcb", "--recipient", recipient)
+        self.run_program(TOOLS / "age", "--decrypt", "-i", "classic", "-o", "classic.plain", "classic.pcb")
+        self.assertTrue(self.backup("verify", "classic.pcb", "--identity-file", "classic")[0]["encrypted"])
+        both = ["--recipient", recipient, "--recipient", self.recipient]
+        self.assertIn("cannot be mixed", self.backup("create", "mixed.pcb", *both, status=2))
+
     def test_the_documented_format_is_the_real_one_and_its_hashes_are_checked(self):
         self.backup("create", "small.pcb", endpoint=self.start_node("small"))
         (_, manifest), *rest = read_frames((self.folder / "small.pcb").read_bytes())

@@ -13,7 +13,7 @@ use flate2::Compression;
 use flate2::bufread::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 
-use crate::keys::{Identities, Recipients};
+use crate::keys::{Identities, Identity, Recipient, Recipients};
 
 /// The maximum size of a frame's payload, in bytes, before and after compression.
 const FRAME_BYTES_MAX: usize = 256 * 1_024 * 1_024;
@@ -104,7 +104,7 @@ impl<W: Write> FrameWriter<W> {
         let out = if recipients.is_empty() {
             Output::Plain(out)
         } else {
-            let recipients = recipients.0.iter().map(|recipient| recipient as &dyn age::Recipient);
+            let recipients = recipients.0.iter().map(Recipient::as_age);
             let encryptor =
                 Encryptor::with_recipients(recipients).map_err(|error| io::Error::other(error.to_string()))?;
             Output::Encrypted(Box::new(encryptor.wrap_output(out)?))
@@ -234,7 +234,7 @@ fn decrypt(input: Box<dyn Read + Send>, identities: &Identities) -> Result<Box<d
     if identities.0.is_empty() {
         return Err(ReadError::NeedsIdentity);
     }
-    let identities = identities.0.iter().map(|identity| identity as &dyn age::Identity);
+    let identities = identities.0.iter().map(Identity::as_age);
     match Decryptor::new_buffered(io::BufReader::new(input)).and_then(|decryptor| decryptor.decrypt(identities)) {
         Ok(decrypted) => Ok(Box::new(decrypted)),
         Err(DecryptError::NoMatchingKeys) => Err(ReadError::WrongIdentity),

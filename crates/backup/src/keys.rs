@@ -1,31 +1,43 @@
-//! The age keys that encrypt and decrypt files. They are of the post-quantum hybrid kind, ML-KEM-768 with X25519.
+//! The age keys that encrypt and decrypt files. They are post-quantum (ML-KEM-768 with X25519) or classic (X25519).
+
+#![expect(deprecated, reason = "operators have classic keys, which `age-keygen` creates by default")]
 
 use std::fmt;
 
-use age::pq;
 use age::secrecy::ExposeSecret;
+use age::{pq, x25519};
 
 /// The maximum number of recipients of a file.
 const RECIPIENTS_MAX: usize = 32;
 const IDENTITY_PREFIX: &str = "AGE-SECRET-KEY-";
+/// How the X25519 points of small order begin. age parses them, and panics when it encrypts for one.
+const SMALL_ORDER: [&str; 7] = [
+    "age1qqqqqqqqqqqqqqqqqqqq",
+    "age1qyqqqqqqqqqqqqqqqqqq",
+    "age1anllllllllllllllllll",
+    "age1ahllllllllllllllllll",
+    "age1amllllllllllllllllll",
+    "age1ur4h5lpmgxu2u9jku0a0",
+    "age1t7wft09r2zxzfvwsk92e",
+];
 
 /// A key that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// The text is not a post-quantum recipient. It is abbreviated.
-    #[error(
-        "`{0}` is not a post-quantum age recipient: give the `age1pq1…` key from `portcullis backup keygen` or \
-         `age-keygen -pq`"
-    )]
+    /// The text is not a recipient. It is abbreviated.
+    #[error("`{0}` is not an age recipient: give the `age1…` key from `portcullis backup keygen` or `age-keygen`")]
     Recipient(String),
     /// A secret key was given in place of a public one. It is not repeated.
     #[error("a secret age key was given as a recipient: give its public key, which starts with `age1`")]
     SecretAsRecipient,
+    /// The recipients are of both kinds, which age refuses because the classic key would weaken the file.
+    #[error("post-quantum (`age1pq1…`) and classic (`age1…`) recipients cannot be mixed: give keys of one kind")]
+    Mixed,
     /// There are too many recipients.
     #[error("{0} recipients were given, and the limit is {RECIPIENTS_MAX}")]
     TooMany(usize),
-    /// A line of an identity file is not a post-quantum identity.
-    #[error("line {0} is not a post-quantum age identity: give the file that `portcullis backup keygen` wrote")]
+    /// A line of an identity file is not an identity.
+    #[error("line {0} is not an age identity: give the file that `portcullis backup keygen` or `age-keygen` wrote")]
     Identity(usize),
     /// An identity file has only comments.
     #[error("the file has no age identity: give the file that `portcullis backup keygen` wrote")]
@@ -34,14 +46,26 @@ pub enum KeyError {
 
 /// The public keys for which a file is encrypted. Without any, it is not encrypted.
 #[derive(Clone, Default)]
-pub struct Recipients(pub(crate) Vec<pq::Recipient>);
+pub struct Recipients(pub(crate) Vec<Recipient>);
 
 /// The secret keys with which a file may be decrypted.
 #[derive(Clone, Default)]
-pub struct Identities(pub(crate) Vec<pq::Identity>);
+pub struct Identities(pub(crate) Vec<Identity>);
+
+#[derive(Clone)]
+pub(crate) enum Recipient {
+    PostQuantum(Box<pq::Recipient>),
+    Classic(x25519::Recipient),
+}
+
+#[derive(Clone)]
+pub(crate) enum Identity {
+    PostQuantum(Box<pq::Identity>),
+    Classic(x25519::Identity),
+}
 
 impl Recipients {
-    /// Parses `age1pq1…` keys.
+    /// Parses `age1pq1…` keys or `age1…` keys, which must all be of one kind.
     pub fn parse(texts: &[String]) -> Result<Self, KeyError> {
         if texts.len() > RECIPIENTS_MAX {
             return Err(KeyError::TooMany(texts.len()));
@@ -50,19 +74,22 @@ impl Recipients {
             if text.to_ascii_uppercase().contains(IDENTITY_PREFIX) {
                 return Err(KeyError::SecretAsRecipient);
             }
-            text.trim().parse().map_err(|_| KeyError::Recipient(abbreviate(text)))
+            Recipient::parse(text.trim()).ok_or_else(|| KeyError::Recipient(abbreviate(text)))
         };
-        texts.iter().map(parse).collect::<Result<_, _>>().map(Self)
+        let keys: Vec<_> = texts.iter().map(parse).collect::<Result<_, _>>()?;
+        if keys.windows(2).any(|pair| pair[0].is_post_quantum() != pair[1].is_post_quantum()) {
+            return Err(KeyError::Mixed);
+        }
+        Ok(Self(keys))
     }
 
     /// Returns the public keys in full.
     pub fn texts(&self) -> Vec<String> {
-        self.0.iter().map(ToString::to_string).collect()
-    }
-
-    /// Whether no recipient is a classic key. True if there are none.
-    pub fn is_post_quantum(&self) -> bool {
-        true
+        let text = |key: &Recipient| match key {
+            Recipient::PostQuantum(key) => key.to_string(),
+            Recipient::Classic(key) => key.to_string(),
+        };
+        self.0.iter().map(text).collect()
     }
 
     /// Whether files are left unencrypted.
@@ -76,15 +103,48 @@ impl Identities {
     pub fn parse(text: &str) -> Result<Self, KeyError> {
         let lines = (1..).zip(text.lines().map(str::trim));
         let keys = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-        let keys = keys.map(|(number, line)| line.parse().map_err(|_| KeyError::Identity(number)));
-        let keys: Vec<pq::Identity> = keys.collect::<Result<_, _>>()?;
+        let keys = keys.map(|(number, line)| Identity::parse(line).ok_or(KeyError::Identity(number)));
+        let keys: Vec<_> = keys.collect::<Result<_, _>>()?;
         if keys.is_empty() { Err(KeyError::NoIdentity) } else { Ok(Self(keys)) }
+    }
+}
+
+impl Recipient {
+    fn parse(text: &str) -> Option<Self> {
+        if SMALL_ORDER.iter().any(|start| text.to_ascii_lowercase().starts_with(start)) {
+            return None;
+        }
+        text.parse().map(Box::new).map(Self::PostQuantum).ok().or_else(|| text.parse().map(Self::Classic).ok())
+    }
+
+    fn is_post_quantum(&self) -> bool {
+        matches!(self, Self::PostQuantum(_))
+    }
+
+    pub(crate) fn as_age(&self) -> &dyn age::Recipient {
+        match self {
+            Self::PostQuantum(key) => key.as_ref(),
+            Self::Classic(key) => key,
+        }
+    }
+}
+
+impl Identity {
+    fn parse(text: &str) -> Option<Self> {
+        text.parse().map(Box::new).map(Self::PostQuantum).ok().or_else(|| text.parse().map(Self::Classic).ok())
+    }
+
+    pub(crate) fn as_age(&self) -> &dyn age::Identity {
+        match self {
+            Self::PostQuantum(key) => key.as_ref(),
+            Self::Classic(key) => key,
+        }
     }
 }
 
 impl fmt::Debug for Recipients {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.iter().map(|key| abbreviate(&key.to_string())).collect::<Vec<_>>().join(","))
+        f.write_str(&self.texts().iter().map(|text| abbreviate(text)).collect::<Vec<_>>().join(","))
     }
 }
 
@@ -94,7 +154,7 @@ impl fmt::Debug for Identities {
     }
 }
 
-/// Shortens a recipient, which has about 2,000 characters, for a message.
+/// Shortens a recipient, which can have about 2,000 characters, for a message.
 fn abbreviate(text: &str) -> String {
     text.char_indices().nth(32).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }

@@ -1,17 +1,20 @@
-//! Tests stores in buckets against a mock on loopback, which checks no signatures.
+//! Tests stores in buckets against a mock on loopback, which checks no signatures, and both kinds of age keys.
 //!
 //! A store reads the environment, so each test runs again in a child process that has only the test's variables.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::{AsFd, OwnedFd};
 use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::{env, fs, thread};
 
-use portcullis_backup::{Store, StoreError};
+use age::secrecy::ExposeSecret;
+use portcullis_backup::{
+    Format, FrameReader, FrameWriter, Identities, KeyError, Recipients, Store, StoreError, generate_identity,
+};
 
 const S3: &str = "AWS_ENDPOINT_URL=http://MOCK";
 const KEYS: &str = "AWS_ACCESS_KEY_ID=KEY AWS_SECRET_ACCESS_KEY=secret AWS_SESSION_TOKEN=hidden";
@@ -184,6 +187,22 @@ fn a_folder_lists_its_subfolders() {
     assert!(store.folders("b/").unwrap().is_empty());
 }
 
+#[test]
+#[expect(deprecated, reason = "classic keys are under test")]
+fn keys_of_either_kind_work_and_recipients_are_not_mixed() {
+    let format = Format { magic: *b"PCSAMPLE", version: 1, name: "sample" };
+    let (classic, (identity, recipient)) = (age::x25519::Identity::generate(), generate_identity());
+    let identities = Identities::parse(&format!("{identity}{}", classic.to_string().expose_secret())).unwrap();
+    let texts = [recipient, classic.to_public().to_string()];
+    assert_eq!(Recipients::parse(&texts).unwrap_err(), KeyError::Mixed);
+    for text in texts.chunks(1) {
+        let recipients = Recipients::parse(text).unwrap();
+        assert_eq!(recipients.texts(), text);
+        let file = FrameWriter::new(Vec::new(), format, &recipients).unwrap().finish().unwrap();
+        assert!(FrameReader::new(Box::new(Cursor::new(file)), format, &identities).unwrap().is_encrypted());
+    }
+}
+
 fn check_creation(store: &Store, bytes: usize) {
     let (name, data) = (bytes.to_string(), vec![1; bytes]);
     write(store, &name, &data).unwrap();
@@ -324,7 +343,7 @@ impl State {
             _ if is_taken && has("x-ms-version") => return error(409, "BlobAlreadyExists"),
             _ if is_taken => return error(412, "PreconditionFailed"),
             _ if has("uploadId") || has("comp") => {
-                drop(self.objects.insert(key, std::mem::take(&mut self.parts).concat()))
+                drop(self.objects.insert(key, std::mem::take(&mut self.parts).concat()));
             }
             _ => drop(self.objects.insert(key, body)),
         }
