@@ -2,11 +2,12 @@
 //!
 //! The later changes are read three times. A [`Survey`] collects what decides whether an addition takes access away.
 //! [`Removals::of`] then lists the removals, and [`Removals::reapplied`] turns the chosen ones into effects on the
-//! restored state. When in doubt, a change is listed.
+//! restored state. When in doubt, a change is listed. That includes one that found nothing left to remove.
 //!
 //! Expirations are left out: the restored cluster repeats them by its own clock. So are imports, which fill a new
 //! tenant.
 
+mod intent;
 mod lock_reach;
 mod reapply;
 
@@ -38,8 +39,7 @@ pub struct Survey {
 /// One effect that removed access.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Removal {
-    /// The effect's position in its change.
-    position: usize,
+    effect: Effect,
     /// For a role, its previous version.
     role: Option<Role>,
     /// A description for the operator.
@@ -96,7 +96,8 @@ impl Removals {
     /// Returns the effects of the next change that removed access. `state` is the restored state.
     pub fn of<S: State>(&mut self, state: &S, change: &Change) -> Read<Vec<Removal>> {
         let mut removals = Vec::new();
-        for (position, effect) in change.effects.iter().enumerate() {
+        let mut unmet = intent::unmet(state, change)?;
+        for effect in &change.effects {
             self.note_latest(state, effect)?;
             if let Effect::DeleteRelationship { tenant, relationship } = effect
                 && !is_left_out(&change.command)
@@ -107,10 +108,37 @@ impl Removals {
             let role = self.replaced_role(state, effect)?;
             let text =
                 if is_left_out(&change.command) { None } else { self.describe(state, change, effect, role.as_ref())? };
-            removals.extend(text.map(|text| Removal { position, role, text }));
+            if let (Effect::PutRole { tenant, role: later }, Some(before)) = (effect, &role)
+                && matches!(change.command, Command::UpdateRole(_))
+                && state.has_role(tenant, &later.id)?
+            {
+                // The update also leaves out what an earlier change has removed.
+                let mut role = later.clone();
+                role.permissions.extend(before.permissions.iter().cloned());
+                role.inherits.extend(before.inherits.iter().cloned());
+                unmet.push(Effect::PutRole { tenant: tenant.clone(), role });
+            }
+            removals.extend(text.map(|text| Removal { effect: effect.clone(), role, text }));
             if let Some((tenant, relationship)) = written(effect) {
                 self.deleted.remove(&(tenant.clone(), relationship.clone()));
             }
+        }
+        for effect in unmet {
+            let role =
+                if let Effect::PutRole { tenant, role } = &effect { state.role(tenant, &role.id)? } else { None };
+            // A refused command must not add access.
+            if let Effect::DeleteRelationship { tenant, relationship } = &effect
+                && change.result.is_err()
+                && self.is_exclusion(state, tenant, relationship)?
+            {
+                continue;
+            }
+            let text = self.describe(state, change, &effect, role.as_ref())?;
+            removals.extend(text.map(|text| Removal {
+                effect,
+                role,
+                text: format!("{text} (it changed nothing then)"),
+            }));
         }
         Ok(removals)
     }

@@ -311,3 +311,47 @@ async fn a_revocation_in_an_imported_copy_of_a_tenant_is_reapplied() -> anyhow::
     assert_statuses(&cluster, &["--tenant acme check user:bob view doc:plan"], 1).await?;
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removals_that_found_nothing_after_an_accident_are_reapplied() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let before = [
+        "role create viewer --permission doc#view",
+        "role create owner --permission doc#own",
+        "role create sharer --permission doc#share --permission doc#copy",
+        "grant user:hal sharer doc:plan",
+        "grant group:eng#member viewer doc:plan",
+        "relationship create group:eng#member@user:ann group:eng#member@user:bob group:eng#member@user:cat",
+        "grant user:dan viewer doc:plan --id dan",
+        "grant user:eve viewer doc:plan --id eve",
+        "grant user:fay viewer doc:plan --id fay",
+        "grant user:gus owner doc:plan --id gus",
+    ];
+    let later = [
+        "relationship delete group:eng#member@user:ann group:eng#member@user:bob group:eng#member@user:cat",
+        "revoke dan eve fay gus",
+        "role update sharer --permission doc#print",
+        "role update sharer --permission doc#print --permission doc#copy",
+        "relationship delete group:eng#member@user:bob",
+        "offboard user:cat",
+        "revoke dan",
+        "revoke --subject user:eve",
+        "role update owner --permission doc#own --elevated-only",
+    ];
+    let cluster = rewound(folder.path(), &before, &later, 3).await?;
+    assert_statuses(
+        &cluster,
+        &[
+            "check user:ann view doc:plan",
+            "check user:fay view doc:plan",
+            "check user:hal copy doc:plan",
+            "deactivation remove user:cat",
+        ],
+        0,
+    )
+    .await?;
+    let denied = ["bob view", "cat view", "dan view", "eve view", "gus own", "hal share"]
+        .map(|what| format!("check user:{what} doc:plan"));
+    assert_statuses(&cluster, &denied.each_ref().map(String::as_str), 1).await?;
+    cluster.finish()
+}

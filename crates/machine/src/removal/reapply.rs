@@ -70,7 +70,7 @@ impl Removals {
     pub fn reapplied<S: State>(state: &S, change: &Change, removals: &[Removal], new: &Reapplication) -> Effects {
         let mut effects = Vec::new();
         for removal in removals {
-            effects.extend(new.of(state, &change.effects[removal.position], removal.role.as_ref())?);
+            effects.extend(new.of(state, &removal.effect, removal.role.as_ref())?);
         }
         // A holder may have stayed eligible only through a later membership, which the restored state lacks.
         let write_set = change.command.write_set(&change.tenant);
@@ -203,7 +203,7 @@ impl Reapplication {
         format!("reapplied-{}", self.revision).parse().expect("INVARIANT: the id matches the grammar")
     }
 
-    fn context<'a, S>(&'a self, state: &'a S, tenant: &'a TenantId) -> Context<'a, S> {
+    pub(super) fn context<'a, S>(&'a self, state: &'a S, tenant: &'a TenantId) -> Context<'a, S> {
         let clock = Clock { reading: self.at, error_ms: 0 };
         Context {
             state,

@@ -1,0 +1,185 @@
+//! The removals that a later change would have made in the restored state, and did not have to make in its own.
+//!
+//! After an accident has removed access, revoking that access changes nothing, or is refused. Undoing the accident must not undo
+//! the revocation too.
+
+use std::collections::BTreeSet;
+
+use portcullis_model::{GrantId, Relationship};
+
+use super::{Reapplication, is_left_out};
+use crate::command::{Context, Stop, Update, revoke};
+use crate::elevation::{self, Elevation, EndGrant, Ending, SetEdit};
+use crate::{Change, Command, Effect, Outcome, Read, Refusal, RefusalKind, State, Touch, idp};
+
+/// Stands for no limit. An accident may have removed more than one command can.
+const ALL: usize = u32::MAX as usize;
+
+/// Returns the effects that `change` would also have had in the restored `state`. Not all of them need be removals.
+pub(super) fn unmet<S: State>(state: &S, change: &Change) -> Read<Vec<Effect>> {
+    if !has_intent(change) || !state.has_tenant(&change.tenant)? {
+        return Ok(Vec::new());
+    }
+    // An id that the restored state lacks too is a mistake, which the caller was told of.
+    if let Err(Refusal::GrantMissing(id)) = &change.result
+        && state.grant(&change.tenant, id)?.is_none()
+    {
+        return Ok(Vec::new());
+    }
+    let original = Reapplication { revision: change.revision, at: change.at, actor: change.actor.clone() };
+    let context = Context { reason: change.reason.as_ref(), ..original.context(state, &change.tenant) };
+    let mut effects = named(&context, change)?;
+    effects.extend(decided_again(&context, change)?);
+    let (mut grants, mut relationships): (BTreeSet<GrantId>, BTreeSet<Relationship>) = Default::default();
+    let mut is_new = |effect: &Effect| match effect {
+        Effect::PutGrant { grant, .. } => grants.insert(grant.id.clone()),
+        Effect::DeleteRelationship { relationship, .. } => relationships.insert(relationship.clone()),
+        _ => true,
+    };
+    for effect in &change.effects {
+        is_new(effect);
+    }
+    effects.retain(is_new);
+    Ok(effects)
+}
+
+/// A refusal counts only if the caller asked for a removal, and was told that there was nothing to remove.
+fn has_intent(change: &Change) -> bool {
+    let is_wanted = match &change.result {
+        Ok(_) => !matches!(change.command, Command::CreateGrant(_) | Command::EraseSubject(_)),
+        Err(refusal) => found_nothing(refusal) && only_removes(&change.command),
+    };
+    let is_about_access = !change.command.is_system_command()
+        || matches!(change.command, Command::SetNotBefore(_) | Command::DeleteTenant(_));
+    is_wanted && is_about_access && change.repeats.is_none() && !is_left_out(&change.command)
+}
+
+fn found_nothing(refusal: &Refusal) -> bool {
+    use elevation::Refusal::{GrantOver, NotInRole};
+    refusal.kind() == RefusalKind::NotFound
+        || matches!(refusal, Refusal::Elevation(refusal) if matches!(**refusal, GrantOver(_) | NotInRole { .. }))
+}
+
+fn only_removes(command: &Command) -> bool {
+    deletes_what_it_names(command)
+        || matches!(
+            command,
+            Command::DeleteTenant(_)
+                | Command::DeleteRole(_)
+                | Command::CreateLock(_)
+                | Command::DeactivateSubject(_)
+                | Command::WriteRelationships(_)
+                | Command::Elevate(
+                    Elevation::Revoke(_)
+                        | Elevation::End(EndGrant { how: Ending::Relinquish, .. })
+                        | Elevation::Close(_)
+                        | Elevation::DeleteEntitlement(_)
+                        | Elevation::EditRole(_)
+                )
+        )
+}
+
+/// Whether the command ends all the grants and relationships of its write set.
+fn deletes_what_it_names(command: &Command) -> bool {
+    match command {
+        Command::RevokeGrants(_)
+        | Command::RevokeByFilter(_)
+        | Command::DeleteRelationships(_)
+        | Command::DeleteTuples(_)
+        | Command::OffboardSubject(_) => true,
+        Command::Elevate(Elevation::Revoke(revoke)) => revoke.session.is_none() && revoke.tag.is_none(),
+        Command::Idp(step) => matches!(**step, idp::Step::Deprovision(_)),
+        _ => false,
+    }
+}
+
+/// Returns the effects on each item that the command names. Deciding the command would fail on a single item that is newer than
+/// the restored state, or on the limit of a filter.
+fn named<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect>> {
+    let Context { state, tenant, .. } = *context;
+    let delete = |relationship| Effect::DeleteRelationship { tenant: tenant.clone(), relationship };
+    let (mut effects, mut grants) = (Vec::new(), Vec::new());
+    if let Command::WriteRelationships(write) = &change.command {
+        let mut later = BTreeSet::new();
+        for update in write.updates.iter().rev().filter(|update| later.insert(update.relationship())) {
+            let (relationship, restored) = (update.relationship(), state.qualifier(tenant, update.relationship())?);
+            let is_written =
+                |effect: &Effect| super::written(effect).is_some_and(|(_, written)| written == relationship);
+            let tuple = match update {
+                Update::Delete(_) => {
+                    effects.extend(restored.map(|_| delete(relationship.clone())));
+                    continue;
+                }
+                Update::Touch(_) => relationship.clone().into(),
+                Update::TouchQualified(tuple) => (**tuple).clone(),
+                Update::CreateIfAbsent(tuple) if restored.is_none() => (**tuple).clone(),
+                Update::Create(_) | Update::CreateQualified(_) | Update::CreateIfAbsent(_) => continue,
+            };
+            if change.result.is_ok()
+                && restored.as_ref() != Some(&tuple.qualifier)
+                && !change.effects.iter().any(is_written)
+            {
+                effects.push(Effect::put(tenant.clone(), tuple));
+            }
+        }
+    } else if let Command::DeleteRole(role) = &change.command
+        && change.result.is_err()
+        && state.has_role(tenant, &role.id)?
+    {
+        effects.push(Effect::DeleteRole { tenant: tenant.clone(), role: role.id.clone() });
+    } else if deletes_what_it_names(&change.command) && !is_partial(change) {
+        for touch in change.command.write_set(tenant).may_remove {
+            match touch {
+                Touch::Grant(_, id) => grants.extend(state.grant(tenant, &id)?.filter(|grant| grant.state.is_live())),
+                Touch::Grants(_, filter) => grants.extend(state.live_grants(tenant, &filter, ALL)?),
+                Touch::Relationships(_, filter) => {
+                    effects.extend(state.relationships(tenant, &filter, ALL)?.into_iter().map(delete));
+                }
+                _ => {}
+            }
+        }
+    }
+    effects.extend(revoke(context, grants).1);
+    Ok(effects)
+}
+
+/// Whether the caller was told that more remains.
+fn is_partial(change: &Change) -> bool {
+    match &change.result {
+        Ok(Outcome::Deleted { more, .. }) => *more,
+        Ok(Outcome::Offboarded(ended)) => ended.more,
+        Ok(_) | Err(_) => false,
+    }
+}
+
+/// Returns what the command decides in the restored state. Of a command that did change something, that is only its consequences
+/// for other records, such as the grants of a role that becomes elevated-only.
+fn decided_again<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect>> {
+    let is_named = matches!(change.command, Command::WriteRelationships(_) | Command::DeleteRole(_));
+    if is_named || is_partial(change) {
+        return Ok(Vec::new());
+    }
+    let mut effects = match change.command.decide(context) {
+        Ok((_, effects)) => effects,
+        Err(Stop::Refused(_)) => return Ok(Vec::new()),
+        Err(Stop::Unreadable(unreadable)) => return Err(unreadable),
+    };
+    let has = |wanted: &Effect| {
+        change.effects.iter().any(|had| std::mem::discriminant(had) == std::mem::discriminant(wanted))
+    };
+    let had_effect =
+        change.effects.iter().any(|effect| !matches!(effect, Effect::Remember { .. } | Effect::Forget { .. }));
+    let is_replaced = |edit: &elevation::EditRole| {
+        matches!(edit.permissions, SetEdit::Replace(_)) || matches!(edit.inherits, SetEdit::Replace(_))
+    };
+    effects.retain(|effect| match effect {
+        Effect::PutGrant { .. } | Effect::DeleteRelationship { .. } => true,
+        Effect::PutDeactivation { .. } => !has(effect),
+        // The role may have been missing because it was deleted on purpose, and its new contents are then no removal.
+        Effect::PutRole { .. } if change.result.is_err() => {
+            matches!(&change.command, Command::Elevate(Elevation::EditRole(edit)) if !is_replaced(edit))
+        }
+        _ => !had_effect,
+    });
+    Ok(effects)
+}
