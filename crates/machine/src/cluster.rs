@@ -9,6 +9,7 @@ pub(crate) mod raise_version;
 pub(crate) mod reset_time;
 pub(crate) mod restore_cluster;
 pub(crate) mod retire_node;
+pub(crate) mod set_history_retention;
 pub(crate) mod set_leader_preference;
 pub(crate) mod settle_leases;
 pub(crate) mod skip_entry;

@@ -21,6 +21,7 @@ pub use crate::cluster::raise_version::RaiseVersion;
 pub use crate::cluster::reset_time::ResetTime;
 pub use crate::cluster::restore_cluster::{RestoreCluster, Succession};
 pub use crate::cluster::retire_node::RetireNode;
+pub use crate::cluster::set_history_retention::SetHistoryRetention;
 pub use crate::cluster::set_leader_preference::SetLeaderPreference;
 pub use crate::cluster::settle_leases::SettleLeases;
 pub use crate::cluster::skip_entry::SkipEntry;
@@ -176,6 +177,8 @@ pub enum Command {
     Idp(Box<idp::Step>),
     /// Takes the place of an entry that stops every replica.
     SkipEntry(Box<SkipEntry>),
+    /// Stores the history retention.
+    SetHistoryRetention(SetHistoryRetention),
 }
 
 impl Annotatable for Command {
@@ -289,6 +292,7 @@ macro_rules! each {
             Command::ResetTime($command) => $body,
             Command::RestoreCluster($command) => $body,
             Command::SkipEntry($command) => $body,
+            Command::SetHistoryRetention($command) => $body,
         }
     };
 }
@@ -335,6 +339,7 @@ impl Command {
             | Self::ResetTime(_)
             | Self::RestoreCluster(_)
             | Self::SkipEntry(_)
+            | Self::SetHistoryRetention(_)
             | Self::WitnessHead(_) => true,
             Self::CreateRole(_)
             | Self::UpdateRole(_)

@@ -239,6 +239,11 @@ pub enum Effect {
         /// The change.
         put: crate::idp::Put,
     },
+    /// Sets the history retention of leaders that have no setting of their own.
+    HistoryRetention {
+        /// The retention.
+        seconds: u64,
+    },
 }
 
 impl Effect {

@@ -117,6 +117,12 @@ pub mod since {
     pub const RESET_WITH_METADATA: u32 = 10;
     /// Every node can decode the alarm for a broken invariant.
     pub const INVARIANT_ALARM: u32 = 10;
+    /// Every node can decode the alarm for a split cluster.
+    pub const SPLIT_ALARM: u32 = 10;
+    /// The history retention is part of the state.
+    pub const STORED_RETENTION: u32 = 10;
+    /// Every leader leaves a receipt with its scheduled backup.
+    pub const BACKUP_RECEIPTS: u32 = 10;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

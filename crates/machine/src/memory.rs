@@ -95,6 +95,7 @@ impl Memory {
             // No command reads the data that these change.
             Effect::Alert { .. }
             | Effect::EraseSubject { last: false, .. }
+            | Effect::HistoryRetention { .. }
             | Effect::LeaderPreference(_)
             | Effect::PruneChanges { .. } => {}
             Effect::Import { tenant, progress } => self.contents_mut(tenant).import = Some(**progress),

@@ -216,6 +216,7 @@ impl Removals {
             | Effect::SigningKeys(_)
             | Effect::Alert { .. }
             | Effect::WitnessHead(_)
+            | Effect::HistoryRetention { .. }
             | Effect::LeaderPreference(_) => None,
         })
     }

@@ -56,6 +56,7 @@ fn reduced_tenant<'a>(effect: &'a Effect, system: &'a TenantId) -> Option<&'a Te
         | Effect::EraseSubject { .. }
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
+        | Effect::HistoryRetention { .. }
         | Effect::LeaderPreference(_)
         | Effect::PutRoute { .. }
         | Effect::DeleteRoute { .. }

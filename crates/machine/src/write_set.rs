@@ -314,6 +314,7 @@ fn is_declared<'a>(effect: &Effect, adds: &mut Declared<'a>, removes: &mut Decla
         | Effect::EraseSubject { .. }
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
+        | Effect::HistoryRetention { .. }
         | Effect::LeaderPreference(_)
         | Effect::Import { .. }
         | Effect::PruneChanges { .. }

@@ -26,6 +26,8 @@ pub struct Config {
     pub clock_sync: ClockSync,
     /// How long history stays readable. The leader's value applies.
     pub history_retention: Duration,
+    /// Whether an operator chose that value. If not, the cluster's stored retention takes its place.
+    pub is_history_retention_set: bool,
     /// The highest cluster version that this node activates as leader.
     pub active_version_max: Option<u32>,
     /// Disk space reserved for revocations and deletions, in bytes.

@@ -315,6 +315,7 @@ fn config(
             settings::ClockSync::Require => ClockSync::Require,
         },
         history_retention: Duration::from_secs(settings.history_retention_s.value),
+        is_history_retention_set: !settings.history_retention_s.is_default(),
         active_version_max: settings.active_version_max.value,
         disk_reserve_bytes: settings.disk_reserve_mib.value.saturating_mul(MIB),
         memory_budget_bytes: memory.budget_bytes,

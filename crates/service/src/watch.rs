@@ -271,6 +271,7 @@ fn change(node: &Node, effect: &Effect, all: &[Effect], derived: &Derived) -> Re
         | Effect::EraseSubject { .. }
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
+        | Effect::HistoryRetention { .. }
         | Effect::LeaderPreference(_)
         | Effect::PutRoute { .. }
         | Effect::DeleteRoute { .. }

@@ -278,6 +278,7 @@ impl Host {
             // A run without clients is a measurement, so it has no background compaction.
             active_version_max: None,
             history_retention: if world.shape.clients > 0 { HISTORY_RETENTION } else { Duration::MAX },
+            is_history_retention_set: false,
             disk_reserve_bytes: 0,
             memory_budget_bytes: u64::MAX,
             watchers_max: limit::WATCHERS_MAX,

@@ -78,6 +78,7 @@ pub(super) fn effect(effect: &Effect) -> String {
         Effect::PutSchema { tenant, schema } => format!("{tenant}: put schema of {}", schema.written),
         Effect::Import { tenant, progress } => format!("{tenant}: {} records imported", progress.imported),
         Effect::PruneChanges { upto, .. } => format!("changes pruned up to {upto}"),
+        Effect::HistoryRetention { seconds } => format!("history for {seconds} s"),
         Effect::HistoryFloor(floor) => format!("history from {floor}"),
         Effect::EraseSubject { subject, rows, last } => {
             format!("erase {subject} in {} rows{}", rows.len(), if *last { ", the last" } else { "" })

@@ -16,9 +16,9 @@ use crate::command::{
     CreateLock, CreateRole, CreateTenant, DeactivateSubject, DeleteLock, DeleteRelationships, DeleteRole, DeleteTenant,
     DeleteTuples, DropAuthority, DueEnd, DueLock, DueRelationship, DueStart, End, EraseSubject, ExpireGrants,
     ExpireLocks, ExpireRelationships, Initialise, InstallAuthority, OffboardSubject, RaiseVersion, ReactivateSubject,
-    ResetTime, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference,
-    SetNotBefore, SetRisk, SettleLeases, SkipEntry, StartGrants, Update, UpdateRole, WitnessHead, WriteRelationships,
-    WriteRoutes, WriteSchema,
+    ResetTime, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetHistoryRetention,
+    SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases, SkipEntry, StartGrants, Update, UpdateRole, WitnessHead,
+    WriteRelationships, WriteRoutes, WriteSchema,
 };
 use crate::{Command, Envelope, Fact, Idempotency, Observed, Precondition, Target};
 
@@ -267,6 +267,9 @@ fn command(text: &str) -> Result<Command, LineError> {
         ["admit-node", node] => Command::AdmitNode(AdmitNode { node: NodeId(number(node)?) }),
         ["retire-node", node] => Command::RetireNode(RetireNode { node: NodeId(number(node)?) }),
         ["configure-leases", words @ ..] => Command::ConfigureLeases(configure_leases(words)?),
+        ["set-history-retention", seconds] => {
+            Command::SetHistoryRetention(SetHistoryRetention { seconds: number(seconds)? })
+        }
         ["compact-history", floor] => Command::CompactHistory(CompactHistory { floor: Revision(number(floor)?) }),
         ["erase-subject", subject] => {
             Command::EraseSubject(EraseSubject { subject: subject.parse()?, rows: Vec::new(), last: true })

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use portcullis_fault::Point;
-use portcullis_machine::command::CompactHistory;
+use portcullis_machine::command::{CompactHistory, SetHistoryRetention};
 use portcullis_machine::{Command, since};
 use portcullis_model::Revision;
 use portcullis_storage::state::CompactionRange;
@@ -26,6 +26,7 @@ pub(crate) async fn keep_history_short(node: Weak<Node>) {
     loop {
         looks.tick().await;
         let Some(node) = node.upgrade() else { return };
+        store_retention(&node).await;
         while let Some(compactable) = compactable(&node, seen) {
             let begins = node.reader.history_floor().unwrap_or_default();
             if compactable.replaces || compactable.upto.0 - begins.0 > IDLE_ENTRIES_MAX {
@@ -42,13 +43,27 @@ pub(crate) async fn keep_history_short(node: Weak<Node>) {
     }
 }
 
+/// Makes the leader's setting the cluster's.
+async fn store_retention(node: &Arc<Node>) {
+    let seconds = node.config.history_retention.as_secs();
+    if node.config.is_history_retention_set
+        && node.leader() == Some(node.id())
+        && node.active_version().is_some_and(|version| version >= since::STORED_RETENTION)
+        && node.reader.history_retention_s().is_ok_and(|stored| stored != Some(seconds))
+    {
+        propose(node, node.reached_clock(), Command::SetHistoryRetention(SetHistoryRetention { seconds })).await;
+    }
+}
+
 /// Returns the expired history after both the start of history and `seen`, if this node leads.
 fn compactable(node: &Arc<Node>, seen: Revision) -> Option<CompactionRange> {
     let leads = node.leader() == Some(node.id());
     if !leads || node.reader.active_version().ok()? < since::HISTORY_COMPACTION {
         return None;
     }
-    let retention_ms = u64::try_from(node.config.history_retention.as_millis()).unwrap_or(u64::MAX);
+    let stored = node.reader.history_retention_s().ok()?.filter(|_| !node.config.is_history_retention_set);
+    let retention = stored.map_or(node.config.history_retention, Duration::from_secs);
+    let retention_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
     let by = node.confirmed_clock()?.earliest().minus_ms(retention_ms);
     let begins = node.reader.history_floor().ok()?;
     match node.reader.compactable(begins.max(seen), by) {

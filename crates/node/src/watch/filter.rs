@@ -70,6 +70,7 @@ pub(crate) fn concerned(effect: &Effect) -> Option<&TenantId> {
         | Effect::EraseSubject { .. }
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
+        | Effect::HistoryRetention { .. }
         | Effect::LeaderPreference(_)
         | Effect::PutRoute { .. }
         | Effect::DeleteRoute { .. }
@@ -122,6 +123,7 @@ impl WatchFilter {
                 | Effect::EraseSubject { .. }
                 | Effect::Trust(_)
                 | Effect::SigningKeys(_)
+                | Effect::HistoryRetention { .. }
                 | Effect::LeaderPreference(_)
                 | Effect::PutRoute { .. }
                 | Effect::DeleteRoute { .. }

@@ -50,6 +50,7 @@ pub(crate) async fn start_node(folder: &std::path::Path) -> Arc<Node> {
         max_clock_error_ms: 250,
         clock_sync: ClockSync::Ignore,
         history_retention: Duration::MAX,
+        is_history_retention_set: false,
         active_version_max: None,
         disk_reserve_bytes: 0,
         memory_budget_bytes: u64::MAX,

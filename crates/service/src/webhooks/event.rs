@@ -71,6 +71,7 @@ pub fn event(change: &Change, effect: u32) -> Option<Event<'_>> {
         | Effect::EraseSubject { .. }
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
+        | Effect::HistoryRetention { .. }
         | Effect::LeaderPreference(_)
         | Effect::PutRoute { .. }
         | Effect::DeleteRoute { .. }

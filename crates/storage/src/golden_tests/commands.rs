@@ -193,7 +193,10 @@ pub(super) fn after(previous: Option<&Command>) -> Option<Command> {
             idempotency: None,
             digest: [6; 32],
         })),
-        Some(Command::SkipEntry(_)) => return None,
+        Some(Command::SkipEntry(_)) => {
+            Command::SetHistoryRetention(portcullis_machine::command::SetHistoryRetention { seconds: 300 })
+        }
+        Some(Command::SetHistoryRetention(_)) => return None,
     })
 }
 

@@ -119,7 +119,8 @@ fn effect_after(previous: Option<&Effect>) -> Option<Effect> {
         Some(Effect::PruneChanges { .. }) => Effect::PutRoute { tenant, route: super::routes::route().into() },
         Some(Effect::PutRoute { route, .. }) => Effect::DeleteRoute { tenant, id: route.id().clone() },
         Some(Effect::DeleteRoute { .. }) => portcullis_machine::idp::Put::NoScimSettings.in_tenant(&tenant),
-        Some(Effect::Idp { .. }) => return None,
+        Some(Effect::Idp { .. }) => Effect::HistoryRetention { seconds: 300 },
+        Some(Effect::HistoryRetention { .. }) => return None,
     })
 }
 

@@ -139,6 +139,7 @@ impl Batch<'_> {
             Effect::Leases(leases) => self.set(&cluster::LEASES, leases),
             Effect::Trust(trust) => self.set(&cluster::TRUST, trust),
             Effect::LeaderPreference(regions) => self.set(&cluster::LEADER_PREFERENCE, regions),
+            Effect::HistoryRetention { seconds } => self.set(&cluster::HISTORY_RETENTION_S, seconds),
             Effect::RightsReduced(revision) => self.set(&cluster::RIGHTS_REDUCED, revision),
             Effect::HoldingsReduced(tenant, revision) => self.put(&cluster::HOLDINGS_REDUCED, tenant, (), revision),
             Effect::PutNotBefore { subject, time } => self.put(&cluster::NOT_BEFORE, Global, subject, time),
@@ -253,6 +254,7 @@ pub(super) fn replaced(keys: Keys, effect: &Effect) -> Option<Key> {
         | Effect::EraseSubject { .. }
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
+        | Effect::HistoryRetention { .. }
         | Effect::LeaderPreference(_)
         | Effect::PruneChanges { .. }
         | Effect::WitnessHead(_)
@@ -348,6 +350,7 @@ pub(super) fn update(resident: &mut Resident, effect: &Effect) {
         | Effect::EraseSubject { last: false, .. }
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
+        | Effect::HistoryRetention { .. }
         | Effect::LeaderPreference(_)
         | Effect::PruneChanges { .. }
         | Effect::WitnessHead(_)

@@ -425,6 +425,7 @@ pub(super) fn matters(basis: &DependencySet, effect: &Effect) -> bool {
         | Effect::EraseSubject { .. }
         | Effect::Trust(_)
         | Effect::SigningKeys(_)
+        | Effect::HistoryRetention { .. }
         | Effect::LeaderPreference(_)
         | Effect::PutRoute { .. }
         | Effect::DeleteRoute { .. }

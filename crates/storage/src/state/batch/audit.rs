@@ -135,6 +135,7 @@ fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreEr
         Effect::LeaderPreference(regions) => {
             format!("leader preference [{}]", regions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
         }
+        Effect::HistoryRetention { seconds } => format!("history kept for {seconds} s"),
         Effect::HistoryFloor(revision) => format!("history before {revision} deleted"),
         Effect::PruneChanges { upto, .. } => format!("change records up to {upto} pruned"),
         Effect::Import { tenant, progress } => {

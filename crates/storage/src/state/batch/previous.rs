@@ -84,6 +84,9 @@ impl Replaced {
             Effect::Leases(_) => self.of(&cluster::LEASES)?.map(|old| Effect::Leases(old.into())),
             Effect::Trust(_) => self.of(&cluster::TRUST)?.map(|old| Effect::Trust(old.into())),
             Effect::LeaderPreference(_) => self.of(&cluster::LEADER_PREFERENCE)?.map(Effect::LeaderPreference),
+            Effect::HistoryRetention { .. } => {
+                self.of(&cluster::HISTORY_RETENTION_S)?.map(|seconds| Effect::HistoryRetention { seconds })
+            }
             Effect::SigningKeys(_) => self.of(&audit::SIGNING_KEYS)?.map(|old| Effect::SigningKeys(old.into())),
             Effect::WitnessHead(_) => self.of(&audit::WITNESSED_HEAD)?.map(|old| Effect::WitnessHead(old.into())),
             _ => None,

@@ -48,6 +48,7 @@ pub(crate) static STAMP: Single<i64> = CLUSTER.single("stamp");
 pub(crate) static LEASES: Single<Configuration> = CLUSTER.single("leases");
 pub(crate) static TRUST: Single<Trust> = CLUSTER.single("trust");
 pub(crate) static LEADER_PREFERENCE: Single<Vec<Region>> = CLUSTER.single("leader-preference");
+pub(crate) static HISTORY_RETENTION_S: Single<u64> = CLUSTER.single("history-retention");
 pub(crate) static HISTORY_FLOOR: Single<Revision> = CLUSTER.single("history");
 /// The revision up to which change records have been pruned.
 pub(crate) static PRUNED: Single<Revision> = CLUSTER.single("pruned");
