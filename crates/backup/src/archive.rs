@@ -3,25 +3,27 @@
 //! A segment is named `archive/CLUSTER/LAST-BEFORE.changes`, after the range of revisions that it covers. Two nodes may
 //! both archive during a leader change. Their segments may overlap, but a name always stands for the same records, so
 //! no order of writes leaves a gap. The file `head` holds a revision that has been archived. It spares a new leader
-//! the listing, and reveals a missing end.
+//! the listing, and reveals a missing end and a cluster that has taken another course.
 
 mod chain;
+mod head;
 mod replay;
 
 use std::io::{self, Read};
 
 use portcullis_model::{ClusterId, Revision};
 use portcullis_storage::codec;
-use portcullis_storage::state::Segment;
+use portcullis_storage::state::{AuditMark, Segment};
 
-use crate::{Format, FrameWriter, Recipients, Store, StoreError};
+use crate::{Checksum, Format, FrameWriter, Recipients, Store, StoreError};
 pub use chain::{Chain, Error};
+pub use head::Head;
 pub use replay::{Later, Listed, Reapplied, ReplayError, Target};
 
 const FORMAT: Format = Format { magic: *b"PCCHANGE", version: 1, name: "archive segment" };
 /// The tag of the only frame, which holds a [`Segment`].
 const SEGMENT: u8 = 1;
-const HEAD_BYTES_MAX: u64 = 32;
+const HEAD_BYTES_MAX: u64 = 4_096;
 
 /// One cluster's archive in a store.
 #[derive(Clone, Debug)]
@@ -48,31 +50,91 @@ impl Archive {
         self.store.locate(&self.prefix())
     }
 
-    /// Returns a revision up to which the archive has been written. An unreadable number counts as none.
-    pub fn head(&self) -> Result<Option<Revision>, StoreError> {
-        let name = self.prefix() + "head";
-        let mut text = Vec::new();
+    /// Returns how far the archive has been written. A damaged head counts as none.
+    pub fn head(&self) -> Result<Option<Head>, StoreError> {
+        let (name, mut bytes) = (self.head_name(), Vec::new());
         match self.store.get(&name) {
-            Ok(file) => file.take(HEAD_BYTES_MAX).read_to_end(&mut text).map_err(self.failed("read", &name))?,
+            Ok(file) => file.take(HEAD_BYTES_MAX).read_to_end(&mut bytes).map_err(self.failed("read", &name))?,
             Err(StoreError::NotFound(_)) => return Ok(None),
             Err(error) => return Err(error),
         };
-        Ok(String::from_utf8_lossy(&text).trim().parse().ok().map(Revision))
+        Ok(Head::decode(&bytes))
     }
 
-    /// Stores a segment durably, and returns its size in bytes.
-    pub fn append(&self, segment: &Segment, recipients: &Recipients) -> Result<u64, StoreError> {
+    /// Returns the last revision that has been archived, even if the head is lost. It is zero without an archive.
+    pub fn end(&self) -> Result<Revision, StoreError> {
+        match self.head()? {
+            Some(head) => Ok(head.revision),
+            None => Ok(self.ranges()?.last().map(|range| range.upto).unwrap_or_default()),
+        }
+    }
+
+    /// Returns the head, after replacing one that is missing or damaged by the end of the last segment.
+    pub fn mended_head(&self) -> Result<Option<Head>, StoreError> {
+        if let Some(head) = self.head()? {
+            return Ok(Some(head));
+        }
+        let head = self.ranges()?.last().map(|range| Head { revision: range.upto, ..Head::default() });
+        match &head {
+            Some(head) => self.store.put(&self.head_name(), &head.encode())?,
+            None if self.store.exists(&self.head_name())? => self.store.delete(&self.head_name())?,
+            None => {}
+        }
+        Ok(head)
+    }
+
+    /// Stores the segment that follows `head` durably. Returns the new head and the segment's size in bytes. `audit` is a
+    /// point of the same history, not before the segment's end.
+    pub fn append(
+        &self,
+        head: &Head,
+        segment: &Segment,
+        audit: AuditMark,
+        recipients: &Recipients,
+    ) -> Result<(Head, u64), StoreError> {
         let name = self.name(Range { upto: segment.upto, after: segment.after });
         let bytes = encode(segment, recipients).map_err(self.failed("encode", &name))?;
         self.store.put(&name, &bytes)?;
-        self.store.put(&(self.prefix() + "head"), format!("{}\n", segment.upto.0).as_bytes())?;
-        Ok(bytes.len() as u64)
+        let altered = segment.records.iter().rfind(|record| record.is_altered);
+        let head = Head {
+            revision: segment.upto,
+            audit: Some(audit),
+            changed_at: segment.records.last().map(|record| record.change.at),
+            checksum: crc32c::crc32c_append(head.checksum, &bytes),
+            altered: altered.map_or(head.altered, |record| record.change.revision),
+        };
+        self.store.put(&self.head_name(), &head.encode())?;
+        Ok((head, bytes.len() as u64))
     }
 
-    /// Deletes the segments that a backup at `revision` and later ones do not need.
+    /// Returns whether the files that were written between two heads are still what they were. That needs no key.
+    pub fn is_unchanged(&self, from: &Head, to: &Head) -> Result<bool, StoreError> {
+        let (mut written, mut reached) = (Vec::new(), to.revision);
+        for range in self.ranges()?.into_iter().rev().filter(|range| range.upto > from.revision) {
+            if range.upto == reached {
+                written.push(self.name(range));
+                reached = range.after;
+            }
+        }
+        let mut checksum = Checksum(from.checksum);
+        for name in written.iter().rev() {
+            checksum.add_file(&self.store, name)?;
+        }
+        Ok(checksum.0 == to.checksum)
+    }
+
+    /// Deletes the segments that a backup at `revision` and later ones do not need. The last of them stays, because it shows
+    /// that the archive continues that backup.
     pub fn prune(&self, revision: Revision) -> Result<(), StoreError> {
-        let mut unneeded = self.ranges()?.into_iter().filter(|range| range.upto <= revision);
-        unneeded.try_for_each(|range| self.store.delete(&self.name(range)))
+        let mut unneeded = self.ranges()?;
+        unneeded.retain(|range| range.upto <= revision);
+        unneeded.pop();
+        unneeded.into_iter().try_for_each(|range| self.store.delete(&self.name(range)))
+    }
+
+    /// Lists the clusters that have an archive in a store.
+    pub(crate) fn clusters(store: &Store) -> Result<Vec<ClusterId>, StoreError> {
+        Ok(store.folders("archive/")?.iter().filter_map(|name| name.parse().ok()).collect())
     }
 
     /// Lists the segments by their last revision.
@@ -88,6 +150,10 @@ impl Archive {
 
     fn prefix(&self) -> String {
         format!("archive/{}/", self.cluster)
+    }
+
+    fn head_name(&self) -> String {
+        self.prefix() + "head"
     }
 
     fn name(&self, Range { upto, after }: Range) -> String {

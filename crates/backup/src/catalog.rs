@@ -55,29 +55,15 @@ pub fn expired(backups: &[Listed], keep: NonZeroUsize) -> (&[Listed], &[Listed])
 
 /// Whether a location names a folder, a bucket or a prefix that ends with `/`, rather than a file.
 pub fn is_container(location: &str) -> bool {
-    match location.strip_prefix("s3://") {
-        Some(path) => path.ends_with('/') || !path.contains('/'),
+    match location.split_once("://").filter(|_| Store::is_url(location)) {
+        Some((_, path)) => path.ends_with('/') || !path.contains('/'),
         None => location.ends_with('/') || Path::new(location).is_dir(),
     }
 }
 
-/// Returns the store and name of a backup: the given file, or the newest backup in the given folder or prefix.
-pub fn resolve(location: &str) -> Result<(Store, String), StoreError> {
-    if !is_container(location) {
-        let (store, name) = Store::of_object(location)?;
-        // S3 cannot tell a prefix without its final slash from a missing object, except by listing it.
-        if !location.starts_with("s3://") || name.ends_with(SUFFIX) || store.exists(&name)? {
-            return Ok((store, name));
-        }
-    }
-    let store = Store::open(location)?;
-    let mut found = list(&store)?;
-    if found.iter().any(|backup| backup.cluster != found[0].cluster) {
-        return Err(StoreError::SeveralClusters(store.to_string()));
-    }
-    found.sort_by_key(|backup| backup.revision);
-    let newest = found.pop().ok_or_else(|| StoreError::NoBackup(store.to_string()))?;
-    Ok((store, newest.name))
+/// Whether a URL without a final slash is a prefix that holds backups. A bucket can also have an object of that name.
+pub fn is_prefix_in_use(location: &str) -> Result<bool, StoreError> {
+    Ok(Store::is_url(location) && !location.ends_with(SUFFIX) && !list(&Store::open(location)?)?.is_empty())
 }
 
 fn parse(entry: Entry) -> Option<Listed> {
@@ -106,9 +92,7 @@ mod tests {
         for name in names.iter().chain([&format!("{}.copy.pcb", names[0]), &"backup-notes.pcb".to_owned()]) {
             store.put(name, b"x").unwrap();
         }
-        assert_eq!(resolve(location).unwrap().1, names[2]);
         store.put(&name(other, Timestamp(0), Revision(1)), b"x").unwrap();
-        assert!(matches!(resolve(location), Err(StoreError::SeveralClusters(_))));
         let backups = list_of(&store, own).unwrap();
         let (deleted, kept) = expired(&backups, NonZeroUsize::new(2).unwrap());
         assert_eq!((deleted.len(), &deleted[0].name, kept.len()), (1, &names[0], 2));

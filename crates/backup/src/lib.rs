@@ -11,10 +11,13 @@ mod file;
 mod frames;
 mod keys;
 mod manifest;
+mod receipt;
+pub mod source;
 mod store;
 
 pub use file::{BackupReader, BackupWriter, Totals, WriteError};
 pub use frames::{Format, FrameReader, FrameWriter, ReadError};
 pub use keys::{Identities, KeyError, Recipients, generate_identity};
 pub use manifest::{Manifest, Secret};
+pub use receipt::{Checksum, Depth, Receipt};
 pub use store::{Entry, Store, StoreError, Upload};

@@ -12,4 +12,5 @@ pub(crate) mod quorum;
 pub(crate) mod rebuild;
 pub(crate) mod recovery;
 pub(crate) mod silence;
+pub(crate) mod split;
 mod tls_migration;

@@ -302,7 +302,8 @@ fn alarm_after(previous: Option<&Alarm>) -> Option<Alarm> {
         Some(Alarm::ServingCertificateEnds { .. }) => Alarm::ArchiveFailed { cause: "a".to_owned() },
         Some(Alarm::ArchiveFailed { .. }) => Alarm::TargetFailing { failing: 1, overdue: 2 },
         Some(Alarm::TargetFailing { .. }) => Alarm::InvariantBroken { revision: Revision(300) },
-        Some(Alarm::InvariantBroken { .. }) => return None,
+        Some(Alarm::InvariantBroken { .. }) => Alarm::ClusterSplit { cause: "a".to_owned() },
+        Some(Alarm::ClusterSplit { .. }) => return None,
     })
 }
 

@@ -51,6 +51,7 @@ pub struct Node {
     /// When the replica was last known to have published every acknowledged write.
     pub(crate) last_fresh: watch::Sender<Reading>,
     pub(crate) health: Health,
+    pub(crate) gate: crate::admin::split::Gate,
     pub(crate) time: Time,
     /// Failpoints.
     pub(crate) points: Points,

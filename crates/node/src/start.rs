@@ -188,6 +188,7 @@ impl Node {
                 last_fresh,
                 points,
                 health: Health::default(),
+                gate: crate::admin::split::Gate::default(),
                 time: Time::new(config.max_clock_error_ms),
                 uses: Uses::read(&config.data_dir),
                 refused: RefusedCalls::default(),

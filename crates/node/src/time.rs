@@ -181,6 +181,7 @@ impl Node {
         let is_understood = is_active(since::TIME_RESET);
         let translate = |alarm| match alarm {
             Alarm::InvariantBroken { .. } if !is_active(since::INVARIANT_ALARM) => None,
+            Alarm::ClusterSplit { .. } if !is_active(since::SPLIT_ALARM) => None,
             Alarm::TimeUnconfirmed { by_ms } if !is_understood => Some(Alarm::ClockDeviates { by_ms }),
             Alarm::TimeAhead { .. }
             | Alarm::JwksStale { .. }

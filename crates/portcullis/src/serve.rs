@@ -2,12 +2,13 @@
 
 mod address;
 mod advertise;
-mod backups;
+pub(crate) mod backups;
 mod bootstrap;
 pub(crate) mod console_url;
 mod fatal;
 mod folder;
 pub(crate) mod join_key;
+mod lineage;
 pub(crate) mod memory;
 mod observability;
 mod problem;
@@ -93,11 +94,12 @@ async fn serve(
     if let Some(credentials) = &credentials {
         start_tls(&node, credentials, (&settings, &config), &reloader)?;
     }
+    let guard = lineage::Guard::new(&node, &config.data_dir, &settings, bootstrap.as_ref())?;
     let decisions = decisions::start(recorded, &node)?;
     let serving = Serving {
         authzed_key: settings.authzed_key.value.as_ref().map(|key| key.reveal().to_owned()),
         http_api_hosts: settings.http_api_host.value.clone(),
-        backups: backups::get(&settings)?,
+        backups: backups::start(&settings, &config.data_dir)?,
         webhooks: webhooks.linking_to(console_url::get(&settings, &config, credentials.is_some()).as_deref()),
         credentials,
         callers,
@@ -118,6 +120,7 @@ async fn serve(
             why = reloader.run(&running, &serving) => why,
             Ok(why) = folder_lost => why,
             why = Box::pin(addresses.maintain()) => why,
+            Err(why) = Box::pin(guard.maintain()) => format!("{why:#}"),
             Some(why) = Bootstrap::run(bootstrap.as_ref(), &node, &serving) => why,
         }
     };
@@ -272,6 +275,7 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     advertise::hosts(settings)?;
     address::hints(settings)?;
     bootstrap::check(settings)?;
+    lineage::chosen(settings)?;
     serving_certificate::read(settings)?;
     logging::check_level(&settings.log_level.value)?;
     webhooks(settings)?;

@@ -120,6 +120,8 @@ settings! {
     bootstrap_join_only(num_args = 0, default_missing_value = "true"): bool => bool = or(false);
     /// Time that a voter must be silent before this node replaces it, in seconds. One at the same address is replaced at once.
     bootstrap_replace_after_s(value_name = "SECONDS"): u64 => u64 = or(REPLACE_AFTER_S);
+    /// Id of the restored cluster that is to serve although its peers run another one, whose nodes then stop serving.
+    keep_cluster(value_name = "CLUSTER_ID"): String => Option<String> = Ok;
     /// Client addresses of the cluster to join.
     join(value_name = "ADDRESS,...", value_delimiter = ','): Vec<String> => Vec<String> = list;
     /// Allow unauthenticated access on non-loopback addresses: callers' claimed identities are trusted and, without
@@ -153,7 +155,8 @@ settings! {
     /// Action when the system reports that its clock is unsynchronised or may exceed `max-clock-error-ms`: ignore, warn
     /// (raise an alarm) or require (also report not ready).
     clock_sync(value_name = "WHAT"): ClockSync => ClockSync = or(ClockSync::Warn);
-    /// Retention period for historical reads, in seconds. The leader's value applies, so use the same on all nodes.
+    /// Retention period for historical reads, in seconds. The leader's value applies, so use the same on all nodes. The
+    /// cluster remembers it: without the setting, the last value applies.
     history_retention_s(value_name = "SECONDS"): u64 => u64 = or(limit::HISTORY_RETENTION_S);
     /// Age in seconds after which archived change records are pruned; by default they are kept. Needs `archive-changes`. The
     /// leader's value applies, so use the same on all nodes.

@@ -3,6 +3,8 @@
 //! The records are in the state of every node, so nothing is queued: writes never wait for the archive, and any leader
 //! can continue where the destination says that it ends. Followers only read that position, because they keep what an
 //! erasure has rewritten until it is archived.
+//!
+//! INVARIANT: a leader adds only to an archive whose head is a point of its own history.
 
 use std::error::Error;
 use std::pin::pin;
@@ -10,10 +12,11 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use metrics::{counter, gauge};
-use portcullis_backup::archive::Archive;
-use portcullis_backup::{Recipients, Store};
+use portcullis_backup::archive::{Archive, Head};
+use portcullis_backup::{Receipt, Recipients, Store};
 use portcullis_model::{ClusterId, Revision};
 use portcullis_node::Node;
+use portcullis_service::BackupLocation;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -25,6 +28,8 @@ const WRITE_EVERY: Duration = Duration::from_secs(1);
 const READ_EVERY: Duration = Duration::from_mins(1);
 /// How long a leader that stops waits for its last changes to be archived.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time limit for confirming that the node's history is current.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 const DRAIN_POLL: Duration = Duration::from_millis(50);
 
 type Failure = Box<dyn Error + Send + Sync>;
@@ -33,9 +38,9 @@ struct Archiver {
     node: Weak<Node>,
     store: Store,
     recipients: Recipients,
-    /// The revision up to which the archive is known to be durable.
-    position: Revision,
-    /// When `position` was read from the destination. `None` if it must be read again.
+    /// How far the archive is known to be durable.
+    head: Head,
+    /// When `head` was read from the destination. `None` if it must be read again.
     read_at: Option<Instant>,
     /// The last revision that was visible while this node led. A node that loses its majority has no successor.
     owed: Revision,
@@ -58,7 +63,7 @@ pub(crate) fn start(node: &Arc<Node>, serving: &Serving) {
         node: Arc::downgrade(node),
         store: schedule.store.clone(),
         recipients: serving.backups.recipients.clone(),
-        position: node.archived().unwrap_or_default(),
+        head: Head { revision: node.archived().unwrap_or_default(), ..Head::default() },
         read_at: None,
         owed: Revision(0),
         led: false,
@@ -70,7 +75,7 @@ pub(crate) fn start(node: &Arc<Node>, serving: &Serving) {
 pub(crate) async fn drain(node: &Weak<Node>) {
     let Some(node) = node.upgrade() else { return };
     let archived = async {
-        while node.group_status().leads && matches!(node.oldest_unarchived().await, Ok(Some(_))) {
+        while node.represents_cluster() && matches!(node.oldest_unarchived().await, Ok(Some(_))) {
             sleep(DRAIN_POLL).await;
         }
     };
@@ -123,41 +128,56 @@ impl Archiver {
             node.mark_archived(Some((ClusterId([0; 16]), Revision(0)))).await?;
             return Ok(false);
         };
-        let (leads, visible) = (node.group_status().leads, node.visible());
+        let (leads, visible) = (node.group_status().leads && node.withheld().is_none(), node.visible());
         if leads || self.led {
             self.owed = visible;
         }
         let is_new_leader = leads && !self.led;
         self.led = leads;
-        let keeps_originals = node.mark_archived(Some((cluster, self.position))).await?;
+        let keeps_originals = node.mark_archived(Some((cluster, self.head.revision))).await?;
         drop(node);
         let archive = Archive::new(self.store.clone(), cluster);
         if is_new_leader || (keeps_originals && !leads) || self.read_at.is_none_or(|at| at.elapsed() >= READ_EVERY) {
-            let archive = archive.clone();
-            let head = in_thread(move || archive.head())?.await??;
+            self.read_at = None;
+            let (read, location) = (archive.clone(), self.store.to_string());
+            let head =
+                in_thread(move || if leads { read.mended_head() } else { read.head() })?.await??.unwrap_or_default();
+            if leads || head.revision < self.owed {
+                // A node that cannot confirm its history leads no longer, or not yet.
+                let deadline = Instant::now() + CONFIRM_TIMEOUT;
+                let Ok(continues) = self.node()?.continues(head.revision, head.audit, deadline).await else {
+                    return Ok(false);
+                };
+                let store = self.store.clone();
+                let was_behind = move || Receipt::was_behind(&store, cluster);
+                if !continues || (head.audit.is_none() && in_thread(was_behind)?.await??) {
+                    return Err(BackupLocation::forked(&location).into());
+                }
+            }
             self.read_at = Some(Instant::now());
-            self.advance(cluster, head.unwrap_or_default()).await?;
+            self.advance(cluster, head).await?;
         }
-        if self.position >= self.owed {
+        if self.head.revision >= self.owed {
             return Ok(false);
         }
-        let Some(segment) = self.node()?.archive_segment(cluster, self.position).await? else {
+        let Some(segment) = self.node()?.archive_segment(cluster, self.head.revision).await? else {
             self.owed = Revision(0);
             return Ok(false);
         };
         // Without a position, this is history that no backup of the archive needs to replay.
-        if self.position > Revision(0) && segment.records.iter().any(|record| record.is_altered) {
+        if self.head.revision > Revision(0) && segment.records.iter().any(|record| record.is_altered) {
             tracing::warn!(upto = %segment.upto, "archiving changes that an erasure has rewritten: only a later backup can be replayed to the end");
         }
-        let (upto, recipients) = (segment.upto, self.recipients.clone());
-        let bytes = in_thread(move || archive.append(&segment, &recipients))?.await??;
+        let (before, audit, recipients) = (self.head, self.node()?.audit_mark().await?, self.recipients.clone());
+        let (head, bytes) = in_thread(move || archive.append(&before, &segment, audit, &recipients))?.await??;
         counter!("portcullis_archive_bytes_total").increment(bytes);
-        self.advance(cluster, upto).await?;
-        Ok(upto < visible)
+        self.advance(cluster, head).await?;
+        Ok(head.revision < visible)
     }
 
-    async fn advance(&mut self, cluster: ClusterId, position: Revision) -> Result<(), Failure> {
-        self.position = position;
+    async fn advance(&mut self, cluster: ClusterId, head: Head) -> Result<(), Failure> {
+        self.head = head;
+        let position = head.revision;
         self.node()?.mark_archived(Some((cluster, position))).await?;
         #[expect(clippy::cast_precision_loss, reason = "revisions are below 2^53")]
         let revision = position.0 as f64;

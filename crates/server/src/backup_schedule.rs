@@ -3,19 +3,22 @@
 //! The leader backs up when the newest backup in the store is one interval old. The store is the schedule's only state,
 //! so restarts and leader changes neither skip nor repeat a backup. If a former leader finishes one late, both are valid.
 //!
-//! INVARIANT: old backups are deleted only after a new one is complete and listed, and that one is never deleted.
+//! The leader also examines the location, and backs up at once if the present state could not be restored from it.
+//!
+//! INVARIANT: old backups are deleted only after a new one is complete and restorable, and that one is never deleted.
 
 use std::error::Error;
+use std::io::{self, Write};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use portcullis_backup::StoreError;
-use portcullis_backup::archive::Archive;
 use portcullis_backup::catalog::{self, Listed};
-use portcullis_model::ClusterId;
-use portcullis_node::Node;
+use portcullis_backup::{Checksum, Depth, Receipt};
+use portcullis_node::{AuditMark, Node};
 use portcullis_pki::tls::Credentials;
-use portcullis_service::{BackupJob, BackupSchedule, Backups, count_backup, in_background};
+use portcullis_service::{
+    BackupJob, BackupLocation, BackupSchedule, Backups, LocationFinding, count_backup, in_background,
+};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -28,6 +31,20 @@ const RETRY_AFTER: Duration = Duration::from_mins(1);
 /// The time limit for confirming that the state is current.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long a new leader waits for the first segment of an archive, so that the receipt tells of the archive.
+const FIRST_SEGMENT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The shortest pauses between two examinations of a folder and of a bucket, whose requests cost money, and the longest.
+const EXAMINE_FOLDER_EVERY: Duration = Duration::from_secs(10);
+const EXAMINE_BUCKET_EVERY: Duration = Duration::from_secs(30);
+const EXAMINE_EVERY_MAX: Duration = Duration::from_hours(24);
+/// Within those limits, the pause is this multiple of the time that listing the files took, or reading them.
+const LIST_PAUSE_FACTOR: u32 = 100;
+const READ_PAUSE_FACTOR: u32 = 500;
+/// A single slow listing must not suspend the checks for long.
+const LIST_EVERY_MAX: Duration = Duration::from_mins(10);
+/// How long no backup is made for a defect, after one that did not mend it.
+const MEND_AGAIN_AFTER: Duration = Duration::from_hours(1);
+
 type Failure = Box<dyn Error + Send + Sync>;
 
 #[derive(Clone)]
@@ -39,6 +56,26 @@ struct Scheduler {
     /// False if change records are pruned from the state, because the archive is then their only copy.
     prunes_archive: bool,
 }
+
+/// What a node knows about the location since it became the leader.
+struct Term {
+    began: Instant,
+    /// When the location is listed next, and when it is read.
+    look_at: Instant,
+    read_at: Instant,
+    /// The earliest time for another attempt to back up, and for one that is not due.
+    retry_at: Instant,
+    mend_at: Instant,
+    /// The keys at the last look.
+    keys: Option<[u8; 32]>,
+    /// Why the backup that is needed has failed.
+    failure: Option<String>,
+    /// Why the last retention failed. It is repeated with the next backup.
+    retention_failure: Option<String>,
+}
+
+/// Passes bytes on, and computes their checksum.
+struct Summed<'a>(&'a mut dyn Write, Checksum);
 
 /// Starts the schedule, if there is one.
 pub(crate) fn start(node: &Arc<Node>, serving: &Serving, stopping: watch::Receiver<bool>) {
@@ -57,99 +94,242 @@ pub(crate) fn start(node: &Arc<Node>, serving: &Serving, stopping: watch::Receiv
 
 impl Scheduler {
     async fn run(self, node: Weak<Node>) {
-        let mut due = Instant::now();
+        let mut term = Term::new();
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
             let Some(node) = node.upgrade() else { return };
-            let Some(cluster) = node.cluster().filter(|_| self.is_responsible(&node)) else {
+            let location =
+                || BackupLocation::of(&node, &self.schedule, &self.backups.recipients, self.credentials.as_ref());
+            let Some(location) = self.is_responsible(&node).then(location).flatten() else {
                 node.set_backup_failure(None);
-                due = Instant::now();
+                term = Term::new();
                 continue;
             };
-            if Instant::now() < due {
+            let awaits_archive = self.schedule.archives
+                && node.archived().is_none_or(|revision| revision.0 == 0)
+                && term.began.elapsed() < FIRST_SEGMENT_TIMEOUT;
+            if awaits_archive || (Instant::now() < term.look_at && term.keys == Some(location.keys)) {
                 continue;
             }
-            match self.back_up_if_due(&node, cluster).await {
-                Ok((next, retention_failure)) => {
-                    node.set_backup_failure(retention_failure);
-                    due = next;
+            term.keys = Some(location.keys);
+            let problem = Box::pin(self.look(&node, &location, &mut term)).await.err().map(|error| error.to_string());
+            if self.is_responsible(&node) {
+                if let Some(problem) = &problem {
+                    tracing::warn!(problem, "the cluster cannot be restored from its backup location");
                 }
-                Err(error) if self.is_responsible(&node) => {
-                    tracing::warn!(%error, "the scheduled backup failed; retrying");
-                    count_backup("schedule", false);
-                    node.set_backup_failure(Some(error.to_string()));
-                    due = Instant::now() + RETRY_AFTER.min(self.schedule.every);
-                }
-                Err(error) => tracing::info!(%error, "the scheduled backup is left to the next leader"),
+                node.set_backup_failure(term.failure.clone().or(problem).or_else(|| term.retention_failure.clone()));
             }
         }
     }
 
     fn is_responsible(&self, node: &Node) -> bool {
-        node.group_status().leads && !*self.stopping.borrow()
+        node.represents_cluster() && !*self.stopping.borrow()
     }
 
-    /// Returns when the next backup is due, and why the retention failed if it did. That is retried with the next backup.
-    async fn back_up_if_due(&self, node: &Node, cluster: ClusterId) -> Result<(Instant, Option<String>), Failure> {
-        let (store, every) = (self.schedule.store.clone(), self.schedule.every);
-        let listed = in_background(move || catalog::list_of(&store, cluster))?.await??;
-        if let Some(newest) = listed.last() {
-            export(newest);
-            // The clock of the previous leader may be ahead, but must not postpone the backup by more than an interval.
-            let age = Duration::from_millis(node.wall().reading.0.abs_diff(newest.created_at.0));
-            if let Some(left) = every.checked_sub(age).filter(|left| !left.is_zero()) {
-                return Ok((Instant::now() + left, None));
+    /// Examines the location, and backs up if that is due or would mend it. Fails if it is not known to be restorable.
+    async fn look(&self, node: &Node, location: &BackupLocation, term: &mut Term) -> Result<(), Failure> {
+        let (began, every) = (Instant::now(), self.schedule.every);
+        let finding = self.examine(node, location, Depth::Names).await;
+        term.look_at =
+            self.next_examination((began.elapsed() * LIST_PAUSE_FACTOR).min(LIST_EVERY_MAX), finding.is_ok());
+        let finding = match finding {
+            Ok(LocationFinding::Restorable) if began >= term.read_at => {
+                let finding = self.examine(node, location, Depth::Contents).await;
+                term.read_at = self.next_examination(began.elapsed() * READ_PAUSE_FACTOR, finding.is_ok());
+                finding
             }
+            finding => finding,
+        };
+        if let Ok(LocationFinding::Forked { why, .. }) = finding {
+            term.failure = None;
+            return Err(why.into());
         }
-        let (began, recipients) = (Instant::now(), self.backups.recipients.clone());
-        let job = BackupJob::open(node, self.credentials.as_ref(), recipients, began + OPEN_TIMEOUT).await?;
-        let scheduler = self.clone();
-        let written = in_background(move || scheduler.back_up(job))?.await??;
+        if matches!(finding, Ok(LocationFinding::Defect(_))) {
+            // The defect may show only in the contents, and must be found again until it is mended.
+            term.read_at = term.read_at.min(began.max(term.retry_at));
+        }
+        let left = self.time_left(node, location).await.unwrap_or_default();
+        let is_due = left.is_zero();
+        let mends = matches!(finding, Ok(LocationFinding::Defect(_))) && began >= term.mend_at;
+        term.failure.take_if(|_| !(is_due || mends));
+        if !(is_due || mends) || began < term.retry_at {
+            term.look_at = term.look_at.min((began + left).max(term.retry_at));
+            return restorable(finding?);
+        }
+        if let (false, Ok(LocationFinding::Defect(defect))) = (is_due, &finding) {
+            tracing::warn!(defect, "backing up, because the location cannot be restored");
+        }
+        let began = Instant::now();
+        let receipt = match self.back_up(node, location).await {
+            Ok(receipt) => receipt,
+            Err(error) => {
+                if self.is_responsible(node) {
+                    tracing::warn!(%error, "the scheduled backup failed; retrying");
+                    count_backup("schedule", false);
+                }
+                (term.failure, term.retry_at) = (Some(error.to_string()), Instant::now() + RETRY_AFTER.min(every));
+                term.look_at = term.look_at.min(term.retry_at);
+                return Ok(());
+            }
+        };
         count_backup("schedule", true);
-        let mut scheduler = self.clone();
-        // The setting may have been removed, or differ on this node.
-        scheduler.prunes_archive &= node.pruned().is_ok_and(|pruned| pruned.0 == 0);
-        let retention_failure = in_background(move || scheduler.expire(&written))?.await?.err().map(|error| {
-            tracing::warn!(%error, "cannot delete expired backups");
-            format!("it was written, but older ones cannot be expired: {error}")
-        });
-        Ok((began + every, retention_failure))
+        (term.failure, term.look_at) = (None, term.look_at.min(began + every));
+        let finding = self.examine(node, location, if is_due { Depth::Names } else { Depth::Contents }).await?;
+        if finding != LocationFinding::Restorable {
+            (term.mend_at, term.read_at) = (Instant::now() + MEND_AGAIN_AFTER, Instant::now());
+        } else if is_due {
+            term.retention_failure = self.expire(node, location, receipt).await.err().map(|error| {
+                tracing::warn!(%error, "cannot delete expired backups");
+                format!("it was written, but older ones cannot be expired: {error}")
+            });
+        }
+        restorable(finding)
     }
 
-    /// Writes a backup. Blocks.
-    fn back_up(&self, job: BackupJob) -> Result<Listed, Failure> {
-        let (store, cluster, began) = (&self.schedule.store, job.manifest.cluster, std::time::Instant::now());
-        let name = catalog::name(cluster, job.manifest.created_at, job.manifest.revision);
-        let mut upload = store.create(&name)?;
-        let bytes = job.write(&mut upload, &|_| !*self.stopping.borrow())?;
+    /// Examines the location, and records there whether it is forked, so that a restore knows.
+    async fn examine(&self, node: &Node, location: &BackupLocation, depth: Depth) -> Result<LocationFinding, Failure> {
+        if self.schedule.archives {
+            let archive = location.archive();
+            in_background(move || archive.mended_head())?.await??;
+        }
+        let finding = location.examine(node, depth).await?;
+        let (store, cluster) = (self.schedule.store.clone(), location.cluster);
+        let is_forked = matches!(finding, LocationFinding::Forked { .. });
+        let is_fleeting = matches!(finding, LocationFinding::Forked { is_fleeting: true, .. });
+        let recorded = in_background(move || {
+            if is_fleeting {
+                Receipt::set_behind(&store, cluster)
+            } else {
+                Receipt::set_forked(&store, cluster, is_forked)
+            }
+        })?
+        .await?;
+        // An error would let a backup that is due be written into the other history.
+        if !is_forked {
+            recorded?;
+        }
+        Ok(finding)
+    }
+
+    /// The time that a failure took says nothing about the size of the location.
+    fn next_examination(&self, pause: Duration, has_succeeded: bool) -> Instant {
+        if !has_succeeded {
+            return Instant::now() + EXAMINE_FOLDER_EVERY;
+        }
+        let least = if self.schedule.store.folder().is_some() { EXAMINE_FOLDER_EVERY } else { EXAMINE_BUCKET_EVERY };
+        Instant::now() + pause.clamp(least, EXAMINE_EVERY_MAX)
+    }
+
+    /// Returns the time until the next backup is due.
+    async fn time_left(&self, node: &Node, location: &BackupLocation) -> Result<Duration, Failure> {
+        let (store, cluster) = (self.schedule.store.clone(), location.cluster);
+        let listed = in_background(move || catalog::list_of(&store, cluster))?.await??;
+        let Some(newest) = listed.last() else { return Ok(Duration::ZERO) };
+        export(newest);
+        // The clock of the previous leader may be ahead, but must not postpone the backup by more than an interval.
+        let age = Duration::from_millis(node.wall().reading.0.abs_diff(newest.created_at.0));
+        Ok(self.schedule.every.saturating_sub(age))
+    }
+
+    /// Writes a backup and its receipt.
+    async fn back_up(&self, node: &Node, location: &BackupLocation) -> Result<Receipt, Failure> {
+        let archive = self.schedule.archives.then(|| location.archive());
+        // An archive that cannot be read has its own alarm, and makes the backup more urgent.
+        let head = in_background(move || archive?.head().ok()?)?.await?.unwrap_or_default();
+        let (recipients, deadline) = (self.backups.recipients.clone(), Instant::now() + OPEN_TIMEOUT);
+        let job = BackupJob::open(node, self.credentials.as_ref(), recipients, deadline).await?;
+        let manifest = &job.manifest;
+        let receipt = Receipt {
+            cluster: manifest.cluster,
+            predecessors: node.predecessors(),
+            name: catalog::name(manifest.cluster, manifest.created_at, manifest.revision),
+            bytes: 0,
+            checksum: 0,
+            revision: manifest.revision,
+            audit: AuditMark { size: manifest.audit_size, root: manifest.audit_root },
+            keys: location.keys,
+            archive: head,
+        };
+        let scheduler = self.clone();
+        in_background(move || scheduler.write(job, receipt))?.await?
+    }
+
+    /// Writes the file, completes its receipt and writes that. Blocks.
+    fn write(&self, job: BackupJob, mut receipt: Receipt) -> Result<Receipt, Failure> {
+        let (store, began) = (&self.schedule.store, std::time::Instant::now());
+        // A name has whole seconds, and an idle cluster keeps its revision.
+        if catalog::list_of(store, receipt.cluster)?.iter().any(|backup| backup.name == receipt.name) {
+            receipt.name = catalog::name(receipt.cluster, job.manifest.created_at.plus_ms(1_000), receipt.revision);
+        }
+        let mut upload = store.create(&receipt.name)?;
+        let mut out = Summed(&mut upload, Checksum::default());
+        receipt.bytes = job.write(&mut out, &|_| !*self.stopping.borrow())?;
+        receipt.checksum = out.1.0;
         upload.finish()?;
-        let listed = catalog::list_of(store, cluster)?;
-        let written = listed.into_iter().find(|backup| backup.name == name && backup.bytes == bytes);
-        let written = written.ok_or_else(|| format!("`{}` is not listed with its size", store.locate(&name)))?;
-        tracing::info!(
-            location = store.locate(&name),
-            revision = written.revision.0,
-            bytes,
-            "wrote a scheduled backup"
-        );
-        export(&written);
+        let (location, Receipt { name, bytes, .. }) = (store.locate(&receipt.name), &receipt);
+        let listed = catalog::list_of(store, receipt.cluster)?;
+        let written = listed.iter().find(|backup| backup.name == *name && backup.bytes == *bytes);
+        let written = written.ok_or_else(|| format!("`{location}` is not listed with its size"))?;
+        receipt.write(store)?;
+        tracing::info!(location, revision = written.revision.0, bytes, "wrote a scheduled backup");
+        export(written);
         metrics::gauge!("portcullis_backup_last_duration_seconds").set(began.elapsed());
+        Ok(receipt)
+    }
+
+    /// Deletes what the retention no longer covers, now that the backup of `receipt` is complete.
+    async fn expire(&self, node: &Node, location: &BackupLocation, receipt: Receipt) -> Result<(), Failure> {
+        // The setting may have been removed, or differ on this node.
+        let prunes_archive = self.prunes_archive && node.pruned().is_ok_and(|pruned| pruned.0 == 0);
+        let (BackupSchedule { store, keep, .. }, archive) = (self.schedule.clone(), location.archive());
+        let expired = in_background(move || {
+            let listed = catalog::list_of(&store, receipt.cluster)?;
+            let (expired, kept) = catalog::expired(&listed, keep);
+            for backup in expired.iter().filter(|backup| backup.name != receipt.name) {
+                store.delete(&backup.name)?;
+                tracing::info!(location = store.locate(&backup.name), "deleted an expired backup");
+            }
+            if let Some(oldest) = kept.first().filter(|_| prunes_archive) {
+                archive.prune(oldest.revision.min(receipt.archive.revision))?;
+            }
+            store.remove_abandoned()
+        });
+        Ok(expired?.await??)
+    }
+}
+
+impl Term {
+    fn new() -> Self {
+        let now = Instant::now();
+        Self {
+            began: now,
+            look_at: now,
+            read_at: now,
+            retry_at: now,
+            mend_at: now,
+            keys: None,
+            failure: None,
+            retention_failure: None,
+        }
+    }
+}
+
+impl Write for Summed<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.0.write(bytes)?;
+        self.1.add(&bytes[..written]);
         Ok(written)
     }
 
-    /// Deletes what the retention no longer covers, now that `written` is complete. Blocks.
-    fn expire(&self, written: &Listed) -> Result<(), StoreError> {
-        let (store, cluster) = (&self.schedule.store, written.cluster);
-        let listed = catalog::list_of(store, cluster)?;
-        let (expired, kept) = catalog::expired(&listed, self.schedule.keep);
-        for backup in expired.iter().filter(|backup| backup.name != written.name) {
-            store.delete(&backup.name)?;
-            tracing::info!(location = store.locate(&backup.name), "deleted an expired backup");
-        }
-        if let Some(oldest) = kept.first().filter(|_| self.prunes_archive) {
-            Archive::new(store.clone(), cluster).prune(oldest.revision.min(written.revision))?;
-        }
-        store.remove_abandoned()
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+fn restorable(finding: LocationFinding) -> Result<(), Failure> {
+    match finding {
+        LocationFinding::Restorable => Ok(()),
+        LocationFinding::Defect(why) | LocationFinding::Forked { why, .. } => Err(why.into()),
     }
 }
 

@@ -19,6 +19,9 @@ pub(crate) async fn look(node: &Node, stopping: &watch::Receiver<bool>) -> Resul
     if *stopping.borrow() {
         return Err("the node is stopping".to_owned());
     }
+    if let Some(why) = node.withheld() {
+        return Err(why.to_string());
+    }
     if let Some(why) = node.unready_clock() {
         return Err(why.clone());
     }

@@ -3,6 +3,7 @@
 //! The node produces the finished file, so the cluster key leaves it only in encrypted form.
 
 pub(crate) mod job;
+pub(crate) mod location;
 
 use std::cell::Cell;
 use std::io::{self, BufWriter, Write};
@@ -12,7 +13,8 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use portcullis_backup::archive::Archive;
-use portcullis_backup::{Recipients, Store, Totals, WriteError, catalog};
+use portcullis_backup::{Depth, Recipients, Store, Totals, WriteError, catalog};
+use portcullis_machine::since;
 use portcullis_model::{Revision, Timestamp};
 use portcullis_node::{Alarm, Node};
 use portcullis_wire::{self as wire, v1};
@@ -20,6 +22,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
 use self::job::{BackupJob, in_background};
+use self::location::{Finding, Location};
 use crate::call::Call;
 use crate::relay::relay;
 use crate::{Code, Error, Request, Service, Stream, error};
@@ -41,6 +44,8 @@ pub struct Backups {
     /// The schedule, if there is one.
     pub schedule: Option<BackupSchedule>,
     streams: Arc<Semaphore>,
+    /// Held while a status examines the location, which may outlast the call.
+    examining: Arc<tokio::sync::Mutex<()>>,
     pub(crate) tenant_exports: Arc<Semaphore>,
 }
 
@@ -72,6 +77,7 @@ impl Backups {
             recipients,
             schedule,
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
+            examining: Arc::default(),
             tenant_exports: Arc::new(Semaphore::new(crate::tenant_export::STREAMS_MAX)),
         }
     }
@@ -126,8 +132,8 @@ impl Service {
         let listing = in_background(move || catalog::list_of(&store, cluster))?;
         let archive = schedule.archives.then(|| Archive::new(schedule.store.clone(), cluster));
         let archive = archive_progress(&call.node, archive, call.deadline);
-        let (listed, archive, (_, members)) =
-            tokio::join!(tokio::time::timeout_at(call.deadline, listing), archive, call.node.status());
+        let (listing, defect) = (tokio::time::timeout_at(call.deadline, listing), self.defect(schedule, call.deadline));
+        let (listed, archive, defect, (_, members)) = tokio::join!(listing, archive, defect, call.node.status());
         let failures = members.iter().flat_map(|member| member.alarms.iter().map(|alarm| (member.node.id, alarm)));
         let mut problems: Vec<String> = failures
             .filter(|(_, alarm)| matches!(alarm, Alarm::BackupFailed { .. } | Alarm::ArchiveFailed { .. }))
@@ -145,6 +151,7 @@ impl Service {
                 if Duration::from_millis(age_ms) > 2 * schedule.every + OVERDUE_AFTER {
                     problems.push("the newest backup is more than two intervals old".to_owned());
                 }
+                problems.extend(defect.filter(|defect| !problems.iter().any(|known| known.ends_with(defect))));
             }
         }
         let archive = archive.unwrap_or_else(|problem| {
@@ -172,6 +179,26 @@ impl Service {
     }
 }
 
+impl Service {
+    /// Returns why the location cannot be restored. If it is too large to tell in time, the leader's alarms must do.
+    async fn defect(&self, schedule: &BackupSchedule, deadline: tokio::time::Instant) -> Option<String> {
+        let location = Location::of(&self.node, schedule, &self.backups.recipients, self.credentials.as_ref())?;
+        self.node.active_version().filter(|version| *version >= since::BACKUP_RECEIPTS)?;
+        let permit = tokio::time::timeout_at(deadline, Arc::clone(&self.backups.examining).lock_owned()).await.ok()?;
+        let node = Arc::clone(&self.node);
+        let examined = tokio::spawn(async move {
+            let finding = location.examine(&node, Depth::Names).await;
+            drop(permit);
+            finding
+        });
+        match tokio::time::timeout_at(deadline, examined).await.ok()?.ok()? {
+            Ok(Finding::Restorable) => None,
+            Ok(Finding::Defect(defect) | Finding::Forked { why: defect, .. }) => Some(defect),
+            Err(error) => Some(error.to_string()),
+        }
+    }
+}
+
 /// Returns the end of the change archive and the age of the first change after it, if this node archives changes.
 async fn archive_progress(
     node: &Node,
@@ -182,10 +209,19 @@ async fn archive_progress(
     let late = format!("`{}` was not read in time", archive.location());
     let head = in_background(move || archive.head()).map_err(|problem| problem.to_string())?;
     let Ok(Ok(head)) = tokio::time::timeout_at(deadline, head).await else { return Err(late) };
-    let head = head.map_err(|problem| problem.to_string())?.unwrap_or_default();
-    let (waiting, _) = node.changes(head).await.map_err(|problem| problem.to_string())?;
-    let lag_ms = waiting.front().map_or(0, |change| node.wall().reading.0 - change.at.0);
-    Ok(Some((head, Duration::from_millis(lag_ms.try_into().unwrap_or_default()))))
+    let head = head.map_err(|problem| problem.to_string())?.unwrap_or_default().revision;
+    let (visible, mut after) = (node.visible(), head);
+    while after < visible {
+        // A batch may be empty although more changes follow.
+        let (waiting, reached) = node.changes(after).await.map_err(|problem| problem.to_string())?;
+        if let Some(first) = waiting.front() {
+            // Only an archive that is complete has no lag.
+            let lag_ms = u64::try_from(node.wall().reading.0 - first.at.0).unwrap_or_default().max(1);
+            return Ok(Some((head, Duration::from_millis(lag_ms))));
+        }
+        after = reached;
+    }
+    Ok(Some((head, Duration::ZERO)))
 }
 
 fn describe(cluster_id: String, revision: u64, created_at: Timestamp) -> v1::Backup {

@@ -13,7 +13,7 @@ use portcullis_consensus::{Ack, Acked};
 use portcullis_decisions::Log;
 use portcullis_machine::{Precondition, Refusal};
 use portcullis_model::{Context, Revision, Subject, TenantId, Token, limit};
-use portcullis_node::{Action, Admission, Freshness, Node, Right, Source, WriteError, WriteRequest, Written};
+use portcullis_node::{Action, Admission, Freshness, Node, Right, Source, Withheld, WriteError, WriteRequest, Written};
 use portcullis_transport::{DEADLINE_MAX, ListGuard, asked_timeout};
 use portcullis_wire::{self as wire, FieldError, v1};
 use tokio::time::Instant;
@@ -62,6 +62,7 @@ impl<T: RequiresPermissions> Call<T> {
         mut message: T,
         deadline: Instant,
     ) -> Result<Self, Error> {
+        check_serves(&service.node)?;
         if let Some(tenant) = message.tenant_field() {
             service.fill_tenant(tenant, &request.headers, request.connection.as_ref(), deadline).await?;
         }
@@ -83,13 +84,23 @@ impl<T: RequiresPermissions> Call<T> {
     }
 }
 
+/// Fails while another cluster may serve in this one's place. Every call begins here.
+fn check_serves(node: &Node) -> Result<(), Error> {
+    match node.withheld() {
+        None => Ok(()),
+        Some(why @ Withheld::Asking) => Err(Error::new(Code::Unavailable, "NOT_FRESH", why.to_string())),
+        Some(Withheld::Split(cause)) => Err(Error::new(Code::Unavailable, "CLUSTER_SPLIT", cause)),
+    }
+}
+
 impl<T> Call<T> {
     /// Wraps a request without authenticating the caller. The handler must authorize the request itself.
-    pub(crate) fn unauthenticated(node: &Handle, request: Request<T>, caller: Subject) -> Self {
+    pub(crate) fn unauthenticated(node: &Handle, request: Request<T>, caller: Subject) -> Result<Self, Error> {
+        check_serves(node)?;
         let (deadline, admission) = (deadline(&request), Admission::assumed(caller));
         let (node, decisions) = (node.clone(), Log::default());
         let origin = Origin::of(&request);
-        Self {
+        Ok(Self {
             node,
             admission,
             deadline,
@@ -98,7 +109,7 @@ impl<T> Call<T> {
             denials: None,
             origin,
             decisions,
-        }
+        })
     }
 
     /// Returns a copy of the call with a different message.
@@ -211,6 +222,7 @@ impl<T> Call<T> {
             let (node, admission) = (Arc::clone(&node), admission.clone());
             async move {
                 let deadline = Instant::now() + Duration::from_millis(limit::CHECK_DEADLINE_MS);
+                check_serves(&node)?;
                 node.admit_again(&admission, deadline).await.map_err(|problem| error::rights(&problem))?;
                 message
             }

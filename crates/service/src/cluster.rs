@@ -30,7 +30,7 @@ impl Service {
             return Err(error::invalid("admin", problem));
         }
         let caller = admin.clone().map_or_else(auth::default_caller, Subject::Object);
-        let call = Call::unauthenticated(&self.node, request, caller);
+        let call = Call::unauthenticated(&self.node, request, caller)?;
         let node_credentials = self.credentials.as_ref().map(Credentials::node_credentials);
         let founded = node_credentials
             .and_then(|node_credentials| Some((node_credentials.name.cluster, node_credentials.founding?)));
@@ -76,7 +76,7 @@ impl Service {
 
     pub async fn join(&self, request: Request<v1::JoinRequest>) -> Result<v1::JoinResponse, Error> {
         // With TLS, a joining node is authenticated by its join token.
-        let call = Call::unauthenticated(&self.node, request, auth::default_caller());
+        let call = Call::unauthenticated(&self.node, request, auth::default_caller())?;
         let id = node_id(call.message.id)?;
         let region = wire::optional("region", &call.message.region).map_err(error::field)?;
         let addresses = addresses(&call.message.peer, &call.message.client)?;

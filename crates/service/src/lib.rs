@@ -63,6 +63,7 @@ pub use auth::gateway_users::UserCredential;
 pub use auth::required_permissions::{RequiresPermissions, TENANT_HEADER};
 pub use auth::{Callers, Trusted, TrustedError, bearer};
 pub use backups::job::{BackupJob, count as count_backup, in_background};
+pub use backups::location::{Finding as LocationFinding, Location as BackupLocation};
 pub use backups::{BackupSchedule, Backups};
 pub use call::{Call, asked_deadline, node_freshness};
 pub use check::Basis;

@@ -55,7 +55,7 @@ impl Service {
         let is_anonymous =
             self.callers.are_authenticated() && !has_certificate && !request.headers.contains_key(AUTHORIZATION);
         let (mut call, message) = if is_anonymous {
-            Call::unauthenticated(&self.node, request, default_caller()).split()
+            Call::unauthenticated(&self.node, request, default_caller())?.split()
         } else {
             Call::new(self, request).await?.split()
         };

@@ -8,6 +8,7 @@
 //! INVARIANT: the log is never purged beyond the position that this store has flushed (see [`Store::snapshot`]).
 
 mod archive;
+mod audit_mark;
 mod audit_record;
 mod batch;
 mod changes;
@@ -50,6 +51,7 @@ mod table;
 mod tables;
 
 pub use archive::{ArchivedChange, Segment};
+pub use audit_mark::{AuditMark, Continuity};
 pub use audit_record::{AuditRecord, Evidence, describe_command};
 pub use changes::{ReadLimits, Record, Records};
 pub use compaction::CompactionRange;

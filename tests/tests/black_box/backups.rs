@@ -174,7 +174,7 @@ async fn backup_settings_that_cannot_work_are_refused() -> anyhow::Result<()> {
         ("--backup-keep 3", "--backup-to"),
         ("--backup-to b --backup-every-s 0", "`0`"),
         ("--backup-to b --tls", "--backup-recipient"),
-        ("--backup-to gs://b", "`gs://b`"),
+        ("--backup-to ftp://b", "`ftp://b`"),
         ("--backup-to d/b --data-dir d", "inside the data folder"),
         ("--backup-recipient age1x", "`age1x`"),
     ] {

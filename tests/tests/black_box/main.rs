@@ -74,6 +74,8 @@ mod pruning;
 mod quotas;
 mod races;
 mod readme;
+mod recovery;
+mod recovery_sequences;
 mod recreated_tenants;
 mod reference;
 mod rejoining;

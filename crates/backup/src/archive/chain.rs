@@ -3,11 +3,12 @@
 use std::ops::ControlFlow;
 
 use portcullis_machine::VERSION_SUPPORTED;
-use portcullis_model::{Revision, Timestamp};
+use portcullis_model::Revision;
 use portcullis_storage::codec;
 use portcullis_storage::state::Segment;
 
 use super::{Archive, FORMAT, Range, SEGMENT};
+use crate::source::may_be_damage;
 use crate::{FrameReader, Identities, ReadError, StoreError};
 
 /// The number of segments that are fetched at once. Most are small, so latency dominates.
@@ -19,6 +20,8 @@ pub struct Chain {
     identities: Identities,
     pub(super) start: Revision,
     ranges: Vec<Range>,
+    /// The last segment that overlaps the backup.
+    joint: Option<Range>,
     /// The gap at which the chain ends early.
     gap: Option<(Revision, Revision)>,
     /// Whether the head is missing or damaged, so that a missing end would go unnoticed.
@@ -69,9 +72,9 @@ impl Archive {
     /// Returns the segments that continue a backup at `start`, or `None` if the archive does not exist.
     pub fn chain(&self, start: Revision, identities: &Identities) -> Result<Option<Chain>, StoreError> {
         // The head is written after its segment, so it must be read first.
-        let (head, all) = (self.head()?, self.ranges()?);
+        let (head, all) = (self.head()?.map(|head| head.revision), self.ranges()?);
         // A new archive has no head until its first segment is complete.
-        let is_headless = head.is_none() && (all.len() > 1 || self.store.exists(&(self.prefix() + "head"))?);
+        let is_headless = head.is_none() && (all.len() > 1 || self.store.exists(&self.head_name())?);
         let end = head.max(all.last().map(|range| range.upto));
         let Some(end) = end.or(is_headless.then_some(start)) else { return Ok(None) };
         let (mut ranges, mut reached) = (Vec::new(), start);
@@ -83,7 +86,16 @@ impl Archive {
         }
         let resumes = all.iter().filter(|range| range.upto > reached).map(|range| range.after).min();
         let gap = (reached < end).then(|| (reached, resumes.unwrap_or(end)));
-        Ok(Some(Chain { archive: self.clone(), identities: identities.clone(), start, ranges, gap, is_headless }))
+        let joint = all.iter().rfind(|range| range.after < start).copied();
+        Ok(Some(Chain {
+            archive: self.clone(),
+            identities: identities.clone(),
+            start,
+            ranges,
+            joint,
+            gap,
+            is_headless,
+        }))
     }
 }
 
@@ -93,15 +105,13 @@ impl Chain {
         self.ranges.last().map_or(self.start, |range| range.upto)
     }
 
-    /// Reads every segment, and returns the number of changes and the time of the last.
-    pub fn verify(&self) -> Result<(u64, Option<Timestamp>), Error> {
-        let (mut changes, mut time) = (0, None);
-        self.each::<Error>(self.start, &mut |segment| {
-            changes += segment.records.len() as u64;
-            time = segment.records.last().map(|record| record.change.at).or(time);
-            Ok(ControlFlow::Continue(()))
-        })?;
-        Ok((changes, time))
+    /// Fails if a segment or the head is missing.
+    pub fn check_complete(&self) -> Result<(), Error> {
+        match self.gap {
+            Some(gap) => Err(self.missing(gap)),
+            None if self.is_headless => Err(Error::Head(self.archive.location())),
+            None => Ok(()),
+        }
     }
 
     /// Ends the chain before its first gap or damaged segment, and returns that damage. A missing key or an
@@ -112,20 +122,27 @@ impl Chain {
             intact += 1;
             Ok(ControlFlow::Continue(()))
         });
-        match read {
-            Ok(()) => Ok(gap),
-            Err(
-                damage @ (Error::Altered(_)
-                | Error::Segment {
-                    source: ReadError::Truncated | ReadError::Damaged(_) | ReadError::Foreign(_),
-                    ..
-                }),
-            ) => {
-                self.ranges.truncate(intact);
-                Ok(Some(damage))
+        let Err(error) = read else { return Ok(gap) };
+        let is_locked = |error: &Error| matches!(error, Error::Segment { source: ReadError::WrongIdentity, .. });
+        let is_damage = match &error {
+            // A damaged age header looks like a wrong key, which would not open the next segment either.
+            Error::Segment { .. } if is_locked(&error) => {
+                self.ranges.get(intact + 1).is_none_or(|next| !self.read(*next).is_err_and(|error| is_locked(&error)))
             }
-            Err(error) => Err(error),
+            Error::Segment { source, .. } => may_be_damage(source),
+            Error::Altered(_) => true,
+            Error::Store(_) | Error::Gap { .. } | Error::Head(_) | Error::Newer(..) => false,
+        };
+        if !is_damage {
+            return Err(error);
         }
+        self.ranges.truncate(intact);
+        Ok(Some(error))
+    }
+
+    /// Returns the last segment that overlaps the backup, if it can be read. A replay does not need it.
+    pub(super) fn joint(&self) -> Option<Segment> {
+        self.read(self.joint?).ok()
     }
 
     /// Visits the segments after a revision, each without the records that came before it. Fails if there is a gap.
@@ -134,12 +151,7 @@ impl Chain {
         mut after: Revision,
         visit: &mut dyn FnMut(&Segment) -> Result<ControlFlow<()>, E>,
     ) -> Result<(), E> {
-        if let Some(gap) = self.gap {
-            return Err(self.missing(gap).into());
-        }
-        if self.is_headless {
-            return Err(Error::Head(self.archive.location()).into());
-        }
+        self.check_complete()?;
         let first = self.ranges.partition_point(|range| range.upto <= after);
         for ranges in self.ranges[first..].chunks(FETCHED_AT_ONCE) {
             for segment in self.fetch(ranges) {

@@ -7,7 +7,7 @@ use portcullis_machine::erasure::Erasure;
 use portcullis_machine::removal::{Removals, Survey};
 use portcullis_machine::{Change, Effect, Unreadable, VERSION_SUPPORTED};
 use portcullis_model::{Object, ObjectKey, Revision, TenantId, Timestamp};
-use portcullis_storage::state::{ApplyError, ReapplyError, Store};
+use portcullis_storage::state::{ApplyError, ReadLimits, ReapplyError, Store, StoreError};
 
 use super::{Chain, Error};
 
@@ -71,6 +71,9 @@ pub enum ReplayError {
     /// The state cannot be written.
     #[error(transparent)]
     Apply(#[from] ApplyError),
+    /// The store cannot be read.
+    #[error(transparent)]
+    Store(#[from] StoreError),
     /// The state cannot be read.
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
@@ -86,10 +89,11 @@ impl Target {
 }
 
 impl Chain {
-    /// Replays the changes up to the target, or all of them, onto the state of the backup. Returns the changes that
-    /// were left out, if there are any.
-    pub fn replay(self, store: &mut Store, target: Option<Target>) -> Result<Option<Later>, ReplayError> {
-        let (mut after, mut is_stopped) = (self.start, false);
+    /// Replays the changes up to the target, or all of them, onto the state of the backup. Returns their number, and the
+    /// changes that were left out, if there are any.
+    pub fn replay(self, store: &mut Store, target: Option<Target>) -> Result<(u64, Option<Later>), ReplayError> {
+        self.check_joint(store)?;
+        let (mut after, mut is_stopped, mut changes) = (self.start, false, 0);
         self.each::<ReplayError>(self.start, &mut |segment| {
             for record in &segment.records {
                 if target.is_some_and(|target| !target.includes(&record.change)) {
@@ -97,7 +101,7 @@ impl Chain {
                     return Ok(ControlFlow::Break(()));
                 }
                 store.replay(record)?;
-                after = record.change.revision;
+                (after, changes) = (record.change.revision, changes + 1);
             }
             if segment.state_hash.is_some_and(|hash| hash != store.state_hash()) {
                 return Err(ReplayError::Diverged(segment.upto));
@@ -105,7 +109,7 @@ impl Chain {
             Ok(ControlFlow::Continue(()))
         })?;
         if !is_stopped {
-            return Ok(None);
+            return Ok((changes, None));
         }
         let (mut later, mut survey) = (Later { chain: self, after, survey: Survey::default() }, Survey::default());
         later.each(&mut |change| {
@@ -113,7 +117,22 @@ impl Chain {
             Ok(())
         })?;
         later.survey = survey;
-        Ok(Some(later))
+        Ok((changes, Some(later)))
+    }
+
+    /// Fails unless the archive and the state have the same changes where they overlap. State hashes are not enough: not
+    /// every segment has one, and none follows a backup that is newer than the archive.
+    fn check_joint(&self, store: &mut Store) -> Result<(), ReplayError> {
+        let Some(joint) = self.joint() else { return Ok(()) };
+        store.publish()?;
+        let reader = store.reader();
+        let (after, upto) = (joint.after.max(reader.pruned()?), joint.upto.min(self.start));
+        // One more record than the archive has is enough to differ.
+        let own = reader.changes(after, upto, ReadLimits { records: joint.records.len() + 1, bytes: usize::MAX })?;
+        let archived = joint.records.iter().map(|record| (record.change.revision, record.change.at));
+        let archived = archived.filter(|(revision, _)| after < *revision && *revision <= upto);
+        let is_same = archived.eq(own.records.iter().map(|record| (record.change.revision, record.change.at)));
+        if is_same { Ok(()) } else { Err(ReplayError::Diverged(upto)) }
     }
 }
 

@@ -1,6 +1,7 @@
-//! The node's part of a backup: a fresh dump of its state.
+//! The node's part of a backup: a fresh dump of its state, and whether that state continues what was backed up.
 
-use portcullis_storage::state::Dump;
+use portcullis_model::Revision;
+use portcullis_storage::state::{AuditMark, Continuity, Dump};
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -13,5 +14,39 @@ impl Node {
         self.source(Freshness::Linearizable, deadline).await?;
         let reader = self.reader.clone();
         blocking(move || Ok(reader.dump()?)).await
+    }
+
+    /// Returns the point that this replica's history has reached.
+    pub async fn audit_mark(&self) -> Result<AuditMark, ViewError> {
+        let reader = self.reader.clone();
+        blocking(move || Ok(reader.audit_mark()?)).await
+    }
+
+    /// Returns whether the cluster has passed through a point that one of its nodes recorded before this call.
+    pub async fn continues(
+        &self,
+        revision: Revision,
+        mark: Option<AuditMark>,
+        deadline: Instant,
+    ) -> Result<bool, ViewError> {
+        let compare = async || {
+            let (reader, is_reached) = (self.reader.clone(), revision <= self.visible());
+            let continuity = blocking(move || Ok(mark.map(|mark| reader.continuity(&mark)).transpose()?)).await?;
+            Ok::<_, ViewError>(continuity.unwrap_or(if is_reached {
+                Continuity::Continues
+            } else {
+                Continuity::Behind
+            }))
+        };
+        if compare().await? == Continuity::Continues {
+            return Ok(true);
+        }
+        self.source(Freshness::Linearizable, deadline).await?;
+        Ok(compare().await? == Continuity::Continues)
+    }
+
+    /// Returns whether the state has a certificate authority, which only the cluster key can use.
+    pub fn has_authority(&self) -> bool {
+        self.reader.trust().is_ok_and(|trust| !trust.authorities.is_empty())
     }
 }

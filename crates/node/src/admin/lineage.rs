@@ -14,6 +14,11 @@ impl Node {
         self.lineage().ok()??.origin().or_else(|| self.cluster())
     }
 
+    /// Returns the ids of the clusters whose state this one took over, oldest first.
+    pub fn predecessors(&self) -> Vec<ClusterId> {
+        self.lineage().ok().flatten().map(Lineage::predecessors).unwrap_or_default()
+    }
+
     /// Fails if the write that was acknowledged at a published revision may be missing.
     pub(crate) fn check_not_lost(&self, revision: Revision) -> Result<(), ViewError> {
         refuse(revision, self.lineage()?.and_then(|lineage| lineage.losing(revision)))

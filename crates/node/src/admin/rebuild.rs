@@ -141,7 +141,7 @@ impl Rebuild {
         self.node
     }
 
-    /// Returns the folder whose `tls` subfolder the commit moves into the data folder.
+    /// Returns the folder whose `tls` and `log` subfolders the commit moves into the data folder.
     pub fn staged_dir(&self) -> PathBuf {
         self.staging.path()
     }
@@ -235,7 +235,7 @@ impl Rebuild {
         let Self { store, survivor, staging, node, .. } = self;
         drop(store);
         let folder = staging.path();
-        fs::create_dir(folder.join("log")).map_err(folder_error(&folder))?;
+        fs::create_dir_all(folder.join("log")).map_err(folder_error(&folder))?;
         let log = open_log(&folder, node)?;
         log.adopter().adopt(cluster.0).map_err(folder_error(&folder))?;
         offline::begin_log(&log, LogId { term, index: last.0 }, node).map_err(folder_error(&folder))?;

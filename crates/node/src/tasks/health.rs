@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::admin::recovery;
+use crate::admin::split::Withheld;
 use crate::config::ClockSync;
 use crate::node::Node;
 use crate::tasks::certificate_alarms::CertificateTimes;
@@ -173,6 +174,12 @@ pub enum Alarm {
         /// The revision of the command.
         revision: Revision,
     },
+    /// The node refuses to serve, because its peers run another cluster with the same data.
+    #[error("CLUSTER_SPLIT: {cause}")]
+    ClusterSplit {
+        /// The other cluster, and the remedy.
+        cause: String,
+    },
 }
 
 /// A member whose disk is nearly full.
@@ -290,6 +297,10 @@ impl Node {
                 .broken_invariant()
                 .filter(|(_, at)| self.wall().reading < at.plus_ms(INVARIANT_ALARM_MS))
                 .map(|(revision, _)| Alarm::InvariantBroken { revision }),
+            match self.withheld() {
+                Some(Withheld::Split(cause)) => Some(Alarm::ClusterSplit { cause }),
+                Some(Withheld::Asking) | None => None,
+            },
             backup.map(|cause| Alarm::BackupFailed { cause }),
             archive.map(|cause| Alarm::ArchiveFailed { cause }),
             self.health.target_alarm.lock().expect("INVARIANT: nothing panics while holding it").clone(),

@@ -70,7 +70,7 @@ impl Node {
     /// Returns the webhooks to deliver to, which are none unless this node leads. The leader returns the same `Arc`
     /// until they change.
     pub fn webhooks_to_deliver(&self) -> Arc<Webhooks> {
-        let leads = self.leader() == Some(self.id());
+        let leads = self.represents_cluster();
         let can = self.reader.active_version().is_ok_and(|version| version >= since::WEBHOOKS);
         if leads && can { Arc::clone(self.reader.view().resident.webhooks()) } else { Arc::default() }
     }

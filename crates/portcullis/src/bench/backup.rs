@@ -148,7 +148,7 @@ async fn longest_lag(client: &Client, archive: &Archive, period: Duration) -> an
         let role = load::role(&format!("lag-{:x}", rand::random::<u64>()));
         let written = client.create_role(role).await?.position.unwrap_or_default().revision;
         let acknowledged = Instant::now();
-        while block_in_place(|| archive.head())?.is_none_or(|head| head.0 < written) {
+        while block_in_place(|| archive.head())?.is_none_or(|head| head.revision.0 < written) {
             ensure!(acknowledged.elapsed() < LAG_MAX, "revision {written} did not reach `{}`", archive.location());
             tokio::time::sleep(SAMPLE_EVERY / 4).await;
         }

@@ -12,11 +12,14 @@ use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use portcullis_audit::tree::hex;
-use portcullis_backup::{BackupReader, Identities, Store, catalog};
+use portcullis_backup::{Identities, Store, catalog};
 use portcullis_client::{Client, v1};
+use portcullis_model::NodeId;
 use serde_json::{Value, json};
 
-use super::point_in_time::ArchiveFlags;
+use super::new_cluster;
+use super::point_in_time::{ArchiveFlags, ReplayFlags};
+use super::restore::Staged;
 use crate::args::{Global, Output};
 use crate::output;
 
@@ -31,7 +34,7 @@ pub(crate) enum Command {
         /// The new identity file. Keep it outside the cluster: an encrypted backup is useless without it.
         file: PathBuf,
     },
-    /// Check a backup's checksums, state hash and audit root, and the archived changes after it. Needs no cluster.
+    /// Restore a backup and the archived changes after it into a temporary folder, to check that they are whole. Needs no cluster.
     Verify {
         /// The backup. For a folder or a prefix, its newest backup.
         #[arg(value_name = "FILE|s3://…")]
@@ -40,6 +43,9 @@ pub(crate) enum Command {
         identity: IdentityFlag,
         #[command(flatten)]
         archive: ArchiveFlags,
+        /// Folder with room for the restored data, which is deleted afterwards. By default, `TMPDIR` or `/tmp`.
+        #[arg(long, value_name = "DIR")]
+        work_dir: Option<PathBuf>,
     },
     /// Build the data folder of a new single-voter cluster from a backup. Needs no cluster.
     Restore(super::restore::Flags),
@@ -53,7 +59,7 @@ pub(crate) enum Command {
 
 #[derive(Args, Debug)]
 pub(crate) struct IdentityFlag {
-    /// The age identity file that decrypts the backup, as `backup keygen` or `age-keygen -pq` writes it.
+    /// The age identity file that decrypts the backup, as `backup keygen` or `age-keygen` writes it.
     #[arg(long, value_name = "FILE", env = "PORTCULLIS_BACKUP_IDENTITY_FILE")]
     identity_file: Option<PathBuf>,
 }
@@ -74,7 +80,13 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         Command::Create(flags) => create::run(&connect(global).await?, output, flags).await?,
         Command::Status => status(&connect(global).await?, output).await?,
         Command::Keygen { file } => keygen(output, &file)?,
-        Command::Verify { source, identity, archive } => verify(output, &source, &identity.read()?, &archive)?,
+        Command::Verify { source, identity, archive, work_dir } => {
+            let name = format!("portcullis-verify-{:016x}", rand::random::<u64>());
+            let folder = work_dir.unwrap_or_else(std::env::temp_dir).join(name);
+            new_cluster::confine(&folder).context("`backup verify` needs a temporary folder: give `--work-dir`")?;
+            let work = move || verify(output, &source, &identity.read()?, &archive.into(), &folder);
+            return new_cluster::interruptibly(Box::new(work)).await;
+        }
         Command::Restore(flags) => return super::restore::run(output, flags).await,
         Command::List { location } => list(output, &location)?,
     }
@@ -129,16 +141,17 @@ fn keygen(output: Output, path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn verify(output: Output, source: &str, identities: &Identities, archive: &ArchiveFlags) -> anyhow::Result<()> {
-    let (store, name) = catalog::resolve(source)?;
-    let (input, location) = (store.get(&name)?, store.locate(&name));
-    let failed = || format!("`{location}` cannot be verified");
-    let mut reader = BackupReader::new(input, identities).with_context(failed)?;
-    let bar = progress_bar(reader.manifest().rows_estimate);
-    while reader.next_chunk().with_context(failed)?.is_some() {
-        bar.set_position(reader.totals().rows);
-    }
-    drop(bar);
+fn verify(
+    output: Output,
+    source: &str,
+    identities: &Identities,
+    flags: &ReplayFlags,
+    folder: &Path,
+) -> anyhow::Result<()> {
+    let staged = Staged::new(output, source, identities, flags, folder, NodeId(1));
+    let Staged { rebuild, cluster, replay, backup: reader, location } =
+        staged.with_context(|| format!("`{source}` cannot be verified"))?;
+    drop(rebuild);
     let (manifest, totals) = (reader.manifest(), reader.totals());
     let mut facts = vec![
         ("location", json!(location)),
@@ -155,7 +168,7 @@ fn verify(output: Output, source: &str, identities: &Identities, archive: &Archi
         ("audit size", json!(manifest.audit_size)),
         ("audit root", json!(hex(&manifest.audit_root))),
     ];
-    facts.extend(archive.verify(&store, manifest, identities)?);
+    facts.extend(replay.facts(flags, &cluster.previous));
     if output == Output::Json {
         output::line(Value::Object(facts.into_iter().map(|(name, value)| (camel_case(name), value)).collect()));
         return Ok(());

@@ -4,16 +4,21 @@ use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
+use portcullis_backup::archive::Archive;
+use portcullis_backup::{Identities, Receipt, Store, catalog, source};
 use portcullis_model::NodeId;
 use portcullis_node::{Contents, Rebuild};
 use portcullis_pki::NodeCredentials;
+use portcullis_storage::state::Continuity;
 use serde_json::json;
 
+use super::backup::IdentityFlag;
 use super::new_cluster::{self, NewCluster};
 use crate::args::Output;
 use crate::output;
+use crate::serve::backups::last_location;
 
 /// What the operator types to confirm.
 const CONFIRMATION: &str = "stopped";
@@ -33,6 +38,14 @@ pub(crate) struct Flags {
     /// Confirm that all other nodes are stopped, not merely cut off, instead of being asked.
     #[arg(long)]
     confirm_others_stopped: bool,
+    /// The cluster's `backup-to` location, whose later changes are applied. By default, the one that the node last had.
+    #[arg(long, value_name = "FOLDER|s3://…", conflicts_with = "dry_run")]
+    archive: Option<String>,
+    /// Use only this node's data, although the backup location may hold later revocations.
+    #[arg(long, conflicts_with_all = ["archive", "dry_run"])]
+    no_archive: bool,
+    #[command(flatten)]
+    identity: IdentityFlag,
 }
 
 /// Runs the command.
@@ -62,6 +75,21 @@ fn force_new(output: Output, flags: &Flags) -> anyhow::Result<()> {
     }
     let key = NodeCredentials::read(&flags.data_dir)?.map(|credentials| credentials.cluster_key);
     eprintln!("{}", describe(&contents, node));
+    if !flags.no_archive {
+        match flags.archive.clone().map_or_else(|| last_location(&flags.data_dir), |given| Ok(Some(given)))? {
+            Some(location) => catch_up(&mut rebuild, &location, &flags.identity.read()?).with_context(|| {
+                format!(
+                    "nothing was changed, because `{location}` may hold revocations that this node lacks: run `backup restore` \
+                     on it instead, or give `--no-archive` to lose them"
+                )
+            })?,
+            None if rebuild.store().reader().archived()?.is_some() => bail!(
+                "nothing was changed, because the cluster had a change archive, which may hold revocations that this node \
+                 lacks: give its `backup-to` location with `--archive`, or `--no-archive` to lose them"
+            ),
+            None => {}
+        }
+    }
     if !flags.confirm_others_stopped {
         confirm()?;
     }
@@ -72,6 +100,64 @@ fn force_new(output: Output, flags: &Flags) -> anyhow::Result<()> {
         Output::Table | Output::Csv => cluster.text(&flags.data_dir),
     });
     Ok(())
+}
+
+/// Applies the archived changes that the survivor lacks. Fails if the location has any that cannot be applied.
+fn catch_up(rebuild: &mut Rebuild, location: &str, identities: &Identities) -> anyhow::Result<()> {
+    let Contents { cluster, last, .. } = rebuild.contents()?;
+    let reached = || {
+        let store = Store::open(location)?;
+        ensure!(
+            store.folder().is_none_or(std::path::Path::is_dir),
+            "it does not exist here (`--archive` names another place)"
+        );
+        catalog::list(&store)?;
+        Ok(store)
+    };
+    let store = match reached() {
+        // Without an archive, each node may have a folder of its own.
+        Err(error) if rebuild.store().reader().archived()?.is_none() => {
+            eprintln!("warning: `{location}` may have a backup that is newer than this node: {error:#}");
+            return Ok(());
+        }
+        store => store?,
+    };
+    if let Some(successor) = source::successors(&store, cluster, identities)?.first() {
+        bail!("cluster {successor} has already been recovered from this one");
+    }
+    let (archive, reader) = (Archive::new(store.clone(), cluster), rebuild.store().reader());
+    let archived = archive.head()?.and_then(|head| head.audit);
+    if Receipt::is_forked(&store, cluster)? {
+        eprintln!(
+            "warning: later revocations may be missing: a copy of this cluster has made changes that `{location}` lacks"
+        );
+    }
+    let chain = archive.chain(last, identities)?;
+    let had_archive = reader.archived()?.is_some_and(|revision| revision.0 > 0);
+    ensure!(chain.is_some() || !had_archive, "`{}` is missing (`--archive` names another place)", archive.location());
+    if let Some(chain) = chain {
+        let end = chain.end();
+        let (changes, _) = chain.replay(rebuild.store(), None)?;
+        if changes > 0 {
+            rebuild.diverges_after(end);
+            eprintln!("applied from the archive `{}`: {changes} changes, up to revision {end}", archive.location());
+        }
+    }
+    let (last, receipt) = (rebuild.contents()?.last, Receipt::read(&store, cluster)?);
+    for mark in archived.iter().chain(receipt.as_ref().map(|receipt| &receipt.audit)) {
+        ensure!(reader.continuity(mark)? != Continuity::Forked, "it holds another history than this node's log");
+    }
+    if let Some(receipt) = &receipt {
+        ensure!(receipt.archive.revision <= archive.end()?, "`{}` has lost changes", archive.location());
+        ensure!(reader.continuity(&receipt.audit)? == Continuity::Continues, "the backup `{}` is newer", receipt.name);
+    }
+    // A scheduled backup may have a higher revision and no more changes.
+    let is_newer =
+        |backup: &catalog::Listed| backup.revision > last && receipt.as_ref().is_none_or(|it| it.name != backup.name);
+    match catalog::list_of(&store, cluster)?.pop().filter(is_newer) {
+        Some(newer) => bail!("the backup `{}` is newer", newer.name),
+        None => Ok(()),
+    }
 }
 
 /// Says what the new cluster would have, and what it may lose.

@@ -5,12 +5,15 @@ use std::process::ExitCode;
 use std::time::SystemTime;
 
 use anyhow::{Context, bail};
-use portcullis_model::{Authority, ClusterId, NodeId, Reason};
+use portcullis_machine::since;
+use portcullis_model::{Authority, ClusterId, NodeId, Reason, Revision, limit};
 use portcullis_node::{Contents, Rebuild};
 use portcullis_pki::{ClusterKey, NodeName, PendingKey, authority};
+use portcullis_storage::state::{ReadLimits, Reader};
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::standing::Standing;
 use crate::values::now;
 use crate::{hardening, output};
 
@@ -24,6 +27,8 @@ pub(super) struct NewCluster {
     leaf: u64,
     /// The cluster key, if the cluster has TLS.
     key: Option<ClusterKey>,
+    /// A retention that keeps the history, if the state does not know its own.
+    retention_s: Option<u64>,
 }
 
 /// Prepares the process for writing a node's files and handling its keys.
@@ -71,8 +76,9 @@ impl NewCluster {
             );
         }
         let reason = Reason::new(&format!("{how} of cluster {cluster}, with its changes up to revision {last}"))?;
+        let retention_s = unknown_retention_s(&rebuild.store().reader(), previous.last)?;
         let leaf = rebuild.take_new_identity(id, authorities, Some(reason))?;
-        Ok(Self { id, node: rebuild.node(), previous, leaf, key })
+        Ok(Self { id, node: rebuild.node(), previous, leaf, key, retention_s })
     }
 
     /// Issues the node's credentials, and replaces the contents of the data folder.
@@ -84,6 +90,7 @@ impl NewCluster {
             let certificate = authority::issue(signer, key, name, &[], &applicant.request, SystemTime::now())?;
             applicant.admitted(name, certificate, &authorities, key.clone()).write(&rebuild.staged_dir())?;
         }
+        Standing::Restored.write(&rebuild.staged_dir())?;
         Ok(rebuild.commit()?)
     }
 
@@ -104,11 +111,25 @@ impl NewCluster {
     pub(super) fn text(&self, data_dir: &Path) -> String {
         let Self { id, node, leaf, .. } = self;
         let tls = if self.key.is_some() { " --tls" } else { "" };
+        let retention = self.retention_s.map(|seconds| format!(" --history-retention-s {seconds}")).unwrap_or_default();
         format!(
             "node {node} is the only voter of the new cluster {id}\n\
-             start it with: portcullis serve --data-dir {} --node-id {node}{tls}\n\
+             start it with: portcullis serve --data-dir {} --node-id {node}{tls}{retention}\n\
              restart audit witnesses with: --accept-restore {leaf}:{id}",
             data_dir.display()
         )
     }
+}
+
+/// Returns the age of the history in whole days and one more, if the default retention would shorten it and the state is from
+/// before the retention was stored.
+fn unknown_retention_s(reader: &Reader, last: Revision) -> anyhow::Result<Option<u64>> {
+    const DAY_S: u64 = 24 * 60 * 60;
+    if reader.active_version()? >= since::STORED_RETENTION {
+        return Ok(None);
+    }
+    let first = reader.changes(reader.history_floor()?, last, ReadLimits { records: 1, bytes: 0 })?;
+    let elapsed_ms = first.records.first().map_or(0, |record| now().0 - record.change.at.0);
+    let age_s = u64::try_from(elapsed_ms / 1_000).unwrap_or(0);
+    Ok((age_s > limit::HISTORY_RETENTION_S).then(|| (age_s.div_ceil(DAY_S) + 1) * DAY_S))
 }

@@ -6,16 +6,18 @@ use std::str::FromStr;
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use portcullis_backup::archive::{Archive, Chain, Later, Listed, Reapplied, ReplayError, Target};
-use portcullis_backup::{Identities, Manifest, Store, catalog};
+use portcullis_backup::source::{self, Source};
+use portcullis_backup::{Identities, Manifest, ReadError, Receipt, Store, catalog};
 use portcullis_model::Revision;
-use portcullis_node::Rebuild;
+use portcullis_node::{Contents, Rebuild};
+use portcullis_storage::state::Continuity;
 use serde_json::{Value, json};
 
 use crate::args::Output;
 use crate::{output, values};
 
-/// Where the archive is.
-#[derive(Args, Debug)]
+/// Where the archive is, and whether it must be whole.
+#[derive(Args, Debug, Default)]
 pub(crate) struct ArchiveFlags {
     /// The cluster's `backup-to` location, which holds its change archive. By default, the location of the backup.
     #[arg(long, value_name = "FOLDER|s3://…")]
@@ -23,10 +25,13 @@ pub(crate) struct ArchiveFlags {
     /// Use only the backup, and ignore the archived changes after it.
     #[arg(long, conflicts_with = "archive")]
     no_archive: bool,
+    /// If a backup is damaged, use an older one, and if the archive has a gap or damage, use the part before it. Later revocations are lost.
+    #[arg(long, conflicts_with = "no_archive")]
+    stop_at_damage: bool,
 }
 
 /// How much of the archive a restore replays.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 pub(crate) struct ReplayFlags {
     #[command(flatten)]
     location: ArchiveFlags,
@@ -39,9 +44,6 @@ pub(crate) struct ReplayFlags {
     /// With `--reapply all`: the changes to leave out.
     #[arg(long, value_name = "REVISION,...", value_delimiter = ',', requires = "reapply")]
     except: Vec<u64>,
-    /// If the archive has a gap or a damaged segment, use the part before it. Later revocations are lost.
-    #[arg(long, conflicts_with = "no_archive")]
-    stop_at_damage: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -55,6 +57,8 @@ enum Choice {
 pub(super) struct Replay {
     /// The archive's location and last revision, if there is one.
     archive: Option<(String, Revision)>,
+    /// The number of changes that were replayed.
+    changes: u64,
     later: Option<Later>,
     chosen: BTreeSet<Revision>,
     skipped: BTreeSet<Revision>,
@@ -107,41 +111,110 @@ impl ArchiveFlags {
             chain => Ok(chain.map(|chain| (archive.location(), chain))),
         }
     }
+}
 
-    /// Reads the archive that continues a backup to its end, and returns facts about it.
-    pub(super) fn verify(
-        &self,
-        store: &Store,
-        backup: &Manifest,
-        identities: &Identities,
-    ) -> anyhow::Result<Vec<(&'static str, serde_json::Value)>> {
-        let Some((location, chain)) = self.open(store, backup, identities)? else {
-            return Ok(vec![("archive", if self.no_archive { "ignored" } else { "none" }.into())]);
-        };
-        let (changes, time) = chain.verify().context("the backup is intact, but its change archive is not")?;
-        Ok(vec![
-            ("archive", location.into()),
-            ("archived changes", changes.into()),
-            ("archive revision", chain.end().0.into()),
-            ("archived until", time.unwrap_or(backup.changed_at).to_string().into()),
-        ])
+impl From<ArchiveFlags> for ReplayFlags {
+    fn from(location: ArchiveFlags) -> Self {
+        Self { location, ..Self::default() }
     }
 }
 
 impl ReplayFlags {
-    /// Returns the backup to restore: the given file, or the newest one in a folder that is not after `--to`.
-    pub(super) fn backup(&self, source: &str) -> anyhow::Result<(Store, String)> {
-        let (store, newest) = catalog::resolve(source)?;
-        let Some(to) = self.to.filter(|_| !source.ends_with(&newest)) else { return Ok((store, newest)) };
-        let is_before = |backup: &catalog::Listed| match to {
-            Target::Revision(revision) => backup.revision <= revision,
-            // A name has whole seconds.
-            Target::Time(time) => backup.created_at.plus_ms(1_000) <= time,
+    /// Returns the names of the backups that can be restored, best first: the given file, or those that are not after `--to`.
+    pub(super) fn backups(&self, source: &Source) -> Vec<String> {
+        let backups = match source {
+            Source::File(_, name) => return vec![name.clone()],
+            Source::Location(_, backups) => backups,
         };
-        let backups = catalog::list(&store)?;
-        let suitable = backups.iter().filter(|backup| is_before(backup)).max_by_key(|backup| backup.revision);
-        let oldest = backups.iter().min_by_key(|backup| backup.revision);
-        Ok((store, suitable.or(oldest).map_or(newest, |backup| backup.name.clone())))
+        let is_before = |backup: &&catalog::Listed| match self.to {
+            None => true,
+            Some(Target::Revision(revision)) => backup.revision <= revision,
+            // A name has whole seconds.
+            Some(Target::Time(time)) => backup.created_at.plus_ms(1_000) <= time,
+        };
+        let suitable: Vec<_> = backups.iter().rev().filter(is_before).collect();
+        let chosen = if suitable.is_empty() { Vec::from_iter(backups.first()) } else { suitable };
+        chosen.into_iter().map(|backup| backup.name.clone()).collect()
+    }
+
+    /// Decides whether a backup that cannot be loaded is passed over for an older one.
+    pub(super) fn pass_over(&self, error: anyhow::Error) -> anyhow::Result<()> {
+        if !error.downcast_ref::<ReadError>().is_some_and(source::may_be_damage) {
+            return Err(error);
+        }
+        if !self.location.stop_at_damage {
+            bail!("{error:#}\n`--stop-at-damage` restores an older backup, and the archive after it");
+        }
+        eprintln!("warning: trying an older backup: {error:#}");
+        Ok(())
+    }
+
+    /// Compares the replayed state with what else the location tells of. Fails if the operator did not name a file and has not
+    /// accepted a loss.
+    pub(super) fn check_newest(
+        &self,
+        source: &Source,
+        replay: &Replay,
+        rebuild: &mut Rebuild,
+        identities: &Identities,
+    ) -> anyhow::Result<()> {
+        let store = self.location.archive.as_deref().map(Store::open).transpose()?;
+        let (store, is_file) = (store.as_ref().unwrap_or(source.store()), matches!(source, Source::File(..)));
+        let Contents { cluster, last, .. } = rebuild.contents()?;
+        let reader = rebuild.store().reader();
+        let doubts = || {
+            let mut doubts = Vec::new();
+            if Receipt::is_forked(store, cluster)? {
+                doubts.push(format!(
+                    "cluster {cluster} has made changes that `{store}` lacks, after a data folder was put back"
+                ));
+            }
+            if let Some(receipt) = Receipt::read(store, cluster)? {
+                match reader.continuity(&receipt.audit)? {
+                    Continuity::Continues => {}
+                    // A backup may have been completed since the location was listed.
+                    Continuity::Behind
+                        if self.to.is_some()
+                            || (!self.backups(source).contains(&receipt.name) && store.exists(&receipt.name)?) => {}
+                    Continuity::Behind => {
+                        doubts.push(format!("the scheduled backup `{}` had later changes", receipt.name));
+                    }
+                    Continuity::Forked => {
+                        doubts.push(format!("the scheduled backup `{}` has another history", receipt.name));
+                    }
+                }
+                if receipt.archive.revision.0 > 0 && replay.archive.is_none() && !self.location.no_archive {
+                    doubts.push(format!("cluster {cluster} had a change archive in `{store}`, which is missing"));
+                }
+            }
+            if is_file {
+                let newer = catalog::list_of(store, cluster)?.pop().filter(|newest| newest.revision > last);
+                let newer = newer.filter(|_| self.to.is_none() && replay.archive.is_none());
+                doubts.extend(newer.map(|newer| format!("`{}` is newer", store.locate(&newer.name))));
+                doubts.extend(source::successors(store, cluster, identities)?.into_iter().map(|successor| {
+                    format!("cluster {cluster} has a successor, {successor}, whose changes are in `{store}` too")
+                }));
+            }
+            anyhow::Ok(doubts)
+        };
+        // Credentials for one file need not reach the others.
+        let doubts = doubts().or_else(|error| if is_file { Ok(vec![format!("{error:#}")]) } else { Err(error) })?;
+        if let Some(doubt) = doubts.first().filter(|_| !is_file && !self.location.stop_at_damage) {
+            bail!(
+                "{doubt}: to lose those changes, revocations included, give `--stop-at-damage` or name a file from `backup list`"
+            );
+        }
+        let overlap = reader.lineage()?.successions().last().and_then(|succession| {
+            let at = Archive::new(store.clone(), succession.previous).head().ok()??.changed_at?;
+            let previous = succession.previous;
+            (at > source::restored_at(succession)).then(|| {
+                format!("cluster {previous} made changes until {at}, after cluster {cluster} was restored from it")
+            })
+        });
+        for doubt in doubts.into_iter().chain(overlap) {
+            eprintln!("warning: later revocations may be missing: {doubt}");
+        }
+        Ok(())
     }
 
     /// Finds the archive and checks the flags against it, before the backup is loaded.
@@ -165,7 +238,7 @@ impl ReplayFlags {
             );
         }
         let Some((location, mut chain)) = self.location.open(store, backup, identities)? else {
-            if self.to.is_some() || self.stop_at_damage {
+            if self.to.is_some() {
                 bail!(
                     "`{store}` has no change archive of cluster {}: give its location with `--archive`",
                     backup.cluster
@@ -173,7 +246,7 @@ impl ReplayFlags {
             }
             return Ok(None);
         };
-        if self.stop_at_damage
+        if self.location.stop_at_damage
             && let Some(damage) = chain.cut_at_damage()?
         {
             eprintln!("warning: the changes after revision {} are lost: {:#}", chain.end(), anyhow::Error::new(damage));
@@ -191,7 +264,7 @@ impl ReplayFlags {
     ) -> anyhow::Result<Replay> {
         let Some((location, chain)) = archive else { return Ok(Replay::default()) };
         let end = chain.end();
-        let later = chain.replay(rebuild.store(), self.to).map_err(|error| match error {
+        let (changes, later) = chain.replay(rebuild.store(), self.to).map_err(|error| match error {
             ReplayError::Archive(_) => anyhow!(
                 "{:#}\n`--stop-at-damage` restores the changes before a gap or damage",
                 anyhow::Error::new(error)
@@ -217,7 +290,7 @@ impl ReplayFlags {
         }
         self.check_choice(&listed)?;
         let (chosen, skipped) = listed.into_iter().partition(|revision| self.is_chosen(*revision) == Some(true));
-        Ok(Replay { archive: Some((location, end)), later, chosen, skipped, reapplied: Reapplied::default() })
+        Ok(Replay { archive: Some((location, end)), changes, later, chosen, skipped, reapplied: Reapplied::default() })
     }
 
     fn is_chosen(&self, revision: Revision) -> Option<bool> {
@@ -265,6 +338,19 @@ fn show(output: Output, change: &Listed, is_chosen: Option<bool>) {
 }
 
 impl Replay {
+    /// Describes the archive for `backup verify`.
+    pub(super) fn facts(&self, flags: &ReplayFlags, state: &Contents) -> Vec<(&'static str, Value)> {
+        let Some((location, end)) = &self.archive else {
+            return vec![("archive", if flags.location.no_archive { "ignored" } else { "none" }.into())];
+        };
+        vec![
+            ("archive", location.as_str().into()),
+            ("archived changes", self.changes.into()),
+            ("archive revision", end.0.into()),
+            ("archived until", state.changed_at.to_string().into()),
+        ]
+    }
+
     /// Says for the audit record how the state was restored.
     pub(super) fn origin(&self) -> String {
         match (&self.archive, &self.later) {

@@ -1,11 +1,12 @@
 //! `portcullis backup restore`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Args;
-use portcullis_backup::BackupReader;
+use portcullis_backup::source::Source;
+use portcullis_backup::{BackupReader, Identities};
 use portcullis_machine::Command;
 use portcullis_machine::command::DeleteWebhook;
 use portcullis_model::{NodeId, Reason};
@@ -14,7 +15,7 @@ use portcullis_pki::ClusterKey;
 
 use super::backup::{IdentityFlag, progress_bar};
 use super::new_cluster::{self, NewCluster};
-use super::point_in_time::ReplayFlags;
+use super::point_in_time::{Replay, ReplayFlags};
 use crate::args::Output;
 use crate::output;
 
@@ -42,6 +43,16 @@ pub(crate) struct Flags {
     without_webhooks: bool,
 }
 
+/// A restore that has done everything but commit.
+pub(super) struct Staged {
+    pub(super) rebuild: Rebuild,
+    pub(super) cluster: NewCluster,
+    pub(super) replay: Replay,
+    /// The backup, which has been read to its end, and its path or URL.
+    pub(super) backup: BackupReader,
+    pub(super) location: String,
+}
+
 /// Runs the command.
 pub(super) async fn run(output: Output, flags: Flags) -> anyhow::Result<ExitCode> {
     new_cluster::confine(&flags.data_dir)?;
@@ -50,16 +61,8 @@ pub(super) async fn run(output: Output, flags: Flags) -> anyhow::Result<ExitCode
 
 fn restore(output: Output, flags: &Flags) -> anyhow::Result<()> {
     let identities = flags.identity.read()?;
-    let (store, name) = flags.replay.backup(&flags.source)?;
-    let unreadable = || format!("cannot restore `{}`", store.locate(&name));
-    let mut backup = BackupReader::new(store.get(&name)?, &identities).with_context(unreadable)?;
-    let key = backup.manifest().cluster_key.as_ref().and_then(|secret| ClusterKey::from_bytes(&secret.0));
-    let archive = flags.replay.open(&store, backup.manifest(), &identities)?;
-    let mut rebuild = Rebuild::empty(&flags.data_dir, NodeId(flags.node_id))?;
-    load(&mut rebuild, &mut backup).with_context(unreadable)?;
-    let mut replay = flags.replay.replay(output, archive, &mut rebuild)?;
-    let cluster = NewCluster::found(&mut rebuild, key, &replay.origin())?;
-    replay.reapply(&mut rebuild)?;
+    let Staged { mut rebuild, cluster, replay, .. } =
+        Staged::new(output, &flags.source, &identities, &flags.replay, &flags.data_dir, NodeId(flags.node_id))?;
     let webhooks = keep_or_delete_webhooks(&mut rebuild, flags.without_webhooks)?;
     cluster.commit(rebuild)?;
 
@@ -78,6 +81,41 @@ fn restore(output: Output, flags: &Flags) -> anyhow::Result<()> {
     }
     output::line(cluster.text(&flags.data_dir));
     Ok(())
+}
+
+impl Staged {
+    /// Builds the state of a new cluster in a staging folder within `data_dir`.
+    pub(super) fn new(
+        output: Output,
+        source: &str,
+        identities: &Identities,
+        flags: &ReplayFlags,
+        data_dir: &Path,
+        node: NodeId,
+    ) -> anyhow::Result<Self> {
+        let source = Source::resolve(source, identities)?;
+        let (store, mut names) = (source.store(), flags.backups(&source).into_iter().peekable());
+        let attempt = |name: &str| {
+            let unreadable = || format!("cannot restore `{}`", store.locate(name));
+            let mut backup = BackupReader::new(store.get(name)?, identities).with_context(unreadable)?;
+            let archive = flags.open(store, backup.manifest(), identities)?;
+            let mut rebuild = Rebuild::empty(data_dir, node)?;
+            load(&mut rebuild, &mut backup).with_context(unreadable)?;
+            anyhow::Ok((backup, store.locate(name), archive, rebuild))
+        };
+        let (backup, location, archive, mut rebuild) = loop {
+            match attempt(&names.next().expect("INVARIANT: a source has a backup")) {
+                Err(error) if names.peek().is_some() => flags.pass_over(error)?,
+                loaded => break loaded?,
+            }
+        };
+        let mut replay = flags.replay(output, archive, &mut rebuild)?;
+        flags.check_newest(&source, &replay, &mut rebuild, identities)?;
+        let key = backup.manifest().cluster_key.as_ref().and_then(|secret| ClusterKey::from_bytes(&secret.0));
+        let cluster = NewCluster::found(&mut rebuild, key, &replay.origin())?;
+        replay.reapply(&mut rebuild)?;
+        Ok(Self { rebuild, cluster, replay, backup, location })
+    }
 }
 
 /// Makes the backup the staged state, and verifies it.

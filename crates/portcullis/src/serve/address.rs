@@ -3,7 +3,6 @@
 //! Other members call a node at one peer address. A process elsewhere could still call them under the same id, win an election, and
 //! never hear from its followers. So a node sends only probes and announcements until the members call it where it runs.
 
-use std::io::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
@@ -242,13 +241,7 @@ impl<'a> Addresses<'a> {
     }
 
     fn record(&mut self) {
-        let write = || {
-            let mut file = tempfile::NamedTempFile::new_in(self.data_dir)?;
-            file.write_all(&serde_json::to_vec(&self.own)?)?;
-            file.as_file().sync_all()?;
-            file.persist(self.data_dir.join(FILE))?;
-            anyhow::Ok(())
-        };
+        let write = || crate::durable_file::replace(&self.data_dir.join(FILE), &serde_json::to_vec(&self.own)?);
         if let Err(error) = write() {
             tracing::warn!(%error, file = FILE, "cannot record this node's addresses");
         }

@@ -1,15 +1,48 @@
 //! The backup settings of a node.
 
+use std::io::ErrorKind;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use portcullis_backup::{Recipients, Store};
 use portcullis_server::{BackupSchedule, Backups};
 
+use crate::durable_file;
 use crate::settings::Settings;
 
 /// The longest interval, which is a year.
 const EVERY_S_MAX: u64 = 366 * 24 * 60 * 60;
+
+/// The file in the data folder that names the location, for `cluster force-new`.
+const LOCATION_FILE: &str = "backup-to";
+
+/// Returns the location that the node of a data folder last had.
+pub(crate) fn last_location(data_dir: &Path) -> anyhow::Result<Option<String>> {
+    let path = data_dir.join(LOCATION_FILE);
+    match std::fs::read_to_string(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).with_context(|| format!("cannot read `{}`", path.display())),
+    }
+}
+
+/// Builds the backup configuration of a node that starts, and records its location.
+pub(super) fn start(settings: &Settings, data_dir: &Path) -> anyhow::Result<Backups> {
+    let backups = get(settings)?;
+    let location = match backups.schedule.as_ref().map(|schedule| schedule.store.folder()) {
+        Some(Some(folder)) => Some(std::path::absolute(folder)?.display().to_string()),
+        Some(None) | None => settings.backup_to.value.clone(),
+    };
+    // A start without the setting keeps the file: the location may still be ahead of this node.
+    if let Some(location) = location
+        && last_location(data_dir)?.as_ref() != Some(&location)
+    {
+        let path = data_dir.join(LOCATION_FILE);
+        durable_file::replace(&path, location.as_bytes())
+            .with_context(|| format!("cannot write `{}`", path.display()))?;
+    }
+    Ok(backups)
+}
 
 /// Builds the backup configuration, without accessing the destination.
 pub(crate) fn get(settings: &Settings) -> anyhow::Result<Backups> {

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use portcullis_consensus::Peer;
-use portcullis_model::NodeId;
+use portcullis_model::{ClusterId, NodeId};
 use portcullis_node::{ATTEMPT_LIFETIME, Node};
 use portcullis_pki::tls::Credentials;
 use portcullis_pki::{NodeCredentials, PendingKey};
@@ -27,6 +27,7 @@ use super::advertise;
 use super::problem::Problem;
 use crate::logging;
 use crate::settings::Settings;
+use crate::standing::{Member, Report};
 use discovery::{Discovery, Plan};
 use founding::Founding;
 pub(super) use options::check;
@@ -40,6 +41,7 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(90);
 /// A node that was started with `bootstrap-expect`, once it has an id and credentials.
 pub(super) struct Bootstrap {
     pub id: NodeId,
+    pub cluster: ClusterId,
     /// Its addresses and region.
     pub advertised: Peer,
     discovery: Discovery,
@@ -103,7 +105,15 @@ impl Bootstrap {
         let is_founder = founding::is_incomplete(&empty.data_dir, &credentials)?;
         let founding = empty.founding.filter(|_| is_founder);
         let replace_after = Duration::from_secs(settings.bootstrap_replace_after_s.value);
-        Ok(Self { id: credentials.name.node, advertised, discovery, responder, founding, replace_after })
+        Ok(Self {
+            id: credentials.name.node,
+            cluster: credentials.name.cluster,
+            advertised,
+            discovery,
+            responder,
+            founding,
+            replace_after,
+        })
     }
 
     /// Completes a new cluster, admits empty nodes, and has this node promoted. Returns the reason if the node must stop.
@@ -129,6 +139,22 @@ impl Bootstrap {
             tokio::time::sleep(PROMOTION_EVERY).await;
         }
         Ok(())
+    }
+
+    /// Returns the number of nodes that there should be.
+    pub(super) fn expected(&self) -> usize {
+        self.discovery.expected as usize
+    }
+
+    /// Sets what this node tells its peers about its cluster.
+    pub(super) fn report(&self, report: Report) {
+        self.responder.report(report);
+    }
+
+    /// Returns the members of any cluster that are found under `bootstrap-peers`, and whether all expected nodes have answered.
+    pub(super) async fn members(&self) -> (Vec<Member>, bool) {
+        let survey = self.discovery.survey().await;
+        (survey.members().map(|(_, member)| member).collect(), survey.is_complete())
     }
 
     /// Returns the peer addresses that the members found under `bootstrap-peers` advertise now.

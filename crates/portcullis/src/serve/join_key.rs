@@ -3,22 +3,26 @@
 //! INVARIANT: the key is deleted once the node has joined, and lies beside the log until then. A node that has lost its log has
 //! forgotten its votes, and must not be able to repeat its join.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::fs;
+use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context;
 use portcullis_node::Node;
+
+use crate::durable_file;
 
 const FOLDER: &str = "log";
 const FILE: &str = "JOIN";
 
 /// Returns the stored key, or stores a new one.
 pub(super) fn load_or_create(node: &Node, data_dir: &Path) -> anyhow::Result<String> {
-    let folder = data_dir.join(FOLDER);
-    let path = folder.join(FILE);
+    let path = data_dir.join(FOLDER).join(FILE);
     let key = match fs::read_to_string(&path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => create(&folder, node.new_key().to_string()),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let key = node.new_key().to_string();
+            durable_file::replace(&path, key.as_bytes()).map(|()| key)
+        }
         read => read,
     };
     key.with_context(|| format!("cannot read or write `{}`", path.display()))
@@ -36,13 +40,4 @@ pub(super) fn delete(data_dir: &Path) -> anyhow::Result<()> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed.with_context(|| format!("cannot delete `{}`", path.display())),
     }
-}
-
-fn create(folder: &Path, key: String) -> io::Result<String> {
-    let mut file = tempfile::NamedTempFile::new_in(folder)?;
-    file.write_all(key.as_bytes())?;
-    file.as_file().sync_all()?;
-    file.persist(folder.join(FILE))?;
-    File::open(folder)?.sync_all()?;
-    Ok(key)
 }

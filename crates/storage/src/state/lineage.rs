@@ -1,16 +1,19 @@
 //! The clusters whose state this one took over, by a restore or after a lost majority.
 
 use portcullis_machine::command::{RestoreCluster, Succession};
-use portcullis_model::{ClusterId, NodeId, Revision};
+use portcullis_model::{ClusterId, GroupId, NodeId, Revision};
 use serde::{Deserialize, Serialize};
 
 use super::batch::Batch;
-use super::keys::suffix;
+use super::keys::{Keys, suffix};
 use super::reader::Reader;
 use super::reads::{Reads, StoreError};
+use super::row;
+use super::snapshot::Chunk;
 use super::source::Source;
 use super::table::Global;
 use super::tables::cluster::{ADMITTED_NODE, LINEAGE, RETIRED_NODE};
+use crate::codec::DecodeError;
 
 /// A cluster's successions, oldest first. Empty if it was never restored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +23,25 @@ impl Lineage {
     /// Returns the id of the first cluster, if that is not this one.
     pub fn origin(&self) -> Option<ClusterId> {
         self.0.first().map(|succession| succession.previous)
+    }
+
+    /// Returns the successions, oldest first.
+    pub fn successions(&self) -> &[Succession] {
+        &self.0
+    }
+
+    /// Returns the ids of the previous clusters, oldest first.
+    pub fn predecessors(&self) -> Vec<ClusterId> {
+        self.0.iter().map(|succession| succession.previous).collect()
+    }
+
+    /// Looks for the lineage in the next chunk of a dump. Returns `None` if it may be in a later one.
+    pub fn in_chunk(chunk: &Chunk) -> Result<Option<Self>, DecodeError> {
+        let wanted = LINEAGE.key(Keys { group: GroupId::FIRST }, Global, ());
+        match chunk.decode_rows()?.into_iter().find(|(key, _)| *key >= wanted.as_bytes()) {
+            Some((key, value)) if key == wanted.as_bytes() => row::decode(value).map(Some),
+            found => Ok((found.is_some() || chunk.last).then(Self::default)),
+        }
     }
 
     /// Returns the succession that skipped a revision, if any.

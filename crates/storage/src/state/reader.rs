@@ -24,7 +24,7 @@ use super::store::Shared;
 use super::sum::Sum;
 use super::table::Global;
 use super::tables::access_reviews::ACCESS_REVIEW;
-use super::tables::cluster::{CHANGE, LEADER_PREFERENCE};
+use super::tables::cluster::{CHANGE, HISTORY_RETENTION_S, LEADER_PREFERENCE};
 use super::tables::entitlements::ENTITLEMENT;
 use super::tables::grants::{END_DUE, START_DUE};
 use super::tables::update;
@@ -209,6 +209,11 @@ impl Reader {
     /// The regions in which the leader should be, best first.
     pub fn leader_preference(&self) -> Result<Vec<Region>, StoreError> {
         Ok(self.reads().get(&LEADER_PREFERENCE, Global, ())?.unwrap_or_default())
+    }
+
+    /// Returns the history retention that a leader last had as a setting, in seconds.
+    pub fn history_retention_s(&self) -> Result<Option<u64>, StoreError> {
+        self.reads().get(&HISTORY_RETENTION_S, Global, ())
     }
 
     /// Returns the certificate authorities and join tokens for nodes.

@@ -64,7 +64,9 @@ pub(crate) async fn create(client: &Client, flags: Flags) -> anyhow::Result<v1::
     let Flags { destination, recipient } = flags;
     // Checked here too, so that a secret key that is given by mistake is not sent.
     Recipients::parse(&recipient).context("--recipient")?;
-    let (store, name) = if catalog::is_container(&destination) {
+    // Credentials that may only write cannot list.
+    let is_prefix = || block_in_place(|| catalog::is_prefix_in_use(&destination)).unwrap_or(false);
+    let (store, name) = if catalog::is_container(&destination) || is_prefix() {
         (Store::open(&destination)?, None)
     } else {
         let (store, name) = Store::of_object(&destination)?;

@@ -12,6 +12,7 @@ use super::RETRY_EVERY;
 use super::protocol::{self, Stage, Status};
 use crate::serve::advertise::Host;
 use crate::serve::problem::Problem;
+use crate::standing::Member;
 
 /// The most addresses of one name that are called, and so the largest expected size.
 pub(super) const ADDRESSES_MAX: usize = 32;
@@ -85,11 +86,9 @@ impl Discovery {
 impl Survey {
     /// Decides for the empty node that runs as process `me`.
     pub(super) fn plan(&self, me: u128) -> Plan {
-        let mut clusters: BTreeMap<&str, Vec<(u64, SocketAddr)>> = BTreeMap::new();
-        for (address, status) in self.answers() {
-            if let Stage::Member { cluster, node, .. } = &status.stage {
-                clusters.entry(cluster).or_default().push((*node, address));
-            }
+        let mut clusters: BTreeMap<String, Vec<(u64, SocketAddr)>> = BTreeMap::new();
+        for (address, member) in self.members().filter(|(_, member)| !member.is_superseded()) {
+            clusters.entry(member.cluster).or_default().push((member.node, address));
         }
         if clusters.len() > 1 {
             let ids = clusters.into_keys().collect::<Vec<_>>().join(", ");
@@ -103,6 +102,20 @@ impl Survey {
             return Plan::Join(members.into_iter().map(|(_, address)| address).collect());
         }
         self.all_empty(me).map_or_else(Plan::Wait, Plan::Found)
+    }
+
+    pub(super) fn members(&self) -> impl Iterator<Item = (SocketAddr, Member)> {
+        self.answers().filter_map(|(address, status)| match &status.stage {
+            Stage::Member { cluster, node, .. } => {
+                Some((address, Member { cluster: cluster.clone(), node: *node, report: status.report.clone() }))
+            }
+            Stage::Empty { .. } | Stage::Busy => None,
+        })
+    }
+
+    /// Whether all expected nodes have answered.
+    pub(super) fn is_complete(&self) -> bool {
+        self.answers().map(|(_, status)| status.process).collect::<BTreeSet<_>>().len() >= self.expected as usize
     }
 
     pub(super) fn peer_addresses(&self) -> Vec<(NodeId, String)> {
@@ -193,7 +206,7 @@ mod tests {
                 "m" | "n" => Ok(member(&word[..1])),
                 _ => Err("down".to_owned()),
             };
-            let status = stage.map(|stage| Status { process: word[1..2].parse().unwrap(), stage });
+            let status = stage.map(|stage| Status { process: word[1..2].parse().unwrap(), stage, report: None });
             (SocketAddr::new(ip.parse().unwrap(), port), status)
         };
         let names = text.split('|').map(|name| ("name".to_owned(), name.split_whitespace().map(&mut reply).collect()));

@@ -17,6 +17,8 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 
+use crate::standing::Report;
+
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Long enough for the lease of a lost voter to end, which holds up writes.
 const ADMIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,6 +41,9 @@ pub(super) struct Status {
     /// A random number that identifies the process.
     pub process: u128,
     pub stage: Stage,
+    /// Absent in the reply of release 0.2.0.
+    #[serde(default)]
+    pub report: Option<Report>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +70,7 @@ pub(super) struct Admitted {
 pub(super) struct Responder {
     pub process: u128,
     stage: Mutex<Stage>,
+    report: tokio::sync::watch::Sender<Report>,
     /// Set once this node can admit others.
     member: OnceLock<(Weak<Node>, Credentials)>,
     /// Held during an admission, so that applicants do not compete for an id.
@@ -133,7 +139,13 @@ impl Admitted {
 impl Responder {
     pub(super) fn new(stage: Stage) -> Arc<Self> {
         let (member, admission) = (OnceLock::new(), tokio::sync::Mutex::new(()));
-        Arc::new(Self { process: rand::random(), stage: Mutex::new(stage), member, admission })
+        Arc::new(Self {
+            process: rand::random(),
+            stage: Mutex::new(stage),
+            report: tokio::sync::watch::Sender::default(),
+            member,
+            admission,
+        })
     }
 
     pub(super) fn serve(self: &Arc<Self>, listener: TcpListener, secured: &BootstrapTls) {
@@ -158,6 +170,10 @@ impl Responder {
         *self.lock() = stage;
     }
 
+    pub(super) fn report(&self, report: Report) {
+        self.report.send_replace(report);
+    }
+
     pub(super) fn admit_through(&self, node: &Arc<Node>, credentials: Credentials) {
         self.member.get_or_init(|| (Arc::downgrade(node), credentials));
     }
@@ -165,11 +181,13 @@ impl Responder {
     async fn answer(&self, request: &[u8]) -> anyhow::Result<Reply> {
         let Request::Join { attempt, certificate_request, peer, command_version } = serde_json::from_slice(request)?
         else {
-            return Ok(Reply::Status(Status { process: self.process, stage: self.stage() }));
+            let report = Some(self.report.borrow().clone());
+            return Ok(Reply::Status(Status { process: self.process, stage: self.stage(), report }));
         };
         let deadline = Instant::now() + ADMIT_TIMEOUT;
         let Some((node, credentials)) = self.member.get() else { bail!("the node is starting") };
         let node = node.upgrade().context("the node is stopping")?;
+        node.withheld().map_or(Ok(()), Err)?;
         let _exclusive = self.admission.lock().await;
         let trust = node.trust(deadline).await?;
         let signer = trust.authorities.last().context("the cluster has no certificate authority")?;

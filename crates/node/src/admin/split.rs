@@ -1,0 +1,46 @@
+//! Keeps a node from serving while another cluster with the same data and keys may serve too.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::node::Node;
+
+/// Why a node serves no client, and does nothing outside its cluster.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Withheld {
+    /// The node does not know yet which clusters its peers belong to.
+    #[error("this node is asking its peers whether another cluster has taken its place: try another node")]
+    Asking,
+    /// Another cluster runs. The text names it and the remedy.
+    #[error("CLUSTER_SPLIT: {0}")]
+    Split(String),
+}
+
+/// A [`Withheld`] whose absence is cheap to read.
+#[derive(Default)]
+pub(crate) struct Gate {
+    is_closed: AtomicBool,
+    reason: Mutex<Option<Withheld>>,
+}
+
+impl Node {
+    /// Stops serving for a reason, or serves again.
+    pub fn withhold(&self, reason: Option<Withheld>) {
+        let mut held = self.gate.reason.lock().expect("INVARIANT: nothing panics while holding the reason");
+        self.gate.is_closed.store(reason.is_some(), Ordering::SeqCst);
+        *held = reason;
+    }
+
+    /// Returns why the node does not serve.
+    pub fn withheld(&self) -> Option<Withheld> {
+        if !self.gate.is_closed.load(Ordering::SeqCst) {
+            return None;
+        }
+        self.gate.reason.lock().expect("INVARIANT: nothing panics while holding the reason").clone()
+    }
+
+    /// Returns whether this node acts for the cluster towards webhook receivers and the backup location.
+    pub fn represents_cluster(&self) -> bool {
+        self.leader() == Some(self.id()) && self.withheld().is_none()
+    }
+}
