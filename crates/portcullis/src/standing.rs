@@ -34,6 +34,8 @@ pub(crate) struct Report {
     pub predecessors: Vec<String>,
     /// The number of its cluster's voters, if it knows that.
     pub voters: Option<usize>,
+    /// Whether an operator has chosen its cluster.
+    pub is_chosen: bool,
 }
 
 /// A node that has answered. One of release 0.2.0 has no report.
@@ -79,7 +81,8 @@ impl Standing {
             Self::Serving | Self::Restored => None,
             Self::Held { rival, .. } => Some(format!(
                 "this node belongs to the restored cluster {cluster}, and has found another cluster, {rival}, among its peers: \
-                 to keep this one, restart with `--keep-cluster {cluster}`; to keep the other, empty this node's data folder"
+                 to keep this one, restart with `--keep-cluster {cluster}`, which the other must not have, and repeat the other's \
+                 revocations; to keep the other, empty this node's data folder"
             )),
             Self::Superseded { by } => Some(format!(
                 "this node belongs to cluster {cluster}, and another cluster, {by}, was restored from it and has served: empty \
@@ -96,12 +99,10 @@ impl Standing {
         if let Some(by) = situation.members.iter().find_map(|member| situation.superseding(member)) {
             return Self::Superseded { by };
         }
-        if situation.is_chosen {
-            return Self::Serving;
-        }
         let has_served = self.has_served();
         match situation.others().find(|other| situation.is_rival(other, has_served)) {
             Some(other) => Self::Held { rival: other.cluster.clone(), has_served },
+            None if situation.is_chosen => Self::Serving,
             // A rival that is silent may only be cut off. Emptying its data folders is a choice.
             None if matches!(self, Self::Held { .. })
                 && (!situation.is_complete || situation.others().next().is_some()) =>
@@ -167,6 +168,11 @@ impl Situation<'_> {
     }
 
     fn is_rival(&self, other: &Member, has_served: bool) -> bool {
+        // Choosing two restores chooses neither. A predecessor's choice is from an earlier recovery.
+        let is_chosen_too = other.report.as_ref().is_some_and(|report| report.is_chosen);
+        if self.is_chosen && (!is_chosen_too || self.predecessors.contains(&other.cluster)) {
+            return false;
+        }
         if self.predecessors.contains(&other.cluster) {
             let nodes = || self.others().filter(|member| member.cluster == other.cluster);
             let voters = nodes().filter_map(|member| member.report.as_ref()?.voters).min().unwrap_or(self.expected);
@@ -197,7 +203,12 @@ mod tests {
             _ => None,
         };
         let member = |(word, node): (&str, u64)| {
-            let report = Report { standing: standing(word), predecessors: predecessors(word), voters: None };
+            let report = Report {
+                standing: standing(word),
+                predecessors: predecessors(word),
+                voters: None,
+                is_chosen: word.ends_with('!'),
+            };
             Member { cluster: word[..1].to_owned(), node, report: (!word.ends_with("old")).then_some(report) }
         };
         let members: Vec<Member> = peers.split(' ').filter(|word| word.len() > 1).zip(1..).map(member).collect();
@@ -228,6 +239,11 @@ mod tests {
             ("bR", "cR e", 'H'),
             ("bR", "xS e", 'H'),
             ("bR!", "aS aS", 'S'),
+            ("bR!", "aS! aS!", 'S'),
+            ("bR!", "cS e", 'S'),
+            ("bR!", "cS! e", 'H'),
+            ("bS!", "cS! e", 'H'),
+            ("bS!", "ch! e", 'S'),
             ("bh", "- -", 'H'),
             ("bh", "aS e", 'H'),
             ("bh", "e e", 'S'),

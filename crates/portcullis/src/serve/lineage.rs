@@ -115,7 +115,12 @@ impl<'a> Guard<'a> {
         let predecessors: Vec<String> = self.node.predecessors().iter().map(ToString::to_string).collect();
         let voters =
             self.node.group_status().voters.last().map(std::collections::BTreeSet::len).filter(|count| *count > 0);
-        bootstrap.report(Report { standing: Some(self.standing.clone()), predecessors: predecessors.clone(), voters });
+        bootstrap.report(Report {
+            standing: Some(self.standing.clone()),
+            predecessors: predecessors.clone(),
+            voters,
+            is_chosen: self.is_chosen,
+        });
         predecessors
     }
 
