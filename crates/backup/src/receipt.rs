@@ -65,6 +65,11 @@ impl Receipt {
         Ok(unsealed::<Self>(&String::from_utf8_lossy(&bytes)).filter(|receipt| receipt.cluster == cluster))
     }
 
+    /// Returns whether a cluster has a receipt, even a damaged one.
+    pub fn exists(store: &Store, cluster: ClusterId) -> Result<bool, StoreError> {
+        store.exists(&format!("{FOLDER}{cluster}.receipt"))
+    }
+
     /// Replaces the cluster's receipt.
     pub fn write(&self, store: &Store) -> Result<(), StoreError> {
         store.put(&format!("{FOLDER}{}.receipt", self.cluster), sealed(self).as_bytes())

@@ -183,7 +183,7 @@ async fn reapplied_removals_keep_no_access_that_rests_on_later_additions() -> an
 }
 
 /// Runs the commands `before` and `later`, and restores to the point between them. All later removals are reapplied, except the first
-/// `skipped`. Returns the restored cluster.
+/// `skipped`. A later command that begins with `!` must be refused. Returns the restored cluster.
 async fn rewound(folder: &Path, before: &[&str], later: &[&str], skipped: usize) -> anyhow::Result<Cluster> {
     let backups = folder.join("backups").display().to_string();
     let mut cluster = Cluster::start_with(1, &["--backup-to", &backups, "--archive-changes"]).await?;
@@ -191,7 +191,10 @@ async fn rewound(folder: &Path, before: &[&str], later: &[&str], skipped: usize)
     wait::until_true("the first backup", WAIT_TIMEOUT, has_backup).await?;
     assert_statuses(&cluster, before, 0).await?;
     let (point, _) = cluster.agreed_hash().await?;
-    assert_statuses(&cluster, later, 0).await?;
+    for line in later {
+        let (line, status) = line.strip_prefix('!').map_or((*line, 0), |refused| (refused, 2));
+        assert_statuses(&cluster, &[line], status).await?;
+    }
     until_archived(&cluster).await?;
     cluster.kill(1)?;
     cluster.wipe(1)?;
@@ -352,6 +355,27 @@ async fn removals_that_found_nothing_after_an_accident_are_reapplied() -> anyhow
     .await?;
     let denied = ["bob view", "cat view", "dan view", "eve view", "gus own", "hal share"]
         .map(|what| format!("check user:{what} doc:plan"));
+    assert_statuses(&cluster, &denied.each_ref().map(String::as_str), 1).await?;
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removals_that_were_refused_after_an_accident_are_reapplied() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let before = [
+        "tenant create acme",
+        "--tenant acme role create editor --permission doc#edit --permission doc#share",
+        "--tenant acme grant user:ann editor doc:plan",
+        "--tenant acme grant user:bob editor doc:plan --id bob",
+    ];
+    let later = [
+        "tenant delete acme",
+        "!--tenant acme role update editor --permission doc#edit --permission doc#own",
+        "!--tenant acme revoke bob",
+    ];
+    let cluster = rewound(folder.path(), &before, &later, 1).await?;
+    assert_statuses(&cluster, &["--tenant acme check user:ann edit doc:plan"], 0).await?;
+    let denied = ["ann share", "ann own", "bob edit"].map(|what| format!("--tenant acme check user:{what} doc:plan"));
     assert_statuses(&cluster, &denied.each_ref().map(String::as_str), 1).await?;
     cluster.finish()
 }

@@ -9,7 +9,7 @@ use portcullis_model::{GrantId, Relationship};
 
 use super::{Reapplication, is_left_out};
 use crate::command::{Context, Stop, Update, revoke};
-use crate::elevation::{self, Elevation, EndGrant, Ending, SetEdit};
+use crate::elevation::{self, Elevation, EndGrant, Ending};
 use crate::{Change, Command, Effect, Outcome, Read, Refusal, RefusalKind, State, Touch, idp};
 
 /// Stands for no limit. An accident may have removed more than one command can.
@@ -60,12 +60,14 @@ fn found_nothing(refusal: &Refusal) -> bool {
         || matches!(refusal, Refusal::Elevation(refusal) if matches!(**refusal, GrantOver(_) | NotInRole { .. }))
 }
 
+/// Of a changed role, only what it loses is reapplied.
 fn only_removes(command: &Command) -> bool {
     deletes_what_it_names(command)
         || matches!(
             command,
             Command::DeleteTenant(_)
                 | Command::DeleteRole(_)
+                | Command::UpdateRole(_)
                 | Command::CreateLock(_)
                 | Command::DeactivateSubject(_)
                 | Command::WriteRelationships(_)
@@ -75,6 +77,7 @@ fn only_removes(command: &Command) -> bool {
                         | Elevation::Close(_)
                         | Elevation::DeleteEntitlement(_)
                         | Elevation::EditRole(_)
+                        | Elevation::WriteRole(_)
                 )
         )
 }
@@ -169,16 +172,9 @@ fn decided_again<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Ve
     };
     let had_effect =
         change.effects.iter().any(|effect| !matches!(effect, Effect::Remember { .. } | Effect::Forget { .. }));
-    let is_replaced = |edit: &elevation::EditRole| {
-        matches!(edit.permissions, SetEdit::Replace(_)) || matches!(edit.inherits, SetEdit::Replace(_))
-    };
     effects.retain(|effect| match effect {
         Effect::PutGrant { .. } | Effect::DeleteRelationship { .. } => true,
         Effect::PutDeactivation { .. } => !has(effect),
-        // The role may have been missing because it was deleted on purpose, and its new contents are then no removal.
-        Effect::PutRole { .. } if change.result.is_err() => {
-            matches!(&change.command, Command::Elevate(Elevation::EditRole(edit)) if !is_replaced(edit))
-        }
         _ => !had_effect,
     });
     Ok(effects)

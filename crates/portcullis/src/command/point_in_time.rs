@@ -186,6 +186,10 @@ impl ReplayFlags {
                 if receipt.archive.revision.0 > 0 && replay.archive.is_none() && !self.location.no_archive {
                     doubts.push(format!("cluster {cluster} had a change archive in `{store}`, which is missing"));
                 }
+            } else if Receipt::exists(store, cluster)? {
+                eprintln!(
+                    "warning: the receipt in `{store}` is damaged, so a lost backup or archive would go unnoticed"
+                );
             }
             if is_file {
                 let newer = catalog::list_of(store, cluster)?.pop().filter(|newest| newest.revision > last);
@@ -249,7 +253,7 @@ impl ReplayFlags {
         if self.location.stop_at_damage
             && let Some(damage) = chain.cut_at_damage()?
         {
-            eprintln!("warning: the changes after revision {} are lost: {:#}", chain.end(), anyhow::Error::new(damage));
+            eprintln!("warning: any changes after revision {} are lost: {:#}", chain.end(), anyhow::Error::new(damage));
         }
         Ok(Some((location, chain)))
     }
