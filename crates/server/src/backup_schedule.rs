@@ -145,7 +145,7 @@ impl Scheduler {
             return Err(why.into());
         }
         if matches!(finding, Ok(LocationFinding::Defect(_))) {
-            // The defect may show only in the contents, and must be found again until it is mended.
+            // Listing the files may not detect this defect, so keep reading them until a backup repairs it.
             term.read_at = term.read_at.min(began.max(term.retry_at));
         }
         let left = self.time_left(node, location).await.unwrap_or_default();

@@ -153,7 +153,7 @@ async fn endpoints(global: &Global, tenant: &str) -> anyhow::Result<Vec<Endpoint
     Ok(endpoints)
 }
 
-/// Returns a warning if some node of the cluster is not behind any endpoint. Nodes are told apart by their ids, because
+/// Returns a warning if some node of the cluster is not among the endpoints. Nodes are compared by id, because
 /// one node has many addresses.
 async fn missing_nodes(endpoints: &[Endpoint]) -> Option<String> {
     let statuses = join_all(endpoints.iter().map(|endpoint| endpoint.client.status(v1::StatusRequest {}))).await;
