@@ -7,12 +7,12 @@ use nix::time::{ClockId, clock_gettime};
 
 /// A reading of this machine's clocks.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Moment {
+pub(crate) struct ClockReading {
     boot: Duration,
     raw: Duration,
 }
 
-impl Moment {
+impl ClockReading {
     pub(crate) fn now() -> Self {
         Self { boot: get(ClockId::CLOCK_BOOTTIME), raw: get(ClockId::CLOCK_MONOTONIC_RAW) }
     }
@@ -36,7 +36,7 @@ mod tests {
 
     #[test]
     fn the_larger_elapsed_time_is_used() {
-        let at = |boot, raw| Moment { boot: Duration::from_secs(boot), raw: Duration::from_secs(raw) };
+        let at = |boot, raw| ClockReading { boot: Duration::from_secs(boot), raw: Duration::from_secs(raw) };
         assert_eq!(at(10, 10).age(&at(15, 12)), Duration::from_secs(5));
         assert_eq!(at(10, 10).age(&at(15, 9)), Duration::MAX);
     }

@@ -119,504 +119,1092 @@ mod lookups;
 impl Client {
     method!(
         /// Checks one permission.
+        ///
+        /// # Errors
+        ///
+        /// `PERMISSION_NOT_FOUND` if neither the schema nor a role names the permission, and the other
+        /// [evaluation errors](Error#evaluation-errors). Also the [common errors](Error#common-errors).
+        ///
+        /// # Examples
+        ///
+        /// ```no_run
+        /// use portcullis_client::v1;
+        ///
+        /// # async fn example(client: portcullis_client::Client) -> Result<(), portcullis_client::Error> {
+        /// let item = v1::CheckItem {
+        ///     subject: "user:alice".into(),
+        ///     permission: "view".into(),
+        ///     resource: "document:plan".into(),
+        ///     context: r#"{"ip": "10.0.0.1"}"#.into(),
+        /// };
+        /// let response = client.check(v1::CheckRequest { item: Some(item), ..Default::default() }).await?;
+        /// println!("allowed: {}", response.decision() == v1::Decision::Allow);
+        /// # Ok(())
+        /// # }
+        /// ```
         check: AuthorizationClient, CheckRequest => CheckResponse, decide, tenant
     );
     method!(
         /// Checks many permissions at one revision.
+        ///
+        /// # Errors
+        ///
+        /// `TOO_MANY` if the batch is too large, and [`Error::TooOld`] if the response is late. A check that cannot be
+        /// evaluated sets `error_reason` in its own result. Also the [common errors](Error#common-errors).
         batch_check: AuthorizationClient, BatchCheckRequest => BatchCheckResponse, decide, tenant
     );
     method!(
         /// Lists the permissions that a subject has on a resource.
+        ///
+        /// # Errors
+        ///
+        /// The [evaluation errors](Error#evaluation-errors), such as `DEPTH_EXCEEDED`. Also the
+        /// [common errors](Error#common-errors).
         lookup_permissions: AuthorizationClient, LookupPermissionsRequest => LookupPermissionsResponse, decide, tenant
     );
     method!(
         /// Lists the subjects that had a permission on a resource during a time range, with the intervals and reasons.
+        ///
+        /// # Errors
+        ///
+        /// `TIME_NOT_RETAINED` if the range starts before the retained history, `PAST_TOO_LONG` if it has too many
+        /// changes, and `PAST_TOO_LARGE` if the tenant is too large to reconstruct. Also the
+        /// [common errors](Error#common-errors).
         lookup_past_subjects: AuthorizationClient, LookupPastSubjectsRequest => stream LookupPastSubjectsResponse, tenant
     );
     method!(
         /// Checks one permission and explains the decision.
+        ///
+        /// # Errors
+        ///
+        /// `PERMISSION_NOT_FOUND` if neither the schema nor a role names the permission, and the other
+        /// [evaluation errors](Error#evaluation-errors). Also the [common errors](Error#common-errors).
         explain: AuthorizationClient, ExplainRequest => ExplainResponse, decide, tenant
     );
     method!(
         /// Creates, touches and deletes relationships.
+        ///
+        /// # Errors
+        ///
+        /// `RELATIONSHIP_EXISTS` if a relationship to create exists, `TOO_MANY` for over 1,000 updates, and the
+        /// [schema errors](Error#schema-errors). Also the [common errors](Error#common-errors).
+        ///
+        /// # Examples
+        ///
+        /// ```no_run
+        /// use portcullis_client::v1;
+        ///
+        /// # async fn example(client: portcullis_client::Client) -> Result<(), portcullis_client::Error> {
+        /// let updates = vec![v1::RelationshipUpdate {
+        ///     operation: v1::relationship_update::Operation::Touch.into(),
+        ///     relationship: "group:eng#member@user:alice".into(),
+        /// }];
+        /// client.write_relationships(v1::WriteRelationshipsRequest { updates, ..Default::default() }).await?;
+        /// # Ok(())
+        /// # }
+        /// ```
         write_relationships: RelationshipsClient,
         WriteRelationshipsRequest => WriteRelationshipsResponse, write_or_remove, tenant, key
     );
     method!(
         /// Deletes every relationship that matches a filter.
+        ///
+        /// # Errors
+        ///
+        /// `FILTER_TOO_WIDE` if too many match, and `TYPE_NOT_FOUND`, `RELATION_NOT_FOUND` or `SCHEMA_REQUIRED` if the
+        /// filter does not fit the schema. Also the [common errors](Error#common-errors).
         delete_relationships: RelationshipsClient,
         DeleteRelationshipsRequest => DeleteRelationshipsResponse, remove, tenant, key
     );
     method!(
         /// Lists relationships.
+        ///
+        /// # Errors
+        ///
+        /// `REVISION_NOT_RETAINED` if the requested revision is older than the retained history. Also the
+        /// [common errors](Error#common-errors).
         read_relationships: RelationshipsClient, ReadRelationshipsRequest => ReadRelationshipsResponse, call, tenant
     );
     method!(
         /// Streams all matching relationships at one revision.
+        ///
+        /// # Errors
+        ///
+        /// `REVISION_NOT_RETAINED` if the requested revision is older than the retained history. Also the
+        /// [common errors](Error#common-errors).
         export_relationships: RelationshipsClient, ExportRelationshipsRequest => stream ExportRelationshipsResponse, tenant
     );
     method!(
         /// Sets a tenant's schema.
+        ///
+        /// # Errors
+        ///
+        /// `SCHEMA_INVALID` if it does not compile, `SCHEMA_IN_USE` if it disallows stored relationships or locks, and
+        /// `SCHEMA_OF_SYSTEM` in the tenant `system`. Also the [common errors](Error#common-errors).
         write_schema: SchemasClient, WriteSchemaRequest => WriteSchemaResponse, remove, tenant, key
     );
     method!(
         /// Returns the schema of a tenant.
+        ///
+        /// # Errors
+        ///
+        /// `SCHEMA_NOT_FOUND` if the tenant has none. Also the [common errors](Error#common-errors).
         read_schema: SchemasClient, ReadSchemaRequest => ReadSchemaResponse, call, tenant
     );
     method!(
         /// Creates a role.
+        ///
+        /// # Errors
+        ///
+        /// `ROLE_EXISTS` if the ID is taken. `ROLE_NOT_FOUND`, `ROLE_ELEVATED_ONLY`, `INHERITANCE_CYCLE` or
+        /// `INHERITANCE_TOO_DEEP` if a role cannot be inherited. Also the [common errors](Error#common-errors).
         create_role: RolesClient, CreateRoleRequest => CreateRoleResponse, write, tenant, key
     );
     method!(
         /// Returns a role.
+        ///
+        /// # Errors
+        ///
+        /// `ROLE_NOT_FOUND` if the role does not exist. Also the [common errors](Error#common-errors).
         get_role: RolesClient, GetRoleRequest => GetRoleResponse, call, tenant
     );
     method!(
         /// Lists roles.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_roles: RolesClient, ListRolesRequest => ListRolesResponse, call, tenant
     );
     method!(
         /// Replaces a role's permissions and inherited roles.
+        ///
+        /// # Errors
+        ///
+        /// `ROLE_NOT_FOUND`, `ROLE_BUILT_IN`, `ROLES_SEPARATED` if the change breaks a separation of duties, and the
+        /// inheritance errors of [`Client::create_role`]. Also the [common errors](Error#common-errors).
         update_role: RolesClient, UpdateRoleRequest => UpdateRoleResponse, remove, tenant, key
     );
     method!(
         /// Changes some fields of a role.
+        ///
+        /// # Errors
+        ///
+        /// `NOT_IN_ROLE` if it removes an item that the role does not list directly, and those of
+        /// [`Client::update_role`].
         edit_role: RolesClient, EditRoleRequest => EditRoleResponse, remove, tenant, key
     );
     method!(
         /// Deletes a role.
+        ///
+        /// # Errors
+        ///
+        /// `ROLE_NOT_FOUND`, `ROLE_BUILT_IN`, or `ROLE_IN_USE` while live grants or other roles use it. Also the
+        /// [common errors](Error#common-errors).
         delete_role: RolesClient, DeleteRoleRequest => DeleteRoleResponse, remove, tenant, key
     );
     method!(
         /// Grants a role.
+        ///
+        /// # Errors
+        ///
+        /// `ROLE_NOT_FOUND` or `GRANT_EXISTS`; `ENDS_BEFORE_START` or `ENDS_IN_THE_PAST` for an invalid end;
+        /// `ROLE_ELEVATED_ONLY`, `ROLES_SEPARATED`, `NOT_FOR_GROUPS` or `CONTRACT_ENDED` if policy forbids it. Also the
+        /// [common errors](Error#common-errors).
         create_grant: GrantsClient, CreateGrantRequest => CreateGrantResponse, write, tenant, key
     );
     method!(
         /// Returns a grant.
+        ///
+        /// # Errors
+        ///
+        /// `GRANT_NOT_FOUND` if the grant never existed. Also the [common errors](Error#common-errors).
         get_grant: GrantsClient, GetGrantRequest => GetGrantResponse, call, tenant
     );
     method!(
         /// Lists grants.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_grants: GrantsClient, ListGrantsRequest => ListGrantsResponse, call, tenant
     );
     method!(
         /// Revokes grants. After the call returns, no node returns ALLOW because of them.
+        ///
+        /// # Errors
+        ///
+        /// `GRANT_NOT_FOUND` if one of them never existed, and `TOO_MANY` if there are too many IDs. Also the
+        /// [common errors](Error#common-errors).
         revoke_grants: GrantsClient, RevokeGrantsRequest => RevokeGrantsResponse, remove, tenant, key
     );
     method!(
         /// Revokes every live grant that matches a filter.
+        ///
+        /// # Errors
+        ///
+        /// `FILTER_TOO_WIDE` if more grants match than one call may revoke. Also the
+        /// [common errors](Error#common-errors).
         revoke_grants_by_filter: GrantsClient,
         RevokeGrantsByFilterRequest => RevokeGrantsByFilterResponse, remove, tenant, key
     );
     method!(
         /// Extends a grant that was obtained through an access request.
+        ///
+        /// # Errors
+        ///
+        /// `GRANT_NOT_FOUND`, `GRANT_ENDED`, `NOT_HOLDER` or `LOCKED`; `NO_SUCH_TERM` if it is not renewable,
+        /// `RENEWED_OUT` at its maximum duration, and `RENEWAL_PENDING` while a renewal awaits review. Also the
+        /// [common errors](Error#common-errors).
         renew_grant: GrantsClient, RenewGrantRequest => RenewGrantResponse, write, tenant, key
     );
     method!(
         /// Sends a keep-alive for a grant on behalf of its holder.
+        ///
+        /// # Errors
+        ///
+        /// `GRANT_NOT_FOUND`, `GRANT_ENDED`, `NOT_HOLDER` or `LOCKED`; `NO_SUCH_TERM` if it takes no keep-alives. Also
+        /// the [common errors](Error#common-errors).
         keep_grant_alive: GrantsClient, KeepGrantAliveRequest => KeepGrantAliveResponse, write, tenant, key
     );
     method!(
         /// Relinquishes a grant.
+        ///
+        /// # Errors
+        ///
+        /// `GRANT_NOT_FOUND`, `GRANT_ENDED`, or `NOT_HOLDER` if the caller is not a party to the grant. Also the
+        /// [common errors](Error#common-errors).
         relinquish_grant: GrantsClient, RelinquishGrantRequest => RelinquishGrantResponse, remove, tenant, key
     );
     method!(
         /// Consumes one use of a grant.
+        ///
+        /// # Errors
+        ///
+        /// `GRANT_NOT_FOUND`, `GRANT_ENDED`, `NOT_HOLDER` or `LOCKED`; `NO_SUCH_TERM` if the grant has no use limit or
+        /// has not started. Also the [common errors](Error#common-errors).
         consume_grant: GrantsClient, ConsumeGrantRequest => ConsumeGrantResponse, write, tenant, key
     );
     method!(
         /// Creates an entitlement, which defines who may request a role.
+        ///
+        /// # Errors
+        ///
+        /// `ENTITLEMENT_EXISTS` if the ID is taken. `ROLE_NOT_FOUND`, `ENTITLEMENT_INVALID` or `CONDITION_INVALID` for
+        /// an invalid definition. Also the [common errors](Error#common-errors).
         create_entitlement: EntitlementsClient,
         CreateEntitlementRequest => CreateEntitlementResponse, write, tenant, key
     );
     method!(
         /// Returns an entitlement.
+        ///
+        /// # Errors
+        ///
+        /// `ENTITLEMENT_NOT_FOUND` if the entitlement does not exist. Also the [common errors](Error#common-errors).
         get_entitlement: EntitlementsClient, GetEntitlementRequest => GetEntitlementResponse, call, tenant
     );
     method!(
         /// Lists entitlements.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_entitlements: EntitlementsClient, ListEntitlementsRequest => ListEntitlementsResponse, call, tenant
     );
     method!(
         /// Replaces an entitlement.
+        ///
+        /// # Errors
+        ///
+        /// `ENTITLEMENT_NOT_FOUND` if it does not exist. `ROLE_NOT_FOUND`, `ENTITLEMENT_INVALID` or `CONDITION_INVALID`
+        /// for an invalid definition. Also the [common errors](Error#common-errors).
         update_entitlement: EntitlementsClient,
         UpdateEntitlementRequest => UpdateEntitlementResponse, remove, tenant, key
     );
     method!(
         /// Changes the named fields of an entitlement.
+        ///
+        /// # Errors
+        ///
+        /// `ENTITLEMENT_NOT_FOUND` if it does not exist. `ROLE_NOT_FOUND`, `ENTITLEMENT_INVALID` or `CONDITION_INVALID`
+        /// for an invalid definition. Also the [common errors](Error#common-errors).
         edit_entitlement: EntitlementsClient, EditEntitlementRequest => EditEntitlementResponse, remove, tenant, key
     );
     method!(
         /// Deletes an entitlement.
+        ///
+        /// # Errors
+        ///
+        /// `ENTITLEMENT_NOT_FOUND` if the entitlement does not exist. Also the [common errors](Error#common-errors).
         delete_entitlement: EntitlementsClient,
         DeleteEntitlementRequest => DeleteEntitlementResponse, remove, tenant, key
     );
     method!(
         /// Registers a subject as external.
+        ///
+        /// # Errors
+        ///
+        /// `EXTERNAL_EXISTS`, `SPONSOR_INVALID`, or `ENDS_IN_THE_PAST` if the contract has already ended. Also the
+        /// [common errors](Error#common-errors).
         create_external_subject: ExternalSubjectsClient,
         CreateExternalSubjectRequest => CreateExternalSubjectResponse, write, tenant, key
     );
     method!(
         /// Returns an external subject.
+        ///
+        /// # Errors
+        ///
+        /// `EXTERNAL_NOT_FOUND` if the subject is not registered as external. Also the
+        /// [common errors](Error#common-errors).
         get_external_subject: ExternalSubjectsClient,
         GetExternalSubjectRequest => GetExternalSubjectResponse, call, tenant
     );
     method!(
         /// Lists external subjects.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_external_subjects: ExternalSubjectsClient,
         ListExternalSubjectsRequest => ListExternalSubjectsResponse, call, tenant
     );
     method!(
         /// Changes the end of an external subject's contract.
+        ///
+        /// # Errors
+        ///
+        /// `EXTERNAL_NOT_FOUND`, `ENDS_IN_THE_PAST`, or `OWN_RESTRICTION` if the caller extends its own contract. Also
+        /// the [common errors](Error#common-errors).
         update_external_subject: ExternalSubjectsClient,
         UpdateExternalSubjectRequest => UpdateExternalSubjectResponse, remove, tenant, key
     );
     method!(
         /// Removes a subject's registration as external.
+        ///
+        /// # Errors
+        ///
+        /// `EXTERNAL_NOT_FOUND`, or `OWN_RESTRICTION` if the subject is the caller. Also the
+        /// [common errors](Error#common-errors).
         delete_external_subject: ExternalSubjectsClient,
         DeleteExternalSubjectRequest => DeleteExternalSubjectResponse, remove, tenant, key
     );
     method!(
         /// Creates a separation-of-duties rule for roles.
+        ///
+        /// # Errors
+        ///
+        /// `SEPARATION_EXISTS` or `ROLE_NOT_FOUND`; `SEPARATION_INVALID` if it allows all of its roles or none;
+        /// `ROLES_SEPARATED` or `NOT_FOR_GROUPS` if existing grants break it. Also the
+        /// [common errors](Error#common-errors).
         create_separation: SeparationsClient, CreateSeparationRequest => CreateSeparationResponse, write, tenant, key
     );
     method!(
         /// Lists separation-of-duties rules.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_separations: SeparationsClient, ListSeparationsRequest => ListSeparationsResponse, call, tenant
     );
     method!(
         /// Deletes a separation-of-duties rule.
+        ///
+        /// # Errors
+        ///
+        /// `SEPARATION_NOT_FOUND`, or `OWN_RESTRICTION` if the rule restricts the caller. Also the
+        /// [common errors](Error#common-errors).
         delete_separation: SeparationsClient, DeleteSeparationRequest => DeleteSeparationResponse, remove, tenant, key
     );
     method!(
         /// Requests a role.
+        ///
+        /// # Errors
+        ///
+        /// `ENTITLEMENT_NOT_FOUND`, `REQUEST_EXISTS`, `LOCKED`, or the rule of the entitlement that is not met, such as
+        /// `NOT_ENTITLED`, `SCOPE_TOO_WIDE`, `DURATION_OUT_OF_RANGE` or `REASON_REQUIRED`. Also the
+        /// [common errors](Error#common-errors).
         create_access_request: AccessRequestsClient,
         CreateAccessRequestRequest => CreateAccessRequestResponse, write, tenant, key
     );
     method!(
         /// Requests a role whose grant lapses without keep-alives.
+        ///
+        /// # Errors
+        ///
+        /// Those of [`Client::create_access_request`].
         create_access_request_with_keep_alive: AccessRequestsClient,
         CreateAccessRequestWithKeepAliveRequest => CreateAccessRequestResponse, write, tenant, key
     );
     method!(
         /// Records a broker's report on a target.
+        ///
+        /// # Errors
+        ///
+        /// `TOO_MANY` if the report exceeds a limit. Also the [common errors](Error#common-errors).
         report_target: TargetsClient, ReportTargetRequest => ReportTargetResponse, write, tenant, key
     );
     method!(
         /// Lists the targets of brokers.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_targets: TargetsClient, ListTargetsRequest => ListTargetsResponse, call, tenant
     );
     method!(
         /// Deletes the record of a target.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         delete_target: TargetsClient, DeleteTargetRequest => DeleteTargetResponse, remove, tenant, key
     );
     method!(
         /// Lists the grants that may be present in a target.
+        ///
+        /// # Errors
+        ///
+        /// `TARGET_NOT_FOUND` if no broker has reported the target. Also the [common errors](Error#common-errors).
         list_target_grants: TargetsClient, ListTargetGrantsRequest => ListTargetGrantsResponse, call, tenant
     );
     method!(
         /// Returns the state of a grant in each target that mirrors it.
+        ///
+        /// # Errors
+        ///
+        /// `GRANT_NOT_FOUND` if the grant never existed. Also the [common errors](Error#common-errors).
         get_grant_targets: TargetsClient, GetGrantTargetsRequest => GetGrantTargetsResponse, call, tenant
     );
     method!(
         /// Returns an access request.
+        ///
+        /// # Errors
+        ///
+        /// `REQUEST_NOT_FOUND` if the request does not exist, or the caller may not see it. Also the
+        /// [common errors](Error#common-errors).
         get_access_request: AccessRequestsClient, GetAccessRequestRequest => GetAccessRequestResponse, call, tenant
     );
     method!(
         /// Lists access requests.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_access_requests: AccessRequestsClient,
         ListAccessRequestsRequest => ListAccessRequestsResponse, call, tenant
     );
     method!(
         /// Takes back the caller's review of an open access request.
+        ///
+        /// # Errors
+        ///
+        /// `REQUEST_NOT_FOUND`, `REQUEST_CLOSED`, `LOCKED`, or `NOT_REVIEWED` if the caller has no review of it. Also
+        /// the [common errors](Error#common-errors).
         retract_review: AccessRequestsClient, RetractReviewRequest => RetractReviewResponse, remove, tenant, key
     );
     method!(
         /// Approves or denies an access request.
+        ///
+        /// # Errors
+        ///
+        /// `REQUEST_NOT_FOUND`; `REQUEST_CLOSED`, `REQUEST_EXPIRED` or `ENTITLEMENT_CHANGED` if it is too late;
+        /// `NOT_REVIEWER`, `OWN_REQUEST`, `REVIEWED_ALREADY` or `LOCKED` if the caller may not review it. Also the
+        /// [common errors](Error#common-errors).
         review_access_request: AccessRequestsClient,
         ReviewAccessRequestRequest => ReviewAccessRequestResponse, remove, tenant, key
     );
     method!(
         /// Withdraws the caller's own access request.
+        ///
+        /// # Errors
+        ///
+        /// `REQUEST_NOT_FOUND`, `REQUEST_CLOSED`, or `NOT_REQUESTER` if the caller is neither its requester nor its
+        /// recipient. Also the [common errors](Error#common-errors).
         withdraw_access_request: AccessRequestsClient,
         WithdrawAccessRequestRequest => WithdrawAccessRequestResponse, remove, tenant, key
     );
     method!(
         /// Cancels another subject's access request.
+        ///
+        /// # Errors
+        ///
+        /// `REQUEST_NOT_FOUND`, or `REQUEST_CLOSED` if it is no longer pending. Also the
+        /// [common errors](Error#common-errors).
         cancel_access_request: AccessRequestsClient,
         CancelAccessRequestRequest => CancelAccessRequestResponse, remove, tenant, key
     );
     method!(
         /// Starts an access review, in which reviewers decide which grants to keep.
+        ///
+        /// # Errors
+        ///
+        /// `ACCESS_REVIEW_EXISTS`, `REVIEWERS_INVALID` or `DUE_OUT_OF_RANGE`; `NOTHING_TO_REVIEW` or `FILTER_TOO_WIDE`
+        /// if the filter matches no grant or too many. Also the [common errors](Error#common-errors).
         create_access_review: AccessReviewsClient,
         CreateAccessReviewRequest => CreateAccessReviewResponse, write, tenant, key
     );
     method!(
         /// Returns an access review, with its grants.
+        ///
+        /// # Errors
+        ///
+        /// `ACCESS_REVIEW_NOT_FOUND` if the access review does not exist. Also the
+        /// [common errors](Error#common-errors).
         get_access_review: AccessReviewsClient,
         GetAccessReviewRequest => GetAccessReviewResponse, call, tenant
     );
     method!(
         /// Lists access reviews.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_access_reviews: AccessReviewsClient,
         ListAccessReviewsRequest => ListAccessReviewsResponse, call, tenant
     );
     method!(
         /// Certifies or revokes grants in an access review.
+        ///
+        /// # Errors
+        ///
+        /// `ACCESS_REVIEW_NOT_FOUND`, `ACCESS_REVIEW_CLOSED`, `ACCESS_REVIEW_DUE` or `NOT_REVIEWER`; `OWN_GRANT`,
+        /// `GRANT_NOT_REVIEWED`, `GRANT_ENDED` or `DECIDED_ALREADY` for one of the grants. Also the
+        /// [common errors](Error#common-errors).
         decide_access_review: AccessReviewsClient,
         DecideAccessReviewRequest => DecideAccessReviewResponse, remove, tenant, key
     );
     method!(
         /// Completes an access review before it is due.
+        ///
+        /// # Errors
+        ///
+        /// `ACCESS_REVIEW_NOT_FOUND`, or `ACCESS_REVIEW_CLOSED` if it was already completed or cancelled. Also the
+        /// [common errors](Error#common-errors).
         complete_access_review: AccessReviewsClient,
         CompleteAccessReviewRequest => CompleteAccessReviewResponse, remove, tenant, key
     );
     method!(
         /// Cancels an access review.
+        ///
+        /// # Errors
+        ///
+        /// `ACCESS_REVIEW_NOT_FOUND`, or `ACCESS_REVIEW_CLOSED` if it was already completed or cancelled. Also the
+        /// [common errors](Error#common-errors).
         cancel_access_review: AccessReviewsClient,
         CancelAccessReviewRequest => CancelAccessReviewResponse, write, tenant, key
     );
     method!(
         /// Locks a subject or an object. After the call returns, no node returns ALLOW for a check that the lock
         /// covers.
+        ///
+        /// # Errors
+        ///
+        /// `LOCK_EXISTS`, `TOO_MANY_LOCKS` or `ENDS_IN_THE_PAST`; `LOCK_ON_GRANTS` if the target is computed from
+        /// grants, and `LAST_ADMINISTRATOR` if it would lock out every administrator. Also the
+        /// [common errors](Error#common-errors).
         create_lock: LocksClient, CreateLockRequest => CreateLockResponse, remove, tenant, key
     );
     method!(
         /// Returns a lock.
+        ///
+        /// # Errors
+        ///
+        /// `LOCK_NOT_FOUND` if the lock does not exist or has expired. Also the [common errors](Error#common-errors).
         get_lock: LocksClient, GetLockRequest => GetLockResponse, call, tenant
     );
     method!(
         /// Lists locks.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_locks: LocksClient, ListLocksRequest => ListLocksResponse, call, tenant
     );
     method!(
         /// Deletes a lock before it expires.
+        ///
+        /// # Errors
+        ///
+        /// `LOCK_NOT_FOUND`, or `OWN_RESTRICTION` if the lock covers the caller. Also the
+        /// [common errors](Error#common-errors).
         delete_lock: LocksClient, DeleteLockRequest => DeleteLockResponse, remove, tenant, key
     );
     method!(
         /// Deactivates a subject and ends its grants, relationships, requests, approvals and rights. Call it again while the
         /// response has `more`.
+        ///
+        /// # Errors
+        ///
+        /// `PERMISSION_DENIED` if the subject is the caller, and `LAST_ADMINISTRATOR` if the cluster would be left
+        /// without an administrator. Also the [common errors](Error#common-errors).
         offboard_subject: OffboardingClient, OffboardSubjectRequest => OffboardSubjectResponse, remove, tenant, key
     );
     method!(
         /// Deactivates a subject. After the call returns, no node returns ALLOW for it in the tenant.
+        ///
+        /// # Errors
+        ///
+        /// `LAST_ADMINISTRATOR` if the cluster would be left without an administrator. Also the
+        /// [common errors](Error#common-errors).
         deactivate_subject: OffboardingClient, DeactivateSubjectRequest => DeactivateSubjectResponse, remove, tenant, key
     );
     method!(
         /// Lifts a subject's deactivation.
+        ///
+        /// # Errors
+        ///
+        /// `DEACTIVATION_NOT_FOUND`, `OWN_RESTRICTION` if the subject is the caller, or `SCIM_USER_INACTIVE` while it
+        /// is inactive in the identity provider. Also the [common errors](Error#common-errors).
         reactivate_subject: OffboardingClient, ReactivateSubjectRequest => ReactivateSubjectResponse, write, tenant, key
     );
     method!(
         /// Returns a subject's deactivation.
+        ///
+        /// # Errors
+        ///
+        /// `DEACTIVATION_NOT_FOUND` if the subject is not deactivated. Also the [common errors](Error#common-errors).
         get_deactivation: OffboardingClient, GetDeactivationRequest => GetDeactivationResponse, call, tenant
     );
     method!(
         /// Enables, changes or disables SCIM.
+        ///
+        /// # Errors
+        ///
+        /// `PROVIDER_OF_SYSTEM` in the tenant `system`. Also the [common errors](Error#common-errors).
         set_scim: IdentityProvidersClient, SetScimRequest => SetScimResponse, remove, tenant, key
     );
     method!(
         /// Returns the SCIM settings.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         get_scim: IdentityProvidersClient, GetScimRequest => GetScimResponse, call, tenant
     );
     method!(
         /// Creates or replaces a transmitter of security events.
+        ///
+        /// # Errors
+        ///
+        /// `PROVIDER_OF_SYSTEM` in the tenant `system`, and `TOO_MANY` at the limit of transmitters. Also the
+        /// [common errors](Error#common-errors).
         set_transmitter: IdentityProvidersClient, SetTransmitterRequest => SetTransmitterResponse, remove, tenant, key
     );
     method!(
         /// Deletes a transmitter.
+        ///
+        /// # Errors
+        ///
+        /// `TRANSMITTER_NOT_FOUND` if the transmitter does not exist. Also the [common errors](Error#common-errors).
         delete_transmitter: IdentityProvidersClient, DeleteTransmitterRequest => DeleteTransmitterResponse, remove, tenant, key
     );
     method!(
         /// Lists transmitters.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_transmitters: IdentityProvidersClient, ListTransmittersRequest => ListTransmittersResponse, call, tenant
     );
     method!(
         /// Lists deactivations.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_deactivations: OffboardingClient, ListDeactivationsRequest => ListDeactivationsResponse, call, tenant
     );
     method!(
         /// Sets a subject's risk score. After the call returns, no node uses the previous score.
+        ///
+        /// # Errors
+        ///
+        /// `OWN_RESTRICTION` if the caller lowers its own score, or sets its own first one. Also the
+        /// [common errors](Error#common-errors).
         set_risk_score: RiskScoresClient, SetRiskScoreRequest => SetRiskScoreResponse, remove, tenant, key
     );
     method!(
         /// Returns the risk score of a subject.
+        ///
+        /// # Errors
+        ///
+        /// `RISK_SCORE_NOT_FOUND` if the subject has none. Also the [common errors](Error#common-errors).
         get_risk_score: RiskScoresClient, GetRiskScoreRequest => GetRiskScoreResponse, call, tenant
     );
     method!(
         /// Lists risk scores.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_risk_scores: RiskScoresClient, ListRiskScoresRequest => ListRiskScoresResponse, call, tenant
     );
     method!(
         /// Deletes the risk score of a subject.
+        ///
+        /// # Errors
+        ///
+        /// `RISK_SCORE_NOT_FOUND`, or `OWN_RESTRICTION` if the subject is the caller. Also the
+        /// [common errors](Error#common-errors).
         delete_risk_score: RiskScoresClient, DeleteRiskScoreRequest => DeleteRiskScoreResponse, remove, tenant, key
     );
     method!(
         /// Writes and deletes route rules. After the call returns, no node allows a request by the previous rules.
+        ///
+        /// # Errors
+        ///
+        /// `ROUTE_NOT_FOUND` if a rule to delete does not exist, `ROUTE_CONFLICT` if two would have the same host,
+        /// method and path, and `TOO_MANY` at the limit of rules. Also the [common errors](Error#common-errors).
         write_routes: RoutesClient, WriteRoutesRequest => WriteRoutesResponse, remove, tenant, key
     );
     method!(
         /// Lists route rules.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_routes: RoutesClient, ListRoutesRequest => ListRoutesResponse, call, tenant
     );
     method!(
         /// Creates a tenant.
+        ///
+        /// # Errors
+        ///
+        /// `TENANT_EXISTS` if the ID is taken. Also the [common errors](Error#common-errors).
         create_tenant: TenantsClient, CreateTenantRequest => CreateTenantResponse, write, key
     );
     method!(
         /// Lists tenants.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_tenants: TenantsClient, ListTenantsRequest => ListTenantsResponse, call
     );
     method!(
         /// Returns a tenant with its quotas and usage.
+        ///
+        /// # Errors
+        ///
+        /// `TENANT_NOT_FOUND` if the tenant does not exist. Also the [common errors](Error#common-errors).
         get_tenant: TenantsClient, GetTenantRequest => GetTenantResponse, call
     );
     method!(
         /// Changes a tenant's quotas.
+        ///
+        /// # Errors
+        ///
+        /// `TENANT_NOT_FOUND`, or `QUOTA_OF_SYSTEM` for the tenant `system`. Also the
+        /// [common errors](Error#common-errors).
         configure_tenant: TenantsClient, ConfigureTenantRequest => ConfigureTenantResponse, write, key
     );
     method!(
         /// Deletes a tenant and everything in it.
+        ///
+        /// # Errors
+        ///
+        /// `TENANT_NOT_FOUND`, or `TENANT_BUILT_IN` for `default` and `system`. Also the
+        /// [common errors](Error#common-errors).
         delete_tenant: TenantsClient, DeleteTenantRequest => DeleteTenantResponse, remove, key
     );
     method!(
         /// Streams all of a tenant's data at one revision.
+        ///
+        /// # Errors
+        ///
+        /// `TOO_MANY_EXPORTS` if the node is at its limit. After `EXPORT_INTERRUPTED`, discard what was received. Also
+        /// the [common errors](Error#common-errors).
         export_tenant: TenantsClient, ExportTenantRequest => stream ExportTenantResponse
     );
     method!(
         /// Imports the next records of an exported tenant. A retry imports nothing twice.
+        ///
+        /// # Errors
+        ///
+        /// `TENANT_EXISTS` if the tenant is not empty, `TENANT_IMPORTING` during another import, `IMPORT_OUT_OF_STEP`
+        /// if the records do not continue this one, and `IMPORT_INVALID` for a bad record. Also the
+        /// [common errors](Error#common-errors).
         import_tenant: TenantsClient, ImportTenantRequest => ImportTenantResponse, call
     );
     method!(
         /// Initializes a new cluster on the called node.
+        ///
+        /// # Errors
+        ///
+        /// `ALREADY_INITIALISED` if the node already belongs to a cluster. Also the
+        /// [common errors](Error#common-errors).
         init: ClusterClient, InitRequest => InitResponse, call
     );
     method!(
         /// Returns the cluster status as one node sees it.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         status: ClusterClient, StatusRequest => StatusResponse, call
     );
     method!(
         /// Joins a node to the cluster.
+        ///
+        /// # Errors
+        ///
+        /// `CLUSTER_CHANGE_REFUSED` if the join token is missing, unknown, expired or used, or the node ID is taken.
+        /// Also the [common errors](Error#common-errors).
         join: ClusterClient, JoinRequest => JoinResponse, call
     );
     method!(
         /// Adds a node as a learner.
+        ///
+        /// # Errors
+        ///
+        /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
+        /// [common errors](Error#common-errors).
         add_node: ClusterClient, AddNodeRequest => AddNodeResponse, call
     );
     method!(
         /// Promotes a learner to a voter.
+        ///
+        /// # Errors
+        ///
+        /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
+        /// [common errors](Error#common-errors).
         promote_node: ClusterClient, PromoteNodeRequest => PromoteNodeResponse, call
     );
     method!(
         /// Changes the addresses or the region of a node.
+        ///
+        /// # Errors
+        ///
+        /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
+        /// [common errors](Error#common-errors).
         update_node: ClusterClient, UpdateNodeRequest => UpdateNodeResponse, call
     );
     method!(
         /// Removes a node permanently.
+        ///
+        /// # Errors
+        ///
+        /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
+        /// [common errors](Error#common-errors).
         remove_node: ClusterClient, RemoveNodeRequest => RemoveNodeResponse, call
     );
     method!(
         /// Transfers leadership to another voter.
+        ///
+        /// # Errors
+        ///
+        /// `CLUSTER_CHANGE_REFUSED` if the cluster's current state does not allow it. The message says why. Also the
+        /// [common errors](Error#common-errors).
         transfer_leader: ClusterClient, TransferLeaderRequest => TransferLeaderResponse, call
     );
     method!(
         /// Streams a backup file. Unlike other streams, it has no time limit.
+        ///
+        /// # Errors
+        ///
+        /// `BACKUP_NEEDS_RECIPIENT` if a secured cluster's backup would be unencrypted, and `TOO_MANY_BACKUPS` if the
+        /// node is at its limit. After `BACKUP_INTERRUPTED`, discard what was received. Also the
+        /// [common errors](Error#common-errors).
         create_backup: BackupsClient, CreateBackupRequest => stream CreateBackupResponse
     );
     method!(
         /// Returns the status of scheduled backups.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         get_backup_status: BackupsClient, GetBackupStatusRequest => GetBackupStatusResponse, call
     );
     method!(
         /// Returns each member's replication progress as the leader sees it.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         get_replication_status: ClusterClient, GetReplicationStatusRequest => GetReplicationStatusResponse, call
     );
     method!(
         /// Returns the hash of a node's state at a revision.
+        ///
+        /// # Errors
+        ///
+        /// `STATE_HASH_NOT_KEPT` if the node no longer retains that hash, or has not reached the revision. Also the
+        /// [common errors](Error#common-errors).
         state_hash: ClusterClient, StateHashRequest => StateHashResponse, call
     );
     method!(
         /// Returns the read lease configuration.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         get_lease_config: ClusterClient, GetLeaseConfigRequest => GetLeaseConfigResponse, call
     );
     method!(
         /// Changes the read lease configuration.
+        ///
+        /// # Errors
+        ///
+        /// `LEASE_CONFIG_INVALID` if a value is out of range, and `LEASE_ROSTER_INVALID` if the roster is empty or
+        /// names an unknown or removed node. Also the [common errors](Error#common-errors).
         set_lease_config: ClusterClient, SetLeaseConfigRequest => SetLeaseConfigResponse, write, key
     );
     method!(
         /// Returns the preferred leader regions.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         get_leader_preference: ClusterClient, GetLeaderPreferenceRequest => GetLeaderPreferenceResponse, call
     );
     method!(
         /// Sets the preferred leader regions.
+        ///
+        /// # Errors
+        ///
+        /// `TOO_MANY` for too many regions, and `CLUSTER_CHANGE_REFUSED` if the cluster version is too old. Also the
+        /// [common errors](Error#common-errors).
         set_leader_preference: ClusterClient, SetLeaderPreferenceRequest => SetLeaderPreferenceResponse, write, key
     );
     method!(
         /// Resets the log's time to the confirmed time, and lists the items that started or expired early.
+        ///
+        /// # Errors
+        ///
+        /// `CLUSTER_CHANGE_REFUSED` if a reset is not possible, for example because the cluster version is too old.
+        /// Also the [common errors](Error#common-errors).
         reset_time: ClusterClient, ResetTimeRequest => ResetTimeResponse, write, key
     );
 
     method!(
         /// Creates a join token for one node. The token is returned only once. A retry may create an extra token whose
         /// secret is never returned.
+        ///
+        /// # Errors
+        ///
+        /// `TLS_REQUIRED` in a cluster without TLS, `JOIN_TOKEN_EXPIRY_INVALID` if the lifetime is out of range, and
+        /// `TOO_MANY` at the limit of tokens. Also the [common errors](Error#common-errors).
         create_join_token: ClusterClient, CreateJoinTokenRequest => CreateJoinTokenResponse, write
     );
     method!(
         /// Lists join tokens.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_join_tokens: ClusterClient, ListJoinTokensRequest => ListJoinTokensResponse, call
     );
     method!(
         /// Revokes a join token.
+        ///
+        /// # Errors
+        ///
+        /// `JOIN_TOKEN_NOT_FOUND` if the token does not exist. Also the [common errors](Error#common-errors).
         revoke_join_token: ClusterClient, RevokeJoinTokenRequest => RevokeJoinTokenResponse, remove, key
     );
     method!(
         /// Rotates the certificate authority that signs node certificates. A retry may be refused because the first
         /// attempt succeeded.
+        ///
+        /// # Errors
+        ///
+        /// `TLS_REQUIRED` in a cluster without TLS, and `AUTHORITY_IN_USE` until the previous authority is dropped.
+        /// Also the [common errors](Error#common-errors).
         rotate_authority: ClusterClient, RotateAuthorityRequest => RotateAuthorityResponse, write
     );
     method!(
         /// Rotates to a certificate authority of the caller's. A retry may be refused because the first attempt succeeded.
+        ///
+        /// # Errors
+        ///
+        /// `INVALID_FIELD` if `pem` is not a usable authority, and those of [`Client::rotate_authority`].
         import_authority: ClusterClient, ImportAuthorityRequest => ImportAuthorityResponse, write
     );
     method!(
         /// Lists the trusted certificate authorities.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_authorities: ClusterClient, ListAuthoritiesRequest => ListAuthoritiesResponse, call
     );
     method!(
         /// Removes a certificate authority from the trust bundle.
+        ///
+        /// # Errors
+        ///
+        /// `AUTHORITY_NOT_FOUND`, or `AUTHORITY_IN_USE` for the signing authority. Also the
+        /// [common errors](Error#common-errors).
         drop_authority: ClusterClient, DropAuthorityRequest => DropAuthorityResponse, remove, key
     );
 
     method!(
         /// Creates an API key. The secret is returned only once. A retry may create an extra key whose secret is never
         /// returned.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         create_api_key: CredentialsClient, CreateApiKeyRequest => CreateApiKeyResponse, write
     );
     method!(
         /// Like [`Client::create_api_key`], for a key whose calls go to a given tenant when they name none.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         create_tenant_api_key: CredentialsClient, CreateTenantApiKeyRequest => CreateApiKeyResponse, write
     );
     method!(
         /// Lists valid API keys.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_api_keys: CredentialsClient, ListApiKeysRequest => ListApiKeysResponse, call
     );
     method!(
         /// Adds a second secret to an API key. A retry may be refused because the first attempt succeeded.
+        ///
+        /// # Errors
+        ///
+        /// `API_KEY_NOT_FOUND` if the key has no valid secret, and `TOO_MANY_SECRETS` if it already has two. Also the
+        /// [common errors](Error#common-errors).
         rotate_api_key: CredentialsClient, RotateApiKeyRequest => RotateApiKeyResponse, write
     );
     method!(
         /// Revokes an API key. After the call returns, no node accepts the key.
+        ///
+        /// # Errors
+        ///
+        /// `API_KEY_NOT_FOUND`, or `LAST_ADMINISTRATOR` if the cluster would be left without an administrator. Also the
+        /// [common errors](Error#common-errors).
         revoke_api_key: CredentialsClient, RevokeApiKeyRequest => RevokeApiKeyResponse, remove, key
     );
     method!(
         /// Invalidates a caller's certificates and tokens issued before a given time.
+        ///
+        /// # Errors
+        ///
+        /// `NOT_BEFORE_AHEAD` if the time is in the future, and `OWN_RESTRICTION` if the caller moves its own time
+        /// back. Also the [common errors](Error#common-errors).
         set_not_before: CredentialsClient, SetNotBeforeRequest => SetNotBeforeResponse, remove, key
     );
     method!(
         /// Returns the caller's identity and permissions.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         who_am_i: CredentialsClient, WhoAmIRequest => WhoAmIResponse, call, tenant
     );
     method!(
         /// Returns the API key with which this client calls, if it uses one.
+        ///
+        /// # Errors
+        ///
+        /// `API_KEY_NOT_FOUND` if the key was not created through the API key methods. Also the
+        /// [common errors](Error#common-errors).
         get_current_api_key: CredentialsClient, GetCurrentApiKeyRequest => GetCurrentApiKeyResponse, call
     );
 
@@ -624,39 +1212,80 @@ impl Client {
         /// Creates a webhook that delivers change events to an endpoint. A retry may be refused because the first
         /// attempt succeeded. A secret generated by that attempt is then lost, so delete the webhook and create it
         /// again.
+        ///
+        /// # Errors
+        ///
+        /// `WEBHOOK_EXISTS` if the ID is taken, `WEBHOOK_URL_FORBIDDEN` if the destination is not allowed, and
+        /// `TOO_MANY` at the limit of webhooks. Also the [common errors](Error#common-errors).
         create_webhook: WebhooksClient, CreateWebhookRequest => CreateWebhookResponse, write, tenant
     );
     method!(
         /// Creates a webhook that posts events to a Slack incoming webhook. A retry may be refused because the first
         /// attempt succeeded.
+        ///
+        /// # Errors
+        ///
+        /// `WEBHOOK_EXISTS` if the ID is taken, `WEBHOOK_URL_FORBIDDEN` if the destination is not allowed, and
+        /// `TOO_MANY` at the limit of webhooks. Also the [common errors](Error#common-errors).
         create_slack_webhook: WebhooksClient, CreateSlackWebhookRequest => CreateWebhookResponse, write, tenant
     );
     method!(
         /// Returns a webhook.
+        ///
+        /// # Errors
+        ///
+        /// `WEBHOOK_NOT_FOUND` if the webhook does not exist. Also the [common errors](Error#common-errors).
         get_webhook: WebhooksClient, GetWebhookRequest => GetWebhookResponse, call, tenant
     );
     method!(
         /// Lists the webhooks of a tenant.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_webhooks: WebhooksClient, ListWebhooksRequest => ListWebhooksResponse, call, tenant
     );
     method!(
         /// Deletes a webhook, which stops its deliveries.
+        ///
+        /// # Errors
+        ///
+        /// `WEBHOOK_NOT_FOUND` if the webhook does not exist. Also the [common errors](Error#common-errors).
         delete_webhook: WebhooksClient, DeleteWebhookRequest => DeleteWebhookResponse, remove, tenant, key
     );
     method!(
         /// Sends a test event and returns the result of the delivery.
+        ///
+        /// # Errors
+        ///
+        /// `WEBHOOK_NOT_FOUND` if the webhook does not exist. A failed delivery is reported in the response. Also the
+        /// [common errors](Error#common-errors).
         test_webhook: WebhooksClient, TestWebhookRequest => TestWebhookResponse, call, tenant
     );
     method!(
         /// Lists a webhook's dead letters: the events whose delivery was abandoned.
+        ///
+        /// # Errors
+        ///
+        /// `WEBHOOK_NOT_FOUND` if the webhook does not exist. Also the [common errors](Error#common-errors).
         list_dead_letters: WebhooksClient, ListDeadLettersRequest => ListDeadLettersResponse, call, tenant
     );
     method!(
         /// Replaces a webhook's secret without losing events.
+        ///
+        /// # Errors
+        ///
+        /// `WEBHOOK_NOT_FOUND`, or `WEBHOOK_URL_FORBIDDEN` if a new Slack URL is not allowed. Also the
+        /// [common errors](Error#common-errors).
         rotate_webhook_secret: WebhooksClient, RotateWebhookSecretRequest => RotateWebhookSecretResponse, write, tenant
     );
     method!(
         /// Redelivers dead letters.
+        ///
+        /// # Errors
+        ///
+        /// `WEBHOOK_NOT_FOUND`, or `DEAD_LETTER_NOT_FOUND` if a revision has no retained dead letter. Also the
+        /// [common errors](Error#common-errors).
         redeliver_events: WebhooksClient, RedeliverEventsRequest => RedeliverEventsResponse, write, tenant, key
     );
 }

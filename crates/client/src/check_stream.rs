@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use crate::age::Moment;
+use crate::age::ClockReading;
 use crate::client::Client;
 use crate::error::Error;
 use crate::failover::Policy;
@@ -58,6 +58,10 @@ impl Client {
 
 impl CheckStream {
     /// Checks whether a subject has a permission on a resource.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Client::check`]. A denial is not an error.
     pub fn check(&self, message: v1::CheckRequest) -> BoxFuture<'_, Result<v1::CheckResponse, Error>> {
         async move {
             match self.streamed(&message).await {
@@ -75,7 +79,7 @@ impl CheckStream {
 
     async fn streamed(&self, message: &v1::CheckRequest) -> Option<v1::CheckResponse> {
         let options = &self.client.options;
-        let sent = Moment::now();
+        let sent = ClockReading::now();
         let (waiting, response) = self.send(message)?;
         let Ok(response) = timeout(PATIENCE.min(options.timeout / 2), response).await else {
             // The node may be paused. The calls that follow find a better one for the next stream.
@@ -84,7 +88,7 @@ impl CheckStream {
         };
         // The reader has removed it.
         std::mem::forget(waiting);
-        response.ok().filter(|_| sent.age(&Moment::now()) <= options.max_decision_age)
+        response.ok().filter(|_| sent.age(&ClockReading::now()) <= options.max_decision_age)
     }
 
     fn send(&self, message: &v1::CheckRequest) -> Option<(Waiting<'_>, oneshot::Receiver<v1::CheckResponse>)> {

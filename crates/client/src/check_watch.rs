@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::age::Moment;
+use crate::age::ClockReading;
 use crate::client::Client;
 use crate::endpoints::Endpoints;
 use crate::error::Error;
@@ -56,7 +56,7 @@ struct Received {
 /// A decision, and for how long it may be relied on.
 struct Known {
     result: v1::CheckResponse,
-    since: Moment,
+    since: ClockReading,
     valid_for: Duration,
 }
 
@@ -91,6 +91,11 @@ impl CheckWatch {
     ///
     /// Treat an error as a denial. If a node fails, the watch moves to another, but only while the last message is valid:
     /// after that, this method returns an error. The next call then starts again with the current decision.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::TooOld`] if no node renews the decision in time, `TOO_MANY_WATCHERS` if no node has room, and those of
+    /// [`Client::check`].
     pub fn changed(&mut self) -> BoxFuture<'_, Result<v1::CheckResponse, Error>> {
         async move {
             let before = self.returned.as_ref().map(|before| (before.decision, before.missing.clone()));
@@ -110,6 +115,10 @@ impl CheckWatch {
 
     /// Waits until the decision is not an allow, or is unknown. End the session that depends on it in either case. It also
     /// returns a denial that has come and gone since [`CheckWatch::changed`] last returned. Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`CheckWatch::changed`]. Treat each as a denial.
     pub fn denied(&mut self) -> BoxFuture<'_, Result<v1::CheckResponse, Error>> {
         let denial = |received: &Received, _: &v1::CheckResponse| {
             let (denial, number) = received.denial.as_ref()?;
@@ -154,7 +163,7 @@ impl Received {
     fn select(&self, select: &Select<'_>) -> Option<Result<v1::CheckResponse, Error>> {
         match self.latest.as_ref()? {
             Err(error) => Some(Err(error.clone())),
-            Ok(known) => match known.since.age(&Moment::now()) {
+            Ok(known) => match known.since.age(&ClockReading::now()) {
                 age if age >= known.valid_for => Some(Err(Error::TooOld { age, most: known.valid_for })),
                 _ => select(self, &known.result).map(Ok),
             },
@@ -181,13 +190,13 @@ impl Source {
     }
 
     /// Receives the next message from any node, while the last one is valid.
-    async fn receive(&mut self, since: Moment, most: Duration) -> Result<Known, Error> {
-        let age = || since.age(&Moment::now());
+    async fn receive(&mut self, since: ClockReading, most: Duration) -> Result<Known, Error> {
+        let age = || since.age(&ClockReading::now());
         if let Some((node, stream)) = &mut self.stream {
             // A heartbeat is due after half of the time. The last quarter is for another node.
             match timeout((most / 4 * 3).saturating_sub(age()), stream.message()).await {
                 // Timers do not count the time for which this machine was suspended.
-                Ok(Ok(Some(message))) if age() < most => return Ok(Known::new(message, Moment::now())),
+                Ok(Ok(Some(message))) if age() < most => return Ok(Known::new(message, ClockReading::now())),
                 Ok(Err(status)) if !is_resumable(&status) => return Err(Error::answered(&status)),
                 _ => self.client.endpoints.failed(node),
             }
@@ -200,7 +209,7 @@ impl Source {
     async fn open(&mut self) -> Result<Known, Error> {
         self.stream = None;
         let method = |channel: Channel, request: Request<v1::WatchCheckRequest>| async move {
-            let sent = Moment::now();
+            let sent = ClockReading::now();
             let (metadata, mut stream, extensions) =
                 AuthorizationClient::new(channel).watch_check(request).await?.into_parts();
             let first = stream.message().await?.ok_or_else(|| Status::unavailable("the node sent no decision"))?;
@@ -208,7 +217,7 @@ impl Source {
         };
         let policy = Policy { is_retryable: is_resumable, is_hedged: true, ..Policy::UNARY };
         let (node, (stream, first)) = self.client.call_with(&self.request, &method, policy).await?;
-        let age = first.since.age(&Moment::now());
+        let age = first.since.age(&ClockReading::now());
         if age >= first.valid_for {
             return Err(Error::TooOld { age, most: first.valid_for });
         }
@@ -218,7 +227,7 @@ impl Source {
 }
 
 impl Known {
-    fn new(message: v1::WatchCheckResponse, since: Moment) -> Self {
+    fn new(message: v1::WatchCheckResponse, since: ClockReading) -> Self {
         let valid_for = message.valid_for.and_then(|valid_for| valid_for.try_into().ok()).unwrap_or_default();
         Self { result: message.result.unwrap_or_default(), since, valid_for }
     }

@@ -13,7 +13,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use crate::age::Moment;
+use crate::age::ClockReading;
 use crate::check_watch;
 use crate::credential::{Certificate, Credential};
 use crate::endpoints::Endpoints;
@@ -123,15 +123,40 @@ pub struct Client {
 impl Client {
     /// Creates a client. Connections are opened on first use.
     ///
+    /// # Errors
+    ///
+    /// An [`OptionsError`] if there is no endpoint, an option is malformed, or a credential or certificate is given
+    /// without TLS. An unreachable node fails the first call instead.
+    ///
     /// # Panics
     ///
     /// Panics if called outside a tokio runtime.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// use portcullis_client::{Client, Credential, Options, Trust};
+    ///
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let client = Client::new(Options {
+    ///     trust: Some(Trust::Authorities(std::fs::read_to_string("ca.pem")?)),
+    ///     credential: Some(Credential::new(std::fs::read_to_string("api-key")?.trim())),
+    ///     ..Options::new(["node1.example.com:8620", "node2.example.com:8620"])
+    /// })?;
+    /// client.verify_endpoints().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn new(options: Options) -> Result<Self, OptionsError> {
         Self::build(options, None)
     }
 
     /// Like [`Client::new`], but requests and verifies certificates for `name` instead of each endpoint's host. Use it
     /// behind a load balancer or a forwarded port.
+    ///
+    /// # Errors
+    ///
+    /// A [`ServerNameError`] if `name` is malformed, there is no trust bundle, or [`Client::new`] would fail.
     ///
     /// # Panics
     ///
@@ -191,12 +216,21 @@ impl Client {
 
     /// Returns a client that shares this client's connections and acts on behalf of `subject`, with that subject's
     /// permissions. On a listener without authentication, calls run as `subject`.
+    ///
+    /// # Errors
+    ///
+    /// [`OptionsError::RunAs`] if the subject cannot be sent in a header.
     pub fn on_behalf_of(&self, subject: &Subject) -> Result<Self, OptionsError> {
         let options = Options { run_as: Some(subject.clone()), ..(*self.options).clone() };
         Ok(Self { run_as: Some(name_of(subject)?), options: Arc::new(options), ..self.clone() })
     }
 
     /// Returns a client that shares this client's connections and authenticates with another credential. Requires TLS.
+    ///
+    /// # Errors
+    ///
+    /// [`OptionsError::CredentialWithoutTls`] without a trust bundle, and [`OptionsError::Credential`] if the
+    /// credential cannot be sent in a header.
     pub fn with_credential(&self, credential: Credential) -> Result<Self, OptionsError> {
         if self.options.trust.is_none() {
             return Err(OptionsError::CredentialWithoutTls);
@@ -265,11 +299,11 @@ impl Client {
         let most = self.options.max_decision_age;
         let method = &method;
         let timed = move |channel: Channel, request: Request<M>| async move {
-            let sent = Moment::now();
+            let sent = ClockReading::now();
             Ok::<_, Status>(method(channel, request).await?.map(|answer| (sent, answer)))
         };
         let (_, (sent, answer)) = self.call_with(&message, &timed, Policy { is_hedged: true, ..Policy::UNARY }).await?;
-        let age = sent.age(&Moment::now());
+        let age = sent.age(&ClockReading::now());
         if age > most { Err(Error::TooOld { age, most }) } else { Ok(answer) }
     }
 

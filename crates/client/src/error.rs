@@ -30,6 +30,50 @@ impl Kind {
 }
 
 /// The reason a call failed.
+///
+/// The upper-case names here and on each method are values of [`Error::reason`]. `docs/reference/errors.md` lists all
+/// of them, with remedies. A method that returns a stream may report an error as an item of that stream.
+///
+/// # Common errors
+///
+/// Any call can fail with:
+///
+/// - [`Error::Unreachable`], or another error of [`Kind::Unavailable`] such as `NO_LEADER` or `NOT_FRESH`, if no node
+///   serves it before the timeout.
+/// - `UNAUTHENTICATED` or `PERMISSION_DENIED`. In self-service calls, a caller without the right `read` gets the latter
+///   instead of a reason that would reveal what exists.
+/// - `INVALID_FIELD` or `MESSAGE_TOO_LARGE` if the request is malformed.
+/// - `TENANT_NOT_FOUND` or `TENANT_IMPORTING` if its tenant is not usable.
+/// - `QUOTA_EXCEEDED`, `TENANT_CROWDED` or `CONNECTION_CROWDED` at a limit. See [`Error::retry_after`].
+///
+/// A read at a given token or time can also fail with `TOKEN_OF_OTHER_GROUP`, `REVISION_LOST`,
+/// `REVISION_NOT_RETAINED`, `TIME_NOT_RETAINED` or `TIME_NOT_OVER`.
+///
+/// A write can also fail with:
+///
+/// - `OUTCOME_UNKNOWN` if it may have been applied. Read the state, or retry with the same idempotency key. Set that
+///   key in the request, because a key that the client generates covers only one call.
+/// - `PRECONDITION_FAILED`, `IDEMPOTENCY_KEY_REUSED` or `ACK_TOO_EARLY` because of its write options.
+/// - `TOO_MANY_PENDING` or `DISK_RESERVE` if it adds data while the cluster is backlogged or short of disk space.
+///
+/// # Evaluation errors
+///
+/// A denial is not an error. A check or a lookup can fail with:
+///
+/// - `PERMISSION_NOT_FOUND` if neither the schema nor a role names the permission.
+/// - `CAVEAT_EVALUATION_FAILED` if a caveat cannot be evaluated with the given context.
+/// - `EXCLUSION_CYCLE` if the decision depends on a cycle through an exclusion.
+/// - `DEPTH_EXCEEDED`, `VISITED_EXCEEDED` or `NESTING_EXCEEDED` at a limit of the evaluator.
+/// - `ANSWER_CHANGING` if the decision still depends on a pending write or an expiring grant at the deadline.
+/// - [`Error::TooOld`] if a decision arrives after the maximum decision age. Streamed lookups have no such limit.
+///
+/// # Schema errors
+///
+/// Writing a relationship can fail with:
+///
+/// - `TYPE_NOT_FOUND`, `RELATION_NOT_FOUND`, `NOT_A_RELATION`, `SUBJECT_NOT_ALLOWED` or `CAVEAT_CONTEXT_INVALID` if the
+///   schema does not allow it.
+/// - `SCHEMA_REQUIRED` or `PARENT_NOT_OBJECT` if a tenant without a schema cannot store it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The cluster refused the call or could not serve it.

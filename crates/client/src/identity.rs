@@ -83,6 +83,10 @@ impl Client {
     ///
     /// Endpoints that do not respond within 500 ms, or run release 0.1.0, are skipped. With one node, nothing is
     /// sent.
+    ///
+    /// # Errors
+    ///
+    /// Only `CLUSTER_MISMATCH`. An unreachable endpoint is not an error.
     pub async fn verify_endpoints(&self) -> Result<(), Error> {
         self.endpoints.resolve(VERIFY_TIMEOUT).await;
         let nodes = self.endpoints.nodes();

@@ -25,6 +25,11 @@ impl Client {
     ///
     /// The import is sent to a node that has just responded, and is not retried. Relationships reported as imported are
     /// written, and touching them again is safe. The import runs for as long as it makes progress.
+    ///
+    /// # Errors
+    ///
+    /// The [schema errors](Error#schema-errors). Batches that were written before an error stay written. Also the
+    /// [common errors](Error#common-errors).
     pub fn import_relationships(
         &self,
         messages: impl Stream<Item = v1::ImportRelationshipsRequest> + Send + 'static,
@@ -48,6 +53,11 @@ impl Client {
     }
 
     /// Like [`Client::import_relationships`], with a choice of what happens to existing relationships, and a mode that only validates.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Client::import_relationships`], and `RELATIONSHIP_EXISTS` if `on_conflict` forbids an existing
+    /// relationship.
     pub fn load_relationships(
         &self,
         messages: impl Stream<Item = v1::LoadRelationshipsRequest> + Send + 'static,

@@ -20,6 +20,10 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! Each method lists its own errors, and [`Error`] describes those that all calls share.
+
+#![warn(clippy::missing_errors_doc)]
 
 mod age;
 mod calls;

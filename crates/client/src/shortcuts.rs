@@ -11,6 +11,21 @@ impl Client {
     /// Returns whether `subject` has `permission` on `resource`. The check is linearizable.
     ///
     /// A conditional decision is `false`; pass a context with [`Client::check`]. Treat an error as a denial.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Client::check`]. A denial is not an error.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(client: portcullis_client::Client) -> Result<(), portcullis_client::Error> {
+    /// if client.is_allowed("user:alice", "view", "document:plan").await? {
+    ///     println!("access allowed");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn is_allowed(&self, subject: &str, permission: &str, resource: &str) -> Result<bool, Error> {
         let item = v1::CheckItem {
             subject: subject.to_owned(),
@@ -23,6 +38,21 @@ impl Client {
     }
 
     /// Grants `role` on `scope` to `subject`, for `duration` or without an end, and returns the grant's id.
+    ///
+    /// # Errors
+    ///
+    /// `ROLE_NOT_FOUND` if the role does not exist, and the others of [`Client::create_grant`].
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(client: portcullis_client::Client) -> Result<(), portcullis_client::Error> {
+    /// let hour = std::time::Duration::from_secs(3_600);
+    /// let id = client.grant("user:alice", "viewer", "document:plan", Some(hour)).await?;
+    /// println!("created grant {id}");
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn grant(
         &self,
         subject: &str,
@@ -50,6 +80,20 @@ impl Client {
     }
 
     /// Revokes a grant. Once this returns `Ok`, no node allows access through it.
+    ///
+    /// # Errors
+    ///
+    /// `GRANT_NOT_FOUND` if the grant never existed. Also the [common errors](Error#common-errors).
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(client: portcullis_client::Client) -> Result<(), portcullis_client::Error> {
+    /// let id = client.grant("user:alice", "viewer", "document:plan", None).await?;
+    /// client.revoke(&id).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn revoke(&self, grant: &str) -> Result<(), Error> {
         self.revoke_grants(v1::RevokeGrantsRequest { ids: vec![grant.to_owned()], ..Default::default() }).await?;
         Ok(())

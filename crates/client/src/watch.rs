@@ -49,6 +49,20 @@ enum Source {
 impl Client {
     /// Creates a watch on its own connection, so that unread messages do not block other calls. No request is sent
     /// until [`Watch::message`] is called.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// use portcullis_client::v1;
+    ///
+    /// # async fn example(client: portcullis_client::Client) -> Result<(), portcullis_client::Error> {
+    /// let mut watch = client.watch(v1::WatchRequest::default());
+    /// loop {
+    ///     let message = watch.message().await?;
+    ///     println!("{} changes; resume from {}", message.changes.len(), watch.token());
+    /// }
+    /// # }
+    /// ```
     pub fn watch(&self, mut message: v1::WatchRequest) -> Watch {
         if message.tenant.is_empty() {
             message.tenant.clone_from(&self.options.tenant);
@@ -58,8 +72,8 @@ impl Client {
 }
 
 impl Watch {
-    /// Returns the token from which a later watch resumes without gaps or duplicates. It is empty before the first
-    /// message.
+    /// Returns the token from which a later watch resumes without gaps or duplicates. Before the first message, it
+    /// is the request's `since`.
     pub fn token(&self) -> &str {
         &self.request.since
     }
@@ -68,6 +82,11 @@ impl Watch {
     ///
     /// When a node fails, the watch resumes on another node, retrying until the client's timeout. After a timeout
     /// error, calling this method again continues to retry. The method is cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// `REVISION_NOT_RETAINED` or `REVISION_LOST` if the watch cannot resume from its token, `TENANT_NOT_FOUND` if the
+    /// tenant was deleted, and `TOO_MANY_WATCHERS` if no node has room. Also the [common errors](Error#common-errors).
     pub fn message(&mut self) -> BoxFuture<'_, Result<v1::WatchResponse, Error>> {
         async move {
             loop {

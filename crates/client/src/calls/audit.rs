@@ -13,67 +13,138 @@ use crate::error::Error;
 impl Client {
     method!(
         /// Returns the audit log's signed tree head: its size and root hash.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         get_tree_head: AuditClient, GetTreeHeadRequest => GetTreeHeadResponse, call
     );
     method!(
         /// Streams audit log leaves in order, followed by the signed tree head.
+        ///
+        /// # Errors
+        ///
+        /// `CHANGES_PRUNED` if a change record that the read needs has been pruned. Also the
+        /// [common errors](Error#common-errors).
         read_leaves: AuditClient, ReadLeavesRequest => stream ReadLeavesResponse
     );
     method!(
         /// Streams the audit records that match a filter. An empty tenant means all, for an auditor of the cluster.
+        ///
+        /// # Errors
+        ///
+        /// `CHANGES_PRUNED` if a change record that the read needs has been pruned. Also the
+        /// [common errors](Error#common-errors).
         read_records: AuditClient, ReadRecordsRequest => stream ReadRecordsResponse
     );
     method!(
         /// Streams the calls that one node refused for lack of rights. An empty tenant means all, for an auditor of the cluster.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_refused_calls: AuditClient, ListRefusedCallsRequest => stream ListRefusedCallsResponse
     );
     method!(
         /// Returns a proof that a leaf is in the audit log.
+        ///
+        /// # Errors
+        ///
+        /// `LEAF_NOT_FOUND` or `TREE_SMALLER` if the log has not reached the index or the size. Also the
+        /// [common errors](Error#common-errors).
         prove_inclusion: AuditClient, ProveInclusionRequest => ProveInclusionResponse, call
     );
     method!(
         /// Returns a proof that the audit log was only appended to between two sizes.
+        ///
+        /// # Errors
+        ///
+        /// `TREE_SMALLER` if the log has not reached a size, and `INVALID_FIELD` if the sizes are in the wrong order.
+        /// Also the [common errors](Error#common-errors).
         prove_consistency: AuditClient, ProveConsistencyRequest => ProveConsistencyResponse, call
     );
     method!(
         /// Lists the keys that have signed audit log heads.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_signing_keys: AuditClient, ListSigningKeysRequest => ListSigningKeysResponse, call
     );
     method!(
         /// Rotates the key that signs audit log heads. A retry may rotate it twice, which is harmless.
+        ///
+        /// # Errors
+        ///
+        /// `TOO_MANY` at the limit of signing keys. Also the [common errors](Error#common-errors).
         rotate_signing_key: AuditClient, RotateSigningKeyRequest => RotateSigningKeyResponse, write
     );
     method!(
         /// Erases the next batch of personal data of a subject that has no remaining access.
+        ///
+        /// # Errors
+        ///
+        /// `SUBJECT_IN_USE` while the subject is still in use. The message lists the uses. Also the
+        /// [common errors](Error#common-errors).
         erase_subject: AuditClient, EraseSubjectRequest => EraseSubjectResponse, write
     );
     method!(
         /// Searches some of the leaves for a name that an erasure cannot remove.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_leaves_with_name: AuditClient, ListLeavesWithNameRequest => ListLeavesWithNameResponse, call
     );
     method!(
         /// Stores the head of another audit log. The call is idempotent.
+        ///
+        /// # Errors
+        ///
+        /// `LOG_FORKED` if the head contradicts the last witnessed one, `WITNESSED_HEAD_MOVED` if the proof does not
+        /// start there, and `WITNESSED_KEY_MISSING` if that head's signing key is not given. Also the
+        /// [common errors](Error#common-errors).
         witness_head: AuditClient, WitnessHeadRequest => WitnessHeadResponse, write
     );
     method!(
         /// Lists the latest witnessed heads of other audit logs.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         list_witnessed_heads: AuditClient, ListWitnessedHeadsRequest => ListWitnessedHeadsResponse, call
     );
 
     method!(
         /// Lists standing grants, or those that came from access requests.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         report_grants: ReportsClient, ReportGrantsRequest => stream ReportGrantsResponse, tenant
     );
     method!(
         /// Lists unused roles, entitlements or API keys.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         report_unused: ReportsClient, ReportUnusedRequest => stream ReportFindingsResponse, tenant
     );
     method!(
         /// Lists records that refer to something missing.
+        ///
+        /// # Errors
+        ///
+        /// Only the [common errors](Error#common-errors).
         report_orphans: ReportsClient, ReportOrphansRequest => stream ReportFindingsResponse, tenant
     );
     method!(
         /// Lists all permissions of a subject, or all subjects with access to a resource.
+        ///
+        /// # Errors
+        ///
+        /// `TYPE_NOT_FOUND` if the schema lacks a requested type. Also the [common errors](Error#common-errors).
         report_access: ReportsClient, ReportAccessRequest => stream ReportAccessResponse, tenant
     );
 }

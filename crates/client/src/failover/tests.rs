@@ -30,7 +30,7 @@ async fn first_choice(client: &Client) -> char {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hung_node_is_not_asked_again_even_if_it_is_named_as_the_leader() {
+async fn a_hung_node_is_not_retried_even_if_it_is_named_as_the_leader() {
     let client = three_nodes();
     let mut call = Call::new(&client, Policy::UNARY);
     let hung = next(&mut call).await;
@@ -110,12 +110,12 @@ async fn a_decision_is_hedged_with_the_same_message_and_a_write_is_not() {
         let first_hangs = |_: Channel, request: Request<u8>| {
             let mut sent = sent.lock().unwrap();
             sent.push((request.into_inner(), began.elapsed()));
-            let nth = sent.len();
+            let attempt = sent.len();
             async move {
-                if nth == 1 {
+                if attempt == 1 {
                     pending::<()>().await;
                 }
-                Ok::<_, Status>(Response::new(nth))
+                Ok::<_, Status>(Response::new(attempt))
             }
         };
         let answer = if is_write { client.write(7, first_hangs).await } else { client.decide(7, first_hangs).await };
