@@ -52,7 +52,7 @@ pub(super) struct HashIndex {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Entry {
     hash: Hash,
-    place: u32,
+    position: u32,
 }
 
 impl HashIndex {
@@ -69,7 +69,7 @@ impl HashIndex {
     /// Returns the position of a name. `is_it` checks whether the name at a candidate position matches.
     pub(super) fn find(&self, hash: Hash, is_it: impl Fn(u32) -> bool) -> Option<u32> {
         let bucket = self.buckets.get(self.bucket_of(hash))?;
-        bucket.iter().filter(|entry| entry.hash == hash).map(|entry| entry.place).find(|place| is_it(*place))
+        bucket.iter().filter(|entry| entry.hash == hash).map(|entry| entry.position).find(|position| is_it(*position))
     }
 
     /// Prefetches the buckets of `hashes`, and returns the first position of each hash that has one.
@@ -77,25 +77,25 @@ impl HashIndex {
         let bucket = |hash: &Hash| self.buckets.get(self.bucket_of(*hash)).map_or(&[][..], |bucket| bucket);
         let buckets: Vec<_> = hashes.iter().map(bucket).collect();
         prefetch(&buckets);
-        let first = |(bucket, hash): (&[Entry], &Hash)| Some(bucket.iter().find(|entry| entry.hash == *hash)?.place);
-        let mut places = Vec::with_capacity(hashes.len());
-        places.extend(buckets.into_iter().zip(hashes).filter_map(first));
-        places
+        let first = |(bucket, hash): (&[Entry], &Hash)| Some(bucket.iter().find(|entry| entry.hash == *hash)?.position);
+        let mut positions = Vec::with_capacity(hashes.len());
+        positions.extend(buckets.into_iter().zip(hashes).filter_map(first));
+        positions
     }
 
     /// Adds the position of a name that is not yet indexed.
-    pub(super) fn add(&mut self, hash: Hash, place: u32) {
+    pub(super) fn add(&mut self, hash: Hash, position: u32) {
         if self.len >= self.buckets.len() * LOAD {
             self.grow();
         }
-        let added = [Entry { hash, place }];
+        let added = [Entry { hash, position }];
         self.buckets.replace(self.bucket_of(hash), |bucket| *bucket = bucket.iter().chain(&added).copied().collect());
         self.len += 1;
     }
 
     /// Removes a position that was added.
-    pub(super) fn remove(&mut self, hash: Hash, place: u32) {
-        let taken = Entry { hash, place };
+    pub(super) fn remove(&mut self, hash: Hash, position: u32) {
+        let taken = Entry { hash, position };
         self.buckets.replace(self.bucket_of(hash), |bucket| {
             let others: Arc<[Entry]> = bucket.iter().copied().filter(|entry| *entry != taken).collect();
             assert!(others.len() + 1 == bucket.len(), "INVARIANT: a removed entry was added exactly once");
@@ -136,59 +136,60 @@ mod tests {
     #[test]
     fn colliding_names_are_distinguished() {
         let names = ["a", "b", "c"];
-        let (mut places, same) = (HashIndex::default(), Hash(7));
-        let find =
-            |places: &HashIndex, name: &str| places.find(same, |place| names[usize::try_from(place).unwrap()] == name);
-        for place in 0..3 {
-            places.add(same, place);
+        let (mut table, same) = (HashIndex::default(), Hash(7));
+        let find = |table: &HashIndex, name: &str| {
+            table.find(same, |position| names[usize::try_from(position).unwrap()] == name)
+        };
+        for position in 0..3 {
+            table.add(same, position);
         }
-        places.add(Hash(8), 9);
-        let older = places.clone();
-        assert_eq!(names.map(|name| find(&places, name)), [Some(0), Some(1), Some(2)]);
-        places.remove(same, 1);
-        assert_eq!(names.map(|name| find(&places, name)), [Some(0), None, Some(2)]);
-        places.remove(same, 0);
-        assert_eq!((names.map(|name| find(&places, name)), places.len()), ([None, None, Some(2)], 2));
-        places.remove(same, 2);
-        places.add(same, 1);
-        assert_eq!(names.map(|name| find(&places, name)), [None, Some(1), None]);
+        table.add(Hash(8), 9);
+        let older = table.clone();
+        assert_eq!(names.map(|name| find(&table, name)), [Some(0), Some(1), Some(2)]);
+        table.remove(same, 1);
+        assert_eq!(names.map(|name| find(&table, name)), [Some(0), None, Some(2)]);
+        table.remove(same, 0);
+        assert_eq!((names.map(|name| find(&table, name)), table.len()), ([None, None, Some(2)], 2));
+        table.remove(same, 2);
+        table.add(same, 1);
+        assert_eq!(names.map(|name| find(&table, name)), [None, Some(1), None]);
         assert_eq!((names.map(|name| find(&older, name)), older.len()), ([Some(0), Some(1), Some(2)], 4));
-        assert_eq!(places.find(Hash(8), |place| place == 9), Some(9));
-        assert_eq!(places.find(Hash(9), |_| true), None);
+        assert_eq!(table.find(Hash(8), |position| position == 9), Some(9));
+        assert_eq!(table.find(Hash(9), |_| true), None);
     }
 
-    /// Set `PLACES_SEED` to run other sequences.
+    /// Set `HASH_INDEX_SEED` to run other sequences.
     #[test]
     fn index_matches_a_plain_map_and_old_versions_are_immutable() {
-        for seed in rng::seeds("PLACES_SEED", 4) {
-            println!("replay with PLACES_SEED={seed}");
-            let (mut rng, mut places, mut plain) = (TestRng(seed), HashIndex::default(), BTreeMap::new());
+        for seed in rng::seeds("HASH_INDEX_SEED", 4) {
+            println!("replay with HASH_INDEX_SEED={seed}");
+            let (mut rng, mut table, mut plain) = (TestRng(seed), HashIndex::default(), BTreeMap::new());
             let mut kept = Vec::new();
-            for turn in 0..6_000_u32 {
+            for step in 0..6_000_u32 {
                 let name = rng.below(4_000);
                 let hash = Hash::of_kind(0, &name.to_string());
                 match plain.get(&name).copied() {
-                    Some((_, place)) if rng.below(3) == 0 => {
-                        places.remove(hash, place);
+                    Some((_, position)) if rng.below(3) == 0 => {
+                        table.remove(hash, position);
                         plain.remove(&name);
                     }
                     Some(_) => {}
                     None => {
-                        places.add(hash, turn);
-                        plain.insert(name, (hash, turn));
+                        table.add(hash, step);
+                        plain.insert(name, (hash, step));
                     }
                 }
-                if turn % 1_500 == 1_499 {
-                    kept.push((places.clone(), plain.clone()));
+                if step % 1_500 == 1_499 {
+                    kept.push((table.clone(), plain.clone()));
                 }
             }
-            for (places, plain) in kept {
-                assert_eq!(places.len(), plain.len());
-                let max = places.buckets.get(0).map_or(0, |bucket| bucket.len());
-                assert!(places.buckets.len() > 50 && max < 10 * LOAD, "{} buckets, {max}", places.buckets.len());
-                for (hash, place) in plain.values() {
-                    assert_eq!(places.find(*hash, |found| found == *place), Some(*place));
-                    assert_eq!(places.find(*hash, |_| false), None);
+            for (table, plain) in kept {
+                assert_eq!(table.len(), plain.len());
+                let max = table.buckets.get(0).map_or(0, |bucket| bucket.len());
+                assert!(table.buckets.len() > 50 && max < 10 * LOAD, "{} buckets, {max}", table.buckets.len());
+                for (hash, position) in plain.values() {
+                    assert_eq!(table.find(*hash, |found| found == *position), Some(*position));
+                    assert_eq!(table.find(*hash, |_| false), None);
                 }
             }
         }

@@ -91,7 +91,7 @@ impl Links {
         let object = self.vacant.pop_back().unwrap_or_else(|| {
             let object = ObjectKey(self.objects);
             assert!(object.0 < u32::MAX, "INVARIANT: fewer than 2^32 objects in a tenant");
-            if place(object).1 == 0 {
+            if locate(object).1 == 0 {
                 self.blocks.push(Arc::new([head(VACANT, OBJECTS); OBJECTS]));
                 self.words += OBJECTS;
             }
@@ -124,7 +124,7 @@ impl Links {
     }
 
     fn set_type(&mut self, object: ObjectKey, object_type: TypeKey) {
-        let (block, slot) = place(object);
+        let (block, slot) = locate(object);
         self.blocks.replace(block, |block| {
             let words = Arc::make_mut(block);
             words[slot] = head(object_type, end_of(words[slot]));
@@ -134,7 +134,7 @@ impl Links {
     /// The type of an object that was added.
     #[inline]
     pub(super) fn type_of(&self, object: ObjectKey) -> TypeKey {
-        let (block, slot) = place(object);
+        let (block, slot) = locate(object);
         let block = self.blocks.get(block).expect("INVARIANT: only objects that were added are asked about");
         type_of(block[slot])
     }
@@ -142,7 +142,7 @@ impl Links {
     /// Prefetches the headers of objects.
     pub(super) fn prefetch(&self, objects: &[u32]) {
         let header = |object: &u32| {
-            let (block, slot) = place(ObjectKey(*object));
+            let (block, slot) = locate(ObjectKey(*object));
             self.blocks.get(block).map_or(&[][..], |block| &block[slot..=slot])
         };
         prefetch(&objects.iter().map(header).collect::<Vec<_>>());
@@ -259,7 +259,7 @@ impl Links {
     /// Returns the inline rows of an object.
     #[inline]
     fn rows(&self, object: ObjectKey) -> &[u64] {
-        let (block, slot) = place(object);
+        let (block, slot) = locate(object);
         self.blocks.get(block).map_or(&[], |block| {
             let start = slot.checked_sub(1).map_or(OBJECTS, |before| end_of(block[before]));
             &block[start..end_of(block[slot])]
@@ -282,7 +282,7 @@ impl Links {
 
     /// Returns the range of a node's rows in its object's block. The object must have been added.
     fn range(&self, object: ObjectKey, prefix: u64) -> std::ops::Range<usize> {
-        let (block, slot) = place(object);
+        let (block, slot) = locate(object);
         let block = self.blocks.get(block).expect("INVARIANT: only objects that were added have rows");
         let start = slot.checked_sub(1).map_or(OBJECTS, |before| end_of(block[before]));
         let rows = &block[start..end_of(block[slot])];
@@ -291,16 +291,16 @@ impl Links {
     }
 
     fn words_of(&self, object: ObjectKey, range: &std::ops::Range<usize>) -> &[u64] {
-        &self.blocks.get(place(object).0).expect("INVARIANT: only objects that were added have rows")[range.clone()]
+        &self.blocks.get(locate(object).0).expect("INVARIANT: only objects that were added have rows")[range.clone()]
     }
 
     fn block_words(&self, object: ObjectKey) -> usize {
-        self.blocks.get(place(object).0).map_or(0, |block| block.len())
+        self.blocks.get(locate(object).0).map_or(0, |block| block.len())
     }
 
     /// Replaces a range of words in a block, all of which belong to one object.
     fn splice(&mut self, object: ObjectKey, range: std::ops::Range<usize>, with: Option<u64>) {
-        let (block, slot) = place(object);
+        let (block, slot) = locate(object);
         let (added, removed) = (usize::from(with.is_some()), range.len());
         self.blocks.replace(block, |block| {
             // Allocate zeros first: copying slices of known length is a bulk copy, whereas a chained iterator copies
@@ -322,7 +322,7 @@ impl Links {
 }
 
 /// Returns the block of an object and its slot in that block.
-fn place(object: ObjectKey) -> (usize, usize) {
+fn locate(object: ObjectKey) -> (usize, usize) {
     (object.0 as usize / OBJECTS, object.0 as usize % OBJECTS)
 }
 

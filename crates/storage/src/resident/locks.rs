@@ -27,9 +27,9 @@ impl Locks {
     pub(super) fn between(&self, [first, last]: [NodeKey; 2]) -> impl Iterator<Item = LockRow> {
         let begin = self.0.partition_point(|(target, _)| *target < first);
         let found = self.0[begin..].iter().take_while(move |(target, _)| *target <= last);
-        found.zip(begin..).map(|((target, _), place)| LockRow {
+        found.zip(begin..).map(|((target, _), position)| LockRow {
             target: *target,
-            handle: LockHandle(u32::try_from(place).expect("INVARIANT: there is a limit to locks")),
+            handle: LockHandle(u32::try_from(position).expect("INVARIANT: there is a limit to locks")),
             certainty: Bounds::YES,
         })
     }

@@ -30,7 +30,7 @@ pub(super) struct Ids {
     /// Each block holds a header with the end offset of each ID, relative to the end of the header, followed by the
     /// IDs.
     blocks: Vector<Arc<[u8]>>,
-    places: HashIndex,
+    by_hash: HashIndex,
     bytes: usize,
 }
 
@@ -41,18 +41,18 @@ const HEADS: usize = IDS * size_of::<Head>();
 impl Ids {
     /// Returns the memory used, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.bytes + self.blocks.len() * BLOCK_BYTES + self.places.bytes()
+        self.bytes + self.blocks.len() * BLOCK_BYTES + self.by_hash.bytes()
     }
 
     /// Returns the key of an object. `is_type` checks whether a candidate key has the requested type.
     pub(super) fn find(&self, object_type: TypeKey, id: &str, is_type: impl Fn(u32) -> bool) -> Option<u32> {
         let is_it = |object| self.has_id(object, id) && is_type(object);
-        self.places.find(Hash::of_kind(object_type.0, id), is_it)
+        self.by_hash.find(Hash::of_kind(object_type.0, id), is_it)
     }
 
     /// Prefetches what [`Ids::find`] reads for each hash, and returns the keys that it probably finds.
     pub(super) fn prefetch(&self, hashes: &[Hash]) -> Vec<u32> {
-        let objects = self.places.prefetch(hashes);
+        let objects = self.by_hash.prefetch(hashes);
         let block = |object: &u32| self.blocks.get(*object as usize / IDS).map_or(&[][..], |block| block);
         prefetch(&objects.iter().map(block).collect::<Vec<_>>());
         objects
@@ -70,12 +70,12 @@ impl Ids {
             self.bytes += HEADS;
         }
         self.store(object, id.as_bytes());
-        self.places.add(Hash::of_kind(object_type.0, id), object);
+        self.by_hash.add(Hash::of_kind(object_type.0, id), object);
     }
 
     /// Removes the ID of an object, leaving its key vacant.
     pub(super) fn remove(&mut self, object: u32, object_type: TypeKey) {
-        self.places.remove(Hash::of_kind(object_type.0, self.id(object)), object);
+        self.by_hash.remove(Hash::of_kind(object_type.0, self.id(object)), object);
         self.store(object, &[]);
     }
 
@@ -128,7 +128,7 @@ fn end_of(block: &[u8], slot: usize) -> usize {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Names {
     names: Vector<Arc<str>>,
-    places: HashIndex,
+    by_hash: HashIndex,
 }
 
 impl Names {
@@ -157,12 +157,12 @@ impl Names {
         }
         let key = self.end();
         self.names.push(Arc::from(name));
-        self.places.add(hash, key);
+        self.by_hash.add(hash, key);
         key
     }
 
     fn find(&self, hash: Hash, name: &str) -> Option<u32> {
-        self.places.find(hash, |place| **self.name(place) == *name)
+        self.by_hash.find(hash, |position| **self.name(position) == *name)
     }
 }
 

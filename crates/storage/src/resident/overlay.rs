@@ -107,7 +107,7 @@ pub(crate) struct Added {
 pub(crate) struct Names {
     names: Vec<Arc<str>>,
     /// The position of each of `names`. A map, because a bulk load adds thousands at a time.
-    places: HashMap<Arc<str>, u32, FixedState>,
+    offsets: HashMap<Arc<str>, u32, FixedState>,
 }
 
 impl PendingOverlay {
@@ -120,6 +120,8 @@ impl PendingOverlay {
     ) -> Self {
         let mut overlay = Self::default();
         let index = resident.tenant(tenant).map(AsRef::as_ref);
+        // A later entry never cancels an earlier one: any prefix of them may be visible on another node, and any of
+        // them may be refused when it is applied.
         for write_set in write_sets {
             let Some(write_set) = write_set else {
                 overlay.everything = true;
@@ -153,6 +155,7 @@ impl TenantOverlay {
     /// Adds a relationship that holds whatever is stored or pending, or an uncertain one if the schema does not allow it.
     /// The overlay must be empty, or built for `index`.
     pub fn add_contextual(&mut self, index: &TenantIndex, relationship: &Relationship, is_allowed: bool) {
+        // The names need keys even if nothing stored mentions them, or the evaluator could not reach the edge.
         let (subject, userset) = self.added.ends(index, relationship);
         let certainty = if is_allowed { Bounds::YES } else { Bounds::MAYBE };
         self.given.up.insert((subject, userset), certainty);
@@ -199,6 +202,8 @@ impl TenantOverlay {
             self.whole = true;
             return;
         };
+        // Leaving an eligible group ends grants under strict entitlements. The write set does not list those grants, so
+        // without this step they would still count as certain.
         if !index.strict.is_empty() {
             match touch.strict_holders() {
                 StrictHolders::None => {}
@@ -209,13 +214,19 @@ impl TenantOverlay {
             }
         }
         match touch {
+            // Already recorded above, as affecting all holders.
             Touch::StrictGrants(_) => {}
+            // A lock that is declared only by its ID has an unknown target, so it may cover any check.
             Touch::Tenant(_) | Touch::Lock(..) => self.whole = true,
             Touch::Schema(_) => self.unknown = true,
             Touch::Role(_, role) => drop(self.roles.insert(role.clone())),
             Touch::Routes(_) => self.routes = true,
+            // A grant without a handle gives no access in this version. If a pending entry adds it, that row is already
+            // uncertain.
             Touch::Grant(_, id) | Touch::WholeGrant { id, .. } => self.removed.grants.extend(index.handle_of(id)),
             Touch::Grants(_, filter) => self.removed.filters.extend(selected(index, filter)),
+            // The row may be on disk although the index lacks its names. Looking them up, as the next arm does, would
+            // lose the removal.
             Touch::Relationship(_, relationship) if index.is_spilled() => {
                 self.removed.edges.insert(self.added.ends(index, relationship));
             }
@@ -234,6 +245,7 @@ impl TenantOverlay {
 
     fn may_add(&mut self, index: Option<&TenantIndex>, touch: &Touch) {
         let Some(index) = index else {
+            // The tenant may be about to be created, and there is no index to assign keys from.
             self.whole = true;
             return;
         };
@@ -247,6 +259,7 @@ impl TenantOverlay {
             | Touch::Relationships(..) => self.unknown = true,
             Touch::Risk(_, subject) => drop(self.risks.insert(subject.clone())),
             Touch::Deactivation(_, subject) => drop(self.deactivations.insert(subject.clone())),
+            // A lock adds access by being removed.
             Touch::Lock(_, id) | Touch::WholeLock { id, .. } => self.removed.locks.extend(index.lock_handle(id)),
             Touch::Role(_, role) => drop(self.roles.insert(role.clone())),
             Touch::Routes(_) => self.routes = true,
@@ -258,6 +271,7 @@ impl TenantOverlay {
                     subject: self.added.node(index, subject),
                     scope: self.added.object(index, scope),
                     role: self.added.role(index, role),
+                    // The write set does not give the end. Assuming none can only widen the upper bound.
                     end: None,
                     certainty: Bounds::MAYBE,
                 };
@@ -275,12 +289,12 @@ impl TenantOverlay {
 impl Names {
     /// Returns the offset of a name after the index's keys.
     pub(crate) fn place(&self, name: &str) -> Option<u32> {
-        self.places.get(name).copied()
+        self.offsets.get(name).copied()
     }
 
     /// Returns the name at an offset.
-    pub(crate) fn name(&self, place: u32) -> Option<&Arc<str>> {
-        self.names.get(place as usize)
+    pub(crate) fn name(&self, offset: u32) -> Option<&Arc<str>> {
+        self.names.get(offset as usize)
     }
 
     /// Returns the number of names.
@@ -291,18 +305,18 @@ impl Names {
     /// Returns the offset of a name, adding the name if it is new.
     pub(crate) fn add(&mut self, name: &str) -> u32 {
         self.place(name).unwrap_or_else(|| {
-            let (name, place) = (Arc::<str>::from(name), number(self.names.len()));
+            let (name, offset) = (Arc::<str>::from(name), number(self.names.len()));
             self.names.push(Arc::clone(&name));
-            self.places.insert(name, place);
-            place
+            self.offsets.insert(name, offset);
+            offset
         })
     }
 }
 
 impl Added {
     /// Returns the type of the object at an offset.
-    pub(crate) fn type_of(&self, place: u32) -> Option<TypeKey> {
-        self.types_of.get(place as usize).copied()
+    pub(crate) fn type_of(&self, offset: u32) -> Option<TypeKey> {
+        self.types_of.get(offset as usize).copied()
     }
 
     /// Returns the endpoints of a relationship, as (subject, userset).
@@ -332,14 +346,15 @@ impl Added {
     }
 
     fn new_object(&mut self, index: &TenantIndex, object_type: &TypeName, name: &str) -> ObjectKey {
-        let place = self.objects.add(name);
-        if place as usize == self.types_of.len() {
+        let offset = self.objects.add(name);
+        // Only a new name gets a type. A second entry for a repeated name would shift the types of all later objects.
+        if offset as usize == self.types_of.len() {
             let known = index.type_named(object_type.as_str());
             let object_type =
                 known.unwrap_or_else(|| TypeKey(index.types_end() + self.types.add(object_type.as_str())));
             self.types_of.push(object_type);
         }
-        ObjectKey(index.objects_end() + place)
+        ObjectKey(index.objects_end() + offset)
     }
 
     fn relation(&mut self, index: &TenantIndex, name: &RelationName) -> RelationKey {
@@ -351,12 +366,13 @@ impl Added {
         if let Some(key) = index.role_key(role) {
             return key;
         }
+        // An earlier pending entry may create the role, so the grant cannot be ignored.
         let known = self.role_ids.iter().position(|known| known == role);
-        let place = known.unwrap_or_else(|| {
+        let offset = known.unwrap_or_else(|| {
             self.role_ids.push(role.clone());
             self.role_ids.len() - 1
         });
-        RoleKey(index.roles_end() + number(place))
+        RoleKey(index.roles_end() + number(offset))
     }
 }
 

@@ -25,21 +25,21 @@ impl Qualifiers {
             return false;
         }
         let slot = Some(Arc::new(qualifier.clone()));
-        let place = self.free.pop_back().unwrap_or_else(|| {
+        let position = self.free.pop_back().unwrap_or_else(|| {
             self.slots.push_back(None);
             u32::try_from(self.slots.len() - 1).expect("INVARIANT: fewer than 2^32 relationships in a tenant")
         });
-        self.slots[place as usize] = slot;
-        self.of.insert(edge, QualifierKey(NonZeroU32::MIN.saturating_add(place)));
+        self.slots[position as usize] = slot;
+        self.of.insert(edge, QualifierKey(NonZeroU32::MIN.saturating_add(position)));
         true
     }
 
     /// Removes the qualifier of a relationship, which must have one.
     pub(super) fn remove(&mut self, edge: (NodeKey, NodeKey)) {
         let key = self.of.remove(&edge).expect("INVARIANT: a removed qualifier was added exactly once");
-        let place = key.0.get() - 1;
-        assert!(self.slots[place as usize].take().is_some(), "INVARIANT: a number that is used has its qualifier");
-        self.free.push_back(place);
+        let position = key.0.get() - 1;
+        assert!(self.slots[position as usize].take().is_some(), "INVARIANT: a number that is used has its qualifier");
+        self.free.push_back(position);
     }
 
     /// Returns the qualifier key of a relationship, which must have one.

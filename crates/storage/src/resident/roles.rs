@@ -1,7 +1,8 @@
 //! Roles, with inherited permissions flattened into each role.
 //!
-//! INVARIANT: for an existing role, `held` is the union of its own permissions and those of all roles that it inherits
-//! transitively. Roles may be added in any order: a role added after its heirs is flattened into them at that point.
+//! INVARIANT: for an existing role, `effective` is the union of its own permissions and those of all roles that it
+//! inherits transitively. Roles may be added in any order: a role added after its heirs is flattened into them at that
+//! point.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ pub(super) struct Roles {
     keys: Map<RoleId, RoleKey>,
     written: Map<RoleId, Arc<Role>>,
     /// Each role's own and inherited permissions.
-    held: Map<RoleKey, Arc<BTreeMap<TypeName, Held>>>,
+    effective: Map<RoleKey, Arc<BTreeMap<TypeName, EffectivePermissions>>>,
     /// The permissions that any role lists directly.
     listed: Map<TypeName, Listed>,
     /// The roles that inherit a role directly.
@@ -28,7 +29,7 @@ pub(super) struct Roles {
 
 /// The permissions of one type that a role has.
 #[derive(Debug, Default)]
-struct Held {
+struct EffectivePermissions {
     all: bool,
     names: BTreeSet<PermissionName>,
 }
@@ -56,7 +57,7 @@ impl Roles {
         self.unlist(role);
         self.written.remove(role);
         if let Some(key) = self.keys.get(role) {
-            self.held.remove(key);
+            self.effective.remove(key);
         }
     }
 
@@ -92,11 +93,14 @@ impl Roles {
     }
 
     pub(super) fn holds(&self, role: RoleKey, object_type: &TypeName, permission: &PermissionName) -> Bounds {
-        certainly(self.held(role, object_type).is_some_and(|held| held.all || held.names.contains(permission)))
+        certainly(
+            self.effective(role, object_type)
+                .is_some_and(|effective| effective.all || effective.names.contains(permission)),
+        )
     }
 
     pub(super) fn holds_all(&self, role: RoleKey, object_type: &TypeName) -> Bounds {
-        certainly(self.held(role, object_type).is_some_and(|held| held.all))
+        certainly(self.effective(role, object_type).is_some_and(|effective| effective.all))
     }
 
     pub(super) fn names_all(&self, object_type: &TypeName) -> bool {
@@ -111,8 +115,8 @@ impl Roles {
         self.listed.get(object_type).map(|listed| listed.names.keys().cloned().collect()).unwrap_or_default()
     }
 
-    fn held(&self, role: RoleKey, object_type: &TypeName) -> Option<&Held> {
-        self.held.get(&role)?.get(object_type)
+    fn effective(&self, role: RoleKey, object_type: &TypeName) -> Option<&EffectivePermissions> {
+        self.effective.get(&role)?.get(object_type)
     }
 
     /// Applies `change` to the count of each permission that a role lists.
@@ -153,22 +157,22 @@ impl Roles {
         for role in heirs {
             let family = closure(&role, |role| self.written.get(role).into_iter().flat_map(|role| &role.inherits));
             let named = family.iter().filter_map(|role| self.written.get(role)).flat_map(|role| &role.permissions);
-            let mut held: BTreeMap<TypeName, Held> = BTreeMap::new();
+            let mut effective: BTreeMap<TypeName, EffectivePermissions> = BTreeMap::new();
             for pattern in named {
-                let of_type = held.entry(pattern.object_type().clone()).or_default();
+                let of_type = effective.entry(pattern.object_type().clone()).or_default();
                 match pattern {
                     PermissionPattern::All(_) => of_type.all = true,
                     PermissionPattern::One(one) => of_type.names.extend([one.name.clone()]),
                 }
             }
             let key = self.intern(&role);
-            self.held.insert(key, Arc::new(held));
+            self.effective.insert(key, Arc::new(effective));
         }
     }
 }
 
-fn certainly(is_held: bool) -> Bounds {
-    if is_held { Bounds::YES } else { Bounds::NO }
+fn certainly(has_permission: bool) -> Bounds {
+    if has_permission { Bounds::YES } else { Bounds::NO }
 }
 
 /// Returns a role and all roles reachable from it through `next`.

@@ -175,7 +175,7 @@ impl TenantIndex {
     /// The handle of a grant, if it is active.
     pub(super) fn handle_of(&self, grant: &GrantId) -> Option<GrantHandle> {
         let slots = &self.slots;
-        let is_it = |place: u32| slots[place as usize].as_ref().is_some_and(|slot| slot.id == *grant);
+        let is_it = |position: u32| slots[position as usize].as_ref().is_some_and(|slot| slot.id == *grant);
         self.handles.find(Hash::of(grant.as_str()), is_it).map(GrantHandle)
     }
 
@@ -337,12 +337,12 @@ impl TenantIndex {
 
     fn remove_grant(&mut self, hash: Hash, grant: &GrantId) {
         let slots = &self.slots;
-        let is_it = |place: u32| slots[place as usize].as_ref().is_some_and(|slot| slot.id == *grant);
-        let Some(place) = self.handles.find(hash, is_it) else { return };
-        self.handles.remove(hash, place);
-        let slot = self.slots[place as usize].take();
+        let is_it = |position: u32| slots[position as usize].as_ref().is_some_and(|slot| slot.id == *grant);
+        let Some(position) = self.handles.find(hash, is_it) else { return };
+        self.handles.remove(hash, position);
+        let slot = self.slots[position as usize].take();
         let row = slot.expect("INVARIANT: a grant is in the slot of its handle").row;
-        self.free.push_back(GrantHandle(place));
+        self.free.push_back(GrantHandle(position));
         let listed = remove(&mut self.grants_on, row.scope, &row) && remove(&mut self.grants_of, row.subject, &row);
         assert!(listed, "INVARIANT: a grant is in the lists of its subject and of its scope");
         let kind = self.kind_of(row.subject);
@@ -362,9 +362,9 @@ impl TenantIndex {
     /// Allocates a handle with an empty slot.
     fn handle(&mut self) -> GrantHandle {
         self.free.pop_back().unwrap_or_else(|| {
-            let place = u32::try_from(self.slots.len()).expect("INVARIANT: fewer than 2^32 grants in a tenant");
+            let position = u32::try_from(self.slots.len()).expect("INVARIANT: fewer than 2^32 grants in a tenant");
             self.slots.push_back(None);
-            GrantHandle(place)
+            GrantHandle(position)
         })
     }
 

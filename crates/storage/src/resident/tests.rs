@@ -167,8 +167,8 @@ fn compare(index: &TenantIndex, facts: &Facts, shares: &mut Shares) {
                 let scanned = index.grants_of(subject).filter(|row| row.scope == scope);
                 assert!(index.grants_between(subject, scope).eq(scanned));
             }
-            let held = permissions(index, &subject, &resource, Some(CLOCK), &budget);
-            assert_eq!(held, permissions(&memory, &subject, &resource, Some(CLOCK), &budget));
+            let actual = permissions(index, &subject, &resource, Some(CLOCK), &budget);
+            assert_eq!(actual, permissions(&memory, &subject, &resource, Some(CLOCK), &budget));
             for permission in ["view", "edit", "burn"] {
                 let permission: PermissionName = permission.parse().unwrap();
                 let query = Query { subject: &subject, permission: &permission, resource: &resource };

@@ -44,8 +44,8 @@ impl<T: Clone> Vector<T> {
         let (mut node, mut height) = (&self.root, self.height);
         loop {
             match node {
-                Node::Inner(children) => node = &children[place(at, height)],
-                Node::Leaf(items) => return items[place(at, 0)].as_ref(),
+                Node::Inner(children) => node = &children[slot_index(at, height)],
+                Node::Leaf(items) => return items[slot_index(at, 0)].as_ref(),
                 Node::Nothing => return None,
             }
             height -= 1;
@@ -82,14 +82,14 @@ impl<T: Clone> Node<T> {
             };
         }
         match self {
-            Self::Inner(children) => Arc::make_mut(children)[place(at, height)].slot(at, height - 1),
-            Self::Leaf(items) => &mut Arc::make_mut(items)[place(at, 0)],
+            Self::Inner(children) => Arc::make_mut(children)[slot_index(at, height)].slot(at, height - 1),
+            Self::Leaf(items) => &mut Arc::make_mut(items)[slot_index(at, 0)],
             Self::Nothing => unreachable!("INVARIANT: an empty node was allocated above"),
         }
     }
 }
 
-fn place(at: usize, height: usize) -> usize {
+fn slot_index(at: usize, height: usize) -> usize {
     (at >> (BITS * height)) % WIDTH
 }
 

@@ -4,7 +4,7 @@ use portcullis_eval::{NodeKey, ObjectKey, RelationKey};
 
 use super::{
     APART, INLINE_MAX, LAST, Links, OBJECTS, OWN_SHIFT, RELATIONS, Row, SIDE_SHIFT, Side, WORDS_MAX, end_of, head,
-    inline_prefix, packed, place, type_of, unpacked,
+    inline_prefix, locate, packed, type_of, unpacked,
 };
 
 /// A packed row and its object.
@@ -30,7 +30,7 @@ impl NewRows {
     pub(in crate::resident) fn flush(&mut self, links: &mut Links) {
         self.0.sort_unstable_by_key(|(object, word)| u128::from(object.0) << 64 | u128::from(*word));
         let (mut words, mut rest) = (Vec::new(), Vec::new());
-        for rows in self.0.chunk_by(|a, b| place(a.0).0 == place(b.0).0) {
+        for rows in self.0.chunk_by(|a, b| locate(a.0).0 == locate(b.0).0) {
             links.merge(rows, &mut words, &mut rest);
             for (object, word) in rest.drain(..) {
                 let side = if word >> SIDE_SHIFT == 0 { Side::Up } else { Side::Down };
@@ -47,14 +47,14 @@ impl Links {
     /// are added to `rest` instead.
     fn merge(&mut self, rows: &[NewRow], words: &mut Vec<u64>, rest: &mut Vec<NewRow>) {
         let mut lists = rows.chunk_by(|a, b| a.0 == b.0 && a.1 >> OWN_SHIFT == b.1 >> OWN_SHIFT).peekable();
-        self.words += self.blocks.replace(place(rows[0].0).0, |block| {
+        self.words += self.blocks.replace(locate(rows[0].0).0, |block| {
             words.clear();
             words.extend_from_slice(&block[..OBJECTS]);
             let (mut start, mut added) = (OBJECTS, 0);
             for slot in 0..OBJECTS {
                 let (known, first) = (&block[start..end_of(block[slot])], words.len());
                 words.extend_from_slice(known);
-                while let Some(list) = lists.next_if(|list| place(list[0].0).1 == slot) {
+                while let Some(list) = lists.next_if(|list| locate(list[0].0).1 == slot) {
                     let prefix = list[0].1 & !LAST;
                     let listed = &known[known.partition_point(|word| *word < prefix)..];
                     let listed = &listed[..listed.partition_point(|word| *word <= prefix | LAST)];

@@ -6,7 +6,7 @@ use super::*;
 use crate::rng::{self, TestRng};
 
 const SEEDS: u64 = 8;
-const TURNS: usize = 6_000;
+const STEPS: usize = 6_000;
 const KEEP_EVERY: usize = 1_500;
 /// The number of objects, which is more than two blocks hold.
 const OBJECTS_MAX: usize = 40;
@@ -28,7 +28,7 @@ impl TestRng {
     }
 }
 
-fn turn(links: &mut Links, plain: &mut Plain, rng: &mut TestRng) {
+fn random_step(links: &mut Links, plain: &mut Plain, rng: &mut TestRng) {
     if plain.types.len() < 2 || plain.types.len() < OBJECTS_MAX && rng.below(40) == 0 {
         let object_type = TypeKey([0, 7, u32::MAX - 1][rng.below(3)]);
         assert_eq!(links.add(object_type).0 as usize, plain.types.len());
@@ -90,9 +90,9 @@ fn lists_match_plain_maps_and_old_versions_are_immutable() {
         println!("replay with LINKS_SEED={seed}");
         let (mut rng, mut links, mut plain) = (TestRng(seed), Links::default(), Plain::default());
         let mut kept = Vec::new();
-        for nth in 1..=TURNS {
-            turn(&mut links, &mut plain, &mut rng);
-            if nth % KEEP_EVERY == 0 {
+        for step in 1..=STEPS {
+            random_step(&mut links, &mut plain, &mut rng);
+            if step % KEEP_EVERY == 0 {
                 kept.push((links.clone(), plain.clone()));
             }
         }
@@ -120,8 +120,8 @@ fn rows_inserted_in_bulk_match_plain_maps() {
     for seed in rng::seeds("LINKS_SEED", SEEDS) {
         println!("replay with LINKS_SEED={seed}");
         let (mut rng, mut single, mut plain) = (TestRng(seed), Links::default(), Plain::default());
-        for _ in 0..TURNS {
-            turn(&mut single, &mut plain, &mut rng);
+        for _ in 0..STEPS {
+            random_step(&mut single, &mut plain, &mut rng);
         }
         let (mut links, mut new, mut rows) = (Links::default(), NewRows::default(), Vec::new());
         for object_type in &plain.types {

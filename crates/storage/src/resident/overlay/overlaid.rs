@@ -51,13 +51,14 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         let may_lose_caveat = qualifier.is_some_and(|key| {
             self.overlay.added.up.contains(&(subject, userset)) && self.rows.qualifier(key).caveat.is_some()
         });
-        let in_doubt = may_lose_caveat
+        // Filters are tested last: they match on names, which costs formatting and parsing for each edge.
+        let is_uncertain = may_lose_caveat
             || removed.edges.contains(&(subject, userset))
             || !removed.relationships.is_empty() && {
                 let relationship = self.relationship(subject, userset);
                 removed.relationships.iter().any(|filter| filter.matches(&relationship))
             };
-        if in_doubt { Bounds::MAYBE } else { Bounds::YES }
+        if is_uncertain { Bounds::MAYBE } else { Bounds::YES }
     }
 
     /// Whether the relationship already holds unconditionally, so that adding it changes nothing.
@@ -66,11 +67,12 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
     }
 
     fn added_object(&self, name: std::fmt::Arguments<'_>) -> Option<ObjectKey> {
+        // Avoids allocating the name when the overlay has nothing to compare it with.
         if self.overlay.added.objects.len() == 0 {
             return None;
         }
-        let place = self.overlay.added.objects.place(&name.to_string())?;
-        Some(ObjectKey(self.index().objects_end() + place))
+        let offset = self.overlay.added.objects.place(&name.to_string())?;
+        Some(ObjectKey(self.index().objects_end() + offset))
     }
 
     fn relationship(&self, subject: NodeKey, userset: NodeKey) -> Relationship {
@@ -80,11 +82,12 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
 
     fn row(&self, row: GrantRow) -> GrantRow {
         let removed = &self.overlay.removed;
-        let in_doubt = removed.grants.contains(&row.handle)
+        // The index records strictness by role, not by grant, so all of a holder's grants of such a role are uncertain.
+        let is_uncertain = removed.grants.contains(&row.handle)
             || removed.filters.iter().any(|filter| filter.matches(&row))
             || (removed.all_strict_holders || removed.strict_holders.contains(&row.subject))
                 && self.index().strict.contains(&self.rows.role_id(row.role));
-        GrantRow { certainty: if in_doubt { Bounds::MAYBE } else { row.certainty }, ..row }
+        GrantRow { certainty: if is_uncertain { Bounds::MAYBE } else { row.certainty }, ..row }
     }
 
     /// Returns the edges that may be added from `node` to the nodes between `first` and `last`.
@@ -121,16 +124,18 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         let known =
             known.map(move |edge| Edge { certainty: self.certainty(edge.node, userset, edge.qualifier), ..edge });
         let added = Self::added(&self.overlay.added.down, userset, ends);
+        // An addition is kept beside a stored edge with a caveat or an expiration, because it may lift that condition.
         let edges = known.chain(added.filter(move |edge| !self.is_known(userset, edge.node)));
         Self::with_given(edges, &self.overlay.given.down, userset, ends)
     }
 
     /// Whether a role's permissions may change, because a pending write affects it or a role that it inherits.
-    fn is_role_in_doubt(&self, role: RoleKey) -> bool {
+    fn is_role_uncertain(&self, role: RoleKey) -> bool {
         let overlay = self.overlay;
         if overlay.roles.is_empty() {
             return false;
         }
+        // Stored inheritance is enough: a pending change to it affects the inheriting role, which this search reaches.
         let mut family = vec![self.role_id(role)];
         let mut position = 0;
         while let Some(role) = family.get(position) {
@@ -154,8 +159,9 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         roles.any(|role| role.permissions.contains(pattern))
     }
 
-    fn held(&self, role: RoleKey, known: impl FnOnce() -> Bounds) -> Bounds {
-        if self.is_role_in_doubt(role) {
+    fn role_bounds(&self, role: RoleKey, known: impl FnOnce() -> Bounds) -> Bounds {
+        // Tested first, because a role that is about to be created may have a key beyond the index too.
+        if self.is_role_uncertain(role) {
             return Bounds::MAYBE;
         }
         // A role that does not exist and is not about to be created has no permissions.
@@ -178,14 +184,15 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
 
     fn relation(&self, relation: &str) -> Option<RelationKey> {
         self.rows.relation(relation).or_else(|| {
-            let place = self.overlay.added.relations.place(relation)?;
-            Some(RelationKey(self.index().relations_end() + place))
+            let offset = self.overlay.added.relations.place(relation)?;
+            Some(RelationKey(self.index().relations_end() + offset))
         })
     }
 
     fn type_of(&self, object: ObjectKey) -> TypeKey {
-        let place = object.0.checked_sub(self.index().objects_end());
-        let added = place.and_then(|place| self.overlay.added.type_of(place));
+        // A key beyond the index is not always the overlay's: a spilled tenant assigns further keys as it reads rows.
+        let offset = object.0.checked_sub(self.index().objects_end());
+        let added = offset.and_then(|offset| self.overlay.added.type_of(offset));
         added.unwrap_or_else(|| self.rows.type_of(object))
     }
 
@@ -252,6 +259,8 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn granted_usersets(&self) -> Vec<(TypeKey, RelationKey)> {
+        // A pending grant may be the first to its kind of userset. Omitting that kind would hide the grant from the
+        // upper bound.
         let added = self.overlay.added.grants.iter().map(|row| row.subject);
         let added = added.filter(|subject| subject.relation != RelationKey::NONE);
         let added = added.map(|subject| (self.type_of(subject.object), subject.relation));
@@ -260,8 +269,8 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn risk(&self, subject: &Object) -> Option<Scored> {
-        let in_doubt = self.overlay.risks.contains(subject);
-        if in_doubt { Some(Scored::InDoubt) } else { self.rows.risk(subject) }
+        let is_uncertain = self.overlay.risks.contains(subject);
+        if is_uncertain { Some(Scored::InDoubt) } else { self.rows.risk(subject) }
     }
 
     fn scored(&self) -> impl Iterator<Item = &Object> {
@@ -269,6 +278,8 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn has_locks(&self) -> bool {
+        // Pending ones count too. Otherwise the evaluator would skip a tenant's first lock or deactivation, and allow
+        // access that another node already denies.
         self.rows.has_locks() || !self.overlay.added.locks.is_empty() || !self.overlay.deactivations.is_empty()
     }
 
@@ -282,8 +293,8 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
 
     fn locks(&self, ends: [NodeKey; 2]) -> impl Iterator<Item = LockRow> {
         let known = self.rows.locks(ends).map(|row| {
-            let in_doubt = self.overlay.removed.locks.contains(&row.handle);
-            LockRow { certainty: if in_doubt { Bounds::MAYBE } else { row.certainty }, ..row }
+            let is_uncertain = self.overlay.removed.locks.contains(&row.handle);
+            LockRow { certainty: if is_uncertain { Bounds::MAYBE } else { row.certainty }, ..row }
         });
         let [first, last] = ends;
         let added = self.overlay.added.locks.iter().copied();
@@ -291,11 +302,11 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn holds(&self, role: RoleKey, object_type: &TypeName, permission: &PermissionName) -> Bounds {
-        self.held(role, || self.rows.holds(role, object_type, permission))
+        self.role_bounds(role, || self.rows.holds(role, object_type, permission))
     }
 
     fn holds_all(&self, role: RoleKey, object_type: &TypeName) -> Bounds {
-        self.held(role, || self.rows.holds_all(role, object_type))
+        self.role_bounds(role, || self.rows.holds_all(role, object_type))
     }
 
     fn names_all(&self, object_type: &TypeName) -> bool {
@@ -312,14 +323,15 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn relation_name(&self, relation: RelationKey) -> Arc<str> {
-        let place = relation.0.checked_sub(self.index().relations_end());
-        let added = place.and_then(|place| self.overlay.added.relations.name(place));
+        let offset = relation.0.checked_sub(self.index().relations_end());
+        let added = offset.and_then(|offset| self.overlay.added.relations.name(offset));
         added.map_or_else(|| self.rows.relation_name(relation), Arc::clone)
     }
 
     fn name(&self, node: NodeKey) -> Arc<str> {
-        let place = node.object.0.checked_sub(self.index().objects_end());
-        let added = place.and_then(|place| self.overlay.added.objects.name(place));
+        let offset = node.object.0.checked_sub(self.index().objects_end());
+        let added = offset.and_then(|offset| self.overlay.added.objects.name(offset));
+        // The two parts are resolved separately, because either may be known only to the overlay.
         let object = added.map_or_else(|| self.rows.name(NodeKey::object(node.object)), Arc::clone);
         if node.relation == RelationKey::NONE {
             return object;
@@ -330,7 +342,7 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     fn grant_id(&self, grant: GrantHandle) -> GrantId {
         match grant.0.checked_sub(self.index().grants_end()) {
             None => self.rows.grant_id(grant),
-            Some(place) => self.overlay.added.ids[place as usize].clone(),
+            Some(offset) => self.overlay.added.ids[offset as usize].clone(),
         }
     }
 
@@ -341,7 +353,7 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     fn role_id(&self, role: RoleKey) -> RoleId {
         match role.0.checked_sub(self.index().roles_end()) {
             None => self.rows.role_id(role),
-            Some(place) => self.overlay.added.role_ids[place as usize].clone(),
+            Some(offset) => self.overlay.added.role_ids[offset as usize].clone(),
         }
     }
 

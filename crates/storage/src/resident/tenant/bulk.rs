@@ -100,10 +100,8 @@ mod tests {
 
     #[test]
     fn a_loaded_index_equals_one_that_was_written() {
-        let subjects =
-            |nth: u32| [format!("user:u{}", nth % 7), format!("group:g{nth}#member"), "user:*[open]".to_owned()];
-        let rows =
-            (0..200).flat_map(|nth| subjects(nth).map(|subject| format!("group:g{}#member@{subject}", nth / 50)));
+        let subjects = |i: u32| [format!("user:u{}", i % 7), format!("group:g{i}#member"), "user:*[open]".to_owned()];
+        let rows = (0..200).flat_map(|i| subjects(i).map(|subject| format!("group:g{}#member@{subject}", i / 50)));
         let mut tuples: Vec<Tuple> = rows.map(|row| row.parse().unwrap()).collect();
         tuples.sort();
         tuples.dedup();
@@ -132,9 +130,9 @@ mod tests {
     #[test]
     fn invalid_names_are_refused() {
         let valid = ["doc", "a", "reader", "user:a"];
-        for (nth, invalid) in [(0, "Doc"), (1, "a b"), (2, ""), (3, "user"), (3, "user:a#"), (3, "user:*#member")] {
+        for (i, invalid) in [(0, "Doc"), (1, "a b"), (2, ""), (3, "user"), (3, "user:a#"), (3, "user:*#member")] {
             let mut parts = valid;
-            parts[nth] = invalid;
+            parts[i] = invalid;
             let added = BulkLoad::default().add(&mut TenantIndex::default(), parts, &Qualifier::default());
             assert_eq!(added, None, "{parts:?}");
         }

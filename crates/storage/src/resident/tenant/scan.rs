@@ -13,12 +13,12 @@ use crate::resident::links::{Row, Side};
 type Shape = (TypeKey, RelationKey, TypeKey, RelationKey, bool);
 
 impl TenantIndex {
-    /// Returns the type and ID of at least every resource with a relationship that matches `filter` and `is_wanted`, in
-    /// unspecified order. `is_wanted` must ignore IDs.
+    /// Returns the type and ID of at least every resource with a relationship that matches `filter` and `predicate`, in
+    /// unspecified order. `predicate` must ignore IDs.
     pub(crate) fn resources_matching(
         &self,
         filter: &TupleFilter,
-        is_wanted: Option<&dyn Fn(&Tuple) -> bool>,
+        predicate: Option<&dyn Fn(&Tuple) -> bool>,
     ) -> Vec<(&str, &str)> {
         let object_type = filter.resource_type.as_ref().map(|name| self.type_named(name.as_str()));
         let relation = filter.relation.as_ref().map(|name| self.names.relation(name.as_str()));
@@ -30,7 +30,7 @@ impl TenantIndex {
         let wildcards: Vec<(TypeKey, ObjectKey)> = self.wildcards.iter().map(|(of, key)| (*of, *key)).collect();
         let mut verdicts: HashMap<(Shape, bool), bool, FixedState> = HashMap::default();
         let mut may_match = |userset: NodeKey, row: Row| {
-            if subject.is_none() && is_wanted.is_none() {
+            if subject.is_none() && predicate.is_none() {
                 return true;
             }
             let (of_resource, of_subject) = (self.links.type_of(userset.object), self.links.type_of(row.node.object));
@@ -39,13 +39,13 @@ impl TenantIndex {
             *verdicts.entry((shape, row.qualified)).or_insert_with(|| {
                 self.relationship(userset, row.node).is_none_or(|sample| {
                     subject.as_ref().is_none_or(|subject| subject.matches(&sample.subject))
-                        && (row.qualified || is_wanted.is_none_or(|is_wanted| is_wanted(&sample.into())))
+                        && (row.qualified || predicate.is_none_or(|predicate| predicate(&sample.into())))
                 })
             })
         };
         let (mut found, relations_end) = (Vec::new(), self.relations_end());
         for object in (0..self.links.end()).map(ObjectKey) {
-            if object_type.is_some_and(|wanted| wanted != self.links.type_of(object)) {
+            if object_type.is_some_and(|expected| expected != self.links.type_of(object)) {
                 continue;
             }
             let mut has_match = |relation: RelationKey| {
