@@ -88,6 +88,7 @@ impl GatewayWrites {
             return;
         }
         let Registered { node, incarnation, entry } = registered;
+        // Keyed by incarnation, because a report from one run of a node says nothing about the reads of another.
         let heard = self.heard.entry((node, incarnation)).or_default();
         *heard = (*heard).max(entry);
         self.gateways().for_each(|gateway| gateway.registered(registered));
@@ -111,6 +112,8 @@ impl GatewayWrites {
         let Direct { ticket, listed, reply } = direct;
         let Some(write) = self.writes.get_mut(&ticket) else { return };
         let mut gateway = Gateway::new(listed).with_mutants(self.faults);
+        // Reports come directly from other nodes and can overtake the listing. Without replaying them, the write would
+        // wait for later reports or for the leader's reply.
         for ((node, incarnation), entry) in &self.heard {
             gateway.registered(Registered { node: *node, incarnation: *incarnation, entry: *entry });
         }
@@ -165,6 +168,7 @@ impl Awaited {
     pub async fn answered(&mut self) -> Proposed {
         match (&mut self.answer).await {
             Ok(proposed) => proposed,
+            // This is not a failure of the write: the leader's reply still decides it.
             Err(_) => std::future::pending().await,
         }
     }
@@ -187,11 +191,13 @@ impl Leases {
         let mut core = self.core();
         let now = self.clock.read();
         core.desk.writes.insert(ticket, Write { answer, listed: None });
+        // This node sends no messages to itself, and its positions were not recorded while no write was waiting.
         let own = core.holder.registration();
         core.desk.registered(own);
         if let Some(stored) = core.stored {
             core.desk.stored(stored);
         }
+        // Renewed well within `WATCHED_FOR`, so that one lost request does not interrupt the reports.
         if core.desk.asked.is_none_or(|asked| now.lazy_since(&asked) >= WATCH_AGAIN) {
             core.desk.asked = Some(now);
             self.broadcast(&LeaseMessage::Watch { node: self.me });
@@ -232,6 +238,7 @@ impl Leases {
     /// Reports this node's registered and durable positions to another node, now and for `WATCHED_FOR`.
     pub(super) fn watch(&self, core: &mut Core, node: u64) {
         core.watchers.insert(node, self.clock.read());
+        // The gateway's entry may have arrived before its watch request, and no later append need follow.
         self.notify(node, &LeaseMessage::Registered(core.holder.registration()));
         if let Some(stored) = core.stored {
             self.notify(node, &LeaseMessage::Stored(stored));

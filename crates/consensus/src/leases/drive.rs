@@ -37,15 +37,19 @@ pub(crate) fn drive(leases: &Arc<Leases>, confirmer: &Arc<Confirmer>, round_time
 async fn follow_leadership(leases: Weak<Leases>, raft: Raft, confirmer: Weak<Confirmer>, round_timeout: Duration) {
     let mut metrics = raft.server_metrics();
     loop {
+        // Cloned so that the channel's lock, which Raft needs to publish metrics, is released at once.
         let seen = metrics.borrow_watched().clone();
+        // The strong reference ends before the wait below, or this task would keep the leases alive.
         {
             let Some(leases) = leases.upgrade() else { return };
             let membership = seen.membership_config.membership();
             let peers: BTreeMap<u64, Peer> = membership.nodes().map(|(id, peer)| (*id, peer.clone())).collect();
+            // Must precede `lead`, whose fence takes the possible lease holders from these members (R8).
             leases.met(Members { leader: seen.current_leader, peers });
             let voters: Vec<BTreeSet<u64>> = membership.get_joint_config().clone();
             let leads = seen.state == ServerState::Leader && seen.current_leader == Some(leases.me);
             if leads && leases.lead(seen.vote.leader_id.term, &voters) {
+                // No lease can be granted until a round completes (R2), so the first does not wait for the timer.
                 spawn_round(&confirmer, round_timeout);
             }
             if !leads {
@@ -127,6 +131,7 @@ async fn declare_late(leases: Weak<Leases>) {
         if tokio::time::timeout(ALIVE_EVERY, woken).await.is_err() {
             continue;
         }
+        // `declare` notifies again while it is blocked, so without this pause the loop would spin.
         tokio::time::sleep(LOOK_EVERY).await;
         let Some(leases) = leases.upgrade() else { return };
         answer = leases.declare_or_log(answer);

@@ -21,9 +21,11 @@ impl Leases {
             self.drop_older(&mut core, newest, self.members.load().leader);
             return;
         }
+        // The lease is measured from before the request is sent, so a delay in transit can only shorten it (R4).
         let request = core.holder.request(now);
         self.points.pass(Point::LeaseRequestBeforeSend);
         if core.leader.is_some() {
+            // The leader's own reads need a lease too, because it may have been deposed without knowing.
             let answer = self.grant(&mut core, request);
             self.take(&mut core, self.me, &answer);
         } else {
@@ -41,6 +43,8 @@ impl Leases {
 
     fn release_lease(&self, core: &mut Core) {
         let release = core.holder.release();
+        // Readers must lose the lease before the leader learns of it. The leader then stops waiting for this node, and
+        // a read under the old expiry could miss an acknowledged write.
         self.show(core, false);
         self.points.pass(Point::LeaseReleaseBeforeSend);
         match &mut core.leader {
@@ -69,6 +73,7 @@ impl Leases {
 
     /// Handles a one-way message from another node.
     pub(crate) fn receive(&self, from: u64, note: LeaseMessage) {
+        // A release or a registration in another node's name would end the wait for a holder that lacks the entry.
         if note.holder().is_some_and(|holder| holder != from) {
             tracing::warn!(from, ?note, "a lease message names a node other than its sender");
             return;
@@ -84,6 +89,7 @@ impl Leases {
             }
             LeaseMessage::Registered(registered) => {
                 self.points.pass(Point::LeaseRegistrationReceived);
+                // Followers receive registrations too, for the writes that they acknowledge directly (R5b).
                 core.desk.registered(registered);
                 let Registered { node, incarnation, entry } = registered;
                 if let Some(leader) = &mut core.leader {
@@ -100,6 +106,7 @@ impl Leases {
             }
             LeaseMessage::Dropped { epoch, node } => {
                 self.points.pass(Point::LeaseDropReceived);
+                // A report for an earlier epoch does not cover the leases granted since, so it must not end the fence.
                 if let Some(leader) = core.leader.as_mut().filter(|leader| leader.epoch() == epoch) {
                     leader.dropped_older(node);
                     self.declare(&mut core);
@@ -123,6 +130,7 @@ impl Leases {
     pub(super) fn grant(&self, core: &mut Core, request: Request) -> LeaseMessage {
         let now = self.clock.read();
         let leader = core.leader.as_mut().expect("INVARIANT: only a leader is asked to grant");
+        // A leader that is giving way grants nothing, because its successor would have to wait for those leases.
         let is_silent = self.verdict.is_silent(leader.epoch().0) && !self.faults.has(Fault::GrantWithoutProof);
         match if is_silent { Err(Refusal::Unconfirmed) } else { leader.request(&now, request) } {
             Ok(grant) => {
@@ -157,15 +165,20 @@ impl Leases {
             LeaseMessage::Refused { epoch, refusal, visible } => {
                 tracing::debug!(%refusal, "the leader refused a lease request");
                 core.refusal = Some(refusal);
+                // A node without a lease still applies entries, and this repairs a lost `Visible` message.
                 core.holder.declared(visible);
                 self.drop_older(core, epoch, Some(from));
             }
             LeaseMessage::Visible { epoch, visible } => {
                 self.points.pass(Point::LeaseVisibleReceived);
                 core.holder.declared(visible);
+                // This message follows every declaration, so only the first report is sent from here. Replies to
+                // renewals repeat it if it is lost.
                 if epoch > core.dropped {
                     self.drop_older(core, epoch, Some(from));
                 }
+                // The new leader's fence waits for this node's older lease. Replacing it now instead of at the next
+                // renewal lets writes resume sooner.
                 if core.holder.epoch().is_none_or(|held| held < epoch) {
                     self.ask_now.notify_one();
                 }
@@ -187,6 +200,8 @@ impl Leases {
     /// the newer one can replace it.
     pub(super) fn drop_older(&self, core: &mut Core, epoch: Epoch, leader: Option<u64>) {
         let now = self.clock.read();
+        // The report also needs a persisted vote in `epoch` or later. Without one, this node could accept a delayed
+        // older grant after the leader has ended its fence.
         if core.holder.holds_before(&now, epoch) || !core.holder.drop_older(epoch) {
             return;
         }

@@ -17,6 +17,7 @@ impl Leases {
     pub(crate) fn promised(&self, term: u64, voter: u64, silent: Duration) {
         let mut core = self.core();
         let received = self.clock.read();
+        // A promise from another election says nothing about the leaders that the voter has supported since.
         if core.promises.term != term {
             core.promises = Promises { term, votes: BTreeMap::new() };
         }
@@ -47,6 +48,8 @@ impl Leases {
         if core.promises.term == term {
             ballots.extend(std::mem::take(&mut core.promises.votes));
         }
+        // Promises may shorten the fence only if they come from a majority. A smaller set may miss every voter that
+        // confirmed the previous leader's last round, so the fence is then measured from now.
         let elected = portcullis_lease::round::is_majority(voters, &ballots.keys().copied().collect());
         let granted: Vec<Promise> = ballots.into_values().collect();
         let shortened = Fence::promised(&granted, terms, holding.clone());
@@ -60,6 +63,8 @@ impl Leases {
         let committed = core.committed;
         core.leader.insert(leader).committed(committed);
         self.points.pass(Point::LeaseLeadBegun);
+        // The log may hold an unapplied shorter lease length, and later leaders may wait only for that length. It must
+        // take effect before the lock is released and the first lease is granted.
         core.grant_as_configured();
         self.declare(&mut core);
         true
@@ -84,6 +89,7 @@ impl Leases {
         let mut core = self.core();
         let now = self.clock.read();
         core.leader = None;
+        // A leader supports itself until it steps down, so its next promise must be measured from here (R8).
         core.voter.stepped_down(now);
         core.stalled_since = None;
     }
@@ -101,6 +107,7 @@ impl Leases {
     pub(crate) fn confirmed(&self, term: u64, number: u64, voter: u64) {
         let mut core = self.core();
         let now = self.clock.read();
+        // Round numbers belong to one epoch. A late reply from an earlier term must not complete a round of this one.
         let Some(leader) = core.leader.as_mut().filter(|leader| leader.epoch() == Epoch(term)) else { return };
         let is_first = leader.sessions(&now).next().is_none();
         let is_proved = leader.confirmed(&now, number, voter);
@@ -129,12 +136,14 @@ impl Leases {
         let epoch = leader.epoch();
         if leader.is_held_up() {
             core.stalled_since.get_or_insert(now);
+            // No message announces that a session or the fence has expired, so `declare_late` has to poll.
             self.held_up.notify_one();
         } else {
             core.stalled_since = None;
         }
         let Some(visible) = declared else { return };
         self.points.pass(Point::LeaseVisibleDeclared);
+        // The broadcast skips this node, whose state machine waits for the same declaration.
         core.holder.declared(visible);
         self.show(core, false);
         self.note_visible(core);
@@ -150,6 +159,7 @@ impl Leases {
         self.declare(&mut core);
         let (Some(leader), Some(since)) = (&core.leader, core.stalled_since) else { return said };
         let waited = now.lazy_since(&since);
+        // Every write waits briefly for the holders. Only a wait beyond the allowed lag is worth a warning.
         if waited < core.configuration.parameters().lag() || said.is_some_and(|said| now.lazy_since(&said) < SAY_EVERY)
         {
             return said;
@@ -181,6 +191,8 @@ impl Core {
     pub(super) fn grant_as_configured(&mut self) {
         let configured = self.configuration.parameters();
         let parameters = self.assumed_bounds().granted_by(configured);
+        // Makes each later apply repeat this step. The limiting entry may be refused, and then no change of
+        // configuration would restore the parameters.
         self.grants_less = parameters != configured;
         if let Some(leader) = &mut self.leader {
             leader.configured(parameters);

@@ -93,6 +93,7 @@ impl Pending {
     pub(super) fn widen(&self, assumed_bounds: AssumedBounds) -> AssumedBounds {
         match &self.content {
             Content::Nothing => assumed_bounds,
+            // The entry may have lengthened the lease. Assuming less could end the fence while such a lease is valid.
             Content::Unknown => assumed_bounds.with_anything(),
             Content::Command(bytes) => {
                 let Some(envelope) = envelope(bytes) else { return assumed_bounds.with_anything() };
@@ -109,6 +110,7 @@ impl Pending {
 /// Decodes an entry. An undecodable entry stops the node when it is applied; until then its contents are treated as
 /// unknown.
 fn envelope(bytes: &Bytes) -> Option<Envelope> {
+    // A later version's bytes might decode with another meaning, and yield a write set that is too small.
     let version: u32 = codec::decode_first(bytes).ok()?;
     if version > VERSION_SUPPORTED {
         return None;

@@ -84,6 +84,8 @@ impl View {
         });
         let Some(first) = added.next() else { return false };
         let index = self.state.resident.tenant(tenant);
+        // The index knows only applied locks. A lock that is still in the log may cover the group that gains a member,
+        // even if the lock precedes the watermark, so all entries are searched.
         index.is_some_and(|index| index.takes_away(first) || added.any(|one| index.takes_away(one)))
             || self
                 .entries
@@ -99,6 +101,7 @@ impl View {
             ReadWatermark::Applied(base) => base,
         };
         let Some(first) = self.entries.front().map(|entry| entry.position().index) else {
+            // With no entries to inspect, only a watermark at the end of the log proves that nothing was missed.
             let knows_all = match counted {
                 ReadWatermark::Registered(position) => position == self.mark.registered,
                 ReadWatermark::Applied(base) => base >= self.mark.registered.index,
@@ -127,6 +130,7 @@ impl View {
         };
         // Built outside the lock so that reads in other tenants do not wait.
         Arc::clone(cell.get_or_init(|| {
+            // Applied entries are retained for older watermarks. Including them would make settled rows uncertain.
             let pending = self.entries.iter().filter(|entry| entry.position().index > self.mark.base);
             Arc::new(PendingOverlay::new(&self.state.resident, tenant, pending.map(|entry| entry.write_set_in(tenant))))
         }))
@@ -135,6 +139,7 @@ impl View {
 
 /// Whether the write set may add a lock in a tenant.
 fn may_lock(write_set: &WriteSet, tenant: &TenantId) -> bool {
+    // Write sets are classified by their effect on access, so a new lock is in `may_remove`.
     write_set.may_remove.iter().any(|touch| matches!(touch, Touch::WholeLock { tenant: of, .. } if of == tenant))
 }
 

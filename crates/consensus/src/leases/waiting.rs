@@ -14,6 +14,7 @@ impl Leases {
     pub(crate) async fn until_applicable(&self, entry: Position) -> Option<u64> {
         let mut awaits_commit = self.awaits_commit.subscribe();
         tokio::select! {
+            // An entry that is already visible is applied, not deferred.
             biased;
             visible = self.until_visible(entry.index) => return visible,
             () = awaits_commit.wait_for(|awaits| *awaits).map(drop) => {}
