@@ -24,7 +24,7 @@ impl Client {
         ///
         /// # Errors
         ///
-        /// `CHANGES_PRUNED` if a change record that the read needs has been pruned. Also the
+        /// `TREE_SMALLER` if the requested range ends beyond the size of the log. Also the
         /// [common errors](Error#common-errors).
         read_leaves: AuditClient, ReadLeavesRequest => stream ReadLeavesResponse
     );
