@@ -3,7 +3,7 @@
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
 use portcullis_service::{Guarded, Request, Stream, Streamed};
-use portcullis_transport::grpc_stream;
+use portcullis_transport::{grpc_response, grpc_stream};
 use tonic::{Response, Status, Streaming};
 
 use crate::status;
@@ -36,7 +36,7 @@ impl<T> Respond<T> for T {
 
 impl<T> Respond<T> for Guarded<T> {
     fn respond(self) -> Response<T> {
-        self.into_grpc()
+        grpc_response(self)
     }
 }
 

@@ -10,7 +10,7 @@ use portcullis_service::{
     CheckRouteRequest, Code, Error, Forwarded, Guarded, PREFLIGHT_HEADERS, Rejection, Request, SUBJECT_HEADER, Service,
     TENANT_HEADER, UserCredential, error, is_override,
 };
-use portcullis_transport::{InlineMethod, InlineRequest};
+use portcullis_transport::{InlineMethod, InlineRequest, grpc_response};
 use portcullis_wire::MethodName;
 use portcullis_wire::envoy::authorization_server::{Authorization, AuthorizationServer, SERVICE_NAME};
 use portcullis_wire::envoy::{self, CheckRequest, CheckResponse, Entry, HeaderValueOption};
@@ -45,7 +45,7 @@ impl Authorization for ExtAuthz {
         'a: 'call,
         Self: 'call,
     {
-        Box::pin(respond(&self.0, convert::request(request)).map_ok(Guarded::into_grpc))
+        Box::pin(respond(&self.0, convert::request(request)).map_ok(grpc_response))
     }
 }
 

@@ -6,6 +6,8 @@
 //! INVARIANT: the value in a [`Guarded`] becomes a response only together with its revalidation, which the connection
 //! runs before it writes the response, over HTTP/1 and HTTP/2 alike.
 
+#![expect(clippy::disallowed_methods, reason = "this crate runs the guards of responses")]
+
 pub mod bootstrap;
 mod call_meter;
 mod cluster_identity;
@@ -20,7 +22,6 @@ mod peer_connection;
 mod peer_transport;
 mod response_guard;
 mod serving;
-mod timeout;
 mod tls;
 
 pub use call_meter::{MeasuredCall, meter_calls, render_calls};
@@ -28,9 +29,9 @@ pub use cluster_identity::require_own_cluster;
 pub use connection::{Connection, Dial};
 pub use listen::{serve_clients, serve_http, serve_local_clients, serve_peer_listener, serve_peers};
 pub use peer_transport::GrpcTransport;
+pub use portcullis_call::{ConnectionInfo, DEADLINE_MAX, asked_timeout};
 pub use response_guard::{
-    Guarded, ListGuard, Replacement, StreamGuards, changed as answer_changing, grpc_stream, http_stream,
+    Guarded, Replacement, StreamGuards, changed as answer_changing, grpc_response, grpc_stream, http_stream,
 };
 pub use serving::{Encoded, HttpHandler, InlineMethod, InlineRequest, Services};
-pub use timeout::{DEADLINE_MAX, asked_timeout};
-pub use tls::{ConnectionInfo, TlsConfig};
+pub use tls::TlsConfig;

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use metrics::{Counter, counter, gauge};
-use portcullis_model::GroupId;
+use portcullis_node::ROOT_GROUP;
 
 static MESSAGES: LazyLock<Messages> = LazyLock::new(|| {
     let messages = |kind| counter!("portcullis_peer_messages_total", "group" => group(), "kind" => kind);
@@ -17,7 +17,7 @@ struct Messages {
 }
 
 fn group() -> String {
-    GroupId::FIRST.to_string()
+    ROOT_GROUP.to_string()
 }
 
 /// Counts a failed TLS handshake.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portcullis_consensus::AnswerError;
-use portcullis_model::{ClusterId, GroupId, NodeId};
-use portcullis_node::{Node, TypeErased};
+use portcullis_model::{ClusterId, NodeId};
+use portcullis_node::{Node, ROOT_GROUP, TypeErased};
 use portcullis_wire::peer::peer_server::Peer;
 use portcullis_wire::peer::{CallRequest, CallResponse, ExchangeRequest, PostResponse};
 use tokio::sync::watch;
@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_types::StatusExt;
 
+use crate::ConnectionInfo;
 use crate::error;
-use crate::tls::ConnectionInfo;
 
 /// The error reason that informs a node that it was removed.
 const REMOVED: &str = "NODE_REMOVED";
@@ -117,7 +117,7 @@ impl Service {
             (None, _) => return Err("this node belongs to no cluster yet".to_owned()),
             (_, None) => return Err("the call has no cluster id".to_owned()),
         }
-        if request.group != GroupId::FIRST.0 {
+        if request.group != ROOT_GROUP.0 {
             return Err(format!("this node has no group {}", request.group));
         }
         if request.to != self.node.id().0 {

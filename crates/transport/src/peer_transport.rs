@@ -14,8 +14,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_consensus::{Traffic, Transport, TransportError};
-use portcullis_model::{GroupId, NodeId, limit};
-use portcullis_node::Node;
+use portcullis_model::{NodeId, limit};
+use portcullis_node::{Node, ROOT_GROUP};
 use portcullis_pki::tls::{CLUSTERS_DIFFER, Credentials};
 use portcullis_wire::peer::CallRequest;
 use portcullis_wire::peer::peer_client::PeerClient;
@@ -201,7 +201,7 @@ impl GrpcTransport {
 
 impl GrpcTransport {
     fn request(&self, to: NodeId, body: Vec<u8>) -> CallRequest {
-        CallRequest { cluster: self.cluster(), group: GroupId::FIRST.0, from: self.me.0, to: to.0, body }
+        CallRequest { cluster: self.cluster(), group: ROOT_GROUP.0, from: self.me.0, to: to.0, body }
     }
 
     fn call_on(

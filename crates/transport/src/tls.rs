@@ -1,21 +1,20 @@
 //! Accepting and dialing TLS connections.
 
-use std::any::Any;
 use std::collections::VecDeque;
 use std::io;
-use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream};
+use portcullis_call::ConnectionInfo;
 use portcullis_model::NodeId;
 use portcullis_pki::NodeName;
 use portcullis_pki::tls::{self, Credentials, PeerChain};
 use rustls::ServerConfig;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
@@ -49,40 +48,6 @@ pub type TlsConfig = watch::Receiver<Arc<ServerConfig>>;
 /// A connection that has completed its TLS handshake.
 pub(crate) struct Secured {
     stream: TlsStream<Counted>,
-}
-
-/// Connection information that is available to each call.
-#[derive(Clone, Debug)]
-pub struct ConnectionInfo {
-    /// The remote address.
-    pub from: Option<IpAddr>,
-    /// Whether the remote end is on this machine.
-    pub is_local: bool,
-    /// The client certificate, if any. Its chain has been verified.
-    pub certificate: Option<CertificateDer<'static>>,
-    /// The other certificates that the client sent.
-    pub intermediates: Arc<[CertificateDer<'static>]>,
-    /// The node id in the certificate, if it is a node certificate.
-    pub(crate) node: Option<NodeId>,
-    state: Arc<OnceLock<Box<dyn Any + Send + Sync>>>,
-}
-
-impl ConnectionInfo {
-    /// Describes a connection within this process, which has no certificate.
-    pub(crate) fn in_process() -> Self {
-        let (from, intermediates) = (Some(std::net::Ipv4Addr::LOCALHOST.into()), Arc::default());
-        Self { from, is_local: true, certificate: None, intermediates, node: None, state: Arc::default() }
-    }
-
-    /// Returns the state that the calls of this connection share, and creates it on first use.
-    ///
-    /// # Panics
-    ///
-    /// If the connection already has state of another type.
-    pub fn state<T: Any + Default + Send + Sync>(&self) -> &T {
-        let state = self.state.get_or_init(|| Box::new(T::default()));
-        (**state).downcast_ref().expect("INVARIANT: a connection has one type of state")
-    }
 }
 
 /// Accepts connections and yields those that complete a TLS handshake. Stops when the stream is dropped.

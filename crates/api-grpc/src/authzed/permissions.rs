@@ -1,6 +1,7 @@
 //! `PermissionsService` and `ExperimentalService`. The methods dispatch to sibling modules.
 
 use portcullis_service::asked_deadline;
+use portcullis_transport::grpc_response;
 use portcullis_wire::authzed::server::experimental_service_server::ExperimentalService;
 use portcullis_wire::authzed::server::permissions_service_server::PermissionsService;
 use portcullis_wire::authzed::v1;
@@ -20,7 +21,7 @@ impl PermissionsService for Front {
         &self,
         request: Request<v1::CheckPermissionRequest>,
     ) -> Reply<v1::CheckPermissionResponse> {
-        Ok(self.check(convert::request(request)).await?.into_grpc())
+        Ok(grpc_response(self.check(convert::request(request)).await?))
     }
 
     async fn check_bulk_permissions(

@@ -27,8 +27,8 @@ use super::answer::{Answer, Protocol};
 use super::connection_table::Slot;
 use super::guarded_io::GuardedIo;
 use super::limits::Limits;
+use crate::DEADLINE_MAX;
 use crate::response_guard::{self, Replacement, ResponseGuard};
-use crate::timeout::DEADLINE_MAX;
 
 /// Answers the requests of an HTTP listener.
 pub trait HttpHandler: Send + Sync {

@@ -30,8 +30,8 @@ use super::inline::InlineCall;
 use super::limits::Limits;
 use super::services::Services;
 use super::{gzip, request, respond};
+use crate::asked_timeout;
 use crate::call_meter::MeasuredCall;
-use crate::timeout::asked_timeout;
 use crate::{ConnectionInfo, error};
 
 static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");

@@ -6,8 +6,8 @@ use hyper::server::conn::http1;
 use nix::sys::resource::{Resource, getrlimit};
 use portcullis_model::limit;
 
+use crate::DEADLINE_MAX;
 use crate::peer_transport::PEER_MESSAGE_BYTES_MAX;
-use crate::timeout::DEADLINE_MAX;
 
 const KIB: u32 = 1_024;
 const MIB: usize = 1_024 * 1_024;

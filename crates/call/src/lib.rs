@@ -1,0 +1,12 @@
+//! What the transport and the service layer exchange about a call, so that neither depends on the other: its connection, its
+//! timeout and the guard of its response.
+//!
+//! This crate is internal: its API may change in any release.
+
+mod connection;
+mod guard;
+mod timeout;
+
+pub use connection::ConnectionInfo;
+pub use guard::{Guarded, ListGuard, ResponseGuard, StreamGuards};
+pub use timeout::{DEADLINE_MAX, asked_timeout};
