@@ -570,9 +570,12 @@ pub(crate) fn origin(me: NodeId, log: &Log, store: &Store, faults: Faults) -> io
 }
 
 pub(crate) fn application_reply(reply: Result<Vec<u8>, TransportError>) -> Result<Vec<u8>, CallError> {
-    match codec::decode(&reply?).map_err(|error| CallError::Confused(error.to_string()))? {
-        Response::Application(body) => Ok(body),
-        _ => Err(CallError::Confused("unexpected reply type".to_owned())),
+    if let Response::Application(body) =
+        codec::decode(&reply?).map_err(|error| CallError::Confused(error.to_string()))?
+    {
+        Ok(body)
+    } else {
+        Err(CallError::Confused("unexpected reply type".to_owned()))
     }
 }
 

@@ -6,6 +6,8 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+#![cfg_attr(not(test), warn(clippy::wildcard_enum_match_arm))]
+
 mod backstep;
 mod candidacy;
 pub mod clock;

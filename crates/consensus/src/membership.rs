@@ -114,8 +114,9 @@ fn changed<T>(result: Result<T, RaftError<Types, ClientWriteError<Types>>>) -> R
 
 fn refused(error: &openraft::alias::ChangeMembershipErrorOf<Types>) -> MembershipError {
     use openraft::errors::ChangeMembershipError;
-    match error {
-        ChangeMembershipError::LearnerNotFound(learner) => MembershipError::NotMember(NodeId(learner.node_id)),
-        _ => MembershipError::InProgress,
+    if let ChangeMembershipError::LearnerNotFound(learner) = error {
+        MembershipError::NotMember(NodeId(learner.node_id))
+    } else {
+        MembershipError::InProgress
     }
 }

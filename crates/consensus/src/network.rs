@@ -206,17 +206,18 @@ impl RaftNetworkV2<Types> for Connection {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        match self.link.call(RPCTypes::Vote, Request::Vote(convert::ballot(&rpc)), option.hard_ttl()).await? {
-            Response::Vote(answer) => {
-                if answer.granted {
-                    // Record the promise before openraft counts the vote, so that it is available when this node
-                    // becomes leader.
-                    let silent = Duration::from_nanos(answer.silent_ns);
-                    self.link.leases.promised(rpc.vote.leader_id.term, self.link.to, silent);
-                }
-                Ok(convert::vote_response(&answer))
+        if let Response::Vote(answer) =
+            self.link.call(RPCTypes::Vote, Request::Vote(convert::ballot(&rpc)), option.hard_ttl()).await?
+        {
+            if answer.granted {
+                // Record the promise before openraft counts the vote, so that it is available when this node
+                // becomes leader.
+                let silent = Duration::from_nanos(answer.silent_ns);
+                self.link.leases.promised(rpc.vote.leader_id.term, self.link.to, silent);
             }
-            _ => Err(self.link.unexpected_reply()),
+            Ok(convert::vote_response(&answer))
+        } else {
+            Err(self.link.unexpected_reply())
         }
     }
 
@@ -236,14 +237,13 @@ impl RaftNetworkV2<Types> for Connection {
                 self.link.call(RPCTypes::Vote, Request::PreVote(ballot), timeout).await?
             }
         };
-        match response {
-            Response::Vote(mut answer) => {
-                // openraft would pause this campaign in favour of a node with a longer log, which may be unable to lead.
-                answer.last = None;
-                answer.granted &= !self.tiebreak.has_withdrawn(Instant::now(), rpc.vote.leader_id.term);
-                Ok(convert::vote_response(&answer))
-            }
-            _ => Err(self.link.unexpected_reply()),
+        if let Response::Vote(mut answer) = response {
+            // openraft would pause this campaign in favour of a node with a longer log, which may be unable to lead.
+            answer.last = None;
+            answer.granted &= !self.tiebreak.has_withdrawn(Instant::now(), rpc.vote.leader_id.term);
+            Ok(convert::vote_response(&answer))
+        } else {
+            Err(self.link.unexpected_reply())
         }
     }
 
@@ -257,6 +257,7 @@ impl RaftNetworkV2<Types> for Connection {
         snapshot::send(&self.link, vote, snapshot, cancel).await
     }
 
+    #[expect(clippy::wildcard_enum_match_arm, reason = "any other reply is an error")]
     async fn transfer_leader(
         &mut self,
         req: TransferLeaderRequest<Types>,

@@ -182,9 +182,10 @@ fn append(
 ) -> impl Future<Output = Result<AppendEntriesResponse<Types>, RPCError<Types>>> + Send + use<> {
     let (sent, link) = (link.enqueue(message), Arc::clone(link));
     async move {
-        match sent.await.map_err(|error| link.failed(RPCTypes::AppendEntries, &error))? {
-            Response::Append(answer) => Ok(convert::append_answer(&answer)),
-            _ => Err(link.unexpected_reply()),
+        if let Response::Append(answer) = sent.await.map_err(|error| link.failed(RPCTypes::AppendEntries, &error))? {
+            Ok(convert::append_answer(&answer))
+        } else {
+            Err(link.unexpected_reply())
         }
     }
 }

@@ -61,6 +61,7 @@ pub(crate) async fn send(
     }
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "any other reply is an error")]
 async fn send_pieces(
     link: &Link,
     leader: WireVote,
@@ -94,9 +95,10 @@ async fn read_piece(snapshot: Snapshot, after: Option<Vec<u8>>) -> io::Result<Ch
 /// Runs blocking disk work without delaying heartbeats. A single-threaded runtime runs it inline, because a simulation
 /// is deterministic only if no other thread is involved.
 pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
-    match Handle::current().runtime_flavor() {
-        RuntimeFlavor::CurrentThread => Ok(work()),
-        _ => tokio::task::spawn_blocking(work).await,
+    if let RuntimeFlavor::CurrentThread = Handle::current().runtime_flavor() {
+        Ok(work())
+    } else {
+        tokio::task::spawn_blocking(work).await
     }
 }
 

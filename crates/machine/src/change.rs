@@ -36,6 +36,17 @@ pub struct Change {
 crate::encode_with_metadata!(Change { revision, tenant, actor, reason, at, salt, [command], result, repeats, effects });
 
 impl Change {
+    /// Returns whether [`Change::blank_secrets`] may modify the change. Much cheaper than copying it.
+    pub fn has_secrets(&self) -> bool {
+        self.command.has_secrets() || self.effects.iter().any(|effect| effect.describe().has_secrets)
+    }
+
+    /// Clears what auditors must not read.
+    pub fn blank_secrets(&mut self) {
+        self.command.blank_secrets();
+        self.effects.iter_mut().for_each(Effect::blank_secrets);
+    }
+
     /// Returns whether the change deletes a tenant.
     pub fn drops(&self, tenant: &TenantId) -> bool {
         self.effects.iter().any(|effect| matches!(effect, Effect::DropTenant(gone) if gone == tenant))

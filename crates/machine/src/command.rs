@@ -1,12 +1,19 @@
-//! The commands, one file each.
+//! The table of commands. Each command's write set and decision are in a file of its own.
 
-use portcullis_model::{Actor, Clock, Reason, Revision, TenantId};
+pub(crate) mod declaration;
+
+use portcullis_lease::Configuration;
+use portcullis_model::{Actor, Clock, Deactivation, Grant, GrantId, Lock, Reason, Revision, Route, Tenant, TenantId};
 use portcullis_schema::Edition;
-use serde::{Deserialize, Serialize};
 
 use crate::elevation::Elevation;
+use crate::import::Record;
 use crate::metadata::{Annotatable, Reserved};
-use crate::{Effect, Outcome, Refusal, State, Unreadable, WriteSet, idp};
+use crate::outcome::{Counts, Deleted, Imported, Redelivered, WrittenRole};
+use crate::{Effect, Refusal, State, Unreadable, WriteSet, idp};
+
+use declaration::commands;
+pub use declaration::{Adds, Declaration, QuotaClass, Scope, TimeUse};
 
 pub use crate::audit::erase_subject::EraseSubject;
 pub use crate::audit::raise_alert::RaiseAlert;
@@ -65,128 +72,101 @@ pub use crate::webhooks::note_deliveries::{Deliveries, NoteDeliveries};
 pub use crate::webhooks::redeliver_events::RedeliverEvents;
 pub use crate::webhooks::rotate_secret::RotateWebhookSecret;
 
-/// A command of the state machine.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::VariantNames)]
-pub enum Command {
-    /// Sets the cluster id and creates the built-in tenants.
-    Initialise(Initialise),
-    /// Raises the active version.
-    RaiseVersion(RaiseVersion),
-    /// Admits a node id, once.
-    AdmitNode(AdmitNode),
-    /// Permanently retires a node id.
-    RetireNode(RetireNode),
-    /// Creates a tenant.
-    CreateTenant(CreateTenant),
-    /// Deletes a tenant and its data.
-    DeleteTenant(DeleteTenant),
-    /// Creates a role.
-    CreateRole(CreateRole),
-    /// Updates a role, which affects all its grants.
-    UpdateRole(UpdateRole),
-    /// Deletes an unused role.
-    DeleteRole(DeleteRole),
-    /// Grants a role to a subject on a scope.
-    CreateGrant(Box<CreateGrant>),
-    /// Revokes grants by their ids.
-    RevokeGrants(RevokeGrants),
-    /// Revokes every live grant that matches.
-    RevokeByFilter(RevokeByFilter),
-    /// Activates scheduled grants that are due.
-    StartGrants(StartGrants),
-    /// Expires grants that are due.
-    ExpireGrants(ExpireGrants),
-    /// Creates, touches and deletes relationships.
-    WriteRelationships(WriteRelationships),
-    /// Deletes every relationship that matches.
-    DeleteRelationships(DeleteRelationships),
-    /// Changes the lease parameters and roster.
-    ConfigureLeases(ConfigureLeases),
-    /// Records that all leases of the previous configuration have expired.
-    SettleLeases(SettleLeases),
-    /// Compacts old history.
-    CompactHistory(CompactHistory),
-    /// Writes a tenant's schema.
-    WriteSchema(WriteSchema),
-    /// Deletes expired relationships.
-    ExpireRelationships(ExpireRelationships),
-    /// Deletes matching relationships, up to a limit.
-    DeleteTuples(DeleteTuples),
-    /// Holds the position of the wrapper that [encodes metadata](crate::metadata). It has no values.
-    Annotated(Reserved),
-    /// Installs a new certificate authority to sign node certificates.
-    InstallAuthority(InstallAuthority),
-    /// Removes a certificate authority from the trust bundle.
-    DropAuthority(DropAuthority),
-    /// Creates a single-use join token.
-    CreateJoinToken(CreateJoinToken),
-    /// Revokes a join token.
-    RevokeJoinToken(RevokeJoinToken),
-    /// Admits a node with a join token.
-    AdmitByToken(AdmitByToken),
-    /// Changes a tenant's quotas.
-    ConfigureTenant(ConfigureTenant),
-    /// Invalidates a caller's credentials issued before a given time.
-    SetNotBefore(SetNotBefore),
-    /// Performs an elevation step, such as requesting, approving or relinquishing a role.
-    Elevate(Elevation),
-    /// Locks a subject or an object.
-    CreateLock(CreateLock),
-    /// Deletes a lock.
-    DeleteLock(DeleteLock),
-    /// Deletes expired locks.
-    ExpireLocks(ExpireLocks),
-    /// Creates a webhook.
-    CreateWebhook(Box<CreateWebhook>),
-    /// Deletes a webhook.
-    DeleteWebhook(DeleteWebhook),
-    /// Redelivers a webhook's dead letters.
-    RedeliverEvents(RedeliverEvents),
-    /// Records the delivery progress of webhooks.
-    NoteDeliveries(NoteDeliveries),
-    /// Rotates the key that signs audit log heads.
-    RotateSigningKey(RotateSigningKey),
-    /// Erases a subject from stored history.
-    EraseSubject(EraseSubject),
-    /// Records an alert from a detection rule.
-    RaiseAlert(RaiseAlert),
-    /// Stores the head of another audit log.
-    WitnessHead(WitnessHead),
-    /// Sets a subject's risk score.
-    SetRisk(SetRisk),
-    /// Sets the regions in which the leader should be.
-    SetLeaderPreference(SetLeaderPreference),
-    /// Sets the time of the log back.
-    ResetTime(ResetTime),
-    /// Denies all access by a subject.
-    DeactivateSubject(DeactivateSubject),
-    /// Lifts a subject's deactivation.
-    ReactivateSubject(ReactivateSubject),
-    /// Deactivates a subject, and ends its requests, approvals, grants and relationships.
-    OffboardSubject(OffboardSubject),
-    /// Gives a restored state a new cluster id and a single member.
-    RestoreCluster(Box<RestoreCluster>),
-    /// Begins to import a tenant.
-    BeginImport(BeginImport),
-    /// Imports the next records of a tenant.
-    ImportRecords(ImportRecords),
-    /// Deletes old change records.
-    PruneChanges(PruneChanges),
-    /// Writes and deletes route rules.
-    WriteRoutes(WriteRoutes),
-    /// Applies what an identity provider sent, or changes what is accepted from one.
-    Idp(Box<idp::Step>),
-    /// Takes the place of an entry that stops every replica.
-    SkipEntry(Box<SkipEntry>),
-    /// Stores the history retention.
-    SetHistoryRetention(SetHistoryRetention),
-    /// Replaces the secret of a webhook.
-    RotateWebhookSecret(RotateWebhookSecret),
+commands! {
+    /// A command of the state machine.
+    pub enum Command as it in std::convert::identity {
+        Initialise(Initialise) -> () = cluster(FIRST, AddsNot, Stamps, Writes);
+        RaiseVersion(RaiseVersion) -> () = cluster(FIRST, AddsNot, Stamps, Writes);
+        AdmitNode(AdmitNode) -> () = cluster(FIRST, AddsNot, Stamps, Writes);
+        RetireNode(RetireNode) -> () = cluster(FIRST, AddsNot, Stamps, Writes);
+        CreateTenant(CreateTenant) -> Tenant = cluster(FIRST, AddsOnly, Stamps, Writes);
+        DeleteTenant(DeleteTenant) -> () = cluster(FIRST, AddsNot, Stamps, Removes);
+        CreateRole(CreateRole) -> WrittenRole = tenant(FIRST, AddsOnly, Bytes, Stamps, Writes);
+        UpdateRole(UpdateRole) -> WrittenRole = tenant(FIRST, AddsNot, Free, Stamps, Removes);
+        DeleteRole(DeleteRole) -> () = tenant(FIRST, AddsNot, Free, Stamps, Removes);
+        CreateGrant(Box<CreateGrant>) -> Box<Grant> = {
+            let is_timed = it.start.is_some() || it.end != End::Never;
+            tenant(FIRST, AddsOnly, Quota::Grant, if is_timed { Grants } else { Stamps }, Writes)
+        };
+        RevokeGrants(RevokeGrants) -> Vec<GrantId> = tenant(FIRST, AddsNot, Free, Stamps, RemovesAll);
+        RevokeByFilter(RevokeByFilter) -> Vec<GrantId> = tenant(FIRST, AddsNot, Free, Stamps, RemovesAll);
+        StartGrants(StartGrants) = cluster(FIRST, AddsNot, Stamps, Ignored);
+        ExpireGrants(ExpireGrants) = cluster(FIRST, AddsNot, Stamps, Ignored);
+        WriteRelationships(WriteRelationships) -> Counts =
+            tenant(it.since(), it.adds(), Quota::Updates(&it.updates), Stamps, Removes);
+        DeleteRelationships(DeleteRelationships) -> Counts = tenant(FIRST, AddsNot, Free, Stamps, RemovesAll);
+        ConfigureLeases(ConfigureLeases) -> Box<Configuration> = cluster(FIRST, AddsNot, Stamps, Writes);
+        SettleLeases(SettleLeases) -> Box<Configuration> = cluster(FIRST, AddsNot, Stamps, Writes);
+        CompactHistory(CompactHistory) = cluster(HISTORY_COMPACTION, AddsNot, Stamps, Writes);
+        WriteSchema(WriteSchema) -> () = tenant(SCHEMAS, AddsAlso, Quota::Schema(it), Stamps, Writes);
+        ExpireRelationships(ExpireRelationships) = cluster(SCHEMAS, AddsNot, Stamps, Ignored);
+        DeleteTuples(DeleteTuples) -> Deleted = tenant(TUPLE_FILTERS, AddsNot, Free, Stamps, RemovesAll);
+        /// Holds the position of the wrapper that [encodes metadata](crate::metadata). It has no values.
+        Annotated(Reserved) = match *it {};
+        InstallAuthority(InstallAuthority) -> () = cluster(TRUST, AddsNot, Stamps, Writes),
+            blank { it.authority.sealed_key.clear(); };
+        DropAuthority(DropAuthority) -> () = cluster(TRUST, AddsNot, Stamps, Writes);
+        CreateJoinToken(CreateJoinToken) -> () = cluster(TRUST, AddsNot, Grants, Writes),
+            blank { it.proof = [0; 32]; };
+        RevokeJoinToken(RevokeJoinToken) -> () = cluster(TRUST, AddsNot, Stamps, Writes);
+        AdmitByToken(AdmitByToken) -> () = cluster(TRUST, AddsNot, Grants, Writes),
+            blank { it.proof = [0; 32]; };
+        ConfigureTenant(ConfigureTenant) -> () = cluster(QUOTAS, AddsNot, Stamps, Writes);
+        SetNotBefore(SetNotBefore) -> () = cluster(CALLERS, AddsNot, Restricts, Writes);
+        Elevate(Elevation) = it.declaration(), blank { it.blank_secrets(); };
+        CreateLock(CreateLock) -> Box<Lock> =
+            tenant(ELEVATION, AddsNot, Free, if matches!(it.end, End::After(_)) { Restricts } else { Stamps }, Removes);
+        DeleteLock(DeleteLock) -> () = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
+        ExpireLocks(ExpireLocks) = cluster(ELEVATION, AddsNot, Stamps, Ignored);
+        CreateWebhook(Box<CreateWebhook>) -> () = tenant(WEBHOOKS, AddsOnly, Free, Stamps, Writes),
+            blank { it.sealed_secret.clear(); };
+        DeleteWebhook(DeleteWebhook) -> () = tenant(WEBHOOKS, AddsNot, Free, Stamps, Writes);
+        RedeliverEvents(RedeliverEvents) -> Redelivered = tenant(WEBHOOKS, AddsNot, Free, Stamps, Writes);
+        NoteDeliveries(NoteDeliveries) = cluster(WEBHOOKS, AddsNot, Stamps, Writes);
+        RotateSigningKey(RotateSigningKey) -> () = cluster(SIGNING_KEYS, AddsNot, Stamps, Writes),
+            blank { it.sealed.clear(); };
+        EraseSubject(EraseSubject) -> () = cluster(PSEUDONYMS, AddsNot, Stamps, Writes),
+            blank { it.rows.clear(); };
+        RaiseAlert(RaiseAlert) -> () = tenant(ALERTS, AddsNot, Free, Stamps, Writes);
+        WitnessHead(WitnessHead) -> () = cluster(WITNESSED_HEADS, AddsNot, Stamps, Writes);
+        SetRisk(SetRisk) -> () = tenant(RISK_SCORES, AddsAlso, Quota::Risk(it), Stamps, Writes);
+        SetLeaderPreference(SetLeaderPreference) -> () = cluster(LEADER_PREFERENCE, AddsNot, Stamps, Writes);
+        ResetTime(ResetTime) -> () = cluster(TIME_RESET, AddsNot, Resets, Writes);
+        DeactivateSubject(DeactivateSubject) -> Box<Deactivation> =
+            tenant(DEACTIVATIONS, AddsNot, Free, Stamps, Removes);
+        ReactivateSubject(ReactivateSubject) -> () = tenant(DEACTIVATIONS, AddsNot, Free, Stamps, Writes);
+        OffboardSubject(OffboardSubject) -> Box<Offboarded> = tenant(DEACTIVATIONS, AddsNot, Free, Stamps, RemovesAll);
+        RestoreCluster(Box<RestoreCluster>) = cluster(RESTORE, AddsNot, Stamps, Writes),
+            blank { for authority in &mut it.authorities { authority.sealed_key.clear(); } };
+        BeginImport(BeginImport) -> Imported = cluster(TENANT_IMPORT, AddsAlso, Stamps, Writes);
+        ImportRecords(ImportRecords) -> Imported = tenant(it.since(), AddsAlso, Quota::Import(it), Stamps, Ignored),
+            blank { it.blank_secrets(); };
+        PruneChanges(PruneChanges) = cluster(CHANGE_PRUNING, AddsNot, Stamps, Writes);
+        WriteRoutes(WriteRoutes) -> () = {
+            let since = if it.put.iter().any(Route::has_extended_syntax) { EXTENDED_ROUTES } else { ROUTES };
+            tenant(since, if it.put.is_empty() { AddsNot } else { AddsAlso }, Quota::Routes, Stamps, Writes)
+        };
+        Idp(Box<idp::Step>) = it.declaration(), blank { it.blank_secrets(); };
+        SkipEntry(Box<SkipEntry>) = cluster(FIRST, AddsNot, Stamps, Writes);
+        SetHistoryRetention(SetHistoryRetention) = cluster(STORED_RETENTION, AddsNot, Stamps, Writes);
+        RotateWebhookSecret(RotateWebhookSecret) -> () = tenant(WEBHOOK_ROTATION, AddsNot, Free, Stamps, Writes),
+            blank { it.previous_sealed_secret.clear(); it.sealed_secret.clear(); };
+    }
 }
 
 impl Annotatable for Command {
     const NAME: &'static str = "Command";
     const POSITION: u32 = 22;
+}
+
+impl Reserved {
+    fn write_set(self, _: &TenantId) -> WriteSet {
+        match self {}
+    }
+
+    fn decide<S>(self, _: &Context<'_, S>) -> Result<Decided, Stop> {
+        match self {}
+    }
 }
 
 /// The inputs for deciding a command.
@@ -209,7 +189,7 @@ impl<S> Context<'_, S> {
 }
 
 /// The outcome and effects of a successful command.
-pub(crate) type Decided = (Outcome, Vec<Effect>);
+pub(crate) type Decided<O = ()> = (O, Vec<Effect>);
 
 /// Why a command produced no outcome.
 #[derive(Debug)]
@@ -236,158 +216,38 @@ impl From<crate::elevation::Refusal> for Stop {
     }
 }
 
-/// Runs `$body` on whichever command `$self` holds.
-macro_rules! each {
-    ($self:expr, $command:ident => $body:expr) => {
-        match $self {
-            Command::Initialise($command) => $body,
-            Command::RaiseVersion($command) => $body,
-            Command::AdmitNode($command) => $body,
-            Command::RetireNode($command) => $body,
-            Command::CreateTenant($command) => $body,
-            Command::DeleteTenant($command) => $body,
-            Command::CreateRole($command) => $body,
-            Command::UpdateRole($command) => $body,
-            Command::DeleteRole($command) => $body,
-            Command::CreateGrant($command) => $body,
-            Command::RevokeGrants($command) => $body,
-            Command::RevokeByFilter($command) => $body,
-            Command::StartGrants($command) => $body,
-            Command::ExpireGrants($command) => $body,
-            Command::WriteRelationships($command) => $body,
-            Command::DeleteRelationships($command) => $body,
-            Command::ConfigureLeases($command) => $body,
-            Command::SettleLeases($command) => $body,
-            Command::CompactHistory($command) => $body,
-            Command::WriteSchema($command) => $body,
-            Command::WriteRoutes($command) => $body,
-            Command::ExpireRelationships($command) => $body,
-            Command::DeleteTuples($command) => $body,
-            Command::Annotated(reserved) => match *reserved {},
-            Command::InstallAuthority($command) => $body,
-            Command::DropAuthority($command) => $body,
-            Command::CreateJoinToken($command) => $body,
-            Command::RevokeJoinToken($command) => $body,
-            Command::AdmitByToken($command) => $body,
-            Command::ConfigureTenant($command) => $body,
-            Command::SetNotBefore($command) => $body,
-            Command::Elevate($command) => $body,
-            Command::Idp($command) => $body,
-            Command::CreateLock($command) => $body,
-            Command::DeleteLock($command) => $body,
-            Command::ExpireLocks($command) => $body,
-            Command::CreateWebhook($command) => $body,
-            Command::DeleteWebhook($command) => $body,
-            Command::RedeliverEvents($command) => $body,
-            Command::NoteDeliveries($command) => $body,
-            Command::RotateSigningKey($command) => $body,
-            Command::EraseSubject($command) => $body,
-            Command::RaiseAlert($command) => $body,
-            Command::WitnessHead($command) => $body,
-            Command::BeginImport($command) => $body,
-            Command::ImportRecords($command) => $body,
-            Command::PruneChanges($command) => $body,
-            Command::SetRisk($command) => $body,
-            Command::DeactivateSubject($command) => $body,
-            Command::ReactivateSubject($command) => $body,
-            Command::OffboardSubject($command) => $body,
-            Command::SetLeaderPreference($command) => $body,
-            Command::ResetTime($command) => $body,
-            Command::RestoreCluster($command) => $body,
-            Command::SkipEntry($command) => $body,
-            Command::SetHistoryRetention($command) => $body,
-            Command::RotateWebhookSecret($command) => $body,
-        }
-    };
-}
-
 impl Command {
-    /// Returns the command's declared write set in `tenant`, which holds for any state.
-    pub fn write_set(&self, tenant: &TenantId) -> WriteSet {
-        each!(self, command => command.write_set(tenant))
-    }
-
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        each!(self, command => command.decide(context))
-    }
-
-    /// Returns whether the command manages the cluster or its tenants, or is issued by the cluster itself.
     pub(crate) fn is_system_command(&self) -> bool {
-        match self {
-            Self::Initialise(_)
-            | Self::RaiseVersion(_)
-            | Self::AdmitNode(_)
-            | Self::RetireNode(_)
-            | Self::CreateTenant(_)
-            | Self::DeleteTenant(_)
-            | Self::StartGrants(_)
-            | Self::ExpireGrants(_)
-            | Self::ConfigureLeases(_)
-            | Self::SettleLeases(_)
-            | Self::BeginImport(_)
-            | Self::PruneChanges(_)
-            | Self::CompactHistory(_)
-            | Self::ExpireRelationships(_)
-            | Self::InstallAuthority(_)
-            | Self::DropAuthority(_)
-            | Self::CreateJoinToken(_)
-            | Self::RevokeJoinToken(_)
-            | Self::AdmitByToken(_)
-            | Self::ConfigureTenant(_)
-            | Self::SetNotBefore(_)
-            | Self::ExpireLocks(_)
-            | Self::NoteDeliveries(_)
-            | Self::RotateSigningKey(_)
-            | Self::EraseSubject(_)
-            | Self::SetLeaderPreference(_)
-            | Self::ResetTime(_)
-            | Self::RestoreCluster(_)
-            | Self::SkipEntry(_)
-            | Self::SetHistoryRetention(_)
-            | Self::WitnessHead(_) => true,
-            Self::CreateRole(_)
-            | Self::UpdateRole(_)
-            | Self::DeleteRole(_)
-            | Self::CreateGrant(_)
-            | Self::RevokeGrants(_)
-            | Self::RevokeByFilter(_)
-            | Self::WriteRelationships(_)
-            | Self::DeleteRelationships(_)
-            | Self::DeleteTuples(_)
-            | Self::WriteSchema(_)
-            | Self::WriteRoutes(_)
-            | Self::CreateLock(_)
-            | Self::DeleteLock(_)
-            | Self::DeactivateSubject(_)
-            | Self::ReactivateSubject(_)
-            | Self::OffboardSubject(_)
-            | Self::CreateWebhook(_)
-            | Self::DeleteWebhook(_)
-            | Self::RedeliverEvents(_)
-            | Self::RotateWebhookSecret(_)
-            | Self::ImportRecords(_)
-            | Self::RaiseAlert(_)
-            | Self::SetRisk(_) => false,
-            Self::Annotated(reserved) => match *reserved {},
-            Self::Elevate(step) => step.is_system_command(),
-            Self::Idp(step) => step.is_system_command(),
+        self.declaration().scope == Scope::Cluster
+    }
+
+    /// Returns whether [`Command::blank_secrets`] may change the command. Much cheaper than copying it.
+    pub fn has_secrets(&self) -> bool {
+        if let Self::ImportRecords(import) = self {
+            // A batch ends at a webhook.
+            matches!(import.records.last(), Some(Record::Webhook(_)))
+        } else if let Self::Elevate(step) = self {
+            step.declares_secrets()
+        } else if let Self::Idp(step) = self {
+            step.declares_secrets()
+        } else {
+            self.declares_secrets()
         }
     }
 
     /// Refuses additions that may remove access. Explicit removals are not checked here.
     pub(crate) fn check_only_adds<S: State>(&self, state: &S, tenant: &TenantId) -> Result<(), Stop> {
-        match self {
-            Self::WriteRelationships(command) => command.check_only_adds(state, tenant),
-            _ => Ok(()),
-        }
+        if let Self::WriteRelationships(command) = self { command.check_only_adds(state, tenant) } else { Ok(()) }
     }
 
     /// Returns the command's name in the audit log. Names must never change.
     pub fn name(&self) -> &'static str {
-        match self {
-            Self::Elevate(step) => step.into(),
-            Self::Idp(step) => (&**step).into(),
-            command => command.into(),
+        if let Self::Elevate(step) = self {
+            step.into()
+        } else if let Self::Idp(step) = self {
+            (&**step).into()
+        } else {
+            self.into()
         }
     }
 

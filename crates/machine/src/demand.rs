@@ -8,12 +8,11 @@ use std::collections::BTreeMap;
 use portcullis_model::{Clock, Lock, Qualifier, Relationship, RequestState, Revision, Subject, TenantId};
 use portcullis_schema::{Edition, Shared, diff};
 
-use crate::command::{Update, WriteSchema};
-use crate::elevation::{Elevation, RoleContents, WriteRole};
+use crate::command::{QuotaClass, Update, WriteSchema};
 use crate::idp::{Expected, Provision};
 use crate::membership::{Bound, Graph};
 use crate::relationships::schemaless::PARENT;
-use crate::{Command, Effect, Envelope, Outcome, Read, State, dry_run};
+use crate::{Effect, Envelope, Outcome, Read, State, dry_run};
 
 /// What a command would add to the data that quotas measure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,50 +35,30 @@ impl Demand {
     /// Returns the demand of a command that is not a plain removal, if it were applied at `revision`.
     pub fn of<S: State>(state: &S, revision: Revision, envelope: &Envelope) -> Read<Self> {
         let tenant = &envelope.tenant;
-        Ok(match &envelope.command {
-            Command::CreateGrant(_) => Self::GRANT,
-            Command::CreateRole(_) | Command::ImportRecords(_) => Self::BYTES,
-            Command::WriteRelationships(write) => Self::of_updates(state, envelope, &write.updates)?,
-            Command::WriteSchema(write) => Self::of_schema(state, tenant, write)?,
+        Ok(match envelope.command.declaration().quota {
+            QuotaClass::Free => Self::default(),
+            QuotaClass::Grant => Self::GRANT,
+            QuotaClass::Bytes | QuotaClass::Import(_) => Self::BYTES,
+            QuotaClass::Updates(updates) => Self::of_updates(state, envelope, updates)?,
+            QuotaClass::Schema(write) => Self::of_schema(state, tenant, write)?,
             // One rule can hide another, so only the first rules certainly do not narrow.
-            Command::WriteRoutes(_) if state.routes(tenant)?.is_empty() => Self::BYTES,
-            Command::WriteRoutes(_) => Self::NARROWS,
-            Command::SetRisk(set) => {
+            QuotaClass::Routes if state.routes(tenant)?.is_empty() => Self::BYTES,
+            QuotaClass::Routes | QuotaClass::Narrows => Self::NARROWS,
+            QuotaClass::Risk(set) => {
                 let old = state.risk(tenant, &set.subject)?;
                 let is_lowered = old.zip(set.score).is_some_and(|(old, new)| new < old.score);
                 Self { narrows: !is_lowered, ..Self::default() }
             }
-            Command::Idp(step) if let Some(change) = step.provision() => Self::of_provision(state, envelope, change)?,
-            Command::Elevate(step) => Self::of_elevation(state, (revision, envelope), step)?,
-            // No quota measures the rows of other commands.
-            _ => Self::default(),
-        })
-    }
-
-    fn of_elevation<S: State>(state: &S, (revision, envelope): (Revision, &Envelope), step: &Elevation) -> Read<Self> {
-        Ok(match step {
-            Elevation::Grant(_) => Self::GRANT,
-            Elevation::WriteRole(WriteRole { role: RoleContents::New(_), .. }) => Self::BYTES,
-            Elevation::PutEntitlement(put) if put.replaces => Self::NARROWS,
-            Elevation::WriteEntitlement(write) if write.put.replaces => Self::NARROWS,
-            Elevation::EditEntitlement(_) | Elevation::CreateReview(_) => Self::NARROWS,
-            Elevation::Review(review)
-                if state
-                    .access_request(&envelope.tenant, &review.request)?
-                    .is_some_and(|one| one.awaits_judgement()) =>
+            QuotaClass::Members(change) => Self::of_provision(state, envelope, change)?,
+            QuotaClass::Review(review)
+                if state.access_request(tenant, &review.request)?.is_some_and(|one| one.awaits_judgement()) =>
             {
                 Self { narrows: review.shorter_ms.is_some(), ..Self::default() }
             }
-            // Only the step that approves a request creates its grant.
-            Elevation::Request(_) | Elevation::RequestWithKeepAlive(_) | Elevation::Review(_) => {
-                match dry_run(state, revision, envelope)? {
-                    Ok(Outcome::Request(request)) if matches!(request.state, RequestState::Approved { .. }) => {
-                        Self::GRANT
-                    }
-                    Ok(_) | Err(_) => Self::default(),
-                }
-            }
-            _ => Self::default(),
+            QuotaClass::Approval | QuotaClass::Review(_) => match dry_run(state, revision, envelope)? {
+                Ok(Outcome::Request(request)) if matches!(request.state, RequestState::Approved { .. }) => Self::GRANT,
+                Ok(_) | Err(_) => Self::default(),
+            },
         })
     }
 

@@ -73,6 +73,7 @@ fn without_text(mut refusal: Refusal) -> Refusal {
 
 /// Returns the field that holds prose. Other strings are identifiers or repeat the caller's input. A refusal that is added later
 /// should have typed fields only; one with prose must be listed here.
+#[expect(clippy::wildcard_enum_match_arm, reason = "what a released refusal stores cannot change")]
 fn text(refusal: &mut Refusal) -> Option<&mut String> {
     use access_review::Refusal as Review;
     use elevation::Refusal as Elevation;

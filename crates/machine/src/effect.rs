@@ -1,5 +1,7 @@
 //! The state changes that commands produce.
 
+pub(crate) mod description;
+
 use portcullis_lease::Configuration;
 use portcullis_model::{
     Alert, ClusterId, Deactivation, DeadLetter, EventPlace, Grant, IdempotencyKey, Lock, LockId, LockTarget, NodeId,

@@ -41,8 +41,8 @@ mod weakening;
 mod wording;
 
 use portcullis_model::{
-    AccessRequest, AccessReview, AccessReviewId, Entitlement, EntitlementId, External, GrantId, Label, Object,
-    ReviewedGrant, RoleId, Separation, SeparationId, Subject, TenantId, Terms,
+    AccessRequest, AccessReview, Entitlement, EntitlementId, External, Grant, GrantId, Label, Object, ReviewedGrant,
+    RoleId, Separation, SeparationId, Subject, TenantId, Terms, Verdict,
 };
 use serde::{Deserialize, Serialize};
 
@@ -81,88 +81,83 @@ pub(crate) use separation::{check_grant, check_grant_beside, check_role};
 pub use strict::{StrictRequest, effective_permissions};
 pub use target::{DeleteTarget, Mirror, Progress, ReportTarget, Target};
 
-use crate::command::{Context, Decided, Stop};
-use crate::{State, Touch, WriteSet, since};
+use crate::Touch;
+use crate::command::Context;
+use crate::command::declaration::commands;
+use crate::outcome::{GrantOrRequest, WrittenExternal, WrittenRole};
 
-/// An elevation command. In the audit log, each is named after its API call.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::VariantNames)]
-pub enum Elevation {
-    /// Creates or updates an entitlement.
-    PutEntitlement(Box<PutEntitlement>),
-    /// Deletes an entitlement.
-    DeleteEntitlement(DeleteEntitlement),
-    /// Requests a role.
-    #[strum(serialize = "CreateAccessRequest")]
-    Request(Box<RequestAccess>),
-    /// Approves or denies a request.
-    #[strum(serialize = "ReviewAccessRequest")]
-    Review(ReviewRequest),
-    /// Ends a request without a decision.
-    #[strum(serialize = "CloseAccessRequest")]
-    Close(CloseRequest),
-    /// Expires requests that were not decided in time.
-    #[strum(serialize = "ExpireAccessRequests")]
-    ExpireRequests(ExpireRequests),
-    /// Extends a grant.
-    #[strum(serialize = "ExtendGrant")]
-    Extend(Box<ExtendGrant>),
-    /// Relinquishes a grant, or consumes one use of it.
-    #[strum(serialize = "EndGrant")]
-    End(EndGrant),
-    /// Grants a role with a session or tags.
-    #[strum(serialize = "CreateGrant")]
-    Grant(Box<GrantLabelled>),
-    /// Revokes grants by filter, session or tag.
-    #[strum(serialize = "RevokeGrants")]
-    Revoke(RevokeLabelled),
-    /// Creates a separation-of-duty constraint.
-    #[strum(serialize = "CreateSeparation")]
-    Separate(CreateSeparation),
-    /// Deletes a separation-of-duty constraint.
-    #[strum(serialize = "DeleteSeparation")]
-    Join(DeleteSeparation),
-    /// Creates or updates a role, and sets whether it is elevated-only.
-    WriteRole(WriteRole),
-    /// Registers a subject as external.
-    #[strum(serialize = "CreateExternalSubject")]
-    RegisterExternal(RegisterExternal),
-    /// Changes an external subject's contract end or sponsor.
-    #[strum(serialize = "UpdateExternalSubject")]
-    ChangeContract(ChangeContract),
-    /// Unregisters an external subject.
-    #[strum(serialize = "DeleteExternalSubject")]
-    RemoveExternal(RemoveExternal),
-    /// Creates an access review.
-    #[strum(serialize = "CreateAccessReview")]
-    CreateReview(Box<CreateReview>),
-    /// Certifies or revokes grants in an access review.
-    #[strum(serialize = "DecideAccessReview")]
-    DecideReview(DecideReview),
-    /// Ends an access review before it is due.
-    #[strum(serialize = "EndAccessReview")]
-    EndReview(EndReview),
-    /// Completes an access review that is due.
-    #[strum(serialize = "CompleteAccessReview")]
-    CompleteReview(CompleteReview),
-    /// Creates or updates an entitlement, and sets whether it is strict.
-    #[strum(serialize = "PutEntitlement")]
-    WriteEntitlement(Box<WriteEntitlement>),
-    /// Changes some fields of an entitlement.
-    EditEntitlement(EditEntitlement),
-    /// Changes some fields of a role.
-    EditRole(Box<EditRole>),
-    /// Approves or denies the renewal of a grant.
-    #[strum(serialize = "ReviewAccessRequest")]
-    ReviewRenewal(Box<ReviewRenewal>),
-    /// Takes back the caller's review of an open request.
-    RetractReview(RetractReview),
-    /// Records a broker's report on a target.
-    ReportTarget(Box<ReportTarget>),
-    /// Deletes a target.
-    DeleteTarget(DeleteTarget),
-    /// Requests a role whose grant lapses without keep-alives.
-    #[strum(serialize = "CreateAccessRequest")]
-    RequestWithKeepAlive(Box<RequestWithKeepAlive>),
+commands! {
+    /// An elevation command. In the audit log, each is named after its API call.
+    pub enum Elevation as it in crate::Command::Elevate {
+        PutEntitlement(Box<PutEntitlement>) -> Box<Entitlement> = {
+            let has_zone = it.policy.schedule.as_ref().is_some_and(|schedule| schedule.zone().is_some());
+            let since = if has_zone { SCHEDULE_ZONES } else { ELEVATION };
+            tenant(since, AddsAlso, if it.replaces { Narrows } else { Free }, Stamps, Writes)
+        };
+        DeleteEntitlement(DeleteEntitlement) -> () = tenant(ELEVATION, AddsNot, Free, Stamps, Removes);
+        #[strum(serialize = "CreateAccessRequest")]
+        Request(Box<RequestAccess>) -> Box<AccessRequest> =
+            tenant(ELEVATION, AddsAlso, Quota::Approval, Grants, Writes);
+        #[strum(serialize = "ReviewAccessRequest")]
+        Review(ReviewRequest) -> Box<AccessRequest> = match it.verdict {
+            Verdict::Approve => tenant(ELEVATION, AddsAlso, Quota::Review(it), Grants, Writes),
+            Verdict::Deny => tenant(ELEVATION, AddsNot, Quota::Review(it), Stamps, Writes),
+        };
+        #[strum(serialize = "CloseAccessRequest")]
+        Close(CloseRequest) -> Box<AccessRequest> = tenant(ELEVATION, AddsNot, Free, Stamps, Removes);
+        #[strum(serialize = "ExpireAccessRequests")]
+        ExpireRequests(ExpireRequests) = cluster(ELEVATION, AddsNot, Stamps, Ignored);
+        #[strum(serialize = "ExtendGrant")]
+        Extend(Box<ExtendGrant>) -> GrantOrRequest = tenant(ELEVATION, AddsAlso, Free, Grants, Writes);
+        #[strum(serialize = "EndGrant")]
+        End(EndGrant) -> GrantOrRequest =
+            tenant(ELEVATION, AddsNot, Free, Stamps, if it.how == Ending::Relinquish { Removes } else { Writes });
+        #[strum(serialize = "CreateGrant")]
+        Grant(Box<GrantLabelled>) -> Box<Grant> = tenant(ELEVATION, AddsOnly, Quota::Grant, Grants, Writes);
+        #[strum(serialize = "RevokeGrants")]
+        Revoke(RevokeLabelled) -> Vec<GrantId> = {
+            let has_label = it.session.is_some() || it.tag.is_some();
+            tenant(ELEVATION, AddsNot, Free, Stamps, if has_label { Removes } else { RemovesAll })
+        };
+        #[strum(serialize = "CreateSeparation")]
+        Separate(CreateSeparation) -> () = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
+        #[strum(serialize = "DeleteSeparation")]
+        Join(DeleteSeparation) -> () = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
+        WriteRole(WriteRole) -> WrittenRole = match it.role {
+            RoleContents::New(_) => tenant(ELEVATION, AddsOnly, Bytes, Stamps, Removes),
+            RoleContents::Changed(_) => tenant(ELEVATION, AddsNot, Free, Stamps, Removes),
+        };
+        #[strum(serialize = "CreateExternalSubject")]
+        RegisterExternal(RegisterExternal) -> WrittenExternal = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
+        #[strum(serialize = "UpdateExternalSubject")]
+        ChangeContract(ChangeContract) -> WrittenExternal = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
+        #[strum(serialize = "DeleteExternalSubject")]
+        RemoveExternal(RemoveExternal) -> () = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
+        #[strum(serialize = "CreateAccessReview")]
+        CreateReview(Box<CreateReview>) -> Box<AccessReview> = tenant(ELEVATION, AddsOnly, Narrows, Grants, Writes);
+        #[strum(serialize = "DecideAccessReview")]
+        DecideReview(DecideReview) -> Box<AccessReview> = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
+        #[strum(serialize = "EndAccessReview")]
+        EndReview(EndReview) -> Box<AccessReview> = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
+        #[strum(serialize = "CompleteAccessReview")]
+        CompleteReview(CompleteReview) = cluster(ELEVATION, AddsNot, Stamps, Writes);
+        #[strum(serialize = "PutEntitlement")]
+        WriteEntitlement(Box<WriteEntitlement>) -> Box<Entitlement> =
+            tenant(STRICT_ENTITLEMENTS, AddsAlso, if it.put.replaces { Narrows } else { Free }, Stamps, Writes);
+        EditEntitlement(EditEntitlement) -> Box<Entitlement> = tenant(EDITS, AddsAlso, Narrows, Stamps, Writes);
+        EditRole(Box<EditRole>) -> WrittenRole = tenant(EDITS, AddsNot, Free, Stamps, Removes);
+        #[strum(serialize = "ReviewAccessRequest")]
+        ReviewRenewal(Box<ReviewRenewal>) -> Box<AccessRequest> = match it.review.verdict {
+            Verdict::Approve => tenant(STRICT_ENTITLEMENTS, AddsAlso, Free, Grants, Writes),
+            Verdict::Deny => tenant(STRICT_ENTITLEMENTS, AddsNot, Free, Stamps, Writes),
+        };
+        RetractReview(RetractReview) -> Box<AccessRequest> = tenant(EDITS, AddsNot, Free, Stamps, Writes);
+        ReportTarget(Box<ReportTarget>) -> Vec<GrantId> = tenant(TARGETS, AddsNot, Free, Stamps, Writes);
+        DeleteTarget(DeleteTarget) -> Vec<GrantId> = tenant(TARGETS, AddsNot, Free, Stamps, Writes);
+        #[strum(serialize = "CreateAccessRequest")]
+        RequestWithKeepAlive(Box<RequestWithKeepAlive>) -> Box<AccessRequest> =
+            tenant(REQUESTED_KEEP_ALIVE, AddsAlso, Quota::Approval, Grants, Writes);
+    }
 }
 
 /// A change to elevation state.
@@ -233,108 +228,6 @@ pub enum Group {
     Session(Label),
     /// One of their tags.
     Tag(Label),
-}
-
-/// Runs `$body` on whichever step `$self` holds.
-macro_rules! each {
-    ($self:expr, $step:ident => $body:expr) => {
-        match $self {
-            Elevation::PutEntitlement($step) => $body,
-            Elevation::DeleteEntitlement($step) => $body,
-            Elevation::Request($step) => $body,
-            Elevation::Review($step) => $body,
-            Elevation::Close($step) => $body,
-            Elevation::ExpireRequests($step) => $body,
-            Elevation::Extend($step) => $body,
-            Elevation::End($step) => $body,
-            Elevation::Grant($step) => $body,
-            Elevation::Revoke($step) => $body,
-            Elevation::Separate($step) => $body,
-            Elevation::Join($step) => $body,
-            Elevation::WriteRole($step) => $body,
-            Elevation::RegisterExternal($step) => $body,
-            Elevation::ChangeContract($step) => $body,
-            Elevation::RemoveExternal($step) => $body,
-            Elevation::CreateReview($step) => $body,
-            Elevation::DecideReview($step) => $body,
-            Elevation::EndReview($step) => $body,
-            Elevation::CompleteReview($step) => $body,
-            Elevation::WriteEntitlement($step) => $body,
-            Elevation::EditEntitlement($step) => $body,
-            Elevation::EditRole($step) => $body,
-            Elevation::ReviewRenewal($step) => $body,
-            Elevation::RetractReview($step) => $body,
-            Elevation::ReportTarget($step) => $body,
-            Elevation::DeleteTarget($step) => $body,
-            Elevation::RequestWithKeepAlive($step) => $body,
-        }
-    };
-}
-
-impl Elevation {
-    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
-        each!(self, step => step.write_set(tenant))
-    }
-
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        each!(self, step => step.decide(context))
-    }
-
-    /// Returns whether the leader issues this command itself, across tenants.
-    pub(crate) fn is_system_command(&self) -> bool {
-        matches!(self, Self::ExpireRequests(_) | Self::CompleteReview(_))
-    }
-}
-
-impl Elevation {
-    /// Returns the cluster version that introduced this step.
-    pub fn since(&self) -> u32 {
-        match self {
-            Self::WriteEntitlement(_) | Self::ReviewRenewal(_) => since::STRICT_ENTITLEMENTS,
-            Self::EditEntitlement(_) | Self::EditRole(_) | Self::RetractReview(_) => since::EDITS,
-            Self::ReportTarget(_) | Self::DeleteTarget(_) => since::TARGETS,
-            Self::RequestWithKeepAlive(_) => since::REQUESTED_KEEP_ALIVE,
-            _ => since::ELEVATION,
-        }
-    }
-
-    /// Sets the id of the object that this step creates. The leader calls it if the caller gave no id.
-    #[must_use]
-    pub fn named(mut self, id: GrantId) -> Self {
-        match &mut self {
-            Self::Request(step) => step.id = id,
-            Self::RequestWithKeepAlive(step) => step.request.id = id,
-            Self::Grant(step) => step.grant.id = id,
-            Self::CreateReview(step) => {
-                step.id = AccessReviewId::new(id.as_str()).expect("INVARIANT: an id that was made is short");
-            }
-            Self::PutEntitlement(_)
-            | Self::DeleteEntitlement(_)
-            | Self::Review(_)
-            | Self::Close(_)
-            | Self::ExpireRequests(_)
-            | Self::Extend(_)
-            | Self::End(_)
-            | Self::Revoke(_)
-            | Self::Separate(_)
-            | Self::Join(_)
-            | Self::WriteRole(_)
-            | Self::RegisterExternal(_)
-            | Self::ChangeContract(_)
-            | Self::RemoveExternal(_)
-            | Self::DecideReview(_)
-            | Self::EndReview(_)
-            | Self::WriteEntitlement(_)
-            | Self::EditEntitlement(_)
-            | Self::EditRole(_)
-            | Self::ReviewRenewal(_)
-            | Self::RetractReview(_)
-            | Self::ReportTarget(_)
-            | Self::DeleteTarget(_)
-            | Self::CompleteReview(_) => {}
-        }
-        self
-    }
 }
 
 impl Group {

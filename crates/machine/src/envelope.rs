@@ -11,6 +11,8 @@ pub const VERSION_SUPPORTED: u32 = 10;
 /// The cluster version that introduced each feature. A command is decided by the rules of its own version, so that old
 /// and new builds agree.
 pub mod since {
+    /// Tenants, roles, grants and relationships.
+    pub const FIRST: u32 = 1;
     /// Cluster and tenant management commands run only in the `system` tenant.
     pub const SYSTEM_ONLY: u32 = 2;
     /// History is compacted, by [`CompactHistory`](crate::command::CompactHistory).
@@ -97,6 +99,8 @@ pub mod since {
     pub const IDENTITY_PROVIDERS: u32 = 9;
     /// The deactivation of a provisioned user covers its other names.
     pub const SCIM_ALIASES: u32 = 10;
+    /// The owner of a deactivation is a row, so a caller's reason cannot make it one that SCIM lifts.
+    pub const DEACTIVATION_OWNERS: u32 = 10;
     /// Risk events are ordered by the time at which they happened.
     pub const DATED_SIGNALS: u32 = 10;
     /// The locks of security events have a limit of their own.

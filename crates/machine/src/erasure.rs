@@ -18,7 +18,7 @@ use portcullis_model::{Context, Object, ObjectKey, TypeName, Value};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::idp::is_fixed_reason;
+use crate::idp::Owner;
 use crate::{VERSION_SUPPORTED, since};
 pub use field::{Field, Personal, Visitor};
 
@@ -188,7 +188,7 @@ fn clear(field: Field<'_>, reference: Reference) {
         Field::Name(..) | Field::Incidental(_) | Field::Quoted(_) => {}
         Field::Text(_) | Field::Claims(_) | Field::Profile(_) if reference < Reference::Named => {}
         // The fixed reasons are kept, because they decide what lifts a restriction.
-        Field::Text(text) => *text = text.take().filter(|text| is_fixed_reason(Some(text))),
+        Field::Text(text) => *text = text.take().filter(|text| Owner::by_reason(Some(text)) != Owner::Caller),
         Field::Claims(claims) => *claims = Context::default(),
         Field::Profile(profile) => *profile = None,
     }

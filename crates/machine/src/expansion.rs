@@ -10,7 +10,7 @@ use portcullis_schema::{Definition, Expression, Mode};
 
 use crate::elevation::Put;
 use crate::membership::{Bound, Graph, GraphSource};
-use crate::{Change, Command, Effect, Read};
+use crate::{Change, Command, Effect, Read, inert_effect};
 
 /// The state at one revision.
 pub trait Holdings: GraphSource {
@@ -43,7 +43,29 @@ pub fn expansion<S: Holdings>(before: &S, after: &S, change: &Change) -> Read<Op
                 person.by_group(tenant, relationship)?
             }
             Effect::PutTuple { tenant, tuple } => person.by_group(tenant, &tuple.relationship)?,
-            _ => None,
+            Effect::PutTenant(_)
+            | Effect::DropTenant(_)
+            | Effect::PutRole { .. }
+            | Effect::DeleteRole { .. }
+            | Effect::PutGrant { .. }
+            | Effect::PutSchema { .. }
+            | Effect::Trust(_)
+            | Effect::PutQuotas { .. }
+            | Effect::PutNotBefore { .. }
+            | Effect::Elevation { .. }
+            | Effect::PutLock { .. }
+            | Effect::DeleteLock { .. }
+            | Effect::Webhook { .. }
+            | Effect::EraseSubject { .. }
+            | Effect::PutRisk { .. }
+            | Effect::DeleteRisk { .. }
+            | Effect::PutDeactivation { .. }
+            | Effect::DeleteDeactivation { .. }
+            | Effect::Import { .. }
+            | Effect::PutRoute { .. }
+            | Effect::DeleteRoute { .. }
+            | Effect::Idp { .. }
+            | inert_effect!() => None,
         };
         if by.is_some() {
             return Ok(by);

@@ -5,19 +5,21 @@
 //!
 //! INVARIANT: the subject of an inactive user is deactivated.
 //!
-//! INVARIANT: SCIM lifts only a deactivation that has [its reason](is_scim_reason). Any other command that deactivates the subject
+//! INVARIANT: SCIM lifts only a deactivation that it [owns](Owner). Any other command that deactivates the subject
 //! replaces such a deactivation with its own.
 
 mod alias;
 mod configure;
 mod deprovision;
 mod entry;
+
+mod owner;
 mod provision;
 mod refusal;
 pub(crate) mod restore;
 mod signal;
 
-use portcullis_model::{Label, Object, Reason, TenantId};
+use portcullis_model::{Label, Object, TenantId};
 use serde::{Deserialize, Serialize};
 
 pub use alias::{Alias, ProvisionWithAliases};
@@ -26,40 +28,36 @@ pub use configure::{
 };
 pub use deprovision::Deprovision;
 pub use entry::{Entry, Kind, Lookup, Profile};
+pub use owner::{DeactivateAlias, Owner, Ownership};
 pub use provision::{Expected, Member, Provision};
 pub use refusal::Refusal;
 pub(crate) use signal::is_signal_lock;
 pub use signal::{AdvanceNotBefore, Reaction, ReceiveDatedSignal, ReceiveSignal, Received, SIGNAL_RETENTION_MS};
 
-use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Read, State, WriteSet, since};
+use crate::command::declaration::commands;
+use crate::command::{Context, Stop};
+use crate::outcome::Deleted;
+use crate::{Effect, Read, State};
 
-/// The reason of the deactivations and revocations that SCIM causes. It is stored and compared, so it must not change.
-const SCIM_REASON: &str = "deprovisioned through SCIM";
-/// The reason of a lock or a deactivation that was copied from another name of a user. It must not change either.
-pub const COPY_REASON: &str = "copied from another name of this SCIM user";
-/// The reason of the deactivation of a deleted user's name that is another user's alias. It must not change either.
-pub const DELETED_REASON: &str = "the name of a deleted SCIM user";
-
-/// A command about an identity provider.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr, strum::VariantNames)]
-pub enum Step {
-    /// Enables, changes or disables SCIM.
-    ConfigureScim(ConfigureScim),
-    /// Creates or changes a user or a group.
-    Provision(Provision),
-    /// Deletes a user or a group.
-    Deprovision(Deprovision),
-    /// Trusts a transmitter of security events, or stops trusting it.
-    ConfigureTransmitter(ConfigureTransmitter),
-    /// Applies a security event.
-    ReceiveSignal(ReceiveSignal),
-    /// Moves a not-before time forward.
-    AdvanceNotBefore(AdvanceNotBefore),
-    /// Creates or changes a user that has other names.
-    ProvisionWithAliases(ProvisionWithAliases),
-    /// Applies a security event, given the time at which it happened.
-    ReceiveDatedSignal(ReceiveDatedSignal),
+commands! {
+    /// A command about an identity provider.
+    pub enum Step as it in crate::Command::Idp {
+        ConfigureScim(ConfigureScim) -> () =
+            tenant(IDENTITY_PROVIDERS, if it.settings.is_some() { AddsAlso } else { AddsNot }, Free, Stamps, Writes);
+        Provision(Provision) -> () = tenant(IDENTITY_PROVIDERS, it.adds(), Quota::Members(it), Stamps, Writes);
+        Deprovision(Deprovision) -> Deleted =
+            tenant(IDENTITY_PROVIDERS, AddsNot, Free, Stamps, if it.max > 0 { RemovesAll } else { Writes });
+        ConfigureTransmitter(ConfigureTransmitter) -> () = match it {
+            ConfigureTransmitter::Put(transmitter) => tenant(transmitter.since(), AddsAlso, Free, Stamps, Writes),
+            ConfigureTransmitter::Delete(_) => tenant(IDENTITY_PROVIDERS, AddsNot, Free, Stamps, Writes),
+        };
+        ReceiveSignal(ReceiveSignal) -> () = tenant(IDENTITY_PROVIDERS, AddsNot, Free, Restricts, Writes);
+        AdvanceNotBefore(AdvanceNotBefore) -> () = cluster(IDENTITY_PROVIDERS, AddsNot, Restricts, Writes);
+        ProvisionWithAliases(ProvisionWithAliases) -> () =
+            tenant(SCIM_ALIASES, it.user.adds(), Quota::Members(&it.user), Stamps, Writes);
+        ReceiveDatedSignal(ReceiveDatedSignal) -> () = tenant(DATED_SIGNALS, AddsNot, Free, Restricts, Writes);
+        DeactivateAlias(DeactivateAlias) -> () = tenant(SCIM_ALIASES, AddsNot, Free, Stamps, Removes);
+    }
 }
 
 /// A change to the records.
@@ -90,6 +88,8 @@ pub enum Put {
     ScimAlias(Alias),
     /// Deletes an alias.
     NoScimAlias(Alias),
+    /// Records the owner of the deactivation that was just written. The row goes when that is replaced or lifted.
+    DeactivationOwner(Ownership),
 }
 
 /// The part of the [`State`] that these commands read.
@@ -102,6 +102,9 @@ pub trait Records {
     fn scim_id(&self, tenant: &TenantId, kind: Kind, lookup: &Lookup) -> Read<Option<Label>>;
     /// The alias with this name.
     fn scim_alias(&self, tenant: &TenantId, object: &Object) -> Read<Option<Alias>>;
+    /// The recorded owner of a subject's deactivation.
+    fn recorded_owner(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Owner>>;
+
     /// A tenant's transmitters, in the order of their IDs.
     fn transmitters(&self, tenant: &TenantId) -> Read<Vec<Transmitter>>;
     /// Whether an event has been applied.
@@ -111,78 +114,12 @@ pub trait Records {
 }
 
 impl Step {
-    /// Returns the cluster version that the step needs.
-    pub fn since(&self) -> u32 {
-        match self {
-            Self::ProvisionWithAliases(_) => since::SCIM_ALIASES,
-            Self::ReceiveDatedSignal(_) => since::DATED_SIGNALS,
-            Self::ConfigureTransmitter(ConfigureTransmitter::Put(transmitter)) => transmitter.since(),
-            Self::ConfigureScim(_)
-            | Self::Provision(_)
-            | Self::Deprovision(_)
-            | Self::ConfigureTransmitter(ConfigureTransmitter::Delete(_))
-            | Self::ReceiveSignal(_)
-            | Self::AdvanceNotBefore(_) => since::IDENTITY_PROVIDERS,
-        }
-    }
-
-    /// Returns the change of a user or a group, if the step is one.
-    pub fn provision(&self) -> Option<&Provision> {
-        if let Self::Provision(user) | Self::ProvisionWithAliases(ProvisionWithAliases { user, .. }) = self {
-            Some(user)
-        } else {
-            None
-        }
-    }
-
     /// Returns the security event, if the step applies one.
     pub fn signal(&self) -> Option<&ReceiveSignal> {
         if let Self::ReceiveSignal(signal) | Self::ReceiveDatedSignal(ReceiveDatedSignal { signal, .. }) = self {
             Some(signal)
         } else {
             None
-        }
-    }
-
-    pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
-        match self {
-            Self::ConfigureScim(_) | Self::ConfigureTransmitter(_) => WriteSet::default(),
-            Self::Provision(step) => step.write_set(tenant),
-            Self::Deprovision(step) => step.write_set(tenant),
-            Self::ReceiveSignal(step) => step.write_set(tenant),
-            Self::AdvanceNotBefore(step) => step.write_set(tenant),
-            Self::ProvisionWithAliases(step) => step.write_set(tenant),
-            Self::ReceiveDatedSignal(step) => step.signal.write_set(tenant),
-        }
-    }
-
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        match self {
-            Self::ConfigureScim(step) => step.decide(context),
-            Self::Provision(step) => step.decide(context),
-            Self::Deprovision(step) => step.decide(context),
-            Self::ConfigureTransmitter(step) => step.decide(context),
-            Self::ReceiveSignal(step) => step.decide(context),
-            Self::AdvanceNotBefore(step) => step.decide(context),
-            Self::ProvisionWithAliases(step) => step.decide(context),
-            Self::ReceiveDatedSignal(step) => step.decide(context),
-        }
-    }
-
-    pub(crate) fn is_system_command(&self) -> bool {
-        matches!(self, Self::AdvanceNotBefore(_))
-    }
-
-    /// Returns whether the step may be refused for lack of space. One that ends access never is.
-    pub fn needs_space(&self) -> bool {
-        match self {
-            Self::ConfigureScim(step) => step.settings.is_some(),
-            Self::ConfigureTransmitter(step) => matches!(step, ConfigureTransmitter::Put(_)),
-            Self::Provision(step) => !step.only_restricts,
-            Self::ProvisionWithAliases(step) => !step.user.only_restricts,
-            Self::Deprovision(_) | Self::ReceiveSignal(_) | Self::ReceiveDatedSignal(_) | Self::AdvanceNotBefore(_) => {
-                false
-            }
         }
     }
 }
@@ -201,6 +138,7 @@ impl Put {
             Self::Signal(received) => format!("security event {}", received.short_id()),
             Self::NoSignal(received) => format!("security event {} evicted", received.short_id()),
             Self::ScimAlias(alias) => format!("alias of SCIM user {}", alias.user),
+            Self::DeactivationOwner(Ownership { owner, .. }) => format!("deactivation owned by {owner}"),
             Self::NoScimAlias(alias) => format!("alias of SCIM user {} deleted", alias.user),
         }
     }
@@ -209,25 +147,6 @@ impl Put {
     pub fn in_tenant(self, tenant: &TenantId) -> Effect {
         Effect::Idp { tenant: tenant.clone(), put: self }
     }
-}
-
-/// Returns whether a deactivation with this reason is one that SCIM may lift.
-pub fn is_scim_reason(reason: Option<&Reason>) -> bool {
-    has_reason(reason, SCIM_REASON)
-}
-
-/// Returns whether a reason is one of those that mark a restriction as derived from provisioning.
-pub fn is_fixed_reason(reason: Option<&Reason>) -> bool {
-    [SCIM_REASON, COPY_REASON, DELETED_REASON].iter().any(|text| has_reason(reason, text))
-}
-
-/// Returns whether a reason is given and has this text.
-pub fn has_reason(reason: Option<&Reason>, text: &str) -> bool {
-    reason.is_some_and(|reason| reason.as_str() == text)
-}
-
-fn scim_reason() -> Reason {
-    Reason::new(SCIM_REASON).expect("INVARIANT: the reason is short")
 }
 
 /// Returns the effect that marks an inactive user as active when an administrator lifts its deactivation, or that frees an alias.

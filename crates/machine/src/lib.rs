@@ -9,6 +9,8 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+#![cfg_attr(not(test), warn(clippy::wildcard_enum_match_arm))]
+
 mod administrators;
 mod apply;
 mod audit;
@@ -34,8 +36,9 @@ pub mod memory;
 pub mod metadata;
 mod observed;
 mod offboarding;
-mod outcome;
+pub mod outcome;
 mod precondition;
+mod proposal;
 mod rbac;
 mod refusal;
 mod relationships;
@@ -56,14 +59,16 @@ pub use apply::{Applied, Fault, apply, dry_run};
 pub use change::Change;
 pub use command::Command;
 pub use demand::Demand;
+pub use effect::description::{Description, Direction, Item, Stored};
 pub use effect::{Effect, IdempotencyRecord, StoredSchema, WebhookEffect};
 pub use envelope::{Envelope, Head, Idempotency, Stamp, VERSION_SUPPORTED, since};
 pub use escaped_ids::escaped_id;
 pub use expansion::{Holdings, expansion};
 pub use invariant::Invariant;
 pub use observed::{Fact, Observed};
-pub use outcome::Outcome;
+pub use outcome::{Outcome, Output};
 pub use precondition::{Precondition, Target};
+pub use proposal::{Action, Operation, PLACEHOLDER_ID, Proposal, placeholder};
 pub use refusal::{Refusal, RefusalKind};
 pub use restriction::Restriction;
 pub use state::{IdempotencyRecordKey, Read, RoleUser, State, Unreadable};

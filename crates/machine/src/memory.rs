@@ -82,7 +82,6 @@ impl Memory {
         }
     }
 
-    #[expect(clippy::too_many_lines, reason = "every effect has an arm")]
     fn apply_effect(&mut self, effect: &Effect) {
         match effect {
             Effect::Cluster(cluster) => self.cluster = Some(*cluster),
@@ -219,10 +218,12 @@ impl Contents {
     }
 
     fn deactivate(&mut self, deactivation: &Deactivation) {
+        self.idp.owners.remove(&deactivation.subject);
         self.deactivations.insert(deactivation.subject.clone(), deactivation.clone());
     }
 
     fn reactivate(&mut self, subject: &Object) {
+        self.idp.owners.remove(subject);
         self.deactivations.remove(subject);
     }
 

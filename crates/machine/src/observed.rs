@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::administrators::KEY_TYPE;
 use crate::elevation::effective_permissions;
-use crate::idp::{Kind, ScimSettings, is_fixed_reason};
+use crate::idp::{Kind, Owner, ScimSettings};
 use crate::relationships::schemaless::{MEMBER, PARENT};
 use crate::{Read, State};
 
@@ -58,7 +58,7 @@ impl Observed {
             Fact::NoLock(id) => state.lock(tenant, id)?.is_none(),
             Fact::ActiveUser(id, names) => {
                 for name in names {
-                    if state.deactivation(tenant, name)?.is_some_and(|one| !is_fixed_reason(one.reason.as_ref())) {
+                    if Owner::of(state, tenant, name)? == Some(Owner::Caller) {
                         return Ok(false);
                     }
                 }

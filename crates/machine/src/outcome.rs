@@ -13,57 +13,40 @@ use crate::command::Offboarded;
 pub enum Outcome {
     /// Success, with no further data.
     Done,
-    /// The resulting tenant.
     Tenant(Tenant),
-    /// The resulting role.
     Role(Role),
-    /// The resulting grant.
     Grant(Box<Grant>),
     /// The grants that were revoked, expired or activated. Revoked grants are ordered by id. Expired and activated
     /// grants may span tenants, and are in the order in which the leader found them due.
     Grants(Vec<GrantId>),
     /// Counts of changed relationships.
     Relationships {
-        /// The number created.
         created: u64,
-        /// The number deleted.
         deleted: u64,
     },
-    /// The resulting lease configuration.
     Leases(Box<Configuration>),
     /// Relationships were deleted.
     Deleted {
-        /// The number deleted.
         deleted: u64,
-        /// Whether more match.
         more: bool,
     },
-    /// The resulting request.
     Request(Box<AccessRequest>),
-    /// The resulting entitlement.
     Entitlement(Box<Entitlement>),
-    /// The created lock.
     Lock(Box<Lock>),
     /// Dead letters were scheduled for redelivery.
     Redelivered {
-        /// The number of events.
         events: u64,
     },
-    /// The resulting role, which is elevated-only.
     ElevatedRole {
-        /// The role.
         role: Role,
         /// The number of grants that became dormant.
         dormant: u64,
     },
-    /// The resulting external subject.
     External {
-        /// The registration.
         external: Box<External>,
         /// The number of its grants that were shortened or revoked.
         capped: u64,
     },
-    /// The resulting access review.
     AccessReview(Box<AccessReview>),
     /// The subject's deactivation.
     Deactivation(Box<Deactivation>),
@@ -71,9 +54,114 @@ pub enum Outcome {
     Offboarded(Box<Offboarded>),
     /// The progress of an import.
     Imported {
-        /// The number of records imported so far.
         records: u64,
-        /// The number that this command added.
         added: u64,
     },
+}
+
+/// The result of one kind of command. [`Outcome`] is its form on disk and between nodes.
+pub trait Output: Sized + Send + 'static {
+    fn into_outcome(self) -> Outcome;
+
+    /// Returns `None` for the outcome of another kind of command.
+    fn from_outcome(outcome: Outcome) -> Option<Self>;
+}
+
+/// A role after a write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WrittenRole {
+    pub role: Role,
+    /// If the role is elevated-only, the number of grants that became dormant.
+    pub dormant: Option<u64>,
+}
+
+/// An external subject after a write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WrittenExternal {
+    pub external: Box<External>,
+    /// The number of its grants that were shortened or revoked.
+    pub capped: u64,
+}
+
+/// The changed grant, or the request for the approval that the change needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GrantOrRequest {
+    Grant(Box<Grant>),
+    Request(Box<AccessRequest>),
+}
+
+/// The numbers of changed relationships.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Counts {
+    pub created: u64,
+    pub deleted: u64,
+}
+
+/// The number of deleted relationships, and whether more match.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Deleted {
+    pub deleted: u64,
+    pub more: bool,
+}
+
+/// The number of dead letters that were scheduled for redelivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Redelivered {
+    pub events: u64,
+}
+
+/// The number of records imported so far, and how many of them the command added.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Imported {
+    pub records: u64,
+    pub added: u64,
+}
+
+/// Implements [`Output`]. Each side of an equation serves both as a pattern and as an expression.
+macro_rules! outputs {
+    ($($type:ty: $([$($typed:tt)*] = [$($stored:tt)*]),+;)*) => {$(
+        impl Output for $type {
+            fn into_outcome(self) -> Outcome {
+                match self { $($($typed)* => Outcome::$($stored)*,)+ }
+            }
+
+            fn from_outcome(outcome: Outcome) -> Option<Self> {
+                $(if let Outcome::$($stored)* = outcome { return Some($($typed)*); })+
+                None
+            }
+        }
+    )*};
+}
+
+outputs! {
+    (): [()] = [Done];
+    Tenant: [tenant] = [Tenant(tenant)];
+    Vec<GrantId>: [ids] = [Grants(ids)];
+    Box<Grant>: [grant] = [Grant(grant)];
+    Box<Configuration>: [leases] = [Leases(leases)];
+    Box<AccessRequest>: [request] = [Request(request)];
+    Box<Entitlement>: [entitlement] = [Entitlement(entitlement)];
+    Box<Lock>: [lock] = [Lock(lock)];
+    Box<AccessReview>: [review] = [AccessReview(review)];
+    Box<Deactivation>: [deactivation] = [Deactivation(deactivation)];
+    Box<Offboarded>: [ended] = [Offboarded(ended)];
+    Counts: [Self { created, deleted }] = [Relationships { created, deleted }];
+    Deleted: [Self { deleted, more }] = [Deleted { deleted, more }];
+    Redelivered: [Self { events }] = [Redelivered { events }];
+    Imported: [Self { records, added }] = [Imported { records, added }];
+    WrittenExternal: [Self { external, capped }] = [External { external, capped }];
+    GrantOrRequest: [Self::Grant(grant)] = [Grant(grant)], [Self::Request(request)] = [Request(request)];
+    WrittenRole:
+        [Self { role, dormant: None }] = [Role(role)],
+        [Self { role, dormant: Some(dormant) }] = [ElevatedRole { role, dormant }];
+}
+
+impl Output for Outcome {
+    fn into_outcome(self) -> Outcome {
+        self
+    }
+
+    fn from_outcome(outcome: Outcome) -> Option<Self> {
+        Some(outcome)
+    }
 }

@@ -515,7 +515,6 @@ fn listed(tuples: &[Tuple]) -> String {
 
 impl Refusal {
     /// Returns the machine-readable reason, documented in `docs/reference/errors.md`.
-    #[expect(clippy::too_many_lines, reason = "every refusal has a reason")]
     pub fn reason(&self) -> &'static str {
         match self {
             Self::InvariantBroken(_) => "INVARIANT_BROKEN",

@@ -19,8 +19,9 @@ use portcullis_model::{
 };
 use portcullis_schema::{Edition, Schema, Shared};
 
+use crate::command::declaration::Intent;
 use crate::elevation::{Elevation, Put};
-use crate::{Change, Command, Effect, Read, State, WebhookEffect};
+use crate::{Change, Command, Effect, Read, State, WebhookEffect, inert_effect};
 use lock_reach::{Added, LockReach};
 pub use reapply::{Conflict, Reapplication};
 
@@ -64,6 +65,7 @@ pub struct Removals {
 impl Survey {
     /// Takes note of the next change.
     pub fn add(&mut self, change: &Change) {
+        let is_ignored = is_left_out(&change.command);
         for effect in &change.effects {
             if let Effect::PutSchema { tenant, schema } = effect {
                 let compiled = Shared::compile(Edition::LATEST, &schema.text).schema().ok();
@@ -72,8 +74,8 @@ impl Survey {
                 self.locks.entry(tenant.clone()).or_default().push(Lock::clone(lock));
             } else if let Effect::EraseSubject { subject, .. } = effect {
                 self.erased.insert(subject.clone(), change.revision);
-            } else if let Some((tenant, relationship)) = written(effect)
-                && !is_left_out(&change.command)
+            } else if let Some((tenant, relationship)) = effect.written()
+                && !is_ignored
             {
                 self.added.entry(tenant.clone()).or_default().insert(relationship);
             }
@@ -97,17 +99,17 @@ impl Removals {
     pub fn of<S: State>(&mut self, state: &S, change: &Change) -> Read<Vec<Removal>> {
         let mut removals = Vec::new();
         let mut unmet = intent::unmet(state, change)?;
+        let is_ignored = is_left_out(&change.command);
         for effect in &change.effects {
             self.note_latest(state, effect)?;
             if let Effect::DeleteRelationship { tenant, relationship } = effect
-                && !is_left_out(&change.command)
+                && !is_ignored
                 && state.has_relationship(tenant, relationship)?
             {
                 self.deleted.insert((tenant.clone(), relationship.clone()));
             }
             let role = self.replaced_role(state, effect)?;
-            let text =
-                if is_left_out(&change.command) { None } else { self.describe(state, change, effect, role.as_ref())? };
+            let text = if is_ignored { None } else { self.describe(state, change, effect, role.as_ref())? };
             if let (Effect::PutRole { tenant, role: later }, Some(before)) = (effect, &role)
                 && matches!(change.command, Command::UpdateRole(_))
                 && state.has_role(tenant, &later.id)?
@@ -119,7 +121,7 @@ impl Removals {
                 unmet.push(Effect::PutRole { tenant: tenant.clone(), role });
             }
             removals.extend(text.map(|text| Removal { effect: effect.clone(), role, text }));
-            if let Some((tenant, relationship)) = written(effect) {
+            if let Some((tenant, relationship)) = effect.written() {
                 self.deleted.remove(&(tenant.clone(), relationship.clone()));
             }
         }
@@ -199,28 +201,13 @@ impl Removals {
                 .then(|| "dropped a certificate authority (not reapplied: rotate the authority again)".to_owned()),
             // Erasures are reapplied without a choice.
             Effect::EraseSubject { .. }
-            | Effect::Cluster(_)
-            | Effect::ActiveVersion(_)
-            | Effect::AdmitNode(_)
-            | Effect::RetireNode(_)
             | Effect::PutTenant(_)
-            | Effect::Remember { .. }
-            | Effect::Forget { .. }
-            | Effect::Leases(_)
-            | Effect::HistoryFloor(_)
-            | Effect::PruneChanges { .. }
             | Effect::Import { .. }
-            | Effect::RightsReduced(_)
-            | Effect::HoldingsReduced(..)
             | Effect::PutQuotas { .. }
             | Effect::DeleteLock { .. }
             | Effect::DeleteDeactivation { .. }
             | Effect::Webhook { .. }
-            | Effect::SigningKeys(_)
-            | Effect::Alert { .. }
-            | Effect::WitnessHead(_)
-            | Effect::HistoryRetention { .. }
-            | Effect::LeaderPreference(_) => None,
+            | inert_effect!() => None,
         })
     }
 
@@ -254,24 +241,8 @@ impl Removals {
     }
 }
 
-fn written(effect: &Effect) -> Option<(&TenantId, &Relationship)> {
-    match effect {
-        Effect::PutRelationship { tenant, relationship } => Some((tenant, relationship)),
-        Effect::PutTuple { tenant, tuple } => Some((tenant, &tuple.relationship)),
-        _ => None,
-    }
-}
-
 fn is_left_out(command: &Command) -> bool {
-    matches!(
-        command,
-        Command::StartGrants(_)
-            | Command::ExpireGrants(_)
-            | Command::ExpireRelationships(_)
-            | Command::ExpireLocks(_)
-            | Command::ImportRecords(_)
-            | Command::Elevate(Elevation::ExpireRequests(_))
-    )
+    command.declaration().intent == Intent::Ignored
 }
 
 fn replaced_schema(restored: Option<&Schema>, text: &str) -> String {
@@ -333,11 +304,7 @@ fn tightened(restored: &Terms, later: &Terms) -> Option<Terms> {
 
 fn elevation<S: State>(state: &S, change: &Change, tenant: &TenantId, put: &Put) -> Read<Option<String>> {
     let creates = || {
-        change.effects.iter().any(|effect| match effect {
-            Effect::PutRole { role, .. } => role.created == change.revision,
-            Effect::Elevation { put: Put::Entitlement(entitlement), .. } => entitlement.created == change.revision,
-            _ => false,
-        })
+        change.effects.iter().any(|effect| matches!(effect, Effect::PutRole { role, .. } if role.created == change.revision) || matches!(effect, Effect::Elevation { put: Put::Entitlement(new), .. } if new.created == change.revision))
     };
     Ok(match put {
         Put::Entitlement(entitlement) => (!creates()).then(|| format!("changed entitlement {}", entitlement.id)),

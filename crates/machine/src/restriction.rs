@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::{Context, Stop};
 use crate::elevation::{self, Put};
 use crate::membership::{Bound, Graph, v9};
-use crate::{Effect, Refusal, State, since};
+use crate::{Effect, Refusal, State, inert_effect, since};
 
 /// Something that limits a subject's access.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,7 +100,31 @@ fn weakened<S: State>(context: &Context<'_, S>, who: &Object, effect: &Effect) -
         Effect::EraseSubject { subject, .. } if subject == who => {
             state.not_before(who)?.map(|_| Restriction::NotBefore)
         }
-        _ => None,
+        Effect::PutTenant(_)
+        | Effect::DropTenant(_)
+        | Effect::PutRole { .. }
+        | Effect::DeleteRole { .. }
+        | Effect::PutGrant { .. }
+        | Effect::PutRelationship { .. }
+        | Effect::DeleteRelationship { .. }
+        | Effect::PutTuple { .. }
+        | Effect::PutSchema { .. }
+        | Effect::Trust(_)
+        | Effect::PutQuotas { .. }
+        | Effect::PutNotBefore { .. }
+        | Effect::Elevation { .. }
+        | Effect::PutLock { .. }
+        | Effect::Webhook { .. }
+        | Effect::EraseSubject { .. }
+        | Effect::PutRisk { .. }
+        | Effect::DeleteRisk { .. }
+        | Effect::PutDeactivation { .. }
+        | Effect::DeleteDeactivation { .. }
+        | Effect::Import { .. }
+        | Effect::PutRoute { .. }
+        | Effect::DeleteRoute { .. }
+        | Effect::Idp { .. }
+        | inert_effect!() => None,
     })
 }
 

@@ -8,9 +8,8 @@ use portcullis_model::{
 };
 
 use crate::command::{Context, Stop};
-use crate::elevation::Put;
 use crate::membership::{Graph, v9};
-use crate::{Effect, Read, Refusal, State, since};
+use crate::{Direction, Effect, Read, Refusal, State, since};
 
 /// Returns the tenants in which the effects may reduce access. In `system`, that means callers' rights.
 pub(crate) fn reduced_in<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) -> Read<BTreeSet<TenantId>> {
@@ -25,54 +24,10 @@ pub(crate) fn reduced_in<S: State>(state: &S, tenant: &TenantId, effects: &[Effe
 
 /// Returns the tenant in which an effect may reduce access, regardless of the state.
 fn reduced_tenant<'a>(effect: &'a Effect, system: &'a TenantId) -> Option<&'a TenantId> {
-    match effect {
-        Effect::PutGrant { tenant, grant } => (!grant.state.gives()).then_some(tenant),
-        Effect::PutRole { tenant, role } => (role.created != role.modified).then_some(tenant),
-        Effect::DeleteRole { tenant, .. }
-        | Effect::DeleteRelationship { tenant, .. }
-        | Effect::PutSchema { tenant, .. }
-        | Effect::PutLock { tenant, .. }
-        | Effect::PutDeactivation { tenant, .. }
-        // Conditions may stop holding.
-        | Effect::PutRisk { tenant, .. }
-        | Effect::DeleteRisk { tenant, .. }
-        // The contract caps grants.
-        | Effect::Elevation { tenant, put: Put::External(_) } => Some(tenant),
-        Effect::PutNotBefore { .. } => Some(system),
-        // Whether an addition reduces access depends on the state. Access in a deleted tenant ends with it: see
-        // `Precondition::HoldingsSince`.
-        Effect::PutRelationship { .. }
-        | Effect::PutTuple { .. }
-        | Effect::Cluster(_)
-        | Effect::ActiveVersion(_)
-        | Effect::AdmitNode(_)
-        | Effect::RetireNode(_)
-        | Effect::PutTenant(_)
-        | Effect::DropTenant(_)
-        | Effect::Remember { .. }
-        | Effect::Forget { .. }
-        | Effect::Leases(_)
-        | Effect::HistoryFloor(_)
-        | Effect::EraseSubject { .. }
-        | Effect::Trust(_)
-        | Effect::SigningKeys(_)
-        | Effect::HistoryRetention { .. }
-        | Effect::LeaderPreference(_)
-        | Effect::PutRoute { .. }
-        | Effect::DeleteRoute { .. }
-        | Effect::Import { .. }
-        | Effect::PruneChanges { .. }
-        | Effect::WitnessHead(_)
-        | Effect::Idp { .. }
-        | Effect::RightsReduced(_)
-        | Effect::HoldingsReduced(..)
-        | Effect::DeleteLock { .. }
-        | Effect::DeleteDeactivation { .. }
-        | Effect::PutQuotas { .. }
-        | Effect::Elevation { .. }
-        | Effect::Webhook { .. }
-        | Effect::Alert { .. } => None,
-    }
+    // Route rules are no holdings, and `Precondition::HoldingsSince` notices a deleted tenant by itself.
+    let is_exempt = matches!(effect, Effect::PutRoute { .. } | Effect::DeleteRoute { .. } | Effect::DropTenant(_));
+    let description = effect.describe();
+    (description.direction == Direction::MayRemove && !is_exempt).then(|| description.tenant.unwrap_or(system))
 }
 
 /// Returns whether added relationships may reduce access: by extending what a lock covers, by matching a permission's
@@ -105,18 +60,19 @@ fn additions_reduce_access<S: State>(state: &S, tenant: &TenantId, effects: &[Ef
 
 /// Returns the relationships that the effects add to a tenant.
 pub(crate) fn added<'a>(tenant: &TenantId, effects: &'a [Effect]) -> impl Iterator<Item = &'a Relationship> {
-    effects.iter().filter_map(move |effect| match effect {
-        Effect::PutRelationship { tenant: of, relationship } if of == tenant => Some(relationship),
-        Effect::PutTuple { tenant: of, tuple } if of == tenant => Some(&tuple.relationship),
-        _ => None,
-    })
+    effects.iter().filter_map(Effect::written).filter(move |(of, _)| *of == tenant).map(|(_, added)| added)
 }
 
 /// Returns the existing locks of `system`, and those that the effects add.
 pub(crate) fn locks<S: State>(state: &S, effects: &[Effect]) -> Read<Vec<Lock>> {
-    let new = effects.iter().filter_map(|effect| match effect {
-        Effect::PutLock { tenant, lock } if is_system(tenant) => Some((**lock).clone()),
-        _ => None,
+    let new = effects.iter().filter_map(|effect| {
+        if let Effect::PutLock { tenant, lock } = effect
+            && is_system(tenant)
+        {
+            Some((**lock).clone())
+        } else {
+            None
+        }
     });
     Ok(state.locks(&TenantId::system())?.into_iter().chain(new).collect())
 }
@@ -147,18 +103,28 @@ pub(crate) fn is_deactivated<S: State>(state: &S, effects: &[Effect], subject: &
 }
 
 fn newly_deactivated(effects: &[Effect]) -> impl Iterator<Item = &Object> {
-    effects.iter().filter_map(|effect| match effect {
-        Effect::PutDeactivation { tenant, deactivation } if is_system(tenant) => Some(&deactivation.subject),
-        _ => None,
+    effects.iter().filter_map(|effect| {
+        if let Effect::PutDeactivation { tenant, deactivation } = effect
+            && is_system(tenant)
+        {
+            Some(&deactivation.subject)
+        } else {
+            None
+        }
     })
 }
 
 /// Refuses effects that end the last permanent cluster administrator grant, or lock out all holders of one.
 pub(crate) fn check_last_administrator<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Result<(), Stop> {
     let state = context.state;
-    let changed = effects.iter().filter_map(|effect| match effect {
-        Effect::PutGrant { tenant, grant } if is_system(tenant) => Some(grant),
-        _ => None,
+    let changed = effects.iter().filter_map(|effect| {
+        if let Effect::PutGrant { tenant, grant } = effect
+            && is_system(tenant)
+        {
+            Some(grant)
+        } else {
+            None
+        }
     });
     // A grant that gains an end time, for example from a contract, stops being permanent.
     let ended = changed.filter(|grant| !grant.state.gives() || !is_lasting(grant));

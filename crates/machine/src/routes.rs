@@ -6,7 +6,7 @@ use portcullis_model::{Route, RouteId, TenantId, limit};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+use crate::{Effect, Refusal, State, Touch, WriteSet};
 
 /// Writes and deletes route rules in one step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +56,6 @@ impl WriteRoutes {
             deleted.into_iter().map(|route| Effect::DeleteRoute { tenant: tenant(), id: route.id().clone() });
         let changed = self.put.iter().filter(|route| stored.get(route.id()) != Some(route));
         let puts = changed.map(|route| Effect::PutRoute { tenant: tenant(), route: Box::new(route.clone()) });
-        Ok((Outcome::Done, deletions.chain(puts).collect()))
+        Ok(((), deletions.chain(puts).collect()))
     }
 }

@@ -9,7 +9,7 @@ use portcullis_model::{
     Grant, GrantFilter, GrantId, LockId, LockTarget, Object, Relationship, RoleId, Subject, TenantId, TupleFilter,
 };
 
-use crate::Effect;
+use crate::{Effect, inert_effect};
 
 /// A command's declared write set. Locks are inverted: deleting a lock adds access, and creating one removes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -111,7 +111,16 @@ impl Touch {
             Self::Tenant(_) | Self::Relationship(..) | Self::Relationships(..) | Self::StrictGrants(_) => {
                 StrictHolders::All
             }
-            _ => StrictHolders::None,
+            Self::Role(..)
+            | Self::Grant(..)
+            | Self::WholeGrant { .. }
+            | Self::Grants(..)
+            | Self::Schema(_)
+            | Self::Lock(..)
+            | Self::WholeLock { .. }
+            | Self::Risk(..)
+            | Self::Deactivation(..)
+            | Self::Routes(_) => StrictHolders::None,
         }
     }
 
@@ -139,80 +148,24 @@ impl Touch {
         }
     }
 
-    fn covers_relationship(&self, owner: &TenantId, wanted: &Relationship) -> bool {
-        match self {
-            Self::Tenant(tenant) => tenant == owner,
-            Self::Relationship(tenant, relationship) => tenant == owner && relationship == wanted,
-            Self::Relationships(tenant, filter) => tenant == owner && filter.matches(wanted),
-            Self::Role(..)
-            | Self::Grant(..)
-            | Self::WholeGrant { .. }
-            | Self::StrictGrants(_)
-            | Self::Grants(..)
-            | Self::Schema(_)
-            | Self::Lock(..)
-            | Self::Deactivation(..)
-            | Self::Routes(_)
-            | Self::Risk(..)
-            | Self::WholeLock { .. } => false,
-        }
+    fn covers_relationship(&self, owner: &TenantId, changed: &Relationship) -> bool {
+        self.covers_tenant(owner)
+            || matches!(self, Self::Relationship(tenant, relationship) if tenant == owner && relationship == changed)
+            || matches!(self, Self::Relationships(tenant, filter) if tenant == owner && filter.matches(changed))
     }
 
-    fn covers_role(&self, owner: &TenantId, wanted: &RoleId) -> bool {
-        match self {
-            Self::Tenant(tenant) => tenant == owner,
-            Self::Role(tenant, role) => tenant == owner && role == wanted,
-            Self::Grant(..)
-            | Self::WholeGrant { .. }
-            | Self::StrictGrants(_)
-            | Self::Grants(..)
-            | Self::Relationship(..)
-            | Self::Relationships(..)
-            | Self::Schema(_)
-            | Self::Lock(..)
-            | Self::Deactivation(..)
-            | Self::Routes(_)
-            | Self::Risk(..)
-            | Self::WholeLock { .. } => false,
-        }
+    fn covers_role(&self, owner: &TenantId, changed: &RoleId) -> bool {
+        self.covers_tenant(owner) || matches!(self, Self::Role(tenant, role) if tenant == owner && role == changed)
     }
 
-    fn covers_lock(&self, owner: &TenantId, wanted: &LockId, on: &LockTarget) -> bool {
-        match self {
-            Self::Tenant(tenant) => tenant == owner,
-            Self::Lock(tenant, id) => tenant == owner && id == wanted,
-            Self::WholeLock { tenant, id, target } => tenant == owner && id == wanted && target == on,
-            Self::Role(..)
-            | Self::Grant(..)
-            | Self::WholeGrant { .. }
-            | Self::StrictGrants(_)
-            | Self::Grants(..)
-            | Self::Relationship(..)
-            | Self::Relationships(..)
-            | Self::Risk(..)
-            | Self::Deactivation(..)
-            | Self::Routes(_)
-            | Self::Schema(_) => false,
-        }
+    fn covers_lock(&self, owner: &TenantId, changed: &LockId, on: &LockTarget) -> bool {
+        self.covers_tenant(owner)
+            || matches!(self, Self::Lock(tenant, id) if tenant == owner && id == changed)
+            || matches!(self, Self::WholeLock { tenant, id, target } if tenant == owner && id == changed && target == on)
     }
 
     fn covers_risk(&self, owner: &TenantId, of: &Object) -> bool {
-        match self {
-            Self::Tenant(tenant) => tenant == owner,
-            Self::Risk(tenant, subject) => tenant == owner && subject == of,
-            Self::Role(..)
-            | Self::Grant(..)
-            | Self::WholeGrant { .. }
-            | Self::StrictGrants(_)
-            | Self::Grants(..)
-            | Self::Relationship(..)
-            | Self::Relationships(..)
-            | Self::Lock(..)
-            | Self::Deactivation(..)
-            | Self::Routes(_)
-            | Self::WholeLock { .. }
-            | Self::Schema(_) => false,
-        }
+        self.covers_tenant(owner) || matches!(self, Self::Risk(tenant, subject) if tenant == owner && subject == of)
     }
 
     fn covers_deactivation(&self, owner: &TenantId, of: &Object) -> bool {
@@ -303,29 +256,14 @@ fn is_declared<'a>(effect: &Effect, adds: &mut Declared<'a>, removes: &mut Decla
         Effect::PutNotBefore { .. } => removes.any(|touch| touch.covers_tenant(&TenantId::system())),
         Effect::PutRisk { tenant, risk } => changes_risk(tenant, &risk.subject, adds, removes),
         Effect::DeleteRisk { tenant, subject } => changes_risk(tenant, subject, adds, removes),
-        Effect::Cluster(_)
-        | Effect::ActiveVersion(_)
-        | Effect::AdmitNode(_)
-        | Effect::RetireNode(_)
-        | Effect::Remember { .. }
-        | Effect::Forget { .. }
-        | Effect::Leases(_)
-        | Effect::HistoryFloor(_)
-        | Effect::EraseSubject { .. }
+        Effect::EraseSubject { .. }
         | Effect::Trust(_)
-        | Effect::SigningKeys(_)
-        | Effect::HistoryRetention { .. }
-        | Effect::LeaderPreference(_)
         | Effect::Import { .. }
-        | Effect::PruneChanges { .. }
-        | Effect::WitnessHead(_)
         | Effect::Idp { .. }
-        | Effect::RightsReduced(_)
-        | Effect::HoldingsReduced(..)
         | Effect::PutQuotas { .. }
         | Effect::Elevation { .. }
         | Effect::Webhook { .. }
-        | Effect::Alert { .. } => true,
+        | inert_effect!() => true,
     }
 }
 

@@ -7,6 +7,8 @@
 //!
 //! This crate is internal: its API may change in any release.
 
+#![cfg_attr(not(test), warn(clippy::wildcard_enum_match_arm))]
+
 pub mod codec;
 #[cfg(any(test, feature = "test-support"))]
 pub mod golden;
@@ -24,3 +26,6 @@ pub const OPENING_THREADS: u16 = 16;
 mod golden_tests;
 #[cfg(test)]
 mod rng;
+
+/// The group that every cluster begins with. Offline tools and backups work on it; a running replica knows its own.
+pub const ROOT_GROUP: portcullis_model::GroupId = portcullis_model::GroupId::FIRST;

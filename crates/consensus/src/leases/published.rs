@@ -78,9 +78,14 @@ impl View {
     /// Whether an entry's additions may revoke access in a tenant, in its current state or as other entries may change
     /// it.
     fn adds_against(&self, write_set: &WriteSet, tenant: &TenantId) -> bool {
-        let mut added = write_set.may_add.iter().filter_map(|touch| match touch {
-            Touch::Relationship(of, relationship) if of == tenant => Some(relationship),
-            _ => None,
+        let mut added = write_set.may_add.iter().filter_map(|touch| {
+            if let Touch::Relationship(of, relationship) = touch
+                && of == tenant
+            {
+                Some(relationship)
+            } else {
+                None
+            }
         });
         let Some(first) = added.next() else { return false };
         let index = self.state.resident.tenant(tenant);

@@ -2,7 +2,7 @@ use portcullis_model::{Object, TenantId, limit};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+use crate::{Effect, Refusal, State, Touch, WriteSet};
 
 /// Erases a subject from stored history, one batch of rows at a time. Runs in the `system` tenant.
 ///
@@ -31,6 +31,6 @@ impl EraseSubject {
             return Err(Refusal::TooMany { what: "rows".to_owned(), given, max }.into());
         }
         let Self { subject, rows, last } = self.clone();
-        Ok((Outcome::Done, vec![Effect::EraseSubject { subject, rows, last }]))
+        Ok(((), vec![Effect::EraseSubject { subject, rows, last }]))
     }
 }

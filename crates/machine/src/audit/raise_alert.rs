@@ -2,7 +2,7 @@ use portcullis_model::{Alert, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, WriteSet};
+use crate::{Effect, State, WriteSet};
 
 /// Records an alert from a detection rule in the affected tenant. Nodes propose it on their own. They derive the same
 /// idempotency key for the same finding, so it is recorded once.
@@ -21,6 +21,6 @@ impl RaiseAlert {
     #[expect(clippy::unnecessary_wraps, reason = "every command has this method")]
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let effect = Effect::Alert { tenant: context.tenant.clone(), alert: Box::new(self.alert.clone()) };
-        Ok((Outcome::Done, vec![effect]))
+        Ok(((), vec![effect]))
     }
 }

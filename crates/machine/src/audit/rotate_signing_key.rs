@@ -2,7 +2,7 @@ use portcullis_model::{SigningKey, SigningKeys, TenantId, limit};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WriteSet};
+use crate::{Effect, Refusal, State, WriteSet};
 
 /// Rotates the key that signs audit log heads. Runs in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +31,6 @@ impl RotateSigningKey {
         }
         keys.push(SigningKey { public: self.public, since: Some(context.clock.reading) });
         let rotated = SigningKeys { keys, sealed: self.sealed.clone() };
-        Ok((Outcome::Done, vec![Effect::SigningKeys(Box::new(rotated))]))
+        Ok(((), vec![Effect::SigningKeys(Box::new(rotated))]))
     }
 }

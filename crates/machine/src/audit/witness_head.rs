@@ -3,7 +3,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
 use crate::witnessed::Refusal;
-use crate::{Effect, Outcome, State, WriteSet};
+use crate::{Effect, State, WriteSet};
 
 /// Stores the latest head of another audit log. Runs in the `system` tenant.
 ///
@@ -54,7 +54,7 @@ impl WitnessHead {
         let all = context.state.witnessed_heads()?;
         match all.iter().find(|kept| kept.log == self.log) {
             Some(kept) if !self.follows(kept).map_err(crate::Refusal::Witnessed)? => {
-                return Ok((Outcome::Done, Vec::new()));
+                return Ok(((), Vec::new()));
             }
             None if all.len() >= limit::WITNESSED_LOGS_MAX => {
                 let max = limit::WITNESSED_LOGS_MAX as u64;
@@ -64,6 +64,6 @@ impl WitnessHead {
         }
         let Self { log, key, size, root, .. } = self.clone();
         let head = WitnessedHead { log, key, size, root, seen: context.clock.reading };
-        Ok((Outcome::Done, vec![Effect::WitnessHead(Box::new(head))]))
+        Ok(((), vec![Effect::WitnessHead(Box::new(head))]))
     }
 }

@@ -2,7 +2,7 @@ use portcullis_model::{NodeId, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WriteSet};
+use crate::{Effect, Refusal, State, WriteSet};
 
 /// Admits a node id, once. A node that lost its disk has lost its votes, so it must not rejoin under the same id. Only
 /// for clusters without node authentication; otherwise see [`AdmitByToken`](crate::command::AdmitByToken).
@@ -32,6 +32,6 @@ impl AdmitNode {
         if context.state.is_admitted(self.node)? {
             return Err(Refusal::NodeAdmitted(self.node).into());
         }
-        Ok((Outcome::Done, vec![Effect::AdmitNode(self.node)]))
+        Ok(((), vec![Effect::AdmitNode(self.node)]))
     }
 }

@@ -2,7 +2,7 @@ use portcullis_model::{Revision, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WriteSet};
+use crate::{Effect, Refusal, State, WriteSet};
 
 /// Compacts history: versions replaced at or before `floor` become unreadable. Proposed by the leader in the `system`
 /// tenant.
@@ -23,6 +23,6 @@ impl CompactHistory {
         if asked <= floor || asked >= context.revision {
             return Err(Refusal::HistoryFloorOutOfRange { asked, floor, revision: context.revision }.into());
         }
-        Ok((Outcome::Done, vec![Effect::HistoryFloor(asked)]))
+        Ok(((), vec![Effect::HistoryFloor(asked)]))
     }
 }

@@ -1,11 +1,11 @@
 use std::time::Duration;
 
-use portcullis_lease::{AssumedBounds, Drift, Parameters, ParametersError, Roster};
+use portcullis_lease::{AssumedBounds, Configuration, Drift, Parameters, ParametersError, Roster};
 use portcullis_model::{NodeId, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WriteSet};
+use crate::{Effect, Refusal, State, WriteSet};
 
 /// Changes the lease parameters and roster. Omitted fields are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ impl ConfigureLeases {
         WriteSet::default()
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Configuration>>, Stop> {
         let before = context.state.leases()?;
         let parameters = self.parameters(before.parameters()).map_err(Refusal::LeaseParameters)?;
         let roster = self.roster.as_ref().unwrap_or(before.roster()).clone();
@@ -36,10 +36,10 @@ impl ConfigureLeases {
             check(&roster, context)?;
         }
         if parameters == before.parameters() && roster == *before.roster() {
-            return Ok((Outcome::Leases(Box::new(before)), Vec::new()));
+            return Ok((Box::new(before), Vec::new()));
         }
         let after = Box::new(before.changed(parameters, roster, context.revision.0));
-        Ok((Outcome::Leases(after.clone()), vec![Effect::Leases(after)]))
+        Ok((after.clone(), vec![Effect::Leases(after)]))
     }
 
     /// Widens `assumed_bounds` for a leader that does not know whether this command was applied.

@@ -2,7 +2,7 @@ use portcullis_model::{ClusterId, NodeId, Tenant, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+use crate::{Effect, Refusal, State, Touch, WriteSet};
 
 /// Sets the cluster id and creates the built-in tenants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +31,6 @@ impl Initialise {
             tenant(TenantId::default_tenant()),
             tenant(TenantId::system()),
         ];
-        Ok((Outcome::Done, effects))
+        Ok(((), effects))
     }
 }

@@ -2,7 +2,7 @@ use portcullis_model::{Revision, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WriteSet};
+use crate::{Effect, Refusal, State, WriteSet};
 
 /// Deletes old change records, but not their audit leaves. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +25,6 @@ impl PruneChanges {
         if self.upto >= floor {
             return Err(Refusal::HistoryFloorOutOfRange { asked: self.upto, floor, revision: context.revision }.into());
         }
-        Ok((Outcome::Done, vec![Effect::PruneChanges { upto: self.upto, kept: self.kept.clone() }]))
+        Ok(((), vec![Effect::PruneChanges { upto: self.upto, kept: self.kept.clone() }]))
     }
 }

@@ -2,7 +2,7 @@ use portcullis_model::TenantId;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WriteSet};
+use crate::{Effect, Refusal, State, WriteSet};
 
 /// Raises the active version, once every member reports that it supports it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +22,6 @@ impl RaiseVersion {
         if self.version <= active {
             return Err(Refusal::VersionNotAbove { asked: self.version, active }.into());
         }
-        Ok((Outcome::Done, vec![Effect::ActiveVersion(self.version)]))
+        Ok(((), vec![Effect::ActiveVersion(self.version)]))
     }
 }

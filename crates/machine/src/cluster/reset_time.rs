@@ -2,7 +2,7 @@ use portcullis_model::TenantId;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Outcome, State, WriteSet};
+use crate::{State, WriteSet};
 
 /// Makes its own stamp the time of the log, even if earlier commands have later stamps. It changes nothing else.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,6 +15,6 @@ impl ResetTime {
     }
 
     pub(crate) fn decide<S: State>(&self, _context: &Context<'_, S>) -> Result<Decided, Stop> {
-        Ok((Outcome::Done, Vec::new()))
+        Ok(((), Vec::new()))
     }
 }

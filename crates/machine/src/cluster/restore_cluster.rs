@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::apply::is_expired;
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, WriteSet};
+use crate::{Effect, State, WriteSet};
 
 /// Gives a restored state a new cluster id and a single member. It is never proposed: it is applied to a data folder that
 /// no node has opened yet.
@@ -56,7 +56,7 @@ impl RestoreCluster {
             effects.push(Effect::Leases(Box::new(everyone)));
         }
         effects.extend(forget_joins(context)?);
-        Ok((Outcome::Done, effects))
+        Ok(((), effects))
     }
 }
 

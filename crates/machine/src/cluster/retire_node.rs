@@ -2,7 +2,7 @@ use portcullis_model::{NodeId, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WriteSet};
+use crate::{Effect, Refusal, State, WriteSet};
 
 /// Permanently retires a node id, so that a node that was removed or lost its disk cannot rejoin under it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +21,6 @@ impl RetireNode {
         if context.state.is_retired(self.node)? {
             return Err(Refusal::NodeRetired(self.node).into());
         }
-        Ok((Outcome::Done, vec![Effect::RetireNode(self.node)]))
+        Ok(((), vec![Effect::RetireNode(self.node)]))
     }
 }

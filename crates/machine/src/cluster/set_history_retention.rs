@@ -2,7 +2,7 @@ use portcullis_model::TenantId;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, WriteSet};
+use crate::{Effect, State, WriteSet};
 
 /// Stores the leader's history retention, so that it outlives a restore and a start without the setting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +19,6 @@ impl SetHistoryRetention {
 
     #[expect(clippy::unnecessary_wraps, reason = "every command has this method")]
     pub(crate) fn decide<S: State>(&self, _context: &Context<'_, S>) -> Result<Decided, Stop> {
-        Ok((Outcome::Done, vec![Effect::HistoryRetention { seconds: self.seconds }]))
+        Ok(((), vec![Effect::HistoryRetention { seconds: self.seconds }]))
     }
 }

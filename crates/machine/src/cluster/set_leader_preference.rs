@@ -2,7 +2,7 @@ use portcullis_model::{Region, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WriteSet};
+use crate::{Effect, Refusal, State, WriteSet};
 
 /// Maximum number of preferred regions.
 const REGIONS_MAX: usize = 16;
@@ -25,6 +25,6 @@ impl SetLeaderPreference {
             let (given, max) = (self.regions.len() as u64, REGIONS_MAX as u64);
             return Err(Refusal::TooMany { what: "preferred regions".to_owned(), given, max }.into());
         }
-        Ok((Outcome::Done, vec![Effect::LeaderPreference(self.regions.clone())]))
+        Ok(((), vec![Effect::LeaderPreference(self.regions.clone())]))
     }
 }

@@ -1,8 +1,9 @@
+use portcullis_lease::Configuration;
 use portcullis_model::TenantId;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WriteSet};
+use crate::{Effect, Refusal, State, WriteSet};
 
 /// Records that all leases of the previous configuration have expired. The leader proposes it after waiting for their
 /// duration.
@@ -18,12 +19,12 @@ impl SettleLeases {
         WriteSet::default()
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Configuration>>, Stop> {
         let leases = context.state.leases()?;
         if leases.changed_at() != self.changed_at {
             return Err(Refusal::LeasesChanged { waited_for: self.changed_at, changed_at: leases.changed_at() }.into());
         }
         let settled = Box::new(leases.settled());
-        Ok((Outcome::Leases(settled.clone()), vec![Effect::Leases(settled)]))
+        Ok((settled.clone(), vec![Effect::Leases(settled)]))
     }
 }

@@ -2,7 +2,7 @@ use portcullis_model::{Subject, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Outcome, Refusal, State, WriteSet};
+use crate::{Effect, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Refusal, State, WriteSet};
 
 /// Takes the place of a log entry that stops every replica. No node proposes it: an operator writes it into each stopped node's log.
 /// Runs in the `system` tenant.
@@ -29,15 +29,15 @@ impl SkipEntry {
     /// Records a refusal under the skipped command's idempotency key, so that a retry does not stop the cluster again.
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let Some(Idempotency { key, digest }) = self.idempotency.clone() else {
-            return Ok((Outcome::Done, Vec::new()));
+            return Ok(((), Vec::new()));
         };
         let key = IdempotencyRecordKey { tenant: self.tenant.clone(), caller: self.caller.clone(), key };
         if !context.state.has_tenant(&key.tenant)? || context.state.idempotency_record(&key)?.is_some() {
-            return Ok((Outcome::Done, Vec::new()));
+            return Ok(((), Vec::new()));
         }
         let (revision, at) = (context.revision, context.clock.reading);
         let record = IdempotencyRecord { digest, revision, at, result: Err(Refusal::EntrySkipped(revision)) };
         let IdempotencyRecordKey { tenant, caller, key } = key;
-        Ok((Outcome::Done, vec![Effect::Remember { tenant, caller, key, idempotency_record: Box::new(record) }]))
+        Ok(((), vec![Effect::Remember { tenant, caller, key, idempotency_record: Box::new(record) }]))
     }
 }

@@ -2,7 +2,7 @@ use portcullis_model::{JoinToken, JoinTokenId, TenantId, Timestamp, limit};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WriteSet};
+use crate::{Effect, Refusal, State, WriteSet};
 
 /// Creates a single-use join token, and removes expired tokens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +38,6 @@ impl CreateJoinToken {
         }
         let token = JoinToken { proof: self.proof, expires: self.expires, used_by: None };
         trust.join_tokens.insert(self.id.clone(), token);
-        Ok((Outcome::Done, vec![Effect::Trust(Box::new(trust))]))
+        Ok(((), vec![Effect::Trust(Box::new(trust))]))
     }
 }

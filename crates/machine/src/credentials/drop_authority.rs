@@ -2,7 +2,7 @@ use portcullis_model::{Fingerprint, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WriteSet};
+use crate::{Effect, Refusal, State, WriteSet};
 
 /// Removes a certificate authority from the trust bundle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +28,6 @@ impl DropAuthority {
             }
             Some(nth) => trust.authorities.remove(nth),
         };
-        Ok((Outcome::Done, vec![Effect::Trust(Box::new(trust))]))
+        Ok(((), vec![Effect::Trust(Box::new(trust))]))
     }
 }

@@ -2,7 +2,7 @@ use portcullis_model::{Authority, TenantId, limit};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WriteSet};
+use crate::{Effect, Refusal, State, WriteSet};
 
 /// Installs a new certificate authority to sign node certificates. The previous one stays trusted until it is dropped.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +27,6 @@ impl InstallAuthority {
             return Err(Refusal::AuthoritiesFull { oldest: oldest.fingerprint }.into());
         }
         trust.authorities.push(self.authority.clone());
-        Ok((Outcome::Done, vec![Effect::Trust(Box::new(trust))]))
+        Ok(((), vec![Effect::Trust(Box::new(trust))]))
     }
 }

@@ -2,7 +2,7 @@ use portcullis_model::{JoinTokenId, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WriteSet};
+use crate::{Effect, Refusal, State, WriteSet};
 
 /// Revokes a join token. A node that already joined with it is unaffected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +22,6 @@ impl RevokeJoinToken {
         if trust.join_tokens.remove(&self.id).is_none() {
             return Err(Refusal::JoinTokenMissing(self.id.clone()).into());
         }
-        Ok((Outcome::Done, vec![Effect::Trust(Box::new(trust))]))
+        Ok(((), vec![Effect::Trust(Box::new(trust))]))
     }
 }

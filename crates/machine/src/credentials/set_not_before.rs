@@ -2,7 +2,7 @@ use portcullis_model::{Object, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+use crate::{Effect, Refusal, State, Touch, WriteSet};
 
 /// Invalidates a caller's certificates and tokens issued before a given time. Runs in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,8 +29,8 @@ impl SetNotBefore {
             return Err(Refusal::NotBeforeAhead { time, now }.into());
         }
         if context.state.not_before(&self.subject)? == Some(time) {
-            return Ok((Outcome::Done, Vec::new()));
+            return Ok(((), Vec::new()));
         }
-        Ok((Outcome::Done, vec![Effect::PutNotBefore { subject: self.subject.clone(), time }]))
+        Ok(((), vec![Effect::PutNotBefore { subject: self.subject.clone(), time }]))
     }
 }

@@ -20,7 +20,7 @@ pub use refusal::Refusal;
 
 use super::Put;
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State};
+use crate::{Effect, State};
 
 /// Returns a review that is still open. The deadline is checked against the command's clock, even if the leader has not
 /// completed the review yet.
@@ -46,8 +46,8 @@ fn effect<S>(context: &Context<'_, S>, put: Put) -> Effect {
 }
 
 /// Returns the updated review as the outcome, with the effect that stores it followed by `effects`.
-fn decided<S>(context: &Context<'_, S>, review: AccessReview, effects: Vec<Effect>) -> Decided {
+fn decided<S>(context: &Context<'_, S>, review: AccessReview, effects: Vec<Effect>) -> Decided<Box<AccessReview>> {
     let review = Box::new(review);
     let put = effect(context, Put::AccessReview(review.clone()));
-    (Outcome::AccessReview(review), std::iter::once(put).chain(effects).collect())
+    (review, std::iter::once(put).chain(effects).collect())
 }

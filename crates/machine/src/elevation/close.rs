@@ -1,4 +1,4 @@
-use portcullis_model::{Close, RequestId, RequestState, Subject, TenantId};
+use portcullis_model::{AccessRequest, Close, RequestId, RequestState, Subject, TenantId};
 use serde::{Deserialize, Serialize};
 
 use super::Refusal;
@@ -22,7 +22,7 @@ impl CloseRequest {
         WriteSet::default()
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<AccessRequest>>, Stop> {
         let mut request = open(context, &self.request)?;
         if request.state != RequestState::Pending {
             let state = request.state.name().to_owned();

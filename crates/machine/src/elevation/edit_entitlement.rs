@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    EntitlementId, Justification, Narrowed, Object, Policy, RoleId, Schedule, Step, Subject, TenantId,
+    Entitlement, EntitlementId, Justification, Narrowed, Object, Policy, RoleId, Schedule, Step, Subject, TenantId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,6 @@ pub struct EditEntitlement {
 
 /// A new value for one field of an entitlement. Durations are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "each variant is documented as a field of `Policy`")]
 pub enum Setting {
     Role(RoleId),
     Scope(Object),
@@ -53,7 +52,7 @@ impl EditEntitlement {
         WriteSet { may_add: any_grant(tenant), may_remove: any_grant(tenant) }
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Entitlement>>, Stop> {
         let old = context.state.entitlement(context.tenant, &self.id)?;
         let mut policy = old.ok_or_else(|| Refusal::EntitlementMissing(self.id.clone()))?.policy;
         self.adjust_durations(&mut policy);

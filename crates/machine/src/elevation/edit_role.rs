@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Refusal, RoleContents, WriteRole};
 use crate::command::{Context, Decided, Stop, UpdateRole};
+use crate::outcome::WrittenRole;
 use crate::{State, Touch, WriteSet};
 
 /// Changes some fields of a role and keeps the others.
@@ -49,7 +50,7 @@ impl EditRole {
         write_set
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<WrittenRole>, Stop> {
         let id = self.id.clone();
         let old = context.state.role(context.tenant, &id)?.ok_or_else(|| crate::Refusal::RoleMissing(id.clone()))?;
         let permissions = self.permissions.applied(&id, old.permissions)?;

@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Put, Refusal};
 use crate::command::{Context, CreateRole, Decided, Stop, UpdateRole};
-use crate::{Effect, Outcome, State, Touch, WriteSet};
+use crate::outcome::WrittenRole;
+use crate::{Effect, State, Touch, WriteSet};
 
 /// Creates or updates a role, and sets whether it is elevated-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +47,7 @@ impl WriteRole {
         write_set
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<WrittenRole>, Stop> {
         match &self.role {
             RoleContents::New(role) => {
                 check_inheritance(context, &role.id, &role.inherits, self.elevated_only)?;
@@ -57,7 +58,7 @@ impl WriteRole {
         }
     }
 
-    fn change<S: State>(&self, context: &Context<'_, S>, role: &UpdateRole) -> Result<Decided, Stop> {
+    fn change<S: State>(&self, context: &Context<'_, S>, role: &UpdateRole) -> Result<Decided<WrittenRole>, Stop> {
         if context.state.is_elevated_only(context.tenant, &role.id)? == self.elevated_only {
             return kept(context, role);
         }
@@ -103,7 +104,7 @@ fn state_from_window(grant: &Grant, clock: Clock) -> GrantState {
 }
 
 /// Updates a role without changing whether it is elevated-only.
-pub(crate) fn kept<S: State>(context: &Context<'_, S>, role: &UpdateRole) -> Result<Decided, Stop> {
+pub(crate) fn kept<S: State>(context: &Context<'_, S>, role: &UpdateRole) -> Result<Decided<WrittenRole>, Stop> {
     let changed = role.change(context)?;
     let is_marked = context.state.is_elevated_only(context.tenant, &role.id)?;
     check_inheritance(context, &role.id, &role.inherits, is_marked)?;
@@ -112,11 +113,15 @@ pub(crate) fn kept<S: State>(context: &Context<'_, S>, role: &UpdateRole) -> Res
 
 /// Marks the result of a role write as elevated-only. Every write repeats the mark, for readers that see only that
 /// change.
-fn marked<S>(context: &Context<'_, S>, (outcome, mut effects): Decided, dormant: u64) -> Decided {
-    let Outcome::Role(role) = outcome else { return (outcome, effects) };
+fn marked<S>(
+    context: &Context<'_, S>,
+    (outcome, mut effects): Decided<WrittenRole>,
+    dormant: u64,
+) -> Decided<WrittenRole> {
+    let role = outcome.role;
     let put = Put::ElevatedOnly(role.id.clone());
     effects.push(Effect::Elevation { tenant: context.tenant.clone(), put });
-    (Outcome::ElevatedRole { role, dormant }, effects)
+    (WrittenRole { role, dormant: Some(dormant) }, effects)
 }
 
 /// Returns whether a change's effects mark the role as elevated-only.

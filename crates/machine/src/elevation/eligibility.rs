@@ -33,9 +33,12 @@ pub(crate) fn end_ineligible<S: State>(
     }
     let tenants: BTreeSet<&TenantId> = effects
         .iter()
-        .filter_map(|effect| match effect {
-            Effect::DeleteRelationship { tenant, .. } | Effect::PutTuple { tenant, .. } => Some(tenant),
-            _ => None,
+        .filter_map(|effect| {
+            if let Effect::DeleteRelationship { tenant, .. } | Effect::PutTuple { tenant, .. } = effect {
+                Some(tenant)
+            } else {
+                None
+            }
         })
         .collect();
     for tenant in tenants {
@@ -46,6 +49,7 @@ pub(crate) fn end_ineligible<S: State>(
     Ok(ended)
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "only relationships make members")]
 fn in_tenant<S: State>(context: &Context<'_, S>, write_set: &WriteSet, effects: &[Effect]) -> Read<Vec<Effect>> {
     let (mut written, mut narrowed) = (Written::new(), BTreeSet::<&Relationship>::new());
     let mut changed: BTreeSet<&GrantId> = BTreeSet::new();

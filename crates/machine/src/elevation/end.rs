@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 use super::extend::is_holder;
 use super::{Put, Refusal, locked, wording};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, Touch, WriteSet};
+use crate::outcome::GrantOrRequest;
+use crate::{Effect, State, Touch, WriteSet};
 
 /// Relinquishes a grant, or consumes one use of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +32,7 @@ impl EndGrant {
         WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Grant(tenant.clone(), self.grant.clone())] }
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<GrantOrRequest>, Stop> {
         let (grant, terms) = live(context, &self.grant)?;
         let at = context.clock.reading;
         match self.how {
@@ -67,7 +68,7 @@ impl EndGrant {
                 terms.uses_left = Some(left - 1);
                 let put = Put::Terms(Box::new(terms));
                 let effect = Effect::Elevation { tenant: context.tenant.clone(), put };
-                Ok((Outcome::Grant(Box::new(grant)), vec![effect]))
+                Ok((GrantOrRequest::Grant(Box::new(grant)), vec![effect]))
             }
         }
     }
@@ -105,8 +106,8 @@ fn is_party<S: State>(context: &Context<'_, S>, grant: &Grant) -> Result<bool, S
     }))
 }
 
-fn ended<S>(context: &Context<'_, S>, grant: Grant, state: GrantState) -> Decided {
+fn ended<S>(context: &Context<'_, S>, grant: Grant, state: GrantState) -> Decided<GrantOrRequest> {
     let grant = Box::new(Grant { state, modified: context.revision, ..grant });
     let effect = Effect::PutGrant { tenant: context.tenant.clone(), grant: grant.clone() };
-    (Outcome::Grant(grant), vec![effect])
+    (GrantOrRequest::Grant(grant), vec![effect])
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::narrowing::{holders, narrow};
 use super::{Put, Refusal, condition, eligibility, keep_approval_rules, weakening, wording};
 use crate::command::{Context, Decided, Stop, check_subject, revoke};
-use crate::{Effect, Outcome, State, Touch, WriteSet, since};
+use crate::{Effect, State, Touch, WriteSet, since};
 
 /// Creates or updates an entitlement, which defines who may request a role and how.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +55,7 @@ impl WriteEntitlement {
         write_set
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Entitlement>>, Stop> {
         self.put.write(context, Some(self.strict))
     }
 }
@@ -72,12 +72,16 @@ impl PutEntitlement {
         }
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Entitlement>>, Stop> {
         self.write(context, None)
     }
 
     /// Writes the entitlement. A `strict` of `None` keeps the setting.
-    pub(super) fn write<S: State>(&self, context: &Context<'_, S>, strict: Option<bool>) -> Result<Decided, Stop> {
+    pub(super) fn write<S: State>(
+        &self,
+        context: &Context<'_, S>,
+        strict: Option<bool>,
+    ) -> Result<Decided<Box<Entitlement>>, Stop> {
         let Context { state, tenant, revision, .. } = context;
         let old = state.entitlement(tenant, &self.id)?;
         match (&old, self.replaces) {
@@ -110,7 +114,7 @@ impl PutEntitlement {
             let alert = Box::new(Alert { rule: AlertRule::ApprovalWeakened, subject, with, times: 1 });
             effects.push(Effect::Alert { tenant: (*tenant).clone(), alert });
         }
-        Ok((Outcome::Entitlement(entitlement), effects))
+        Ok((entitlement, effects))
     }
 }
 
@@ -137,7 +141,7 @@ impl DeleteEntitlement {
             }
             effects.push(Effect::Elevation { tenant: context.tenant.clone(), put: Put::NotStrict(self.id.clone()) });
         }
-        Ok((Outcome::Done, effects))
+        Ok(((), effects))
     }
 }
 

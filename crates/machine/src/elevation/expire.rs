@@ -3,7 +3,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Put;
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, WriteSet};
+use crate::{Effect, State, WriteSet};
 
 /// Expires pending requests. Proposed by the leader in the `system` tenant. A late review is refused based on its own
 /// timestamp, even before this command is applied.
@@ -44,6 +44,6 @@ impl ExpireRequests {
             request.modified = context.revision;
             effects.push(Effect::Elevation { tenant: due.tenant.clone(), put: Put::Request(Box::new(request)) });
         }
-        Ok((Outcome::Done, effects))
+        Ok(((), effects))
     }
 }

@@ -6,7 +6,8 @@ use super::period::Period;
 use super::rules::{Allowance, Case, Occasion, request_of};
 use super::{Put, Refusal, Sight, locked, wording};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, WriteSet, since};
+use crate::outcome::GrantOrRequest;
+use crate::{Effect, State, WriteSet, since};
 
 /// Extends a grant that came from an access request. Never shortens it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +38,7 @@ impl ExtendGrant {
         WriteSet { may_add: vec![self.sight.touch(tenant, &self.grant)], may_remove: Vec::new() }
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<GrantOrRequest>, Stop> {
         self.extend(context, None)
     }
 
@@ -46,7 +47,7 @@ impl ExtendGrant {
         &self,
         context: &Context<'_, S>,
         approved: Option<&AccessRequest>,
-    ) -> Result<Decided, Stop> {
+    ) -> Result<Decided<GrantOrRequest>, Stop> {
         let (mut grant, terms) = live(context, &self.grant)?;
         may(context, &grant, self.by_right)?;
         let Grant { subject, role, scope, .. } = &grant;
@@ -59,9 +60,10 @@ impl ExtendGrant {
             let allowance = self.renewed(context, &grant, &terms, asked_ms, approved)?;
             let agreed = allowance.ends;
             if approved.is_none()
-                && let Some(requested) = super::renewal::request_if_needed(context, self, (&grant, &terms), agreed)?
+                && let Some((request, effects)) =
+                    super::renewal::request_if_needed(context, self, (&grant, &terms), agreed)?
             {
-                return Ok(requested);
+                return Ok((GrantOrRequest::Request(request), effects));
             }
             if context.version >= since::UNIFORM_ELEVATION {
                 let ends = Period::of(&grant, Some(&terms), context.clock).ends;
@@ -89,7 +91,7 @@ impl ExtendGrant {
             Effect::PutGrant { tenant: tenant.clone(), grant: grant.clone() },
             Effect::Elevation { tenant, put: Put::Terms(Box::new(terms)) },
         ];
-        Ok((Outcome::Grant(grant), effects))
+        Ok((GrantOrRequest::Grant(grant), effects))
     }
 
     /// Returns what the renewal may have, within the limits of the grant and its entitlement.

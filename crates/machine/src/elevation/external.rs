@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Put, Refusal, wording};
 use crate::command::{Context, Decided, Stop, revoke};
-use crate::{Effect, Outcome, State, Touch, WriteSet};
+use crate::outcome::WrittenExternal;
+use crate::{Effect, State, Touch, WriteSet};
 
 /// Registers a subject as external.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,7 +55,7 @@ impl RegisterExternal {
         write_set(tenant, &self.subject)
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<WrittenExternal>, Stop> {
         let Context { state, tenant, .. } = context;
         let Self { subject, sponsor, until } = self;
         if state.external(tenant, subject)?.is_some() {
@@ -84,7 +85,7 @@ impl ChangeContract {
         write_set(tenant, &self.subject)
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<WrittenExternal>, Stop> {
         let mut external = known(context, &self.subject)?;
         if let Some(sponsor) = &self.sponsor {
             check_sponsor(context, &self.subject, sponsor)?;
@@ -106,7 +107,7 @@ impl RemoveExternal {
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         known(context, &self.subject)?;
         let put = Put::NoExternal(self.subject.clone());
-        Ok((Outcome::Done, vec![Effect::Elevation { tenant: context.tenant.clone(), put }]))
+        Ok(((), vec![Effect::Elevation { tenant: context.tenant.clone(), put }]))
     }
 }
 
@@ -127,7 +128,7 @@ fn check_sponsor<S: State>(context: &Context<'_, S>, subject: &Object, sponsor: 
 }
 
 /// Stores the contract, and caps the subject's live grants at its end.
-fn capped<S: State>(context: &Context<'_, S>, external: External) -> Result<Decided, Stop> {
+fn capped<S: State>(context: &Context<'_, S>, external: External) -> Result<Decided<WrittenExternal>, Stop> {
     let (tenant, until, now) = (context.tenant, external.until, context.clock.reading);
     if until <= now {
         return Err(Refusal::ContractInThePast { until, now }.into());
@@ -156,7 +157,7 @@ fn capped<S: State>(context: &Context<'_, S>, external: External) -> Result<Deci
     }
     let put = Put::External(Box::new(external.clone()));
     effects.push(Effect::Elevation { tenant: tenant.clone(), put });
-    Ok((Outcome::External { external: Box::new(external), capped: count }, effects))
+    Ok((WrittenExternal { external: Box::new(external), capped: count }, effects))
 }
 
 /// Returns whether heartbeats could extend a grant beyond `until`.

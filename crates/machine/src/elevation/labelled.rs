@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_model::{GrantFilter, Label, TenantId, Terms, limit};
+use portcullis_model::{Grant, GrantFilter, GrantId, Label, TenantId, Terms, limit};
 use serde::{Deserialize, Serialize};
 
 use super::{Group, Put, Refusal};
 use crate::command::{Context, CreateGrant, Decided, Stop, revoke};
-use crate::{Effect, Outcome, State, Touch, WriteSet};
+use crate::{Effect, State, Touch, WriteSet};
 
 /// Grants a role as [`CreateGrant`] does, with a session or tags.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ impl GrantLabelled {
         self.grant.write_set(tenant)
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Grant>>, Stop> {
         if let Some(first) = self.tags.first().filter(|_| self.tags.len() > limit::TAGS_MAX) {
             let (given, max) = (self.tags.len() as u64, limit::TAGS_MAX as u64);
             return Err(Refusal::TooManyTags { given, max, first: first.clone() }.into());
@@ -62,7 +62,7 @@ impl RevokeLabelled {
         WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Grants(tenant.clone(), self.filter.clone())] }
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Vec<GrantId>>, Stop> {
         let Context { state, tenant, .. } = context;
         let (session, tag) = (self.session.clone().map(Group::Session), self.tag.clone().map(Group::Tag));
         let Some(group) = session.as_ref().or(tag.as_ref()) else {
@@ -88,7 +88,7 @@ impl RevokeLabelled {
             }
         }
         if live.is_empty() {
-            return Ok((Outcome::Grants(Vec::new()), Vec::new()));
+            return Ok((Vec::new(), Vec::new()));
         }
         Ok(revoke(context, live))
     }

@@ -30,7 +30,7 @@ impl ReviewRenewal {
         write_set
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<AccessRequest>>, Stop> {
         self.review.decide_for(context, Some(&self.grant))
     }
 }
@@ -58,7 +58,7 @@ pub(super) fn request_if_needed<S: State>(
     extension: &ExtendGrant,
     (grant, terms): (&Grant, &Terms),
     wanted: Timestamp,
-) -> Result<Option<Decided>, Stop> {
+) -> Result<Option<Decided<Box<AccessRequest>>>, Stop> {
     let Context { state, tenant, clock, revision, .. } = context;
     let approved_end = terms.agreed_end.or(grant.window.end).unwrap_or(Timestamp::MAX);
     let Some(id) = &terms.entitlement else { return Ok(None) };

@@ -10,7 +10,7 @@ use super::external::remaining_ms;
 use super::rules::{Case, Occasion, Route, note};
 use super::{Put, Refusal, Sight, holding};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Read, State, WriteSet};
+use crate::{Effect, Read, State, WriteSet};
 
 /// Requests a role. If no approval is needed, the grant is created in the same commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +51,7 @@ impl RequestWithKeepAlive {
         self.request.write_set(tenant)
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<AccessRequest>>, Stop> {
         self.request.decide_with(context, Some(self.keep_alive_ms.get()))
     }
 }
@@ -63,11 +63,15 @@ impl RequestAccess {
         WriteSet { may_add: vec![sight.touch(tenant, &self.id)], may_remove: Vec::new() }
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<AccessRequest>>, Stop> {
         self.decide_with(context, None)
     }
 
-    fn decide_with<S: State>(&self, context: &Context<'_, S>, keep_alive_ms: Option<u64>) -> Result<Decided, Stop> {
+    fn decide_with<S: State>(
+        &self,
+        context: &Context<'_, S>,
+        keep_alive_ms: Option<u64>,
+    ) -> Result<Decided<Box<AccessRequest>>, Stop> {
         let mut objections = Vec::new();
         let (request, effects) = self.attempt(context, &self.entitlement(context)?, keep_alive_ms, &mut objections)?;
         match objections.into_iter().next() {
@@ -158,8 +162,12 @@ impl RequestAccess {
 }
 
 /// Returns the updated request as the outcome, with the effect that stores it followed by `effects`.
-pub(super) fn decided<S>(context: &Context<'_, S>, request: AccessRequest, effects: Vec<Effect>) -> Decided {
+pub(super) fn decided<S>(
+    context: &Context<'_, S>,
+    request: AccessRequest,
+    effects: Vec<Effect>,
+) -> Decided<Box<AccessRequest>> {
     let request = Box::new(request);
     let put = Effect::Elevation { tenant: context.tenant.clone(), put: Put::Request(request.clone()) };
-    (Outcome::Request(request), std::iter::once(put).chain(effects).collect())
+    (request, std::iter::once(put).chain(effects).collect())
 }

@@ -1,4 +1,4 @@
-use portcullis_model::{RequestId, Subject, TenantId, Verdict};
+use portcullis_model::{AccessRequest, RequestId, Subject, TenantId, Verdict};
 use serde::{Deserialize, Serialize};
 
 use super::request::decided;
@@ -21,7 +21,7 @@ impl RetractReview {
         WriteSet::default()
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<AccessRequest>>, Stop> {
         let (mut request, who) = (open(context, &self.request)?, context.actor.person());
         let Some(review) = request.reviews.iter().find(|review| review.by.person() == who).cloned() else {
             return Err(Refusal::NotReviewed { who: who.clone(), request: request.id }.into());

@@ -56,7 +56,7 @@ impl ReviewRequest {
         Sight { subject: Subject::Object(self.beneficiary.clone()), role: self.role.clone(), scope: self.scope.clone() }
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<AccessRequest>>, Stop> {
         self.decide_for(context, None)
     }
 
@@ -65,7 +65,7 @@ impl ReviewRequest {
         &self,
         context: &Context<'_, S>,
         renews: Option<&GrantId>,
-    ) -> Result<Decided, Stop> {
+    ) -> Result<Decided<Box<AccessRequest>>, Stop> {
         let clock = context.clock;
         let mut request = open(context, &self.request)?;
         let strict_state = StrictRequest::of(context, &self.request)?;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Put, Refusal};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, WriteSet, since};
+use crate::{Effect, State, WriteSet, since};
 
 /// Creates a separation-of-duty constraint. Refused if a subject already violates it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,7 +68,7 @@ impl CreateSeparation {
                 enforce(context, std::slice::from_ref(&set), &grant, &[])?;
             }
         }
-        Ok((Outcome::Done, vec![effect(context, Put::Separation(Box::new(set)))]))
+        Ok(((), vec![effect(context, Put::Separation(Box::new(set)))]))
     }
 }
 
@@ -83,7 +83,7 @@ impl DeleteSeparation {
         if !context.state.separations(context.tenant)?.iter().any(|set| set.id == self.id) {
             return Err(Refusal::SeparationMissing(self.id.clone()).into());
         }
-        Ok((Outcome::Done, vec![effect(context, Put::NoSeparation(self.id.clone()))]))
+        Ok(((), vec![effect(context, Put::NoSeparation(self.id.clone()))]))
     }
 }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Put, locked};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, WriteSet};
+use crate::{Effect, State, WriteSet};
 
 /// An outside system to which a broker mirrors grants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,7 +80,7 @@ impl ReportTarget {
         WriteSet::default()
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Vec<GrantId>>, Stop> {
         let Context { state, tenant, clock, .. } = context;
         let Self { id, selectors, error, grants } = self;
         let (mut recorded, mut puts) = (Vec::new(), Vec::new());
@@ -102,7 +102,7 @@ impl ReportTarget {
                 });
             }
         }
-        Ok((Outcome::Grants(recorded), effects(tenant, puts)))
+        Ok((recorded, effects(tenant, puts)))
     }
 }
 
@@ -112,12 +112,12 @@ impl DeleteTarget {
         WriteSet::default()
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Vec<GrantId>>, Stop> {
         let Context { state, tenant, .. } = context;
         let left: Vec<GrantId> = state.mirrors(tenant, &self.id)?.into_iter().map(|mirror| mirror.grant).collect();
         let mut puts: Vec<Put> = left.iter().map(|grant| Put::NoMirror(self.id.clone(), grant.clone())).collect();
         puts.extend(state.target(tenant, &self.id)?.map(|target| Put::NoTarget(target.id)));
-        Ok((Outcome::Grants(left), effects(tenant, puts)))
+        Ok((left, effects(tenant, puts)))
     }
 }
 

@@ -71,6 +71,7 @@ impl Erasure {
     }
 
     /// Replaces the subject with the pseudonym, and returns whether it occurred.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the rules of version 9 never change")]
     fn rename(&self, value: &mut Value<'_>, texts: Texts) -> bool {
         match value {
             Value::String(_) if texts == Texts::None => false,
@@ -113,6 +114,7 @@ impl Erasure {
 }
 
 /// Returns the string inside any options and newtypes.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the rules of version 9 never change")]
 pub(crate) fn text_of<'a, 'b>(value: &'a mut Value<'b>) -> Option<&'a mut Cow<'b, str>> {
     match value {
         Value::String(text) => Some(text),
@@ -130,6 +132,7 @@ pub(crate) fn text_of<'a, 'b>(value: &'a mut Value<'b>) -> Option<&'a mut Cow<'b
 }
 
 /// Clears the fields that could identify the subject indirectly.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the rules of version 9 never change")]
 fn clear_identifying_fields(value: &mut Value<'_>) {
     each(value, &mut |field, inner| match inner {
         Value::Option(text) if TEXTS.contains(&field) => *text = None,

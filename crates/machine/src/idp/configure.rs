@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Put, Refusal, require_scim};
 use crate::command::{Context, Decided, Stop};
-use crate::{Outcome, State, since};
+use crate::{State, WriteSet, since};
 
 /// The maximum number of transmitters in a tenant.
 pub const TRANSMITTERS_MAX: usize = 20;
@@ -70,6 +70,11 @@ impl Transmitter {
 }
 
 impl ConfigureScim {
+    #[expect(clippy::unused_self, reason = "every command has this method")]
+    pub(super) fn write_set(&self, _: &TenantId) -> WriteSet {
+        WriteSet::default()
+    }
+
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         refuse_system(context.tenant)?;
         let put = if let Some(settings) = &self.settings {
@@ -78,11 +83,16 @@ impl ConfigureScim {
             require_scim(context)?;
             Put::NoScimSettings
         };
-        Ok((Outcome::Done, vec![put.in_tenant(context.tenant)]))
+        Ok(((), vec![put.in_tenant(context.tenant)]))
     }
 }
 
 impl ConfigureTransmitter {
+    #[expect(clippy::unused_self, reason = "every command has this method")]
+    pub(super) fn write_set(&self, _: &TenantId) -> WriteSet {
+        WriteSet::default()
+    }
+
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         refuse_system(context.tenant)?;
         let known = context.state.transmitters(context.tenant)?;
@@ -95,7 +105,7 @@ impl ConfigureTransmitter {
             Self::Delete(id) if exists(id) => Put::NoTransmitter(id.clone()),
             Self::Delete(id) => return Err(Refusal::TransmitterMissing(id.clone()).into()),
         };
-        Ok((Outcome::Done, vec![put.in_tenant(context.tenant)]))
+        Ok(((), vec![put.in_tenant(context.tenant)]))
     }
 }
 

@@ -1,9 +1,10 @@
 use portcullis_model::{Label, Object, RelationName, SubjectFilter, TenantId, TupleFilter, limit};
 use serde::{Deserialize, Serialize};
 
-use super::{Alias, Entry, Kind, Put, Refusal, entry, require_scim, scim_reason};
+use super::{Alias, Entry, Kind, Owner, Put, Refusal, entry, require_scim};
 use crate::command::{Context, Decided, OffboardSubject, Stop};
-use crate::{Effect, Outcome, Read, State, Touch, WriteSet};
+use crate::outcome::Deleted;
+use crate::{Effect, Read, State, Touch, WriteSet};
 
 /// Offboards a user, or removes a group's members and memberships, up to `max` items at a time.
 ///
@@ -28,7 +29,7 @@ impl Deprovision {
         WriteSet { may_add: Vec::new(), may_remove: may_remove.into() }
     }
 
-    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Deleted>, Stop> {
         let Context { state, tenant, revision, clock, .. } = *context;
         require_scim(context)?;
         let kind = Kind::of(self.relation.as_ref());
@@ -59,7 +60,7 @@ impl Deprovision {
     }
 
     /// An alias that was not deactivated with its user is the present name of another one, and keeps its access.
-    fn delete_alias<S: State>(&self, context: &Context<'_, S>, alias: Alias) -> Result<Decided, Stop> {
+    fn delete_alias<S: State>(&self, context: &Context<'_, S>, alias: Alias) -> Result<Decided<Deleted>, Stop> {
         let is_deactivated = context.state.deactivation(context.tenant, &self.object)?.is_some();
         if is_deactivated && self.max == 0 {
             return Err(Refusal::Outdated.into());
@@ -73,9 +74,10 @@ impl Deprovision {
 
     /// Returns the effects that end the next items of the object, and whether more remain.
     fn offboard<S: State>(&self, context: &Context<'_, S>) -> Result<(Vec<Effect>, bool), Stop> {
-        let reason = scim_reason();
-        let (outcome, effects) = self.offboarding().decide(&Context { reason: Some(&reason), ..*context })?;
-        Ok((effects, matches!(outcome, Outcome::Offboarded(ended) if ended.more)))
+        let reason = Owner::Scim.reason();
+        let (outcome, effects) =
+            self.offboarding().decide_as(&Context { reason: reason.as_ref(), ..*context }, Owner::Scim)?;
+        Ok((effects, outcome.more))
     }
 
     fn offboarding(&self) -> OffboardSubject {
@@ -112,7 +114,7 @@ impl Deprovision {
     }
 }
 
-fn deleted(effects: Vec<Effect>, more: bool) -> Decided {
+fn deleted(effects: Vec<Effect>, more: bool) -> Decided<Deleted> {
     let deleted = effects.iter().filter(|effect| matches!(effect, Effect::DeleteRelationship { .. })).count() as u64;
-    (Outcome::Deleted { deleted, more }, effects)
+    (Deleted { deleted, more }, effects)
 }

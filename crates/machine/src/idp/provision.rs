@@ -1,10 +1,10 @@
 use portcullis_model::{Label, Object, RelationName, Relationship, Revision, Subject, TenantId};
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, Kind, Lookup, Profile, Put, Refusal, is_scim_reason, require_scim, scim_reason};
-use crate::command::{Context, Decided, Stop, Update, WriteRelationships};
+use super::{Entry, Kind, Lookup, Owner, Profile, Put, Refusal, require_scim};
+use crate::command::{Adds, Context, Decided, Stop, Update, WriteRelationships};
 use crate::offboarding::deactivate_subject::deactivate;
-use crate::{Effect, Outcome, Read, State, Touch, WriteSet};
+use crate::{Effect, Read, State, Touch, WriteSet};
 
 /// Creates or changes a user with its deactivation, or a group with some of its members.
 ///
@@ -64,6 +64,10 @@ impl Provision {
         self.remove.iter().map(|member| Update::Delete(of(member))).chain(added).collect()
     }
 
+    pub(super) fn adds(&self) -> Adds {
+        if self.only_restricts { Adds::Not } else { Adds::Also }
+    }
+
     pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let mut write_set = WriteRelationships { updates: self.updates() }.write_set(tenant);
         if self.kind() == Kind::User {
@@ -110,7 +114,7 @@ impl Provision {
         {
             effects.insert(0, Put::ScimResource(Box::new(entry)).in_tenant(tenant));
         }
-        Ok((Outcome::Done, effects))
+        Ok(((), effects))
     }
 
     fn kind(&self) -> Kind {
@@ -131,13 +135,12 @@ impl Provision {
     /// Returns the effects that give one of the user's names the user's state.
     pub(super) fn activity<S: State>(&self, context: &Context<'_, S>, name: &Object) -> Read<Vec<Effect>> {
         if !self.is_active {
-            let reason = scim_reason();
-            return Ok(deactivate(&Context { reason: Some(&reason), ..*context }, name)?.1);
+            let reason = Owner::Scim.reason();
+            return Ok(deactivate(&Context { reason: reason.as_ref(), ..*context }, name, Owner::Scim)?.1);
         }
-        let own = context.state.deactivation(context.tenant, name)?;
-        let own = own.filter(|deactivation| is_scim_reason(deactivation.reason.as_ref()));
+        let is_own = Owner::of(context.state, context.tenant, name)? == Some(Owner::Scim);
         Ok(Vec::from_iter(
-            own.map(|own| Effect::DeleteDeactivation { tenant: context.tenant.clone(), subject: own.subject }),
+            is_own.then(|| Effect::DeleteDeactivation { tenant: context.tenant.clone(), subject: name.clone() }),
         ))
     }
 

@@ -17,7 +17,9 @@ pub(crate) fn removal<S: State>(state: &S, tenant: &TenantId, later: &Put) -> Re
         Put::Transmitter(transmitter) => format!("changed transmitter {}", transmitter.id),
         Put::NoTransmitter(id) => format!("deleted transmitter {id}"),
         Put::NoScimAlias(alias) => format!("deleted an alias of SCIM user {}", alias.user),
-        Put::ScimSettings(_) | Put::Signal(_) | Put::NoSignal(_) | Put::ScimAlias(_) => return Ok(None),
+        Put::ScimSettings(_) | Put::Signal(_) | Put::NoSignal(_) | Put::ScimAlias(_) | Put::DeactivationOwner(_) => {
+            return Ok(None);
+        }
     }))
 }
 
@@ -41,6 +43,11 @@ pub(crate) fn reapplied<S: State>(state: &S, tenant: &TenantId, later: &Put, rev
             (state.scim_alias(tenant, &alias.object)?.as_ref() == Some(alias)).then(|| later.clone())
         }
         // The deactivations and revocations of aliases are effects of their own.
-        Put::ScimSettings(_) | Put::ScimResource(_) | Put::Signal(_) | Put::NoSignal(_) | Put::ScimAlias(_) => None,
+        Put::ScimSettings(_)
+        | Put::ScimResource(_)
+        | Put::Signal(_)
+        | Put::NoSignal(_)
+        | Put::ScimAlias(_)
+        | Put::DeactivationOwner(_) => None,
     })
 }

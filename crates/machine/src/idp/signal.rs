@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Put, Refusal};
 use crate::command::{Context, CreateLock, DeactivateSubject, Decided, End, SetNotBefore, Stop, revoke};
+use crate::idp::Owner;
 use crate::offboarding::deactivate_subject::deactivate;
-use crate::{Effect, Outcome, Read, State, Touch, WriteSet, since};
+use crate::{Effect, Read, State, Touch, WriteSet, since};
 
 /// How long after it was issued an event is accepted and remembered, in milliseconds (30 days).
 pub const SIGNAL_RETENTION_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
@@ -127,7 +128,7 @@ impl ReceiveSignal {
             return Err(Refusal::SignalTooOld(self.received.issued).into());
         }
         if state.is_received(tenant, &self.received.event)? {
-            return Ok((Outcome::Done, Vec::new()));
+            return Ok(((), Vec::new()));
         }
         let mut effects = vec![Put::Signal(self.received).in_tenant(tenant)];
         let Reaction { ends_elevation, lock, mut deactivates, risk } = self.reaction;
@@ -140,7 +141,7 @@ impl ReceiveSignal {
             }
         }
         if deactivates {
-            effects.extend(deactivate(context, &self.subject)?.1);
+            effects.extend(deactivate(context, &self.subject, Owner::Caller)?.1);
         }
         if ends_elevation {
             effects.extend(self.end_elevation(context)?);
@@ -156,7 +157,7 @@ impl ReceiveSignal {
         let expired = state.oldest_received(tenant, EVICTIONS_MAX)?.into_iter();
         let expired = expired.filter(|old| old.is_expired(clock.reading));
         effects.extend(expired.map(|old| Put::NoSignal(old).in_tenant(tenant)));
-        Ok((Outcome::Done, effects))
+        Ok(((), effects))
     }
 
     fn grants(&self) -> GrantFilter {
@@ -196,6 +197,10 @@ impl ReceiveSignal {
 }
 
 impl ReceiveDatedSignal {
+    pub(super) fn write_set(&self, tenant: &TenantId) -> WriteSet {
+        self.signal.write_set(tenant)
+    }
+
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         // The stored time is the latest possible one, and is not capped: with a transmitter's clock that is ahead, the order of
         // arrival would otherwise decide.
@@ -215,7 +220,7 @@ impl AdvanceNotBefore {
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let time = self.time.min(context.clock.latest());
         if context.state.not_before(&self.subject)?.is_some_and(|old| old >= time) {
-            return Ok((Outcome::Done, Vec::new()));
+            return Ok(((), Vec::new()));
         }
         self.to(time).decide(context)
     }

@@ -3,7 +3,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Content, Progress, Refusal};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, Touch, WriteSet};
+use crate::outcome::Imported;
+use crate::{Effect, State, Touch, WriteSet};
 
 /// Begins an import into a new or empty tenant, or finds where an interrupted one continues. Runs in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,13 +20,13 @@ impl BeginImport {
         WriteSet { may_add: vec![Touch::Tenant(self.id.clone())], may_remove: vec![Touch::Tenant(self.id.clone())] }
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Imported>, Stop> {
         let (state, tenant) = (context.state, self.id.clone());
         if let Some(progress) = state.import(&tenant)?.filter(Progress::is_incomplete) {
             if progress.content != self.content {
                 return Err(Refusal::OtherContent(tenant).into());
             }
-            return Ok((Outcome::Imported { records: progress.imported, added: 0 }, Vec::new()));
+            return Ok((Imported { records: progress.imported, added: 0 }, Vec::new()));
         }
         // Records carry approvals and authors, so merging them into a tenant would bypass its rules.
         if tenant == TenantId::system() || state.has_contents(&tenant)? {
@@ -37,6 +38,6 @@ impl BeginImport {
         }
         let progress = Progress { content: self.content, imported: 0, last_kind: None, awaiting_review: 0 };
         effects.push(Effect::Import { tenant, progress: Box::new(progress) });
-        Ok((Outcome::Imported { records: 0, added: 0 }, effects))
+        Ok((Imported { records: 0, added: 0 }, effects))
     }
 }

@@ -3,7 +3,7 @@
 use super::Defect;
 use super::validate::Importer;
 use crate::command::{Context, Stop};
-use crate::idp::{Alias, Entry, Kind, Lookup, Put, ScimSettings, TRANSMITTERS_MAX, Transmitter};
+use crate::idp::{Alias, Entry, Kind, Lookup, Ownership, Put, ScimSettings, TRANSMITTERS_MAX, Transmitter};
 use crate::{Effect, State};
 
 impl<S: State> Importer<'_, S> {
@@ -38,6 +38,14 @@ impl<S: State> Importer<'_, S> {
             || state.scim_id(tenant, Kind::User, &Lookup::Object(alias.object.clone()))?.is_some();
         self.require(!is_taken, Defect::Repeated)?;
         self.effects.push(Put::ScimAlias(alias.clone()).in_tenant(tenant));
+        Ok(())
+    }
+
+    pub(super) fn deactivation_owner(&mut self, ownership: &Ownership) -> Result<(), Stop> {
+        let Context { state, tenant, .. } = *self.context;
+        self.require(state.deactivation(tenant, &ownership.subject)?.is_some(), Defect::NotDeactivated)?;
+        self.require(state.recorded_owner(tenant, &ownership.subject)?.is_none(), Defect::Repeated)?;
+        self.effects.push(Put::DeactivationOwner(ownership.clone()).in_tenant(tenant));
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{CreateWebhook, WriteSchema};
 use crate::elevation::{RequestTerms, StrictRequest};
-use crate::idp::{Alias, Entry, ScimSettings, Transmitter};
+use crate::idp::{Alias, Entry, Ownership, ScimSettings, Transmitter};
 use crate::since;
 
 /// The maximum total [weight](Record::weight) of the records in one command.
@@ -65,6 +65,7 @@ pub enum Record {
     RequestTerms(Box<RequestTerms>),
     /// Another name of a provisioned user.
     ScimAlias(Box<Alias>),
+    DeactivationOwner(Ownership),
 }
 
 /// A grant and its constraints.
@@ -100,6 +101,7 @@ impl Record {
         match self {
             Self::Schema(_) | Self::Quotas(_) | Self::ScimSettings(_) => String::new(),
             Self::ScimResource(entry) => entry.id.to_string(),
+            Self::DeactivationOwner(ownership) => ownership.subject.to_string(),
             Self::ScimAlias(alias) => alias.object.to_string(),
             Self::Transmitter(transmitter) => transmitter.id.to_string(),
             Self::Role(role, _) => role.id.to_string(),
@@ -123,7 +125,11 @@ impl Record {
     /// Returns the cost of importing the record, where a relationship costs 1.
     pub fn weight(&self) -> usize {
         match self {
-            Self::Relationship(_) | Self::Risk(_) | Self::Deactivation(_) | Self::External(_) => 1,
+            Self::Relationship(_)
+            | Self::Risk(_)
+            | Self::Deactivation(_)
+            | Self::DeactivationOwner(_)
+            | Self::External(_) => 1,
             // The groups of the holder may have to be resolved.
             Self::Grant(record) if record.terms.is_some() && record.grant.state.is_live() => 20,
             Self::Grant(_) | Self::ReviewedGrant(_) | Self::Lock(_) => 4,
@@ -148,10 +154,28 @@ impl Record {
     pub fn since(&self) -> u32 {
         match self {
             Self::RequestTerms(_) => since::UNIFORM_ELEVATION,
+            Self::DeactivationOwner(_) => since::DEACTIVATION_OWNERS,
             Self::ScimAlias(_) => since::SCIM_ALIASES,
             Self::Transmitter(transmitter) => transmitter.since(),
             Self::Route(route) if route.has_extended_syntax() => since::EXTENDED_ROUTES,
-            _ => since::TENANT_IMPORT,
+            Self::Schema(_)
+            | Self::Role(..)
+            | Self::Separation(_)
+            | Self::Entitlement(..)
+            | Self::Lock(_)
+            | Self::Deactivation(_)
+            | Self::External(_)
+            | Self::Risk(_)
+            | Self::Relationship(_)
+            | Self::Grant(_)
+            | Self::Request(_)
+            | Self::ReviewedGrant(_)
+            | Self::AccessReview(_)
+            | Self::Quotas(_)
+            | Self::Webhook(_)
+            | Self::Route(_)
+            | Self::ScimSettings(_)
+            | Self::ScimResource(_) => since::TENANT_IMPORT,
         }
     }
 

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use super::validate::Importer;
 use super::{Content, Defect, Record, RecordKind, Refusal, WEIGHT_MAX};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, Touch, WriteSet};
+use crate::outcome::Imported;
+use crate::{Effect, State, Touch, WriteSet, since};
 
 /// Adds the next records of an import. They are of one kind, and do not depend on each other.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,24 +21,39 @@ pub struct ImportRecords {
 }
 
 impl ImportRecords {
+    pub(crate) fn since(&self) -> u32 {
+        self.records.iter().map(Record::since).fold(since::TENANT_IMPORT, u32::max)
+    }
+
+    pub(crate) fn blank_secrets(&mut self) {
+        for record in &mut self.records {
+            if let Record::Webhook(create) = record {
+                create.sealed_secret.clear();
+            }
+        }
+    }
+
     /// Declares the schema, which stands for every check of the tenant: the last record makes all its data take effect.
     pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
-        let deactivations = self.records.iter().filter_map(|record| match record {
-            Record::Deactivation(record) => Some(Touch::Deactivation(tenant.clone(), record.subject.clone())),
-            _ => None,
+        let deactivations = self.records.iter().filter_map(|record| {
+            if let Record::Deactivation(record) = record {
+                Some(Touch::Deactivation(tenant.clone(), record.subject.clone()))
+            } else {
+                None
+            }
         });
         let may_add = vec![Touch::Tenant(tenant.clone()), Touch::Schema(tenant.clone())];
         WriteSet { may_remove: may_add.iter().cloned().chain(deactivations).collect(), may_add }
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Imported>, Stop> {
         let tenant = context.tenant;
         let (added, out_of_step) = (self.records.len() as u64, || Refusal::OutOfStep(tenant.clone()));
         let progress = context.state.import(tenant)?.filter(|progress| progress.content == self.content);
         let progress = progress.ok_or_else(out_of_step)?;
         let end = self.offset.saturating_add(added);
         if end <= progress.imported {
-            return Ok((Outcome::Imported { records: progress.imported, added: 0 }, Vec::new()));
+            return Ok((Imported { records: progress.imported, added: 0 }, Vec::new()));
         }
         if self.offset != progress.imported || end > self.content.records {
             return Err(out_of_step().into());
@@ -61,6 +77,6 @@ impl ImportRecords {
         importer.require(progress.is_incomplete() || progress.awaiting_review == 0, Defect::ReviewMismatch)?;
         let mut effects = importer.effects;
         effects.push(Effect::Import { tenant: tenant.clone(), progress: Box::new(progress) });
-        Ok((Outcome::Imported { records: end, added }, effects))
+        Ok((Imported { records: end, added }, effects))
     }
 }

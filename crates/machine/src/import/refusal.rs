@@ -34,7 +34,6 @@ pub enum Refusal {
 
 /// A rule that no exported tenant breaks, and that has no other refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[expect(missing_docs, reason = "each variant is documented by its message")]
 pub enum Defect {
     #[error("is out of order: keep the order of the export")]
     OutOfOrder,
@@ -50,7 +49,7 @@ pub enum Defect {
     ApprovalRule,
     #[error("is part of an access review that does not match its reviewed grants")]
     ReviewMismatch,
-    #[error("is an inactive SCIM user whose subject is not deactivated")]
+    #[error("is an inactive SCIM user or the owner of a deactivation, but its subject is not deactivated")]
     NotDeactivated,
     #[error("is part of a request that contradicts its entitlement or its grant")]
     RequestMismatch,

@@ -82,6 +82,7 @@ impl<'a, S: State> Importer<'a, S> {
             }
             Record::ScimSettings(settings) => self.scim_settings(settings)?,
             Record::ScimResource(entry) => self.scim_resource(entry)?,
+            Record::DeactivationOwner(ownership) => self.deactivation_owner(ownership)?,
             Record::ScimAlias(alias) => self.scim_alias(alias)?,
             Record::Transmitter(transmitter) => self.transmitter(transmitter)?,
             Record::Relationship(tuple) => self.relationship(tuple)?,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::{Context, Decided, End, Stop};
 use crate::idp::is_signal_lock;
 use crate::relationships::{schemaless, typed};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet, since};
+use crate::{Effect, Refusal, State, Touch, WriteSet, since};
 
 /// Locks a subject or an object, which denies all access that the lock covers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ impl CreateLock {
         WriteSet { may_add: Vec::new(), may_remove: vec![Touch::WholeLock { tenant, id, target }] }
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Lock>>, Stop> {
         let Context { state, tenant, clock, .. } = context;
         match state.schema(tenant)? {
             Some(schema) => {
@@ -53,7 +53,7 @@ impl CreateLock {
             created: context.revision,
         });
         let effect = Effect::PutLock { tenant: (*tenant).clone(), lock: lock.clone() };
-        Ok((Outcome::Lock(lock), vec![effect]))
+        Ok((lock, vec![effect]))
     }
 
     /// Returns the expiry in absolute time. A duration runs from the latest possible current time, so that the lock

@@ -2,7 +2,7 @@ use portcullis_model::{LockId, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+use crate::{Effect, Refusal, State, Touch, WriteSet};
 
 /// Deletes a lock, which restores the access that it denied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +20,6 @@ impl DeleteLock {
         let lock = context.state.lock(context.tenant, &self.id)?;
         let lock = lock.ok_or_else(|| Refusal::LockMissing(self.id.clone()))?;
         let effect = Effect::DeleteLock { tenant: context.tenant.clone(), id: lock.id, target: lock.target };
-        Ok((Outcome::Done, vec![effect]))
+        Ok(((), vec![effect]))
     }
 }

@@ -2,7 +2,7 @@ use portcullis_model::{LockId, Revision, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, Touch, WriteSet};
+use crate::{Effect, State, Touch, WriteSet};
 
 /// Deletes locks that have certainly expired. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +38,6 @@ impl ExpireLocks {
                 effects.push(Effect::DeleteLock { tenant: tenant.clone(), id: lock.id, target: lock.target });
             }
         }
-        Ok((Outcome::Done, effects))
+        Ok(((), effects))
     }
 }

@@ -2,7 +2,7 @@ use portcullis_model::{Object, Risk, RiskScore, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+use crate::{Effect, Refusal, State, Touch, WriteSet};
 
 /// Sets or clears a subject's risk score.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +32,6 @@ impl SetRisk {
             }
             None => Effect::DeleteRisk { tenant, subject },
         };
-        Ok((Outcome::Done, vec![effect]))
+        Ok(((), vec![effect]))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use portcullis_model::{Clock, Qualifier, Relationship, TenantId, Tuple, TupleFilter};
 
 use super::{GraphSource, Truth};
-use crate::{Effect, Read};
+use crate::{Effect, Read, Stored};
 
 pub(super) struct Relationships<'a, S> {
     pub(super) state: &'a S,
@@ -39,15 +39,16 @@ pub(super) struct Edge {
 
 impl<'a> Changes<'a> {
     pub(super) fn of(tenant: &TenantId, effects: &'a [Effect]) -> Self {
-        let changes = effects.iter().filter_map(|effect| match effect {
-            Effect::PutRelationship { tenant: of, relationship } if of == tenant => Some((relationship, Change::Plain)),
-            Effect::PutTuple { tenant: of, tuple } if of == tenant => {
-                Some((&tuple.relationship, Change::Qualified(&tuple.qualifier)))
-            }
-            Effect::DeleteRelationship { tenant: of, relationship } if of == tenant => {
-                Some((relationship, Change::Deleted))
-            }
-            _ => None,
+        let changes = effects.iter().filter_map(|effect| {
+            let (_, relationship, stored) = effect.relationship().filter(|(of, ..)| *of == tenant)?;
+            Some((
+                relationship,
+                match stored {
+                    Stored::Plain => Change::Plain,
+                    Stored::Qualified(tuple) => Change::Qualified(&tuple.qualifier),
+                    Stored::Deleted => Change::Deleted,
+                },
+            ))
         });
         let all: BTreeMap<_, _> = changes.collect();
         let written = all.iter().filter(|(_, change)| !matches!(change, Change::Deleted)).map(|(one, _)| *one);

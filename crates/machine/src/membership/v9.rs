@@ -12,6 +12,7 @@ use crate::relationships::schemaless::{MEMBER, PARENT};
 use crate::{Effect, Read, State, elevation};
 
 /// Returns a lock that covers the subject through a group which the effects take it out of.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the rules of version 9 never change")]
 pub(crate) fn left_lock<S: State>(
     context: &Context<'_, S>,
     locks: &[Lock],

@@ -6,13 +6,14 @@ use portcullis_model::{Label, Object, TenantId};
 
 use super::Memory;
 use crate::Read;
-use crate::idp::{Alias, Entry, Kind, Lookup, Put, Received, Records, ScimSettings, Transmitter};
+use crate::idp::{Alias, Entry, Kind, Lookup, Owner, Put, Received, Records, ScimSettings, Transmitter};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Idp {
     settings: Option<ScimSettings>,
     entries: BTreeMap<(Kind, Label), Entry>,
     aliases: BTreeMap<Object, Alias>,
+    pub(super) owners: BTreeMap<Object, Owner>,
     transmitters: BTreeMap<Label, Transmitter>,
     pub(super) received: BTreeSet<Received>,
 }
@@ -29,6 +30,7 @@ impl Idp {
             Put::Signal(received) => drop(self.received.insert(received)),
             Put::NoSignal(received) => drop(self.received.remove(&received)),
             Put::ScimAlias(alias) => drop(self.aliases.insert(alias.object.clone(), alias)),
+            Put::DeactivationOwner(row) => drop(self.owners.insert(row.subject, row.owner)),
             Put::NoScimAlias(alias) => drop(self.aliases.remove(&alias.object)),
         }
     }
@@ -56,6 +58,10 @@ impl Records for Memory {
 
     fn scim_alias(&self, tenant: &TenantId, object: &Object) -> Read<Option<Alias>> {
         Ok(self.idp(tenant).find_map(|idp| idp.aliases.get(object).cloned()))
+    }
+
+    fn recorded_owner(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Owner>> {
+        Ok(self.idp(tenant).find_map(|idp| idp.owners.get(subject).copied()))
     }
 
     fn transmitters(&self, tenant: &TenantId) -> Read<Vec<Transmitter>> {

@@ -1,9 +1,9 @@
-use portcullis_model::{Deactivation, Object, Reason, TenantId};
+use portcullis_model::{Deactivation, Object, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::idp::{COPY_REASON, has_reason, is_scim_reason};
-use crate::{Effect, Outcome, Read, State, Touch, WriteSet, since};
+use crate::idp::Owner;
+use crate::{Effect, Read, State, Touch, WriteSet, since};
 
 /// Denies all access by a subject. An existing deactivation is kept unchanged, unless SCIM placed it.
 ///
@@ -19,16 +19,22 @@ impl DeactivateSubject {
         WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Deactivation(tenant.clone(), self.subject.clone())] }
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        let (deactivation, effects) = deactivate(context, &self.subject)?;
-        Ok((Outcome::Deactivation(Box::new(deactivation)), effects))
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Deactivation>>, Stop> {
+        let (deactivation, effects) = deactivate(context, &self.subject, Owner::Caller)?;
+        Ok((Box::new(deactivation), effects))
     }
 }
 
 /// Returns the subject's deactivation, and the effect that stores it if it is new.
-pub(crate) fn deactivate<S: State>(context: &Context<'_, S>, subject: &Object) -> Read<(Deactivation, Vec<Effect>)> {
+pub(crate) fn deactivate<S: State>(
+    context: &Context<'_, S>,
+    subject: &Object,
+    owner: Owner,
+) -> Read<(Deactivation, Vec<Effect>)> {
+    let owner = if context.version >= since::DEACTIVATION_OWNERS { owner } else { Owner::by_reason(context.reason) };
     if let Some(existing) = context.state.deactivation(context.tenant, subject)?
-        && !gives_way(&existing, context.reason, context.version)
+        && !Owner::resolve(context.state.recorded_owner(context.tenant, subject)?, &existing)
+            .gives_way_to(owner, context.version)
     {
         return Ok((existing, Vec::new()));
     }
@@ -39,16 +45,5 @@ pub(crate) fn deactivate<S: State>(context: &Context<'_, S>, subject: &Object) -
         deactivated_at: context.clock.reading,
         created: context.revision,
     };
-    let effect =
-        Effect::PutDeactivation { tenant: context.tenant.clone(), deactivation: Box::new(deactivation.clone()) };
-    Ok((deactivation, vec![effect]))
-}
-
-/// Returns whether a new deactivation replaces an existing one. It must outlast one that SCIM may lift, and a copy, which is lifted
-/// with its original.
-pub(crate) fn gives_way(existing: &Deactivation, reason: Option<&Reason>, version: u32) -> bool {
-    let old = existing.reason.as_ref();
-    let replaces_copy =
-        version >= since::SCIM_ALIASES && has_reason(old, COPY_REASON) && !has_reason(reason, COPY_REASON);
-    (is_scim_reason(old) || replaces_copy) && !is_scim_reason(reason)
+    Ok((deactivation.clone(), owner.store(context.tenant, deactivation, context.version)))
 }

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::deactivate_subject::deactivate;
 use crate::command::{Context, Decided, Stop, revoke};
 use crate::elevation::{Put, remove_reviews};
-use crate::{Effect, Outcome, State, Touch, WriteSet, since};
+use crate::idp::Owner;
+use crate::{Effect, State, Touch, WriteSet, since};
 
 /// Deactivates a subject, and ends up to `max` of its requests, approvals, grants and relationships.
 ///
@@ -48,9 +49,17 @@ impl OffboardSubject {
         WriteSet { may_add: Vec::new(), may_remove }
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Offboarded>>, Stop> {
+        self.decide_as(context, Owner::Caller)
+    }
+
+    pub(crate) fn decide_as<S: State>(
+        &self,
+        context: &Context<'_, S>,
+        owner: Owner,
+    ) -> Result<Decided<Box<Offboarded>>, Stop> {
         let Context { state, tenant, .. } = *context;
-        let (deactivation, mut effects) = deactivate(context, &self.subject)?;
+        let (deactivation, mut effects) = deactivate(context, &self.subject, owner)?;
         let left = usize::try_from(self.max).unwrap_or(usize::MAX).clamp(1, limit::ENDED_BY_FILTER_MAX);
         let mut batch = Batch { left, more: false };
 
@@ -93,7 +102,7 @@ impl OffboardSubject {
         }));
 
         let offboarded = Offboarded { deactivation, requests, approvals, grants, relationships, more: batch.more };
-        Ok((Outcome::Offboarded(Box::new(offboarded)), effects))
+        Ok((Box::new(offboarded), effects))
     }
 
     fn grants(&self) -> GrantFilter {

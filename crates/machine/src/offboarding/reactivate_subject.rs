@@ -2,7 +2,7 @@ use portcullis_model::{Object, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+use crate::{Effect, Refusal, State, Touch, WriteSet};
 
 /// Lifts a deactivation, which restores the access that it denied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +23,6 @@ impl ReactivateSubject {
         }
         let mut effects = Vec::from_iter(crate::idp::reactivate_user(context, &subject)?);
         effects.push(Effect::DeleteDeactivation { tenant, subject });
-        Ok((Outcome::Done, effects))
+        Ok(((), effects))
     }
 }

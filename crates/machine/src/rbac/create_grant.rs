@@ -4,7 +4,7 @@ use portcullis_model::{Clock, Grant, GrantId, GrantState, Object, RoleId, Subjec
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop, check_subject};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet, elevation, since};
+use crate::{Effect, Refusal, State, Touch, WriteSet, elevation, since};
 
 /// Grants a role to a subject on a scope and everything below it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ impl CreateGrant {
         WriteSet { may_add: vec![touch], may_remove: Vec::new() }
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Grant>>, Stop> {
         // A pending access request reserves its id for its grant.
         let is_asked_for =
             context.version >= since::ELEVATION && context.state.access_request(context.tenant, &self.id)?.is_some();
@@ -56,7 +56,7 @@ impl CreateGrant {
         elevation::check_direct_grant(context, &self.role)?;
         let grant = self.grant(context)?;
         let effect = Effect::PutGrant { tenant: context.tenant.clone(), grant: grant.clone() };
-        Ok((Outcome::Grant(grant), vec![effect]))
+        Ok((grant, vec![effect]))
     }
 
     /// Returns the new grant. Also used for the grant of an access request.

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::inheritance;
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet, elevation};
+use crate::outcome::WrittenRole;
+use crate::{Effect, Refusal, State, Touch, WriteSet, elevation};
 
 /// Creates a role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,13 +24,13 @@ impl CreateRole {
         WriteSet { may_add: vec![Touch::Role(tenant.clone(), self.id.clone())], may_remove: Vec::new() }
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<WrittenRole>, Stop> {
         elevation::check_inheritance(context, &self.id, &self.inherits, false)?;
         self.make(context)
     }
 
     /// Creates the role, whether or not it is elevated-only.
-    pub(crate) fn make<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn make<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<WrittenRole>, Stop> {
         let Self { id, permissions, inherits } = self;
         if context.state.role(context.tenant, id)?.is_some() {
             return Err(Refusal::RoleExists(id.clone()).into());
@@ -43,6 +44,6 @@ impl CreateRole {
             modified: context.revision,
         };
         let effect = Effect::PutRole { tenant: context.tenant.clone(), role: role.clone() };
-        Ok((Outcome::Role(role), vec![effect]))
+        Ok((WrittenRole { role, dormant: None }, vec![effect]))
     }
 }

@@ -3,7 +3,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
 use crate::elevation::Put;
-use crate::{Effect, Outcome, Refusal, RoleUser, State, Touch, WriteSet, rights};
+use crate::{Effect, Refusal, RoleUser, State, Touch, WriteSet, rights};
 
 /// Deletes a role that no live grant and no other role uses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ impl DeleteRole {
                     let put = Put::NotElevatedOnly(role.clone());
                     effects.push(Effect::Elevation { tenant: tenant(), put });
                 }
-                Ok((Outcome::Done, effects))
+                Ok(((), effects))
             }
         }
     }

@@ -2,7 +2,7 @@ use portcullis_model::{Grant, GrantId, GrantState, Revision, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, Touch, WriteSet};
+use crate::{Effect, State, Touch, WriteSet};
 
 /// Expires grants whose end time may have passed. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ impl ExpireGrants {
         WriteSet { may_add: Vec::new(), may_remove: self.due.iter().map(touch).collect() }
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Vec<GrantId>>, Stop> {
         let mut ended = Vec::new();
         let mut effects = Vec::new();
         for due in &self.due {
@@ -47,6 +47,6 @@ impl ExpireGrants {
             ended.push(due.id.clone());
             effects.push(Effect::PutGrant { tenant: due.tenant.clone(), grant });
         }
-        Ok((Outcome::Grants(ended), effects))
+        Ok((ended, effects))
     }
 }

@@ -1,4 +1,4 @@
-use portcullis_model::{GrantFilter, TenantId, limit};
+use portcullis_model::{GrantFilter, GrantId, TenantId, limit};
 use serde::{Deserialize, Serialize};
 
 use super::revoke_grants::revoke;
@@ -17,7 +17,7 @@ impl RevokeByFilter {
         WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Grants(tenant.clone(), self.filter.clone())] }
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Vec<GrantId>>, Stop> {
         let max = limit::ENDED_BY_FILTER_MAX;
         let live = context.state.live_grants(context.tenant, &self.filter, max + 1)?;
         if live.len() > max {

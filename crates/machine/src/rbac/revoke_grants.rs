@@ -4,7 +4,7 @@ use portcullis_model::{Grant, GrantId, GrantState, TenantId, limit};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+use crate::{Effect, Refusal, State, Touch, WriteSet};
 
 /// Revokes grants by id. Grants that have already ended are skipped; an unknown id refuses the whole command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,7 +19,7 @@ impl RevokeGrants {
         WriteSet { may_add: Vec::new(), may_remove: self.ids.iter().map(touch).collect() }
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Vec<GrantId>>, Stop> {
         if self.ids.len() > limit::UPDATES_MAX {
             let (given, max) = (self.ids.len() as u64, limit::UPDATES_MAX as u64);
             return Err(Refusal::TooMany { what: "grants to revoke".to_owned(), given, max }.into());
@@ -37,7 +37,7 @@ impl RevokeGrants {
 }
 
 /// Revokes the `live` grants, recording the command's reason.
-pub(crate) fn revoke<S: State>(context: &Context<'_, S>, live: Vec<Grant>) -> Decided {
+pub(crate) fn revoke<S: State>(context: &Context<'_, S>, live: Vec<Grant>) -> Decided<Vec<GrantId>> {
     let ids = live.iter().map(|grant| grant.id.clone()).collect();
     let end = |grant: Grant| {
         let state = GrantState::Revoked {
@@ -48,5 +48,5 @@ pub(crate) fn revoke<S: State>(context: &Context<'_, S>, live: Vec<Grant>) -> De
         let grant = Box::new(Grant { state, modified: context.revision, ..grant });
         Effect::PutGrant { tenant: context.tenant.clone(), grant }
     };
-    (Outcome::Grants(ids), live.into_iter().map(end).collect())
+    (ids, live.into_iter().map(end).collect())
 }

@@ -2,7 +2,7 @@ use portcullis_model::{Grant, GrantId, GrantState, Object, Revision, RoleId, Sub
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+use crate::{Effect, Refusal, State, Touch, WriteSet};
 
 /// Activates grants whose start time has certainly passed. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ impl StartGrants {
         WriteSet { may_add: self.due.iter().map(touch).collect(), may_remove: Vec::new() }
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Vec<GrantId>>, Stop> {
         let mut started = Vec::new();
         let mut effects = Vec::new();
         for due in &self.due {
@@ -58,6 +58,6 @@ impl StartGrants {
             started.push(due.id.clone());
             effects.push(Effect::PutGrant { tenant: due.tenant.clone(), grant });
         }
-        Ok((Outcome::Grants(started), effects))
+        Ok((started, effects))
     }
 }

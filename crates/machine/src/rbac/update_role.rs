@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::inheritance;
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet, elevation, rights, since};
+use crate::outcome::WrittenRole;
+use crate::{Effect, Refusal, State, Touch, WriteSet, elevation, rights, since};
 
 /// Replaces a role's permissions and inherited roles, which affects all its grants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,12 +25,12 @@ impl UpdateRole {
         WriteSet { may_add: touch.clone(), may_remove: touch }
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<WrittenRole>, Stop> {
         elevation::kept(context, self)
     }
 
     /// Updates the role, whether or not it is elevated-only.
-    pub(crate) fn change<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn change<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<WrittenRole>, Stop> {
         let Self { id, permissions, inherits } = self;
         rights::check_role(context, id)?;
         let old = context.state.role(context.tenant, id)?.ok_or_else(|| Refusal::RoleMissing(id.clone()))?;
@@ -40,6 +41,6 @@ impl UpdateRole {
             elevation::check_role(context, &role)?;
         }
         let effect = Effect::PutRole { tenant: context.tenant.clone(), role: role.clone() };
-        Ok((Outcome::Role(role), vec![effect]))
+        Ok((WrittenRole { role, dormant: None }, vec![effect]))
     }
 }

@@ -23,7 +23,6 @@ pub enum RefusalKind {
 
 impl Refusal {
     /// The kind of the refusal, for callers to branch on.
-    #[expect(clippy::too_many_lines, reason = "every refusal has a kind")]
     pub fn kind(&self) -> RefusalKind {
         match self {
             Self::TenantMissing(_)

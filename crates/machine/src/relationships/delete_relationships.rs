@@ -2,7 +2,8 @@ use portcullis_model::{Relationship, RelationshipFilter, TenantId, TupleFilter, 
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+use crate::outcome::Counts;
+use crate::{Effect, Refusal, State, Touch, WriteSet};
 
 /// Atomically deletes all relationships that match a filter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,7 +20,7 @@ impl DeleteRelationships {
         }
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Counts>, Stop> {
         let max = limit::ENDED_BY_FILTER_MAX;
         let selected = context.state.relationships(context.tenant, &TupleFilter::from(&self.filter), max + 1)?;
         if selected.len() > max {
@@ -30,6 +31,6 @@ impl DeleteRelationships {
             relationship: relationship.clone(),
         };
         let effects = selected.iter().map(delete).collect();
-        Ok((Outcome::Relationships { created: 0, deleted: selected.len() as u64 }, effects))
+        Ok((Counts { created: 0, deleted: selected.len() as u64 }, effects))
     }
 }

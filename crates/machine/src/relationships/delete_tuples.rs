@@ -2,7 +2,8 @@ use portcullis_model::{Relationship, TenantId, TupleFilter, limit};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+use crate::outcome::Deleted;
+use crate::{Effect, Refusal, State, Touch, WriteSet};
 
 /// Deletes relationships that match a filter, up to a limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +21,7 @@ impl DeleteTuples {
         WriteSet { may_add: Vec::new(), may_remove: vec![Touch::Relationships(tenant.clone(), self.filter.clone())] }
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Deleted>, Stop> {
         let max = usize::try_from(self.max).unwrap_or(usize::MAX).min(limit::ENDED_BY_FILTER_MAX);
         let mut selected = context.state.relationships(context.tenant, &self.filter, max + 1)?;
         let more = selected.len() > max;
@@ -33,6 +34,6 @@ impl DeleteTuples {
             relationship: relationship.clone(),
         };
         let effects = selected.iter().map(delete).collect();
-        Ok((Outcome::Deleted { deleted: selected.len() as u64, more }, effects))
+        Ok((Deleted { deleted: selected.len() as u64, more }, effects))
     }
 }

@@ -4,7 +4,8 @@ use portcullis_model::{Lock, Relationship, TenantId, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, Touch, WriteSet};
+use crate::outcome::Counts;
+use crate::{Effect, State, Touch, WriteSet};
 
 /// Deletes relationships that may have expired. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +35,7 @@ impl ExpireRelationships {
     ///
     /// A relationship that grants access expires slightly early rather than late. One that may deny access is skipped
     /// until it has certainly expired, because its expiry grants access.
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Counts>, Stop> {
         let mut effects = Vec::new();
         let mut locks: BTreeMap<&TenantId, Vec<Lock>> = BTreeMap::new();
         for DueRelationship { tenant, relationship, expires } in &self.due {
@@ -54,6 +55,6 @@ impl ExpireRelationships {
                 effects.push(Effect::DeleteRelationship { tenant, relationship });
             }
         }
-        Ok((Outcome::Relationships { created: 0, deleted: effects.len() as u64 }, effects))
+        Ok((Counts { created: 0, deleted: effects.len() as u64 }, effects))
     }
 }

@@ -5,8 +5,9 @@ use portcullis_model::{Qualifier, Relationship, TenantId, Tuple, limit};
 use serde::{Deserialize, Serialize};
 
 use super::{schemaless, typed};
-use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet, since};
+use crate::command::{Adds, Context, Decided, Stop};
+use crate::outcome::Counts;
+use crate::{Effect, Refusal, State, Touch, WriteSet, since};
 
 /// Atomically creates, touches and deletes relationships.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,6 +78,26 @@ impl Update {
 }
 
 impl WriteRelationships {
+    pub(crate) fn since(&self) -> u32 {
+        let of_update = |update: &Update| match update {
+            Update::Create(_) | Update::Touch(_) | Update::Delete(_) => since::FIRST,
+            Update::CreateQualified(_) | Update::TouchQualified(_) => since::SCHEMAS,
+            Update::CreateIfAbsent(_) => since::CREATE_IF_ABSENT,
+        };
+        self.updates.iter().map(of_update).fold(since::FIRST, u32::max)
+    }
+
+    pub(crate) fn adds(&self) -> Adds {
+        let of_update = |update: &Update| match update {
+            Update::Create(_) | Update::Touch(_) | Update::CreateQualified(_) | Update::CreateIfAbsent(_) => Adds::Only,
+            // A touch may add a caveat or expiry to an existing relationship.
+            Update::TouchQualified(_) => Adds::Also,
+            Update::Delete(_) => Adds::Not,
+        };
+        let combined = self.updates.iter().map(of_update).reduce(|all, one| if all == one { all } else { Adds::Also });
+        combined.unwrap_or(Adds::Only)
+    }
+
     pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
         let mut write_set = WriteSet::default();
         for update in &self.updates {
@@ -96,7 +117,7 @@ impl WriteRelationships {
         write_set
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Counts>, Stop> {
         if self.updates.len() > limit::UPDATES_MAX {
             let (given, max) = (self.updates.len() as u64, limit::UPDATES_MAX as u64);
             return Err(Refusal::TooMany { what: "updates".to_owned(), given, max }.into());
@@ -141,7 +162,7 @@ impl WriteRelationships {
             }
             known.insert(relationship, after);
         }
-        Ok((Outcome::Relationships { created, deleted }, effects))
+        Ok((Counts { created, deleted }, effects))
     }
 
     /// Refuses additions that may remove access.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::typed::{check_lock_ignores_grants, check_subject, check_tuple_in};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Read, Refusal, State, StoredSchema, Touch, VERSION_SUPPORTED, WriteSet, since};
+use crate::{Effect, Read, Refusal, State, StoredSchema, Touch, VERSION_SUPPORTED, WriteSet, since};
 
 /// Maximum number of conflicting relationships listed in a refusal.
 const NAMED_MAX: usize = 10;
@@ -44,7 +44,7 @@ impl WriteSchema {
             compiled.schema().map_err(|problems| Refusal::SchemaInvalid(problems.message(context.edition())))?;
         let old = state.schema(tenant)?;
         if old.as_ref() == Some(&schema) {
-            return Ok((Outcome::Done, Vec::new()));
+            return Ok(((), Vec::new()));
         }
         // A lock on a userset that the new schema lacks would cover no subject.
         for lock in state.locks(tenant)? {
@@ -60,7 +60,7 @@ impl WriteSchema {
             return Err(Refusal::SchemaInUse { in_the_way, more }.into());
         }
         let stored = Box::new(StoredSchema { text: self.text.clone(), written: context.revision });
-        Ok((Outcome::Done, vec![Effect::PutSchema { tenant: (*tenant).clone(), schema: stored }]))
+        Ok(((), vec![Effect::PutSchema { tenant: (*tenant).clone(), schema: stored }]))
     }
 }
 

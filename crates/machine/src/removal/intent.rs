@@ -8,14 +8,19 @@ use std::collections::BTreeSet;
 use portcullis_model::{GrantId, Relationship};
 
 use super::{Reapplication, is_left_out};
+use crate::command::declaration::Intent;
 use crate::command::{Context, Stop, Update, revoke};
-use crate::elevation::{self, Elevation, EndGrant, Ending};
-use crate::{Change, Command, Effect, Outcome, Read, Refusal, RefusalKind, State, Touch, idp};
+use crate::elevation::{self};
+use crate::{Change, Command, Effect, Outcome, Read, Refusal, RefusalKind, State, Touch};
 
 /// Stands for no limit. An accident may have removed more than one command can.
 const ALL: usize = u32::MAX as usize;
 
 /// Returns the effects that `change` would also have had in the restored `state`. Not all of them need be removals.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "only grants, relationships and deactivations need more than the general rule"
+)]
 pub(super) fn unmet<S: State>(state: &S, change: &Change) -> Read<Vec<Effect>> {
     if !has_intent(change) || !state.has_tenant(&change.tenant)? {
         return Ok(Vec::new());
@@ -47,7 +52,10 @@ pub(super) fn unmet<S: State>(state: &S, change: &Change) -> Read<Vec<Effect>> {
 fn has_intent(change: &Change) -> bool {
     let is_wanted = match &change.result {
         Ok(_) => !matches!(change.command, Command::CreateGrant(_) | Command::EraseSubject(_)),
-        Err(refusal) => found_nothing(refusal) && only_removes(&change.command),
+        Err(refusal) => {
+            found_nothing(refusal)
+                && matches!(change.command.declaration().intent, Intent::Removes | Intent::RemovesAll)
+        }
     };
     let is_about_access = !change.command.is_system_command()
         || matches!(change.command, Command::SetNotBefore(_) | Command::DeleteTenant(_));
@@ -60,44 +68,12 @@ fn found_nothing(refusal: &Refusal) -> bool {
         || matches!(refusal, Refusal::Elevation(refusal) if matches!(**refusal, GrantOver(_) | NotInRole { .. }))
 }
 
-/// Of a changed role, only what it loses is reapplied.
-fn only_removes(command: &Command) -> bool {
-    deletes_what_it_names(command)
-        || matches!(
-            command,
-            Command::DeleteTenant(_)
-                | Command::DeleteRole(_)
-                | Command::UpdateRole(_)
-                | Command::CreateLock(_)
-                | Command::DeactivateSubject(_)
-                | Command::WriteRelationships(_)
-                | Command::Elevate(
-                    Elevation::Revoke(_)
-                        | Elevation::End(EndGrant { how: Ending::Relinquish, .. })
-                        | Elevation::Close(_)
-                        | Elevation::DeleteEntitlement(_)
-                        | Elevation::EditRole(_)
-                        | Elevation::WriteRole(_)
-                )
-        )
-}
-
-/// Whether the command ends all the grants and relationships of its write set.
-fn deletes_what_it_names(command: &Command) -> bool {
-    match command {
-        Command::RevokeGrants(_)
-        | Command::RevokeByFilter(_)
-        | Command::DeleteRelationships(_)
-        | Command::DeleteTuples(_)
-        | Command::OffboardSubject(_) => true,
-        Command::Elevate(Elevation::Revoke(revoke)) => revoke.session.is_none() && revoke.tag.is_none(),
-        Command::Idp(step) => matches!(&**step, idp::Step::Deprovision(step) if step.max > 0),
-        _ => false,
-    }
-}
-
 /// Returns the effects on each item that the command names. Deciding the command would fail on a single item that is newer than
 /// the restored state, or on the limit of a filter.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "only grants, relationships and deactivations need more than the general rule"
+)]
 fn named<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect>> {
     let Context { state, tenant, .. } = *context;
     let delete = |relationship| Effect::DeleteRelationship { tenant: tenant.clone(), relationship };
@@ -106,8 +82,7 @@ fn named<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect
         let mut later = BTreeSet::new();
         for update in write.updates.iter().rev().filter(|update| later.insert(update.relationship())) {
             let (relationship, restored) = (update.relationship(), state.qualifier(tenant, update.relationship())?);
-            let is_written =
-                |effect: &Effect| super::written(effect).is_some_and(|(_, written)| written == relationship);
+            let is_written = |effect: &Effect| effect.written().is_some_and(|(_, written)| written == relationship);
             let tuple = match update {
                 Update::Delete(_) => {
                     effects.extend(restored.map(|_| delete(relationship.clone())));
@@ -130,7 +105,7 @@ fn named<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect
         && state.has_role(tenant, &role.id)?
     {
         effects.push(Effect::DeleteRole { tenant: tenant.clone(), role: role.id.clone() });
-    } else if deletes_what_it_names(&change.command) && !is_partial(change) {
+    } else if change.command.declaration().intent == Intent::RemovesAll && !is_partial(change) {
         for touch in change.command.write_set(tenant).may_remove {
             match touch {
                 Touch::Grant(_, id) => grants.extend(state.grant(tenant, &id)?.filter(|grant| grant.state.is_live())),
@@ -157,6 +132,10 @@ fn is_partial(change: &Change) -> bool {
 
 /// Returns what the command decides in the restored state. Of a command that did change something, that is only its consequences
 /// for other records, such as the grants of a role that becomes elevated-only.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "only grants, relationships and deactivations need more than the general rule"
+)]
 fn decided_again<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect>> {
     let is_named = matches!(change.command, Command::WriteRelationships(_) | Command::DeleteRole(_));
     if is_named || is_partial(change) {

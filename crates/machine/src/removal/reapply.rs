@@ -7,15 +7,17 @@ use std::str::FromStr;
 
 use portcullis_model::{
     AccessRequest, AccessReviewId, Actor, Clock, Deactivation, Entitlement, EntitlementId, External, Grant, GrantId,
-    GrantState, Lock, NameError, Object, PermissionPattern, RequestId, RequestState, Revision, Role, RoleId, Route,
+    GrantState, Lock, NameError, Object, PermissionPattern, RequestId, RequestState, Revision, Role, RoleId,
     Separation, TenantId, Timestamp, Tuple, Window,
 };
 
 use super::{Removal, Removals, is_earlier, tightened};
 use crate::command::{Context, DeleteRole, Stop, WriteSchema, check_storable};
 use crate::elevation::{Put, end_ineligible, keep_approval_rules, remove_reviews};
-use crate::offboarding::deactivate_subject::gives_way;
-use crate::{Change, Command, Effect, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, WebhookEffect, idp, since};
+use crate::idp::Owner;
+use crate::{
+    Change, Effect, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, WebhookEffect, idp, inert_effect, since,
+};
 
 /// The change record that reapplies a removal.
 #[derive(Clone, Debug)]
@@ -70,15 +72,20 @@ impl Removals {
     pub fn reapplied<S: State>(state: &S, change: &Change, removals: &[Removal], new: &Reapplication) -> Effects {
         let mut effects = Vec::new();
         for removal in removals {
-            effects.extend(new.of(state, &removal.effect, removal.role.as_ref())?);
+            effects.extend(new.of(
+                state,
+                &removal.effect,
+                removal.role.as_ref(),
+                Owner::of_command(&change.command),
+            )?);
         }
         // A holder may have stayed eligible only through a later membership, which the restored state lacks.
         let write_set = change.command.write_set(&change.tenant);
         let ineligible = end_ineligible(&new.context(state, &change.tenant), &write_set, &effects)?;
         effects.extend(ineligible);
         // The new record holds the command, so the cluster must not admit a node that cannot decode it.
-        let version = version_to_decode(&change.command);
-        if !effects.is_empty() && version > state.active_version()? {
+        let version = change.command.declaration().since;
+        if !effects.is_empty() && version > state.active_version()?.max(since::RESTORE) {
             effects.insert(0, Effect::ActiveVersion(version));
         }
         Ok(effects)
@@ -124,6 +131,7 @@ impl Removals {
         self.latest.get(&(tenant.clone(), RecordId::External(subject))).map(|put| elevated(tenant, put.clone()))
     }
 
+    #[expect(clippy::wildcard_enum_match_arm, reason = "only these records can block an erasure")]
     pub(super) fn note_latest<S: State>(&mut self, state: &S, effect: &Effect) -> Read<()> {
         let Effect::Elevation { tenant, put } = effect else { return Ok(()) };
         let id = match put {
@@ -149,7 +157,7 @@ impl Reapplication {
         Ok(state.grant(tenant, id)?.map(|grant| self.put_grant(tenant, Grant { state: revoked, ..grant })))
     }
 
-    fn of<S: State>(&self, state: &S, effect: &Effect, replaced: Option<&Role>) -> Effects {
+    fn of<S: State>(&self, state: &S, effect: &Effect, replaced: Option<&Role>, owner: Owner) -> Effects {
         let only_if = |applies: bool| Vec::from_iter(applies.then(|| effect.clone()));
         Ok(match effect {
             Effect::DropTenant(tenant) | Effect::PutRisk { tenant, .. } | Effect::PutRoute { tenant, .. } => {
@@ -181,13 +189,11 @@ impl Reapplication {
             }
             Effect::PutDeactivation { tenant, deactivation }
                 if state.has_tenant(tenant)?
-                    && state.deactivation(tenant, &deactivation.subject)?.is_none_or(|restored| {
-                        gives_way(&restored, deactivation.reason.as_ref(), VERSION_SUPPORTED)
-                    }) =>
+                    && Owner::of(state, tenant, &deactivation.subject)?
+                        .is_none_or(|restored| restored.gives_way_to(owner, VERSION_SUPPORTED)) =>
             {
-                let deactivation =
-                    Box::new(Deactivation { created: self.revision, ..Deactivation::clone(deactivation) });
-                vec![Effect::PutDeactivation { tenant: tenant.clone(), deactivation }]
+                let deactivation = Deactivation { created: self.revision, ..Deactivation::clone(deactivation) };
+                owner.store(tenant, deactivation, state.active_version()?)
             }
             Effect::DeleteRoute { tenant, id } => only_if(state.routes(tenant)?.iter().any(|route| route.id() == id)),
             Effect::DeleteRisk { tenant, subject } => only_if(state.risk(tenant, subject)?.is_some()),
@@ -206,7 +212,20 @@ impl Reapplication {
             ),
             Effect::Elevation { tenant, put } if state.has_tenant(tenant)? => self.elevation(state, tenant, put)?,
             // The effect concerns nothing in the restored state, or `Removals::describe` does not list it.
-            _ => Vec::new(),
+            Effect::PutTenant(_)
+            | Effect::DeleteRole { .. }
+            | Effect::PutSchema { .. }
+            | Effect::Trust(_)
+            | Effect::PutQuotas { .. }
+            | Effect::Elevation { .. }
+            | Effect::PutLock { .. }
+            | Effect::DeleteLock { .. }
+            | Effect::Webhook { .. }
+            | Effect::EraseSubject { .. }
+            | Effect::PutDeactivation { .. }
+            | Effect::DeleteDeactivation { .. }
+            | Effect::Import { .. }
+            | inert_effect!() => Vec::new(),
         })
     }
 
@@ -277,12 +296,14 @@ impl Reapplication {
             (self.revision, |id| state.entitlement(tenant, id).map(|found| found.is_some()));
         // The restored cluster may be at a version that has no rows for the terms that requests keep.
         let context = Context { version: state.active_version()?, ..self.context(state, tenant) };
-        let mut kept = match put {
-            Put::Entitlement(later) => state.entitlement(tenant, &later.id)?,
-            Put::NoEntitlement(id) => state.entitlement(tenant, id)?,
-            _ => None,
-        }
-        .map_or(Ok(Vec::new()), |restored| keep_approval_rules(&context, &restored))?;
+        let replaced = if let Put::Entitlement(later) = put {
+            state.entitlement(tenant, &later.id)?
+        } else if let Put::NoEntitlement(id) = put {
+            state.entitlement(tenant, id)?
+        } else {
+            None
+        };
+        let mut kept = replaced.map_or(Ok(Vec::new()), |restored| keep_approval_rules(&context, &restored))?;
         let puts = match put {
             Put::Entitlement(later) => match state.entitlement(tenant, &later.id)? {
                 Some(restored) => {
@@ -321,19 +342,25 @@ impl Reapplication {
                 let tighter = state.terms(tenant, &later.grant)?.and_then(|restored| tightened(&restored, later));
                 Vec::from_iter(tighter.map(|terms| Put::Terms(Box::new(terms))))
             }
-            _ => Vec::new(),
+            Put::NoEntitlement(_)
+            | Put::Terms(_)
+            | Put::NoSeparation(_)
+            | Put::ElevatedOnly(_)
+            | Put::NotElevatedOnly(_)
+            | Put::NoExternal(_)
+            | Put::AccessReview(_)
+            | Put::ReviewedGrant(_)
+            | Put::Strict(..)
+            | Put::NotStrict(_)
+            | Put::StrictRequest(_)
+            | Put::Target(_)
+            | Put::NoTarget(_)
+            | Put::Mirror(_)
+            | Put::NoMirror(..)
+            | Put::RequestKeepAlive(..)
+            | Put::RequestTerms(_) => Vec::new(),
         };
         Ok(kept.into_iter().chain(puts.into_iter().map(|put| elevated(tenant, put))).collect())
-    }
-}
-
-/// Returns the cluster version that a removal's command needs, if that may be later than the first version with restores.
-fn version_to_decode(command: &Command) -> u32 {
-    match command {
-        Command::WriteRoutes(write) if write.put.iter().any(Route::has_extended_syntax) => since::EXTENDED_ROUTES,
-        Command::RotateWebhookSecret(_) => since::WEBHOOK_ROTATION,
-        Command::Idp(step) if step.since() > since::RESTORE => step.since(),
-        _ => 0,
     }
 }
 

@@ -373,6 +373,7 @@ pub(super) fn entitlement(entitlement: &Entitlement) -> String {
     format!("{} on {}, {asked}, changed at {}", policy.role, policy.scope, entitlement.modified)
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other states have no details")]
 pub(super) fn asked(request: &AccessRequest) -> String {
     let state = match &request.state {
         RequestState::Pending => format!("pending until {}", request.expires),

@@ -4,7 +4,7 @@ use portcullis_model::{Quota, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WriteSet};
+use crate::{Effect, Refusal, State, WriteSet};
 
 /// Changes a tenant's quotas. Runs in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +39,6 @@ impl ConfigureTenant {
             };
         }
         let changed = (quotas != before).then(|| Effect::PutQuotas { tenant: self.id.clone(), quotas });
-        Ok((Outcome::Done, changed.into_iter().collect()))
+        Ok(((), changed.into_iter().collect()))
     }
 }

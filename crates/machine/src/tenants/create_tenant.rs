@@ -2,7 +2,7 @@ use portcullis_model::{Tenant, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, Touch, WriteSet};
+use crate::{Effect, Refusal, State, Touch, WriteSet};
 
 /// Creates a tenant. Runs in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,11 +16,11 @@ impl CreateTenant {
         WriteSet { may_add: vec![Touch::Tenant(self.id.clone())], may_remove: Vec::new() }
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Tenant>, Stop> {
         if context.state.tenant(&self.id)?.is_some() {
             return Err(Refusal::TenantExists(self.id.clone()).into());
         }
         let tenant = Tenant { id: self.id.clone(), created: context.revision };
-        Ok((Outcome::Tenant(tenant.clone()), vec![Effect::PutTenant(tenant)]))
+        Ok((tenant.clone(), vec![Effect::PutTenant(tenant)]))
     }
 }

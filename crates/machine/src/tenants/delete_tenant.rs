@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::{Context, Decided, Stop};
 use crate::elevation::{DeleteEntitlement, Put};
 use crate::rbac::revoke_grants::revoke;
-use crate::{Effect, Outcome, Read, Refusal, State, Touch, WebhookEffect, WriteSet, since};
+use crate::{Effect, Read, Refusal, State, Touch, WebhookEffect, WriteSet, since};
 
 /// Deletes a tenant and all its data except change records, and removes whatever gives rights over it. Runs in
 /// the `system` tenant.
@@ -50,7 +50,7 @@ impl DeleteTenant {
             && context.state.import(&self.id)?.is_some_and(|progress| progress.is_incomplete())
         {
             let empty = Tenant { id: self.id.clone(), created: context.revision };
-            return Ok((Outcome::Done, vec![Effect::DropTenant(self.id.clone()), Effect::PutTenant(empty)]));
+            return Ok(((), vec![Effect::DropTenant(self.id.clone()), Effect::PutTenant(empty)]));
         }
         if self.id == TenantId::default_tenant() || self.id == TenantId::system() {
             return Err(Refusal::TenantBuiltIn(self.id.clone()).into());
@@ -67,7 +67,7 @@ impl DeleteTenant {
         if context.version >= since::TENANT_REFERENCES {
             effects.extend(self.remove_references(context)?);
         }
-        Ok((Outcome::Done, effects))
+        Ok(((), effects))
     }
 
     /// Removes the rows of `system` through which somebody could get rights over a later tenant of the same name, or its
@@ -86,10 +86,9 @@ impl DeleteTenant {
             // make every caller of the cluster wait for this command. Strict ones must end, since nothing would end them
             // when their holders stop being eligible.
             let is_strict = state.is_strict(system, &id)?;
-            let (_, deleted) = DeleteEntitlement { id }.decide(context)?;
-            effects.extend(deleted.into_iter().filter(|effect| match effect {
-                Effect::PutGrant { grant, .. } => is_strict && grant.scope != scope,
-                _ => true,
+            let ((), deleted) = DeleteEntitlement { id }.decide(context)?;
+            effects.extend(deleted.into_iter().filter(|effect| {
+                if let Effect::PutGrant { grant, .. } = effect { is_strict && grant.scope != scope } else { true }
             }));
         }
         let mut relationships = BTreeSet::new();

@@ -6,7 +6,7 @@ use portcullis_model::{
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WebhookEffect, WriteSet};
+use crate::{Effect, Refusal, State, WebhookEffect, WriteSet};
 
 /// Creates a webhook that delivers the tenant's subsequent changes over HTTP.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +48,6 @@ impl CreateWebhook {
         };
         let progress = WebhookProgress { upto: EventPlace::end_of(*revision), forgotten: 0 };
         let effects = [WebhookEffect::Put(Box::new(webhook)), WebhookEffect::Told(progress)];
-        Ok((Outcome::Done, effects.map(|effect| Effect::webhook(tenant, &self.id, effect)).into()))
+        Ok(((), effects.map(|effect| Effect::webhook(tenant, &self.id, effect)).into()))
     }
 }

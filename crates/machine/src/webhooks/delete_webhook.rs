@@ -2,7 +2,7 @@ use portcullis_model::{TenantId, WebhookId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WebhookEffect, WriteSet};
+use crate::{Effect, Refusal, State, WebhookEffect, WriteSet};
 
 /// Deletes a webhook and its dead letters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +21,6 @@ impl DeleteWebhook {
         if context.state.webhook(context.tenant, &self.id)?.is_none() {
             return Err(Refusal::WebhookMissing(self.id.clone()).into());
         }
-        Ok((Outcome::Done, vec![Effect::webhook(context.tenant, &self.id, WebhookEffect::Delete)]))
+        Ok(((), vec![Effect::webhook(context.tenant, &self.id, WebhookEffect::Delete)]))
     }
 }

@@ -4,7 +4,7 @@ use portcullis_model::{DeadLetter, EventKind, EventPlace, Revision, TenantId, We
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, State, WebhookEffect, WriteSet, since};
+use crate::{Effect, State, WebhookEffect, WriteSet, since};
 
 /// Records the delivery progress of webhooks. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,7 +63,7 @@ impl NoteDeliveries {
             );
             effects.extend(changed.into_iter().map(|effect| Effect::webhook(tenant, id, effect)));
         }
-        Ok((Outcome::Done, effects))
+        Ok(((), effects))
     }
 }
 

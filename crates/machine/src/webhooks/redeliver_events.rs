@@ -4,7 +4,8 @@ use portcullis_model::{DeadLetter, Revision, TenantId, Webhook, WebhookId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Outcome, Refusal, State, WebhookEffect, WriteSet};
+use crate::outcome::Redelivered;
+use crate::{Effect, Refusal, State, WebhookEffect, WriteSet};
 
 /// Schedules one more delivery attempt for a webhook's dead letters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +22,7 @@ impl RedeliverEvents {
         WriteSet::default()
     }
 
-    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Redelivered>, Stop> {
         let Context { state, tenant, revision, .. } = context;
         let webhook = state.webhook(tenant, &self.id)?.ok_or_else(|| Refusal::WebhookMissing(self.id.clone()))?;
         let letters = state.dead_letters(tenant, &self.id)?;
@@ -39,6 +40,6 @@ impl RedeliverEvents {
             effects.push(WebhookEffect::Put(Box::new(Webhook { redelivered: *revision, ..webhook })));
         }
         let effects = effects.into_iter().map(|effect| Effect::webhook(tenant, &self.id, effect));
-        Ok((Outcome::Redelivered { events }, effects.collect()))
+        Ok((Redelivered { events }, effects.collect()))
     }
 }

@@ -3,7 +3,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
 use crate::precondition::Expected;
-use crate::{Effect, Outcome, Refusal, State, WebhookEffect, WriteSet};
+use crate::{Effect, Refusal, State, WebhookEffect, WriteSet};
 
 /// Replaces a webhook's secret, and keeps its progress and dead letters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +30,6 @@ impl RotateWebhookSecret {
             return Err(Refusal::PreconditionFailed { what, expected: Expected::Exists }.into());
         }
         let webhook = Webhook { sealed_secret: self.sealed_secret.clone(), ..webhook };
-        Ok((Outcome::Done, vec![Effect::webhook(tenant, &self.id, WebhookEffect::Put(Box::new(webhook)))]))
+        Ok(((), vec![Effect::webhook(tenant, &self.id, WebhookEffect::Put(Box::new(webhook)))]))
     }
 }

@@ -43,7 +43,6 @@ fn join_token() -> JoinToken {
     JoinToken { proof: [7; 32], expires: Timestamp(2_000), used_by: Some(NodeId(300)) }
 }
 
-#[expect(clippy::too_many_lines, reason = "every effect has a sample")]
 fn effect_after(previous: Option<&Effect>) -> Option<Effect> {
     let (tenant, relationship) = (tenant(), relationship());
     let (caller, key) = (subject(), "k".parse().unwrap());

@@ -2,9 +2,9 @@
 
 use portcullis_machine::command::End;
 use portcullis_machine::idp::{
-    AdvanceNotBefore, Alias, ConfigureScim, ConfigureTransmitter, Deprovision, Entry, Expected, Kind, Member, Profile,
-    Provision, ProvisionWithAliases, Put, Reaction, ReceiveDatedSignal, ReceiveSignal, Received, Refusal, ScimSettings,
-    Step, Transmitter,
+    AdvanceNotBefore, Alias, ConfigureScim, ConfigureTransmitter, DeactivateAlias, Deprovision, Entry, Expected, Kind,
+    Member, Owner, Ownership, Profile, Provision, ProvisionWithAliases, Put, Reaction, ReceiveDatedSignal,
+    ReceiveSignal, Received, Refusal, ScimSettings, Step, Transmitter,
 };
 use portcullis_machine::import::Record;
 use portcullis_model::{Label, Revision, Timestamp};
@@ -23,6 +23,7 @@ pub(super) fn check(frozen: &mut GoldenFile) {
     frozen.variant("Record", &Record::ScimResource(entry().into()));
     frozen.variant("Record", &Record::Transmitter(transmitter().into()));
     frozen.variant("Record", &Record::ScimAlias(alias().into()));
+    frozen.variant("Record", &Record::DeactivationOwner(Ownership { subject: alias().object, owner: Owner::Copy }));
 }
 
 pub(super) fn command() -> portcullis_machine::Command {
@@ -107,7 +108,10 @@ fn step_after(previous: Option<&Step>) -> Option<Step> {
         Some(Step::ProvisionWithAliases(_)) => {
             Step::ReceiveDatedSignal(ReceiveDatedSignal { signal: signal(), happened: Some(Timestamp(3)) })
         }
-        Some(Step::ReceiveDatedSignal(_)) => return None,
+        Some(Step::ReceiveDatedSignal(_)) => {
+            Step::DeactivateAlias(DeactivateAlias { subject: object, owner: Owner::DeletedUser })
+        }
+        Some(Step::DeactivateAlias(_)) => return None,
     })
 }
 
@@ -123,7 +127,8 @@ fn put_after(previous: Option<&Put>) -> Option<Put> {
         Some(Put::Signal(_)) => Put::NoSignal(RECEIVED),
         Some(Put::NoSignal(_)) => Put::ScimAlias(alias()),
         Some(Put::ScimAlias(_)) => Put::NoScimAlias(alias()),
-        Some(Put::NoScimAlias(_)) => return None,
+        Some(Put::NoScimAlias(_)) => Put::DeactivationOwner(Ownership { subject: alias().object, owner: Owner::Scim }),
+        Some(Put::DeactivationOwner(_)) => return None,
     })
 }
 

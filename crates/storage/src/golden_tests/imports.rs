@@ -66,7 +66,8 @@ fn record_after(previous: Option<RecordKind>) -> Option<Record> {
             | RecordKind::ScimResource
             | RecordKind::Transmitter
             | RecordKind::RequestTerms
-            | RecordKind::ScimAlias,
+            | RecordKind::ScimAlias
+            | RecordKind::DeactivationOwner,
         ) => return None,
     })
 }

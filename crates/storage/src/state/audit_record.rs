@@ -6,7 +6,6 @@
 //! INVARIANT: neither the evidence that is returned nor the JSON contains a secret.
 
 mod describe;
-mod secrets;
 
 use std::borrow::Cow;
 
@@ -75,7 +74,7 @@ impl LatestReader {
         let mut bytes = blanked_row(&change, &key, &stored)?.into_owned();
         let has_secret = bytes != stored;
         bytes.extend(codec::encode(&previous.as_deref().unwrap_or_default()));
-        secrets::blank(&mut change);
+        change.blank_secrets();
         let (previous, evidence) = if is_committed(&bytes) {
             (Some(previous.unwrap_or_default()), Evidence::Bytes(bytes))
         } else if previous.is_none() && is_committed(&stored) {
@@ -98,22 +97,22 @@ pub(super) fn digest(change: &Change, key: &Key, stored: &[u8], previous: &Previ
 /// Describes a command as its audit record does, without its secrets.
 pub fn describe_command(command: &Command) -> serde_json::Value {
     let mut command = command.clone();
-    secrets::blank_command(&mut command);
+    command.blank_secrets();
     describe::to_json(&command)
 }
 
 /// Returns an effect without its secrets.
 pub(super) fn blanked(mut effect: Effect) -> Effect {
-    secrets::blank_effect(&mut effect);
+    effect.blank_secrets();
     effect
 }
 
 fn blanked_row<'a>(change: &Change, key: &Key, stored: &'a [u8]) -> Result<Cow<'a, [u8]>, StoreError> {
-    if !secrets::may_occur_in(change) {
+    if !change.has_secrets() {
         return Ok(Cow::Borrowed(stored));
     }
     // The stored record of an erasure differs from the change that was applied.
     let mut change: Change = decode(key.as_bytes(), stored)?;
-    secrets::blank(&mut change);
+    change.blank_secrets();
     Ok(Cow::Owned(row::encode(change.revision, &change)))
 }

@@ -15,7 +15,7 @@ use super::source::{Page, Source};
 use super::table::{KeyType, Table, TableInfo};
 use super::tables::access_reviews::{ACCESS_REVIEW, REVIEWED_GRANT};
 use super::tables::constraints::{ELEVATED_ONLY, SEPARATION, TERMS};
-use super::tables::deactivations::DEACTIVATION;
+use super::tables::deactivations::{DEACTIVATION, DEACTIVATION_OWNER};
 use super::tables::entitlements::ENTITLEMENT;
 use super::tables::externals::EXTERNAL;
 use super::tables::grants::GRANT;
@@ -57,6 +57,7 @@ static EXPORTED: &[&TableInfo] = &[
     &SCIM_SETTINGS.info,
     &SCIM_ENTRY.info,
     &SCIM_ALIAS.info,
+    &DEACTIVATION_OWNER.info,
     &TRANSMITTER.info,
     &QUOTAS.info,
     &WEBHOOK.info,
@@ -101,6 +102,7 @@ static KINDS: &[ReadPage] = &[
     |rows| rows.page(&TRANSMITTER, &|transmitter| Ok(Record::Transmitter(transmitter.into()))),
     |rows| rows.page(&REQUEST_TERMS, &|terms| Ok(Record::RequestTerms(terms.into()))),
     |rows| rows.page(&SCIM_ALIAS, &|alias| Ok(Record::ScimAlias(alias.into()))),
+    |rows| rows.page(&DEACTIVATION_OWNER, &|row| Ok(Record::DeactivationOwner(row))),
     |rows| {
         let quotas = rows.reader.rows.get(&QUOTAS, rows.tenant, ())?.filter(|quotas| !quotas.is_empty());
         Ok(Page { items: quotas.into_iter().map(Record::Quotas).collect(), next: None })

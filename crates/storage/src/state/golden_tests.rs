@@ -129,6 +129,7 @@ fn idp_keys() -> Vec<(&'static str, Key)> {
         ("Received", idp::RECEIVED.key(KEYS, tenant, &[7; 32])),
         ("ReceivedByAge", idp::RECEIVED_BY_AGE.key(KEYS, tenant, (AT, &[7; 32]))),
         ("ScimAlias", idp::SCIM_ALIAS.key(KEYS, tenant, &"user:a".parse().unwrap())),
+        ("DeactivationOwner", deactivations::DEACTIVATION_OWNER.key(KEYS, tenant, &"user:a".parse().unwrap())),
         ("ScimAliasByUser", idp::SCIM_ALIAS_BY_USER.key(KEYS, tenant, (id, &"user:a".parse().unwrap()))),
     ]
 }

@@ -1,7 +1,7 @@
 //! The clusters whose state this one took over, by a restore or after a lost majority.
 
 use portcullis_machine::command::{RestoreCluster, Succession};
-use portcullis_model::{ClusterId, GroupId, NodeId, Revision};
+use portcullis_model::{ClusterId, NodeId, Revision};
 use serde::{Deserialize, Serialize};
 
 use super::batch::Batch;
@@ -13,6 +13,7 @@ use super::snapshot::Chunk;
 use super::source::Source;
 use super::table::Global;
 use super::tables::cluster::{ADMITTED_NODE, LINEAGE, RETIRED_NODE};
+use crate::ROOT_GROUP;
 use crate::codec::DecodeError;
 
 /// A cluster's successions, oldest first. Empty if it was never restored.
@@ -37,7 +38,7 @@ impl Lineage {
 
     /// Looks for the lineage in the next chunk of a dump. Returns `None` if it may be in a later one.
     pub fn in_chunk(chunk: &Chunk) -> Result<Option<Self>, DecodeError> {
-        let wanted = LINEAGE.key(Keys { group: GroupId::FIRST }, Global, ());
+        let wanted = LINEAGE.key(Keys { group: ROOT_GROUP }, Global, ());
         match chunk.decode_rows()?.into_iter().find(|(key, _)| *key >= wanted.as_bytes()) {
             Some((key, value)) if key == wanted.as_bytes() => row::decode(value).map(Some),
             found => Ok((found.is_some() || chunk.last).then(Self::default)),

@@ -27,7 +27,7 @@ pub(super) mod tenants;
 pub(super) mod webhooks;
 
 use portcullis_machine::elevation::Put;
-use portcullis_machine::{Effect, IdempotencyRecordKey, WebhookEffect};
+use portcullis_machine::{Effect, IdempotencyRecordKey, WebhookEffect, inert_effect};
 use portcullis_model::{
     AccessReviewId, EntitlementId, GrantId, LockId, Object, Relationship, RequestId, TenantId, Timestamp,
 };
@@ -169,11 +169,9 @@ impl Batch<'_> {
             Effect::PutLock { tenant, lock } => self.put_lock(tenant, lock),
             Effect::DeleteLock { tenant, id, .. } => self.delete_lock(tenant, id),
             Effect::PutDeactivation { tenant, deactivation } => {
-                self.put(&deactivations::DEACTIVATION, tenant, &deactivation.subject, deactivation)
+                self.write_deactivation(tenant, &deactivation.subject, Some(deactivation))
             }
-            Effect::DeleteDeactivation { tenant, subject } => {
-                self.delete(&deactivations::DEACTIVATION, tenant, subject)
-            }
+            Effect::DeleteDeactivation { tenant, subject } => self.write_deactivation(tenant, subject, None),
             Effect::PutRisk { tenant, risk } => self.put(&risk::RISK, tenant, &risk.subject, risk),
             Effect::DeleteRisk { tenant, subject } => self.delete(&risk::RISK, tenant, subject),
             Effect::Idp { tenant, put } => self.write_idp(tenant, put),
@@ -250,30 +248,14 @@ pub(super) fn replaced(keys: Keys, effect: &Effect) -> Option<Key> {
         | Effect::PutGrant { .. }
         // A new lock never replaces an existing row.
         | Effect::PutLock { .. }
-        | Effect::Cluster(_)
-        | Effect::ActiveVersion(_)
-        | Effect::Leases(_)
-        | Effect::HistoryFloor(_)
         | Effect::EraseSubject { .. }
         | Effect::Trust(_)
-        | Effect::SigningKeys(_)
-        | Effect::HistoryRetention { .. }
-        | Effect::LeaderPreference(_)
-        | Effect::PruneChanges { .. }
-        | Effect::WitnessHead(_)
         | Effect::Idp { .. }
-        | Effect::RightsReduced(_)
-        | Effect::HoldingsReduced(..)
-        | Effect::AdmitNode(_)
-        | Effect::RetireNode(_)
         | Effect::PutTenant(_)
         | Effect::DropTenant(_)
         | Effect::PutQuotas { .. }
         | Effect::PutNotBefore { .. }
-        | Effect::Webhook { .. }
-        | Effect::Alert { .. }
-        | Effect::Remember { .. }
-        | Effect::Forget { .. } => return None,
+        | Effect::Webhook { .. } | inert_effect!() => return None,
     })
 }
 
@@ -347,25 +329,10 @@ pub(super) fn update(resident: &mut Resident, effect: &Effect) {
             | WebhookEffect::DeleteLetter(_)
             | WebhookEffect::Discarded { .. } => {}
         },
-        Effect::Cluster(_)
-        | Effect::ActiveVersion(_)
-        | Effect::AdmitNode(_)
-        | Effect::RetireNode(_)
-        | Effect::Leases(_)
-        | Effect::HistoryFloor(_)
-        | Effect::EraseSubject { last: false, .. }
+        Effect::EraseSubject { last: false, .. }
         | Effect::Trust(_)
-        | Effect::SigningKeys(_)
-        | Effect::HistoryRetention { .. }
-        | Effect::LeaderPreference(_)
-        | Effect::PruneChanges { .. }
-        | Effect::WitnessHead(_)
         | Effect::Idp { .. }
-        | Effect::RightsReduced(_)
-        | Effect::HoldingsReduced(..)
-        | Effect::Remember { .. }
-        | Effect::Forget { .. }
         | Effect::Elevation { .. }
-        | Effect::Alert { .. } => {}
+        | inert_effect!() => {}
     }
 }

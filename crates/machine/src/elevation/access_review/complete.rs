@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{decided, open};
 use crate::command::{Context, Decided, Stop, revoke};
-use crate::{Effect, Outcome, State, Touch, WriteSet, administrators, rights};
+use crate::{Effect, State, Touch, WriteSet, administrators, rights};
 
 /// Ends a review before it is due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +51,10 @@ impl EndReview {
         }
     }
 
-    pub(in crate::elevation) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(in crate::elevation) fn decide<S: State>(
+        &self,
+        context: &Context<'_, S>,
+    ) -> Result<Decided<Box<AccessReview>>, Stop> {
         let mut review = open(context, &self.review)?;
         if self.how == ReviewEnd::Complete {
             return complete(context, review);
@@ -76,14 +79,14 @@ impl CompleteReview {
         match review.filter(is_due) {
             Some(review) => {
                 let (_, effects) = complete(&Context { tenant: &self.tenant, ..*context }, review)?;
-                Ok((Outcome::Done, effects))
+                Ok(((), effects))
             }
-            None => Ok((Outcome::Done, Vec::new())),
+            None => Ok(((), Vec::new())),
         }
     }
 }
 
-fn complete<S: State>(context: &Context<'_, S>, mut review: AccessReview) -> Result<Decided, Stop> {
+fn complete<S: State>(context: &Context<'_, S>, mut review: AccessReview) -> Result<Decided<Box<AccessReview>>, Stop> {
     let revoked = match review.unanswered {
         Fate::Keep => Vec::new(),
         Fate::Revoke => revoke_unanswered(context, &review)?,

@@ -43,7 +43,10 @@ impl CreateReview {
         WriteSet::default()
     }
 
-    pub(in crate::elevation) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(in crate::elevation) fn decide<S: State>(
+        &self,
+        context: &Context<'_, S>,
+    ) -> Result<Decided<Box<AccessReview>>, Stop> {
         let Context { state, tenant, clock, revision, .. } = context;
         if state.access_review(tenant, &self.id)?.is_some() {
             return Err(refused(Refusal::Exists(self.id.clone())));

@@ -44,7 +44,10 @@ impl DecideReview {
         }
     }
 
-    pub(in crate::elevation) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(in crate::elevation) fn decide<S: State>(
+        &self,
+        context: &Context<'_, S>,
+    ) -> Result<Decided<Box<AccessReview>>, Stop> {
         if self.grants.len() > limit::UPDATES_MAX {
             let (given, max) = (self.grants.len() as u64, limit::UPDATES_MAX as u64);
             return Err(crate::Refusal::TooMany { what: "grants to decide on".to_owned(), given, max }.into());

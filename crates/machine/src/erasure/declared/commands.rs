@@ -43,6 +43,7 @@ structs! {
     elevation::Sight { subject, role, scope }
     elevation::WriteEntitlement { put, strict }
     idp::AdvanceNotBefore { subject, time }
+    idp::DeactivateAlias { subject, owner }
     idp::Deprovision { id, object, relation, max }
     idp::Member { id, subject }
     idp::Provision { id, object, relation, expected, profile, is_active, add, remove, only_restricts }
@@ -55,35 +56,11 @@ structs! {
 }
 
 enums! {
-    command::Command {
-        Initialise(a), RaiseVersion(a), AdmitNode(a), RetireNode(a), CreateTenant(a), DeleteTenant(a), CreateRole(a),
-        UpdateRole(a), DeleteRole(a), CreateGrant(a), RevokeGrants(a), RevokeByFilter(a), StartGrants(a),
-        ExpireGrants(a), WriteRelationships(a), DeleteRelationships(a), ConfigureLeases(a), SettleLeases(a),
-        CompactHistory(a), WriteSchema(a), ExpireRelationships(a), DeleteTuples(a), Annotated(a), InstallAuthority(a),
-        DropAuthority(a), CreateJoinToken(a), RevokeJoinToken(a), AdmitByToken(a), ConfigureTenant(a), SetNotBefore(a),
-        Elevate(a), CreateLock(a), DeleteLock(a), ExpireLocks(a), CreateWebhook(a), DeleteWebhook(a),
-        RedeliverEvents(a), NoteDeliveries(a), RotateSigningKey(a), EraseSubject(a), RaiseAlert(a), WitnessHead(a),
-        SetRisk(a), SetLeaderPreference(a), ResetTime(a), DeactivateSubject(a), ReactivateSubject(a),
-        OffboardSubject(a), RestoreCluster(a), BeginImport(a), ImportRecords(a), PruneChanges(a), WriteRoutes(a),
-        Idp(a), SkipEntry(a), SetHistoryRetention(a),
-        RotateWebhookSecret(a)
-    }
-    elevation::Elevation {
-        PutEntitlement(a), DeleteEntitlement(a), Request(a), Review(a), Close(a), ExpireRequests(a), Extend(a), End(a),
-        Grant(a), Revoke(a), Separate(a), Join(a), WriteRole(a), RegisterExternal(a), ChangeContract(a),
-        RemoveExternal(a), CreateReview(a), DecideReview(a), EndReview(a), CompleteReview(a), WriteEntitlement(a),
-        EditEntitlement(a), EditRole(a), ReviewRenewal(a), RetractReview(a), ReportTarget(a), DeleteTarget(a),
-        RequestWithKeepAlive(a)
-    }
-    idp::Step {
-        ConfigureScim(a), Provision(a), Deprovision(a), ConfigureTransmitter(a), ReceiveSignal(a), AdvanceNotBefore(a),
-        ProvisionWithAliases(a), ReceiveDatedSignal(a)
-    }
     command::Update { Create(a), Touch(a), Delete(a), CreateQualified(a), TouchQualified(a), CreateIfAbsent(a) }
     import::Record {
         Schema(a), Role(a, b), Separation(a), Entitlement(a, b), Lock(a), Deactivation(a), External(a), Risk(a),
         Relationship(a), Grant(a), Request(a), ReviewedGrant(a), AccessReview(a), Quotas(a), Webhook(a), Route(a),
-        ScimSettings(a), ScimResource(a), Transmitter(a), RequestTerms(a), ScimAlias(a)
+        ScimSettings(a), ScimResource(a), Transmitter(a), RequestTerms(a), ScimAlias(a), DeactivationOwner(a)
     }
     elevation::Setting {
         Role(a), Scope(a), Who(a), MinDuration(a), DefaultDuration(a), MaxDuration(a), MaxTotal(a), Steps(a),

@@ -27,7 +27,7 @@ impersonal! {
     elevation::DeleteTarget, elevation::EditRole, elevation::EndGrant, elevation::ExpireRequests, elevation::Extension,
     elevation::RetractReview, elevation::StrictRequest, elevation::WriteRole,
     idp::ConfigureScim, idp::ConfigureTransmitter, idp::Expected, idp::Kind, idp::Reaction, idp::Received,
-    idp::ScimSettings, idp::Transmitter,
+    idp::ScimSettings, idp::Transmitter, idp::Owner,
     import::BeginImport, import::Content, import::Progress, import::Refusal,
     model::AccessReviewId, model::AlertRule, model::CaveatName, model::ClusterId, model::DeadLetter,
     model::EntitlementId, model::EventPlace, model::Fate, model::Fingerprint, model::GrantId, model::JoinTokenId,

@@ -11,6 +11,7 @@ structs! {
     elevation::Mirror { target, grant, progress }
     elevation::RequestTerms { request, total_ms, approval }
     elevation::Target { id, selectors, error as quoted, changed_at }
+    idp::Ownership { subject, owner }
     idp::Alias { object, user }
     idp::Entry { id, object, relation, profile, is_active, created_at, modified_at, modified }
     model::AccessRequest {
@@ -76,7 +77,7 @@ enums! {
     crate::WebhookEffect { Put(a), Delete, Told(a), PutLetter(a), DeleteLetter(a), Discarded { first, last } }
     idp::Put {
         ScimSettings(a), NoScimSettings, ScimResource(a), NoScimResource { kind, id }, Transmitter(a), NoTransmitter(a),
-        Signal(a), NoSignal(a), ScimAlias(a), NoScimAlias(a)
+        Signal(a), NoSignal(a), ScimAlias(a), NoScimAlias(a), DeactivationOwner(a)
     }
     model::GrantState {
         Scheduled, Active, Ended { at }, Revoked { at, by, reason }, Relinquished { at }, Lapsed { at },

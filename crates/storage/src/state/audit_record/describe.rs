@@ -110,15 +110,17 @@ impl AuditRecord {
 
 /// Returns whether an effect changes the tenant, or a right over it.
 fn belongs_to(tenant: &TenantId, effect: &Effect, item: &Item) -> bool {
-    match effect {
-        Effect::PutGrant { tenant: of, grant } if *of == TenantId::system() => {
-            grant.scope == portcullis_model::Right::scope(tenant)
-        }
-        _ => item.tenant.as_deref() == Some(tenant.as_str()),
+    if let Effect::PutGrant { tenant: of, grant } = effect
+        && *of == TenantId::system()
+    {
+        grant.scope == portcullis_model::Right::scope(tenant)
+    } else {
+        item.tenant.as_deref() == Some(tenant.as_str())
     }
 }
 
 /// Describes an effect, without the value that it replaced.
+#[expect(clippy::wildcard_enum_match_arm, reason = "every other kind of value is treated alike")]
 fn describe(effect: &Effect) -> Item {
     let (tenant, (variant, value)) = match effect {
         Effect::PutTenant(tenant) => (Some(tenant.id.to_string()), split(to_json(effect))),
@@ -154,6 +156,7 @@ fn describe(effect: &Effect) -> Item {
 }
 
 /// Splits the description of an enum value into the variant's name and its data.
+#[expect(clippy::wildcard_enum_match_arm, reason = "every other kind of value is treated alike")]
 fn split(value: Value) -> (String, Value) {
     match value {
         Value::Object(fields) => fields.into_iter().next().unwrap_or_default(),
@@ -182,6 +185,7 @@ pub(super) fn to_json<T: Serialize>(value: &T) -> Value {
     convert(Serializer::new().serialize(value).expect("INVARIANT: values of the model can be written"))
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "every other kind of value is treated alike")]
 fn convert(content: Content<'_>) -> Value {
     if let Some(spelled) = spelled(&content) {
         return spelled;
@@ -231,6 +235,7 @@ fn list(values: Vec<Content<'_>>) -> Value {
 }
 
 /// Returns the usual spelling of a value, if its type has one.
+#[expect(clippy::wildcard_enum_match_arm, reason = "every other kind of value is treated alike")]
 fn spelled(content: &Content<'_>) -> Option<Value> {
     let name: &str = match content {
         Content::Struct(of) => &of.name,

@@ -2,7 +2,7 @@
 
 use portcullis_audit::{Leaf, Opening, tree};
 use portcullis_machine::elevation::{Progress, Put};
-use portcullis_machine::{Change, Effect, WebhookEffect, since};
+use portcullis_machine::{Change, Direction, Effect, WebhookEffect, since};
 use portcullis_model::{Actor, Alert, EventPlace, WebhookId};
 use sha2::{Digest, Sha256};
 
@@ -88,14 +88,10 @@ impl Batch<'_> {
 
 /// Whether an effect is listed in the leaf. The state machine's internal bookkeeping is not.
 pub(in crate::state) fn is_listed_in_leaf(effect: &Effect) -> bool {
-    !matches!(
-        effect,
-        Effect::RightsReduced(_) | Effect::HoldingsReduced(..) | Effect::Remember { .. } | Effect::Forget { .. }
-    )
+    effect.describe().direction != Direction::Bookkeeping
 }
 
 /// Describes an effect for the leaf. This text is hashed and must never change.
-#[expect(clippy::too_many_lines, reason = "every effect has a text")]
 fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreError> {
     Ok(match effect {
         Effect::Cluster(id) => format!("cluster {id}"),
@@ -173,7 +169,7 @@ fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreEr
             format!("alert {rule} about {}{with}, {times} seen", names.subject(subject)?)
         }
         Effect::RightsReduced(_) | Effect::HoldingsReduced(..) | Effect::Remember { .. } | Effect::Forget { .. } => {
-            unreachable!("INVARIANT: of these no leaf tells")
+            unreachable!("INVARIANT: leaves omit bookkeeping")
         }
     })
 }

@@ -89,7 +89,20 @@ impl Replaced {
             }
             Effect::SigningKeys(_) => self.of(&audit::SIGNING_KEYS)?.map(|old| Effect::SigningKeys(old.into())),
             Effect::WitnessHead(_) => self.of(&audit::WITNESSED_HEAD)?.map(|old| Effect::WitnessHead(old.into())),
-            _ => None,
+            Effect::Cluster(_)
+            | Effect::AdmitNode(_)
+            | Effect::RetireNode(_)
+            | Effect::PutTenant(_)
+            | Effect::Remember { .. }
+            | Effect::Forget { .. }
+            | Effect::HistoryFloor(_)
+            | Effect::RightsReduced(_)
+            | Effect::Webhook { .. }
+            | Effect::EraseSubject { .. }
+            | Effect::Alert { .. }
+            | Effect::HoldingsReduced(..)
+            | Effect::Import { .. }
+            | Effect::PruneChanges { .. } => None,
         })
     }
 

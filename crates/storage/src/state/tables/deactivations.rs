@@ -1,9 +1,12 @@
 //! Deactivations.
 
+use portcullis_machine::idp::{Owner, Ownership};
 use portcullis_model::{Deactivation, Object, TenantId};
 
 use crate::resident::Resident;
+use crate::state::batch::Batch;
 use crate::state::erasure::{ErasureAction, Row, rename_object_key};
+use crate::state::latest::LatestReader;
 use crate::state::reads::{StoreError, decode};
 use crate::state::source::{Page, Source, TableReader};
 use crate::state::table::{Erase, Kind, Table, tables};
@@ -13,6 +16,9 @@ tables! {
     DEACTIVATION: Table<TenantId, Object, Deactivation> = Table::new(0x26, Kind::Versioned, Erase::With(erase))
         .key_renamed_by(rename_object_key)
         .loaded_by(load);
+    /// The owners of deactivations. An erasure lifts the deactivation first, which deletes the row.
+    DEACTIVATION_OWNER: Table<TenantId, Object, Ownership> =
+        Table::new(0xab, Kind::Hashed, Erase::With(|_| Ok(ErasureAction::Stays)));
 }
 
 impl<R: Source> TableReader<R> {
@@ -29,6 +35,29 @@ impl<R: Source> TableReader<R> {
         max: usize,
     ) -> Result<Page<Deactivation>, R::Error> {
         self.rows.page(&DEACTIVATION, tenant, after, max)
+    }
+}
+
+impl LatestReader {
+    /// Returns the owner of a subject's deactivation, if it has one.
+    pub fn deactivation_owner(&self, tenant: &TenantId, subject: &Object) -> Result<Option<Owner>, StoreError> {
+        let Some(deactivation) = self.deactivation(tenant, subject)? else { return Ok(None) };
+        let recorded = self.rows.get(&DEACTIVATION_OWNER, tenant, subject)?;
+        Ok(Some(Owner::resolve(recorded.map(|row| row.owner), &deactivation)))
+    }
+}
+
+impl Batch<'_> {
+    pub(super) fn write_deactivation(
+        &mut self,
+        tenant: &TenantId,
+        subject: &Object,
+        new: Option<&Deactivation>,
+    ) -> Result<(), StoreError> {
+        if self.reads.has(&DEACTIVATION_OWNER, tenant, subject)? {
+            self.delete(&DEACTIVATION_OWNER, tenant, subject)?;
+        }
+        self.put_or_delete(&DEACTIVATION, tenant, subject, new)
     }
 }
 

@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 
 use portcullis_machine::Read;
 use portcullis_machine::idp::{
-    Alias, Entry, Kind as EntryKind, Lookup, Put, Received, Records, ScimSettings, Transmitter,
+    Alias, Entry, Kind as EntryKind, Lookup, Owner, Put, Received, Records, ScimSettings, Transmitter,
 };
 use portcullis_model::{Label, Object, RelationName, Subject, TenantId, Timestamp, TypeName, escape_id};
 
 use super::InUse;
+use super::deactivations::DEACTIVATION_OWNER;
 use super::relationships::{TUPLE, TUPLE_BY_SUBJECT};
 use crate::state::batch::Batch;
 use crate::state::erasure::{ErasureAction, Row};
@@ -184,6 +185,10 @@ impl Records for Reads {
         Ok(self.last_texts(&SCIM_LOOKUP.under(self.keys, tenant, (kind, lookup))).next().transpose()?)
     }
 
+    fn recorded_owner(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Owner>> {
+        Ok(self.get(&DEACTIVATION_OWNER, tenant, subject)?.map(|row| row.owner))
+    }
+
     fn scim_alias(&self, tenant: &TenantId, object: &Object) -> Read<Option<Alias>> {
         Ok(self.get(&SCIM_ALIAS, tenant, object)?)
     }
@@ -211,6 +216,7 @@ impl Batch<'_> {
             Put::Transmitter(transmitter) => self.put(&TRANSMITTER, tenant, &transmitter.id, transmitter),
             Put::NoTransmitter(id) => self.delete(&TRANSMITTER, tenant, id),
             Put::ScimAlias(alias) => self.write_alias(tenant, &alias.object, Some(alias)),
+            Put::DeactivationOwner(row) => self.put(&DEACTIVATION_OWNER, tenant, &row.subject, row),
             Put::NoScimAlias(alias) => self.write_alias(tenant, &alias.object, None),
             Put::Signal(received) => {
                 self.put(&RECEIVED, tenant, &received.event, &())?;

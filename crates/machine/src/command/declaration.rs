@@ -1,0 +1,200 @@
+//! The facts that each command declares, and the macro that derives everything else from them.
+
+use super::{ImportRecords, SetRisk, Update, WriteSchema};
+use crate::elevation::ReviewRequest;
+use crate::idp::Provision;
+
+/// What is known about a command without reading the state. No field has a default, so a new command must decide each.
+#[derive(Clone, Copy, Debug)]
+pub struct Declaration<'a> {
+    /// The oldest cluster version in which every node can apply the command.
+    pub since: u32,
+    pub scope: Scope,
+    pub adds: Adds,
+    pub quota: QuotaClass<'a>,
+    pub time: TimeUse,
+    pub(crate) intent: Intent,
+}
+
+/// Where a command may run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// Only in `system`: it manages the cluster or its tenants, or the leader issues it across tenants.
+    Cluster,
+    /// In any tenant, and it changes no other.
+    Tenant,
+}
+
+/// Whether a command adds access or data. This decides its priority, and whether it may be acknowledged early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Adds {
+    /// It only adds, so delayed visibility is harmless.
+    Only,
+    /// It adds, and may also revoke access.
+    Also,
+    /// It does not add, or must be applied even when space is low.
+    Not,
+}
+
+/// How a command's [`Demand`](crate::Demand) on the quotas is found.
+#[derive(Clone, Copy, Debug)]
+pub enum QuotaClass<'a> {
+    /// No quota measures its rows.
+    Free,
+    /// It adds to the measured storage.
+    Bytes,
+    /// It adds a live grant.
+    Grant,
+    /// It may do nothing but narrow access, so no quota refuses it.
+    Narrows,
+    /// It adds a grant if it approves a request.
+    Approval,
+    Review(&'a ReviewRequest),
+    Updates(&'a [Update]),
+    Members(&'a Provision),
+    Import(&'a ImportRecords),
+    Schema(&'a WriteSchema),
+    Routes,
+    Risk(&'a SetRisk),
+}
+
+/// How a command uses its timestamp. This decides what the leader does while the time is unconfirmed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimeUse {
+    /// It gives access from or until a time.
+    Grants,
+    /// It denies access until or before a time, so a later time is the safe one.
+    Restricts,
+    /// It makes the stamp the log's time.
+    Resets,
+    /// It only records the stamp.
+    Stamps,
+}
+
+/// What a restore to an earlier point takes a later command to have meant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Intent {
+    /// Nothing: the restored cluster repeats it by its own clock, or it fills a new tenant.
+    Ignored,
+    /// Whatever it did, if it was accepted.
+    Writes,
+    /// A removal, even if it was refused because there was nothing to remove.
+    Removes,
+    /// Like `Removes`, of every grant and relationship in its write set.
+    RemovesAll,
+}
+
+/// The names that the rows of [`commands!`] use.
+pub(crate) mod terms {
+    pub(crate) use super::Adds::{Also as AddsAlso, Not as AddsNot, Only as AddsOnly};
+    pub(crate) use super::Intent::{Ignored, Removes, RemovesAll, Writes};
+    pub(crate) use super::QuotaClass::{self as Quota, Bytes, Free, Narrows};
+    pub(crate) use super::TimeUse::{Grants, Resets, Restricts, Stamps};
+    use super::{Adds, Declaration, Intent, Scope, TimeUse};
+    pub(crate) use crate::since::*;
+
+    /// Declares a command of [`Scope::Cluster`], which no quota measures.
+    pub(crate) fn cluster(since: u32, adds: Adds, time: TimeUse, intent: Intent) -> Declaration<'static> {
+        Declaration { since, scope: Scope::Cluster, adds, quota: Free, time, intent }
+    }
+
+    pub(crate) fn tenant(since: u32, adds: Adds, quota: Quota<'_>, time: TimeUse, intent: Intent) -> Declaration<'_> {
+        Declaration { since, scope: Scope::Tenant, adds, quota, time, intent }
+    }
+}
+
+impl QuotaClass<'_> {
+    /// Returns the number of items in a bulk write, and 0 for any other.
+    pub fn items(self) -> usize {
+        match self {
+            Self::Updates(updates) => updates.len(),
+            Self::Members(change) => change.add.len() + change.remove.len(),
+            Self::Import(import) => import.records.len(),
+            Self::Free
+            | Self::Bytes
+            | Self::Grant
+            | Self::Narrows
+            | Self::Approval
+            | Self::Review(_)
+            | Self::Schema(_)
+            | Self::Routes
+            | Self::Risk(_) => 0,
+        }
+    }
+}
+
+/// Defines an enum of commands and all dispatch over it. Variants are encoded by position, so a new row goes last.
+///
+/// A row is `Variant(Type) -> Output = declaration, blank { statements };`.
+/// * `Type` has the methods `write_set` and `decide`, and `decide` must return `Output`.
+/// * A row without `-> Output` is no [`Operation`](crate::Operation): only the leader itself can propose it.
+/// * `blank` clears the command's secrets, if it has any. Audit leaves hash the result, so it cannot change after a release.
+///
+/// The header names the variable that holds the command in a row, and the function that turns the enum into a `Command`.
+macro_rules! commands {
+    (
+        $(#[$meta:meta])*
+        pub enum $name:ident as $it:ident in $wrap:path {$(
+            $(#[$variant_meta:meta])*
+            $variant:ident($type:ty) $(-> $output:ty)? = $declaration:expr $(, blank $blank:block)?;
+        )*}
+    ) => {
+        $(#[$meta])*
+        #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, strum::IntoStaticStr, strum::VariantNames)]
+        pub enum $name {
+            $($(#[$variant_meta])* $variant($type),)*
+        }
+
+        #[expect(unused_variables, reason = "most rows do not depend on the command's content")]
+        impl $name {
+            pub fn declaration(&self) -> $crate::command::Declaration<'_> {
+                use $crate::command::declaration::terms::*;
+                match self { $(Self::$variant($it) => $declaration,)* }
+            }
+
+            /// Returns the declared write set in `tenant`, which holds for any state.
+            pub fn write_set(&self, tenant: &portcullis_model::TenantId) -> $crate::WriteSet {
+                match self { $(Self::$variant($it) => $it.write_set(tenant),)* }
+            }
+
+            /// Clears encrypted keys, hashes of tokens and row keys, which auditors must not read.
+            pub fn blank_secrets(&mut self) {
+                match self { $(Self::$variant($it) => { $($blank)? })* }
+            }
+
+            pub(crate) fn declares_secrets(&self) -> bool {
+                match self { $(Self::$variant(_) => commands!(@is_given $($blank)?),)* }
+            }
+
+            pub(crate) fn decide<S: $crate::State>(
+                &self,
+                context: &$crate::command::Context<'_, S>,
+            ) -> Result<$crate::command::Decided<$crate::Outcome>, $crate::command::Stop> {
+                match self {$(
+                    Self::$variant($it) => {
+                        let (output, effects) $(: $crate::command::Decided<$output>)? = $it.decide(context)?;
+                        Ok(($crate::Output::into_outcome(output), effects))
+                    }
+                )*}
+            }
+        }
+
+        impl $crate::erasure::Personal for $name {
+            fn visit(&mut self, visitor: &mut $crate::erasure::Visitor<'_>) {
+                match self { $(Self::$variant($it) => $crate::erasure::Personal::visit($it, visitor),)* }
+            }
+        }
+
+        $($(impl $crate::Operation for $type {
+            type Output = $output;
+
+            fn proposal(self) -> $crate::Proposal<$output> {
+                $crate::Proposal::new($wrap($name::$variant(self).into()))
+            }
+        })?)*
+    };
+    (@is_given) => { false };
+    (@is_given $blank:block) => { true };
+}
+
+pub(crate) use commands;
