@@ -23,6 +23,7 @@
 //!
 //! Each method lists its own errors, and [`Error`] describes those that all calls share.
 
+#![warn(missing_docs)]
 #![warn(clippy::missing_errors_doc)]
 
 mod age;

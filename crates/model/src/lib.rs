@@ -4,6 +4,8 @@
 //! length limit on construction, including when it is read from disk or the network (`serde` uses the same
 //! constructors). The crate uses no clocks, disks, threads or transport.
 
+#![warn(missing_docs)]
+
 pub mod limit;
 pub mod parse;
 

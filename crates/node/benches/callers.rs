@@ -10,11 +10,10 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_consensus::{Ack, Timing, Traffic, Transport, TransportError};
-use portcullis_machine::command::End;
+use portcullis_machine::command::{CreateGrant, End};
+use portcullis_machine::{Operation, placeholder};
 use portcullis_model::{Actor, BuiltInRole, Context, KeyId, NodeId, Object, Subject, TenantId, Verified, limit};
-use portcullis_node::{
-    Action, ClockSync, Config, Credential, Databases, Dependencies, Node, Request, Right, WriteRequest,
-};
+use portcullis_node::{ClockSync, Config, Credential, Databases, Dependencies, Node, Request, Right, WriteRequest};
 use tokio::time::Instant;
 
 /// Number of measured rounds.
@@ -59,7 +58,7 @@ async fn main() {
     let folder = tempfile::tempdir().unwrap();
     let node = Node::start(config(folder.path().to_owned()), Dependencies::system(Arc::new(Nobody))).await.unwrap();
     let root: Object = "user:root".parse().unwrap();
-    node.initialise(None, Some(root.clone()), Instant::now() + PATIENCE).await.unwrap();
+    node.admin().initialise(None, Some(root.clone()), Instant::now() + PATIENCE).await.unwrap();
     let key = key_of(&node, &root).await;
     let token = Credential::Proven {
         subject: root,
@@ -71,7 +70,7 @@ async fn main() {
     };
     for (name, claim) in [("an API key", key), ("a token", token)] {
         let request = Request { claim, on_behalf_of: None, needs: &[Right::Check], tenant: TenantId::default_tenant() };
-        let admit = || node.admit(black_box(request.clone()), Instant::now() + PATIENCE);
+        let admit = || node.auth().admit(black_box(request.clone()), Instant::now() + PATIENCE);
         let mut admission = admit().await.unwrap();
         let mut times = Vec::new();
         for _ in 0..rounds {
@@ -87,7 +86,7 @@ async fn main() {
         for _ in 0..rounds {
             let started = Instant::now();
             for _ in 0..COUNT {
-                assert!(node.admit_cached(black_box(&cached)).is_some());
+                assert!(node.auth().admit_cached(black_box(&cached)).is_some());
             }
             times.push(started.elapsed() / COUNT);
         }
@@ -99,14 +98,16 @@ async fn main() {
 /// Grants an API key all rights of its holder.
 async fn key_of(node: &Node, holder: &Object) -> Credential {
     let (id, key) = (KeyId::from_bytes([7; KeyId::BYTES]), "api_key:measured".parse::<Object>().unwrap());
-    let action = Action::CreateGrant {
-        id: None,
+    let command = Box::new(CreateGrant {
+        id: placeholder(),
         subject: Subject::Object(key.clone()),
         role: BuiltInRole::Admin.id(),
         scope: holder.clone(),
         start: None,
         end: End::Never,
-    };
+    })
+    .proposal()
+    .generating_id(true);
     let write_request = WriteRequest {
         tenant: TenantId::system(),
         actor: Actor { caller: Subject::Object(holder.clone()), on_behalf_of: None, verified: Verified::Assumed },
@@ -115,9 +116,9 @@ async fn key_of(node: &Node, holder: &Object) -> Credential {
         preconditions: Vec::new(),
         ack: Ack::Everywhere,
         metadata: None,
-        action,
+        proposal: command.untyped(),
     };
-    node.write(write_request, Instant::now() + PATIENCE).await.unwrap();
+    node.writes().write(write_request, Instant::now() + PATIENCE).await.unwrap();
     Credential::Key(id, key)
 }
 

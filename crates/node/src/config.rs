@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use portcullis_consensus::Timing;
-use portcullis_model::{GroupId, NodeId, Region};
-use portcullis_storage::{OPENING_THREADS, log, state};
+use portcullis_model::{NodeId, Region};
+use portcullis_storage::{OPENING_THREADS, ROOT_GROUP, log, state};
 
 /// A node's configuration. Values are validated when they are parsed.
 #[derive(Clone, Debug)]
@@ -67,7 +67,7 @@ pub struct Databases {
 
 impl Default for Databases {
     fn default() -> Self {
-        let (log, state) = (log::Options::default(), state::Options::new(GroupId::FIRST));
+        let (log, state) = (log::Options::default(), state::Options::new(ROOT_GROUP));
         Self {
             log_buffer_bytes: log.write_buffer_bytes,
             state_buffer_bytes: state.write_buffer_bytes,

@@ -11,8 +11,8 @@ use portcullis_machine::command::{
     SetLeaderPreference, SetNotBefore, SetRisk, Update, WitnessHead, WriteRoutes,
 };
 use portcullis_machine::elevation::{DeleteEntitlement, Elevation};
-use portcullis_machine::idp;
 use portcullis_machine::import;
+use portcullis_machine::{Action, Operation, command, idp};
 use portcullis_machine::{Outcome, Precondition, Target};
 use portcullis_model::{
     Actor, Alert, AlertRule, Authority, ClusterId, EventKind, Fingerprint, GrantFilter, KeyId, NodeId, Quota, Revision,
@@ -27,7 +27,7 @@ use crate::internal::{About, Answer, Change, Message};
 use crate::node::Lease;
 use crate::quotas::quota::OverQuota;
 use crate::tasks::health::{Alarm, LowDisk};
-use crate::write::write_request::{Action, WriteRequest};
+use crate::write::write_request::WriteRequest;
 
 fn write_request(action: Action) -> WriteRequest {
     WriteRequest {
@@ -42,7 +42,7 @@ fn write_request(action: Action) -> WriteRequest {
         preconditions: vec![Precondition::At(Target::Role("r".parse().unwrap()), Revision(4))],
         ack: Ack::Quorum,
         metadata: None,
-        action,
+        proposal: action.into(),
     }
 }
 
@@ -52,15 +52,15 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
     let id = "r".parse().unwrap();
     let (permissions, inherits) = (["document#*".parse().unwrap()].into(), ["q".parse().unwrap()].into());
     Some(match previous {
-        None => Action::Initialise(ClusterId([9; 16]), node),
-        Some(Action::Initialise(..)) => Action::AdmitNode(node),
-        Some(Action::AdmitNode(_)) => Action::RetireNode(node),
-        Some(Action::RetireNode(_)) => Action::RaiseVersion(2),
-        Some(Action::RaiseVersion(_)) => Action::CreateTenant(tenant),
-        Some(Action::CreateTenant(_)) => Action::DeleteTenant(tenant),
-        Some(Action::DeleteTenant(_)) => Action::CreateRole { id, permissions, inherits },
-        Some(Action::CreateRole { .. }) => Action::UpdateRole { id, permissions, inherits },
-        Some(Action::UpdateRole { .. }) => Action::DeleteRole(id),
+        None => Action::Initialise(command::Initialise { cluster: ClusterId([9; 16]), node }),
+        Some(Action::Initialise(_)) => Action::AdmitNode(command::AdmitNode { node }),
+        Some(Action::AdmitNode(_)) => Action::RetireNode(command::RetireNode { node }),
+        Some(Action::RetireNode(_)) => Action::RaiseVersion(command::RaiseVersion { version: 2 }),
+        Some(Action::RaiseVersion(_)) => Action::CreateTenant(command::CreateTenant { id: tenant }),
+        Some(Action::CreateTenant(_)) => Action::DeleteTenant(command::DeleteTenant { id: tenant }),
+        Some(Action::DeleteTenant(_)) => Action::CreateRole(command::CreateRole { id, permissions, inherits }),
+        Some(Action::CreateRole(_)) => Action::UpdateRole(command::UpdateRole { id, permissions, inherits }),
+        Some(Action::UpdateRole(_)) => Action::DeleteRole(command::DeleteRole { id }),
         Some(Action::DeleteRole(_)) => Action::CreateGrant {
             id: Some("g".parse().unwrap()),
             subject: "user:a".parse().unwrap(),
@@ -69,15 +69,19 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
             start: Some(Timestamp(1_000)),
             end: End::At(Timestamp(2_000)),
         },
-        Some(Action::CreateGrant { .. }) => Action::RevokeGrants(["g".parse().unwrap()].into()),
+        Some(Action::CreateGrant { .. }) => {
+            Action::RevokeGrants(command::RevokeGrants { ids: ["g".parse().unwrap()].into() })
+        }
         Some(Action::RevokeGrants(_)) => {
             let (subject, role, scope) = ("user:a".parse().ok(), Some(id), None);
-            Action::RevokeByFilter(GrantFilter { subject, role, scope })
+            Action::RevokeByFilter(command::RevokeByFilter { filter: GrantFilter { subject, role, scope } })
         }
-        Some(Action::RevokeByFilter(_)) => {
-            Action::WriteRelationships(vec![Update::Touch("group:g#member@user:a".parse().unwrap())])
+        Some(Action::RevokeByFilter(_)) => Action::WriteRelationships(command::WriteRelationships {
+            updates: vec![Update::Touch("group:g#member@user:a".parse().unwrap())],
+        }),
+        Some(Action::WriteRelationships(_)) => {
+            Action::DeleteRelationships(command::DeleteRelationships { filter: "group#member".parse().unwrap() })
         }
-        Some(Action::WriteRelationships(_)) => Action::DeleteRelationships("group#member".parse().unwrap()),
         Some(Action::DeleteRelationships(_)) => Action::ConfigureLeases(ConfigureLeases {
             length: Some(Duration::from_millis(5_500)),
             renewal: None,
@@ -85,27 +89,35 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
             drift_ppm: Some(10_000),
             roster: Some(Roster::Only([1, 300].into())),
         }),
-        Some(Action::ConfigureLeases(_)) => Action::SettleLeases { changed_at: 300 },
-        Some(Action::SettleLeases { .. }) => Action::WriteSchema("definition user {}".to_owned()),
+        Some(Action::ConfigureLeases(_)) => Action::SettleLeases(command::SettleLeases { changed_at: 300 }),
+        Some(Action::SettleLeases(_)) => {
+            Action::WriteSchema(command::WriteSchema { text: "definition user {}".to_owned() })
+        }
         Some(Action::WriteSchema(_)) => Action::DeleteTuples(DeleteTuples {
             filter: "group:g…#member@user:…#…".parse().unwrap(),
             max: 300,
             partly: true,
         }),
         Some(Action::Annotated(reserved)) => match *reserved {},
-        Some(Action::DeleteTuples(_)) => Action::InstallAuthority(Box::new(Authority {
-            fingerprint: Fingerprint([6; 32]),
-            certificate: vec![1, 2],
-            cross_certificate: vec![4],
-            sealed_key: vec![3],
-        })),
-        Some(Action::InstallAuthority(_)) => Action::DropAuthority(Fingerprint([6; 32])),
+        Some(Action::DeleteTuples(_)) => Action::InstallAuthority(command::InstallAuthority {
+            authority: Authority {
+                fingerprint: Fingerprint([6; 32]),
+                certificate: vec![1, 2],
+                cross_certificate: vec![4],
+                sealed_key: vec![3],
+            },
+        }),
+        Some(Action::InstallAuthority(_)) => {
+            Action::DropAuthority(command::DropAuthority { fingerprint: Fingerprint([6; 32]) })
+        }
         Some(Action::DropAuthority(_)) => Action::CreateJoinToken(CreateJoinToken {
             id: "t".parse().unwrap(),
             proof: [7; 32],
             expires: Timestamp(2_000),
         }),
-        Some(Action::CreateJoinToken(_)) => Action::RevokeJoinToken("t".parse().unwrap()),
+        Some(Action::CreateJoinToken(_)) => {
+            Action::RevokeJoinToken(command::RevokeJoinToken { id: "t".parse().unwrap() })
+        }
         Some(Action::RevokeJoinToken(_)) => {
             Action::AdmitByToken(AdmitByToken { node, token: "t".parse().unwrap(), proof: [7; 32], applicant: [8; 32] })
         }
@@ -124,7 +136,7 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
             target: "user:a".parse().unwrap(),
             end: End::At(Timestamp(2_000)),
         },
-        Some(Action::CreateLock { .. }) => Action::DeleteLock("l".parse().unwrap()),
+        Some(Action::CreateLock { .. }) => Action::DeleteLock(command::DeleteLock { id: "l".parse().unwrap() }),
         Some(Action::DeleteLock(_)) => Action::CreateWebhook(Box::new(CreateWebhook {
             id: "w".parse().unwrap(),
             url: "https://example.org/hook".parse().unwrap(),
@@ -144,11 +156,13 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
             rows: vec![vec![1, 2]],
             last: true,
         }),
-        Some(Action::EraseSubject(_)) => Action::RaiseAlert(Alert {
-            rule: AlertRule::SelfExpansion,
-            subject: "user:a".parse().unwrap(),
-            with: "role:r".parse().ok(),
-            times: 300,
+        Some(Action::EraseSubject(_)) => Action::RaiseAlert(command::RaiseAlert {
+            alert: Alert {
+                rule: AlertRule::SelfExpansion,
+                subject: "user:a".parse().unwrap(),
+                with: "role:r".parse().ok(),
+                times: 300,
+            },
         }),
         Some(Action::RaiseAlert(_)) => Action::WitnessHead(WitnessHead {
             log: "a".to_owned(),
@@ -164,8 +178,10 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
         Some(Action::SetRisk(_)) => {
             Action::SetLeaderPreference(SetLeaderPreference { regions: vec!["a".parse().unwrap()] })
         }
-        Some(Action::SetLeaderPreference(_)) => Action::ResetTime,
-        Some(Action::ResetTime) => Action::DeactivateSubject(DeactivateSubject { subject: "user:a".parse().unwrap() }),
+        Some(Action::SetLeaderPreference(_)) => Action::ResetTime(command::ResetTime),
+        Some(Action::ResetTime(_)) => {
+            Action::DeactivateSubject(DeactivateSubject { subject: "user:a".parse().unwrap() })
+        }
         Some(Action::DeactivateSubject(_)) => {
             Action::ReactivateSubject(ReactivateSubject { subject: "user:a".parse().unwrap() })
         }
@@ -231,7 +247,10 @@ fn change_after(previous: Option<&Change>) -> Option<Change> {
 
 fn message_after(previous: Option<&Message>) -> Option<Message> {
     Some(match previous {
-        None => Message::Write(Box::new(write_request(Action::RaiseVersion(2))), Some([8; 16])),
+        None => Message::Write(
+            Box::new(write_request(Action::RaiseVersion(command::RaiseVersion { version: 2 }))),
+            Some([8; 16]),
+        ),
         Some(Message::Write(..)) => Message::Administer(Change::Promote { id: NodeId(3) }),
         Some(Message::Administer(_)) => Message::About,
         Some(Message::About) => Message::MayLead,
@@ -242,7 +261,11 @@ fn message_after(previous: Option<&Message>) -> Option<Message> {
         Some(Message::CallBack) => Message::CompileSchema("t".parse().unwrap(), 9, "s".to_owned()),
         Some(Message::CompileSchema(..)) => {
             let parent = crate::span::Context { trace: [1; 16], span: [2; 8] };
-            Message::TracedWrite(Box::new(write_request(Action::RaiseVersion(2))), None, parent)
+            Message::TracedWrite(
+                Box::new(write_request(Action::RaiseVersion(command::RaiseVersion { version: 2 }))),
+                None,
+                parent,
+            )
         }
         Some(Message::TracedWrite(..)) => Message::Process,
         Some(Message::Process) => {
@@ -365,7 +388,10 @@ fn messages_are_frozen() {
     let metadata: portcullis_model::Context = r#"{"by":"sync"}"#.parse().unwrap();
     frozen.value(
         "Action::Annotated",
-        &portcullis_machine::metadata::WithMetadata(Some(metadata), Action::RaiseVersion(2)),
+        &portcullis_machine::metadata::WithMetadata(
+            Some(metadata),
+            command::RaiseVersion { version: 2 }.proposal().untyped(),
+        ),
     );
     frozen.chain("Answer", answer_after);
     frozen.chain("Alarm", alarm_after);

@@ -1,16 +1,20 @@
 //! A running node without any transport: the operations that listeners expose, as async functions.
 //!
-//! A node owns its data folder, its Raft group member and its clocks. Checks and lists are served from the local
+//! A [`Process`] hosts a [`Node`] for each Raft group that it replicates. Checks and lists are served from the local
 //! replica, at a version that meets the requested freshness (`read::view`). Writes are forwarded to the leader.
 //!
 //! This crate is internal: its API may change in any release.
+
+#![cfg_attr(not(test), warn(clippy::wildcard_enum_match_arm))]
 
 mod admin;
 mod auth;
 mod config;
 mod entropy;
+pub mod facets;
 mod internal;
 mod node;
+mod process;
 mod quotas;
 mod read;
 pub mod span;
@@ -27,6 +31,7 @@ mod golden_tests;
 pub use admin::address::{Occupant, Replies};
 pub use admin::administer::{AdministerError, Newcomer};
 pub use admin::bootstrap::{ATTEMPT_LIFETIME, Applicant};
+pub use admin::identity::AdoptError;
 pub use admin::rebuild::skip::{UnappliedEntry, probe_log};
 pub use admin::rebuild::{Contents, Rebuild, RebuildError};
 pub use admin::recovery::Recovery;
@@ -38,9 +43,11 @@ pub use config::{ClockSync, Config, Databases};
 pub use entropy::{Entropy, SystemEntropy};
 pub use node::{Lease, MemberStatus, Node};
 pub use portcullis_model::Contextual;
+pub use portcullis_storage::ROOT_GROUP;
 pub use portcullis_storage::state::{AuditMark, Dump, Evidence, GrantSelection, LatestReader, StoreError};
 pub use portcullis_storage::state::{Erased, ErasureCount, ErasureSubscription};
 pub use portcullis_storage::stats::Stats as DatabaseStats;
+pub use process::{Dependencies, Process};
 pub use quotas::quota::{Measured, OverQuota};
 pub use read::audit_log::{AuditLog, AuditLogError, Since};
 pub use read::audit_records::{RecordFilter, SelectedRecord};
@@ -56,7 +63,7 @@ pub use read::lookup::{
 };
 pub use read::trace::Traced;
 pub use read::view::{Freshness, Served, ServedBy, ViewError};
-pub use start::{Dependencies, StartError};
+pub use start::{ReplicaConfig, StartError};
 pub use tasks::certificate_alarms::CertificateTimes;
 pub use tasks::erasure::{Blockers, Erasing, ErasureError, ErasureStep};
 pub use tasks::health::{Alarm, LowDisk};
@@ -69,4 +76,4 @@ pub use type_erased::TypeErased;
 pub use watch::{ChangeKind, CheckWaker, Commit, Records, WatchError, WatchEvent, WatchFilter, Watched, Watcher};
 pub use write::fair_queue::Overloaded;
 pub use write::propose::{WriteError, Written};
-pub use write::write_request::{Action, WriteRequest};
+pub use write::write_request::WriteRequest;

@@ -1,94 +1,69 @@
 //! The node itself.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{join, join_all};
-use portcullis_consensus::clock::{Clock, Reading};
+use portcullis_consensus::clock::Reading;
 use portcullis_consensus::{AnswerError, CallError, Group, LeaseStatus, NodeRole, NodeStatus, Status, TransportError};
-use portcullis_fault::Points;
-use portcullis_lease::Faults;
-use portcullis_model::{ClusterId, GroupId, IdempotencyKey, NodeId, Timestamp};
+use portcullis_model::{ClusterId, GroupId, NodeId, Timestamp};
 use portcullis_storage::codec;
 use portcullis_storage::state::{Reader, Sum};
 use portcullis_storage::stats::{LogStats, Stats};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{SetOnce, watch};
 
-use crate::admin::address::AnnouncedAddresses;
-use crate::admin::identity::Identity;
-use crate::admin::recovery::Pending;
 use crate::admin::silence::Silences;
-use crate::auth::credential_status::Uses;
 use crate::auth::refused_calls::RefusedCalls;
-use crate::config::Config;
-use crate::entropy::Entropy;
 use crate::internal::{About, Answer, Message};
+use crate::process::Process;
 use crate::quotas::accounts::Accounts;
 use crate::read::lookup::LookupCache;
 use crate::read::past::HistoricalViewCache;
-use crate::read::worker_pool::WorkerPool;
 use crate::tasks::health::{Alarm, Health};
 use crate::tasks::replication::RaisedAlarms;
 use crate::time::Time;
 use crate::watch::Watchers;
 use crate::write::fair_queue::FairQueue;
-use crate::write::precompile::Precompiler;
 use crate::write::write_budget::WriteBudget;
 
-/// A running node.
+/// A process's replica of one Raft group. Its operations are grouped into [facets](crate::facets).
+///
+/// Its caches are keyed by its own revisions, and a majority of its own group confirms its time, so neither is shared.
 pub struct Node {
-    pub(crate) config: Config,
-    pub(crate) identity: Identity,
+    pub(crate) process: Arc<Process>,
+    pub(crate) group_id: GroupId,
+    pub(crate) this: Weak<Self>,
     pub(crate) lineage: std::sync::OnceLock<portcullis_storage::state::Lineage>,
     pub(crate) group: Arc<Group>,
     pub(crate) reader: Reader,
     pub(crate) log_stats: LogStats,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) entropy: Arc<dyn Entropy>,
     /// When the replica was last known to have published every acknowledged write.
     pub(crate) last_fresh: watch::Sender<Reading>,
     pub(crate) health: Health,
-    pub(crate) gate: crate::admin::split::Gate,
     pub(crate) time: Time,
-    /// Failpoints.
-    pub(crate) points: Points,
     /// The historical view cache.
     pub(crate) remade: HistoricalViewCache,
     /// The lookups that may get another page.
     pub(crate) lookups: LookupCache,
     /// The active watchers.
     pub(crate) watchers: Watchers,
-    /// A pending administrator recovery.
-    pub(crate) recovery: Pending,
-    /// When keys were last used.
-    pub(crate) uses: Uses,
     /// The calls that were recently refused for lack of rights.
     pub(crate) refused: RefusedCalls,
     /// Per-tenant usage counters.
     pub(crate) accounts: Accounts,
-    /// The worker pool for expensive evaluations.
-    pub(crate) pool: Arc<WorkerPool>,
     /// The fair queue for write proposals, while this node leads.
     pub(crate) writers: Arc<FairQueue>,
     /// Bounds the bytes of writes that are not yet visible, while this node leads.
     pub(crate) write_budget: Arc<WriteBudget>,
-    /// Compiles schemas before they are applied.
-    pub(crate) precompiler: Precompiler,
     /// The replication alarms, while this node leads.
     pub(crate) replication_alarms: RaisedAlarms,
-    /// Injected faults (mutants). Empty outside tests.
-    pub(crate) faults: Faults,
     /// The fatal error, set if the replica has diverged or the node was removed.
     pub(crate) fatal_error: SetOnce<String>,
     /// Whether it was started to join an existing cluster, and so must not create one.
     pub(crate) must_join: AtomicBool,
-    /// A random number that tells this process from one on a copy of the data folder.
-    pub(crate) process: u64,
-    /// The addresses that other members have announced.
-    pub(crate) announced: AnnouncedAddresses,
     /// How long members that are being moved or replaced have been silent.
     pub(crate) silences: Silences,
     /// Held during an automatic promotion.
@@ -136,37 +111,28 @@ pub struct Lease {
 }
 
 impl Node {
+    pub fn process(&self) -> &Arc<Process> {
+        &self.process
+    }
+
+    /// Returns a handle for work that outlives the call.
+    pub(crate) fn shared(&self) -> Arc<Self> {
+        self.this.upgrade().expect("INVARIANT: a node exists only inside its `Arc`")
+    }
+
     /// Its id.
     pub fn id(&self) -> NodeId {
-        self.config.id
+        self.process.config.id
     }
 
     /// The group that it belongs to.
     pub fn group_id(&self) -> GroupId {
-        GroupId::FIRST
+        self.group_id
     }
 
     /// The identity of its cluster, once it has one.
     pub fn cluster(&self) -> Option<ClusterId> {
-        self.identity.cluster()
-    }
-
-    /// Sets the node's cluster permanently. Fails if it already belongs to another.
-    pub fn adopt(&self, cluster: ClusterId) -> Result<ClusterId, String> {
-        self.identity.adopt(cluster)
-    }
-
-    /// Generates an idempotency key, so that a write submitted without one can be retried.
-    pub fn new_key(&self) -> IdempotencyKey {
-        let key = format!("{:032x}", u128::from_be_bytes(self.entropy.bytes()));
-        IdempotencyKey::new(&key).expect("INVARIANT: the key matches the grammar")
-    }
-
-    /// Returns unpredictable random bytes.
-    pub fn secret<const BYTES: usize>(&self) -> [u8; BYTES] {
-        let mut secret = [0; BYTES];
-        secret.chunks_mut(16).for_each(|piece| piece.copy_from_slice(&self.entropy.bytes()[..piece.len()]));
-        secret
+        self.process.identity.cluster()
     }
 
     /// Returns whether a node id is retired.
@@ -193,6 +159,21 @@ impl Node {
         if self.fatal_error.set(why).is_ok() {
             tracing::error!(why = self.fatal_error.get(), "this node has stopped serving");
         }
+    }
+
+    /// Returns the leader's client address, as known to this node.
+    pub fn leader_address(&self) -> Option<String> {
+        self.group.leader().map(|(_, peer)| peer.client)
+    }
+
+    /// Returns the leader, as known to this node.
+    pub fn leader(&self) -> Option<NodeId> {
+        self.group.leader().map(|(leader, _)| leader)
+    }
+
+    /// Returns whether this node acts for the cluster towards webhook receivers and the backup location.
+    pub fn represents_cluster(&self) -> bool {
+        self.leader() == Some(self.id()) && self.process().withheld().is_none()
     }
 
     /// The group as this node sees it. Not linearizable.
@@ -245,13 +226,13 @@ impl Node {
 
     /// Returns when a member's certificate expires, if nodes use certificates.
     async fn certificate_ends_of(&self, node: &NodeStatus) -> Option<Timestamp> {
-        let own = self.certificate_ends()?;
-        if node.id == self.id() { Some(own) } else { self.fetch_credential_status(node).await?.certificate_ends }
+        let own = self.process().certificate_ends()?;
+        if node.id == self.id() { Some(own) } else { self.auth().fetch_credential_status(node).await?.certificate_ends }
     }
 
     async fn member_status(&self, node: NodeStatus) -> MemberStatus {
         let about = if node.id == self.id() {
-            Ok(About { alarms: self.alarms(), ..self.about() })
+            Ok(About { alarms: self.monitor().alarms(), ..self.about() })
         } else {
             self.query_about(&node).await
         };
@@ -292,7 +273,7 @@ impl Node {
 
     async fn query_about(&self, node: &NodeStatus) -> Result<About, CallError> {
         let message = codec::encode(&Message::About);
-        let answer = self.group.call(node.id, &node.peer, message, self.config.timing.query_timeout()).await?;
+        let answer = self.group.call(node.id, &node.peer, message, self.process.config.timing.query_timeout()).await?;
         match codec::decode(&answer) {
             Ok(Answer::About(about)) => Ok(about),
             _ => Err(CallError::Confused("the response is not a status".to_owned())),
@@ -308,9 +289,9 @@ impl Node {
             visible: self.visible().0,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             command_version: self.command_version(),
-            wall_ms: self.clock.wall().0,
-            disk_free_bytes: self.disk_free_bytes(),
-            disk_reserve_bytes: self.config.disk_reserve_bytes,
+            wall_ms: self.process.clock.wall().0,
+            disk_free_bytes: self.monitor().disk_free_bytes(),
+            disk_reserve_bytes: self.process.config.disk_reserve_bytes,
             alarms: self.alarms_for_peers(),
             lease: self.lease(),
         }
@@ -338,25 +319,25 @@ impl Node {
     async fn handle_message(&self, from: NodeId, body: &[u8]) -> Answer {
         match codec::decode(body) {
             Ok(Message::Write(write_request, ticket)) => {
-                self.write_as_leader(*write_request, ticket.map(|ticket| (from, ticket))).await
+                self.writes().write_as_leader(*write_request, ticket.map(|ticket| (from, ticket))).await
             }
             Ok(Message::TracedWrite(write_request, ticket, parent)) => {
-                self.write_in_trace(from, *write_request, ticket, parent).boxed().await
+                self.writes().write_in_trace(from, *write_request, ticket, parent).boxed().await
             }
-            Ok(Message::Administer(change)) => self.administer_as_leader(change).await,
+            Ok(Message::Administer(change)) => self.admin().administer_as_leader(change).await,
             Ok(Message::About) => Answer::About(self.about()),
             Ok(Message::MayLead) => Answer::MayLead(self.group.may_lead()),
             Ok(Message::ShouldLead) => Answer::MayLead(self.group.may_lead() && !self.group.has_stalled()),
-            Ok(Message::Proofs) => Answer::Proofs(self.proofs()),
+            Ok(Message::Proofs) => Answer::Proofs(self.auth().proofs()),
             Ok(Message::StateHash(revision)) => Answer::StateHash(self.state_hash(revision).map(Sum::to_bytes)),
             Ok(Message::CompileSchema(tenant, version, text)) => {
-                self.precompiler.compile(&tenant, version, &text).await;
+                self.process.precompiler.compile(&tenant, version, &text).await;
                 Answer::SchemaCompiled
             }
-            Ok(Message::Process) => Answer::Process(self.process),
-            Ok(Message::Announce(announcement)) => self.answer_announcement(from, announcement).boxed().await,
-            Ok(Message::CallBack) => self.reaches(from).await,
-            Ok(Message::Replication) => Answer::Replication(self.own_replication()),
+            Ok(Message::Process) => Answer::Process(self.process.instance),
+            Ok(Message::Announce(announcement)) => self.admin().answer_announcement(from, announcement).boxed().await,
+            Ok(Message::CallBack) => self.monitor().reaches(from).await,
+            Ok(Message::Replication) => Answer::Replication(self.monitor().own_replication()),
             Err(error) => Answer::Failed(error.to_string()),
         }
     }

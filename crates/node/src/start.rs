@@ -7,29 +7,22 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use portcullis_consensus::clock::{Clock, Reading, SystemClock};
+use portcullis_consensus::clock::Reading;
 use portcullis_consensus::{Group, Options, Parts, Peer, Transport, offline};
-use portcullis_fault::Points;
-use portcullis_lease::Faults;
-use portcullis_model::{ClusterId, GroupId};
-use portcullis_storage::{log, state};
-use tokio::runtime::Handle;
+use portcullis_model::GroupId;
+use portcullis_storage::{ROOT_GROUP, log, state};
 use tokio::sync::{SetOnce, watch};
 use tokio::time::Instant;
 
-use crate::admin::address::AnnouncedAddresses;
-use crate::admin::identity::Identity;
-use crate::admin::recovery::Pending;
+use crate::admin::identity::AdoptError;
 use crate::admin::silence::Silences;
-use crate::auth::credential_status::Uses;
 use crate::auth::refused_calls::RefusedCalls;
 use crate::config::{Config, Databases};
-use crate::entropy::{Entropy, SystemEntropy};
 use crate::node::Node;
+use crate::process::{Dependencies, Process};
 use crate::quotas::accounts::Accounts;
 use crate::read::lookup::{LookupCache, expire_cached_lookups};
 use crate::read::past::HistoricalViewCache;
-use crate::read::worker_pool::WorkerPool;
 use crate::tasks::compare::keep_comparing;
 use crate::tasks::erasure::purge_erased_subjects;
 use crate::tasks::health::{Health, monitor_health};
@@ -41,7 +34,7 @@ use crate::tasks::settle::settle_leases;
 use crate::time::{Time, confirm_time, reset_after_first_sync};
 use crate::watch::Watchers;
 use crate::write::fair_queue::FairQueue;
-use crate::write::precompile::{Precompiler, precompile_entitlements};
+use crate::write::precompile::precompile_entitlements;
 use crate::write::propose;
 use crate::write::write_budget::WriteBudget;
 
@@ -58,32 +51,13 @@ const INTACT_FAILURES: [(&str, &str); 6] = [
     ("While lock file", "is another process using it? stop that process, or give this node its own data folder"),
 ];
 
-/// A node's injected dependencies.
-pub struct Dependencies {
-    /// The transport to other nodes.
+/// What distinguishes the replicas of a process.
+pub struct ReplicaConfig {
+    pub group: GroupId,
+    /// The folder that holds `log/` and `state/`.
+    pub folder: PathBuf,
+    /// Reaches the other members of this group.
     pub transport: Arc<dyn Transport>,
-    /// The clocks.
-    pub clock: Arc<dyn Clock>,
-    /// Randomness.
-    pub entropy: Arc<dyn Entropy>,
-    /// How the log is written.
-    pub writing: log::Writing,
-    /// The worker pool for expensive evaluations, with [`Node::worker_threads`] threads. Without one, they run on the
-    /// caller's task.
-    pub long: Option<Handle>,
-    /// Injected faults (mutants). Empty outside tests.
-    pub faults: Faults,
-    /// Failpoints. Inactive outside tests.
-    pub points: Points,
-}
-
-impl Dependencies {
-    /// Uses the system's clocks and randomness, and a dedicated log writer thread.
-    pub fn system(transport: Arc<dyn Transport>) -> Self {
-        let (clock, entropy) = (Arc::new(SystemClock), Arc::new(SystemEntropy));
-        let (faults, points) = (Faults::default(), Points::default());
-        Self { transport, clock, entropy, writing: log::Writing::Thread, long: None, faults, points }
-    }
 }
 
 /// Why a node failed to start.
@@ -141,6 +115,8 @@ pub enum StartError {
         /// The last entry that the state includes.
         applied: u64,
     },
+    #[error(transparent)]
+    Identity(#[from] AdoptError),
     /// The consensus layer failed to start.
     #[error(transparent)]
     Consensus(#[from] portcullis_consensus::StartError),
@@ -148,66 +124,67 @@ pub enum StartError {
 
 impl Node {
     /// Opens the data folder and starts the node. It serves requests once it belongs to a cluster that has a leader.
-    pub fn start(config: Config, seams: Dependencies) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
+    pub fn start(config: Config, dependencies: Dependencies) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
+        let replica = ReplicaConfig {
+            group: ROOT_GROUP,
+            folder: config.data_dir.clone(),
+            transport: Arc::clone(&dependencies.transport),
+        };
+        Self::start_in(Process::new(config, dependencies), replica)
+    }
+
+    /// Starts a replica in a process that may host others.
+    pub fn start_in(
+        process: Arc<Process>,
+        replica: ReplicaConfig,
+    ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
         async move {
-            let Dependencies { transport, clock, entropy, writing, long, faults, points } = seams;
-            let (log, locked, store) = open(&config, &*clock, writing, faults, &points)?;
-            let (adopter, log_stats) = (log.adopter(), log.stats());
-            let identity = Identity::new(
-                log.cluster().map(ClusterId),
-                Arc::new(move |cluster: ClusterId| adopter.adopt(cluster.0).map_err(|error| error.to_string())),
-            );
+            let Process { config, clock, .. } = &*process;
+            let (log, locked, store) = open(&process, &replica)?;
+            process.identity.attach(&log)?;
+            let log_stats = log.stats();
             let reader = store.reader();
             if let Err(error) = precompile_entitlements(&reader) {
                 tracing::warn!(%error, "cannot compile the conditions of entitlements in advance");
             }
             let options = Options { me: config.id, timing: config.timing, snapshot_every: config.snapshot_every };
-            let seed = u64::from_be_bytes(entropy.bytes()[..8].try_into().expect("INVARIANT: eight of sixteen bytes"));
+            // Replicas of one process must not draw the same election timeouts.
+            let seed = process.instance ^ u64::from(replica.group.0 ^ ROOT_GROUP.0);
             let locked_for = clock.read().lazy_since(&locked);
             let parts = Parts {
                 log,
                 locked_for,
                 store,
-                transport,
-                clock: Arc::clone(&clock),
+                transport: replica.transport,
+                clock: Arc::clone(clock),
                 seed,
-                faults,
-                points: points.clone(),
+                faults: process.faults,
+                points: process.points.clone(),
             };
             let group = Group::start(options, parts).await?;
             let (last_fresh, _) = watch::channel(clock.read());
             let writers = FairQueue::new(propose::places(config.timing));
-            let node = Arc::new(Self {
-                identity,
+            let node = Arc::new_cyclic(|this| Self {
+                process: Arc::clone(&process),
+                group_id: replica.group,
+                this: this.clone(),
                 lineage: OnceLock::new(),
                 group,
                 refused: RefusedCalls::new(reader.subscribe_to_erasures()),
                 reader,
                 log_stats,
-                clock,
-                entropy,
                 last_fresh,
-                points,
                 health: Health::default(),
-                gate: crate::admin::split::Gate::default(),
                 time: Time::new(config.max_clock_error_ms),
-                uses: Uses::read(&config.data_dir),
-                recovery: Pending::read(&config.data_dir),
                 lookups: LookupCache::new(config.databases.lookup_cache_bytes),
-                config,
                 remade: HistoricalViewCache::default(),
                 watchers: Watchers::default(),
                 accounts: Accounts::new(),
-                pool: Arc::new(WorkerPool::new(long)),
                 writers,
                 write_budget: WriteBudget::new(),
-                precompiler: Precompiler::default(),
                 replication_alarms: RaisedAlarms::default(),
-                faults,
                 fatal_error: SetOnce::new(),
                 must_join: AtomicBool::new(false),
-                process: seed,
-                announced: AnnouncedAddresses::default(),
                 silences: Silences::default(),
                 promotion: tokio::sync::Mutex::new(()),
                 removal: tokio::sync::Mutex::new(()),
@@ -247,22 +224,17 @@ impl Node {
 
 /// Opens the log and state databases, and returns a time at which the log was locked. Fails if there is a gap between
 /// the end of the state and the start of the log.
-fn open(
-    config: &Config,
-    clock: &dyn Clock,
-    writing: log::Writing,
-    faults: Faults,
-    points: &Points,
-) -> Result<(log::Log, Reading, state::Store), StartError> {
+fn open(process: &Process, replica: &ReplicaConfig) -> Result<(log::Log, Reading, state::Store), StartError> {
+    let Process { ref config, ref clock, ref points, ref writing, faults, .. } = *process;
     let folder = |name: &str| {
-        let path = config.data_dir.join(name);
+        let path = replica.folder.join(name);
         let made = std::fs::create_dir_all(&path);
         made.map(|()| path.clone()).map_err(|source| StartError::Folder { path, source })
     };
     let (log_folder, state_folder) = (folder("log")?, folder("state")?);
     let Databases { log_buffer_bytes, state_buffer_bytes, wal_bytes, opening_threads, .. } = config.databases;
     let options = log::Options {
-        writing,
+        writing: writing.clone(),
         faults,
         write_buffer_bytes: log_buffer_bytes,
         tail_bytes: config.databases.log_tail_bytes,
@@ -271,7 +243,7 @@ fn open(
         points: points.clone(),
         ..log::Options::default()
     };
-    let log = log::Log::open(&log_folder, &options, log::Owner { group: GroupId::FIRST.0, node: config.id.0 });
+    let log = log::Log::open(&log_folder, &options, log::Owner { group: replica.group.0, node: config.id.0 });
     let log = log.map_err(|error| {
         let log::OpenError::RocksDb { path, source } = &error else { return error.into() };
         inaccessible(path, source.to_string()).unwrap_or_else(|| error.into())
@@ -286,7 +258,7 @@ fn open(
         opening_threads,
         points: points.clone(),
         faults,
-        ..state::Options::new(GroupId::FIRST)
+        ..state::Options::new(replica.group)
     };
     let store = state::Store::open(&state_folder, &options, &mut progress).map_err(|error| {
         let state::OpenError::RocksDb { path, source } = &error else { return error.into() };

@@ -14,17 +14,15 @@ use std::time::{Duration, SystemTime};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use portcullis_consensus::{NodeRole, NodeStatus};
-use portcullis_machine::command::{End, Update};
-use portcullis_machine::elevation::Elevation;
-use portcullis_machine::idp::{SIGNAL_RETENTION_MS, Step};
+use portcullis_machine::command::{TimeUse, Update, WriteRelationships};
+use portcullis_machine::idp::SIGNAL_RETENTION_MS;
 use portcullis_machine::import::Record;
-use portcullis_machine::since;
+use portcullis_machine::{Command, since};
 use portcullis_model::{Clock, Timestamp};
 use tokio::sync::{Notify, watch};
 
 use crate::node::Node;
 use crate::tasks::health::Alarm;
-use crate::write::write_request::{Action, Adds};
 use estimate::{Certainty, Estimate, Range, Round, Sample};
 pub(crate) use reset::reset_after_first_sync;
 pub use reset::{TimeFinding, TimeReport};
@@ -57,47 +55,6 @@ struct Now {
 impl Now {
     fn is_confirmed(&self) -> bool {
         self.certainty == Certainty::Confirmed
-    }
-}
-
-/// How an action uses its timestamp.
-#[derive(Clone, Copy)]
-enum TimeUse {
-    /// It gives access from or until a time.
-    Grants,
-    /// It denies access until or before a time, so a later time is the safe one.
-    Restricts,
-    /// It makes the stamp the log's time.
-    Resets,
-    /// It only records the stamp.
-    Records,
-}
-
-impl TimeUse {
-    fn of(action: &Action) -> Self {
-        match action {
-            Action::CreateGrant { start: None, end: End::Never, .. } => Self::Records,
-            Action::CreateGrant { .. } | Action::CreateJoinToken(_) | Action::AdmitByToken(_) => Self::Grants,
-            Action::CreateLock { end: End::After(_), .. } | Action::SetNotBefore(_) => Self::Restricts,
-            Action::Idp(step) if step.signal().is_some() || matches!(**step, Step::AdvanceNotBefore(_)) => {
-                Self::Restricts
-            }
-            Action::ResetTime => Self::Resets,
-            // These create no grant, and may revoke some.
-            Action::Elevate { step, .. }
-                if matches!(
-                    **step,
-                    Elevation::WriteRole(_)
-                        | Elevation::PutEntitlement(_)
-                        | Elevation::WriteEntitlement(_)
-                        | Elevation::EditEntitlement(_)
-                ) =>
-            {
-                Self::Records
-            }
-            Action::Elevate { .. } if action.adds() != Adds::Not => Self::Grants,
-            _ => Self::Records,
-        }
     }
 }
 
@@ -136,13 +93,13 @@ impl Node {
         if now.certainty == Certainty::Disputed { self.plain(now.best) } else { self.reached_clock() }
     }
 
-    /// Returns the clock with which the leader stamps an action, or the uncertainty in milliseconds if it cannot.
-    pub(crate) async fn clock_for(&self, action: &Action) -> Result<Clock, i64> {
+    /// Returns the clock with which the leader stamps a command, or the uncertainty in milliseconds if it cannot.
+    pub(crate) async fn clock_for(&self, command: &Command) -> Result<Clock, i64> {
         let now = self.examined_now().await;
-        if let Some(ahead_ms) = self.premature_expiry_ms(action, &now) {
+        if let Some(ahead_ms) = self.premature_expiry_ms(command, &now) {
             return Err(ahead_ms);
         }
-        match (TimeUse::of(action), now.is_confirmed()) {
+        match (command.declaration().time, now.is_confirmed()) {
             // The state machine counts from the last stamp of the log if that is later.
             (TimeUse::Grants, true) => self.log_ahead_ms(&now).map_or(Ok(self.covering(&now)), Err),
             (TimeUse::Grants | TimeUse::Resets, false) => Err(now.latest.0 - now.earliest.0),
@@ -151,8 +108,8 @@ impl Node {
                 let best = self.reached(&now).max(self.last_stamp().unwrap_or(now.earliest));
                 Ok(self.covering(&Now { best, earliest: best, ..now }))
             }
-            (TimeUse::Records, false) => Ok(self.plain(self.reached(&now))),
-            (TimeUse::Resets | TimeUse::Restricts | TimeUse::Records, true) => Ok(self.covering(&now)),
+            (TimeUse::Stamps, false) => Ok(self.plain(self.reached(&now))),
+            (TimeUse::Resets | TimeUse::Restricts | TimeUse::Stamps, true) => Ok(self.covering(&now)),
         }
     }
 
@@ -194,9 +151,26 @@ impl Node {
             {
                 None
             }
-            alarm => Some(alarm),
+            alarm @ (Alarm::DiskReserve { .. }
+            | Alarm::MemoryBudget { .. }
+            | Alarm::ClockDeviates { .. }
+            | Alarm::ClockUnsynchronised
+            | Alarm::ClockError { .. }
+            | Alarm::TenantsSpilled { .. }
+            | Alarm::CertificateEnds { .. }
+            | Alarm::TimeUnconfirmed { .. }
+            | Alarm::TimeAhead { .. }
+            | Alarm::JwksStale { .. }
+            | Alarm::JwksUnavailable { .. }
+            | Alarm::BackupFailed { .. }
+            | Alarm::AuthorityEnds { .. }
+            | Alarm::ServingCertificateEnds { .. }
+            | Alarm::ArchiveFailed { .. }
+            | Alarm::TargetFailing { .. }
+            | Alarm::InvariantBroken { .. }
+            | Alarm::ClusterSplit { .. }) => Some(alarm),
         };
-        self.alarms().into_iter().filter_map(translate).collect()
+        self.monitor().alarms().into_iter().filter_map(translate).collect()
     }
 
     /// Returns the time after waiting briefly for the first comparison since a start or a step.
@@ -226,11 +200,11 @@ impl Node {
         (ahead_ms > 0 && ahead_ms.unsigned_abs() > self.deviation_ms_max()).then_some(ahead_ms)
     }
 
-    /// Returns how far the log is ahead, if the action has a relationship, an event or an imported grant that has expired only by
+    /// Returns how far the log is ahead, if the command has a relationship, an event or an imported grant that has expired only by
     /// the time of the log. The state machine would drop the relationship, which may be an exclusion, reject the event for good,
     /// and overlook the grant when its entitlement is narrowed.
-    fn premature_expiry_ms(&self, action: &Action, now: &Now) -> Option<i64> {
-        let expires = first_expiry(action, now.earliest)?;
+    fn premature_expiry_ms(&self, command: &Command, now: &Now) -> Option<i64> {
+        let expires = first_expiry(command, now.earliest)?;
         let ahead_ms = self.last_stamp().filter(|logged| expires <= *logged)?.0 - now.earliest.0;
         (ahead_ms.unsigned_abs() > self.deviation_ms_max()).then_some(ahead_ms)
     }
@@ -240,11 +214,11 @@ impl Node {
     }
 
     fn deviation_ms_max(&self) -> u64 {
-        DEVIATION_MS_MAX.max(self.config.max_clock_error_ms.saturating_mul(2))
+        DEVIATION_MS_MAX.max(self.process.config.max_clock_error_ms.saturating_mul(2))
     }
 
     fn now(&self) -> Now {
-        let (boot_ms, local) = (self.boot_ms(), self.clock.wall());
+        let (boot_ms, local) = (self.boot_ms(), self.process.clock.wall());
         let verdict = self.time.estimate.borrow().verdict(local.0 - boot_ms);
         let at = |offset: i64| Timestamp(boot_ms + offset);
         let (earliest, latest) = (at(verdict.possible.low), at(verdict.possible.high));
@@ -253,37 +227,44 @@ impl Node {
 
     fn covering(&self, now: &Now) -> Clock {
         let uncertainty_ms = now.best.0.abs_diff(now.earliest.0).max(now.best.0.abs_diff(now.latest.0));
-        Clock { reading: now.best, error_ms: self.config.max_clock_error_ms.saturating_add(uncertainty_ms) }
+        Clock { reading: now.best, error_ms: self.process.config.max_clock_error_ms.saturating_add(uncertainty_ms) }
     }
 
     fn plain(&self, reading: Timestamp) -> Clock {
-        Clock { reading, error_ms: self.config.max_clock_error_ms }
+        Clock { reading, error_ms: self.process.config.max_clock_error_ms }
     }
 
     fn boot_ms(&self) -> i64 {
-        i64::try_from(self.clock.read().boot.as_millis()).expect("INVARIANT: the uptime in milliseconds fits an i64")
+        i64::try_from(self.process.clock.read().boot.as_millis())
+            .expect("INVARIANT: the uptime in milliseconds fits an i64")
     }
 }
 
-/// Returns the first expiration after a time among the relationships that an action writes or the live grants that it imports, or
+/// Returns the first expiration after a time among the relationships that a command writes or the live grants that it imports, or
 /// that of its security event.
-fn first_expiry(action: &Action, after: Timestamp) -> Option<Timestamp> {
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other command compares a given time with its stamp")]
+fn first_expiry(command: &Command, after: Timestamp) -> Option<Timestamp> {
     let expiry = |update: &Update| match update {
         Update::CreateQualified(tuple) | Update::TouchQualified(tuple) | Update::CreateIfAbsent(tuple) => {
             tuple.qualifier.expires
         }
         Update::Create(_) | Update::Touch(_) | Update::Delete(_) => None,
     };
-    let end = |record: &Record| match record {
-        Record::Grant(record) if record.grant.state.is_live() => record.grant.window.end,
-        _ => None,
+    let end = |record: &Record| {
+        if let Record::Grant(record) = record
+            && record.grant.state.is_live()
+        {
+            record.grant.window.end
+        } else {
+            None
+        }
     };
-    match action {
-        Action::ImportRecords(import) => import.records.iter().filter_map(end).filter(|ends| *ends > after).min(),
-        Action::WriteRelationships(updates) => {
+    match command {
+        Command::ImportRecords(import) => import.records.iter().filter_map(end).filter(|ends| *ends > after).min(),
+        Command::WriteRelationships(WriteRelationships { updates }) => {
             updates.iter().filter_map(expiry).filter(|expires| *expires > after).min()
         }
-        Action::Idp(step) if let Some(signal) = step.signal() => {
+        Command::Idp(step) if let Some(signal) = step.signal() => {
             Some(signal.received.issued.plus_ms(SIGNAL_RETENTION_MS)).filter(|expires| *expires > after)
         }
         _ => None,
@@ -318,7 +299,7 @@ async fn compare(node: &Node) {
     let members = node.group_status().nodes;
     let voters: Vec<&NodeStatus> = members.iter().filter(|member| member.role != NodeRole::Learner).collect();
     let before = node.boot_ms();
-    let wall = node.clock.wall().0;
+    let wall = node.process.clock.wall().0;
     let own = Sample { offset: Range { low: wall - node.boot_ms(), high: wall - before }, is_steady_peer: false };
     let local = own.offset.low;
     let mut samples = Vec::from_iter(voters.iter().any(|voter| voter.id == node.id()).then_some(own));

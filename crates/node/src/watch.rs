@@ -25,6 +25,7 @@ use portcullis_machine::{Change, Effect};
 use portcullis_model::{Actor, Context, Reason, Revision, TenantId, Timestamp, Token};
 use tokio::time::Instant;
 
+use crate::facets::Watches;
 use crate::node::Node;
 use crate::quotas::quota::{OverQuota, Watching};
 use crate::read::view::ViewError;
@@ -134,32 +135,27 @@ pub(crate) struct Watchers {
     tail: Tail,
 }
 
-impl Node {
+impl Watches<'_> {
     /// How many watchers this node has.
-    pub fn watchers(&self) -> usize {
-        self.watchers.count.load(Ordering::Relaxed)
+    pub fn watchers(self) -> usize {
+        self.node.watchers.count.load(Ordering::Relaxed)
     }
 
     /// Returns how long a watcher may leave an event unread before it must be disconnected.
-    pub fn watcher_patience(&self) -> Duration {
-        self.config.watcher_patience
+    pub fn watcher_patience(self) -> Duration {
+        self.node.process.config.watcher_patience
     }
 
     /// Starts a watch after a token, or after every write acknowledged anywhere before the call. Waits until `deadline`
     /// for this node to reach that revision.
-    pub async fn watch(
-        self: &Arc<Self>,
-        watched: Watched,
-        since: Option<Token>,
-        deadline: Instant,
-    ) -> Result<Watcher, WatchError> {
-        let place = Place::take(self, &watched.tenant)?;
-        self.points.wait(Point::WatchBegun).await;
+    pub async fn watch(self, watched: Watched, since: Option<Token>, deadline: Instant) -> Result<Watcher, WatchError> {
+        let place = Place::take(&self.node.shared(), &watched.tenant)?;
+        self.node.process.points.wait(Point::WatchBegun).await;
         // Subscribe first, so that every later change wakes the watcher.
-        let ear = notifier::hear(self, &watched.tenant);
+        let ear = notifier::hear(&self.node.shared(), &watched.tenant);
         let served = match since {
-            Some(token) => self.at_least(token, deadline).await?,
-            None => self.prove_fresh(deadline).await?,
+            Some(token) => self.node.at_least(token, deadline).await?,
+            None => self.node.prove_fresh(deadline).await?,
         };
         let position = since.map_or(served.view.revision, |token| token.revision);
         let created = served.view.resident.created(&watched.tenant);
@@ -167,7 +163,7 @@ impl Node {
         if !exists && position >= served.view.revision {
             return Err(WatchError::TenantMissing(watched.tenant));
         }
-        let floor = self.reader.history_floor().map_err(|error| ViewError::failed(&*error.0))?;
+        let floor = self.node.reader.history_floor().map_err(|error| ViewError::failed(&*error.0))?;
         if position < floor {
             return Err(ViewError::NotRetained { asked: position, floor }.into());
         }
@@ -176,7 +172,7 @@ impl Node {
             watched,
             position,
             read: VecDeque::new(),
-            erasures: self.reader.erasure_count(),
+            erasures: self.node.reader.erasure_count(),
             reached: position,
             created,
             exists,
@@ -186,8 +182,8 @@ impl Node {
         })
     }
 
-    fn check_not_stale(&self) -> Result<(), WatchError> {
-        let age = self.age();
+    fn check_not_stale(self) -> Result<(), WatchError> {
+        let age = self.node.age();
         if age > STALE_AFTER { Err(WatchError::Stale { age }) } else { Ok(()) }
     }
 }
@@ -201,8 +197,8 @@ struct Place {
 
 impl Place {
     fn take(node: &Arc<Node>, tenant: &TenantId) -> Result<Self, WatchError> {
-        let watching = node.admit_watcher(tenant)?;
-        let max = node.config.watchers_max;
+        let watching = node.metering().admit_watcher(tenant)?;
+        let max = node.process.config.watchers_max;
         let one_more = |count| (count < max).then_some(count + 1);
         match node.watchers.count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
             Ok(_) => Ok(Self { node: Arc::clone(node), _watching: watching }),
@@ -252,7 +248,7 @@ impl Watcher {
     pub async fn next(&mut self) -> Result<WatchEvent, WatchError> {
         loop {
             if let Some(commit) = self.look_at_read()? {
-                self.place.node.points.pass(Point::WatchBeforeCommit);
+                self.place.node.process.points.pass(Point::WatchBeforeCommit);
                 return Ok(WatchEvent::Commit(commit));
             }
             let quiet = self.place.node.watchers.notifier.quiet();
@@ -261,9 +257,9 @@ impl Watcher {
                 self.position = self.reached;
             }
             if Instant::now() >= self.next_checkpoint {
-                self.place.node.check_not_stale()?;
+                self.place.node.watches().check_not_stale()?;
                 self.next_checkpoint = Instant::now() + self.watched.checkpoint_every;
-                self.place.node.points.pass(Point::WatchBeforeCheckpoint);
+                self.place.node.process.points.pass(Point::WatchBeforeCheckpoint);
                 return Ok(WatchEvent::Checkpoint(self.position));
             }
             if self.ear.is_caught_up() {
@@ -281,7 +277,7 @@ impl Watcher {
         let view = Arc::clone(&reader.view());
         if self.position < view.revision {
             let piece = watchers.tail.read(reader, self.position, view.revision).await?;
-            self.place.node.points.wait(Point::WatchRecordsRead).await;
+            self.place.node.process.points.wait(Point::WatchRecordsRead).await;
             (self.read, self.reached, self.erasures) = (piece.changes, piece.reached, piece.erasures);
             return Ok(());
         }
@@ -298,7 +294,7 @@ impl Watcher {
         while let Some(change) = self.read.pop_front() {
             let follows = change.revision.0 == self.position.0 + 1;
             self.position = change.revision;
-            if !follows && self.place.node.faults.has(Fault::WatchSkipsFailover) {
+            if !follows && self.place.node.process.faults.has(Fault::WatchSkipsFailover) {
                 continue;
             }
             let successor = self.created.filter(|created| change.revision <= *created);

@@ -52,7 +52,7 @@ pub(crate) fn start(node: &Arc<Node>, serving: &Serving) {
     let Some(schedule) = serving.backups.schedule.as_ref().filter(|schedule| schedule.archives) else {
         let node = Arc::clone(node);
         tokio::spawn(async move {
-            if let Err(error) = node.mark_archived(None).await {
+            if let Err(error) = node.history().mark_archived(None).await {
                 tracing::error!(%error, "cannot discard the position of an earlier archive");
             }
         });
@@ -63,7 +63,7 @@ pub(crate) fn start(node: &Arc<Node>, serving: &Serving) {
         node: Arc::downgrade(node),
         store: schedule.store.clone(),
         recipients: serving.backups.recipients.clone(),
-        head: Head { revision: node.archived().unwrap_or_default(), ..Head::default() },
+        head: Head { revision: node.history().archived().unwrap_or_default(), ..Head::default() },
         read_at: None,
         owed: Revision(0),
         led: false,
@@ -75,7 +75,7 @@ pub(crate) fn start(node: &Arc<Node>, serving: &Serving) {
 pub(crate) async fn drain(node: &Weak<Node>) {
     let Some(node) = node.upgrade() else { return };
     let archived = async {
-        while node.represents_cluster() && matches!(node.oldest_unarchived().await, Ok(Some(_))) {
+        while node.represents_cluster() && matches!(node.history().oldest_unarchived().await, Ok(Some(_))) {
             sleep(DRAIN_POLL).await;
         }
     };
@@ -112,7 +112,7 @@ impl Archiver {
                 }
             }
             is_failing = result.is_err();
-            node.set_archive_failure(result.as_ref().err().map(ToString::to_string));
+            node.monitor().set_archive_failure(result.as_ref().err().map(ToString::to_string));
             drop(node);
             if !matches!(result, Ok(true)) {
                 sleep(WRITE_EVERY).await;
@@ -125,16 +125,16 @@ impl Archiver {
         let node = self.node()?;
         let Some(cluster) = node.cluster() else {
             // An erasure may arrive before the next step, and keeps the originals only if some position is recorded.
-            node.mark_archived(Some((ClusterId([0; 16]), Revision(0)))).await?;
+            node.history().mark_archived(Some((ClusterId([0; 16]), Revision(0)))).await?;
             return Ok(false);
         };
-        let (leads, visible) = (node.group_status().leads && node.withheld().is_none(), node.visible());
+        let (leads, visible) = (node.group_status().leads && node.process().withheld().is_none(), node.visible());
         if leads || self.led {
             self.owed = visible;
         }
         let is_new_leader = leads && !self.led;
         self.led = leads;
-        let keeps_originals = node.mark_archived(Some((cluster, self.head.revision))).await?;
+        let keeps_originals = node.history().mark_archived(Some((cluster, self.head.revision))).await?;
         drop(node);
         let archive = Archive::new(self.store.clone(), cluster);
         if is_new_leader || (keeps_originals && !leads) || self.read_at.is_none_or(|at| at.elapsed() >= READ_EVERY) {
@@ -192,7 +192,7 @@ impl Archiver {
 
 async fn export_lag(node: &Weak<Node>) {
     let Some(node) = node.upgrade() else { return };
-    let oldest = if node.group_status().leads { node.oldest_unarchived().await } else { Ok(None) };
+    let oldest = if node.group_status().leads { node.history().oldest_unarchived().await } else { Ok(None) };
     // If the records cannot be read, the archiver fails too, and reports why.
     let Ok(oldest) = oldest else { return };
     let lag_ms = oldest.map_or(0, |oldest| u64::try_from(node.wall().reading.0 - oldest.0).unwrap_or(0));

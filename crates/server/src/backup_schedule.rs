@@ -101,12 +101,12 @@ impl Scheduler {
             let location =
                 || BackupLocation::of(&node, &self.schedule, &self.backups.recipients, self.credentials.as_ref());
             let Some(location) = self.is_responsible(&node).then(location).flatten() else {
-                node.set_backup_failure(None);
+                node.monitor().set_backup_failure(None);
                 term = Term::new();
                 continue;
             };
             let awaits_archive = self.schedule.archives
-                && node.archived().is_none_or(|revision| revision.0 == 0)
+                && node.history().archived().is_none_or(|revision| revision.0 == 0)
                 && term.began.elapsed() < FIRST_SEGMENT_TIMEOUT;
             if awaits_archive || (Instant::now() < term.look_at && term.keys == Some(location.keys)) {
                 continue;
@@ -117,7 +117,8 @@ impl Scheduler {
                 if let Some(problem) = &problem {
                     tracing::warn!(problem, "the cluster cannot be restored from its backup location");
                 }
-                node.set_backup_failure(term.failure.clone().or(problem).or_else(|| term.retention_failure.clone()));
+                node.monitor()
+                    .set_backup_failure(term.failure.clone().or(problem).or_else(|| term.retention_failure.clone()));
             }
         }
     }
@@ -241,7 +242,7 @@ impl Scheduler {
         let manifest = &job.manifest;
         let receipt = Receipt {
             cluster: manifest.cluster,
-            predecessors: node.predecessors(),
+            predecessors: node.history().predecessors(),
             name: catalog::name(manifest.cluster, manifest.created_at, manifest.revision),
             bytes: 0,
             checksum: 0,
@@ -280,7 +281,7 @@ impl Scheduler {
     /// Deletes what the retention no longer covers, now that the backup of `receipt` is complete.
     async fn expire(&self, node: &Node, location: &BackupLocation, receipt: Receipt) -> Result<(), Failure> {
         // The setting may have been removed, or differ on this node.
-        let prunes_archive = self.prunes_archive && node.pruned().is_ok_and(|pruned| pruned.0 == 0);
+        let prunes_archive = self.prunes_archive && node.history().pruned().is_ok_and(|pruned| pruned.0 == 0);
         let (BackupSchedule { store, keep, .. }, archive) = (self.schedule.clone(), location.archive());
         let expired = in_background(move || {
             let listed = catalog::list_of(&store, receipt.cluster)?;

@@ -138,7 +138,11 @@ impl Watched {
             portcullis_transport::render_calls(),
             resources::render_databases(node, &group),
             resources::render_process(self.monitoring.started),
-            if with_tenants { tenant_metrics::render(&group, node.all_tenant_usage()) } else { String::new() },
+            if with_tenants {
+                tenant_metrics::render(&group, node.metering().all_tenant_usage())
+            } else {
+                String::new()
+            },
         ];
         help::add(&parts.concat())
     }
@@ -156,17 +160,20 @@ fn metrics(node: &Node, recorded: &PrometheusHandle) -> String {
     gauge("portcullis_raft_last_log_index", status.last_log.unwrap_or(0));
     gauge("portcullis_raft_purged_index", status.purged.unwrap_or(0));
     gauge("portcullis_applied_revision", status.applied.unwrap_or(0));
-    gauge("portcullis_disk_free_bytes", node.disk_free_bytes().unwrap_or(0));
-    gauge("portcullis_resident_bytes", node.resident_bytes());
-    gauge("portcullis_spilled_tenants", node.spilled_tenants());
-    let report = node.own_replication();
-    gauge("portcullis_alarms", (node.alarms().len() + report.as_ref().map_or(0, |report| report.alarms.len())) as u64);
+    gauge("portcullis_disk_free_bytes", node.monitor().disk_free_bytes().unwrap_or(0));
+    gauge("portcullis_resident_bytes", node.monitor().resident_bytes());
+    gauge("portcullis_spilled_tenants", node.monitor().spilled_tenants());
+    let report = node.monitor().own_replication();
+    gauge(
+        "portcullis_alarms",
+        (node.monitor().alarms().len() + report.as_ref().map_or(0, |report| report.alarms.len())) as u64,
+    );
     gauge("portcullis_history_floor_revision", node.history_floor().0);
-    if let Some(ends) = node.certificate_ends() {
+    if let Some(ends) = node.process().certificate_ends() {
         #[expect(clippy::cast_precision_loss, reason = "a gauge is a float, and exact up to 2^53")]
         metrics::gauge!("portcullis_certificate_ends_timestamp_seconds").set(ends.0 as f64 / 1_000.0);
     }
-    gauge("portcullis_watchers", node.watchers() as u64);
+    gauge("portcullis_watchers", node.watches().watchers() as u64);
     gauge("portcullis_visible_revision", node.visible().0);
     show_lease_metrics(node, &group);
     let replication = report.map(|report| replication::render(&group, &report)).unwrap_or_default();

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use metrics::{counter, gauge, histogram};
 use portcullis_model::{AlertRule, GroupId};
+use portcullis_node::ROOT_GROUP;
 use portcullis_webhook::Settled;
 
 fn group() -> String {
-    GroupId::FIRST.to_string()
+    ROOT_GROUP.to_string()
 }
 
 /// Exports how many log lines the process has dropped since it started.

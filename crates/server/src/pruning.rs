@@ -24,12 +24,12 @@ async fn run(node: Weak<Node>, retention: Duration) {
     loop {
         tokio::time::sleep(pause).await;
         let Some(node) = node.upgrade() else { return };
-        let pruned = node.prune_changes(retention, has_event).await;
+        let pruned = node.history().prune_changes(retention, has_event).await;
         if let Err(error) = &pruned {
             tracing::warn!(%error, "failed to prune change records, will retry");
         }
         pause = if pruned == Ok(true) { PAUSE } else { LOOK_EVERY };
-        if let Ok(upto) = node.pruned() {
+        if let Ok(upto) = node.history().pruned() {
             #[expect(clippy::cast_precision_loss, reason = "revisions are far below 2^53")]
             let upto = upto.0 as f64;
             gauge!("portcullis_changes_pruned_revision").set(upto);

@@ -19,17 +19,17 @@ pub(crate) async fn look(node: &Node, stopping: &watch::Receiver<bool>) -> Resul
     if *stopping.borrow() {
         return Err("the node is stopping".to_owned());
     }
-    if let Some(why) = node.withheld() {
+    if let Some(why) = node.process().withheld() {
         return Err(why.to_string());
     }
-    if let Some(why) = node.unready_clock() {
+    if let Some(why) = node.monitor().unready_clock() {
         return Err(why.clone());
     }
     // The proof waits for every pending write, which a dead lease holder stalls. Checks wait only for writes that affect them.
     let timeout = if node.holds_lease() { LEASED_TIMEOUT } else { TIMEOUT };
     match node.prove_fresh(Instant::now() + timeout).await {
         Err(error) if !node.holds_lease() => Err(error.to_string()),
-        Ok(_) if !node.holds_lease() && !node.is_reached() => {
+        Ok(_) if !node.holds_lease() && !node.monitor().is_reached() => {
             Err("the leader does not reach this node: compare its peer address with `cluster status`".to_owned())
         }
         Ok(_) | Err(_) => Ok(()),

@@ -44,11 +44,11 @@ pub fn keep(
             looks.tick().await;
             let Some(node) = node.upgrade() else { return };
             if let Some(ends) = ends(&credentials) {
-                node.set_certificate_ends(ends);
+                node.process().set_certificate_ends(ends);
             }
             had_serving = report_times(&node, &credentials, had_serving);
             // `cluster update-node` may have given the node other addresses than those that it advertises.
-            let registered = node.registered().map(|own| self::hosts([own.peer.as_str(), &own.client]));
+            let registered = node.admin().registered().map(|own| self::hosts([own.peer.as_str(), &own.client]));
             let mut hosts = [hosts.clone(), names.borrow().clone()].concat();
             let missing: Vec<String> = registered.into_iter().flatten().filter(|host| !hosts.contains(host)).collect();
             hosts.extend(missing);
@@ -56,7 +56,7 @@ pub fn keep(
                 tracing::error!(%why, "failed to renew this node's certificate");
             }
             // Once is enough, because the state only advances. A later change may itself cut this node off until it renews.
-            has_caught_up = has_caught_up || node.trust(Instant::now() + LOOK_EVERY).await.is_ok();
+            has_caught_up = has_caught_up || node.admin().trust(Instant::now() + LOOK_EVERY).await.is_ok();
         }
     });
 }
@@ -68,7 +68,7 @@ fn renew(
     hosts: &[String],
     has_caught_up: bool,
 ) -> Result<(), String> {
-    let trust = node.trust_here().map_err(|error| error.to_string())?;
+    let trust = node.admin().trust_here().map_err(|error| error.to_string())?;
     // A node that replays the log passes through states that are older than its credentials, and that trust dropped CAs.
     let certificates = trust.authorities.iter().map(|authority| &authority.certificate);
     let is_same = trust.authorities.is_empty() || certificates.eq(&credentials.node_credentials().authorities);
@@ -90,7 +90,7 @@ fn renew(
 fn report_times(node: &Node, credentials: &Credentials, had_serving: bool) -> bool {
     let authority = credentials.node_credentials().authorities.last().and_then(|signer| Validity::of(signer));
     let serving = credentials.serving_certificate().map(|serving| serving.validity());
-    node.set_certificate_times(CertificateTimes {
+    node.process().set_certificate_times(CertificateTimes {
         authority_ends: authority.and_then(|validity| timestamp(validity.ends)),
         serving: serving.and_then(|validity| timestamp(validity.begins).zip(timestamp(validity.ends))),
     });
@@ -134,8 +134,8 @@ mod tests {
         let stored = authority::found(cluster, &own.cluster_key, None, now).unwrap();
         // Initialising again is refused, but installs a first CA.
         let deadline = Instant::now() + Duration::from_mins(1);
-        Box::pin(node.initialise(Some((cluster, stored.clone())), None, deadline)).await.unwrap_err();
-        assert_eq!(node.trust(deadline).await.unwrap().authorities, std::slice::from_ref(&stored));
+        Box::pin(node.admin().initialise(Some((cluster, stored.clone())), None, deadline)).await.unwrap_err();
+        assert_eq!(node.admin().trust(deadline).await.unwrap().authorities, std::slice::from_ref(&stored));
         while node.confirmed_time().is_none() {
             assert!(Instant::now() < deadline, "the time is not confirmed");
             tokio::task::yield_now().await;

@@ -22,7 +22,7 @@ pub fn start(node: &Arc<Node>, credentials: Credentials) {
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
             let Some(node) = node.upgrade() else { return };
-            if node.trust_here().is_ok_and(|trust| !trust.authorities.is_empty()) {
+            if node.admin().trust_here().is_ok_and(|trust| !trust.authorities.is_empty()) {
                 return tracing::info!(
                     "the migration to TLS is complete: remove `tls-migration-file` and delete the file"
                 );

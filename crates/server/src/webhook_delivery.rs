@@ -82,7 +82,7 @@ async fn look(node: Weak<Node>, post: EventSender, noted: Noted) {
     loop {
         looks.tick().await;
         let Some(node) = node.upgrade() else { return };
-        let wanted = node.webhooks_to_deliver();
+        let wanted = node.events().webhooks_to_deliver();
         if wanted.is_empty() && !deliveries.is_empty() {
             // The next leader redelivers events whose progress was not stored.
             lock(&noted).clear();
@@ -127,7 +127,10 @@ async fn note(node: Weak<Node>, noted: Noted) {
         ticks.tick().await;
         let Some(node) = node.upgrade() else { return };
         let now = std::mem::take(&mut *lock(&noted));
-        if now.is_empty() || node.note_deliveries(now.clone()).await || node.webhooks_to_deliver().is_empty() {
+        if now.is_empty()
+            || node.events().note_deliveries(now.clone()).await
+            || node.events().webhooks_to_deliver().is_empty()
+        {
             continue;
         }
         // The write failed. Merge its progress with any newer progress and retry on the next tick.
@@ -192,7 +195,7 @@ impl DeliveryWorker {
 
     /// Delivers the events after the stored position, then follows new ones. Returns when the webhook no longer exists.
     async fn deliver(&self, asked: &mut watch::Receiver<Revision>) -> Result<(), ViewError> {
-        let (Some(standing), Some(cluster)) = (self.status().await?, self.node.original_cluster()) else {
+        let (Some(standing), Some(cluster)) = (self.status().await?, self.node.history().original_cluster()) else {
             return Ok(());
         };
         let source = self.source().await?;
@@ -201,7 +204,7 @@ impl DeliveryWorker {
         let mut outbox: Outbox<Event> = Outbox::new(upto, self.post.attempts_max());
         // The change at the stored position may have undelivered events.
         let mut records =
-            self.node.records(&source.tenant, Revision(upto.revision.0 - u64::from(upto.effect != u32::MAX)));
+            self.node.watches().records(&source.tenant, Revision(upto.revision.0 - u64::from(upto.effect != u32::MAX)));
         asked.mark_changed();
         loop {
             let since = outbox.first().map_or(0, |event| event.at.0);
@@ -217,7 +220,7 @@ impl DeliveryWorker {
                         }
                     };
                     let (result, took) = self.attempt(&source, cluster, &secret, waiting).await?;
-                    let random = u64::from_be_bytes(self.node.secret());
+                    let random = u64::from_be_bytes(self.node.process().secret());
                     let failed = result.clone().err().map(|failure| failure.error);
                     let settled = outbox.settle(result, begun.elapsed(), random, self.node.wall().reading);
                     meter::webhook_delivered(settled, took);
@@ -237,7 +240,7 @@ impl DeliveryWorker {
                     outbox.enqueue_redeliveries(self.due().await?);
                 }
                 Next::Read => {
-                    let erasures = self.node.erasure_count();
+                    let erasures = self.node.history().erasure_count();
                     tokio::select! {
                         changes = records.next() => {
                             let changes = changes?;
@@ -266,11 +269,11 @@ impl DeliveryWorker {
         Waiting { place, event: (change, erasures), .. }: &Waiting<Event>,
     ) -> Result<(Result<(), Failure>, Duration), ViewError> {
         let _permit = self.under_way.acquire().await;
-        let is_current = *erasures == self.node.erasure_count();
-        let erased = if is_current { None } else { self.node.change(place.revision).await? };
+        let is_current = *erasures == self.node.history().erasure_count();
+        let erased = if is_current { None } else { self.node.events().change(place.revision).await? };
         let change = erased.as_ref().unwrap_or(change);
         let terms = match event(change, place.effect).map(|event| event.about) {
-            Some(About::Grant(grant)) if source.deleted.is_none() => self.node.terms_of(&self.tenant, grant)?,
+            Some(About::Grant(grant)) if source.deleted.is_none() => self.node.reads().terms_of(&self.tenant, grant)?,
             _ => None,
         };
         let (to, started) = ((&source.tenant, &*self.webhook), Instant::now());
@@ -280,7 +283,7 @@ impl DeliveryWorker {
 
     /// Decrypts the webhook's current secret, which may have been rotated since delivery began. The error is a retry delay.
     fn secret(&self, cluster: ClusterId) -> Result<Destination, Duration> {
-        let webhooks = self.node.webhooks_to_deliver();
+        let webhooks = self.node.events().webhooks_to_deliver();
         let current = webhooks.get(&(self.tenant.clone(), self.webhook.id.clone()));
         // The webhook is deleted or this node does not lead. Unless that is brief, this task is about to be stopped.
         let current = current.filter(|current| current.created == self.webhook.created).ok_or(LOOK_EVERY)?;
@@ -292,13 +295,13 @@ impl DeliveryWorker {
 
     /// Returns the webhook's stored status, unless it was deleted. Another one may have its tenant's name and its id by now.
     async fn status(&self) -> Result<Option<WebhookStatus>, ViewError> {
-        let status = self.node.webhook_now(&self.tenant, &self.webhook.id).await?;
+        let status = self.node.events().webhook_now(&self.tenant, &self.webhook.id).await?;
         Ok(status.filter(|status| status.webhook.created == self.webhook.created))
     }
 
     /// Returns the tenant whose events the webhook delivers. Deleting a tenant moves its webhooks to `system`.
     async fn source(&self) -> Result<Source, ViewError> {
-        let created = self.node.change(self.webhook.created).await?;
+        let created = self.node.events().change(self.webhook.created).await?;
         let deleted = created.into_iter().flat_map(|change| change.effects).find_map(|effect| match effect {
             Effect::DropTenant(tenant) => Some(Source { tenant, deleted: Some(self.webhook.created) }),
             _ => None,
@@ -333,10 +336,10 @@ impl DeliveryWorker {
     /// Returns the dead letters that are marked for redelivery.
     async fn due(&self) -> Result<Vec<Waiting<Event>>, ViewError> {
         let standing = self.status().await?;
-        let (mut due, erasures) = (Vec::new(), self.node.erasure_count());
+        let (mut due, erasures) = (Vec::new(), self.node.history().erasure_count());
         for letter in standing.into_iter().flat_map(|standing| standing.letters).filter(|letter| letter.is_due) {
             let DeadLetter { place, kind, attempts, .. } = letter;
-            if let Some(change) = self.node.change(place.revision).await? {
+            if let Some(change) = self.node.events().change(place.revision).await? {
                 due.push(Waiting { place, kind, at: change.at, attempts, event: (Arc::new(change), erasures) });
             }
         }

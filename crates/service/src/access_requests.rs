@@ -7,11 +7,11 @@ use std::num::NonZeroU64;
 use portcullis_machine::elevation::{
     CloseRequest, Elevation, RequestAccess, RequestWithKeepAlive, RetractReview, ReviewRenewal, ReviewRequest,
 };
-use portcullis_machine::{IdempotencyRecordKey, Outcome};
+use portcullis_machine::{IdempotencyRecordKey, Operation, Outcome, PLACEHOLDER_ID};
 use portcullis_model::{
     AccessRequest, Close, EntitlementId, Object, RequestFilter, RequestId, RequestState, RoleId, Subject, TenantId,
 };
-use portcullis_node::{Action, Concern, Right, Written};
+use portcullis_node::{Concern, Right, Written};
 use portcullis_wire::{self as wire, v1};
 
 use crate::auth::hide_existence::LOCKED;
@@ -19,19 +19,16 @@ use crate::call::{Call, check_dry_run, position};
 use crate::{Error, Request, Service, credentials, entitlements, error, paging};
 pub(crate) use details::detailed;
 
-/// Placeholder for the id that the leader generates.
-pub(crate) const TO_BE_MADE: &str = "new";
 /// The default of `CreateAccessRequestWithKeepAliveRequest.keep_alive`.
 const KEEP_ALIVE: wire::Duration = wire::Duration { seconds: 8, nanos: 0 };
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn create_access_request(
         &self,
         request: Request<v1::CreateAccessRequestRequest>,
     ) -> Result<v1::CreateAccessRequestResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
         match create(&call, &tenant, None).await {
             Ok(answer) => Ok(answer),
             Err(error) => Err(call.hide_existence(&tenant, error).await),
@@ -43,9 +40,9 @@ impl Service {
         request: Request<v1::CreateAccessRequestWithKeepAliveRequest>,
     ) -> Result<v1::CreateAccessRequestResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
         let keep_alive = message.keep_alive.unwrap_or(KEEP_ALIVE);
-        let keep_alive_ms = wire::duration_ms("keep_alive", &keep_alive).map_err(error::field)?;
+        let keep_alive_ms = wire::duration_ms("keep_alive", &keep_alive)?;
         let v1::CreateAccessRequestWithKeepAliveRequest {
             id,
             entitlement,
@@ -77,14 +74,17 @@ impl Service {
         request: Request<v1::GetAccessRequestRequest>,
     ) -> Result<v1::GetAccessRequestResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let id: RequestId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let id: RequestId = wire::field("id", &call.message.id)?;
         let sees_all = call.has(&[Right::Read], &tenant).await?;
         let source = call.source(call.message.consistency.as_ref()).await?;
-        let read = call.node.access_request(&source, &tenant, &id).map_err(|error| error::view(&error))?;
+        let read = call.node.reads().access_request(&source, &tenant, &id)?;
         let own = RequestFilter { of: Some(call.admission.actor.person().clone()), ..RequestFilter::default() };
         let is_reviewer = |request: &AccessRequest| {
-            call.node.reviewer(&tenant, call.admission.actor.person()).is_ok_and(|reviewer| reviewer.may_read(request))
+            call.node
+                .reads()
+                .reviewer(&tenant, call.admission.actor.person())
+                .is_ok_and(|reviewer| reviewer.may_read(request))
         };
         let found = read.found.filter(|request| sees_all || own.matches(request) || is_reviewer(request));
         let found = found.ok_or_else(|| missing(&id))?;
@@ -98,12 +98,12 @@ impl Service {
     ) -> Result<v1::ListAccessRequestsResponse, Error> {
         let call = Call::new(self, request).await?;
         let message = &call.message;
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let state = wire::wanted_state(message.state).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
+        let state = wire::wanted_state(message.state)?;
         let only_own = message.mine || !message.to_review && !call.has(&[Right::Read], &tenant).await?;
         let who = call.admission.actor.person();
         let filter = RequestFilter {
-            entitlement: wire::optional("entitlement", &message.entitlement).map_err(error::field)?,
+            entitlement: wire::optional("entitlement", &message.entitlement)?,
             of: only_own.then(|| who.clone()),
             open: message.to_review || state == Some(v1::access_request::State::Pending),
         };
@@ -112,13 +112,13 @@ impl Service {
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let reviewer = message.to_review.then(|| call.node.reviewer(&tenant, who)).transpose();
-        let reviewer = reviewer.map_err(|error| error::view(&error))?;
+        let reviewer = message.to_review.then(|| call.node.reads().reviewer(&tenant, who)).transpose();
+        let reviewer = reviewer?;
         let is_wanted =
             |request: &AccessRequest| state.is_none_or(|state| wire::wire_access_request(request).state() == state);
         let wanted = (&filter, reviewer.as_ref());
-        let read = call.node.access_requests(&source, &tenant, wanted, &is_wanted, after.as_deref(), max);
-        let read = read.map_err(|error| error::view(&error))?;
+        let read = call.node.reads().access_requests(&source, &tenant, wanted, &is_wanted, after.as_deref(), max);
+        let read = read?;
         let show = |request: &AccessRequest| {
             if message.to_review {
                 detailed(&call.node, &source, &tenant, request)
@@ -138,30 +138,28 @@ impl Service {
         request: Request<v1::ReviewAccessRequestRequest>,
     ) -> Result<v1::ReviewAccessRequestResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let id: RequestId = wire::field("id", &call.message.id).map_err(error::field)?;
-        let verdict = wire::verdict(call.message.verdict).map_err(error::field)?;
-        let shorter_ms = wire::optional_ms("duration", call.message.duration.as_ref()).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let id: RequestId = wire::field("id", &call.message.id)?;
+        let verdict = wire::verdict(call.message.verdict)?;
+        let shorter_ms = wire::optional_ms("duration", call.message.duration.as_ref())?;
         let source = call.source(None).await?;
-        let found = call.node.access_request(&source, &tenant, &id).map_err(|error| error::view(&error))?.found;
+        let found = call.node.reads().access_request(&source, &tenant, &id)?.found;
         let AccessRequest { id, beneficiary, role, scope, reviews, entitlement, modified, .. } =
             found.ok_or_else(|| missing(&id))?;
-        let is_strict = call.node.is_strict(&source, &tenant, &entitlement).map_err(|error| error::view(&error))?;
-        let renews = call.node.renewed_by(&source, &tenant, &id).map_err(|error| error::view(&error))?;
+        let is_strict = call.node.reads().is_strict(&source, &tenant, &entitlement)?;
+        let renews = call.node.reads().renewed_by(&source, &tenant, &id)?;
         let review = ReviewRequest { request: id, beneficiary, role, scope, verdict, shorter_ms };
         let step = match renews {
-            None => Elevation::Review(review),
-            Some(grant) => Elevation::ReviewRenewal(Box::new(ReviewRenewal { review, grant })),
+            None => review.proposal(),
+            Some(grant) => Box::new(ReviewRenewal { review, grant }).proposal(),
         };
         let options = call.message.options.clone();
-        let written = call.write(tenant.clone(), options.as_ref(), named(step)).await?;
+        let written = call.write(tenant.clone(), options.as_ref(), step).await?;
         let usable_for = usable_for(&call.with(()), &tenant, &written).await;
-        let warnings = match &written.outcome {
-            // A retry is answered with the first outcome, which may be older than the reviews that were read.
-            Outcome::Request(after) if is_strict && modified < after.modified => details::discarded(&reviews, after),
-            _ => Vec::new(),
-        };
-        let (request, position) = decided(&call, written)?;
+        // A retry is answered with the first outcome, which may be older than the reviews that were read.
+        let is_newer = modified < written.outcome.modified;
+        let warnings = if is_strict && is_newer { details::discarded(&reviews, &written.outcome) } else { Vec::new() };
+        let (request, position) = decided(&call, &written);
         Ok(v1::ReviewAccessRequestResponse { request, position, usable_for, warnings })
     }
 
@@ -170,11 +168,10 @@ impl Service {
         request: Request<v1::RetractReviewRequest>,
     ) -> Result<v1::RetractReviewResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let step =
-            Elevation::RetractReview(RetractReview { request: wire::field("id", &message.id).map_err(error::field)? });
-        let written = call.write(tenant, message.options.as_ref(), named(step)).await?;
-        let (request, position) = decided(&call, written)?;
+        let tenant = wire::tenant(&message.tenant)?;
+        let step = RetractReview { request: wire::field("id", &message.id)? };
+        let written = call.write(tenant, message.options.as_ref(), step).await?;
+        let (request, position) = decided(&call, &written);
         Ok(v1::RetractReviewResponse { request, position })
     }
 
@@ -183,11 +180,11 @@ impl Service {
         request: Request<v1::WithdrawAccessRequestRequest>,
     ) -> Result<v1::WithdrawAccessRequestResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let id: RequestId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let id: RequestId = wire::field("id", &call.message.id)?;
         call.check_concerned(&tenant, Concern::Access(&id)).await?;
         let source = call.source(None).await?;
-        let found = call.node.access_request(&source, &tenant, &id).map_err(|error| error::view(&error))?.found;
+        let found = call.node.reads().access_request(&source, &tenant, &id)?.found;
         if found.is_some_and(|request| Subject::Object(request.beneficiary) != *call.admission.actor.person()) {
             call.check_token_locks(&tenant).await?;
         }
@@ -195,7 +192,7 @@ impl Service {
         let options = call.message.options.clone();
         match call.write(tenant.clone(), options.as_ref(), step).await {
             Ok(written) => {
-                let (request, position) = decided(&call, written)?;
+                let (request, position) = decided(&call, &written);
                 Ok(v1::WithdrawAccessRequestResponse { request, position })
             }
             Err(error) => Err(call.hide_existence(&tenant, error).await),
@@ -207,11 +204,11 @@ impl Service {
         request: Request<v1::CancelAccessRequestRequest>,
     ) -> Result<v1::CancelAccessRequestResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let id: RequestId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let id: RequestId = wire::field("id", &call.message.id)?;
         let options = call.message.options.clone();
         let written = call.write(tenant.clone(), options.as_ref(), close(id.clone(), Close::Cancel)).await?;
-        let (request, position) = decided(&call, written)?;
+        let (request, position) = decided(&call, &written);
         let request = if call.may_see(&tenant, &id).await { request } else { request.map(state_only) };
         Ok(v1::CancelAccessRequestResponse { request, position })
     }
@@ -226,31 +223,29 @@ async fn create(
     let message = &call.message;
     let asked = asked(call, tenant).await?;
     if message.validate_only {
-        check_dry_run(message.options.as_ref()).map_err(error::field)?;
+        check_dry_run(message.options.as_ref())?;
         return preview(call, tenant, &asked).await;
     }
     let is_named = !message.id.is_empty();
     let step = match keep_alive_ms {
-        None => Elevation::Request(Box::new(asked)),
-        Some(keep_alive_ms) => {
-            Elevation::RequestWithKeepAlive(Box::new(RequestWithKeepAlive { request: asked, keep_alive_ms }))
-        }
+        None => Box::new(asked).proposal(),
+        Some(keep_alive_ms) => Box::new(RequestWithKeepAlive { request: asked, keep_alive_ms }).proposal(),
     };
-    let action = Action::Elevate { step: Box::new(step), is_named };
-    let written = call.write(tenant.clone(), message.options.as_ref(), action).await?;
+    let command = step.proposal().generating_id(!is_named);
+    let written = call.write(tenant.clone(), message.options.as_ref(), command).await?;
     let usable_for = usable_for(&call.with(()), tenant, &written).await;
-    let (request, position) = decided(call, written)?;
+    let (request, position) = decided(call, &written);
     Ok(v1::CreateAccessRequestResponse { request, position, usable_for, ..v1::CreateAccessRequestResponse::default() })
 }
 
 /// Parses the request and fills in the role and default scope from the entitlement.
 async fn asked(call: &Call<v1::CreateAccessRequestRequest>, tenant: &TenantId) -> Result<RequestAccess, Error> {
     let message = &call.message;
-    let id = if message.id.is_empty() { TO_BE_MADE } else { &message.id };
-    let id: RequestId = wire::field("id", id).map_err(error::field)?;
-    let entitlement: EntitlementId = wire::field("entitlement", &message.entitlement).map_err(error::field)?;
-    let scope = wire::optional("scope", &message.scope).map_err(error::field)?;
-    let beneficiary: Option<Object> = wire::optional("beneficiary", &message.beneficiary).map_err(error::field)?;
+    let id = if message.id.is_empty() { PLACEHOLDER_ID } else { &message.id };
+    let id: RequestId = wire::field("id", id)?;
+    let entitlement: EntitlementId = wire::field("entitlement", &message.entitlement)?;
+    let scope = wire::optional("scope", &message.scope)?;
+    let beneficiary: Option<Object> = wire::optional("beneficiary", &message.beneficiary)?;
     let beneficiary = beneficiary.or_else(|| call.person()).ok_or_else(|| {
         let who = call.admission.actor.person();
         error::invalid(
@@ -267,11 +262,11 @@ async fn asked(call: &Call<v1::CreateAccessRequestRequest>, tenant: &TenantId) -
         beneficiary,
         role,
         scope: scope.unwrap_or(whole_scope),
-        duration_ms: wire::optional_ms("duration", message.duration.as_ref()).map_err(error::field)?,
-        start: message.start.as_ref().map(|start| wire::timestamp("start", start)).transpose().map_err(error::field)?,
-        ticket: wire::optional("ticket", &message.ticket).map_err(error::field)?,
+        duration_ms: wire::optional_ms("duration", message.duration.as_ref())?,
+        start: message.start.as_ref().map(|start| wire::timestamp("start", start)).transpose()?,
+        ticket: wire::optional("ticket", &message.ticket)?,
         identity: call.admission.identity(),
-        session: wire::optional("session", &message.session).map_err(error::field)?,
+        session: wire::optional("session", &message.session)?,
     })
 }
 
@@ -282,16 +277,16 @@ async fn role_and_scope(
     tenant: &TenantId,
     entitlement: &EntitlementId,
 ) -> Result<(RoleId, Object), Error> {
-    let key = wire::idempotency_key(call.message.options.as_ref()).map_err(error::field)?;
+    let key = wire::idempotency_key(call.message.options.as_ref())?;
     let source = call.source(None).await?;
     if let Some(key) = key.filter(|_| !call.message.validate_only) {
         let key = IdempotencyRecordKey { tenant: tenant.clone(), caller: call.admission.actor.caller.clone(), key };
-        if let Some(first) = call.node.requested_with(&key).map_err(|error| error::view(&error))? {
+        if let Some(first) = call.node.reads().requested_with(&key)? {
             return Ok((first.role, first.scope));
         }
     }
     call.check_concerned(tenant, Concern::Entitlement(entitlement)).await?;
-    let found = call.node.entitlement(&source, tenant, entitlement).map_err(|error| error::view(&error))?;
+    let found = call.node.reads().entitlement(&source, tenant, entitlement)?;
     let policy = found.found.ok_or_else(|| entitlements::missing(entitlement))?.policy;
     Ok((policy.role, policy.scope))
 }
@@ -301,9 +296,9 @@ async fn preview(
     tenant: &TenantId,
     asked: &RequestAccess,
 ) -> Result<v1::CreateAccessRequestResponse, Error> {
-    let reason = wire::reason(call.message.options.as_ref()).map_err(error::field)?;
+    let reason = wire::reason(call.message.options.as_ref())?;
     let by = (&call.admission.actor, reason.as_ref());
-    let preview = call.node.preview(tenant, by, asked).map_err(|error| error::view(&error))?;
+    let preview = call.node.reads().preview(tenant, by, asked)?;
     let sees_all = call.has(&[Right::Read], tenant).await?;
     let objection = |refusal: &portcullis_machine::Refusal| {
         let (locked, unnamed) = LOCKED;
@@ -321,34 +316,35 @@ async fn preview(
 }
 
 /// Returns the usable window of the grant that a write created for a request, if it did and the grant can be read.
-async fn usable_for(call: &Call<()>, tenant: &TenantId, written: &Written) -> Option<wire::Duration> {
-    let Outcome::Request(request) = &written.outcome else { return None };
+async fn usable_for(
+    call: &Call<()>,
+    tenant: &TenantId,
+    written: &Written<Box<AccessRequest>>,
+) -> Option<wire::Duration> {
+    let request = &written.outcome;
     if !matches!(request.state, RequestState::Approved { .. }) {
         return None;
     }
     let source = call.source_after(written.revision).await.ok()?;
-    let grant =
-        call.node.grant(&source, tenant, &request.id).ok()?.found.filter(|grant| grant.created == written.revision)?;
-    let terms = call.node.terms(&source, tenant, &request.id).ok()?.found;
+    let grant = call
+        .node
+        .reads()
+        .grant(&source, tenant, &request.id)
+        .ok()?
+        .found
+        .filter(|grant| grant.created == written.revision)?;
+    let terms = call.node.reads().terms(&source, tenant, &request.id).ok()?.found;
     call.node.usable_ms(&grant, terms.as_ref()).map(wire::wire_duration)
 }
 
-fn named(step: Elevation) -> Action {
-    Action::Elevate { step: Box::new(step), is_named: true }
-}
-
-fn close(request: RequestId, how: Close) -> Action {
-    named(Elevation::Close(CloseRequest { request, how }))
+fn close(request: RequestId, how: Close) -> CloseRequest {
+    CloseRequest { request, how }
 }
 
 type Decided = (Option<v1::AccessRequest>, Option<v1::Position>);
 
-fn decided<T>(call: &Call<T>, written: Written) -> Result<Decided, Error> {
-    let position = position(&call.node, &written);
-    match written.outcome {
-        Outcome::Request(request) => Ok((Some(wire::wire_access_request(&request)), Some(position))),
-        other => Err(error::unexpected(&other)),
-    }
+fn decided<T>(call: &Call<T>, written: &Written<Box<AccessRequest>>) -> Decided {
+    (Some(wire::wire_access_request(&written.outcome)), Some(position(&call.node, written)))
 }
 
 /// Reduces a request to what a caller that changed it may know without `read`.

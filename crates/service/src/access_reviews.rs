@@ -2,30 +2,28 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_machine::Outcome;
 use portcullis_machine::elevation::access_review::{CreateReview, DecideReview, Due, EndReview, Refusal, ReviewEnd};
 use portcullis_machine::elevation::{self, Elevation};
+use portcullis_machine::{Operation, Outcome, PLACEHOLDER_ID};
 use portcullis_model::{AccessReview, AccessReviewId, Fate, GrantId, Subject, TenantId, limit};
-use portcullis_node::{Action, Credential, Node, Written};
+use portcullis_node::{Credential, Node, Written};
 use portcullis_wire::v1::create_access_review_request::Until;
 use portcullis_wire::{self as wire, FieldError, v1};
 
-use crate::access_requests::TO_BE_MADE;
 use crate::call::{Call, position};
 use crate::{Error, Request, Service, error, grants, paging};
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn create_access_review(
         &self,
         request: Request<v1::CreateAccessReviewRequest>,
     ) -> Result<v1::CreateAccessReviewResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let step = Elevation::CreateReview(Box::new(create(&call.message).map_err(error::field)?));
-        let action = Action::Elevate { step: Box::new(step), is_named: !call.message.id.is_empty() };
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let step = Box::new(create(&call.message)?);
+        let command = step.proposal().generating_id(call.message.id.is_empty());
         let options = call.message.options.clone();
-        let (review, position) = decided(&self.node, call.write(tenant, options.as_ref(), action).await?)?;
+        let (review, position) = decided(&self.node, &call.write(tenant, options.as_ref(), command).await?);
         Ok(v1::CreateAccessReviewResponse { review, position })
     }
 
@@ -35,18 +33,18 @@ impl Service {
     ) -> Result<v1::GetAccessReviewResponse, Error> {
         let call = Call::new(self, request).await?;
         let message = &call.message;
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let id: AccessReviewId = wire::field("id", &message.id).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
+        let id: AccessReviewId = wire::field("id", &message.id)?;
         let list = paging::list("reviewed-grants", &[tenant.as_str(), id.as_str()]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
-        let read = call.node.access_review(&source, &tenant, &id).map_err(|error| error::view(&error))?;
+        let read = call.node.reads().access_review(&source, &tenant, &id)?;
         let review = read.found.ok_or_else(|| {
             let problem = format!("access review `{id}` does not exist: see `access-review list`");
             error::not_found("ACCESS_REVIEW_NOT_FOUND", problem)
         })?;
-        let page = call.node.reviewed_grants(&source, &tenant, &id, after.as_deref(), max);
-        let page = page.map_err(|error| error::view(&error))?;
+        let page = call.node.reads().reviewed_grants(&source, &tenant, &id, after.as_deref(), max);
+        let page = page?;
         let (items, grants): (Vec<_>, Vec<_>) = page.items.into_iter().unzip();
         let grants = grants::shown(&call, &source, &tenant, &grants).await?;
         Ok(v1::GetAccessReviewResponse {
@@ -63,22 +61,22 @@ impl Service {
     ) -> Result<v1::ListAccessReviewsResponse, Error> {
         let call = Call::new(self, request).await?;
         let message = &call.message;
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let state = wire::wanted_review_state(message.state).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
+        let state = wire::wanted_review_state(message.state)?;
         let list =
             paging::list("access-reviews", &[tenant.as_str(), &format!("{} {}", message.state, message.to_review)]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let person = call.admission.actor.person();
-        let certifies = message.to_review.then(|| call.node.certifies(&tenant, person)).transpose();
-        let certifies = certifies.map_err(|error| error::view(&error))?;
+        let certifies = message.to_review.then(|| call.node.reads().certifies(&tenant, person)).transpose();
+        let certifies = certifies?;
         let is_wanted = |review: &AccessReview| {
             state.is_none_or(|state| wire::wire_access_review(review).state() == state)
                 && certifies.as_ref().is_none_or(|certifies| certifies(review))
         };
-        let read = call.node.access_reviews(&source, &tenant, &is_wanted, after.as_deref(), max);
-        let read = read.map_err(|error| error::view(&error))?;
+        let read = call.node.reads().access_reviews(&source, &tenant, &is_wanted, after.as_deref(), max);
+        let read = read?;
         Ok(v1::ListAccessReviewsResponse {
             reviews: read.found.items.iter().map(wire::wire_access_review).collect(),
             next_page_token: paging::token(&call, &list, read.found.next.as_deref()),
@@ -91,12 +89,12 @@ impl Service {
         request: Request<v1::DecideAccessReviewRequest>,
     ) -> Result<v1::DecideAccessReviewResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
         let decision = decide(&call.message)?;
         check_token_groups(&call, &tenant, &decision.grants).await?;
-        let step = Elevation::DecideReview(decision);
+        let step = decision;
         let options = call.message.options.clone();
-        let (review, position) = decided(&self.node, call.write(tenant, options.as_ref(), named(step)).await?)?;
+        let (review, position) = decided(&self.node, &call.write(tenant, options.as_ref(), step).await?);
         Ok(v1::DecideAccessReviewResponse { review, position })
     }
 
@@ -105,10 +103,10 @@ impl Service {
         request: Request<v1::CompleteAccessReviewRequest>,
     ) -> Result<v1::CompleteAccessReviewResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let action = end(&call.message.id, ReviewEnd::Complete)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let command = end(&call.message.id, ReviewEnd::Complete)?;
         let options = call.message.options.clone();
-        let (review, position) = ended(&call.with(()), &tenant, options.as_ref(), action).await?;
+        let (review, position) = ended(&call.with(()), &tenant, options.as_ref(), command).await?;
         Ok(v1::CompleteAccessReviewResponse { review, position })
     }
 
@@ -117,10 +115,10 @@ impl Service {
         request: Request<v1::CancelAccessReviewRequest>,
     ) -> Result<v1::CancelAccessReviewResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let action = end(&call.message.id, ReviewEnd::Cancel)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let command = end(&call.message.id, ReviewEnd::Cancel)?;
         let options = call.message.options.clone();
-        let (review, position) = ended(&call.with(()), &tenant, options.as_ref(), action).await?;
+        let (review, position) = ended(&call.with(()), &tenant, options.as_ref(), command).await?;
         Ok(v1::CancelAccessReviewResponse { review, position })
     }
 }
@@ -139,7 +137,7 @@ fn create(message: &v1::CreateAccessReviewRequest) -> Result<CreateReview, Field
         let problem = "either specify a subject, a role or a scope, or set `all`, but not both";
         return Err(FieldError::new("filter", problem));
     }
-    let id = if message.id.is_empty() { TO_BE_MADE } else { &message.id };
+    let id = if message.id.is_empty() { PLACEHOLDER_ID } else { &message.id };
     Ok(CreateReview {
         id: wire::field("id", id)?,
         filter,
@@ -161,10 +159,10 @@ fn decide(message: &v1::DecideAccessReviewRequest) -> Result<DecideReview, Error
     if given.len() > limit::UPDATES_MAX {
         return Err(error::too_many("grant ids", given.len(), limit::UPDATES_MAX));
     }
-    let grants: BTreeSet<GrantId> = wire::fields("grants", given).map_err(error::field)?;
-    let fate = wire::fate("decision", message.decision).map_err(error::field)?;
+    let grants: BTreeSet<GrantId> = wire::fields("grants", given)?;
+    let fate = wire::fate("decision", message.decision)?;
     let fate = fate.ok_or_else(|| error::invalid("decision", "a value is required: specify keep or revoke"))?;
-    Ok(DecideReview { review: wire::field("id", &message.id).map_err(error::field)?, grants, fate })
+    Ok(DecideReview { review: wire::field("id", &message.id)?, grants, fate })
 }
 
 /// Refuses a decision on a grant that the caller may hold through the groups in its token. The command checks every other way.
@@ -178,19 +176,15 @@ async fn check_token_groups<T>(call: &Call<T>, tenant: &TenantId, grants: &BTree
     }
     // This node must have the grants and the nesting of groups that the command will meet.
     call.source(None).await?;
-    let held = call.node.held_through_token(tenant, (who, groups), grants).map_err(|problem| error::view(&problem))?;
+    let held = call.node.reads().held_through_token(tenant, (who, groups), grants)?;
     held.map_or(Ok(()), |grant| {
         let own = Refusal::OwnGrant { who: caller.clone(), grant: grant.clone() };
         Err(error::refused(&elevation::Refusal::from(own).into()))
     })
 }
 
-fn end(id: &str, how: ReviewEnd) -> Result<Action, Error> {
-    Ok(named(Elevation::EndReview(EndReview { review: wire::field("id", id).map_err(error::field)?, how })))
-}
-
-fn named(step: Elevation) -> Action {
-    Action::Elevate { step: Box::new(step), is_named: true }
+fn end(id: &str, how: ReviewEnd) -> Result<EndReview, Error> {
+    Ok(EndReview { review: wire::field("id", id)?, how })
 }
 
 type Decided = (Option<v1::AccessReview>, Option<v1::Position>);
@@ -200,17 +194,13 @@ async fn ended(
     call: &Call<()>,
     tenant: &TenantId,
     options: Option<&v1::WriteOptions>,
-    action: Action,
+    command: EndReview,
 ) -> Result<Decided, Error> {
-    let (review, position) = decided(&call.node, call.write(tenant.clone(), options, action).await?)?;
+    let (review, position) = decided(&call.node, &call.write(tenant.clone(), options, command).await?);
     let state_only = |v1::AccessReview { id, state, .. }| v1::AccessReview { id, state, ..<_>::default() };
     Ok((if call.may_read(tenant).await { review } else { review.map(state_only) }, position))
 }
 
-fn decided(node: &Node, written: Written) -> Result<Decided, Error> {
-    let position = position(node, &written);
-    match written.outcome {
-        Outcome::AccessReview(review) => Ok((Some(wire::wire_access_review(&review)), Some(position))),
-        other => Err(error::unexpected(&other)),
-    }
+fn decided(node: &Node, written: &Written<Box<AccessReview>>) -> Decided {
+    (Some(wire::wire_access_review(&written.outcome)), Some(position(node, written)))
 }

@@ -9,7 +9,7 @@ mod witnessing;
 use futures::{StreamExt, stream};
 use portcullis_audit::{Opening, Signer};
 use portcullis_model::{Revision, TenantId};
-use portcullis_node::{Action, AdministerError, AuditLog, AuditLogError, Since};
+use portcullis_node::{AdministerError, AuditLog, AuditLogError, Since};
 use portcullis_wire::v1::read_leaves_request::From;
 use portcullis_wire::{self as wire, v1};
 
@@ -30,7 +30,6 @@ struct Signed {
     signer: Signer,
 }
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn get_tree_head(
         &self,
@@ -38,8 +37,8 @@ impl Service {
     ) -> Result<v1::GetTreeHeadResponse, Error> {
         let call = Call::new(self, request).await?;
         let log = self.log(&call, call.message.consistency.as_ref()).await?;
-        let size = log.evidence.size_of(call.message.tree_size).map_err(|problem| refused(&problem))?;
-        let head = log.head(size).map_err(|problem| refused(&problem))?;
+        let size = log.evidence.size_of(call.message.tree_size)?;
+        let head = log.head(size)?;
         Ok(v1::GetTreeHeadResponse { head: Some(head) })
     }
 
@@ -53,10 +52,10 @@ impl Service {
             None => Since::Index(0),
             Some(From::Index(index)) => Since::Index(index),
             Some(From::Revision(revision)) => Since::Revision(Revision(revision)),
-            Some(From::Time(time)) => Since::Time(wire::timestamp("time", &time).map_err(error::field)?),
+            Some(From::Time(time)) => Since::Time(wire::timestamp("time", &time)?),
         };
         let range = log.evidence.size_of(call.message.to).and_then(|to| Ok((log.evidence.first(since)?, to)));
-        let (from, to) = range.map_err(|problem| refused(&problem))?;
+        let (from, to) = range?;
         if from > to {
             return Err(error::invalid(
                 "to",
@@ -66,7 +65,7 @@ impl Service {
         let mut next = Some(from);
         let messages = stream::iter(std::iter::from_fn(move || {
             let at = next?;
-            let piece = log.piece(from, at, to).map_err(|problem| refused(&problem));
+            let piece = log.piece(from, at, to).map_err(Error::from);
             next = piece.as_ref().ok().filter(|_| at < to).map(|piece| piece.next_index);
             Some(piece)
         }));
@@ -80,7 +79,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let log = self.log(&call, call.message.consistency.as_ref()).await?;
         let proof = log.inclusion(call.message.index, call.message.tree_size);
-        proof.map_err(|problem| refused(&problem))
+        Ok(proof?)
     }
 
     pub async fn prove_consistency(
@@ -90,7 +89,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let log = self.log(&call, call.message.consistency.as_ref()).await?;
         let proof = log.consistency(call.message.from, call.message.to);
-        proof.map_err(|problem| refused(&problem))
+        Ok(proof?)
     }
 
     pub async fn list_signing_keys(
@@ -108,10 +107,10 @@ impl Service {
     ) -> Result<v1::RotateSigningKeyResponse, Error> {
         let call = Call::new(self, request).await?;
         let Signed { signing, .. } = self.log(&call, None).await?;
-        let seed = call.node.secret();
+        let seed = call.node.process().secret();
         let (node, options) = (call.node.clone(), call.message.options.clone());
-        let action = Action::RotateSigningKey(signing.rotation(&seed));
-        let written = call.write(TenantId::system(), options.as_ref(), action).await?;
+        let command = signing.rotation(&seed);
+        let written = call.write(TenantId::system(), options.as_ref(), command).await?;
         Ok(v1::RotateSigningKeyResponse {
             public_key: signing.public_key(&seed).to_string(),
             position: Some(position(&node, &written)),
@@ -130,15 +129,18 @@ impl Service {
         request: Request<v1::ListLeavesWithNameRequest>,
     ) -> Result<v1::ListLeavesWithNameResponse, Error> {
         let call = Call::new(self, request).await?;
-        let subject = wire::field("subject", &call.message.subject).map_err(error::field)?;
+        let subject = wire::field("subject", &call.message.subject)?;
         let log = self.log(&call, None).await?.evidence;
         let search = || {
             let (from, size) = (log.first(Since::Index(call.message.from))?, log.size_of(None)?);
             let count = usize::try_from(size - from).map_or(SEARCHED_MAX, |left| left.min(SEARCHED_MAX));
             let next = Some(from + count as u64).filter(|next| *next < size);
-            Ok(v1::ListLeavesWithNameResponse { indexes: log.leaves_with_name(&subject, from, count)?, next })
+            Ok::<_, Error>(v1::ListLeavesWithNameResponse {
+                indexes: log.leaves_with_name(&subject, from, count)?,
+                next,
+            })
         };
-        search().map_err(|problem| refused(&problem))
+        Ok(search()?)
     }
 
     pub async fn witness_head(
@@ -148,15 +150,14 @@ impl Service {
         let call = Call::new(self, request).await?;
         let command = witnessing::verified(&call.message)?;
         // Invalid options are refused even if there is nothing to write.
-        call.write_request(TenantId::system(), call.message.options.as_ref(), Action::WitnessHead(command.clone()))
-            .await?;
+        call.write_request(TenantId::system(), call.message.options.as_ref(), command.clone()).await?;
         call.source_of_now(None).await?;
-        let kept = call.node.witnessed_heads().map_err(|problem| refused(&problem))?;
+        let kept = call.node.history().witnessed_heads()?;
         if !witnessing::is_news(&command, &kept)? {
             return Ok(v1::WitnessHeadResponse { position: None });
         }
         let (node, options) = (call.node.clone(), call.message.options.clone());
-        let written = call.write(TenantId::system(), options.as_ref(), Action::WitnessHead(command)).await?;
+        let written = call.write(TenantId::system(), options.as_ref(), command).await?;
         Ok(v1::WitnessHeadResponse { position: Some(position(&node, &written)) })
     }
 
@@ -166,7 +167,7 @@ impl Service {
     ) -> Result<v1::ListWitnessedHeadsResponse, Error> {
         let call = Call::new(self, request).await?;
         call.source_of_now(call.message.consistency.as_ref()).await?;
-        let heads = call.node.witnessed_heads().map_err(|problem| refused(&problem))?;
+        let heads = call.node.history().witnessed_heads()?;
         Ok(v1::ListWitnessedHeadsResponse { heads: heads.iter().map(witnessing::wire_head).collect() })
     }
 }
@@ -179,16 +180,18 @@ impl Service {
         consistency: Option<&v1::Consistency>,
     ) -> Result<Signed, Error> {
         call.source_of_now(consistency).await?;
-        let cluster =
-            call.node.original_cluster().ok_or_else(|| error::administer(&AdministerError::NotInitialised))?;
+        let cluster = call
+            .node
+            .history()
+            .original_cluster()
+            .ok_or_else(|| error::administer(&AdministerError::NotInitialised))?;
         // During a migration to TLS, the new cluster key would derive a signing key that was never published.
-        if self.credentials.is_some() && call.node.trust_here().map_err(|why| error::view(&why))?.authorities.is_empty()
-        {
+        if self.credentials.is_some() && call.node.admin().trust_here()?.authorities.is_empty() {
             let message = "the cluster has not installed its certificate authority yet: retry";
             return Err(Error::new(Code::Unavailable, "NOT_INITIALISED", message.to_owned()));
         }
         let signing = Signing::new(self.credentials.as_ref(), cluster);
-        let evidence = call.node.evidence().map_err(|problem| refused(&problem))?;
+        let evidence = call.node.history().evidence()?;
         let signer = signing.signer(evidence.signing_keys())?;
         Ok(Signed { evidence, signing, signer })
     }
@@ -267,5 +270,11 @@ fn refused(problem: &AuditLogError) -> Error {
         AuditLogError::Pruned { .. } => Error::new(Code::OutOfRange, "CHANGES_PRUNED", problem.to_string()),
         AuditLogError::Backwards { .. } => error::invalid("from", &problem.to_string()),
         AuditLogError::View(problem) => error::view(problem),
+    }
+}
+
+impl std::convert::From<AuditLogError> for Error {
+    fn from(error: AuditLogError) -> Self {
+        refused(&error)
     }
 }

@@ -24,7 +24,6 @@ pub type Messages<T, E> = BoxStream<'static, Result<T, E>>;
 pub type Pending<'a, T, E> = BoxFuture<'a, Result<T, E>>;
 
 /// The calls that an export makes, and its destination.
-#[expect(missing_docs, reason = "each call is documented as an RPC in the proto files")]
 pub trait Io<E>: Send + Sync {
     fn get_tree_head(&self) -> Pending<'_, v1::GetTreeHeadResponse, E>;
     fn read_leaves(&self, request: v1::ReadLeavesRequest) -> Pending<'_, Messages<v1::ReadLeavesResponse, E>, E>;

@@ -21,6 +21,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 
 use arc_swap::ArcSwap;
 use http::HeaderMap;
+use portcullis_call::ConnectionInfo;
 use portcullis_identity::api_key::{self, ApiKey};
 use portcullis_identity::certificate::{Names, Rules};
 use portcullis_identity::jwt::{CACHED_TOKENS, FetchError, Issuers, JwksRefresher, SignInClient, Verifier};
@@ -28,7 +29,6 @@ use portcullis_identity::limiter::{FailureLimits, Limiter};
 use portcullis_identity::{Identity, Method};
 use portcullis_model::{Clock, Object, Subject, TenantId, Verified};
 use portcullis_node::{Admission, Credential, IssuerAlarms, Node, Right, RightsError, TypeErased};
-use portcullis_transport::ConnectionInfo;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::{self, PemObject};
 use serde::Deserialize;
@@ -149,7 +149,7 @@ impl Callers {
     /// Makes the node report the alarms about issuers' keys.
     pub(crate) fn report_alarms_to(&self, node: &Node) {
         if let Some(authentication) = self.current() {
-            node.set_issuer_alarms(authentication.alarms.clone());
+            node.process().set_issuer_alarms(authentication.alarms.clone());
         }
     }
 
@@ -212,7 +212,7 @@ impl Service {
         let needed = needed()?;
         let RequiredPermissions { rights, tenant } = needed.clone();
         let asked = portcullis_node::Request { claim, on_behalf_of: named, needs: rights, tenant };
-        match self.node.admit(asked.clone(), deadline).await {
+        match self.node.auth().admit(asked.clone(), deadline).await {
             Ok(admission) => {
                 if let Some(auth_cache) = auth_cache {
                     auth_cache.remember(presented, needed, &admission);

@@ -16,7 +16,6 @@ use crate::check::Basis;
 use crate::lookup::lookback;
 use crate::{Error, Guarded, Request, Service, Stream, error, lookup, size};
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn lookup_resources(
         &self,
@@ -53,7 +52,7 @@ impl Service {
         request: Request<v1::BatchCheckRequest>,
     ) -> Result<Guarded<v1::BatchCheckResponse>, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
         let checks = call.message.items.len();
         self.run_batch(call, tenant, checks, |call, tenant| batch(call, tenant, Contextual::default())).await
     }
@@ -76,8 +75,8 @@ impl Service {
         &self,
         call: &Call<v1::CheckRequest>,
     ) -> Result<Guarded<v1::CheckResponse>, Error> {
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let question = question(call.message.item.as_ref()).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let question = question(call.message.item.as_ref())?;
         let freshness = call::freshness(call.message.consistency.as_ref())?;
         self.decide(call, (tenant, question, freshness), response).await
     }
@@ -97,10 +96,10 @@ async fn permissions(
     call: Call<v1::LookupPermissionsRequest>,
     contextual: Contextual,
 ) -> Result<Guarded<v1::LookupPermissionsResponse>, Error> {
-    let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-    let pair = pair(&call.message, contextual).map_err(error::field)?;
+    let tenant = wire::tenant(&call.message.tenant)?;
+    let pair = pair(&call.message, contextual)?;
     let freshness = call::freshness(call.message.consistency.as_ref())?;
-    let found = call.node.permissions(freshness, &tenant, &pair, call.deadline).await;
+    let found = call.node.checks().permissions(freshness, &tenant, &pair, call.deadline).await;
     let (found, served) = found.map_err(|error| call.hinted(error::decide(&error)))?;
     let response = v1::LookupPermissionsResponse {
         permissions: found.names.iter().map(ToString::to_string).collect(),
@@ -108,18 +107,19 @@ async fn permissions(
         all: found.all,
         evaluation: Some(evaluation(call.basis(&tenant, &served))),
     };
-    Ok(call
-        .guard(response, move |node, deadline| node.revalidate_permissions(&served, &tenant, &pair, &found, deadline)))
+    Ok(call.guard(response, move |node, deadline| {
+        node.checks().revalidate_permissions(&served, &tenant, &pair, &found, deadline)
+    }))
 }
 
 async fn explain(
     call: Call<v1::ExplainRequest>,
     contextual: Contextual,
 ) -> Result<Guarded<v1::ExplainResponse>, Error> {
-    let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-    let question = CheckQuery { contextual, ..question(call.message.item.as_ref()).map_err(error::field)? };
+    let tenant = wire::tenant(&call.message.tenant)?;
+    let question = CheckQuery { contextual, ..question(call.message.item.as_ref())? };
     let freshness = call::freshness(call.message.consistency.as_ref())?;
-    let why = call.node.explain(freshness, &tenant, &question, call.deadline).await;
+    let why = call.node.checks().explain(freshness, &tenant, &question, call.deadline).await;
     let (mut why, served) = why.map_err(|error| call.hinted(error::decide(&error)))?;
     call.confirm_rights_at(served.view.revision).await?;
     why.truncated |= size::truncate(&mut why.steps, size::PART_BYTES_MAX) > 0;

@@ -83,7 +83,6 @@ impl Backups {
     }
 }
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn create_backup(
         &self,
@@ -213,7 +212,7 @@ async fn archive_progress(
     let (visible, mut after) = (node.visible(), head);
     while after < visible {
         // A batch may be empty although more changes follow.
-        let (waiting, reached) = node.changes(after).await.map_err(|problem| problem.to_string())?;
+        let (waiting, reached) = node.watches().changes(after).await.map_err(|problem| problem.to_string())?;
         if let Some(first) = waiting.front() {
             // Only an archive that is complete has no lag.
             let lag_ms = u64::try_from(node.wall().reading.0 - first.at.0).unwrap_or_default().max(1);

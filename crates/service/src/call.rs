@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
+use portcullis_call::{DEADLINE_MAX, ListGuard, asked_timeout};
 use portcullis_consensus::{Ack, Acked};
 use portcullis_decisions::Log;
-use portcullis_machine::{Precondition, Refusal};
+use portcullis_machine::{Operation, Output, Precondition, Refusal};
 use portcullis_model::{Context, Revision, Subject, TenantId, Token, limit};
-use portcullis_node::{Action, Admission, Freshness, Node, Right, Source, Withheld, WriteError, WriteRequest, Written};
-use portcullis_transport::{DEADLINE_MAX, ListGuard, asked_timeout};
+use portcullis_node::{Admission, Freshness, Node, Right, Source, Withheld, WriteError, WriteRequest, Written};
 use portcullis_wire::{self as wire, FieldError, v1};
 use tokio::time::Instant;
 
@@ -86,7 +86,7 @@ impl<T: RequiresPermissions> Call<T> {
 
 /// Fails while another cluster may serve in this one's place. Every call begins here.
 fn check_serves(node: &Node) -> Result<(), Error> {
-    match node.withheld() {
+    match node.process().withheld() {
         None => Ok(()),
         Some(why @ Withheld::Asking) => Err(Error::new(Code::Unavailable, "NOT_FRESH", why.to_string())),
         Some(Withheld::Split(cause)) => Err(Error::new(Code::Unavailable, "CLUSTER_SPLIT", cause)),
@@ -144,7 +144,7 @@ impl<T> Call<T> {
 
     /// Waits for a read source that satisfies `freshness`, and that the caller may still read.
     pub(crate) async fn fresh_source(&self, freshness: Freshness) -> Result<Source, Error> {
-        let source = self.node.source(freshness, self.deadline).await;
+        let source = self.node.reads().source(freshness, self.deadline).await;
         let source = source.map_err(|error| self.hinted(error::view(&error)))?;
         self.confirm_rights_at(source.revision()).await?;
         Ok(source)
@@ -152,23 +152,20 @@ impl<T> Call<T> {
 
     /// Waits for a read source that includes a write, which may be acknowledged before this node has applied it.
     pub(crate) async fn source_after(&self, revision: Revision) -> Result<Source, Error> {
-        self.node
-            .source(Freshness::AtLeast(self.token(revision)), self.deadline)
-            .await
-            .map_err(|error| error::view(&error))
+        Ok(self.node.reads().source(Freshness::AtLeast(self.token(revision)), self.deadline).await?)
     }
 
     /// Returns a read source for the state that a write replaced.
     pub(crate) async fn source_before(&self, revision: Revision) -> Result<Source, Error> {
         let before = self.token(Revision(revision.0.saturating_sub(1)));
-        self.node.source(Freshness::Exactly(before), self.deadline).await.map_err(|error| error::view(&error))
+        Ok(self.node.reads().source(Freshness::Exactly(before), self.deadline).await?)
     }
 
     /// Fails if the tenant does not exist. An empty list would make a misspelt tenant look like one without grants or locks.
     ///
     /// A caller that may not read the tenant must not learn whether it exists, and gets the empty list.
     pub(crate) async fn require_tenant(&self, source: &Source, tenant: &TenantId) -> Result<(), Error> {
-        let is_missing = self.node.tenant(source, tenant).map_err(|problem| error::view(&problem))?.found.is_none();
+        let is_missing = self.node.reads().tenant(source, tenant)?.found.is_none();
         if is_missing && self.has(&[Right::Read], tenant).await? {
             return Err(error::refused(&Refusal::TenantMissing(tenant.clone())));
         }
@@ -187,7 +184,7 @@ impl<T> Call<T> {
 
     /// Authorizes the call again with a different set of required permissions.
     pub(crate) async fn needing(mut self, rights: &'static [Right], tenant: &TenantId) -> Result<Self, Error> {
-        let admitted = self.node.admit_to(&self.admission, rights, tenant.clone(), self.deadline).await;
+        let admitted = self.node.auth().admit_to(&self.admission, rights, tenant.clone(), self.deadline).await;
         self.admission = admitted.map_err(|problem| {
             let error = error::rights(&problem);
             self.origin.refused(&self.node, &self.admission.actor, Some(tenant), &error);
@@ -203,13 +200,15 @@ impl<T> Call<T> {
         holds: impl Fn(&Node, Instant) -> bool + Send + Sync + 'static,
     ) -> Guarded<R> {
         let (node, admission, deadline) = (Arc::clone(&self.node), self.admission.clone(), self.deadline);
-        Guarded::new(response, move || node.revalidate_admission(&admission, deadline) && holds(&node, deadline))
+        Guarded::new(response, move || node.auth().revalidate_admission(&admission, deadline) && holds(&node, deadline))
     }
 
     /// Like [`Call::guard`], for a list of results that are sent one by one.
     pub(crate) fn list_guard(&self, holds: impl Fn(&Node, Range<usize>) -> bool + Send + Sync + 'static) -> ListGuard {
         let (node, admission, deadline) = (Arc::clone(&self.node), self.admission.clone(), self.deadline);
-        ListGuard::new(move |positions| node.revalidate_admission(&admission, deadline) && holds(&node, positions))
+        ListGuard::new(move |positions| {
+            node.auth().revalidate_admission(&admission, deadline) && holds(&node, positions)
+        })
     }
 
     /// Wraps a stream so that the caller's permissions are rechecked before each message is sent.
@@ -223,7 +222,7 @@ impl<T> Call<T> {
             async move {
                 let deadline = Instant::now() + Duration::from_millis(limit::CHECK_DEADLINE_MS);
                 check_serves(&node)?;
-                node.admit_again(&admission, deadline).await.map_err(|problem| error::rights(&problem))?;
+                node.auth().admit_again(&admission, deadline).await?;
                 message
             }
         });
@@ -232,52 +231,55 @@ impl<T> Call<T> {
     }
 
     /// Executes a write, provided that the caller is still authorized when it is applied.
-    pub(crate) fn execute(&self, write_request: WriteRequest) -> BoxFuture<'static, Result<Written, WriteError>> {
-        self.with(()).try_write(write_request).boxed()
+    pub(crate) fn execute<O: Output>(
+        &self,
+        write_request: WriteRequest<O>,
+    ) -> impl Future<Output = Result<Written<O>, WriteError>> + use<T, O> {
+        self.with(()).try_write(write_request.untyped()).map(|written| written?.typed())
     }
 
     /// Like [`Call::execute`], for a long-running call during which the credential may have expired.
-    pub(crate) fn reauthorize_and_execute(
+    pub(crate) fn reauthorize_and_execute<O: Output>(
         &self,
-        write_request: WriteRequest,
-    ) -> BoxFuture<'static, Result<Written, WriteError>> {
+        write_request: WriteRequest<O>,
+    ) -> BoxFuture<'static, Result<Written<O>, WriteError>> {
         let mut call = self.with(());
         async move {
             let visible = call.node.visible();
             call.reauthorize(visible).await?;
-            call.try_write(write_request).await
+            call.execute(write_request).await
         }
         .boxed()
     }
 
     /// Executes a write on behalf of the caller.
-    pub(crate) async fn write(
+    pub(crate) async fn write<C: Operation>(
         &self,
         tenant: TenantId,
         options: Option<&v1::WriteOptions>,
-        action: Action,
-    ) -> Result<Written, Error> {
-        let write_request = self.write_request(tenant, options, action).await?;
+        command: C,
+    ) -> Result<Written<C::Output>, Error> {
+        let write_request = self.write_request(tenant, options, command).await?;
         let to_error = if write_request.idempotency_key.is_some() { error::keyed_write } else { error::write };
         self.execute(write_request).await.map_err(|error| self.hinted(to_error(&error)))
     }
 
     /// Executes a write with a generated idempotency key, so that it can be retried during a leader election.
-    pub(crate) async fn write_with_new_key(
+    pub(crate) async fn write_with_new_key<C: Operation>(
         &self,
         tenant: TenantId,
         Transaction { preconditions, metadata }: Transaction,
-        action: Action,
-    ) -> Result<Written, Error> {
+        command: C,
+    ) -> Result<Written<C::Output>, Error> {
         let write_request = WriteRequest {
             tenant,
             actor: self.admission.actor.clone(),
             reason: None,
-            idempotency_key: Some(self.node.new_key()),
+            idempotency_key: Some(self.node.process().new_key()),
             preconditions,
             ack: Ack::Everywhere,
             metadata: given(metadata),
-            action,
+            proposal: command.proposal(),
         };
         self.check_may_require(&write_request).await?;
         self.execute(write_request).await.map_err(|error| self.hinted(error::write(&error)))
@@ -289,28 +291,28 @@ impl<T> Call<T> {
     }
 
     /// Builds the write request from the caller's options.
-    pub(crate) async fn write_request(
+    pub(crate) async fn write_request<C: Operation>(
         &self,
         tenant: TenantId,
         options: Option<&v1::WriteOptions>,
-        action: Action,
-    ) -> Result<WriteRequest, Error> {
+        command: C,
+    ) -> Result<WriteRequest<C::Output>, Error> {
         let write_request = WriteRequest {
             tenant,
             actor: self.admission.actor.clone(),
-            reason: wire::reason(options).map_err(error::field)?,
-            idempotency_key: wire::idempotency_key(options).map_err(error::field)?,
-            preconditions: preconditions(options).map_err(error::field)?,
-            ack: ack(options).map_err(error::field)?,
-            metadata: given(wire::metadata(options).map_err(error::field)?),
-            action,
+            reason: wire::reason(options)?,
+            idempotency_key: wire::idempotency_key(options)?,
+            preconditions: preconditions(options)?,
+            ack: ack(options)?,
+            metadata: given(wire::metadata(options)?),
+            proposal: command.proposal(),
         };
         self.check_may_require(&write_request).await?;
         Ok(write_request)
     }
 
     /// Requires `read` for a write with preconditions, because their results reveal the tenant's data.
-    pub(crate) async fn check_may_require(&self, write_request: &WriteRequest) -> Result<(), Error> {
+    pub(crate) async fn check_may_require<O>(&self, write_request: &WriteRequest<O>) -> Result<(), Error> {
         let WriteRequest { tenant, preconditions, actor, .. } = write_request;
         if preconditions.is_empty() || self.has(&[Right::Read], tenant).await? {
             return Ok(());
@@ -335,11 +337,14 @@ impl<T> Call<T> {
 
 /// Methods that do not depend on the message type, so that they are compiled only once.
 impl Call<()> {
-    async fn try_write(self, write_request: WriteRequest) -> Result<Written, WriteError> {
-        let begun = Instant::now();
-        let written = self.write_on_premises(write_request).await;
-        meter::wrote(&written, begun.elapsed());
-        written
+    fn try_write(self, write_request: WriteRequest) -> BoxFuture<'static, Result<Written, WriteError>> {
+        async move {
+            let begun = Instant::now();
+            let written = self.write_on_premises(write_request).await;
+            meter::wrote(&written, begun.elapsed());
+            written
+        }
+        .boxed()
     }
 }
 
@@ -376,7 +381,7 @@ pub(crate) fn hinted(node: &Node, error: Error) -> Error {
 
 /// Parses the requested consistency.
 pub(crate) fn freshness(consistency: Option<&v1::Consistency>) -> Result<Freshness, Error> {
-    Ok(node_freshness(wire::freshness(consistency).map_err(error::field)?))
+    Ok(node_freshness(wire::freshness(consistency)?))
 }
 
 /// Converts the wire crate's `Freshness` to the node's.
@@ -392,7 +397,7 @@ pub fn node_freshness(freshness: wire::Freshness) -> Freshness {
 }
 
 /// Returns the log position and acknowledgement level of a write.
-pub(crate) fn position(node: &Node, written: &Written) -> v1::Position {
+pub(crate) fn position<O>(node: &Node, written: &Written<O>) -> v1::Position {
     let (acked, visible_after) = match written.acked {
         Acked::Everywhere { after_commit } => {
             (v1::Ack::Everywhere, after_commit.and_then(|time| wire::Duration::try_from(time).ok()))

@@ -51,7 +51,7 @@ impl Service {
         (tenant, query, freshness): (TenantId, CheckQuery, Freshness),
         respond: impl FnOnce(Basis<'_>, &Answer) -> R,
     ) -> Result<Guarded<R>, Error> {
-        let answered = call.node.check(freshness, &tenant, &query, call.deadline).await;
+        let answered = call.node.checks().check(freshness, &tenant, &query, call.deadline).await;
         let (answer, served) = call.metered(&tenant, answered)?;
         let response = respond(call.basis(&tenant, &served), &answer);
         call.note_denial(&tenant, &query, &answer, &served);
@@ -68,13 +68,13 @@ impl Service {
     ) -> Result<Guarded<R>, Error> {
         let (answer, served, step) = 'decided: {
             if !with_tracing {
-                let answered = call.node.check(freshness, &tenant, &query, call.deadline).await;
+                let answered = call.node.checks().check(freshness, &tenant, &query, call.deadline).await;
                 let (answer, served) = call.metered(&tenant, answered)?;
                 if !answer.ends || !answer.is_guarded() {
                     break 'decided (answer, served, None);
                 }
             }
-            let traced = call.node.trace(freshness, &tenant, &query, call.deadline).await;
+            let traced = call.node.checks().trace(freshness, &tenant, &query, call.deadline).await;
             let (Traced { answer, step, truncated }, served) =
                 traced.map_err(|error| call.undecided(&tenant, &error))?;
             if with_tracing {
@@ -102,8 +102,9 @@ impl Service {
         if checks > limit::BATCH_CHECKS_MAX {
             return Err(error::too_many("checks", checks, limit::BATCH_CHECKS_MAX));
         }
-        let answered = self.node.run_on_worker_pool(&tenant, call.deadline, checks, batch(call, tenant.clone())).await;
-        answered.map_err(|problem| error::crowded(&problem))?
+        let answered =
+            self.node.process().run_on_worker_pool(&tenant, call.deadline, checks, batch(call, tenant.clone())).await;
+        answered?
     }
 }
 
@@ -114,7 +115,7 @@ impl<T> Call<T> {
         (tenant, queries, freshness): (TenantId, Vec<CheckQuery>, Freshness),
         respond: impl FnOnce(Basis<'_>, &[CheckQuery], &[Result<Answer, CheckError>]) -> R,
     ) -> Result<Guarded<R>, Error> {
-        let answered = self.node.check_all(freshness, &tenant, &queries, self.deadline).await;
+        let answered = self.node.checks().check_all(freshness, &tenant, &queries, self.deadline).await;
         let (answers, served) = answered.map_err(|error| self.undecided(&tenant, &error))?;
         let response = respond(self.basis(&tenant, &served), &queries, &answers);
         Ok(self.record_and_guard_all(response, tenant, queries, answers, served))
@@ -130,7 +131,7 @@ impl<T> Call<T> {
             let message = "the traces of this batch are too large: omit `with_tracing`, or send fewer checks";
             Error::new(Code::ResourceExhausted, "TRACE_TOO_LARGE", message.to_owned())
         };
-        let traced = self.node.trace_all(freshness, &tenant, &queries, self.deadline).await;
+        let traced = self.node.checks().trace_all(freshness, &tenant, &queries, self.deadline).await;
         let (answers, steps, served) =
             traced.map_err(|error| self.undecided(&tenant, &error))?.ok_or_else(too_large)?;
         self.confirm_rights_at(served.view.revision).await?;
@@ -157,7 +158,9 @@ impl<T> Call<T> {
         let decided = queries.into_iter().zip(answers).filter_map(|(query, answer)| Some((query, answer.ok()?)));
         let decided = decided.filter(|(_, answer)| answer.is_guarded());
         let decided: Vec<_> = decided.map(|(query, answer)| (query, answer.decision)).collect();
-        self.guard(response, move |node, deadline| node.revalidate_decisions(&served, &tenant, &decided, deadline))
+        self.guard(response, move |node, deadline| {
+            node.checks().revalidate_decisions(&served, &tenant, &decided, deadline)
+        })
     }
 
     /// Expands a permission on a resource into the tree of its subjects.
@@ -167,10 +170,10 @@ impl<T> Call<T> {
         permission: (&Object, &PermissionName),
         respond: impl FnOnce(Basis<'_>, Option<&Expanded>) -> Result<R, Error>,
     ) -> Result<Guarded<R>, Error> {
-        let expanded = self.node.expand(freshness, &tenant, permission, self.deadline).await;
+        let expanded = self.node.checks().expand(freshness, &tenant, permission, self.deadline).await;
         let (expanded, served) = expanded.map_err(|error| self.undecided(&tenant, &error))?;
         let response = respond(self.basis(&tenant, &served), expanded.as_ref())?;
-        Ok(self.guard(response, move |node, _| node.revalidate_expansion(&served, &tenant)))
+        Ok(self.guard(response, move |node, _| node.checks().revalidate_expansion(&served, &tenant)))
     }
 
     /// Queues a denial for the detection rules. Never blocks, and costs one comparison for an allow.
@@ -209,7 +212,9 @@ impl<T> Call<T> {
             return Guarded::denial(response);
         }
         let decided = [(query, answer.decision)];
-        self.guard(response, move |node, deadline| node.revalidate_decisions(&served, &tenant, &decided, deadline))
+        self.guard(response, move |node, deadline| {
+            node.checks().revalidate_decisions(&served, &tenant, &decided, deadline)
+        })
     }
 
     pub(crate) fn basis<'a>(&'a self, tenant: &'a TenantId, served: &'a Served) -> Basis<'a> {

@@ -10,7 +10,7 @@ mod update_node;
 use portcullis_consensus::{NodeRole, PeerProgress};
 use portcullis_machine::Outcome;
 use portcullis_model::{NodeId, Object, Revision, Subject, TenantId};
-use portcullis_node::{Action, Lease, MemberStatus, Newcomer, ReplicationReport};
+use portcullis_node::{Lease, MemberStatus, Newcomer, ReplicationReport};
 use portcullis_pki::tls::Credentials;
 use portcullis_wire::{self as wire, v1};
 
@@ -18,11 +18,10 @@ use crate::auth;
 use crate::call::{Call, position};
 use crate::{Error, Request, Service, credentials, error};
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn init(&self, request: Request<v1::InitRequest>) -> Result<v1::InitResponse, Error> {
         self.check_may_initialise(&request)?;
-        let admin: Option<Object> = wire::optional("admin", &request.message.admin).map_err(error::field)?;
+        let admin: Option<Object> = wire::optional("admin", &request.message.admin)?;
         let authenticated = self.callers.are_authenticated();
         if authenticated && admin.is_none() {
             let problem = "a value is required when authentication is enabled: name the cluster administrator, for example \
@@ -34,10 +33,10 @@ impl Service {
         let node_credentials = self.credentials.as_ref().map(Credentials::node_credentials);
         let founded = node_credentials
             .and_then(|node_credentials| Some((node_credentials.name.cluster, node_credentials.founding?)));
-        let cluster = call.node.initialise(founded, admin.clone(), call.deadline).await;
-        let cluster = cluster.map_err(|error| error::administer(&error))?;
+        let cluster = call.node.admin().initialise(founded, admin.clone(), call.deadline).await;
+        let cluster = cluster?;
         // The cluster exists by now, and failing the call would lose its first API key.
-        if let Err(error) = call.node.configure_wide_area_leases(call.deadline).await {
+        if let Err(error) = call.node.admin().configure_wide_area_leases(call.deadline).await {
             tracing::warn!(%error, "the wide-area lease settings were not stored: set them with `cluster lease-config set`");
         }
         let api_key = match admin.filter(|_| authenticated) {
@@ -49,7 +48,8 @@ impl Service {
 
     pub async fn status(&self, request: Request<v1::StatusRequest>) -> Result<v1::StatusResponse, Error> {
         let call = Call::new(self, request).await?;
-        let ((status, members), report) = futures::future::join(call.node.status(), call.node.replication()).await;
+        let ((status, members), report) =
+            futures::future::join(call.node.status(), call.node.monitor().replication()).await;
         let mut nodes: Vec<v1::Node> = members.iter().map(member).collect();
         for node in &mut nodes {
             let alarms = report.iter().flat_map(|report| &report.alarms).filter(|alarm| alarm.node.0 == node.id);
@@ -70,7 +70,7 @@ impl Service {
         request: Request<v1::GetReplicationStatusRequest>,
     ) -> Result<v1::GetReplicationStatusResponse, Error> {
         let call = Call::new(self, request).await?;
-        let report = call.node.replication().await;
+        let report = call.node.monitor().replication().await;
         Ok(report.as_ref().map(replication).unwrap_or_default())
     }
 
@@ -78,9 +78,9 @@ impl Service {
         // With TLS, a joining node is authenticated by its join token.
         let call = Call::unauthenticated(&self.node, request, auth::default_caller())?;
         let id = node_id(call.message.id)?;
-        let region = wire::optional("region", &call.message.region).map_err(error::field)?;
+        let region = wire::optional("region", &call.message.region)?;
         let addresses = addresses(&call.message.peer, &call.message.client)?;
-        let key = wire::optional("idempotency_key", &call.message.idempotency_key).map_err(error::field)?;
+        let key = wire::optional("idempotency_key", &call.message.idempotency_key)?;
         let admission = join_tokens::admission(&call.message, id)?;
         let proves = admission.is_some();
         // With TLS, the missing token is the error to report.
@@ -92,8 +92,8 @@ impl Service {
         }
         let command_version = call.message.command_version;
         let newcomer = Newcomer { id, addresses, region, command_version, key, admission };
-        let cluster = call.node.join(newcomer, call.deadline).await;
-        let cluster = cluster.map_err(|error| error::administer(&error))?;
+        let cluster = call.node.admin().join(newcomer, call.deadline).await;
+        let cluster = cluster?;
         let answer = v1::JoinResponse { cluster_id: cluster.to_string(), ..v1::JoinResponse::default() };
         match &self.credentials {
             Some(credentials) if proves => Ok(join_tokens::admit(&call, credentials, answer).await?),
@@ -104,10 +104,10 @@ impl Service {
     pub async fn add_node(&self, request: Request<v1::AddNodeRequest>) -> Result<v1::AddNodeResponse, Error> {
         let call = Call::new(self, request).await?;
         let id = node_id(call.message.id)?;
-        let region = wire::optional("region", &call.message.region).map_err(error::field)?;
+        let region = wire::optional("region", &call.message.region)?;
         let addresses = addresses(&call.message.peer, &call.message.client)?;
-        let added = call.node.add_node(id, addresses, region, call.deadline).await;
-        added.map_err(|error| error::administer(&error))?;
+        let added = call.node.admin().add_node(id, addresses, region, call.deadline).await;
+        added?;
         Ok(v1::AddNodeResponse {})
     }
 
@@ -116,8 +116,8 @@ impl Service {
         request: Request<v1::PromoteNodeRequest>,
     ) -> Result<v1::PromoteNodeResponse, Error> {
         let call = Call::new(self, request).await?;
-        let promoted = call.node.promote(node_id(call.message.id)?, call.deadline).await;
-        promoted.map_err(|error| error::administer(&error))?;
+        let promoted = call.node.admin().promote(node_id(call.message.id)?, call.deadline).await;
+        promoted?;
         Ok(v1::PromoteNodeResponse {})
     }
 
@@ -127,8 +127,8 @@ impl Service {
 
     pub async fn remove_node(&self, request: Request<v1::RemoveNodeRequest>) -> Result<v1::RemoveNodeResponse, Error> {
         let call = Call::new(self, request).await?;
-        let removed = call.node.remove(node_id(call.message.id)?, call.deadline).await;
-        removed.map_err(|error| error::administer(&error))?;
+        let removed = call.node.admin().remove(node_id(call.message.id)?, call.deadline).await;
+        removed?;
         Ok(v1::RemoveNodeResponse {})
     }
 
@@ -138,8 +138,8 @@ impl Service {
     ) -> Result<v1::TransferLeaderResponse, Error> {
         let call = Call::new(self, request).await?;
         let to = Some(NodeId(call.message.to)).filter(|to| to.0 != 0);
-        let leader = call.node.transfer_leader(to, call.deadline).await;
-        let leader = leader.map_err(|error| error::administer(&error))?;
+        let leader = call.node.admin().transfer_leader(to, call.deadline).await;
+        let leader = leader?;
         Ok(v1::TransferLeaderResponse { leader: leader.0 })
     }
 
@@ -166,7 +166,7 @@ impl Service {
     ) -> Result<v1::GetLeaseConfigResponse, Error> {
         let call = Call::new(self, request).await?;
         let source = call.source_of_now(call.message.consistency.as_ref()).await?;
-        let read = call.node.lease_configuration(&source).map_err(|error| error::view(&error))?;
+        let read = call.node.reads().lease_configuration(&source)?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
         Ok(v1::GetLeaseConfigResponse { config: Some(lease_config::wire(&read.found)), position })
     }
@@ -176,11 +176,11 @@ impl Service {
         request: Request<v1::SetLeaseConfigRequest>,
     ) -> Result<v1::SetLeaseConfigResponse, Error> {
         let call = Call::new(self, request).await?;
-        let change = lease_config::change(&call.message).map_err(error::field)?;
+        let change = lease_config::change(&call.message)?;
         let options = call.message.options.clone();
-        let written = call.write(TenantId::system(), options.as_ref(), Action::ConfigureLeases(change)).await?;
+        let written = call.write(TenantId::system(), options.as_ref(), change).await?;
         let position = Some(position(&self.node, &written));
-        let Outcome::Leases(leases) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
+        let leases = written.outcome;
         Ok(v1::SetLeaseConfigResponse { config: Some(lease_config::wire(&leases)), position })
     }
 

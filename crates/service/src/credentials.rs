@@ -7,11 +7,11 @@
 mod secrets;
 
 use portcullis_identity::api_key::{ApiKey, OBJECT_TYPE, RANDOM_BYTES};
-use portcullis_machine::command::{CreateGrant, End, SetNotBefore};
+use portcullis_machine::command::{CreateGrant, End, RevokeGrants, SetNotBefore};
 use portcullis_machine::elevation::{Elevation, GrantLabelled};
-use portcullis_machine::{Fact, Outcome, since};
+use portcullis_machine::{Fact, Operation, Outcome, since};
 use portcullis_model::{BuiltInRole, Grant, GrantFilter, GrantId, KeyId, Object, RoleId, Subject, TenantId};
-use portcullis_node::{Action, Credential, Right, WriteError, Written};
+use portcullis_node::{Credential, Right, WriteError, Written};
 use portcullis_wire::{self as wire, v1};
 use v1::create_api_key_request::Until;
 
@@ -25,7 +25,6 @@ const SECRETS_MAX: usize = 2;
 /// Permissions required to rotate or revoke another subject's keys.
 const OVER_OTHERS: &[Right] = &[Right::Administer, Right::Escalate];
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn create_api_key(
         &self,
@@ -40,7 +39,7 @@ impl Service {
         request: Request<v1::CreateTenantApiKeyRequest>,
     ) -> Result<v1::CreateApiKeyResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant: TenantId = wire::field("default_tenant", &message.default_tenant).map_err(error::field)?;
+        let tenant: TenantId = wire::field("default_tenant", &message.default_tenant)?;
         let key = message.key.ok_or_else(|| error::invalid("key", "a value is required"))?;
         let source = call.source(None).await?;
         call.require_tenant(&source, &tenant).await?;
@@ -59,14 +58,14 @@ impl Service {
     ) -> Result<v1::ListApiKeysResponse, Error> {
         let call = Call::new(self, request).await?;
         let message = &call.message;
-        let scope: Option<Object> = wire::optional("subject", &message.subject).map_err(error::field)?;
+        let scope: Option<Object> = wire::optional("subject", &message.subject)?;
         let list = paging::list("api-keys", &[&message.subject]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(None).await?;
         let filter = GrantFilter { scope, ..GrantFilter::default() };
-        let read = call.node.grants(&source, &TenantId::system(), (&filter, true), after.as_deref(), max);
-        let read = read.map_err(|problem| error::view(&problem))?;
-        let uses = call.node.key_uses().await;
+        let read = call.node.reads().grants(&source, &TenantId::system(), (&filter, true), after.as_deref(), max);
+        let read = read?;
+        let uses = call.node.auth().key_uses().await;
         let mut api_keys: Vec<v1::ApiKey> = read.found.items.iter().filter_map(to_message).collect();
         for key in &mut api_keys {
             let Ok(id) = key.id.parse::<KeyId>() else { continue };
@@ -102,16 +101,16 @@ impl Service {
     ) -> Result<v1::SetNotBeforeResponse, Error> {
         let call = Call::new(self, request).await?;
         let message = &call.message;
-        let subject: Object = wire::field("subject", &message.subject).map_err(error::field)?;
-        let time = message.time.as_ref().map(|time| wire::timestamp("time", time)).transpose().map_err(error::field)?;
-        let action = Action::SetNotBefore(SetNotBefore { subject, time });
-        let written = call.write(TenantId::system(), message.options.as_ref(), action).await?;
+        let subject: Object = wire::field("subject", &message.subject)?;
+        let time = message.time.as_ref().map(|time| wire::timestamp("time", time)).transpose()?;
+        let command = SetNotBefore { subject, time };
+        let written = call.write(TenantId::system(), message.options.as_ref(), command).await?;
         Ok(v1::SetNotBeforeResponse { position: Some(position(&call.node, &written)) })
     }
 
     pub async fn who_am_i(&self, request: Request<v1::WhoAmIRequest>) -> Result<v1::WhoAmIResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
         let mut rights = Vec::new();
         for right in Right::ALL {
             if call.has(std::slice::from_ref(right), &tenant).await? {
@@ -165,7 +164,7 @@ async fn rotate(call: Call<()>, message: &v1::RotateApiKeyRequest) -> Result<v1:
     // A key that is revoked meanwhile must not get a new secret.
     call.rely_on(&TenantId::system(), Fact::Grant(last.id.clone(), Some(last.modified)));
     secrets.rely_on_no_rotation(&call);
-    let (key, end) = (ApiKey::new(id, call.node.secret()), last.window.end.map_or(End::Never, End::At));
+    let (key, end) = (ApiKey::new(id, call.node.process().secret()), last.window.end.map_or(End::Never, End::At));
     let bounds = (last.role.clone(), end, default_tenant::of_key(&call.node, &secrets.source, id)?);
     let made = make(&call, &key, secrets.next, last.scope.clone(), bounds, message.options.as_ref()).await?;
     Ok(v1::RotateApiKeyResponse { key: key.reveal(), api_key: Some(made.0), position: Some(made.1) })
@@ -173,11 +172,11 @@ async fn rotate(call: Call<()>, message: &v1::RotateApiKeyRequest) -> Result<v1:
 
 async fn revoke(call: Call<()>, message: &v1::RevokeApiKeyRequest) -> Result<v1::RevokeApiKeyResponse, Error> {
     let (_, secrets) = authorize(&call, &message.id).await?;
-    let ids = secrets.to_revoke(&call.node, message.secret as usize).map_err(|problem| error::view(&problem))?;
+    let ids = secrets.to_revoke(&call.node, message.secret as usize)?;
     // A secret that is created meanwhile would stay valid.
     secrets.rely_on_no_rotation(&call);
-    let written = write(&call, Action::RevokeGrants(ids), message.options.as_ref()).await?;
-    let Outcome::Grants(revoked) = &written.outcome else { return Err(error::unexpected(&written.outcome)) };
+    let written = write(&call, RevokeGrants { ids }, message.options.as_ref()).await?;
+    let revoked = &written.outcome;
     let number = |id: &GrantId| id.as_str().rsplit('.').next().and_then(|nth| nth.parse().ok());
     Ok(v1::RevokeApiKeyResponse {
         secrets: revoked.iter().filter_map(number).collect(),
@@ -188,7 +187,7 @@ async fn revoke(call: Call<()>, message: &v1::RevokeApiKeyRequest) -> Result<v1:
 /// Authorizes a call on an existing key. Callers may rotate and revoke their own keys, and administrators any key.
 async fn authorize(call: &Call<()>, id: &str) -> Result<(KeyId, Secrets), Error> {
     // The error does not echo the input, which may be the whole key.
-    let id: KeyId = wire::field("id", id).map_err(error::field)?;
+    let id: KeyId = wire::field("id", id)?;
     let secrets = Secrets::read(call, id).await?;
     let is_own = match &secrets {
         Some(secrets) => is_own(call, id, &secrets.first).await?,
@@ -246,14 +245,14 @@ async fn create(
     message: &v1::CreateApiKeyRequest,
     default_tenant: Option<TenantId>,
 ) -> Result<v1::CreateApiKeyResponse, Error> {
-    let subject: Object = wire::field("subject", &message.subject).map_err(error::field)?;
-    let role: Option<RoleId> = wire::optional("role", &message.role).map_err(error::field)?;
+    let subject: Object = wire::field("subject", &message.subject)?;
+    let role: Option<RoleId> = wire::optional("role", &message.role)?;
     let end = match &message.until {
         None => End::Never,
-        Some(Until::End(end)) => End::At(wire::timestamp("end", end).map_err(error::field)?),
-        Some(Until::Duration(duration)) => End::After(wire::duration_ms("duration", duration).map_err(error::field)?),
+        Some(Until::End(end)) => End::At(wire::timestamp("end", end)?),
+        Some(Until::Duration(duration)) => End::After(wire::duration_ms("duration", duration)?),
     };
-    let key = ApiKey::generate(call.node.secret::<RANDOM_BYTES>());
+    let key = ApiKey::generate(call.node.process().secret::<RANDOM_BYTES>());
     let bounds = (role.unwrap_or_else(|| BuiltInRole::Admin.id()), end, default_tenant);
     let made = make(call, &key, 1, subject, bounds, message.options.as_ref()).await?;
     Ok(v1::CreateApiKeyResponse { key: key.reveal(), api_key: Some(made.0), position: Some(made.1) })
@@ -261,7 +260,7 @@ async fn create(
 
 /// Creates the first administrator's API key and returns it, including the secret.
 pub(crate) async fn first<T>(call: &Call<T>, admin: Object) -> Result<String, Error> {
-    let key = ApiKey::generate(call.node.secret::<RANDOM_BYTES>());
+    let key = ApiKey::generate(call.node.process().secret::<RANDOM_BYTES>());
     make(call, &key, 1, admin, (BuiltInRole::Admin.id(), End::Never, None), None).await?;
     Ok(key.reveal())
 }
@@ -276,26 +275,30 @@ async fn make<T>(
     options: Option<&v1::WriteOptions>,
 ) -> Result<(v1::ApiKey, v1::Position), Error> {
     let (id, scope, subject) = (grant_id(key.id(), nth), subject, Subject::Object(key.object()));
-    let action = match &default_tenant {
-        None => Action::CreateGrant { id: Some(id), subject, role, scope, start: None, end },
+    let command = match &default_tenant {
+        None => Box::new(CreateGrant { id, subject, role, scope, start: None, end }).proposal(),
         Some(tenant) => {
             let grant = CreateGrant { id, subject, role, scope, start: None, end };
             let tagged = GrantLabelled { grant, session: None, tags: [default_tenant::tag(tenant)?].into() };
-            Action::Elevate { step: Box::new(Elevation::Grant(Box::new(tagged))), is_named: true }
+            Box::new(tagged).proposal()
         }
     };
-    let written = write(call, action, options).await?;
-    let Outcome::Grant(grant) = &written.outcome else { return Err(error::unexpected(&written.outcome)) };
-    let message = to_message(grant).ok_or_else(|| error::unexpected(&written.outcome))?;
+    let written = write(call, command, options).await?;
+    let grant = &written.outcome;
+    let message = to_message(grant).ok_or_else(|| error::write(&WriteError::UnexpectedOutcome))?;
     let message = v1::ApiKey { default_tenant: default_tenant.map(String::from).unwrap_or_default(), ..message };
     Ok((message, position(&call.node, &written)))
 }
 
 /// Writes with an idempotency key, so that a leader change does not leave the outcome unknown. If the caller repeats a
 /// call that creates a secret, it is rejected as a reuse of the idempotency key, because the secret differs.
-async fn write<T>(call: &Call<T>, action: Action, options: Option<&v1::WriteOptions>) -> Result<Written, Error> {
-    let mut write_request = call.write_request(TenantId::system(), options, action).await?;
-    write_request.idempotency_key.get_or_insert_with(|| call.node.new_key());
+async fn write<T, C: Operation>(
+    call: &Call<T>,
+    command: C,
+    options: Option<&v1::WriteOptions>,
+) -> Result<Written<C::Output>, Error> {
+    let mut write_request = call.write_request(TenantId::system(), options, command).await?;
+    write_request.idempotency_key.get_or_insert_with(|| call.node.process().new_key());
     call.execute(write_request).await.map_err(|problem| call.hinted(error::write(&problem)))
 }
 

@@ -4,23 +4,22 @@ mod edit;
 mod sizes;
 mod warnings;
 
-use portcullis_machine::Outcome;
 use portcullis_machine::elevation::{DeleteEntitlement, Elevation, PutEntitlement, WriteEntitlement};
+use portcullis_machine::{Command, Operation, Outcome, Proposal};
 use portcullis_model::{Entitlement, EntitlementId, Object, TenantId};
-use portcullis_node::{Action, Right, Source};
+use portcullis_node::{Right, Source};
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
 use crate::{Error, Request, Service, error, paging};
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn create_entitlement(
         &self,
         request: Request<v1::CreateEntitlementRequest>,
     ) -> Result<v1::CreateEntitlementResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
         let (call, message) = call.split();
         let step = put(&call, message.entitlement.as_ref(), false)?;
         let Stored { entitlement, position, warnings } = write(&call, &tenant, message.options.as_ref(), step).await?;
@@ -32,10 +31,10 @@ impl Service {
         request: Request<v1::GetEntitlementRequest>,
     ) -> Result<v1::GetEntitlementResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let id: EntitlementId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let id: EntitlementId = wire::field("id", &call.message.id)?;
         let source = call.source(call.message.consistency.as_ref()).await?;
-        let read = call.node.entitlement(&source, &tenant, &id).map_err(|error| error::view(&error))?;
+        let read = call.node.reads().entitlement(&source, &tenant, &id)?;
         let entitlement = read.found.ok_or_else(|| missing(&id))?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
         Ok(v1::GetEntitlementResponse {
@@ -50,8 +49,8 @@ impl Service {
     ) -> Result<v1::ListEntitlementsResponse, Error> {
         let call = Call::new(self, request).await?;
         let message = &call.message;
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let mut who: Option<Object> = wire::optional("who", &message.who).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
+        let mut who: Option<Object> = wire::optional("who", &message.who)?;
         let own = call.person();
         // Without `read`, a caller sees only the entitlements that it may request itself.
         if (who.is_none() || who != own) && !call.has(&[Right::Read], &tenant).await? {
@@ -70,10 +69,10 @@ impl Service {
         call.require_tenant(&source, &tenant).await?;
         let after = after.as_deref();
         let read = if let Some(who) = who {
-            let read = call.node.entitlements_of(&source, &tenant, &who, after, max);
-            read.map_err(|error| error::view(&error))?
+            let read = call.node.reads().entitlements_of(&source, &tenant, &who, after, max);
+            read?
         } else {
-            call.node.entitlements(&source, &tenant, after, max).map_err(|error| error::view(&error))?
+            call.node.reads().entitlements(&source, &tenant, after, max)?
         };
         Ok(v1::ListEntitlementsResponse {
             entitlements: read
@@ -92,7 +91,7 @@ impl Service {
         request: Request<v1::UpdateEntitlementRequest>,
     ) -> Result<v1::UpdateEntitlementResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
         let (call, message) = call.split();
         let step = put(&call, message.entitlement.as_ref(), true)?;
         let Stored { entitlement, position, warnings } = write(&call, &tenant, message.options.as_ref(), step).await?;
@@ -104,11 +103,11 @@ impl Service {
         request: Request<v1::EditEntitlementRequest>,
     ) -> Result<v1::EditEntitlementResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
         sizes::check(message.entitlement.as_ref())?;
-        let edit = edit::parse(&message).map_err(error::field)?;
+        let edit = edit::parse(&message)?;
         sizes::check_edit(&call, &tenant, &edit.id, &message).await?;
-        let step = Elevation::EditEntitlement(edit);
+        let step = edit.proposal();
         let Stored { entitlement, position, warnings } = write(&call, &tenant, message.options.as_ref(), step).await?;
         Ok(v1::EditEntitlementResponse { entitlement, position, warnings })
     }
@@ -118,25 +117,25 @@ impl Service {
         request: Request<v1::DeleteEntitlementRequest>,
     ) -> Result<v1::DeleteEntitlementResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let id = wire::field("id", &call.message.id).map_err(error::field)?;
-        let step = Box::new(Elevation::DeleteEntitlement(DeleteEntitlement { id }));
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let id = wire::field("id", &call.message.id)?;
+        let step = DeleteEntitlement { id };
         let options = call.message.options.clone();
-        let written = call.write(tenant, options.as_ref(), Action::Elevate { step, is_named: true }).await?;
+        let written = call.write(tenant, options.as_ref(), step).await?;
         Ok(v1::DeleteEntitlementResponse { position: Some(position(&self.node, &written)) })
     }
 }
 
-fn put(call: &Call<()>, given: Option<&v1::Entitlement>, replaces: bool) -> Result<Elevation, Error> {
+fn put(call: &Call<()>, given: Option<&v1::Entitlement>, replaces: bool) -> Result<Proposal<Box<Entitlement>>, Error> {
     sizes::check(given)?;
-    let (id, policy) = wire::entitlement(given).map_err(error::field)?;
+    let (id, policy) = wire::entitlement(given)?;
     let put = PutEntitlement { id, policy, replaces };
     Ok(match given.and_then(|given| given.strict) {
         // An older cluster has no strict entitlements, and accepts `false` so that an entitlement can be read and written back.
-        Some(strict) if strict || replaces && call.node.supports_strict() => {
-            Elevation::WriteEntitlement(Box::new(WriteEntitlement { put, strict }))
+        Some(strict) if strict || replaces && call.node.reads().supports_strict() => {
+            Box::new(WriteEntitlement { put, strict }).proposal()
         }
-        Some(_) | None => Elevation::PutEntitlement(Box::new(put)),
+        Some(_) | None => Box::new(put).proposal(),
     })
 }
 
@@ -151,12 +150,12 @@ async fn write(
     call: &Call<()>,
     tenant: &TenantId,
     options: Option<&v1::WriteOptions>,
-    step: Elevation,
+    step: Proposal<Box<Entitlement>>,
 ) -> Result<Stored, Error> {
-    let is_edit = matches!(step, Elevation::EditEntitlement(_));
-    let written = call.write(tenant.clone(), options, Action::Elevate { step: Box::new(step), is_named: true }).await?;
+    let is_edit = matches!(step.command(), Command::Elevate(Elevation::EditEntitlement(_)));
+    let written = call.write(tenant.clone(), options, step).await?;
     let position = Some(position(&call.node, &written));
-    let Outcome::Entitlement(entitlement) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
+    let entitlement = written.outcome;
     let (mut message, mut warnings) = (wire::wire_entitlement(&entitlement), Vec::new());
     if !call.may_read(tenant).await {
         let shown = if is_edit { v1::Entitlement { id: message.id, ..v1::Entitlement::default() } } else { message };
@@ -167,8 +166,7 @@ async fn write(
         message = to_message(call, &source, tenant, &entitlement)?;
         if !is_edit && entitlement.created != entitlement.modified {
             let before = call.source_before(written.revision).await?;
-            let old =
-                call.node.entitlement(&before, tenant, &entitlement.id).map_err(|error| error::view(&error))?.found;
+            let old = call.node.reads().entitlement(&before, tenant, &entitlement.id)?.found;
             warnings.extend(old.and_then(|old| warnings::dropped(&old.policy, &entitlement.policy)));
         }
         warnings.extend(warnings::not_strict(&message));
@@ -192,7 +190,7 @@ fn to_message<T>(
     tenant: &TenantId,
     entitlement: &Entitlement,
 ) -> Result<v1::Entitlement, Error> {
-    let strict = call.node.is_strict(source, tenant, &entitlement.id).map_err(|error| error::view(&error))?;
+    let strict = call.node.reads().is_strict(source, tenant, &entitlement.id)?;
     Ok(v1::Entitlement { strict: Some(strict), ..wire::wire_entitlement(entitlement) })
 }
 

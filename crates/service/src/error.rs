@@ -51,7 +51,6 @@ pub struct Details {
 
 /// The class of an error. Each has the meaning of the `google.rpc.Code` of the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "`google.rpc.Code` defines them")]
 pub enum Code {
     InvalidArgument,
     DeadlineExceeded,
@@ -129,6 +128,33 @@ impl Error {
     pub fn into_details(self) -> Details {
         *self.0
     }
+}
+
+impl From<FieldError> for Error {
+    fn from(error: FieldError) -> Self {
+        field(error)
+    }
+}
+
+/// Implements `From` for errors that mean the same in every call. A `WriteError` does not: a retry is safe only with a key.
+macro_rules! convert {
+    ($($source:ty => $convert:ident,)*) => {$(
+        impl From<$source> for Error {
+            fn from(error: $source) -> Self {
+                $convert(&error)
+            }
+        }
+    )*};
+}
+
+convert! {
+    AdministerError => administer,
+    DecideError => decide,
+    LookbackError => lookback,
+    Overloaded => crowded,
+    RightsError => rights,
+    ViewError => view,
+    WatchError => watch,
 }
 
 /// The tenant has exhausted a quota.
@@ -250,6 +276,7 @@ pub(crate) fn keyed_write(error: &WriteError) -> Error {
         WriteError::ClockDeviates(_) => Error::new(Code::Unavailable, "CLOCK_DEVIATES", message),
         WriteError::NoLeader | WriteError::NoCluster => Error::new(Code::Unavailable, "NO_LEADER", message),
         WriteError::Unknown(_) => Error::new(Code::Unavailable, "OUTCOME_UNKNOWN", message),
+        WriteError::UnexpectedOutcome => Error::new(Code::Internal, "UNEXPECTED_OUTCOME", message),
         WriteError::RightLost(_) => denied(message),
         WriteError::RightsChanging => Error::new(Code::Unavailable, "RIGHTS_CHANGING", message),
         WriteError::Failed(_) => Error::new(Code::Unavailable, "NODE_FAILED", message),
@@ -378,16 +405,6 @@ pub(crate) fn administer(error: &AdministerError) -> Error {
         AdministerError::NoLeader | AdministerError::NoCluster => Error::new(Code::Unavailable, "NO_LEADER", message),
         AdministerError::Unknown(_) => without_retry(Error::new(Code::Unavailable, "OUTCOME_UNKNOWN", message)),
     }
-}
-
-/// The leader returned an outcome of the wrong type for a write.
-pub(crate) fn unexpected(outcome: &portcullis_machine::Outcome) -> Error {
-    tracing::error!(?outcome, "a write returned an outcome of an unexpected type");
-    Error::new(
-        Code::Internal,
-        "UNEXPECTED_OUTCOME",
-        "the write was applied, but returned an outcome of an unexpected type".to_owned(),
-    )
 }
 
 #[cfg(test)]

@@ -86,15 +86,17 @@ impl Service {
         forwarded: &Forwarded<'_>,
     ) -> Result<Guarded<String>, Rejection> {
         let (call, message) = Call::new(self, request).await.map_err(Rejection::of_gateway)?.split();
-        let tenant = portcullis_wire::tenant(&message.tenant).map_err(error::field)?;
-        let rules = call.node.current_routes(&tenant, call.deadline).await;
+        let tenant = portcullis_wire::tenant(&message.tenant).map_err(Error::from)?;
+        let rules = call.node.checks().current_routes(&tenant, call.deadline).await;
         let rules = rules.map_err(|problem| call.undecided(&tenant, &problem))?;
         let routed =
             forwarded.parse().and_then(|request| rules.routes(&tenant).ok_or(Unrouted::NoRule)?.resolve(&request));
         let found = match routed {
             Ok(Routed::Public(_)) => {
                 REQUESTS[Verdict::Public as usize].increment(1);
-                return Ok(call.guard(ANONYMOUS.to_owned(), move |node, _| node.revalidate_routes(&rules, &tenant)));
+                return Ok(
+                    call.guard(ANONYMOUS.to_owned(), move |node, _| node.checks().revalidate_routes(&rules, &tenant))
+                );
             }
             Ok(Routed::Checked(found)) => Ok(found),
             Err(why) => Err(why),
@@ -128,7 +130,9 @@ impl Service {
         }
         REQUESTS[Verdict::Allow as usize].increment(1);
         let (node, deadline) = (call.node, call.deadline);
-        Ok(decided.and(move || node.revalidate_routes(&rules, &tenant) && node.revalidate_admission(&user, deadline)))
+        Ok(decided.and(move || {
+            node.checks().revalidate_routes(&rules, &tenant) && node.auth().revalidate_admission(&user, deadline)
+        }))
     }
 }
 

@@ -4,16 +4,15 @@ pub(crate) mod delegation;
 mod derived;
 mod grant_holder;
 
-use portcullis_machine::Outcome;
-use portcullis_machine::command::{CreateGrant, End};
+use portcullis_machine::command::{CreateGrant, End, RevokeByFilter, RevokeGrants};
 use portcullis_machine::elevation::{Elevation, Ending, Extension, GrantLabelled, Group, RevokeLabelled};
+use portcullis_machine::{Operation, Outcome, Proposal, placeholder};
 use portcullis_model::{Grant, GrantId, Label, TenantId, Timestamp, limit};
-use portcullis_node::{Action, GrantSelection, Right, Source, ViewError};
+use portcullis_node::{GrantSelection, Right, Source, ViewError};
 use portcullis_wire::v1::create_grant_request::Until;
 use portcullis_wire::{self as wire, FieldError, v1};
 use std::collections::BTreeSet;
 
-use crate::access_requests::TO_BE_MADE;
 use crate::auth::RequestedGrant;
 use crate::auth::required_permissions::RequiresPermissions;
 use crate::call::{Call, Premise, position};
@@ -25,24 +24,23 @@ use grant_holder::{Change, Changed};
 /// The end of the year 9999, which stands for the end of a permanent grant.
 const END_OF_TIME: Timestamp = Timestamp(253_402_300_800_000);
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn create_grant(
         &self,
         request: Request<v1::CreateGrantRequest>,
     ) -> Result<v1::CreateGrantResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let action = create(&call.message).map_err(error::field)?;
-        if let Action::CreateGrant { id, subject, .. } = &action {
-            credentials::check_is_no_key(&tenant, id.as_ref(), ("subject", subject))?;
-        }
-        let labels = labels(&call.message).map_err(error::field)?;
-        let call = may_give(call, &tenant, &action).await?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let command = create(&call.message)?;
+        let generates_id = call.message.id.is_empty();
+        credentials::check_is_no_key(&tenant, (!generates_id).then_some(&command.id), ("subject", &command.subject))?;
+        let labels = labels(&call.message)?;
+        let call = may_give(call, &tenant, &command).await?;
         let options = call.message.options.clone();
-        let written = call.write(tenant.clone(), options.as_ref(), labels.labelled(action)).await?;
+        let written =
+            call.write(tenant.clone(), options.as_ref(), labels.labelled(command).generating_id(generates_id)).await?;
         let position = Some(position(&self.node, &written));
-        let Outcome::Grant(grant) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
+        let grant = written.outcome;
         // Tags are a set, and are returned in the order in which they are stored.
         let tags = call.message.tags.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect();
         let session = call.message.session.clone();
@@ -55,11 +53,11 @@ impl Service {
     pub async fn get_grant(&self, request: Request<v1::GetGrantRequest>) -> Result<v1::GetGrantResponse, Error> {
         let about = About::Grant(request.message.id.clone());
         let (call, message) = delegation::admit(self, request, about).await?;
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
         let (call, reader) = delegation::may_get(call, &tenant, &message.id).await?;
-        let id: GrantId = wire::field("id", &message.id).map_err(error::field)?;
+        let id: GrantId = wire::field("id", &message.id)?;
         let source = call.source(message.consistency.as_ref()).await?;
-        let read = call.node.grant(&source, &tenant, &id).map_err(|error| error::view(&error))?;
+        let read = call.node.reads().grant(&source, &tenant, &id)?;
         let grant = read.found.filter(|grant| reader.sees(grant, read.revision)).ok_or_else(|| {
             error::not_found("GRANT_NOT_FOUND", format!("grant `{id}` does not exist: see `grants list`"))
         })?;
@@ -71,11 +69,11 @@ impl Service {
     pub async fn list_grants(&self, request: Request<v1::ListGrantsRequest>) -> Result<v1::ListGrantsResponse, Error> {
         let scope = request.message.filter.as_ref().map(|filter| filter.scope.clone()).unwrap_or_default();
         let (call, message) = delegation::admit(self, request, About::Scope(scope)).await?;
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
         let about = message.filter.as_ref().map(|filter| (filter.subject.parse().ok(), filter.scope.parse().ok()));
         let (call, reader) = delegation::may_list(call, &tenant, about.unwrap_or_default()).await?;
-        let filter = wire::grant_filter(message.filter.as_ref()).map_err(error::field)?;
-        let labels = LabelFilter::parse(message.filter.as_ref()).map_err(error::field)?;
+        let filter = wire::grant_filter(message.filter.as_ref())?;
+        let labels = LabelFilter::parse(message.filter.as_ref())?;
         let (live_only, standing_only) = (message.active_only, message.standing_only);
         let v1::GrantFilter { subject, role, scope, session, tag } = message.filter.unwrap_or_default();
         let (live, standing) = (live_only.to_string(), standing_only.to_string());
@@ -90,8 +88,9 @@ impl Service {
         let (mut grants, mut next) = (Vec::new(), after);
         // A page token names the last grant that was read, so a page must not end with one that the caller may not see.
         loop {
-            let read = call.node.select_grants(&source, &tenant, selection, next.as_deref(), max - grants.len());
-            let page = read.map_err(|error| error::view(&error))?.found;
+            let read =
+                call.node.reads().select_grants(&source, &tenant, selection, next.as_deref(), max - grants.len());
+            let page = read?.found;
             let ends_hidden = page.items.last().is_some_and(|last| !reader.sees(last, source.revision()));
             grants.extend(page.items.into_iter().filter(|grant| reader.sees(grant, source.revision())));
             next = page.next;
@@ -112,7 +111,7 @@ impl Service {
     ) -> Result<v1::RevokeGrantsResponse, Error> {
         let about = About::Grant(request.message.ids.first().cloned().unwrap_or_default());
         let (call, message) = delegation::admit(self, request, about).await?;
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
         let given = &message.ids;
         let call = delegation::may_revoke(call, &tenant, given).await?;
         if given.is_empty() {
@@ -121,10 +120,10 @@ impl Service {
         if given.len() > limit::UPDATES_MAX {
             return Err(error::too_many("grant ids", given.len(), limit::UPDATES_MAX));
         }
-        let ids: BTreeSet<GrantId> = wire::fields("ids", given).map_err(error::field)?;
-        let written = call.write(tenant, message.options.as_ref(), Action::RevokeGrants(ids)).await?;
+        let ids: BTreeSet<GrantId> = wire::fields("ids", given)?;
+        let written = call.write(tenant, message.options.as_ref(), RevokeGrants { ids }).await?;
         let position = Some(position(&self.node, &written));
-        Ok(v1::RevokeGrantsResponse { ids: revoked(written.outcome)?, position })
+        Ok(v1::RevokeGrantsResponse { ids: written.outcome.iter().map(ToString::to_string).collect(), position })
     }
 
     pub async fn revoke_grants_by_filter(
@@ -132,14 +131,17 @@ impl Service {
         request: Request<v1::RevokeGrantsByFilterRequest>,
     ) -> Result<v1::RevokeGrantsByFilterResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let action = revoke(call.message.filter.as_ref())?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let command = revoke(call.message.filter.as_ref())?;
         let (call, v1::RevokeGrantsByFilterRequest { options, .. }) = call.split();
         let call = delegation::may_revoke_by_filter(call, &tenant).await?;
-        let written = call.write(tenant, options.as_ref(), action).await?;
+        let written = call.write(tenant, options.as_ref(), command).await?;
         let position = Some(position(&self.node, &written));
-        let mut response =
-            v1::RevokeGrantsByFilterResponse { ids: revoked(written.outcome)?, position, ids_omitted: 0 };
+        let mut response = v1::RevokeGrantsByFilterResponse {
+            ids: written.outcome.iter().map(ToString::to_string).collect(),
+            position,
+            ids_omitted: 0,
+        };
         if !size::fits(&response) {
             let room = limit::MESSAGE_BYTES_MAX - size::ENVELOPE_BYTES_MAX;
             response.ids_omitted = size::truncate(&mut response.ids, room) as u64;
@@ -149,7 +151,7 @@ impl Service {
 
     pub async fn renew_grant(&self, request: Request<v1::RenewGrantRequest>) -> Result<v1::RenewGrantResponse, Error> {
         let call = Call::new(self, request).await?;
-        let asked_ms = wire::optional_ms("duration", call.message.duration.as_ref()).map_err(error::field)?;
+        let asked_ms = wire::optional_ms("duration", call.message.duration.as_ref())?;
         let (message, how) = (&call.message, Change::Extend(Extension::Renew(asked_ms)));
         let Changed { grant, position, request } =
             grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
@@ -202,17 +204,12 @@ fn labels(message: &v1::CreateGrantRequest) -> Result<Labels, FieldError> {
 
 impl Labels {
     /// Attaches the labels to a grant creation.
-    fn labelled(self, action: Action) -> Action {
+    fn labelled(self, grant: CreateGrant) -> Proposal<Box<Grant>> {
         let Self { session, tags } = self;
-        match action {
-            Action::CreateGrant { id, subject, role, scope, start, end } if session.is_some() || !tags.is_empty() => {
-                let is_named = id.is_some();
-                let id = id.unwrap_or_else(|| TO_BE_MADE.parse().expect("INVARIANT: the id matches the grammar"));
-                let grant = CreateGrant { id, subject, role, scope, start, end };
-                let step = Elevation::Grant(Box::new(GrantLabelled { grant, session, tags }));
-                Action::Elevate { step: Box::new(step), is_named }
-            }
-            action => action,
+        if session.is_none() && tags.is_empty() {
+            Box::new(grant).proposal()
+        } else {
+            Box::new(GrantLabelled { grant, session, tags }).proposal()
         }
     }
 }
@@ -233,18 +230,18 @@ impl LabelFilter {
     }
 }
 
-fn revoke(given: Option<&v1::GrantFilter>) -> Result<Action, Error> {
-    let filter = wire::grant_filter(given).map_err(error::field)?;
-    let LabelFilter { session, tag } = LabelFilter::parse(given).map_err(error::field)?;
+fn revoke(given: Option<&v1::GrantFilter>) -> Result<Proposal<Vec<GrantId>>, Error> {
+    let filter = wire::grant_filter(given)?;
+    let LabelFilter { session, tag } = LabelFilter::parse(given)?;
     if session.is_some() || tag.is_some() {
-        let step = Elevation::Revoke(RevokeLabelled { filter, session, tag });
-        return Ok(Action::Elevate { step: Box::new(step), is_named: true });
+        let step = RevokeLabelled { filter, session, tag };
+        return Ok(step.proposal());
     }
     if filter.is_everything() {
         let problem = "the filter matches every grant: specify a subject, a role, a scope, a session or a tag";
         return Err(error::invalid("filter", problem));
     }
-    Ok(Action::RevokeByFilter(filter))
+    Ok(RevokeByFilter { filter }.proposal())
 }
 
 /// Converts grants read from `source` to their wire form. Grants covered by a lock are shown as suspended.
@@ -257,10 +254,10 @@ pub(crate) async fn shown<T: Send + Sync>(
     let derived = Derived::read(&call.node, source, tenant, grants, call.deadline).await;
     let derived = derived.map_err(|problem| call.hinted(error::decide(&problem)))?;
     let show = |grant: &Grant| {
-        let terms = call.node.terms(source, tenant, &grant.id)?.found;
+        let terms = call.node.reads().terms(source, tenant, &grant.id)?.found;
         Ok(derived.add_to(grant, wire::wire_grant_under(grant, terms.as_ref())))
     };
-    grants.iter().map(show).collect::<Result<_, ViewError>>().map_err(|error| error::view(&error))
+    Ok(grants.iter().map(show).collect::<Result<_, ViewError>>()?)
 }
 
 /// Removes the state of the tenant's webhooks from a grant that the caller wrote, unless the caller may read them.
@@ -272,8 +269,12 @@ async fn readable<T>(call: &Call<T>, tenant: &TenantId, mut grant: v1::Grant) ->
 }
 
 /// Enables the privilege-escalation check for the call, unless the caller has `escalate`.
-async fn may_give<T: RequiresPermissions>(call: Call<T>, tenant: &TenantId, action: &Action) -> Result<Call<T>, Error> {
-    let Action::CreateGrant { role, scope, start, end, .. } = action else { return Ok(call) };
+async fn may_give<T: RequiresPermissions>(
+    call: Call<T>,
+    tenant: &TenantId,
+    command: &CreateGrant,
+) -> Result<Call<T>, Error> {
+    let CreateGrant { role, scope, start, end, .. } = command;
     if !call.admission.is_proven() {
         return Ok(call);
     }
@@ -296,9 +297,9 @@ async fn may_give<T: RequiresPermissions>(call: Call<T>, tenant: &TenantId, acti
     Ok(call)
 }
 
-fn create(message: &v1::CreateGrantRequest) -> Result<Action, FieldError> {
-    Ok(Action::CreateGrant {
-        id: wire::optional("id", &message.id)?,
+fn create(message: &v1::CreateGrantRequest) -> Result<CreateGrant, FieldError> {
+    Ok(CreateGrant {
+        id: wire::optional("id", &message.id)?.unwrap_or_else(placeholder),
         subject: wire::field("subject", &message.subject)?,
         role: wire::field("role", &message.role)?,
         scope: wire::field("scope", &message.scope)?,
@@ -309,11 +310,4 @@ fn create(message: &v1::CreateGrantRequest) -> Result<Action, FieldError> {
             Some(Until::Duration(duration)) => End::After(wire::duration_ms("duration", duration)?),
         },
     })
-}
-
-fn revoked(outcome: Outcome) -> Result<Vec<String>, Error> {
-    match outcome {
-        Outcome::Grants(ids) => Ok(ids.iter().map(ToString::to_string).collect()),
-        other => Err(error::unexpected(&other)),
-    }
 }

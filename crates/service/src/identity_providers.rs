@@ -3,7 +3,7 @@
 use portcullis_machine::Fact;
 use portcullis_machine::idp::{ConfigureScim, ConfigureTransmitter, Kind, Refusal, ScimSettings, Step, Transmitter};
 use portcullis_model::{Revision, TenantId};
-use portcullis_node::{Action, Freshness, LatestReader, Right, StoreError, ViewError};
+use portcullis_node::{Freshness, LatestReader, Right, StoreError, ViewError};
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
@@ -11,7 +11,6 @@ use crate::signals::receiver::Receiver;
 use crate::signals::rules;
 use crate::{Error, Request, Service, error, scim};
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn set_scim(&self, request: Request<v1::SetScimRequest>) -> Result<v1::SetScimResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
@@ -20,7 +19,7 @@ impl Service {
 
     pub async fn get_scim(&self, request: Request<v1::GetScimRequest>) -> Result<v1::GetScimResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let (tenant, group) = (wire::tenant(&message.tenant).map_err(error::field)?, call.node.group_id());
+        let (tenant, group) = (wire::tenant(&message.tenant)?, call.node.group_id());
         read(&call, &tenant, move |rows, tenant| {
             Ok(v1::GetScimResponse {
                 settings: rows.scim_settings(tenant)?.map(wire_settings),
@@ -37,15 +36,15 @@ impl Service {
         request: Request<v1::SetTransmitterRequest>,
     ) -> Result<v1::SetTransmitterResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
         let transmitter = transmitter(message.transmitter.unwrap_or_default())?;
         if let Some(why) = Receiver::new(&transmitter)?.needs_system()
             && !call.has(&[Right::Administer], &TenantId::system()).await?
         {
             return Err(call.denied(format!("this transmitter needs `administer` over `system`, because {why}")));
         }
-        let step = Step::ConfigureTransmitter(ConfigureTransmitter::Put(transmitter.clone()));
-        let written = call.write(tenant, message.options.as_ref(), action(step)).await?;
+        let step = ConfigureTransmitter::Put(transmitter.clone());
+        let written = call.write(tenant, message.options.as_ref(), step).await?;
         let position = Some(position(&self.node, &written));
         Ok(v1::SetTransmitterResponse { transmitter: Some(wire_transmitter(transmitter)), position })
     }
@@ -55,9 +54,9 @@ impl Service {
         request: Request<v1::DeleteTransmitterRequest>,
     ) -> Result<v1::DeleteTransmitterResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let delete = ConfigureTransmitter::Delete(wire::field("id", &message.id).map_err(error::field)?);
-        let written = call.write(tenant, message.options.as_ref(), action(Step::ConfigureTransmitter(delete))).await?;
+        let tenant = wire::tenant(&message.tenant)?;
+        let delete = ConfigureTransmitter::Delete(wire::field("id", &message.id)?);
+        let written = call.write(tenant, message.options.as_ref(), delete).await?;
         Ok(v1::DeleteTransmitterResponse { position: Some(position(&self.node, &written)) })
     }
 
@@ -66,7 +65,7 @@ impl Service {
         request: Request<v1::ListTransmittersRequest>,
     ) -> Result<v1::ListTransmittersResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let (tenant, group) = (wire::tenant(&message.tenant).map_err(error::field)?, call.node.group_id());
+        let (tenant, group) = (wire::tenant(&message.tenant)?, call.node.group_id());
         read(&call, &tenant, move |rows, tenant| {
             let transmitters = rows.transmitters(tenant)?.into_iter().map(wire_transmitter).collect();
             Ok(v1::ListTransmittersResponse { transmitters, position: Some(wire::position(group, rows.revision())) })
@@ -76,7 +75,7 @@ impl Service {
 }
 
 async fn set_scim(call: Call<()>, message: &v1::SetScimRequest) -> Result<v1::SetScimResponse, Error> {
-    let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+    let tenant = wire::tenant(&message.tenant)?;
     let given = message.settings.clone().unwrap_or_default();
     let settings = if message.enabled {
         let current = read(&call, &tenant, |rows, tenant| Ok(rows.scim_settings(tenant)?)).await?;
@@ -87,8 +86,8 @@ async fn set_scim(call: Call<()>, message: &v1::SetScimRequest) -> Result<v1::Se
     } else {
         return Err(error::invalid("settings", "SCIM has no settings while it is disabled: set `enabled`"));
     };
-    let step = Step::ConfigureScim(ConfigureScim { settings: settings.clone() });
-    let written = call.write(tenant, message.options.as_ref(), action(step)).await?;
+    let step = ConfigureScim { settings: settings.clone() };
+    let written = call.write(tenant, message.options.as_ref(), step).await?;
     Ok(v1::SetScimResponse { settings: settings.map(wire_settings), position: Some(position(&call.node, &written)) })
 }
 
@@ -110,12 +109,8 @@ pub(crate) async fn read<T: Send + 'static>(
         Some(_) => read(&rows, &tenant),
         None => Err(error::refused(&portcullis_machine::Refusal::TenantMissing(tenant))),
     };
-    let found = call.node.read_present(Freshness::Linearizable, call.deadline, in_tenant).await;
+    let found = call.node.reads().read_present(Freshness::Linearizable, call.deadline, in_tenant).await;
     found.map_err(|problem| call.hinted(error::view(&problem)))?
-}
-
-pub(crate) fn action(step: Step) -> Action {
-    Action::Idp(Box::new(step))
 }
 
 pub(crate) fn refused(refusal: Refusal) -> Error {
@@ -145,7 +140,7 @@ fn changed(current: Option<ScimSettings>, given: v1::ScimSettings) -> Result<Sci
     let settings = ScimSettings {
         users: either(given.user, current.user),
         groups: either(given.group, current.group),
-        relation: wire::field("settings.relation", &either(given.relation, current.relation)).map_err(error::field)?,
+        relation: wire::field("settings.relation", &either(given.relation, current.relation))?,
     };
     scim::naming::check(&settings)?;
     Ok(settings)
@@ -159,7 +154,7 @@ fn transmitter(given: v1::Transmitter) -> Result<Transmitter, Error> {
     let v1::Transmitter { id, issuer, audiences, jwks_url, jwks, subject, rules, signature_only } = given;
     let optional = |text: String| Some(text).filter(|text| !text.is_empty());
     Ok(Transmitter {
-        id: wire::field("transmitter.id", &id).map_err(error::field)?,
+        id: wire::field("transmitter.id", &id)?,
         issuer,
         audiences,
         jwks_url: optional(jwks_url),

@@ -73,11 +73,11 @@ pub use cluster::join_tokens::hosts;
 pub use error::{Code, Error};
 pub use gateway::{CheckRouteRequest, Forwarded, PREFLIGHT_HEADERS, Rejection, SUBJECT_HEADER, is_override};
 pub use lookup::ActiveLookup;
+pub use portcullis_call::Guarded;
 pub use portcullis_node::{
     Alternatives, Answer, Beginning, ChangeKind, CheckError, CheckQuery, Commit, Contact, Contextual, Cursor,
     CursorError, CursorKey, Decision, Found, Freshness, LookupQuery, Reach, WatchEvent, WatchFilter, Watched, Who,
 };
-pub use portcullis_transport::Guarded;
 pub use relationships::Transaction;
 pub use relationships::reading::{Cursors, Place, Reading};
 pub use request::{Request, Stream, Streamed};

@@ -1,9 +1,8 @@
 //! `portcullis.v1.Locks`.
 
-use portcullis_machine::Outcome;
-use portcullis_machine::command::End;
+use portcullis_machine::command::{CreateLock, DeleteLock, End};
+use portcullis_machine::{Operation, Outcome, placeholder};
 use portcullis_model::{LockId, Subject};
-use portcullis_node::Action;
 use portcullis_wire::v1::create_lock_request::Until;
 use portcullis_wire::{self as wire, FieldError, v1};
 
@@ -11,15 +10,14 @@ use crate::call::{Call, position};
 use crate::scim::restrictions;
 use crate::{Error, Request, Service, error, paging};
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn create_lock(&self, request: Request<v1::CreateLockRequest>) -> Result<v1::CreateLockResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let action = create(&message).map_err(error::field)?;
-        let target: Subject = wire::field("target", &message.target).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
+        let command = create(&message)?.proposal().generating_id(message.id.is_empty());
+        let target: Subject = wire::field("target", &message.target)?;
         restrictions::assume_right(&call, &tenant, &target).await?;
-        let written = call.write(tenant.clone(), message.options.as_ref(), action).await;
+        let written = call.write(tenant.clone(), message.options.as_ref(), command).await;
         if let Subject::Object(subject) = &target
             && restrictions::may_have_copies(&written)
         {
@@ -27,16 +25,16 @@ impl Service {
         }
         let written = written?;
         let position = Some(position(&self.node, &written));
-        let Outcome::Lock(lock) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
+        let lock = written.outcome;
         Ok(v1::CreateLockResponse { lock: Some(wire::wire_lock(&lock)), position })
     }
 
     pub async fn get_lock(&self, request: Request<v1::GetLockRequest>) -> Result<v1::GetLockResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let id: LockId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let id: LockId = wire::field("id", &call.message.id)?;
         let source = call.source(call.message.consistency.as_ref()).await?;
-        let read = call.node.lock(&source, &tenant, &id).map_err(|error| error::view(&error))?;
+        let read = call.node.reads().lock(&source, &tenant, &id)?;
         let lock = read.found.ok_or_else(|| {
             error::not_found("LOCK_NOT_FOUND", format!("lock `{id}` does not exist: see `lock list`"))
         })?;
@@ -47,12 +45,12 @@ impl Service {
     pub async fn list_locks(&self, request: Request<v1::ListLocksRequest>) -> Result<v1::ListLocksResponse, Error> {
         let call = Call::new(self, request).await?;
         let message = &call.message;
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
         let list = paging::list("locks", &[tenant.as_str()]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let read = call.node.locks(&source, &tenant, after.as_deref(), max).map_err(|error| error::view(&error))?;
+        let read = call.node.reads().locks(&source, &tenant, after.as_deref(), max)?;
         Ok(v1::ListLocksResponse {
             locks: read.found.items.iter().map(wire::wire_lock).collect(),
             next_page_token: paging::token(&call, &list, read.found.next.as_deref()),
@@ -62,9 +60,9 @@ impl Service {
 
     pub async fn delete_lock(&self, request: Request<v1::DeleteLockRequest>) -> Result<v1::DeleteLockResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let id: LockId = wire::field("id", &call.message.id).map_err(error::field)?;
-        let written = call.write(tenant.clone(), call.message.options.as_ref(), Action::DeleteLock(id.clone())).await;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let id: LockId = wire::field("id", &call.message.id)?;
+        let written = call.write(tenant.clone(), call.message.options.as_ref(), DeleteLock { id: id.clone() }).await;
         if restrictions::may_have_copies(&written) {
             restrictions::unlock_copies(&call.with(()), &tenant, &id).await?;
         }
@@ -73,9 +71,9 @@ impl Service {
     }
 }
 
-fn create(message: &v1::CreateLockRequest) -> Result<Action, FieldError> {
-    Ok(Action::CreateLock {
-        id: wire::optional("id", &message.id)?,
+fn create(message: &v1::CreateLockRequest) -> Result<CreateLock, FieldError> {
+    Ok(CreateLock {
+        id: wire::optional("id", &message.id)?.unwrap_or_else(placeholder),
         target: wire::field("target", &message.target)?,
         end: match &message.until {
             None => End::Never,

@@ -57,7 +57,9 @@ impl Service {
     /// Returns the key of this cluster's lookup cursors.
     pub fn cursor_key(&self) -> CursorKey {
         // A node outside a cluster has nothing to look up, and must accept no cursor.
-        let Some(cluster) = self.node.original_cluster() else { return CursorKey::new(&self.node.secret::<32>()) };
+        let Some(cluster) = self.node.history().original_cluster() else {
+            return CursorKey::new(&self.node.process().secret::<32>());
+        };
         CursorKey::new(&ClusterKey::of(self.credentials.as_ref(), cluster).derive(cluster, "lookup cursors"))
     }
 }
@@ -68,17 +70,14 @@ pub(crate) async fn resources(
     last_token: LastToken,
 ) -> Result<Stream<Guarded<v1::LookupResourcesResponse>>, Error> {
     let message = &call.message;
-    let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-    let object_type: TypeName = wire::field("resource_type", &message.resource_type).map_err(error::field)?;
+    let tenant = wire::tenant(&message.tenant)?;
+    let object_type: TypeName = wire::field("resource_type", &message.resource_type)?;
     let sought = LookupQuery::Resources {
-        subject: wire::field("subject", &message.subject).map_err(error::field)?,
-        permission: wire::field("permission", &message.permission).map_err(error::field)?,
+        subject: wire::field("subject", &message.subject)?,
+        permission: wire::field("permission", &message.permission)?,
         object_type: object_type.clone(),
-        within: (!message.within.is_empty())
-            .then(|| wire::field("within", &message.within))
-            .transpose()
-            .map_err(error::field)?,
-        context: wire::context("context", &message.context).map_err(error::field)?,
+        within: (!message.within.is_empty()).then(|| wire::field("within", &message.within)).transpose()?,
+        context: wire::context("context", &message.context)?,
         contextual: contextual::parse(&message.relationships)?,
     };
     let from = (message.consistency.as_ref(), message.page_token.as_str());
@@ -112,14 +111,14 @@ pub(crate) async fn subjects(
     last_token: LastToken,
 ) -> Result<Stream<Guarded<v1::LookupSubjectsResponse>>, Error> {
     let message = &call.message;
-    let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-    let (subject_type, subject_relation) = subject_kind(&message.subject_type).map_err(error::field)?;
+    let tenant = wire::tenant(&message.tenant)?;
+    let (subject_type, subject_relation) = subject_kind(&message.subject_type)?;
     let sought = LookupQuery::Subjects {
-        permission: wire::field("permission", &message.permission).map_err(error::field)?,
-        resource: wire::field("resource", &message.resource).map_err(error::field)?,
+        permission: wire::field("permission", &message.permission)?,
+        resource: wire::field("resource", &message.resource)?,
         subject_type: subject_type.clone(),
         subject_relation: subject_relation.clone(),
-        context: wire::context("context", &message.context).map_err(error::field)?,
+        context: wire::context("context", &message.context)?,
         contextual: contextual::parse(&message.relationships)?,
     };
     let from = (message.consistency.as_ref(), message.page_token.as_str());
@@ -214,7 +213,7 @@ impl ActiveLookup {
         max: u32,
     ) -> Result<Self, Error> {
         let max = if max == 0 { usize::MAX } else { usize::try_from(max).unwrap_or(usize::MAX) };
-        let begun = call.node.lookup(beginning, &tenant, (sought, max), call.deadline).await;
+        let begun = call.node.checks().lookup(beginning, &tenant, (sought, max), call.deadline).await;
         let lookup = begun.map_err(|error| call.undecided(&tenant, &error))?;
         Ok(Self { call: call.with(()), lookup, tenant, key, rest: None })
     }
@@ -231,7 +230,7 @@ impl ActiveLookup {
 
     /// Returns the next batch of results, which has just been revalidated, and its guard.
     async fn batch(&mut self) -> Result<Option<(Vec<Found>, LookupGuard)>, Error> {
-        self.call.node.found(&mut self.lookup).await.map_err(|error| match error {
+        self.call.node.checks().found(&mut self.lookup).await.map_err(|error| match error {
             // A later schema lacks the permission, which adapters report as they would on a first page.
             DecideError::Check(CheckError::PermissionUnknown { .. }) => self.call.undecided(&self.tenant, &error),
             _ => error::decide(&error),
@@ -240,8 +239,8 @@ impl ActiveLookup {
 
     /// Removes revoked access from a part of a batch, and returns the guard of what remains.
     async fn confirm(&mut self, mut guard: LookupGuard, found: &mut Vec<Found>) -> Result<LookupGuard, Error> {
-        let confirmed = self.call.node.confirm_lookup(&mut self.lookup, &mut guard, found).await;
-        confirmed.map_err(|error| error::decide(&error))?;
+        let confirmed = self.call.node.checks().confirm_lookup(&mut self.lookup, &mut guard, found).await;
+        confirmed?;
         Ok(guard)
     }
 
@@ -292,7 +291,7 @@ impl ActiveLookup {
     fn guard<T>(&self, message: T, found: Vec<Found>, guard: LookupGuard) -> Guarded<T> {
         let guard = Mutex::new(guard);
         self.call.guard(message, move |node, _| {
-            guard.lock().is_ok_and(|mut guard| node.revalidate_lookup(&mut guard, &found))
+            guard.lock().is_ok_and(|mut guard| node.checks().revalidate_lookup(&mut guard, &found))
         })
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use metrics::{Counter, Histogram, counter, histogram};
 use portcullis_consensus::Acked;
 use portcullis_model::GroupId;
-use portcullis_node::{Answer, CheckError, DecideError, Decision, Served, ServedBy, WriteError, Written};
+use portcullis_node::{Answer, CheckError, DecideError, Decision, ROOT_GROUP, Served, ServedBy, WriteError, Written};
 
 static CHECKS: LazyLock<Checks> = LazyLock::new(|| {
     let checks = |result| counter!("portcullis_checks_total", "group" => group(), "result" => result);
@@ -80,7 +80,7 @@ struct Watches {
 }
 
 fn group() -> String {
-    GroupId::FIRST.to_string()
+    ROOT_GROUP.to_string()
 }
 
 /// Counts a call with an invalid or missing credential.
@@ -140,7 +140,7 @@ pub(crate) fn wrote(written: &Result<Written, WriteError>, took: Duration) {
             }
         }
         Err(WriteError::Refused { .. }) => WRITES.refused.increment(1),
-        Err(WriteError::Unknown(_)) => WRITES.unknown.increment(1),
+        Err(WriteError::Unknown(_) | WriteError::UnexpectedOutcome) => WRITES.unknown.increment(1),
         Err(
             WriteError::NoLeader
             | WriteError::NoCluster

@@ -4,10 +4,10 @@
 //! deactivates the subject, the next end its rights and credentials, and the rest remove further items. Each acts on whatever is
 //! left, so an interrupted offboarding is completed by repeating it.
 
-use portcullis_machine::Outcome;
-use portcullis_machine::command::{OffboardSubject, SetNotBefore};
+use portcullis_machine::command::{OffboardSubject, RevokeByFilter, SetNotBefore};
+use portcullis_machine::{Command, Operation, Outcome, Proposal};
 use portcullis_model::{GrantFilter, Object, Subject, TenantId, limit};
-use portcullis_node::{Action, Right};
+use portcullis_node::Right;
 use portcullis_wire::v1::OffboardedKind as Kind;
 use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
@@ -33,7 +33,7 @@ struct Step {
     /// The call, authorized for this write.
     call: Call<()>,
     tenant: TenantId,
-    action: Action,
+    proposal: Proposal,
     /// How the grants that a revocation ends are reported.
     kind: Kind,
 }
@@ -45,15 +45,14 @@ struct Report {
     bytes: usize,
 }
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn offboard_subject(
         &self,
         request: Request<v1::OffboardSubjectRequest>,
     ) -> Result<v1::OffboardSubjectResponse, Error> {
         let (mut call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let subject: Object = wire::field("subject", &message.subject).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
+        let subject: Object = wire::field("subject", &message.subject)?;
         if tenant == TenantId::system() {
             call = call.needing(IN_SYSTEM, &tenant).await?;
         } else {
@@ -72,17 +71,17 @@ impl Service {
         // Decided first, so that an offboarding that would leave the cluster without an administrator changes nothing.
         let mut plan = Report::default();
         for step in &in_system {
-            plan.add(step, step.dry_run(&later).await?)?;
+            plan.add(step, step.dry_run(&later).await?);
         }
         names.iter().try_for_each(|name| refuse_own(&call, name))?;
 
         let max = if message.dry_run { limit::ENDED_BY_FILTER_MAX } else { BATCH_ITEMS };
         let batches: Vec<Step> = names.iter().map(|name| Step::batch(&call, &tenant, name, max)).collect();
         let response = if message.dry_run {
-            check_dry_run(Some(&options)).map_err(error::field)?;
+            check_dry_run(Some(&options))?;
             for batch in &batches {
                 if !plan.response.more {
-                    plan.add(batch, batch.dry_run(&later).await?)?;
+                    plan.add(batch, batch.dry_run(&later).await?);
                 }
             }
             plan.truncated()
@@ -125,7 +124,7 @@ async fn execute(
 fn rights(call: &Call<()>, tenant: &TenantId, subject: &Object) -> Option<Step> {
     let filter =
         GrantFilter { subject: Some(Subject::Object(subject.clone())), role: None, scope: Some(Right::scope(tenant)) };
-    (*tenant != TenantId::system()).then(|| Step::in_system(call, Action::RevokeByFilter(filter), Kind::Grant))
+    (*tenant != TenantId::system()).then(|| Step::in_system(call, RevokeByFilter { filter }, Kind::Grant))
 }
 
 /// Returns the steps that end the subject's credentials, or none if the caller lacks the rights for that.
@@ -137,11 +136,11 @@ async fn credentials(call: &Call<()>, subject: &Object) -> Result<Vec<Step>, Err
     }
     let call = call.with(()).needing(OVER_CREDENTIALS, &system).await?;
     let keys = GrantFilter { scope: Some(subject.clone()), ..GrantFilter::default() };
-    let mut steps = vec![Step::in_system(&call, Action::RevokeByFilter(keys), Kind::ApiKey)];
+    let mut steps = vec![Step::in_system(&call, RevokeByFilter { filter: keys }, Kind::ApiKey)];
     // Without authentication there are no tokens, and a not-before time would only block an erasure.
     if call.admission.is_proven() {
-        let action = Action::SetNotBefore(SetNotBefore { subject: subject.clone(), time: None });
-        steps.push(Step::in_system(&call, action, Kind::Tokens));
+        let command = SetNotBefore { subject: subject.clone(), time: None };
+        steps.push(Step::in_system(&call, command, Kind::Tokens));
     }
     Ok(steps)
 }
@@ -158,51 +157,48 @@ fn refuse_own(call: &Call<()>, subject: &Object) -> Result<(), Error> {
 
 impl Step {
     fn batch(call: &Call<()>, tenant: &TenantId, subject: &Object, max: usize) -> Self {
-        let action = Action::OffboardSubject(OffboardSubject { subject: subject.clone(), max: max as u64 });
-        Self { call: call.with(()), tenant: tenant.clone(), action, kind: Kind::Grant }
+        let command = OffboardSubject { subject: subject.clone(), max: max as u64 };
+        Self { call: call.with(()), tenant: tenant.clone(), proposal: command.proposal().untyped(), kind: Kind::Grant }
     }
 
-    fn in_system(call: &Call<()>, action: Action, kind: Kind) -> Self {
-        Self { call: call.with(()), tenant: TenantId::system(), action, kind }
+    fn in_system(call: &Call<()>, command: impl Operation, kind: Kind) -> Self {
+        Self { call: call.with(()), tenant: TenantId::system(), proposal: command.proposal().untyped(), kind }
     }
 
     async fn dry_run(&self, options: &v1::WriteOptions) -> Result<Outcome, Error> {
         let call = &self.call;
-        let request = call.write_request(self.tenant.clone(), Some(options), self.action.clone()).await?;
+        let request = call.write_request(self.tenant.clone(), Some(options), self.proposal.clone()).await?;
         call.dry_run(request).await
     }
 
     async fn write(&self, options: &v1::WriteOptions, report: &mut Report) -> Result<(), Error> {
         let call = &self.call;
-        let mut request = call.write_request(self.tenant.clone(), Some(options), self.action.clone()).await?;
-        request.idempotency_key.get_or_insert_with(|| call.node.new_key());
+        let mut request = call.write_request(self.tenant.clone(), Some(options), self.proposal.clone()).await?;
+        request.idempotency_key.get_or_insert_with(|| call.node.process().new_key());
         // Earlier steps reduced rights, so the call's first authorization is out of date.
         let written = call.reauthorize_and_execute(request).await;
         let written = written.map_err(|problem| call.hinted(error::keyed_write(&problem)))?;
         report.response.position = Some(position(&call.node, &written));
-        report.add(self, written.outcome)
+        report.add(self, written.outcome);
+        Ok(())
     }
 }
 
 impl Report {
-    fn add(&mut self, step: &Step, outcome: Outcome) -> Result<(), Error> {
+    fn add(&mut self, step: &Step, outcome: Outcome) {
         let tenant = &step.tenant;
-        match (outcome, &step.action) {
-            (Outcome::Offboarded(ended), _) => {
-                self.list(tenant, Kind::Request, &ended.requests);
-                self.list(tenant, Kind::Approval, &ended.approvals);
-                self.list(tenant, Kind::Grant, &ended.grants);
-                self.list(tenant, Kind::Relationship, &ended.relationships);
-                self.response.deactivation.get_or_insert_with(|| wire::wire_deactivation(&ended.deactivation));
-                self.response.more = ended.more;
-            }
-            (Outcome::Grants(ids), _) => self.list(tenant, step.kind, &ids),
-            (Outcome::Done, Action::SetNotBefore(SetNotBefore { subject, .. })) => {
-                self.list(tenant, step.kind, std::slice::from_ref(subject));
-            }
-            (other, _) => return Err(error::unexpected(&other)),
+        if let Outcome::Offboarded(ended) = outcome {
+            self.list(tenant, Kind::Request, &ended.requests);
+            self.list(tenant, Kind::Approval, &ended.approvals);
+            self.list(tenant, Kind::Grant, &ended.grants);
+            self.list(tenant, Kind::Relationship, &ended.relationships);
+            self.response.deactivation.get_or_insert_with(|| wire::wire_deactivation(&ended.deactivation));
+            self.response.more = ended.more;
+        } else if let Outcome::Grants(ids) = outcome {
+            self.list(tenant, step.kind, &ids);
+        } else if let Command::SetNotBefore(SetNotBefore { subject, .. }) = step.proposal.command() {
+            self.list(tenant, step.kind, std::slice::from_ref(subject));
         }
-        Ok(())
     }
 
     fn list(&mut self, tenant: &TenantId, kind: Kind, ids: &[impl ToString]) {

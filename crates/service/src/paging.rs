@@ -27,7 +27,7 @@ pub(crate) fn parse(list: &str, page_size: u32, page_token: &str) -> Result<(usi
         );
         error::invalid("page_token", &problem)
     })?;
-    wire::page(page_size, position).map_err(error::field)
+    Ok(wire::page(page_size, position)?)
 }
 
 /// Returns the token of the page of `list` that begins after `next`, or an empty token at the end.

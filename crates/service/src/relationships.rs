@@ -5,17 +5,16 @@ pub(crate) mod reading;
 mod schema_check;
 
 use futures::{StreamExt, TryStreamExt};
-use portcullis_machine::command::{DeleteTuples, Update};
+use portcullis_machine::command::{DeleteRelationships, DeleteTuples, Update, WriteRelationships};
+use portcullis_machine::outcome::{Counts, Deleted};
 use portcullis_machine::{Outcome, Precondition};
 use portcullis_model::{Context, TenantId, Token, Tuple, TupleFilter, limit};
-use portcullis_node::Action;
 use portcullis_wire::v1::relationship_update::Operation;
 use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::call::{Call, Caller, position};
 use crate::{Error, Request, Service, Stream, Streamed, error, paging};
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn import_relationships(
         &self,
@@ -53,7 +52,7 @@ impl Service {
         request: Request<v1::WriteRelationshipsRequest>,
     ) -> Result<v1::WriteRelationshipsResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
         let given = &call.message.updates;
         if given.is_empty() {
             return Err(error::invalid("updates", "at least one update is required"));
@@ -62,12 +61,12 @@ impl Service {
             return Err(error::too_many("updates", given.len(), limit::UPDATES_MAX));
         }
         let parse = |(nth, given)| update(given).map_err(|error| error.within(&format!("updates[{nth}]")));
-        let updates = given.iter().enumerate().map(parse).collect::<Result<Vec<_>, _>>().map_err(error::field)?;
+        let updates = given.iter().enumerate().map(parse).collect::<Result<Vec<_>, _>>()?;
         call.check_deletions(&tenant, &updates).await?;
         let options = call.message.options.clone();
-        let written = call.write(tenant, options.as_ref(), Action::WriteRelationships(updates)).await?;
+        let written = call.write(tenant, options.as_ref(), WriteRelationships { updates }).await?;
         let position = Some(position(&self.node, &written));
-        let (created, deleted, _) = counts(&written.outcome)?;
+        let Counts { created, deleted } = written.outcome;
         Ok(v1::WriteRelationshipsResponse { position, created, deleted })
     }
 
@@ -76,23 +75,25 @@ impl Service {
         request: Request<v1::DeleteRelationshipsRequest>,
     ) -> Result<v1::DeleteRelationshipsResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let filter = wire::relationship_filter(call.message.filter.as_ref()).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let filter = wire::relationship_filter(call.message.filter.as_ref())?;
         if filter == TupleFilter::default() {
             return Err(error::invalid("filter", "the filter matches every relationship: set at least one field"));
         }
         call.check_deletion_filter(&tenant, &filter).await?;
         let options = call.message.options.clone();
-        let action = match (call.message.limit, call.message.allow_partial) {
-            (0, false) => Action::delete(filter),
-            (max, partly) => {
-                let max = if max == 0 { limit::ENDED_BY_FILTER_MAX as u64 } else { u64::from(max) };
-                Action::DeleteTuples(DeleteTuples { filter, max, partly })
-            }
-        };
-        let written = call.write(tenant, options.as_ref(), action).await?;
+        let v1::DeleteRelationshipsRequest { limit: max, allow_partial: partly, .. } = call.message;
+        // The oldest command that can express the deletion keeps the digest of a retry across an upgrade.
+        if let Some(filter) = filter.simple().filter(|_| max == 0 && !partly) {
+            let written = call.write(tenant, options.as_ref(), DeleteRelationships { filter }).await?;
+            let position = Some(position(&self.node, &written));
+            return Ok(v1::DeleteRelationshipsResponse { position, deleted: written.outcome.deleted, more: false });
+        }
+        let max = if max == 0 { limit::ENDED_BY_FILTER_MAX as u64 } else { u64::from(max) };
+        let command = DeleteTuples { filter, max, partly };
+        let written = call.write(tenant, options.as_ref(), command).await?;
         let position = Some(position(&self.node, &written));
-        let (_, deleted, more) = counts(&written.outcome)?;
+        let Deleted { deleted, more } = written.outcome;
         Ok(v1::DeleteRelationshipsResponse { position, deleted, more })
     }
 
@@ -102,14 +103,14 @@ impl Service {
     ) -> Result<v1::ReadRelationshipsResponse, Error> {
         let call = Call::new(self, request).await?;
         let message = &call.message;
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let filter = wire::relationship_filter(message.filter.as_ref()).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
+        let filter = wire::relationship_filter(message.filter.as_ref())?;
         let list = paging::list("relationships", &[tenant.as_str(), &filter.to_string()]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let read = call.node.relationships(&source, &tenant, &filter, after.as_deref(), max);
-        let mut read = read.map_err(|error| error::view(&error))?;
+        let read = call.node.reads().relationships(&source, &tenant, &filter, after.as_deref(), max);
+        let mut read = read?;
         reading::fit_message(&mut read.found.items, &mut read.found.next);
         Ok(v1::ReadRelationshipsResponse {
             relationships: read.found.items.iter().map(ToString::to_string).collect(),
@@ -137,8 +138,8 @@ impl<T> Call<T> {
         transaction: Transaction,
     ) -> Result<Token, Error> {
         self.check_deletions(&tenant, &updates).await?;
-        let action = Action::WriteRelationships(updates);
-        Ok(self.token(self.write_with_new_key(tenant, transaction, action).await?.revision))
+        let command = WriteRelationships { updates };
+        Ok(self.token(self.write_with_new_key(tenant, transaction, command).await?.revision))
     }
 
     /// Deletes by a filter. Returns the consistency token, the number deleted, and whether more match the filter.
@@ -149,9 +150,9 @@ impl<T> Call<T> {
         transaction: Transaction,
     ) -> Result<(Token, u64, bool), Error> {
         self.check_deletion_filter(&tenant, &delete.filter).await?;
-        let action = Action::DeleteTuples(delete);
-        let written = self.write_with_new_key(tenant, transaction, action).await?;
-        let (_, deleted, more) = counts(&written.outcome)?;
+        let command = delete;
+        let written = self.write_with_new_key(tenant, transaction, command).await?;
+        let Deleted { deleted, more } = written.outcome;
         Ok((self.token(written.revision), deleted, more))
     }
 }
@@ -166,14 +167,5 @@ fn update(update: &v1::RelationshipUpdate) -> Result<Update, FieldError> {
             let problem = format!("`{}` is not a valid operation: see `RelationshipUpdate`", update.operation);
             Err(FieldError::new("operation", problem))
         }
-    }
-}
-
-/// Returns the numbers of relationships created and deleted, and whether more match the filter.
-pub(crate) fn counts(outcome: &Outcome) -> Result<(u64, u64, bool), Error> {
-    match outcome {
-        Outcome::Relationships { created, deleted } => Ok((*created, *deleted, false)),
-        Outcome::Deleted { deleted, more } => Ok((0, *deleted, *more)),
-        other => Err(error::unexpected(other)),
     }
 }

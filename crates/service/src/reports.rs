@@ -16,7 +16,6 @@ use portcullis_wire::{self as wire, v1};
 use crate::{Call, Error, Guarded, Request, Service, Stream, error, size};
 use snapshot::TenantSnapshot;
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn report_grants(
         &self,
@@ -46,8 +45,7 @@ impl Service {
         let v1::ReportUnusedRequest { period, .. } = request.message.clone();
         let then = TenantSnapshot::pin(self, request, None).await?;
         let period = period.ok_or_else(|| error::invalid("period", "a value is required"))?;
-        let since =
-            self.node.wall().reading.minus_ms(wire::duration_ms("period", &period).map_err(error::field)?.get());
+        let since = self.node.wall().reading.minus_ms(wire::duration_ms("period", &period)?.get());
         let caller = then.call.with(());
         let findings = async move {
             if then.tenant == TenantId::system() {
@@ -78,12 +76,8 @@ impl Service {
         let v1::ReportAccessRequest { consistency, about, .. } = request.message.clone();
         let then = TenantSnapshot::pin(self, request, consistency).await?;
         match about {
-            Some(About::Subject(subject)) => {
-                access::of_subject(then, wire::field("subject", &subject).map_err(error::field)?).await
-            }
-            Some(About::Resource(resource)) => {
-                access::to_resource(then, wire::field("resource", &resource).map_err(error::field)?).await
-            }
+            Some(About::Subject(subject)) => access::of_subject(then, wire::field("subject", &subject)?).await,
+            Some(About::Resource(resource)) => access::to_resource(then, wire::field("resource", &resource)?).await,
             None => Err(error::invalid("about", "a value is required: specify a subject or a resource")),
         }
     }

@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 
 use futures::stream::BoxStream;
 use http::HeaderMap;
-use portcullis_transport::ConnectionInfo;
+use portcullis_call::ConnectionInfo;
 
 use crate::Error;
 

@@ -2,20 +2,18 @@
 
 use portcullis_machine::command::SetRisk;
 use portcullis_model::{Object, RiskScore};
-use portcullis_node::Action;
 use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::call::{Call, position};
 use crate::{Error, Request, Service, error, paging};
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn set_risk_score(
         &self,
         request: Request<v1::SetRiskScoreRequest>,
     ) -> Result<v1::SetRiskScoreResponse, Error> {
         let call = Call::new(self, request).await?;
-        let subject: Object = wire::field("subject", &call.message.subject).map_err(error::field)?;
+        let subject: Object = wire::field("subject", &call.message.subject)?;
         let score = RiskScore::try_from(call.message.score)
             .map_err(|problem| error::field(FieldError::new("score", problem.to_string())))?;
         let position = set(&call, (&call.message.tenant, call.message.options.as_ref()), subject, Some(score)).await?;
@@ -27,10 +25,10 @@ impl Service {
         request: Request<v1::GetRiskScoreRequest>,
     ) -> Result<v1::GetRiskScoreResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let subject: Object = wire::field("subject", &call.message.subject).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let subject: Object = wire::field("subject", &call.message.subject)?;
         let source = call.source(call.message.consistency.as_ref()).await?;
-        let read = call.node.risk(&source, &tenant, &subject).map_err(|error| error::view(&error))?;
+        let read = call.node.reads().risk(&source, &tenant, &subject)?;
         let risk = read.found.ok_or_else(|| {
             error::not_found("RISK_SCORE_NOT_FOUND", format!("`{subject}` has no risk score: see `risk list`"))
         })?;
@@ -44,12 +42,12 @@ impl Service {
     ) -> Result<v1::ListRiskScoresResponse, Error> {
         let call = Call::new(self, request).await?;
         let message = &call.message;
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
         let list = paging::list("risk-scores", &[tenant.as_str()]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let read = call.node.risks(&source, &tenant, after.as_deref(), max).map_err(|error| error::view(&error))?;
+        let read = call.node.reads().risks(&source, &tenant, after.as_deref(), max)?;
         Ok(v1::ListRiskScoresResponse {
             risk_scores: read.found.items.iter().map(wire::wire_risk).collect(),
             next_page_token: paging::token(&call, &list, read.found.next.as_deref()),
@@ -62,7 +60,7 @@ impl Service {
         request: Request<v1::DeleteRiskScoreRequest>,
     ) -> Result<v1::DeleteRiskScoreResponse, Error> {
         let call = Call::new(self, request).await?;
-        let subject: Object = wire::field("subject", &call.message.subject).map_err(error::field)?;
+        let subject: Object = wire::field("subject", &call.message.subject)?;
         let position = set(&call, (&call.message.tenant, call.message.options.as_ref()), subject, None).await?;
         Ok(v1::DeleteRiskScoreResponse { position: Some(position) })
     }
@@ -75,7 +73,7 @@ async fn set<T>(
     subject: Object,
     score: Option<RiskScore>,
 ) -> Result<v1::Position, Error> {
-    let tenant = wire::tenant(tenant).map_err(error::field)?;
-    let written = call.write(tenant, options, Action::SetRisk(SetRisk { subject, score })).await?;
+    let tenant = wire::tenant(tenant)?;
+    let written = call.write(tenant, options, SetRisk { subject, score }).await?;
     Ok(position(&call.node, &written))
 }

@@ -2,42 +2,42 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_machine::Outcome;
-use portcullis_machine::command::{CreateRole, UpdateRole};
+use portcullis_machine::command::{CreateRole, DeleteRole, UpdateRole};
 use portcullis_machine::elevation::{EditRole, Elevation, RoleContents, SetEdit, WriteRole};
+use portcullis_machine::outcome::WrittenRole;
+use portcullis_machine::{Operation, Outcome, Proposal};
 use portcullis_model::{Revision, Role, RoleId, TenantId};
-use portcullis_node::{Action, Source};
+use portcullis_node::Source;
 use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::call::{Call, position};
 use crate::{Error, Request, Service, error, paging};
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn create_role(&self, request: Request<v1::CreateRoleRequest>) -> Result<v1::CreateRoleResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let id = wire::field("id", &call.message.id).map_err(error::field)?;
-        let permissions = wire::fields("permissions", &call.message.permissions).map_err(error::field)?;
-        let inherits = wire::fields("inherits", &call.message.inherits).map_err(error::field)?;
-        let action = if call.message.elevated_only {
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let id = wire::field("id", &call.message.id)?;
+        let permissions = wire::fields("permissions", &call.message.permissions)?;
+        let inherits = wire::fields("inherits", &call.message.inherits)?;
+        let command = if call.message.elevated_only {
             write(RoleContents::New(CreateRole { id, permissions, inherits }), true)
         } else {
-            Action::CreateRole { id, permissions, inherits }
+            CreateRole { id, permissions, inherits }.proposal()
         };
         let options = call.message.options.clone();
-        let written = call.write(tenant, options.as_ref(), action).await?;
+        let written = call.write(tenant, options.as_ref(), command).await?;
         let position = Some(position(&self.node, &written));
-        let (role, _) = role(written.outcome)?;
+        let (role, _) = role(&written.outcome);
         Ok(v1::CreateRoleResponse { role: Some(role), position })
     }
 
     pub async fn get_role(&self, request: Request<v1::GetRoleRequest>) -> Result<v1::GetRoleResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let id: RoleId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let id: RoleId = wire::field("id", &call.message.id)?;
         let source = call.source(call.message.consistency.as_ref()).await?;
-        let read = call.node.role(&source, &tenant, &id).map_err(|error| error::view(&error))?;
+        let read = call.node.reads().role(&source, &tenant, &id)?;
         let role = read.found.ok_or_else(|| {
             error::not_found("ROLE_NOT_FOUND", format!("role `{id}` does not exist: see `role list`"))
         })?;
@@ -49,12 +49,12 @@ impl Service {
     pub async fn list_roles(&self, request: Request<v1::ListRolesRequest>) -> Result<v1::ListRolesResponse, Error> {
         let call = Call::new(self, request).await?;
         let message = &call.message;
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
         let list = paging::list("roles", &[tenant.as_str()]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let read = call.node.roles(&source, &tenant, after.as_deref(), max).map_err(|error| error::view(&error))?;
+        let read = call.node.reads().roles(&source, &tenant, after.as_deref(), max)?;
         let roles = read.found.items.iter().map(|role| to_message(&call, &source, &tenant, role));
         Ok(v1::ListRolesResponse {
             roles: roles.collect::<Result<_, _>>()?,
@@ -65,20 +65,20 @@ impl Service {
 
     pub async fn update_role(&self, request: Request<v1::UpdateRoleRequest>) -> Result<v1::UpdateRoleResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let id = wire::field("id", &call.message.id).map_err(error::field)?;
-        let permissions = wire::fields("permissions", &call.message.permissions).map_err(error::field)?;
-        let inherits = wire::fields("inherits", &call.message.inherits).map_err(error::field)?;
-        let action = match call.message.elevated_only {
-            None => Action::UpdateRole { id, permissions, inherits },
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let id = wire::field("id", &call.message.id)?;
+        let permissions = wire::fields("permissions", &call.message.permissions)?;
+        let inherits = wire::fields("inherits", &call.message.inherits)?;
+        let command = match call.message.elevated_only {
+            None => UpdateRole { id, permissions, inherits }.proposal(),
             Some(elevated_only) => {
                 write(RoleContents::Changed(UpdateRole { id, permissions, inherits }), elevated_only)
             }
         };
         let options = call.message.options.clone();
-        let written = call.write(tenant.clone(), options.as_ref(), action).await?;
+        let written = call.write(tenant.clone(), options.as_ref(), command).await?;
         let position = Some(position(&self.node, &written));
-        let (role, dormant_grants) = role(written.outcome)?;
+        let (role, dormant_grants) = role(&written.outcome);
         // The write has committed, so it must not be reported as failed.
         let may_read = call.may_read(&tenant).await;
         let warning = if may_read { dropped(&call.with(()), &tenant, &role, written.revision).await } else { Ok(None) };
@@ -94,22 +94,21 @@ impl Service {
 
     pub async fn edit_role(&self, request: Request<v1::EditRoleRequest>) -> Result<v1::EditRoleResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let step = Box::new(Elevation::EditRole(Box::new(edit(&message).map_err(error::field)?)));
-        let written =
-            call.write(tenant.clone(), message.options.as_ref(), Action::Elevate { step, is_named: true }).await?;
+        let tenant = wire::tenant(&message.tenant)?;
+        let step = Box::new(edit(&message)?);
+        let written = call.write(tenant.clone(), message.options.as_ref(), step).await?;
         let position = Some(position(&self.node, &written));
-        let (role, dormant_grants) = role(written.outcome)?;
+        let (role, dormant_grants) = role(&written.outcome);
         let role = if call.may_read(&tenant).await { role } else { v1::Role { id: role.id, ..v1::Role::default() } };
         Ok(v1::EditRoleResponse { role: Some(role), position, dormant_grants })
     }
 
     pub async fn delete_role(&self, request: Request<v1::DeleteRoleRequest>) -> Result<v1::DeleteRoleResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let action = Action::DeleteRole(wire::field("id", &call.message.id).map_err(error::field)?);
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let command = DeleteRole { id: wire::field("id", &call.message.id)? };
         let options = call.message.options.clone();
-        let written = call.write(tenant, options.as_ref(), action).await?;
+        let written = call.write(tenant, options.as_ref(), command).await?;
         Ok(v1::DeleteRoleResponse { position: Some(position(&self.node, &written)) })
     }
 }
@@ -121,9 +120,8 @@ async fn dropped(
     new: &v1::Role,
     revision: Revision,
 ) -> Result<Option<String>, Error> {
-    let (id, before): (RoleId, _) =
-        (wire::field("id", &new.id).map_err(error::field)?, call.source_before(revision).await?);
-    let Some(old) = call.node.role(&before, tenant, &id).map_err(|error| error::view(&error))?.found else {
+    let (id, before): (RoleId, _) = (wire::field("id", &new.id)?, call.source_before(revision).await?);
+    let Some(old) = call.node.reads().role(&before, tenant, &id)?.found else {
         return Ok(None);
     };
     let old = wire::wire_role(&old, false);
@@ -198,22 +196,17 @@ fn set_edit<T: Ord + std::fmt::Display>(
     }
 }
 
-fn write(role: RoleContents, elevated_only: bool) -> Action {
-    let step = Elevation::WriteRole(WriteRole { role, elevated_only });
-    Action::Elevate { step: Box::new(step), is_named: true }
+fn write(role: RoleContents, elevated_only: bool) -> Proposal<WrittenRole> {
+    WriteRole { role, elevated_only }.proposal()
 }
 
 /// Converts a role read from `source` to its wire form.
 fn to_message<T>(call: &Call<T>, source: &Source, tenant: &TenantId, role: &Role) -> Result<v1::Role, Error> {
-    let elevated_only = call.node.is_elevated_only(source, tenant, &role.id).map_err(|error| error::view(&error))?;
+    let elevated_only = call.node.reads().is_elevated_only(source, tenant, &role.id)?;
     Ok(wire::wire_role(role, elevated_only.found))
 }
 
 /// Returns the written role and the number of grants that the write made dormant.
-fn role(outcome: Outcome) -> Result<(v1::Role, u64), Error> {
-    match outcome {
-        Outcome::Role(role) => Ok((wire::wire_role(&role, false), 0)),
-        Outcome::ElevatedRole { role, dormant } => Ok((wire::wire_role(&role, true), dormant)),
-        other => Err(error::unexpected(&other)),
-    }
+fn role(written: &WrittenRole) -> (v1::Role, u64) {
+    (wire::wire_role(&written.role, written.dormant.is_some()), written.dormant.unwrap_or(0))
 }

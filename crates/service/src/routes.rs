@@ -4,31 +4,29 @@ use std::collections::BTreeSet;
 
 use portcullis_machine::command::WriteRoutes;
 use portcullis_model::{RouteId, limit};
-use portcullis_node::Action;
 use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::call::{Call, position};
 use crate::{Error, Request, Service, error};
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn write_routes(
         &self,
         request: Request<v1::WriteRoutesRequest>,
     ) -> Result<v1::WriteRoutesResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let command = command(message.routes, &message.delete_ids, message.replace_all).map_err(error::field)?;
-        let written = call.write(tenant, message.options.as_ref(), Action::WriteRoutes(command)).await?;
+        let tenant = wire::tenant(&message.tenant)?;
+        let command = command(message.routes, &message.delete_ids, message.replace_all)?;
+        let written = call.write(tenant, message.options.as_ref(), command).await?;
         Ok(v1::WriteRoutesResponse { position: Some(position(&call.node, &written)) })
     }
 
     pub async fn list_routes(&self, request: Request<v1::ListRoutesRequest>) -> Result<v1::ListRoutesResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let read = call.node.route_rules(&source, &tenant).map_err(|error| error::view(&error))?;
+        let read = call.node.checks().route_rules(&source, &tenant)?;
         Ok(v1::ListRoutesResponse {
             routes: read.found.into_iter().map(wire::wire_route).collect(),
             position: Some(wire::position(call.node.group_id(), read.revision)),

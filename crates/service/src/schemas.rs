@@ -1,32 +1,32 @@
 //! Schemas: the reads and writes that other APIs share, and `portcullis.v1.Schemas`.
 
+use portcullis_machine::command::WriteSchema;
 use portcullis_model::{TenantId, Token};
-use portcullis_node::{Action, Freshness};
+use portcullis_node::Freshness;
 use portcullis_schema::Schema;
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, check_dry_run, position};
 use crate::{Error, Request, Service, error};
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn write_schema(
         &self,
         request: Request<v1::WriteSchemaRequest>,
     ) -> Result<v1::WriteSchemaResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
         let options = call.message.options.clone();
-        let action = Action::WriteSchema(call.message.schema.clone());
-        let written = call.write(tenant, options.as_ref(), action).await?;
+        let command = WriteSchema { text: call.message.schema.clone() };
+        let written = call.write(tenant, options.as_ref(), command).await?;
         Ok(v1::WriteSchemaResponse { position: Some(position(&self.node, &written)) })
     }
 
     pub async fn read_schema(&self, request: Request<v1::ReadSchemaRequest>) -> Result<v1::ReadSchemaResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
         let source = call.source(call.message.consistency.as_ref()).await?;
-        let read = call.node.schema(&source, &tenant).map_err(|error| error::view(&error))?;
+        let read = call.node.reads().schema(&source, &tenant)?;
         let schema = read.found.ok_or_else(|| {
             let problem = format!("tenant `{tenant}` has no schema: write one with `schema write`");
             error::not_found("SCHEMA_NOT_FOUND", problem)
@@ -43,10 +43,10 @@ impl Service {
     /// Fails as [`Service::write_schema`] would now, and changes nothing.
     pub async fn dry_run_schema(&self, request: Request<v1::WriteSchemaRequest>) -> Result<(), Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        check_dry_run(message.options.as_ref()).map_err(error::field)?;
-        let write = call.write_request(tenant, message.options.as_ref(), Action::WriteSchema(message.schema)).await?;
-        call.dry_run(write).await.map(drop)
+        let tenant = wire::tenant(&message.tenant)?;
+        check_dry_run(message.options.as_ref())?;
+        let write = call.write_request(tenant, message.options.as_ref(), WriteSchema { text: message.schema }).await?;
+        call.dry_run(write.untyped()).await.map(drop)
     }
 }
 
@@ -54,14 +54,14 @@ impl<T> Call<T> {
     /// Replaces a tenant's schema, and returns the consistency token of the write.
     pub async fn write_schema(&self, tenant: TenantId, text: String) -> Result<Token, Error> {
         Ok(self.token(
-            self.write_with_new_key(tenant, crate::Transaction::default(), Action::WriteSchema(text)).await?.revision,
+            self.write_with_new_key(tenant, crate::Transaction::default(), WriteSchema { text }).await?.revision,
         ))
     }
 
     /// Returns the text of a tenant's schema, if it has one, and the consistency token of the read.
     pub async fn read_schema(&self, tenant: &TenantId, freshness: Freshness) -> Result<(Option<String>, Token), Error> {
         let source = self.fresh_source(freshness).await?;
-        let read = self.node.schema(&source, tenant).map_err(|error| error::view(&error))?;
+        let read = self.node.reads().schema(&source, tenant)?;
         Ok((read.found.map(|schema| schema.text), self.token(read.revision)))
     }
 

@@ -14,18 +14,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use portcullis_machine::idp::{
-    DELETED_REASON, Deprovision, Entry, Expected, Kind, Provision, ProvisionWithAliases, Step,
-};
-use portcullis_machine::{Outcome, since};
+use portcullis_machine::command::RevokeByFilter;
+use portcullis_machine::idp::{Deprovision, Entry, Expected, Kind, Owner, Provision, ProvisionWithAliases, Step};
+use portcullis_machine::{Operation, Outcome, since};
 use portcullis_model::{GrantFilter, Label, Subject, TenantId, limit};
-use portcullis_node::{Action, Right, Written};
+use portcullis_node::{Right, Written};
 use portcullis_scim::{self as protocol, ErrorType, Query, Removals};
 use portcullis_wire as wire;
 use tokio::time::Instant;
 
 use crate::call::Call;
-use crate::identity_providers::{self, action, is_outdated};
+use crate::identity_providers::{self, is_outdated};
 use crate::{Code, Error, Request, Service, error};
 pub(crate) use aliases::names_beside;
 use aliases::other_names;
@@ -98,7 +97,7 @@ impl Service {
     /// Executes a SCIM request. A write returns once it is visible on every node.
     pub async fn scim(&self, request: Request<ScimRequest>) -> Result<ScimResponse, Error> {
         let (call, ScimRequest { tenant, base, operation, query, body }) = Call::new(self, request).await?.split();
-        let mut session = Session { call, tenant: wire::tenant(&tenant).map_err(error::field)? };
+        let mut session = Session { call, tenant: wire::tenant(&tenant)? };
         let (kind, id) = match operation {
             ScimOperation::Authorize => return session.read(|_| Ok(ScimResponse::default())).await,
             ScimOperation::List(kind) => {
@@ -109,7 +108,7 @@ impl Service {
             }
             ScimOperation::Get(kind, id) => (kind, id),
             ScimOperation::Create(kind) => {
-                let id = session.call.node.new_key().to_string();
+                let id = session.call.node.process().new_key().to_string();
                 session.edit(kind, &id, move || Edit::create(kind, &body)).await?;
                 (kind, id)
             }
@@ -139,9 +138,9 @@ impl Session {
         identity_providers::read(&self.call, &self.tenant, |rows, tenant| read(&Directory::new(rows, tenant)?)).await
     }
 
-    async fn write(&mut self, tenant: TenantId, action: Action) -> Result<Written, Error> {
+    async fn write<C: Operation>(&mut self, tenant: TenantId, command: C) -> Result<Written<C::Output>, Error> {
         self.renew_deadline();
-        self.call.write_with_new_key(tenant, crate::Transaction::default(), action).await
+        self.call.write_with_new_key(tenant, crate::Transaction::default(), command).await
     }
 
     fn renew_deadline(&mut self) {
@@ -195,11 +194,11 @@ impl Session {
                 command.expected = Expected::At(revision);
             }
             let step = if aliases.is_empty() || !self.call.supports(since::SCIM_ALIASES) {
-                Step::Provision(command)
+                command.proposal()
             } else {
-                Step::ProvisionWithAliases(ProvisionWithAliases { user: command, aliases: aliases.clone() })
+                ProvisionWithAliases { user: command, aliases: aliases.clone() }.proposal()
             };
-            previous = Some(self.write(self.tenant.clone(), action(step)).await?.revision);
+            previous = Some(self.write(self.tenant.clone(), step).await?.revision);
         }
         if let Some(user) = with_aliases {
             restrictions::copy_after_rename(&self.call, &self.tenant, user).await?;
@@ -234,7 +233,7 @@ impl Session {
         // Such a name cannot be offboarded, because its grants may be the other user's.
         let user = user.clone();
         for name in self.read(move |directory| directory.held_by_others(&user)).await? {
-            restrictions::deactivate(&self.call, &self.tenant, name, DELETED_REASON).await?;
+            restrictions::deactivate(&self.call, &self.tenant, name, Owner::DeletedUser).await?;
         }
         loop {
             let owner = id.clone();
@@ -260,12 +259,11 @@ impl Session {
 
     async fn revoke_rights(&mut self, subject: Subject) -> Result<(), Error> {
         let rights = GrantFilter { subject: Some(subject), role: None, scope: Some(Right::scope(&self.tenant)) };
-        self.write(TenantId::system(), Action::RevokeByFilter(rights)).await.map(drop)
+        self.write(TenantId::system(), RevokeByFilter { filter: rights }).await.map(drop)
     }
 
     async fn deprovision(&mut self, batch: Deprovision) -> Result<(), Error> {
-        let batch = action(Step::Deprovision(batch));
-        while let Outcome::Deleted { more: true, .. } = self.write(self.tenant.clone(), batch.clone()).await?.outcome {}
+        while self.write(self.tenant.clone(), batch.clone()).await?.outcome.more {}
         Ok(())
     }
 
@@ -286,7 +284,7 @@ impl Session {
                 only_restricts: true,
             };
             // A parent that was deleted meanwhile has no members left.
-            if let Err(error) = self.write(self.tenant.clone(), action(Step::Provision(removal))).await
+            if let Err(error) = self.write(self.tenant.clone(), removal).await
                 && !is_outdated(&error)
             {
                 return Err(error);

@@ -11,7 +11,7 @@ use portcullis_identity::jwt::SecurityEvent;
 use portcullis_machine::idp::{
     AdvanceNotBefore, Reaction, ReceiveDatedSignal, ReceiveSignal, Received, Step, Transmitter,
 };
-use portcullis_machine::{Fact, since};
+use portcullis_machine::{Fact, Operation, since};
 use portcullis_model::{Object, Reason, Subject, TenantId, Verified, limit};
 use portcullis_node::{LatestReader, Right, WriteRequest};
 use portcullis_wire as wire;
@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::auth::{AUTHORIZATION, default_caller};
 use crate::call::Call;
-use crate::identity_providers::{action, is_outdated, read};
+use crate::identity_providers::{is_outdated, read};
 use crate::scim::{names_beside, restrictions};
 use crate::{Code, Error, Request, Service, error};
 use receiver::Receiver;
@@ -63,7 +63,7 @@ impl Service {
         } else {
             Call::new(self, request).await?.split()
         };
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
         let transmitter = find(&call, &tenant, message.transmitter, is_anonymous).await?;
         let receiver = self.receivers.of(&tenant, &transmitter)?;
         let event = receiver.verify(message.token, self.node.wall()).await?;
@@ -129,9 +129,9 @@ async fn apply(call: Call<()>, tenant: TenantId, receiver: &Receiver, event: &Se
         let (transmitter, version, seen) = (id.clone(), *modified, Received { issued: event.issued, event: hash });
         let signal = ReceiveSignal { transmitter, version, received: seen, subject, reaction };
         let step = if reaction.risk.is_some() && call.supports(since::DATED_SIGNALS) {
-            Step::ReceiveDatedSignal(ReceiveDatedSignal { signal, happened })
+            ReceiveDatedSignal { signal, happened }.proposal()
         } else {
-            Step::ReceiveSignal(signal)
+            signal.proposal()
         };
         write(&call, tenant.clone(), reason.clone(), step).await?;
     }
@@ -144,7 +144,7 @@ async fn apply(call: Call<()>, tenant: TenantId, receiver: &Receiver, event: &Se
     if not_before {
         let call = call.needing(&[Right::Signal], &TenantId::system()).await?;
         let advance = AdvanceNotBefore { subject, time: event.issued.plus_ms(SECOND_MS) };
-        write(&call, TenantId::system(), reason, Step::AdvanceNotBefore(advance)).await?;
+        write(&call, TenantId::system(), reason, advance).await?;
     }
     Ok(())
 }
@@ -192,11 +192,11 @@ fn pending(
     Ok(pending)
 }
 
-async fn write(call: &Call<()>, tenant: TenantId, reason: Option<Reason>, step: Step) -> Result<(), Error> {
-    let (actor, idempotency_key) = (call.admission.actor.clone(), Some(call.node.new_key()));
-    let (preconditions, ack, action) = (Vec::new(), Ack::Everywhere, action(step));
+async fn write(call: &Call<()>, tenant: TenantId, reason: Option<Reason>, step: impl Operation) -> Result<(), Error> {
+    let (actor, idempotency_key) = (call.admission.actor.clone(), Some(call.node.process().new_key()));
+    let (preconditions, ack, proposal) = (Vec::new(), Ack::Everywhere, step.proposal());
     let written = call
-        .execute(WriteRequest { tenant, actor, reason, idempotency_key, preconditions, ack, metadata: None, action })
+        .execute(WriteRequest { tenant, actor, reason, idempotency_key, preconditions, ack, metadata: None, proposal })
         .await;
     written.map(drop).map_err(|problem| {
         let error = call.hinted(error::keyed_write(&problem));

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use portcullis_machine::Outcome;
 use portcullis_machine::elevation::{DeleteTarget, Elevation, Progress, ReportTarget, Target};
+use portcullis_machine::{Operation, Outcome};
 use portcullis_model::{GrantId, Label, TenantId, limit};
-use portcullis_node::Action;
 use portcullis_wire::v1::grant_report::Progress as WireProgress;
 use portcullis_wire::{self as wire, FieldError, v1};
 
@@ -18,26 +17,25 @@ const TARGETS_MAX: usize = 100;
 /// The maximum length of a reported error.
 const ERROR_BYTES_MAX: usize = 1_024;
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn report_target(
         &self,
         request: Request<v1::ReportTargetRequest>,
     ) -> Result<v1::ReportTargetResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
         for (what, given) in [("selectors", message.selectors.len()), ("reports", message.reports.len())] {
             if given > limit::UPDATES_MAX {
                 return Err(error::too_many(what, given, limit::UPDATES_MAX));
             }
         }
-        let report = report(&message).map_err(error::field)?;
+        let report = report(&message)?;
         let source = call.source(None).await?;
-        let targets = call.node.targets(&source, &tenant).map_err(|error| error::view(&error))?;
+        let targets = call.node.reads().targets(&source, &tenant)?;
         if targets.len() >= TARGETS_MAX && targets.iter().all(|target| target.id != report.id) {
             return Err(error::too_many("targets", targets.len() + 1, TARGETS_MAX));
         }
-        let step = Elevation::ReportTarget(Box::new(report));
+        let step = Box::new(report);
         let (recorded, position) = write(&call, tenant, message.options.as_ref(), step).await?;
         let recorded = recorded.iter().map(ToString::to_string).collect();
         Ok(v1::ReportTargetResponse { recorded, position: Some(position) })
@@ -48,10 +46,10 @@ impl Service {
         request: Request<v1::ListTargetsRequest>,
     ) -> Result<v1::ListTargetsResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
         let source = call.source(None).await?;
         call.require_tenant(&source, &tenant).await?;
-        let targets = call.node.targets(&source, &tenant).map_err(|error| error::view(&error))?;
+        let targets = call.node.reads().targets(&source, &tenant)?;
         Ok(v1::ListTargetsResponse {
             targets: targets.into_iter().map(wire_target).collect(),
             position: Some(wire::position(call.node.group_id(), source.revision())),
@@ -63,8 +61,8 @@ impl Service {
         request: Request<v1::DeleteTargetRequest>,
     ) -> Result<v1::DeleteTargetResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let step = Elevation::DeleteTarget(DeleteTarget { id: wire::field("id", &message.id).map_err(error::field)? });
+        let tenant = wire::tenant(&message.tenant)?;
+        let step = DeleteTarget { id: wire::field("id", &message.id)? };
         let (left, position) = write(&call, tenant, message.options.as_ref(), step).await?;
         Ok(v1::DeleteTargetResponse { grants_left: left.len() as u64, position: Some(position) })
     }
@@ -74,22 +72,22 @@ impl Service {
         request: Request<v1::ListTargetGrantsRequest>,
     ) -> Result<v1::ListTargetGrantsResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let id: Label = wire::field("id", &message.id).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
+        let id: Label = wire::field("id", &message.id)?;
         let (max, after) = paging::parse("target-grants", message.page_size, &message.page_token)?;
-        let (source, view) = (call.source(None).await?, |problem| error::view(&problem));
+        let source = call.source(None).await?;
         call.require_tenant(&source, &tenant).await?;
-        if call.node.targets(&source, &tenant).map_err(view)?.iter().all(|target| target.id != id) {
+        if call.node.reads().targets(&source, &tenant)?.iter().all(|target| target.id != id) {
             let problem = format!("target `{id}` does not exist: see `target list`");
             return Err(error::not_found("TARGET_NOT_FOUND", problem));
         }
-        let page = call.node.mirrored_grants(&source, &tenant, &id, after.as_deref(), max).map_err(view)?;
+        let page = call.node.reads().mirrored_grants(&source, &tenant, &id, after.as_deref(), max)?;
         let derived = Derived::read(&call.node, &source, &tenant, &page.items, call.deadline).await;
         let derived = derived.map_err(|problem| call.hinted(error::decide(&problem)))?;
         let mut grants = Vec::new();
         for grant in &page.items {
-            let terms = call.node.terms(&source, &tenant, &grant.id).map_err(view)?.found;
-            let mirror = call.node.mirror(&source, &tenant, &id, &grant.id).map_err(view)?;
+            let terms = call.node.reads().terms(&source, &tenant, &grant.id)?.found;
+            let mirror = call.node.reads().mirror(&source, &tenant, &id, &grant.id)?;
             grants.push(v1::TargetGrant {
                 grant: Some(derived.add_to(grant, wire::wire_grant_under(grant, terms.as_ref()))),
                 status: derived.targets(&grant.id).iter().find(|status| status.target == id.as_str()).cloned(),
@@ -109,11 +107,11 @@ impl Service {
     ) -> Result<v1::GetGrantTargetsResponse, Error> {
         let about = delegation::About::Grant(request.message.grant_id.clone());
         let (call, message) = delegation::admit(self, request, about).await?;
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
         let (call, _) = delegation::may_get(call, &tenant, &message.grant_id).await?;
-        let id: GrantId = wire::field("grant_id", &message.grant_id).map_err(error::field)?;
+        let id: GrantId = wire::field("grant_id", &message.grant_id)?;
         let source = call.source(None).await?;
-        let grant = call.node.grant(&source, &tenant, &id).map_err(|error| error::view(&error))?.found;
+        let grant = call.node.reads().grant(&source, &tenant, &id)?.found;
         let grant = grant.ok_or_else(|| {
             error::not_found("GRANT_NOT_FOUND", format!("grant `{id}` does not exist: see `grants list`"))
         })?;
@@ -128,14 +126,11 @@ async fn write(
     call: &Call<()>,
     tenant: TenantId,
     options: Option<&v1::WriteOptions>,
-    step: Elevation,
+    step: impl Operation<Output = Vec<GrantId>>,
 ) -> Result<(Vec<GrantId>, v1::Position), Error> {
-    let written = call.write(tenant, options, Action::Elevate { step: Box::new(step), is_named: true }).await?;
+    let written = call.write(tenant, options, step).await?;
     let position = position(&call.node, &written);
-    match written.outcome {
-        Outcome::Grants(ids) => Ok((ids, position)),
-        other => Err(error::unexpected(&other)),
-    }
+    Ok((written.outcome, position))
 }
 
 fn report(message: &v1::ReportTargetRequest) -> Result<ReportTarget, FieldError> {

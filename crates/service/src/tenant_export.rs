@@ -7,11 +7,11 @@ mod json;
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use portcullis_machine::Outcome;
 use portcullis_machine::command::{BeginImport, CreateWebhook, ImportRecords};
 use portcullis_machine::import::{Content, Record, WEIGHT_MAX};
+use portcullis_machine::outcome::Imported;
+use portcullis_machine::{Operation, Outcome};
 use portcullis_model::{EventKind, TenantId, limit};
-use portcullis_node::Action;
 use portcullis_webhook::Secret;
 use portcullis_wire::{self as wire, v1};
 
@@ -26,7 +26,6 @@ pub(crate) const STREAMS_MAX: usize = 4;
 /// The longest record that fits in a request.
 pub const RECORD_BYTES_MAX: usize = limit::MESSAGE_BYTES_MAX - 2 * limit::REASON_BYTES_MAX;
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn export_tenant(
         &self,
@@ -38,12 +37,12 @@ impl Service {
             let message = format!("this node is already streaming {STREAMS_MAX} exports: wait, or use another node");
             Error::new(Code::ResourceExhausted, "TOO_MANY_EXPORTS", message)
         })?;
-        let export = call.node.export_tenant(id, call.deadline).await;
+        let export = call.node.reads().export_tenant(id, call.deadline).await;
         let export = export.map_err(|problem| call.hinted(error::decide(&problem)))?;
         let position = Some(wire::position(call.node.group_id(), export.revision()));
         let first = v1::ExportTenantResponse { records: Vec::new(), position };
         let pages = stream::try_unfold((export, permit), |(export, permit)| async move {
-            let (export, records) = export.read().await.map_err(|problem| error::view(&problem))?;
+            let (export, records) = export.read().await?;
             let messages = stream::iter(messages(&records)?).map(Ok::<_, Error>);
             Ok::<_, Error>((!records.is_empty()).then_some((messages, (export, permit))))
         });
@@ -66,9 +65,7 @@ impl Service {
             if message.offset != 0 {
                 return Err(error::invalid("offset", "a request without records begins the import: omit the field"));
             }
-            return Ok(write(&call, TenantId::system(), &options, Action::BeginImport(BeginImport { id, content }))
-                .await?
-                .0);
+            return Ok(write(&call, TenantId::system(), &options, BeginImport { id, content }).await?.0);
         }
         let (mut response, mut offset) = (v1::ImportTenantResponse::default(), message.offset);
         for mut records in batches(&message.records)? {
@@ -78,9 +75,9 @@ impl Service {
                     secrets.push(self.new_webhook_secret(&call, webhook)?);
                 }
             }
-            let action = Action::ImportRecords(ImportRecords { content, offset, records });
+            let command = ImportRecords { content, offset, records };
             let is_new;
-            (response, is_new) = write(&call, id.clone(), &options, action).await?;
+            (response, is_new) = write(&call, id.clone(), &options, command).await?;
             if is_new {
                 response.webhook_secrets = secrets;
             }
@@ -97,7 +94,7 @@ impl Service {
             return Err(error::invalid("records", &problem));
         }
         self.post.sender().check(url).map_err(|problem| error::webhook_url(&problem))?;
-        let secret = Secret::generate(call.node.secret());
+        let secret = Secret::generate(call.node.process().secret());
         *sealed_secret = self.post.seal(crate::webhooks::cluster(call)?, secret.as_bytes());
         Ok(v1::WebhookSecret { webhook: id.to_string(), secret: secret.reveal() })
     }
@@ -105,7 +102,7 @@ impl Service {
 
 /// Parses the ID of a tenant that can be exported and imported.
 fn movable(id: &str) -> Result<TenantId, Error> {
-    let id: TenantId = wire::field("id", id).map_err(error::field)?;
+    let id: TenantId = wire::field("id", id)?;
     if id == TenantId::system() {
         let problem = "`system` holds this cluster's rights and API keys, and cannot be moved: use `backup create`";
         return Err(error::invalid("id", problem));
@@ -118,13 +115,13 @@ async fn write(
     call: &Call<()>,
     tenant: TenantId,
     options: &v1::WriteOptions,
-    action: Action,
+    command: impl Operation<Output = Imported>,
 ) -> Result<(v1::ImportTenantResponse, bool), Error> {
-    let mut request = call.write_request(tenant, Some(options), action).await?;
+    let mut request = call.write_request(tenant, Some(options), command).await?;
     // The key covers a leader change.
-    request.idempotency_key = Some(call.node.new_key());
+    request.idempotency_key = Some(call.node.process().new_key());
     let written = call.execute(request).await.map_err(|problem| call.hinted(error::write(&problem)))?;
-    let Outcome::Imported { records, added } = written.outcome else { return Err(error::unexpected(&written.outcome)) };
+    let Imported { records, added } = written.outcome;
     let position = Some(position(&call.node, &written));
     Ok((v1::ImportTenantResponse { imported_records: records, webhook_secrets: Vec::new(), position }, added > 0))
 }

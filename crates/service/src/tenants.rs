@@ -1,26 +1,25 @@
 //! `portcullis.v1.Tenants`.
 
 use portcullis_machine::Outcome;
-use portcullis_machine::command::ConfigureTenant;
+use portcullis_machine::command::{ConfigureTenant, CreateTenant, DeleteTenant};
 use portcullis_model::{Tenant, TenantId};
-use portcullis_node::{Action, Node};
+use portcullis_node::Node;
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
 use crate::{Error, Request, Service, error, paging};
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn create_tenant(
         &self,
         request: Request<v1::CreateTenantRequest>,
     ) -> Result<v1::CreateTenantResponse, Error> {
         let call = Call::new(self, request).await?;
-        let id: TenantId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let id: TenantId = wire::field("id", &call.message.id)?;
         let options = call.message.options.clone();
-        let written = call.write(TenantId::system(), options.as_ref(), Action::CreateTenant(id)).await?;
+        let written = call.write(TenantId::system(), options.as_ref(), CreateTenant { id }).await?;
         let position = Some(position(&self.node, &written));
-        let Outcome::Tenant(tenant) = written.outcome else { return Err(error::unexpected(&written.outcome)) };
+        let tenant = written.outcome;
         Ok(v1::CreateTenantResponse { tenant: Some(wire::wire_tenant(&tenant)), position })
     }
 
@@ -32,7 +31,7 @@ impl Service {
         let message = &call.message;
         let (max, after) = paging::parse("tenants", message.page_size, &message.page_token)?;
         let source = call.source_of_now(message.consistency.as_ref()).await?;
-        let read = call.node.tenants(&source, after.as_deref(), max).map_err(|error| error::view(&error))?;
+        let read = call.node.reads().tenants(&source, after.as_deref(), max)?;
         Ok(v1::ListTenantsResponse {
             tenants: read.found.items.iter().map(|tenant| measured(&call.node, tenant)).collect(),
             next_page_token: paging::token(&call, "tenants", read.found.next.as_deref()),
@@ -42,9 +41,9 @@ impl Service {
 
     pub async fn get_tenant(&self, request: Request<v1::GetTenantRequest>) -> Result<v1::GetTenantResponse, Error> {
         let call = Call::new(self, request).await?;
-        let id: TenantId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let id: TenantId = wire::field("id", &call.message.id)?;
         let source = call.source_of_now(call.message.consistency.as_ref()).await?;
-        let read = call.node.tenant(&source, &id).map_err(|error| error::view(&error))?;
+        let read = call.node.reads().tenant(&source, &id)?;
         let missing = || {
             let message = format!("tenant `{id}` does not exist: see `tenant list`");
             error::not_found("TENANT_NOT_FOUND", message)
@@ -60,11 +59,11 @@ impl Service {
         request: Request<v1::ConfigureTenantRequest>,
     ) -> Result<v1::ConfigureTenantResponse, Error> {
         let call = Call::new(self, request).await?;
-        let id: TenantId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let id: TenantId = wire::field("id", &call.message.id)?;
         call.require_unlocked(&id).await?;
-        let quotas = wire::quotas(call.message.quotas.as_ref(), &call.message.lifted).map_err(error::field)?;
-        let (options, action) = (call.message.options.clone(), Action::ConfigureTenant(ConfigureTenant { id, quotas }));
-        let written = call.write(TenantId::system(), options.as_ref(), action).await?;
+        let quotas = wire::quotas(call.message.quotas.as_ref(), &call.message.lifted)?;
+        let (options, command) = (call.message.options.clone(), ConfigureTenant { id, quotas });
+        let written = call.write(TenantId::system(), options.as_ref(), command).await?;
         Ok(v1::ConfigureTenantResponse { position: Some(position(&self.node, &written)) })
     }
 
@@ -73,10 +72,10 @@ impl Service {
         request: Request<v1::DeleteTenantRequest>,
     ) -> Result<v1::DeleteTenantResponse, Error> {
         let call = Call::new(self, request).await?;
-        let id: TenantId = wire::field("id", &call.message.id).map_err(error::field)?;
+        let id: TenantId = wire::field("id", &call.message.id)?;
         call.require_unlocked(&id).await?;
         let options = call.message.options.clone();
-        let written = call.write(TenantId::system(), options.as_ref(), Action::DeleteTenant(id)).await?;
+        let written = call.write(TenantId::system(), options.as_ref(), DeleteTenant { id }).await?;
         Ok(v1::DeleteTenantResponse { position: Some(position(&self.node, &written)) })
     }
 }
@@ -90,7 +89,7 @@ impl<T> Call<T> {
 
 /// Converts a tenant to its wire form, with its quotas and usage.
 fn measured(node: &Node, tenant: &Tenant) -> v1::Tenant {
-    let measured = node.measured(&tenant.id).unwrap_or_default();
+    let measured = node.metering().measured(&tenant.id).unwrap_or_default();
     v1::Tenant {
         quotas: Some(wire::wire_quotas(&measured.quotas)),
         usage: Some(v1::TenantUsage {

@@ -8,8 +8,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use portcullis_machine::Effect;
 use portcullis_machine::elevation::{Put, is_elevated_only};
+use portcullis_machine::{Effect, Item, Stored};
 use portcullis_model::{Grant, GroupId, Revision, TenantId, Token, limit};
 use portcullis_node::{ChangeKind, Node, Right, ViewError, WatchError, WatchEvent, WatchFilter, Watched, Watcher};
 use portcullis_wire::v1::change::Change;
@@ -24,14 +24,12 @@ use crate::{Error, Request, Service, Stream, error, meter, size};
 /// Maximum number of events buffered per watch.
 const WAITING_EVENTS_MAX: usize = 1;
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Stream<v1::WatchResponse>, Error> {
         let call = Call::new(self, request).await?;
-        let watched = watched(&call.message).map_err(error::field)?;
+        let watched = watched(&call.message)?;
         let since = &call.message.since;
-        let since: Option<Token> =
-            (!since.is_empty()).then(|| wire::field("since", since)).transpose().map_err(error::field)?;
+        let since: Option<Token> = (!since.is_empty()).then(|| wire::field("since", since)).transpose()?;
         // The watch must not keep a stopped node alive.
         let node = Arc::downgrade(&self.node);
         let tenant = watched.tenant.clone();
@@ -56,7 +54,7 @@ impl Service {
         message: impl Fn(GroupId, WatchEvent) -> Option<Result<M, Error>> + Send + 'static,
     ) -> Result<Stream<M>, Error> {
         let tenant = watched.tenant.clone();
-        let begun = call.node.watch(watched, since, call.deadline).await;
+        let begun = call.node.watches().watch(watched, since, call.deadline).await;
         let begun = begun.map_err(|error| call.hinted(error::watch(&error)))?;
         // Rights over a name that no tenant has are meant for the next one.
         if begun.is_of_deleted_tenant() && !call.has(&[Right::Read], &TenantId::system()).await? {
@@ -77,7 +75,7 @@ fn events<T: Send + 'static>(
 ) -> Stream<T> {
     let (events, waiting) = mpsc::channel(WAITING_EVENTS_MAX);
     let (end, ended) = oneshot::channel();
-    let (group, patience) = (node.group_id(), node.watcher_patience());
+    let (group, patience) = (node.group_id(), node.watches().watcher_patience());
     tokio::spawn(async move {
         if let Some(error) = deliver(group, watcher, patience, stopped, &events, say).await {
             // Sending fails only if the client has disconnected.
@@ -221,8 +219,7 @@ async fn response(node: Weak<Node>, tenant: TenantId, event: WatchEvent) -> Resu
                 .iter()
                 .filter_map(|effect| change(&node, effect, &commit.effects, &derived).transpose())
                 .map(|change| change.map(|change| v1::Change { change: Some(change) }))
-                .collect::<Result<_, _>>()
-                .map_err(|problem| error::view(&problem))?,
+                .collect::<Result<_, _>>()?,
         },
     })
 }
@@ -237,54 +234,25 @@ fn grants(event: &WatchEvent) -> Vec<Grant> {
 
 /// Converts an effect to a watch change. `all` holds every effect of the same commit.
 fn change(node: &Node, effect: &Effect, all: &[Effect], derived: &Derived) -> Result<Option<Change>, ViewError> {
-    Ok(Some(match effect {
-        Effect::PutRelationship { relationship, .. } => Change::RelationshipTouched(relationship.to_string()),
-        Effect::PutTuple { tuple, .. } => Change::RelationshipTouched(tuple.to_string()),
-        Effect::DeleteRelationship { relationship, .. } => Change::RelationshipDeleted(relationship.to_string()),
-        Effect::PutGrant { tenant, grant } => {
-            let message = wire::wire_grant_under(grant, node.terms_of(tenant, grant)?.as_ref());
+    let Some((tenant, item)) = effect.item() else { return Ok(None) };
+    Ok(Some(match item {
+        Item::Relationship(relationship, Stored::Plain) => Change::RelationshipTouched(relationship.to_string()),
+        Item::Relationship(_, Stored::Qualified(tuple)) => Change::RelationshipTouched(tuple.to_string()),
+        Item::Relationship(relationship, Stored::Deleted) => Change::RelationshipDeleted(relationship.to_string()),
+        Item::Grant(grant) => {
+            let message = wire::wire_grant_under(grant, node.reads().terms_of(tenant, grant)?.as_ref());
             Change::Grant(Box::new(derived.add_to(grant, message)))
         }
-        Effect::PutRole { role, .. } => Change::Role(wire::wire_role(role, is_elevated_only(all, &role.id))),
-        Effect::DeleteRole { role, .. } => Change::RoleDeleted(role.to_string()),
-        Effect::PutSchema { schema, .. } => Change::Schema(schema.text.clone()),
-        Effect::Elevation { put: Put::Request(request), .. } => {
-            Change::Request(Box::new(wire::wire_access_request(request)))
-        }
-        Effect::PutLock { lock, .. } => Change::Lock(wire::wire_lock(lock)),
-        Effect::DeleteLock { id, .. } => Change::LockDeleted(id.to_string()),
-        Effect::PutDeactivation { deactivation, .. } => Change::Lock(wire::deactivation_as_lock(deactivation)),
-        Effect::DeleteDeactivation { subject, .. } => Change::LockDeleted(wire::deactivation_lock_id(subject)),
-        Effect::PutRisk { risk, .. } => Change::RiskScore(wire::wire_risk(risk)),
-        Effect::DeleteRisk { subject, .. } => Change::RiskScoreDeleted(subject.to_string()),
-        // These are not watched.
-        Effect::Cluster(_)
-        | Effect::ActiveVersion(_)
-        | Effect::AdmitNode(_)
-        | Effect::RetireNode(_)
-        | Effect::PutTenant(_)
-        | Effect::DropTenant(_)
-        | Effect::Remember { .. }
-        | Effect::Forget { .. }
-        | Effect::Leases(_)
-        | Effect::HistoryFloor(_)
-        | Effect::EraseSubject { .. }
-        | Effect::Trust(_)
-        | Effect::SigningKeys(_)
-        | Effect::HistoryRetention { .. }
-        | Effect::LeaderPreference(_)
-        | Effect::PutRoute { .. }
-        | Effect::DeleteRoute { .. }
-        | Effect::Import { .. }
-        | Effect::PruneChanges { .. }
-        | Effect::WitnessHead(_)
-        | Effect::Idp { .. }
-        | Effect::RightsReduced(_)
-        | Effect::HoldingsReduced(..)
-        | Effect::PutQuotas { .. }
-        | Effect::PutNotBefore { .. }
-        | Effect::Elevation { .. }
-        | Effect::Webhook { .. }
-        | Effect::Alert { .. } => return Ok(None),
+        Item::Role(id, Some(role)) => Change::Role(wire::wire_role(role, is_elevated_only(all, id))),
+        Item::Role(id, None) => Change::RoleDeleted(id.to_string()),
+        Item::Schema(schema) => Change::Schema(schema.text.clone()),
+        Item::Request(request) => Change::Request(Box::new(wire::wire_access_request(request))),
+        Item::Lock(.., Some(lock)) => Change::Lock(wire::wire_lock(lock)),
+        Item::Lock(id, _, None) => Change::LockDeleted(id.to_string()),
+        Item::Deactivation(_, Some(deactivation)) => Change::Lock(wire::deactivation_as_lock(deactivation)),
+        Item::Deactivation(subject, None) => Change::LockDeleted(wire::deactivation_lock_id(subject)),
+        Item::Risk(_, Some(risk)) => Change::RiskScore(wire::wire_risk(risk)),
+        Item::Risk(subject, None) => Change::RiskScoreDeleted(subject.to_string()),
+        Item::ElevatedOnly | Item::Alert(_) | Item::Import(_) | Item::TenantDeleted => return Ok(None),
     }))
 }

@@ -8,9 +8,10 @@ mod slack;
 use std::collections::BTreeSet;
 
 use portcullis_machine::command::{CreateWebhook, DeleteWebhook, RedeliverEvents};
+use portcullis_machine::outcome::Redelivered;
 use portcullis_machine::{Outcome, since};
 use portcullis_model::{ClusterId, EventKind, Revision, TenantId, WebhookId, WebhookUrl};
-use portcullis_node::{Action, AdministerError, Listed, WebhookStatus, WriteError};
+use portcullis_node::{AdministerError, Listed, WebhookStatus, WriteError};
 use portcullis_webhook::Secret;
 use portcullis_webhook::send::SendError;
 use portcullis_wire::{self as wire, v1};
@@ -25,7 +26,6 @@ enum Format {
     Slack,
 }
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn create_webhook(
         &self,
@@ -56,12 +56,12 @@ impl Service {
         message: &v1::CreateWebhookRequest,
         format: Format,
     ) -> Result<v1::CreateWebhookResponse, Error> {
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-        let id: WebhookId = wire::field("id", &message.id).map_err(error::field)?;
-        let url: WebhookUrl = wire::field("url", &message.url).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
+        let id: WebhookId = wire::field("id", &message.id)?;
+        let url: WebhookUrl = wire::field("url", &message.url)?;
         let kinds = message.events.iter().enumerate();
         let events = kinds.map(|(nth, kind)| wire::field(&format!("events[{nth}]"), kind)).collect::<Result<_, _>>();
-        let events: BTreeSet<EventKind> = events.map_err(error::field)?;
+        let events: BTreeSet<EventKind> = events?;
         let confirms = message.confirms;
         if confirms && !events.is_empty() && !events.contains(&EventKind::GrantCreated) {
             let problem = "a webhook that confirms grants must subscribe to their creation: add `grant.created`";
@@ -78,11 +78,11 @@ impl Service {
         let url = if format == Format::Slack { slack::placeholder(&url) } else { url };
         let (shown_url, sealed_secret) = (url.to_string(), self.post.seal(cluster(call)?, &secret));
         let webhook = CreateWebhook { id: id.clone(), url, events, confirms, sealed_secret };
-        let action = Action::CreateWebhook(Box::new(webhook));
+        let command = Box::new(webhook);
         // The generated key covers a leader change. If the caller repeats the call with a key of its own, it is rejected
         // as a reuse of that key, because the encrypted secret differs.
-        let mut write_request = call.write_request(tenant, message.options.as_ref(), action).await?;
-        write_request.idempotency_key.get_or_insert_with(|| call.node.new_key());
+        let mut write_request = call.write_request(tenant, message.options.as_ref(), command).await?;
+        write_request.idempotency_key.get_or_insert_with(|| call.node.process().new_key());
         let written = call.execute(write_request).await.map_err(|problem| call.hinted(error::write(&problem)))?;
         Ok(v1::CreateWebhookResponse {
             webhook: Some(v1::Webhook {
@@ -111,10 +111,10 @@ impl Service {
         request: Request<v1::ListWebhooksRequest>,
     ) -> Result<v1::ListWebhooksResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
         let source = call.source(None).await?;
         call.require_tenant(&source, &tenant).await?;
-        let read = call.node.webhooks(&source, &tenant).map_err(|problem| error::view(&problem))?;
+        let read = call.node.events().webhooks(&source, &tenant)?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
         Ok(v1::ListWebhooksResponse { webhooks: read.found.iter().map(to_message).collect(), position })
     }
@@ -124,10 +124,10 @@ impl Service {
         request: Request<v1::DeleteWebhookRequest>,
     ) -> Result<v1::DeleteWebhookResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let id = wire::field("id", &call.message.id).map_err(error::field)?;
-        let action = Action::DeleteWebhook(DeleteWebhook { id });
-        let written = call.write(tenant, call.message.options.as_ref(), action).await?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let id = wire::field("id", &call.message.id)?;
+        let command = DeleteWebhook { id };
+        let written = call.write(tenant, call.message.options.as_ref(), command).await?;
         Ok(v1::DeleteWebhookResponse { position: Some(position(&call.node, &written)) })
     }
 
@@ -143,13 +143,13 @@ impl Service {
         request: Request<v1::TestWebhookRequest>,
     ) -> Result<v1::TestWebhookResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
         let Listed { found: WebhookStatus { webhook, .. }, revision } =
             standing(&call, &call.message.tenant, &call.message.id).await?;
         let secret = self.post.open(cluster(&call)?, &webhook);
         let secret =
             secret.ok_or_else(|| Error::internal("the webhook's secret was encrypted with a different cluster key"))?;
-        let nth = call.node.new_key().to_string();
+        let nth = call.node.process().new_key().to_string();
         let tested = self.post.test((&tenant, &webhook), &secret, &call.admission.actor, (&nth, revision));
         let (event_id, result) = match tokio::time::timeout_at(call.deadline, tested).await {
             Ok(tested) => tested,
@@ -165,13 +165,13 @@ impl Service {
     ) -> Result<v1::ListDeadLettersResponse, Error> {
         let call = Call::new(self, request).await?;
         let message = &call.message;
-        let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&message.tenant)?;
         let list = paging::list("dead-letters", &[tenant.as_str(), &message.id]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let webhook = standing(&call, &message.tenant, &message.id).await?.found.webhook.id;
         let source = call.source(None).await?;
-        let read = call.node.dead_letters(&source, &tenant, &webhook, after.as_deref(), max);
-        let read = read.map_err(|problem| error::view(&problem))?;
+        let read = call.node.events().dead_letters(&source, &tenant, &webhook, after.as_deref(), max);
+        let read = read?;
         let cluster = cluster(&call)?;
         let letters = read.found.items.iter().map(|letter| wire::wire_dead_letter(letter, id(cluster, letter.place)));
         Ok(v1::ListDeadLettersResponse {
@@ -186,12 +186,12 @@ impl Service {
         request: Request<v1::RedeliverEventsRequest>,
     ) -> Result<v1::RedeliverEventsResponse, Error> {
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let id = wire::field("id", &call.message.id).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let id = wire::field("id", &call.message.id)?;
         let revisions = call.message.revisions.iter().copied().map(Revision).collect();
-        let action = Action::RedeliverEvents(RedeliverEvents { id, revisions });
-        let written = call.write(tenant, call.message.options.as_ref(), action).await?;
-        let Outcome::Redelivered { events } = written.outcome else { return Err(error::unexpected(&written.outcome)) };
+        let command = RedeliverEvents { id, revisions };
+        let written = call.write(tenant, call.message.options.as_ref(), command).await?;
+        let Redelivered { events } = written.outcome;
         Ok(v1::RedeliverEventsResponse { events, position: Some(position(&call.node, &written)) })
     }
 }
@@ -199,7 +199,7 @@ impl Service {
 /// Returns the caller's secret, or else a new one together with its text.
 fn given_or_generated<T>(call: &Call<T>, given: &str) -> Result<(Secret, String), Error> {
     if given.is_empty() {
-        let secret = Secret::generate(call.node.secret());
+        let secret = Secret::generate(call.node.process().secret());
         let text = secret.reveal();
         return Ok((secret, text));
     }
@@ -209,10 +209,10 @@ fn given_or_generated<T>(call: &Call<T>, given: &str) -> Result<(Secret, String)
 
 /// Returns a webhook and its delivery state, or a not-found error.
 async fn standing<T>(call: &Call<T>, tenant: &str, id: &str) -> Result<Listed<WebhookStatus>, Error> {
-    let tenant: TenantId = wire::tenant(tenant).map_err(error::field)?;
-    let id: WebhookId = wire::field("id", id).map_err(error::field)?;
+    let tenant: TenantId = wire::tenant(tenant)?;
+    let id: WebhookId = wire::field("id", id)?;
     let source = call.source(None).await?;
-    let read = call.node.webhook(&source, &tenant, &id).map_err(|problem| error::view(&problem))?;
+    let read = call.node.events().webhook(&source, &tenant, &id)?;
     let missing =
         || error::not_found("WEBHOOK_NOT_FOUND", format!("webhook `{id}` does not exist: see `webhook list`"));
     Ok(Listed { found: read.found.ok_or_else(missing)?, revision: read.revision })
@@ -224,5 +224,5 @@ fn to_message(standing: &WebhookStatus) -> v1::Webhook {
 
 /// Returns the original cluster id, which exists whenever tenants do.
 pub(crate) fn cluster<T>(call: &Call<T>) -> Result<ClusterId, Error> {
-    call.node.original_cluster().ok_or_else(|| error::administer(&AdministerError::NotInitialised))
+    call.node.history().original_cluster().ok_or_else(|| error::administer(&AdministerError::NotInitialised))
 }

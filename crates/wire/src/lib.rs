@@ -3,6 +3,8 @@
 //! All input is parsed here, once, so the model values that this crate returns are valid by construction. Errors name
 //! the field, the value and the remedy.
 
+#![warn(missing_docs)]
+
 mod access_review;
 pub mod authzed;
 mod contextual;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use futures::{StreamExt, stream};
 use portcullis_consensus::Timing;
-use portcullis_machine::command::Update;
+use portcullis_machine::command::{CreateTenant, Update, WriteRelationships};
 use portcullis_model::{TenantId, Tuple};
-use portcullis_node::{Action, Node, WriteRequest};
+use portcullis_node::{Node, WriteRequest};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
@@ -74,7 +74,7 @@ impl Import {
         let tenant: TenantId = parsed(&format!("bulk-{}", self.number));
         tokio::spawn(async move {
             let create =
-                WriteRequest { tenant: TenantId::system(), ..write_request(Action::CreateTenant(tenant.clone())) };
+                WriteRequest { tenant: TenantId::system(), ..write_request(CreateTenant { id: tenant.clone() }) };
             write(&node, create, &format!("bulk-{}", self.number)).await;
             let writes = stream::iter(0..self.writes).for_each_concurrent(CONCURRENCY, |nth| {
                 let (host, node, tenant) = (&host, &node, tenant.clone());
@@ -82,7 +82,7 @@ impl Import {
                     let updates = (0..self.relationships).map(|row| Update::touch(relationship(nth, row))).collect();
                     write(
                         node,
-                        WriteRequest { tenant, ..write_request(Action::WriteRelationships(updates)) },
+                        WriteRequest { tenant, ..write_request(WriteRelationships { updates }) },
                         &format!("write-{nth}"),
                     )
                     .await;
@@ -101,7 +101,7 @@ fn relationship(write: u64, row: usize) -> Tuple {
 
 async fn write(node: &Node, write_request: WriteRequest, key: &str) {
     let write_request = WriteRequest { idempotency_key: Some(parsed(key)), ..write_request };
-    while node.write(write_request.clone(), Instant::now() + ATTEMPT_TIMEOUT).await.is_err() {
+    while node.writes().write(write_request.clone(), Instant::now() + ATTEMPT_TIMEOUT).await.is_err() {
         pass(RETRY_PAUSE).await;
     }
 }

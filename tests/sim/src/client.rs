@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use portcullis_consensus::Ack;
-use portcullis_machine::command::{ConfigureLeases, End, SetLeaderPreference};
+use portcullis_machine::Command;
+use portcullis_machine::command::{ConfigureLeases, CreateGrant, CreateRole, End, RevokeGrants, SetLeaderPreference};
 use portcullis_model::{Actor, Context, GrantId, NodeId, Object, Region, Subject, TenantId, Verified};
-use portcullis_node::{Action, CheckQuery, Contextual, Decision, Freshness, Node, ServedBy, WriteError, WriteRequest};
+use portcullis_node::{CheckQuery, Contextual, Decision, Freshness, Node, ServedBy, WriteError, WriteRequest};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
@@ -73,37 +74,37 @@ pub(crate) fn keep_revoking(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Nod
 pub fn check_at_once(node: &Arc<Node>, key: Key) -> Option<bool> {
     let (tenant, question) = (TenantId::default_tenant(), question(key));
     let checked =
-        node.check(Freshness::Linearizable, &tenant, &question, Instant::now() + CHECK_TIMEOUT).now_or_never();
+        node.checks().check(Freshness::Linearizable, &tenant, &question, Instant::now() + CHECK_TIMEOUT).now_or_never();
     let (answer, served) = checked?.ok()?;
     (served.by == ServedBy::Lease).then_some(answer.decision == Decision::Allow)
 }
 
 /// Changes the lease length or roster through this node, as an administrator would. Failure is ignored.
 pub(crate) fn configure(node: &Arc<Node>, change: ConfigureLeases) {
-    administer(node, Action::ConfigureLeases(change));
+    administer(node, change);
 }
 
 /// Sets the leader preference through this node. Failure is ignored.
 pub(crate) fn prefer(node: &Arc<Node>, regions: Vec<Region>) {
-    administer(node, Action::SetLeaderPreference(SetLeaderPreference { regions }));
+    administer(node, SetLeaderPreference { regions });
 }
 
-fn administer(node: &Arc<Node>, action: Action) {
+fn administer(node: &Arc<Node>, command: impl portcullis_machine::Operation) {
     let node = Arc::clone(node);
-    let write_request = WriteRequest { tenant: TenantId::system(), ..write_request(action) };
-    tokio::spawn(async move { node.write(write_request, Instant::now() + WRITE_TIMEOUT).await });
+    let write_request = WriteRequest { tenant: TenantId::system(), ..write_request(command) };
+    tokio::spawn(async move { node.writes().write(write_request, Instant::now() + WRITE_TIMEOUT).await });
 }
 
 /// Promotes a learner to voter. Failure is ignored.
 pub(crate) fn promote(node: &Arc<Node>, id: u64) {
     let node = Arc::clone(node);
-    tokio::spawn(async move { node.promote(NodeId(id), Instant::now() + WRITE_TIMEOUT).await });
+    tokio::spawn(async move { node.admin().promote(NodeId(id), Instant::now() + WRITE_TIMEOUT).await });
 }
 
 /// Removes a node permanently. Failure is ignored.
 pub(crate) fn remove(node: &Arc<Node>, id: u64) {
     let node = Arc::clone(node);
-    tokio::spawn(async move { node.remove(NodeId(id), Instant::now() + WRITE_TIMEOUT).await });
+    tokio::spawn(async move { node.admin().remove(NodeId(id), Instant::now() + WRITE_TIMEOUT).await });
 }
 
 /// One client.
@@ -201,7 +202,7 @@ impl Client {
             Operation::Grant => self.write(key, grant(key), Ack::Everywhere).await,
             Operation::GrantEarly => self.write(key, grant(key), Ack::Quorum).await,
             Operation::GrantTimed(window) => self.write(key, grant_within(key, window), Ack::Everywhere).await,
-            Operation::Revoke => self.write(key, Action::RevokeGrants([grant_id(key)].into()), Ack::Everywhere).await,
+            Operation::Revoke => self.write(key, RevokeGrants { ids: [grant_id(key)].into() }, Ack::Everywhere).await,
             Operation::Check => self.check(key, Freshness::Linearizable).await,
             Operation::CheckClosed => self.check(key, Freshness::FailClosed).await,
         };
@@ -216,19 +217,20 @@ impl Client {
         outcome
     }
 
-    async fn write(&self, key: Key, action: Action, ack: Ack) -> Outcome {
-        let verb = if matches!(action, Action::RevokeGrants(_)) { "revoke" } else { "grant" };
-        let mut write_request = WriteRequest { ack, ..write_request(action) };
+    async fn write(&self, key: Key, command: impl portcullis_machine::Operation, ack: Ack) -> Outcome {
+        let command = command.proposal();
+        let verb = if matches!(command.command(), Command::RevokeGrants(_)) { "revoke" } else { "grant" };
+        let mut write_request = WriteRequest { ack, ..write_request(command) };
         // Half of the writes have an idempotency key, like those of the client library, so that they can be retried.
         write_request.idempotency_key = has_key(key).then(|| parsed(&format!("{verb}-{}", key.0)));
-        match self.node.write(write_request, Instant::now() + WRITE_TIMEOUT).await {
+        match self.node.writes().write(write_request, Instant::now() + WRITE_TIMEOUT).await {
             Ok(written) => {
                 if !self.host.trap.is_dead() {
                     self.world.wrote(written.revision.0);
                 }
                 Outcome::Done
             }
-            Err(WriteError::Unknown(_)) => Outcome::Unknown,
+            Err(WriteError::Unknown(_) | WriteError::UnexpectedOutcome) => Outcome::Unknown,
             Err(
                 WriteError::Refused { .. }
                 | WriteError::NoLeader
@@ -248,7 +250,7 @@ impl Client {
 
     async fn check(&self, key: Key, freshness: Freshness) -> Outcome {
         let deadline = Instant::now() + CHECK_TIMEOUT;
-        match self.node.check(freshness, &TenantId::default_tenant(), &question(key), deadline).await {
+        match self.node.checks().check(freshness, &TenantId::default_tenant(), &question(key), deadline).await {
             Err(_) => Outcome::Unknown,
             Ok((answer, served)) => {
                 let by = match served.by {
@@ -268,7 +270,7 @@ pub(crate) fn has_key(key: Key) -> bool {
 }
 
 /// Returns a write request from an administrator.
-pub(crate) fn write_request(action: Action) -> WriteRequest {
+pub(crate) fn write_request(command: impl portcullis_machine::Operation) -> WriteRequest {
     WriteRequest {
         tenant: TenantId::default_tenant(),
         actor: Actor { caller: parsed("user:admin"), on_behalf_of: None, verified: Verified::Assumed },
@@ -277,13 +279,13 @@ pub(crate) fn write_request(action: Action) -> WriteRequest {
         preconditions: Vec::new(),
         ack: Ack::Everywhere,
         metadata: None,
-        action,
+        proposal: command.proposal().untyped(),
     }
 }
 
-/// Returns the action that creates the granted role.
-pub(crate) fn role() -> Action {
-    Action::CreateRole { id: parsed("viewer"), permissions: [parsed("document#view")].into(), inherits: [].into() }
+/// Returns the command that creates the granted role.
+pub(crate) fn role() -> CreateRole {
+    CreateRole { id: parsed("viewer"), permissions: [parsed("document#view")].into(), inherits: [].into() }
 }
 
 /// Returns the check request that a grant allows.
@@ -297,22 +299,17 @@ pub(crate) fn question(key: Key) -> CheckQuery {
     }
 }
 
-/// Returns the action that creates a grant.
-pub(crate) fn grant(key: Key) -> Action {
-    let id = Some(grant_id(key));
+/// Returns the command that creates a grant.
+pub(crate) fn grant(key: Key) -> Box<CreateGrant> {
+    let id = grant_id(key);
     let (subject, scope) = (subject(key), scope(key));
-    Action::CreateGrant { id, subject, role: parsed("viewer"), scope, start: None, end: End::Never }
+    Box::new(CreateGrant { id, subject, role: parsed("viewer"), scope, start: None, end: End::Never })
 }
 
-/// Returns the action that creates a time-limited grant.
-fn grant_within(key: Key, window: Window) -> Action {
+/// Returns the command that creates a time-limited grant.
+fn grant_within(key: Key, window: Window) -> Box<CreateGrant> {
     let (start, end) = (Some(Clocks::true_wall(window.start_ms)), End::At(Clocks::true_wall(window.end_ms)));
-    match grant(key) {
-        Action::CreateGrant { id, subject, role, scope, .. } => {
-            Action::CreateGrant { id, subject, role, scope, start, end }
-        }
-        other => other,
-    }
+    Box::new(CreateGrant { start, end, ..*grant(key) })
 }
 
 /// Returns a grant's ID.

@@ -36,14 +36,14 @@ pub(crate) fn take_part(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>) 
                     None => pass(LOOK_EVERY).await,
                 }
             };
-            node.adopt(cluster).expect("INVARIANT: a new node belongs to no cluster");
+            node.process().adopt(cluster).expect("INVARIANT: a new node belongs to no cluster");
         });
     }
 }
 
 async fn lead(world: &World, node: &Node) {
     let deadline = || Instant::now() + STEP;
-    let cluster = node.initialise(None, None, deadline()).await.expect("the first node makes a cluster");
+    let cluster = node.admin().initialise(None, None, deadline()).await.expect("the first node makes a cluster");
     for id in world.shape.nodes().skip(1) {
         let addresses = (format!("{}:{PEER_PORT}", name(id)), format!("{}:{}", name(id), PEER_PORT + 1));
         let region = world.shape.region(id);
@@ -55,7 +55,7 @@ async fn lead(world: &World, node: &Node) {
             key: None,
             admission: None,
         };
-        let joined = node.join(newcomer, deadline()).await;
+        let joined = node.admin().join(newcomer, deadline()).await;
         joined.expect("a new node is let in");
         // The new node may reply from here on, and the next one can join only after it does.
         world.formed_as(cluster);
@@ -64,11 +64,11 @@ async fn lead(world: &World, node: &Node) {
     for id in 2..=world.shape.voters {
         while !votes(node, id) {
             // Only one change can be in progress, and a node that has not caught up is refused.
-            let _ = node.promote(NodeId(id), deadline()).await;
+            let _ = node.admin().promote(NodeId(id), deadline()).await;
             pass(LOOK_EVERY).await;
         }
     }
-    let made = node.write(write_request(role()), deadline()).await;
+    let made = node.writes().write(write_request(role()), deadline()).await;
     made.expect("the role is made");
     while !holds_leases(world) {
         pass(LOOK_EVERY).await;

@@ -135,7 +135,7 @@ impl Host {
 
     /// Returns the node, while it is running.
     pub fn node(&self) -> Option<Arc<Node>> {
-        self.node.lock().expect("INVARIANT: nothing panics while holding the node").upgrade()
+        self.node.reads().lock().expect("INVARIANT: nothing panics while holding the node").upgrade()
     }
 
     /// Queues a command.
@@ -205,7 +205,7 @@ impl Host {
             Err(error) => return self.ended(error.into()).await,
         };
         transport.identify(&node);
-        *self.node.lock().expect("INVARIANT: nothing panics while holding the node") = Arc::downgrade(&node);
+        *self.node.reads().lock().expect("INVARIANT: nothing panics while holding the node") = Arc::downgrade(&node);
         let (stop, stopped) = watch::channel(false);
         if world.shape.serves_api {
             Port::serve(&self, &node, &self.folder.with_extension("jwks"), stopped.clone())?;
@@ -223,7 +223,7 @@ impl Host {
                     Some(Order::Stop) => return,
                     Some(Order::Transfer(to)) => {
                         // The transfer may fail if there is no suitable voter.
-                        let _ = node.transfer_leader(to.map(NodeId), Instant::now() + DRAIN_TIMEOUT).await;
+                        let _ = node.admin().transfer_leader(to.map(NodeId), Instant::now() + DRAIN_TIMEOUT).await;
                     }
                     Some(Order::Ask(key, asked)) => client::ask(&world, &self, &node, key, asked),
                     Some(Order::Promote(id)) => client::promote(&node, id),
@@ -246,7 +246,7 @@ impl Host {
             }
             () = ordered => {}
         }
-        node.drain(DRAIN_TIMEOUT).await;
+        node.admin().drain(DRAIN_TIMEOUT).await;
         stop.send_replace(true);
         // Peers may keep their connections open; those are dropped after the timeout.
         let _ = tokio::time::timeout(DRAIN_TIMEOUT, serving).await;

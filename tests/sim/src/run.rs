@@ -285,7 +285,7 @@ pub fn run(seed: u64, chaos: Duration, faults: Faults) -> Result<Report> {
 
 /// Returns those of `revisions` that have no leaf in a node's audit log.
 fn leafless(node: &Node, mut revisions: Vec<u64>) -> Result<Vec<u64>> {
-    let evidence = node.evidence()?;
+    let evidence = node.history().evidence()?;
     let leaves = evidence.leaves(0, usize::try_from(evidence.size_of(None)?)?)?;
     let revision = |leaf: &Vec<u8>| serde_json::from_slice::<serde_json::Value>(leaf).ok()?["revision"].as_u64();
     let reported: BTreeSet<u64> = leaves.iter().filter_map(revision).collect();

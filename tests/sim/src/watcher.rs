@@ -124,10 +124,10 @@ async fn watch(world: &World, host: &Host, node: &Arc<Node>, nth: usize, moves: 
     let asked = Watched { tenant, wanted, checkpoint_every: CHECKPOINT_EVERY };
     let position = watchers.position(nth);
     let since = position.map(|upto| Token { group: GroupId::FIRST, revision: Revision(upto) });
-    let begun = node.watch(asked.clone(), since, Instant::now() + BEGIN_TIMEOUT).await;
+    let begun = node.watches().watch(asked.clone(), since, Instant::now() + BEGIN_TIMEOUT).await;
     let begun = match begun {
         Err(WatchError::View(ViewError::NotRetained { .. })) => {
-            node.watch(asked, None, Instant::now() + BEGIN_TIMEOUT).await.map(|watcher| (watcher, true))
+            node.watches().watch(asked, None, Instant::now() + BEGIN_TIMEOUT).await.map(|watcher| (watcher, true))
         }
         begun => begun.map(|watcher| (watcher, position.is_none())),
     };

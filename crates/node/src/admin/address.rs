@@ -20,8 +20,8 @@ use tokio::time::Instant;
 
 use crate::admin::administer::{AdministerError, LEADER_PAUSE};
 use crate::admin::quorum::is_quorum;
+use crate::facets::Admin;
 use crate::internal::{Answer, Change, Message};
-use crate::node::Node;
 
 /// The age of a replica above which its node has probably lost contact with the leader.
 const CONTACT_AGE_MAX: Duration = Duration::from_secs(4);
@@ -83,26 +83,26 @@ pub struct Replies {
     replies: BTreeMap<NodeId, Announced>,
 }
 
-impl Node {
+impl<'n> Admin<'n> {
     /// Returns the members according to this node's log. Unlike the status, it is accurate right after the start.
-    pub async fn members(&self) -> BTreeMap<NodeId, Peer> {
-        self.group.members().await
+    pub async fn members(self) -> BTreeMap<NodeId, Peer> {
+        self.node.group.members().await
     }
 
     /// Returns this node's addresses as the membership lists them.
-    pub fn registered(&self) -> Option<Peer> {
-        self.group.status().nodes.into_iter().find(|member| member.id == self.id()).map(|member| member.peer)
+    pub fn registered(self) -> Option<Peer> {
+        self.node.group.status().nodes.into_iter().find(|member| member.id == self.node.id()).map(|member| member.peer)
     }
 
     /// Returns whether this node has recently proven its replica fresh, which takes messages in both directions.
-    pub fn is_in_contact(&self) -> bool {
-        self.age() <= CONTACT_AGE_MAX
+    pub fn is_in_contact(self) -> bool {
+        self.node.age() <= CONTACT_AGE_MAX
     }
 
     /// Calls this node's id at an address.
-    pub async fn probe_own_address(&self, address: &str) -> Occupant {
-        match self.process_at(self.id(), address).await {
-            Some(process) if process == self.process => Occupant::ThisProcess,
+    pub async fn probe_own_address(self, address: &str) -> Occupant {
+        match self.process_at(self.node.id(), address).await {
+            Some(process) if process == self.node.process.instance => Occupant::ThisProcess,
             Some(_) => Occupant::OtherProcess,
             None => Occupant::Nobody,
         }
@@ -110,24 +110,30 @@ impl Node {
 
     /// Tells the other members that this node runs at `address`. Each is also called at the addresses that `hints` has for it.
     /// Unless `waits_for_all`, returns as soon as a majority calls this node there.
-    pub fn announce<'a>(
-        &'a self,
-        (address, is_agreed): (&'a str, bool),
-        hints: &'a [(NodeId, String)],
+    pub fn announce(
+        self,
+        (address, is_agreed): (&'n str, bool),
+        hints: &'n [(NodeId, String)],
         waits_for_all: bool,
-    ) -> BoxFuture<'a, Replies> {
+    ) -> BoxFuture<'n, Replies> {
         async move {
-            let announcement = Announcement { address: address.to_owned(), process: self.process, is_agreed };
+            let announcement =
+                Announcement { address: address.to_owned(), process: self.node.process.instance, is_agreed };
             let message = codec::encode(&Message::Announce(announcement));
-            let known = [self.peer_routes().await, self.announced.all()].concat();
+            let known = [self.peer_routes().await, self.node.process.announced.all()].concat();
             let targets: BTreeSet<_> = known.into_iter().chain(hints.iter().cloned()).collect();
             let mut calls = FuturesUnordered::new();
-            for (id, address) in targets.into_iter().filter(|(id, _)| *id != self.id()) {
-                let call = self.group.probe(id, &address, message.clone(), 2 * self.config.timing.query_timeout());
+            for (id, address) in targets.into_iter().filter(|(id, _)| *id != self.node.id()) {
+                let call = self.node.group.probe(
+                    id,
+                    &address,
+                    message.clone(),
+                    2 * self.node.process.config.timing.query_timeout(),
+                );
                 calls.push(async move { (id, call.await) });
             }
-            let mut replies = Replies { voters: self.group.voters().await, replies: BTreeMap::new() };
-            while waits_for_all || !replies.is_settled(self.id()) {
+            let mut replies = Replies { voters: self.node.group.voters().await, replies: BTreeMap::new() };
+            while waits_for_all || !replies.is_settled(self.node.id()) {
                 let Some((id, answer)) = calls.next().await else { break };
                 if let Ok(Ok(Answer::Announced(reply))) = answer.map(|answer| codec::decode(&answer)) {
                     replies.replies.insert(id, reply);
@@ -139,11 +145,11 @@ impl Node {
     }
 
     /// Replaces a member's addresses and region.
-    pub fn update_node(&self, id: NodeId, peer: Peer, deadline: Instant) -> BoxFuture<'_, Result<(), AdministerError>> {
+    pub fn update_node(self, id: NodeId, peer: Peer, deadline: Instant) -> BoxFuture<'n, Result<(), AdministerError>> {
         async move { self.administer(Change::UpdateNode { id, peer }, deadline).await.map(drop) }.boxed()
     }
 
-    pub(crate) async fn answer_announcement(&self, from: NodeId, announcement: Announcement) -> Answer {
+    pub(crate) async fn answer_announcement(self, from: NodeId, announcement: Announcement) -> Answer {
         let routes = self.peer_routes().await;
         let Some((_, old)) = routes.iter().find(|(id, _)| *id == from) else {
             return Answer::Failed(MembershipError::NotMember(from).to_string());
@@ -153,59 +159,61 @@ impl Node {
         } else {
             self.follow_move(from, old, &announcement).await
         };
-        self.announced.lock().insert(from, announcement.address);
-        let routes = [routes, self.announced.all()].concat();
-        Answer::Announced(Announced { verdict, leader: self.leader().filter(|_| self.is_in_contact()), routes })
+        self.node.process.announced.lock().insert(from, announcement.address);
+        let routes = [routes, self.node.process.announced.all()].concat();
+        Answer::Announced(Announced { verdict, leader: self.node.leader().filter(|_| self.is_in_contact()), routes })
     }
 
-    async fn follow_move(&self, id: NodeId, old: &str, announcement: &Announcement) -> Verdict {
+    async fn follow_move(self, id: NodeId, old: &str, announcement: &Announcement) -> Verdict {
         let Announcement { address, process, is_agreed } = announcement;
         let (at_old, at_new) = join(self.process_at(id, old), self.process_at(id, address)).await;
-        let silent_for = self.silences.observe(id, at_old.is_some());
+        let silent_for = self.node.silences.observe(id, at_old.is_some());
         match at_old {
             Some(found) if found == *process => Verdict::Reaches,
             Some(_) => Verdict::Occupied(old.to_owned()),
             None if at_new != Some(*process) => Verdict::Unreachable,
             // The new process would release a lease that a process at the old address may still use.
-            None if silent_for <= self.group.lease_length_max() => Verdict::Waits,
-            None if !is_agreed && self.group.status().leads && self.group.may_hold_lease(id) => Verdict::Waits,
+            None if silent_for <= self.node.group.lease_length_max() => Verdict::Waits,
+            None if !is_agreed && self.node.group.status().leads && self.node.group.may_hold_lease(id) => {
+                Verdict::Waits
+            }
             None if *is_agreed => {
                 tracing::info!(node = id.0, from = old, to = address, "a member has moved");
-                self.group.redirect(id, address);
-                self.silences.observe(id, true);
+                self.node.group.redirect(id, address);
+                self.node.silences.observe(id, true);
                 Verdict::Known
             }
             None => Verdict::Agrees,
         }
     }
 
-    pub(crate) async fn update_as_leader(&self, id: NodeId, peer: Peer) -> Answer {
+    pub(crate) async fn update_as_leader(self, id: NodeId, peer: Peer) -> Answer {
         // A change that raced with a removal would add the node again.
-        let _exclusive = self.removal.lock().await;
-        if !self.group.status().leads {
+        let _exclusive = self.node.removal.lock().await;
+        if !self.node.group.status().leads {
             return Answer::NotLeader;
         }
         let Some(registered) = self.members().await.remove(&id) else {
             return Answer::Failed(MembershipError::NotMember(id).to_string());
         };
-        let checked = self.check_move(id, &self.group.route(id, &registered), &peer.peer).await;
+        let checked = self.check_move(id, &self.node.group.route(id, &registered), &peer.peer).await;
         match checked.and(self.check_quorum(None).await) {
-            Ok(()) => self.administered(self.group.update(id, peer).await),
+            Ok(()) => self.administered(self.node.group.update(id, peer).await),
             Err(why) => Answer::Failed(why),
         }
     }
 
     /// Refuses a peer address that would cut off a running node, or give its id to another process.
-    async fn check_move(&self, id: NodeId, old: &str, new: &str) -> Result<(), String> {
+    async fn check_move(self, id: NodeId, old: &str, new: &str) -> Result<(), String> {
         // A sole voter has no member that could confirm its move.
-        let is_sole_voter = id == self.id() && is_quorum(&self.group.voters().await, &[id].into());
-        if old == new || is_sole_voter && new == self.config.peer {
+        let is_sole_voter = id == self.node.id() && is_quorum(&self.node.group.voters().await, &[id].into());
+        if old == new || is_sole_voter && new == self.node.process.config.peer {
             return Ok(());
         }
-        let deadline = Instant::now() + 2 * self.group.lease_length_max();
+        let deadline = Instant::now() + 2 * self.node.group.lease_length_max();
         loop {
             let (at_old, at_new) = join(self.process_at(id, old), self.process_at(id, new)).await;
-            match (if id == self.id() { Some(self.process) } else { at_old }, at_new) {
+            match (if id == self.node.id() { Some(self.node.process.instance) } else { at_old }, at_new) {
                 (Some(old), Some(new)) if old == new => return Ok(()),
                 (Some(_), Some(_)) => {
                     return Err(format!(
@@ -217,7 +225,7 @@ impl Node {
                         "node {id} is running, and does not answer at `{new}`: correct the address, or stop the node first"
                     ));
                 }
-                (None, _) if !self.group.may_hold_lease(id) => return Ok(()),
+                (None, _) if !self.node.group.may_hold_lease(id) => return Ok(()),
                 (None, _) if Instant::now() >= deadline => {
                     return Err(format!("node {id} does not answer at `{old}` but may hold a lease: stop it first"));
                 }
@@ -227,17 +235,17 @@ impl Node {
     }
 
     /// Identifies the process that answers as a node at an address.
-    async fn process_at(&self, id: NodeId, address: &str) -> Option<u64> {
-        let (message, timeout) = (codec::encode(&Message::Process), self.config.timing.query_timeout());
-        match codec::decode(&self.group.probe(id, address, message, timeout).await.ok()?) {
+    async fn process_at(self, id: NodeId, address: &str) -> Option<u64> {
+        let (message, timeout) = (codec::encode(&Message::Process), self.node.process.config.timing.query_timeout());
+        match codec::decode(&self.node.group.probe(id, address, message, timeout).await.ok()?) {
             Ok(Answer::Process(process)) => Some(process),
             // An older node does not know the message.
             _ => Some(0),
         }
     }
 
-    async fn peer_routes(&self) -> Vec<(NodeId, String)> {
-        self.members().await.iter().map(|(id, peer)| (*id, self.group.route(*id, peer))).collect()
+    async fn peer_routes(self) -> Vec<(NodeId, String)> {
+        self.members().await.iter().map(|(id, peer)| (*id, self.node.group.route(*id, peer))).collect()
     }
 }
 

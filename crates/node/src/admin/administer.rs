@@ -4,22 +4,24 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
-use portcullis_consensus::{Ack, MembershipError, NodeRole, Peer};
+use portcullis_consensus::{MembershipError, NodeRole, Peer};
 use portcullis_fault::Point;
-use portcullis_machine::Refusal;
-use portcullis_machine::command::{AdmitByToken, End};
+use portcullis_machine::command::{
+    AdmitByToken, AdmitNode, CreateGrant, End, Initialise, InstallAuthority, RetireNode,
+};
+use portcullis_machine::{Operation, Proposal, Refusal, placeholder};
 use portcullis_model::{
-    Actor, Authority, BuiltInRole, ClusterId, GrantFilter, IdempotencyKey, NodeId, Object, Region, Right, Subject,
-    TenantId, Trust, Verified,
+    Authority, BuiltInRole, ClusterId, Grant, GrantFilter, IdempotencyKey, NodeId, Object, Region, Right, Subject,
+    TenantId, Trust,
 };
 use portcullis_storage::codec;
 use tokio::time::Instant;
 
+use crate::facets::Admin;
 use crate::internal::{Answer, Change, Message};
-use crate::node::Node;
 use crate::read::view::{Freshness, ViewError};
 use crate::write::propose::WriteError;
-use crate::write::write_request::{Action, WriteRequest};
+use crate::write::write_request::WriteRequest;
 
 /// How long a change waits before it looks for a leader again.
 pub(crate) const LEADER_PAUSE: Duration = Duration::from_millis(50);
@@ -67,68 +69,76 @@ pub struct Newcomer {
     pub admission: Option<AdmitByToken>,
 }
 
-impl Node {
+impl Admin<'_> {
     /// Records that this node is to join an existing cluster, so that it refuses to create one.
-    pub fn expect_join(&self) {
-        self.must_join.store(true, Ordering::Release);
+    pub fn expect_join(self) {
+        self.node.must_join.store(true, Ordering::Release);
     }
 
     /// Creates a single-node cluster with `admin` as its administrator. `founded` supplies the cluster id and the CA
     /// that authenticates nodes. Calling this again adds the administrator if the cluster has none.
     pub async fn initialise(
-        &self,
+        self,
         founded: Option<(ClusterId, Authority)>,
         admin: Option<Object>,
         deadline: Instant,
     ) -> Result<ClusterId, AdministerError> {
         let (identity, authority) = founded.unzip();
         // A node that crashed between these steps resumes where it stopped.
-        let cluster = if let Some(cluster) = self.cluster() {
+        let cluster = if let Some(cluster) = self.node.cluster() {
             // A node that has joined has no members until the leader reaches it, and Raft would let it start a second
             // group under the same cluster id. Only the founder of a secured cluster can prove that it has not joined.
             if identity.is_none() && self.members().await.is_empty() {
                 return Err(AdministerError::Refused(format!(
                     "this node already belongs to cluster {cluster}, and has not received its log yet: make sure that the \
                      leader can reach `{}`; to create a new cluster instead, empty the data folder",
-                    self.config.peer
+                    self.node.process.config.peer
                 )));
             }
             cluster
-        } else if self.must_join.load(Ordering::Acquire) {
+        } else if self.node.must_join.load(Ordering::Acquire) {
             return Err(AdministerError::Refused(
                 "this node was started with `--join` and waits to join that cluster: run `cluster init` on a node that was \
                  started without `--join`"
                     .to_owned(),
             ));
         } else {
-            let identity = identity.unwrap_or_else(|| ClusterId(self.entropy.bytes()));
-            self.adopt(identity).map_err(AdministerError::Refused)?
+            let identity = identity.unwrap_or_else(|| ClusterId(self.node.process.entropy.bytes()));
+            self.node.process().adopt(identity).map_err(|error| AdministerError::Refused(error.to_string()))?
         };
         let peer = Peer {
-            peer: self.config.peer.clone(),
-            client: self.config.client.clone(),
-            region: self.config.region.clone(),
+            peer: self.node.process.config.peer.clone(),
+            client: self.node.process.config.client.clone(),
+            region: self.node.process.config.region.clone(),
         };
-        match self.group.initialise(peer).await {
+        match self.node.group.initialise(peer).await {
             Ok(()) | Err(MembershipError::Initialised) => {}
             Err(error) => return Err(AdministerError::Refused(error.to_string())),
         }
-        let initialised =
-            match self.write(self.internal_write_request(Action::Initialise(cluster, self.id())), deadline).await {
-                Ok(_) => {
-                    // There are no other members whose versions need checking.
-                    self.raise_version(std::iter::empty()).await;
-                    Ok(cluster)
-                }
-                Err(WriteError::Refused { .. }) => Err(AdministerError::Initialised),
-                Err(error) => return Err(not_written(error)),
-            };
+        let initialised = match self
+            .node
+            .writes()
+            .write(self.node.writes().internal_write_request(Initialise { cluster, node: self.node.id() }), deadline)
+            .await
+        {
+            Ok(_) => {
+                // There are no other members whose versions need checking.
+                self.node.raise_version(std::iter::empty()).await;
+                Ok(cluster)
+            }
+            Err(WriteError::Refused { .. }) => Err(AdministerError::Initialised),
+            Err(error) => return Err(not_written(error)),
+        };
         if let Some(authority) = authority {
             self.install_first(authority, deadline).await?;
         }
         match admin {
             Some(admin) if !self.is_administered(deadline).await? => {
-                self.write(self.internal_write_request(administrator(admin)), deadline).await.map_err(not_written)?;
+                self.node
+                    .writes()
+                    .write(self.node.writes().internal_write_request(administrator(admin)), deadline)
+                    .await
+                    .map_err(not_written)?;
                 Ok(cluster)
             }
             Some(_) | None => initialised,
@@ -136,43 +146,44 @@ impl Node {
     }
 
     /// Returns whether the cluster has an administrator.
-    async fn is_administered(&self, deadline: Instant) -> Result<bool, AdministerError> {
+    async fn is_administered(self, deadline: Instant) -> Result<bool, AdministerError> {
         let unknown = |error: ViewError| AdministerError::Unknown(error.to_string());
-        let source = self.source(Freshness::Linearizable, deadline).await.map_err(unknown)?;
+        let source = self.node.reads().source(Freshness::Linearizable, deadline).await.map_err(unknown)?;
         let filter = GrantFilter {
             subject: None,
             role: Some(BuiltInRole::Admin.id()),
             scope: Some(Right::scope(&TenantId::system())),
         };
-        let grants = self.grants(&source, &TenantId::system(), (&filter, true), None, 1).map_err(unknown)?;
+        let grants =
+            self.node.reads().grants(&source, &TenantId::system(), (&filter, true), None, 1).map_err(unknown)?;
         Ok(!grants.found.items.is_empty())
     }
 
     /// Installs the cluster's first CA, unless it already has one.
-    async fn install_first(&self, authority: Authority, deadline: Instant) -> Result<(), AdministerError> {
+    async fn install_first(self, authority: Authority, deadline: Instant) -> Result<(), AdministerError> {
         let trust = self.trust(deadline).await.map_err(|error| AdministerError::Unknown(error.to_string()))?;
         if !trust.authorities.is_empty() {
             return Ok(());
         }
-        let write_request = self.internal_write_request(Action::InstallAuthority(Box::new(authority)));
-        self.write(write_request, deadline).await.map(|_| ()).map_err(not_written)
+        let write_request = self.node.writes().internal_write_request(InstallAuthority { authority });
+        self.node.writes().write(write_request, deadline).await.map(|_| ()).map_err(not_written)
     }
 
     /// Returns the trusted CAs and join tokens, using a linearizable read.
-    pub async fn trust(&self, deadline: Instant) -> Result<Trust, ViewError> {
-        self.prove_fresh(deadline).await?;
+    pub async fn trust(self, deadline: Instant) -> Result<Trust, ViewError> {
+        self.node.prove_fresh(deadline).await?;
         self.trust_here()
     }
 
     /// Like [`Node::trust`], but reads the local state.
-    pub fn trust_here(&self) -> Result<Trust, ViewError> {
-        self.reader.trust().map_err(|error| ViewError::failed(&error))
+    pub fn trust_here(self) -> Result<Trust, ViewError> {
+        self.node.reader.trust().map_err(|error| ViewError::failed(&error))
     }
 
     /// Adds a joining node as a learner and returns the cluster id. Retries are safe with an idempotency key.
-    pub async fn join(&self, newcomer: Newcomer, deadline: Instant) -> Result<ClusterId, AdministerError> {
+    pub async fn join(self, newcomer: Newcomer, deadline: Instant) -> Result<ClusterId, AdministerError> {
         // Read the id from the state: the first node has it in its own file before the cluster can accept joins.
-        let cluster = self.reader.cluster().map_err(|error| AdministerError::Unknown(error.to_string()))?;
+        let cluster = self.node.reader.cluster().map_err(|error| AdministerError::Unknown(error.to_string()))?;
         let cluster = cluster.ok_or(AdministerError::NotInitialised)?;
         let Newcomer { id, addresses: (peer, client), region, command_version, key, admission } = newcomer;
         let change = match key {
@@ -188,7 +199,7 @@ impl Node {
 
     /// Adds a node as a learner without a join request from it.
     pub async fn add_node(
-        &self,
+        self,
         id: NodeId,
         (peer, client): (String, String),
         region: Option<Region>,
@@ -198,24 +209,24 @@ impl Node {
     }
 
     /// Promotes a learner to voter.
-    pub async fn promote(&self, id: NodeId, deadline: Instant) -> Result<(), AdministerError> {
+    pub async fn promote(self, id: NodeId, deadline: Instant) -> Result<(), AdministerError> {
         self.administer(Change::Promote { id }, deadline).await.map(|_| ())
     }
 
     /// Removes a node permanently.
-    pub async fn remove(&self, id: NodeId, deadline: Instant) -> Result<(), AdministerError> {
+    pub async fn remove(self, id: NodeId, deadline: Instant) -> Result<(), AdministerError> {
         self.administer(Change::Remove { id }, deadline).await.map(|_| ())
     }
 
-    pub(crate) async fn administer(&self, change: Change, deadline: Instant) -> Result<NodeId, AdministerError> {
+    pub(crate) async fn administer(self, change: Change, deadline: Instant) -> Result<NodeId, AdministerError> {
         loop {
-            let answer = match self.group.leader() {
+            let answer = match self.node.group.leader() {
                 None => Answer::NotLeader,
-                Some((leader, _)) if leader == self.id() => self.administer_as_leader(change.clone()).await,
+                Some((leader, _)) if leader == self.node.id() => self.administer_as_leader(change.clone()).await,
                 Some((leader, peer)) => {
                     let message = codec::encode(&Message::Administer(change.clone()));
                     let timeout = deadline.saturating_duration_since(Instant::now());
-                    let answer = self.group.call(leader, &peer, message, timeout).await;
+                    let answer = self.node.group.call(leader, &peer, message, timeout).await;
                     let answer = answer.map_err(|error| AdministerError::Unknown(error.to_string()))?;
                     codec::decode(&answer).map_err(|error| AdministerError::Unknown(error.to_string()))?
                 }
@@ -244,32 +255,32 @@ impl Node {
                     return Err(AdministerError::Unknown("the leader changed during the request".to_owned()));
                 }
                 Answer::NotLeader if Instant::now() >= deadline => {
-                    return Err(self.cluster().map_or(AdministerError::NoCluster, |_| AdministerError::NoLeader));
+                    return Err(self.node.cluster().map_or(AdministerError::NoCluster, |_| AdministerError::NoLeader));
                 }
                 Answer::NotLeader => tokio::time::sleep(LEADER_PAUSE).await,
             }
         }
     }
 
-    pub(crate) async fn administer_as_leader(&self, change: Change) -> Answer {
+    pub(crate) async fn administer_as_leader(self, change: Change) -> Answer {
         let done = match change {
             Change::Join { id, peer, client, region, command_version } => {
                 let (peer, write_request) =
-                    (Peer { peer, client, region }, self.internal_write_request(Action::AdmitNode(id)));
+                    (Peer { peer, client, region }, self.node.writes().internal_write_request(AdmitNode { node: id }));
                 return self.join_as_leader(id, peer, command_version, write_request).await;
             }
             Change::JoinUnder { id, peer, client, region, command_version, key } => {
                 let peer = Peer { peer, client, region };
-                let write_request = self.join_request(Action::AdmitNode(id), Some(key));
+                let write_request = self.join_request(AdmitNode { node: id }, Some(key));
                 return self.join_as_leader(id, peer, command_version, write_request).await;
             }
             Change::JoinByToken { id, peer, client, region, command_version, key, admission } => {
                 let peer = Peer { peer, client, region };
-                let write_request = self.join_request(Action::AdmitByToken(admission), key);
+                let write_request = self.join_request(admission, key);
                 return self.join_as_leader(id, peer, command_version, write_request).await;
             }
             Change::AddNode { id, peer, client, region } => match self.refuse_retired(id) {
-                None => self.group.add_learner(id, Peer { peer, client, region }).await,
+                None => self.node.group.add_learner(id, Peer { peer, client, region }).await,
                 Some(failed) => return failed,
             },
             Change::Promote { id } => return self.promote_as_leader(id).await,
@@ -283,38 +294,39 @@ impl Node {
         self.administered(done)
     }
 
-    pub(crate) async fn promote_as_leader(&self, id: NodeId) -> Answer {
+    pub(crate) async fn promote_as_leader(self, id: NodeId) -> Answer {
         let (quorum, promotable) = futures::future::join(self.check_quorum(None), self.check_promotable(id)).await;
         if let Err(why) = quorum.and(promotable) {
             return Answer::Failed(why);
         }
-        let promoted = self.group.promote(id).await;
-        self.points.wait(Point::MembershipPromoted).await;
+        let promoted = self.node.group.promote(id).await;
+        self.node.process.points.wait(Point::MembershipPromoted).await;
         self.administered(promoted)
     }
 
     /// Idempotency keys are scoped to the caller. Joins have a fixed one, so that a retry is recognised by the next leader too.
-    fn join_request(&self, action: Action, idempotency_key: Option<IdempotencyKey>) -> WriteRequest {
-        let mut write_request = WriteRequest { idempotency_key, ..self.internal_write_request(action) };
+    fn join_request(self, command: impl Operation, idempotency_key: Option<IdempotencyKey>) -> WriteRequest {
+        let mut write_request = WriteRequest { idempotency_key, ..self.node.writes().internal_write_request(command) };
         write_request.actor.caller = "node:join".parse().expect("INVARIANT: this is a subject");
         write_request
     }
 
     /// Reserves the id before adding the member, so that no second node can use it. A retry with the same idempotency
     /// key is treated as the same node.
-    async fn join_as_leader(&self, id: NodeId, peer: Peer, version: u32, write_request: WriteRequest) -> Answer {
-        if let Err(why) = self.check_version(id, version) {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "every other failure is passed on")]
+    async fn join_as_leader(self, id: NodeId, peer: Peer, version: u32, write_request: WriteRequest) -> Answer {
+        if let Err(why) = self.node.check_version(id, version) {
             return Answer::Failed(why);
         }
-        match self.write_as_leader(write_request, None).await {
+        match self.node.writes().write_as_leader(write_request, None).await {
             Answer::Wrote(proposed) => match proposed.reply.result {
                 Ok(_) => {}
                 // A repeated request gets the stored refusal, and the node may have been removed since.
-                Err(Refusal::NodeAdmitted(_)) if self.reader.is_retired(id).is_ok_and(|retired| retired) => {
+                Err(Refusal::NodeAdmitted(_)) if self.node.reader.is_retired(id).is_ok_and(|retired| retired) => {
                     return Answer::Failed(Refusal::NodeRetired(id).to_string());
                 }
                 // The refusal's own advice is `remove-node`, which only works for members.
-                Err(Refusal::NodeAdmitted(_)) if !self.group.status().nodes.iter().any(|node| node.id == id) => {
+                Err(Refusal::NodeAdmitted(_)) if !self.node.group.status().nodes.iter().any(|node| node.id == id) => {
                     return Answer::Failed(format!(
                         "node id {id} was taken by a join that did not finish: start the node with an empty data folder and \
                          an id that was never used"
@@ -328,9 +340,9 @@ impl Node {
         if let Some(failed) = self.refuse_retired(id) {
             return failed;
         }
-        self.points.wait(Point::MembershipAdmitted).await;
+        self.node.process.points.wait(Point::MembershipAdmitted).await;
         let added = self.add_admitted(id, peer).await;
-        self.points.wait(Point::MembershipAdded).await;
+        self.node.process.points.wait(Point::MembershipAdded).await;
         match added {
             // The node was added before it requested to join.
             Err(MembershipError::Member(_)) => self.administered(Ok(())),
@@ -338,8 +350,8 @@ impl Node {
         }
     }
 
-    fn refuse_retired(&self, id: NodeId) -> Option<Answer> {
-        match self.reader.is_retired(id) {
+    fn refuse_retired(self, id: NodeId) -> Option<Answer> {
+        match self.node.reader.is_retired(id) {
             Ok(false) => None,
             Ok(true) => Some(Answer::Failed(format!("node id {id} is retired and cannot be reused: choose a new id"))),
             Err(error) => Some(Answer::Failed(error.to_string())),
@@ -348,10 +360,10 @@ impl Node {
 
     /// Nodes that start together join concurrently, but only one membership change can be in progress. This node's id
     /// is already reserved, so it cannot repeat the request and waits here instead.
-    async fn add_admitted(&self, id: NodeId, peer: Peer) -> Result<(), MembershipError> {
+    async fn add_admitted(self, id: NodeId, peer: Peer) -> Result<(), MembershipError> {
         let deadline = Instant::now() + CHANGE_TIMEOUT;
         loop {
-            match self.group.add_learner(id, peer.clone()).await {
+            match self.node.group.add_learner(id, peer.clone()).await {
                 Err(MembershipError::InProgress) if Instant::now() < deadline => {
                     tokio::time::sleep(LEADER_PAUSE).await;
                 }
@@ -361,31 +373,37 @@ impl Node {
     }
 
     /// Retires the id before removing the member, so that the node can never rejoin with it.
-    pub(crate) async fn remove_as_leader(&self, id: NodeId) -> Answer {
-        if !self.group.status().nodes.iter().any(|node| node.id == id) {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "every other failure is passed on")]
+    pub(crate) async fn remove_as_leader(self, id: NodeId) -> Answer {
+        if !self.node.group.status().nodes.iter().any(|node| node.id == id) {
             return Answer::Failed(MembershipError::NotMember(id).to_string());
         }
         if let Err(why) = self.check_quorum(Some(id)).await {
             return Answer::Failed(why);
         }
-        if id == self.id() {
+        if id == self.node.id() {
             return self.transfer_before_removal().await;
         }
-        match self.write_as_leader(self.internal_write_request(Action::RetireNode(id)), None).await {
+        match self
+            .node
+            .writes()
+            .write_as_leader(self.node.writes().internal_write_request(RetireNode { node: id }), None)
+            .await
+        {
             // An interrupted removal may already have retired the id.
             Answer::Wrote(_) => {
-                self.points.wait(Point::MembershipRetired).await;
+                self.node.process.points.wait(Point::MembershipRetired).await;
                 self.wait_for_lease_end(id).await;
-                self.points.wait(Point::MembershipBeforeRemoval).await;
-                let _exclusive = self.removal.lock().await;
+                self.node.process.points.wait(Point::MembershipBeforeRemoval).await;
+                let _exclusive = self.node.removal.lock().await;
                 // A voter may have failed, or been removed, while the lease ran out.
                 if let Err(why) = self.check_quorum(Some(id)).await {
                     return Answer::Failed(format!(
                         "{why}; node {id} is already retired, so repeat its removal afterwards"
                     ));
                 }
-                let removed = self.group.remove(id).await;
-                self.points.wait(Point::MembershipRemoved).await;
+                let removed = self.node.group.remove(id).await;
+                self.node.process.points.wait(Point::MembershipRemoved).await;
                 self.administered(removed)
             }
             other => other,
@@ -394,13 +412,13 @@ impl Node {
 
     /// Transfers leadership so that the next leader removes this node. If there is no other voter, its id is not
     /// retired.
-    async fn transfer_before_removal(&self) -> Answer {
-        let status = self.group.status();
+    async fn transfer_before_removal(self) -> Answer {
+        let status = self.node.group.status();
         if !status.leads {
             return Answer::NotLeader;
         }
         if !status.nodes.iter().any(|node| node.role == NodeRole::Follower) {
-            return Answer::Failed(MembershipError::OnlyVoter(self.id()).to_string());
+            return Answer::Failed(MembershipError::OnlyVoter(self.node.id()).to_string());
         }
         let handed = self.transfer_as_leader(None).await;
         if matches!(handed, Answer::Administered(_)) { Answer::NotLeader } else { handed }
@@ -408,49 +426,37 @@ impl Node {
 
     /// Waits for the node's lease to end, because a non-member cannot be asked to release it (R10). Its id is retired,
     /// so it gets no new lease.
-    async fn wait_for_lease_end(&self, id: NodeId) {
-        while self.group.status().leads && self.group.may_hold_lease(id) {
+    async fn wait_for_lease_end(self, id: NodeId) {
+        while self.node.group.status().leads && self.node.group.may_hold_lease(id) {
             tokio::time::sleep(LEADER_PAUSE).await;
         }
     }
 
-    pub(crate) fn administered(&self, done: Result<(), MembershipError>) -> Answer {
+    pub(crate) fn administered(self, done: Result<(), MembershipError>) -> Answer {
         match done {
-            Ok(()) => Answer::Administered(self.id()),
+            Ok(()) => Answer::Administered(self.node.id()),
             Err(MembershipError::NotLeader { .. }) => Answer::NotLeader,
             Err(MembershipError::Unknown | MembershipError::Stopped) => Answer::Unknown,
             Err(error) => Answer::Failed(error.to_string()),
         }
     }
-
-    /// Builds an internal write by this node in the `system` tenant.
-    pub(crate) fn internal_write_request(&self, action: Action) -> WriteRequest {
-        let caller: Subject = format!("node:{}", self.id()).parse().expect("INVARIANT: a node id is a subject");
-        WriteRequest {
-            tenant: TenantId::system(),
-            actor: Actor { caller, on_behalf_of: None, verified: Verified::Internal },
-            reason: None,
-            idempotency_key: None,
-            preconditions: Vec::new(),
-            ack: Ack::Everywhere,
-            metadata: None,
-            action,
-        }
-    }
 }
 
-/// Returns the action that makes `admin` a cluster administrator.
-pub(crate) fn administrator(admin: Object) -> Action {
-    Action::CreateGrant {
-        id: None,
+/// Returns the command that makes `admin` a cluster administrator.
+pub(crate) fn administrator(admin: Object) -> Proposal<Box<Grant>> {
+    Box::new(CreateGrant {
+        id: placeholder(),
         subject: Subject::Object(admin),
         role: BuiltInRole::Admin.id(),
         scope: Right::scope(&TenantId::system()),
         start: None,
         end: End::Never,
-    }
+    })
+    .proposal()
+    .generating_id(true)
 }
 
+#[expect(clippy::wildcard_enum_match_arm, reason = "every other failure is passed on")]
 pub(crate) fn not_written(error: WriteError) -> AdministerError {
     match error {
         WriteError::NoLeader => AdministerError::NoLeader,

@@ -3,28 +3,28 @@
 use portcullis_model::{ClusterId, Revision, Timestamp};
 use portcullis_storage::state::{ReadLimits, Segment};
 
-use crate::node::Node;
+use crate::facets::History;
 use crate::read::past::blocking;
 use crate::read::view::ViewError;
 
 /// The limits of one segment, which bound the archive's memory.
 const SEGMENT: ReadLimits = ReadLimits { records: 20_000, bytes: 4 * 1_024 * 1_024 };
 
-impl Node {
+impl History<'_> {
     /// Returns the revision up to which this cluster's archive was last known to be durable.
-    pub fn archived(&self) -> Option<Revision> {
-        self.reader.archived().ok().flatten()
+    pub fn archived(self) -> Option<Revision> {
+        self.node.reader.archived().ok().flatten()
     }
 
     /// Returns the visible changes after a revision, up to the limits of a segment, or `None` if there are none.
-    pub async fn archive_segment(&self, cluster: ClusterId, after: Revision) -> Result<Option<Segment>, ViewError> {
-        let reader = self.reader.clone();
+    pub async fn archive_segment(self, cluster: ClusterId, after: Revision) -> Result<Option<Segment>, ViewError> {
+        let reader = self.node.reader.clone();
         blocking(move || Ok(reader.segment(cluster, after.max(reader.pruned()?), SEGMENT)?)).await
     }
 
     /// Returns the time of the oldest visible change that the archive is not known to have.
-    pub async fn oldest_unarchived(&self) -> Result<Option<Timestamp>, ViewError> {
-        let (reader, visible) = (self.reader.clone(), self.visible());
+    pub async fn oldest_unarchived(self) -> Result<Option<Timestamp>, ViewError> {
+        let (reader, visible) = (self.node.reader.clone(), self.node.visible());
         blocking(move || {
             let after = reader.archived()?.unwrap_or_default().max(reader.pruned()?);
             let first = reader.changes(after, visible, ReadLimits { records: 1, bytes: 0 })?;
@@ -35,8 +35,8 @@ impl Node {
 
     /// Records how far the archive is durable, or that there is no archive. Returns whether the node still keeps
     /// records that an erasure has rewritten, until the archive has them.
-    pub async fn mark_archived(&self, position: Option<(ClusterId, Revision)>) -> Result<bool, ViewError> {
-        let reader = self.reader.clone();
+    pub async fn mark_archived(self, position: Option<(ClusterId, Revision)>) -> Result<bool, ViewError> {
+        let reader = self.node.reader.clone();
         blocking(move || {
             if reader.archived()? != position.map(|(_, revision)| revision) || reader.keeps_originals()? {
                 reader.mark_archived(position)?;

@@ -4,33 +4,33 @@ use portcullis_model::Revision;
 use portcullis_storage::state::{AuditMark, Continuity, Dump};
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::facets::History;
 use crate::read::past::blocking;
 use crate::read::view::{Freshness, ViewError};
 
-impl Node {
+impl History<'_> {
     /// Opens a dump that includes every write acknowledged before the call.
-    pub async fn dump(&self, deadline: Instant) -> Result<Dump, ViewError> {
-        self.source(Freshness::Linearizable, deadline).await?;
-        let reader = self.reader.clone();
+    pub async fn dump(self, deadline: Instant) -> Result<Dump, ViewError> {
+        self.node.reads().source(Freshness::Linearizable, deadline).await?;
+        let reader = self.node.reader.clone();
         blocking(move || Ok(reader.dump()?)).await
     }
 
     /// Returns the point that this replica's history has reached.
-    pub async fn audit_mark(&self) -> Result<AuditMark, ViewError> {
-        let reader = self.reader.clone();
+    pub async fn audit_mark(self) -> Result<AuditMark, ViewError> {
+        let reader = self.node.reader.clone();
         blocking(move || Ok(reader.audit_mark()?)).await
     }
 
     /// Returns whether the cluster has passed through a point that one of its nodes recorded before this call.
     pub async fn continues(
-        &self,
+        self,
         revision: Revision,
         mark: Option<AuditMark>,
         deadline: Instant,
     ) -> Result<bool, ViewError> {
         let compare = async || {
-            let (reader, is_reached) = (self.reader.clone(), revision <= self.visible());
+            let (reader, is_reached) = (self.node.reader.clone(), revision <= self.node.visible());
             let continuity = blocking(move || Ok(mark.map(|mark| reader.continuity(&mark)).transpose()?)).await?;
             Ok::<_, ViewError>(continuity.unwrap_or(if is_reached {
                 Continuity::Continues
@@ -41,12 +41,12 @@ impl Node {
         if compare().await? == Continuity::Continues {
             return Ok(true);
         }
-        self.source(Freshness::Linearizable, deadline).await?;
+        self.node.reads().source(Freshness::Linearizable, deadline).await?;
         Ok(compare().await? == Continuity::Continues)
     }
 
     /// Returns whether the state has a certificate authority, which only the cluster key can use.
-    pub fn has_authority(&self) -> bool {
-        self.reader.trust().is_ok_and(|trust| !trust.authorities.is_empty())
+    pub fn has_authority(self) -> bool {
+        self.node.reader.trust().is_ok_and(|trust| !trust.authorities.is_empty())
     }
 }

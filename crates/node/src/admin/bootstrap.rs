@@ -14,10 +14,9 @@ use tokio::time::Instant;
 
 use crate::admin::administer::{AdministerError, Newcomer, not_written};
 use crate::admin::recovery::Recovery;
+use crate::facets::Admin;
 use crate::internal::{Answer, Change};
-use crate::node::Node;
 use crate::write::propose::WriteError;
-use crate::write::write_request::Action;
 
 /// How long an applicant may repeat its request with the same [`Applicant::attempt`].
 pub const ATTEMPT_LIFETIME: Duration = Duration::from_mins(5);
@@ -53,16 +52,12 @@ enum Step {
     Wait,
 }
 
-impl Node {
+impl<'n> Admin<'n> {
     /// Registers the first administrator's API key. Repeating the call changes nothing.
-    pub fn register_first_key(
-        &self,
-        first: &Recovery,
-        deadline: Instant,
-    ) -> BoxFuture<'_, Result<(), AdministerError>> {
-        let write_request = self.internal_write_request(first.key_grant());
+    pub fn register_first_key(self, first: &Recovery, deadline: Instant) -> BoxFuture<'n, Result<(), AdministerError>> {
+        let write_request = self.node.writes().internal_write_request(first.key_grant());
         async move {
-            match self.write(write_request, deadline).await {
+            match self.node.writes().write(write_request, deadline).await {
                 Ok(_) | Err(WriteError::Refused { refusal: Refusal::GrantExists(_), .. }) => Ok(()),
                 Err(error) => Err(not_written(error)),
             }
@@ -73,10 +68,10 @@ impl Node {
     /// Adds an applicant as a learner under an id that was never used, and returns the id. If two nodes choose the same id, the state
     /// machine refuses one applicant, which asks again.
     pub fn admit_applicant(
-        &self,
+        self,
         applicant: Applicant,
         deadline: Instant,
-    ) -> BoxFuture<'_, Result<NodeId, AdministerError>> {
+    ) -> BoxFuture<'n, Result<NodeId, AdministerError>> {
         async move {
             let Applicant { attempt, key, peer: Peer { peer, client, region }, command_version } = applicant;
             let digits = attempt[..8].iter().fold(0, |digits: u64, byte| digits << 8 | u64::from(*byte));
@@ -85,9 +80,13 @@ impl Node {
             let known = trust.join_tokens.get(&token);
             if known.is_none() {
                 // Nobody knows a secret that has this hash, so the token is of no use to `Cluster.Join`.
-                let expires = self.wall().reading.plus_ms(2_000 * ATTEMPT_LIFETIME.as_secs());
-                let create = Action::CreateJoinToken(CreateJoinToken { id: token.clone(), proof: attempt, expires });
-                self.write(self.internal_write_request(create), deadline).await.map_err(not_written)?;
+                let expires = self.node.wall().reading.plus_ms(2_000 * ATTEMPT_LIFETIME.as_secs());
+                let create = CreateJoinToken { id: token.clone(), proof: attempt, expires };
+                self.node
+                    .writes()
+                    .write(self.node.writes().internal_write_request(create), deadline)
+                    .await
+                    .map_err(not_written)?;
             }
             let id = match known.and_then(|token| token.used_by) {
                 Some(id) => id,
@@ -109,29 +108,29 @@ impl Node {
     /// Asks the leader to make this learner one of `voters` voters, in place of a lost one if necessary. A voter counts as lost
     /// after `replace_after` of silence.
     pub fn request_promotion(
-        &self,
+        self,
         voters: u32,
         replace_after: Duration,
         deadline: Instant,
-    ) -> BoxFuture<'_, Result<(), AdministerError>> {
-        let change = Change::AutoPromote { id: self.id(), voters, replace_after };
+    ) -> BoxFuture<'n, Result<(), AdministerError>> {
+        let change = Change::AutoPromote { id: self.node.id(), voters, replace_after };
         async move { self.administer(change, deadline).await.map(drop) }.boxed()
     }
 
-    async fn unused_id(&self) -> portcullis_machine::Read<NodeId> {
+    async fn unused_id(self) -> portcullis_machine::Read<NodeId> {
         let members = self.members().await;
         let mut id = NodeId(1);
-        while members.contains_key(&id) || self.reader.is_admitted(id)? || self.reader.is_retired(id)? {
+        while members.contains_key(&id) || self.node.reader.is_admitted(id)? || self.node.reader.is_retired(id)? {
             id.0 += 1;
         }
         Ok(id)
     }
 
-    pub(crate) async fn auto_promote_as_leader(&self, id: NodeId, voters: u32, replace_after: Duration) -> Answer {
+    pub(crate) async fn auto_promote_as_leader(self, id: NodeId, voters: u32, replace_after: Duration) -> Answer {
         // Two learners must not both take the last place.
-        let _exclusive = self.promotion.lock().await;
+        let _exclusive = self.node.promotion.lock().await;
         loop {
-            if !self.group.status().leads {
+            if !self.node.group.status().leads {
                 return Answer::NotLeader;
             }
             // No member is removed before its replacement is ready to vote.
@@ -163,18 +162,18 @@ impl Node {
     }
 
     /// Probes the members other than a learner. Returns `None` if the node is not a learner.
-    async fn others(&self, id: NodeId) -> Option<Vec<Other>> {
-        let nodes = self.group.status().nodes;
+    async fn others(self, id: NodeId) -> Option<Vec<Other>> {
+        let nodes = self.node.group.status().nodes;
         let learner = nodes.iter().find(|member| member.id == id && member.role == NodeRole::Learner)?;
         let mut probes = Vec::new();
         for member in nodes.iter().filter(|member| member.id != id) {
             probes.push(async move {
-                let answers = member.id == self.id() || self.fetch_status(member).await.is_some();
-                let silent_for = self.silences.observe(member.id, answers);
+                let answers = member.id == self.node.id() || self.node.fetch_status(member).await.is_some();
+                let silent_for = self.node.silences.observe(member.id, answers);
                 Other {
                     id: member.id,
                     votes: member.role != NodeRole::Learner,
-                    is_retired: self.reader.is_retired(member.id).is_ok_and(|is_retired| is_retired),
+                    is_retired: self.node.reader.is_retired(member.id).is_ok_and(|is_retired| is_retired),
                     is_displaced: !answers && member.peer.peer == learner.peer.peer,
                     silent_for: (!answers).then_some(silent_for),
                 }

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use crate::admin::administer::{AdministerError, LEADER_PAUSE};
 use crate::admin::quorum::is_quorum;
+use crate::facets::Admin;
 use crate::internal::{Answer, Change, Message};
-use crate::node::Node;
 use crate::tasks::placement::rank;
 
 /// How long to wait for the target to take over before repeating the transfer.
@@ -24,13 +24,13 @@ const CANDIDATE_TIMEOUT: Duration = Duration::from_secs(2);
 /// down.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl Node {
+impl<'n> Admin<'n> {
     /// Releases the lease and, if this node leads, transfers leadership to another voter within `timeout`. Then waits
     /// up to one more second until the new leader can acknowledge writes.
-    pub fn drain(&self, timeout: Duration) -> BoxFuture<'_, ()> {
+    pub fn drain(self, timeout: Duration) -> BoxFuture<'n, ()> {
         async move {
-            self.group.release_lease();
-            if self.leader() != Some(self.id()) {
+            self.node.group.release_lease();
+            if self.node.leader() != Some(self.node.id()) {
                 return;
             }
             if let Err(error) = self.transfer_leader(None, Instant::now() + timeout).await {
@@ -39,7 +39,7 @@ impl Node {
             }
             // The new leader must learn that this node holds no lease, or it waits for a full lease length (R8).
             let deadline = Instant::now() + FENCE_TIMEOUT;
-            while !self.group.status().has_applied_term && Instant::now() < deadline {
+            while !self.node.group.status().has_applied_term && Instant::now() < deadline {
                 tokio::time::sleep(LEADER_PAUSE).await;
             }
         }
@@ -48,12 +48,12 @@ impl Node {
 
     /// Transfers leadership to another voter and returns the new leader. Repeats the request until it takes effect,
     /// because a voter that has just restarted does not take part in elections yet and ignores it.
-    pub async fn transfer_leader(&self, to: Option<NodeId>, deadline: Instant) -> Result<NodeId, AdministerError> {
-        let before = self.leader();
+    pub async fn transfer_leader(self, to: Option<NodeId>, deadline: Instant) -> Result<NodeId, AdministerError> {
+        let before = self.node.leader();
         let asked = self.administer(Change::TransferLeader { to }, deadline).await?;
         let mut ask_again = Instant::now() + TRANSFER_PAUSE;
         loop {
-            let leader = self.leader();
+            let leader = self.node.leader();
             match leader {
                 Some(leader) if leader == asked => return Ok(leader),
                 // No target was specified, so any new leader is a success.
@@ -71,13 +71,13 @@ impl Node {
         }
     }
 
-    pub(crate) async fn transfer_as_leader(&self, to: Option<NodeId>) -> Answer {
-        if to == Some(self.id()) {
-            return Answer::Administered(self.id());
+    pub(crate) async fn transfer_as_leader(self, to: Option<NodeId>) -> Answer {
+        if to == Some(self.node.id()) {
+            return Answer::Administered(self.node.id());
         }
         let deadline = Instant::now() + CANDIDATE_TIMEOUT;
         loop {
-            let mut followers = self.group.status().nodes;
+            let mut followers = self.node.group.status().nodes;
             followers.retain(|node| node.role == NodeRole::Follower);
             if !followers.iter().any(|node| to.is_none_or(|to| to == node.id)) {
                 return Answer::Failed(
@@ -86,7 +86,7 @@ impl Node {
             }
             match self.electable(followers, to).await {
                 Some(to) => {
-                    return match self.group.transfer_leader(to).await {
+                    return match self.node.group.transfer_leader(to).await {
                         Ok(()) => Answer::Administered(to),
                         Err(error) => Answer::Failed(error.to_string()),
                     };
@@ -102,14 +102,14 @@ impl Node {
     /// Returns the requested follower, or else the most up-to-date one, provided that it and a majority take part in
     /// elections. Writes pause during a transfer, so none is started if the election would fail. A voter that is being
     /// removed may vote, but is never chosen.
-    async fn electable(&self, mut followers: Vec<NodeStatus>, wanted: Option<NodeId>) -> Option<NodeId> {
+    async fn electable(self, mut followers: Vec<NodeStatus>, wanted: Option<NodeId>) -> Option<NodeId> {
         // The preference only breaks ties, so a handover does not depend on reading it.
-        let preference = self.reader.leader_preference().unwrap_or_default();
+        let preference = self.node.reader.leader_preference().unwrap_or_default();
         followers.sort_by_key(|node| {
             (std::cmp::Reverse((Some(node.id) == wanted, node.matched)), rank(&preference, node.peer.region.as_ref()))
         });
-        let voters = self.group.status().voters;
-        let is_retired = |id| self.reader.is_retired(id).unwrap_or(true);
+        let voters = self.node.group.status().voters;
+        let is_retired = |id| self.node.reader.is_retired(id).unwrap_or(true);
         let mut able = Vec::new();
         for follower in &followers {
             if self.ask_voter(follower, &Message::MayLead).await {
@@ -119,7 +119,7 @@ impl Node {
             if wanted.is_some() && able.first().copied() != wanted {
                 return None;
             }
-            if let Some(chosen) = successor(self.id(), &voters, &able, is_retired) {
+            if let Some(chosen) = successor(self.node.id(), &voters, &able, is_retired) {
                 return Some(chosen).filter(|chosen| wanted.is_none_or(|wanted| wanted == *chosen));
             }
         }
@@ -127,9 +127,14 @@ impl Node {
     }
 
     /// Asks a voter whether it may or should lead. An older node that does not know the question is assumed to agree.
-    pub(crate) async fn ask_voter(&self, voter: &NodeStatus, question: &Message) -> bool {
+    pub(crate) async fn ask_voter(self, voter: &NodeStatus, question: &Message) -> bool {
         let message = codec::encode(question);
-        let answer = self.group.call(voter.id, &voter.peer, message, self.config.timing.query_timeout()).await.ok();
+        let answer = self
+            .node
+            .group
+            .call(voter.id, &voter.peer, message, self.node.process.config.timing.query_timeout())
+            .await
+            .ok();
         match answer.and_then(|answer| codec::decode(&answer).ok()) {
             Some(Answer::MayLead(may)) => may,
             Some(_) => true,

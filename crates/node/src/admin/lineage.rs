@@ -4,41 +4,41 @@ use portcullis_machine::command::Succession;
 use portcullis_model::{ClusterId, Revision};
 use portcullis_storage::state::Lineage;
 
-use crate::node::Node;
+use crate::facets::History;
 use crate::read::view::ViewError;
 
-impl Node {
+impl<'n> History<'n> {
     /// Returns the id under which the cluster was first initialised. Unlike [`Node::cluster`], it survives a restore, and
     /// so do the audit log's name and keys, and the secrets and event ids of webhooks. `None` until the node has a state.
-    pub fn original_cluster(&self) -> Option<ClusterId> {
-        self.lineage().ok()??.origin().or_else(|| self.cluster())
+    pub fn original_cluster(self) -> Option<ClusterId> {
+        self.lineage().ok()??.origin().or_else(|| self.node.cluster())
     }
 
     /// Returns the ids of the clusters whose state this one took over, oldest first.
-    pub fn predecessors(&self) -> Vec<ClusterId> {
+    pub fn predecessors(self) -> Vec<ClusterId> {
         self.lineage().ok().flatten().map(Lineage::predecessors).unwrap_or_default()
     }
 
     /// Fails if the write that was acknowledged at a published revision may be missing.
-    pub(crate) fn check_not_lost(&self, revision: Revision) -> Result<(), ViewError> {
+    pub(crate) fn check_not_lost(self, revision: Revision) -> Result<(), ViewError> {
         refuse(revision, self.lineage()?.and_then(|lineage| lineage.losing(revision)))
     }
 
     /// Fails if this cluster never had the state of a published revision.
-    pub(crate) fn check_not_skipped(&self, revision: Revision) -> Result<(), ViewError> {
+    pub(crate) fn check_not_skipped(self, revision: Revision) -> Result<(), ViewError> {
         refuse(revision, self.lineage()?.and_then(|lineage| lineage.skipping(revision)))
     }
 
     /// The lineage changes only while the node is stopped, and arrives in the same snapshot as the cluster id.
-    fn lineage(&self) -> Result<Option<&Lineage>, ViewError> {
-        if let Some(lineage) = self.lineage.get() {
+    fn lineage(self) -> Result<Option<&'n Lineage>, ViewError> {
+        if let Some(lineage) = self.node.lineage.get() {
             return Ok(Some(lineage));
         }
-        if self.reader.cluster().map_err(|error| ViewError::failed(&error))?.is_none() {
+        if self.node.reader.cluster().map_err(|error| ViewError::failed(&error))?.is_none() {
             return Ok(None);
         }
-        let lineage = self.reader.lineage().map_err(|error| ViewError::failed(&error))?;
-        Ok(Some(self.lineage.get_or_init(|| lineage)))
+        let lineage = self.node.reader.lineage().map_err(|error| ViewError::failed(&error))?;
+        Ok(Some(self.node.lineage.get_or_init(|| lineage)))
     }
 }
 

@@ -12,7 +12,7 @@ use portcullis_model::NodeId;
 use tokio::time::Instant;
 
 use crate::admin::administer::LEADER_PAUSE;
-use crate::node::Node;
+use crate::facets::Admin;
 
 /// How long voters are probed before they are considered unavailable.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -24,13 +24,13 @@ pub(crate) fn is_quorum(sets: &[Voters], nodes: &Voters) -> bool {
     sets.iter().all(|voters| voters.intersection(nodes).count() * 2 > voters.len())
 }
 
-impl Node {
+impl Admin<'_> {
     /// Checks that a majority of the voters is available now, and still is without `removed`. Adding an available voter never
     /// costs a majority. A node that does not lead passes, and is refused by the membership change.
-    pub(crate) async fn check_quorum(&self, removed: Option<NodeId>) -> Result<(), String> {
+    pub(crate) async fn check_quorum(self, removed: Option<NodeId>) -> Result<(), String> {
         let deadline = Instant::now() + PROBE_TIMEOUT;
         loop {
-            let status = self.group.status();
+            let status = self.node.group.status();
             if !status.leads {
                 return Ok(());
             }
@@ -47,16 +47,16 @@ impl Node {
     }
 
     /// The voters that answer and can accept entries. Stops asking once they are a quorum of `needed`.
-    async fn available_voters(&self, status: &Status, needed: &[Voters]) -> Voters {
-        let peers = self.group.replication().map(|replication| replication.peers).unwrap_or_default();
+    async fn available_voters(self, status: &Status, needed: &[Voters]) -> Voters {
+        let peers = self.node.group.replication().map(|replication| replication.peers).unwrap_or_default();
         let mut probes = FuturesUnordered::new();
         for voter in &status.nodes {
             let is_reverted = peers.iter().any(|peer| peer.id == voter.id && peer.is_reverted);
-            if voter.role != NodeRole::Learner && voter.id != self.id() && !is_reverted {
-                probes.push(async move { self.fetch_status(voter).await.map(|_| voter.id) });
+            if voter.role != NodeRole::Learner && voter.id != self.node.id() && !is_reverted {
+                probes.push(async move { self.node.fetch_status(voter).await.map(|_| voter.id) });
             }
         }
-        let mut available = Voters::from([self.id()]);
+        let mut available = Voters::from([self.node.id()]);
         while !is_quorum(needed, &available)
             && let Some(answered) = probes.next().await
         {

@@ -18,7 +18,8 @@ use portcullis_consensus::{Peer, offline};
 use portcullis_lease::Faults;
 use portcullis_machine::command::{RaiseVersion, RestoreCluster, Succession};
 use portcullis_machine::{Applied, Command, Envelope, Stamp, since};
-use portcullis_model::{Actor, Authority, ClusterId, GroupId, NodeId, Reason, Revision, TenantId, Timestamp, Verified};
+use portcullis_model::{Actor, Authority, ClusterId, NodeId, Reason, Revision, TenantId, Timestamp, Verified};
+use portcullis_storage::ROOT_GROUP;
 use portcullis_storage::log::{self, Log, LogId};
 use portcullis_storage::state::{self, Store};
 
@@ -283,7 +284,7 @@ fn first_revision(last: Revision, changed_at: Timestamp, now: Timestamp) -> Revi
 }
 
 fn open_log(data_dir: &Path, node: NodeId) -> Result<Log, RebuildError> {
-    let owner = log::Owner { group: GroupId::FIRST.0, node: node.0 };
+    let owner = log::Owner { group: ROOT_GROUP.0, node: node.0 };
     Log::open(&data_dir.join("log"), &log::Options::default(), owner).map_err(|error| {
         let log::OpenError::RocksDb { path, source } = &error else { return StartError::from(error).into() };
         if source.to_string().contains("While lock file") {
@@ -295,7 +296,7 @@ fn open_log(data_dir: &Path, node: NodeId) -> Result<Log, RebuildError> {
 
 fn open_state(data_dir: &Path, faults: Faults) -> Result<Store, StartError> {
     let options =
-        state::Options { memory_budget_bytes: MEMORY_BUDGET_BYTES, faults, ..state::Options::new(GroupId::FIRST) };
+        state::Options { memory_budget_bytes: MEMORY_BUDGET_BYTES, faults, ..state::Options::new(ROOT_GROUP) };
     Store::open(&data_dir.join("state"), &options, &mut |_| ()).map_err(|error| {
         let state::OpenError::RocksDb { path, source } = &error else { return error.into() };
         inaccessible(path, source.to_string()).unwrap_or_else(|| error.into())

@@ -13,14 +13,15 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use portcullis_consensus::{NodeRole, NodeStatus};
-use portcullis_machine::command::End;
-use portcullis_model::{BuiltInRole, GrantFilter, Object, Reason, Subject, TenantId};
+use portcullis_machine::command::{CreateGrant, End};
+use portcullis_machine::{Operation, Proposal, placeholder};
+use portcullis_model::{BuiltInRole, Grant, GrantFilter, Object, Reason, Subject, TenantId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::admin::administer::administrator;
 use crate::node::Node;
-use crate::write::write_request::{Action, WriteRequest};
+use crate::write::write_request::WriteRequest;
 
 /// The file in the data folder of each node.
 const FILE: &str = "recovery.json";
@@ -60,16 +61,20 @@ impl Recovery {
         file.sync_all()
     }
 
-    /// Returns the action that makes the API key valid.
-    pub(crate) fn key_grant(&self) -> Action {
-        Action::CreateGrant {
-            id: key_id(&self.key),
+    /// Returns the command that makes the API key valid.
+    pub(crate) fn key_grant(&self) -> Proposal<Box<Grant>> {
+        let id = key_id(&self.key);
+        let generates_id = id.is_none();
+        Box::new(CreateGrant {
+            id: id.unwrap_or_else(placeholder),
             subject: Subject::Object(self.key.clone()),
             role: BuiltInRole::Admin.id(),
             scope: self.admin.clone(),
             start: None,
             end: End::Never,
-        }
+        })
+        .proposal()
+        .generating_id(generates_id)
     }
 }
 
@@ -110,18 +115,18 @@ impl Pending {
 
 /// Advances the pending recovery, if any.
 pub(crate) async fn go_on(node: &Arc<Node>) {
-    let Some(recovery) = node.recovery.get() else { return };
+    let Some(recovery) = node.process.recovery.get() else { return };
     let status = node.group_status();
     if is_made(node, &recovery) {
         tracing::warn!(admin = %recovery.admin, "an administrator was recovered");
-        return node.recovery.is_done(&node.config.data_dir);
+        return node.process.recovery.is_done(&node.process.config.data_dir);
     }
     if !status.leads {
         return;
     }
     let voters: Vec<&NodeStatus> = status.nodes.iter().filter(|member| member.role != NodeRole::Learner).collect();
     let others =
-        voters.iter().filter(|member| member.id != node.id()).map(|member| node.fetch_credential_status(member));
+        voters.iter().filter(|member| member.id != node.id()).map(|member| node.auth().fetch_credential_status(member));
     let agree =
         join_all(others).await.into_iter().flatten().filter(|proofs| proofs.recovery.as_ref() == Some(&recovery));
     // Add one for this node.
@@ -140,10 +145,10 @@ fn is_made(node: &Node, recovery: &Recovery) -> bool {
 
 async fn make(node: &Arc<Node>, recovery: &Recovery) {
     // The key's grant comes last, because nodes use it to detect completion.
-    for action in [administrator(recovery.admin.clone()), recovery.key_grant()] {
+    for command in [administrator(recovery.admin.clone()), recovery.key_grant()] {
         let reason = Reason::new("recovered from the data folders of a majority of voters").ok();
-        let write_request = WriteRequest { reason, ..node.internal_write_request(action) };
-        if let Err(error) = node.write(write_request, Instant::now() + WRITE_TIMEOUT).await {
+        let write_request = WriteRequest { reason, ..node.writes().internal_write_request(command) };
+        if let Err(error) = node.writes().write(write_request, Instant::now() + WRITE_TIMEOUT).await {
             return tracing::warn!(%error, "administrator recovery failed; retrying");
         }
     }

@@ -3,8 +3,6 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::node::Node;
-
 /// Why a node serves no client, and does nothing outside its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Withheld {
@@ -23,24 +21,19 @@ pub(crate) struct Gate {
     reason: Mutex<Option<Withheld>>,
 }
 
-impl Node {
+impl Gate {
     /// Stops serving for a reason, or serves again.
-    pub fn withhold(&self, reason: Option<Withheld>) {
-        let mut held = self.gate.reason.lock().expect("INVARIANT: nothing panics while holding the reason");
-        self.gate.is_closed.store(reason.is_some(), Ordering::SeqCst);
+    pub(crate) fn withhold(&self, reason: Option<Withheld>) {
+        let mut held = self.reason.lock().expect("INVARIANT: nothing panics while holding the reason");
+        self.is_closed.store(reason.is_some(), Ordering::SeqCst);
         *held = reason;
     }
 
     /// Returns why the node does not serve.
-    pub fn withheld(&self) -> Option<Withheld> {
-        if !self.gate.is_closed.load(Ordering::SeqCst) {
+    pub(crate) fn withheld(&self) -> Option<Withheld> {
+        if !self.is_closed.load(Ordering::SeqCst) {
             return None;
         }
-        self.gate.reason.lock().expect("INVARIANT: nothing panics while holding the reason").clone()
-    }
-
-    /// Returns whether this node acts for the cluster towards webhook receivers and the backup location.
-    pub fn represents_cluster(&self) -> bool {
-        self.leader() == Some(self.id()) && self.withheld().is_none()
+        self.reason.lock().expect("INVARIANT: nothing panics while holding the reason").clone()
     }
 }

@@ -6,8 +6,8 @@ use std::cell::Cell;
 use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::RwLock;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, RwLock};
 
 use foldhash::fast::FixedState;
 use futures::future::join_all;
@@ -17,8 +17,8 @@ use portcullis_storage::codec;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::recovery::Recovery;
+use crate::facets::Auth;
 use crate::internal::{Answer, Message};
-use crate::node::Node;
 
 /// The file in a node's data folder.
 const FILE: &str = "key-uses";
@@ -108,34 +108,32 @@ impl Uses {
     }
 }
 
-impl Node {
+impl Auth<'_> {
     /// Returns this node's credential status.
-    pub(crate) fn proofs(&self) -> CredentialStatus {
+    pub(crate) fn proofs(self) -> CredentialStatus {
         CredentialStatus {
-            certificate_ends: self.certificate_ends(),
-            key_uses: self.uses.known(),
-            recovery: self.recovery.get(),
+            certificate_ends: self.node.process().certificate_ends(),
+            key_uses: self.node.process.uses.known(),
+            recovery: self.node.process.recovery.get(),
         }
     }
 
     /// Fetches another node's credential status; `None` if it does not respond.
-    pub(crate) async fn fetch_credential_status(&self, node: &NodeStatus) -> Option<CredentialStatus> {
+    pub(crate) async fn fetch_credential_status(self, node: &NodeStatus) -> Option<CredentialStatus> {
         let answer = self
+            .node
             .group
-            .call(node.id, &node.peer, codec::encode(&Message::Proofs), self.config.timing.query_timeout())
+            .call(node.id, &node.peer, codec::encode(&Message::Proofs), self.node.process.config.timing.query_timeout())
             .await
             .ok()?;
-        match codec::decode(&answer).ok()? {
-            Answer::Proofs(proofs) => Some(proofs),
-            _ => None,
-        }
+        if let Answer::Proofs(proofs) = codec::decode(&answer).ok()? { Some(proofs) } else { None }
     }
 
     /// When each API key was last used at any node that answers, to the minute.
-    pub async fn key_uses(self: &Arc<Self>) -> HashMap<KeyId, Timestamp, FixedState> {
-        let status = self.group_status();
+    pub async fn key_uses(self) -> HashMap<KeyId, Timestamp, FixedState> {
+        let status = self.node.group_status();
         let others =
-            status.nodes.iter().filter(|node| node.id != self.id()).map(|node| self.fetch_credential_status(node));
+            status.nodes.iter().filter(|node| node.id != self.node.id()).map(|node| self.fetch_credential_status(node));
         let mut newest: HashMap<KeyId, Timestamp, FixedState> = HashMap::default();
         for (key, at) in
             join_all(others).await.into_iter().flatten().chain([self.proofs()]).flat_map(|one| one.key_uses)

@@ -11,7 +11,7 @@ use portcullis_machine::erasure::Erasure;
 use portcullis_model::{Revision, TenantId, Timestamp};
 use portcullis_storage::state::{Erased, ErasureSubscription};
 
-use crate::node::Node;
+use crate::facets::Auth;
 
 /// The number of calls that a node retains.
 const RETAINED_MAX: usize = 10_000;
@@ -69,25 +69,26 @@ struct Recent {
     last: BTreeMap<(String, TenantId), usize>,
 }
 
-impl Node {
+impl<'n> Auth<'n> {
     /// Records a refused call, and returns `false` if the rate limit suppressed it.
-    pub fn record_refused_call(&self, call: &RefusedCall) -> bool {
+    pub fn record_refused_call(self, call: &RefusedCall) -> bool {
         self.recent_refusals().record(call)
     }
 
     /// Returns the retained refused calls that satisfy `is_wanted`, oldest first.
-    pub fn refused_calls(&self, is_wanted: impl Fn(&RefusedCall) -> bool) -> Vec<RefusedCall> {
+    pub fn refused_calls(self, is_wanted: impl Fn(&RefusedCall) -> bool) -> Vec<RefusedCall> {
         self.recent_refusals().calls.iter().filter(|call| is_wanted(call)).cloned().collect()
     }
 
     /// Removes the names of erased subjects from the refused calls.
-    pub(crate) fn erase_refused_calls(&self) {
+    pub(crate) fn erase_refused_calls(self) {
         drop(self.recent_refusals());
     }
 
-    fn recent_refusals(&self) -> MutexGuard<'_, Recent> {
-        let mut recent = self.refused.recent.lock().expect("INVARIANT: nothing panics while holding the refused calls");
-        match self.refused.erasures.take() {
+    fn recent_refusals(self) -> MutexGuard<'n, Recent> {
+        let mut recent =
+            self.node.refused.recent.lock().expect("INVARIANT: nothing panics while holding the refused calls");
+        match self.node.refused.erasures.take() {
             Erased::Subjects(subjects) => subjects.into_iter().for_each(|one| recent.erase(&Erasure::masking(one))),
             Erased::Unknown => *recent = Recent::default(),
         }

@@ -22,7 +22,7 @@ use portcullis_model::{
 use tokio::time::Instant;
 
 use crate::auth::right::Right;
-use crate::node::Node;
+use crate::facets::Auth;
 use crate::read::check::{CheckError, eval_context};
 use crate::read::decide::{DecideError, Evaluated, ReadContext};
 use crate::read::over::over;
@@ -261,20 +261,20 @@ impl CachedAdmission {
     }
 }
 
-impl Node {
+impl<'n> Auth<'n> {
     /// Authorizes a caller that has the required rights.
-    pub fn admit(&self, request: Request, deadline: Instant) -> BoxFuture<'_, Result<Admission, RightsError>> {
+    pub fn admit(self, request: Request, deadline: Instant) -> BoxFuture<'n, Result<Admission, RightsError>> {
         // Boxed for the same reason as `write`.
         self.authorize(request, deadline).boxed()
     }
 
     /// Reuses a cached authorization. Returns `None` if it must be re-evaluated because it may have been revoked or has
     /// expired.
-    pub fn admit_cached(&self, cached: &CachedAdmission) -> Option<Admission> {
+    pub fn admit_cached(self, cached: &CachedAdmission) -> Option<Admission> {
         let CachedAdmission { actor, request, counted, until } = cached;
-        let (began, _) = self.group.begin_read().ok()?;
-        let last = self.group.emit().ok()?;
-        let now = self.wall();
+        let (began, _) = self.node.group.begin_read().ok()?;
+        let last = self.node.group.emit().ok()?;
+        let now = self.node.wall();
         if last.may_revoke(*counted, &TenantId::system())
             || now.latest() >= *until
             || !self.stays_unsuspended(request, actor, &last, *counted)
@@ -282,28 +282,29 @@ impl Node {
             return None;
         }
         if let Credential::Key(id, _) = &request.claim {
-            self.uses.note(*id, now.reading);
+            self.node.process.uses.note(*id, now.reading);
         }
         let served = Served::by_lease(&began, &last, ServedBy::Lease, last.counted());
         let decided = Decided { request: Arc::clone(request), served, until: *until, is_exempt: false };
         Some(Admission { actor: actor.clone(), decided: Some(decided.into()) })
     }
 
-    async fn authorize(&self, request: Request, deadline: Instant) -> Result<Admission, RightsError> {
+    async fn authorize(self, request: Request, deadline: Instant) -> Result<Admission, RightsError> {
         let system = TenantId::system();
         let evaluate = |read_context: &ReadContext<'_>| {
             let value = self.find(read_context, &request, deadline)?;
             let allows = matches!(value.0, Finding::Allowed(_));
             Ok(Evaluated { value, allows })
         };
-        let ((found, until), served) = self.decide(Freshness::Linearizable, &system, deadline, evaluate).await?;
+        let ((found, until), served) =
+            self.node.checks().decide(Freshness::Linearizable, &system, deadline, evaluate).await?;
         match found {
             Finding::Allowed(actor) => {
                 let is_exempt = self.check_suspension(&request, &actor, &served, deadline).await?;
                 // An exemption rests on further rights, whose expiry is unknown, so it is not cached.
                 let until = if is_exempt { ANY_TIME } else { until };
                 if let Credential::Key(id, _) = &request.claim {
-                    self.uses.note(*id, self.wall().reading);
+                    self.node.process.uses.note(*id, self.node.wall().reading);
                 }
                 let decided = Decided { request: request.into(), served, until, is_exempt };
                 Ok(Admission { actor, decided: Some(decided.into()) })
@@ -318,7 +319,7 @@ impl Node {
     }
 
     /// Re-authorizes the same request.
-    pub async fn admit_again(&self, admission: &Admission, deadline: Instant) -> Result<Admission, RightsError> {
+    pub async fn admit_again(self, admission: &Admission, deadline: Instant) -> Result<Admission, RightsError> {
         match &admission.decided {
             Some(decided) => self.admit((*decided.request).clone(), deadline).await,
             None => Ok(admission.clone()),
@@ -327,19 +328,19 @@ impl Node {
 
     /// Re-authorizes the same request on a state that includes `revision`.
     pub async fn readmit_after(
-        &self,
+        self,
         admission: &Admission,
         revision: Revision,
         deadline: Instant,
     ) -> Result<Admission, WriteError> {
-        let reached = self.group.unless_cut_off(self.group.wait_published(revision.0, deadline)).await;
+        let reached = self.node.group.unless_cut_off(self.node.group.wait_published(revision.0, deadline)).await;
         reached.map_err(|error| WriteError::Failed(error.to_string()))?;
         Ok(self.admit_again(admission, deadline).await?)
     }
 
     /// Authorizes the same caller for other rights or another tenant.
     pub async fn admit_to(
-        &self,
+        self,
         admission: &Admission,
         needs: &'static [Right],
         tenant: TenantId,
@@ -351,7 +352,7 @@ impl Node {
 
     /// Like [`Node::admit_to`], for the same caller acting for `on_behalf_of`.
     pub async fn admit_as(
-        &self,
+        self,
         admission: &Admission,
         on_behalf_of: Option<Object>,
         (needs, tenant): (&'static [Right], TenantId),
@@ -364,22 +365,22 @@ impl Node {
     }
 
     /// Revalidates a caller's authorization just before a response is sent.
-    pub fn revalidate_admission(&self, admission: &Admission, deadline: Instant) -> bool {
+    pub fn revalidate_admission(self, admission: &Admission, deadline: Instant) -> bool {
         let Some(decided) = &admission.decided else { return true };
         let allowed = Finding::Allowed(admission.actor.clone());
-        self.revalidate(&decided.served, &TenantId::system(), |read_context| {
+        self.node.checks().revalidate(&decided.served, &TenantId::system(), |read_context| {
             self.find(read_context, &decided.request, deadline).is_ok_and(|(found, _)| found == allowed)
         }) && self.revalidate_suspension(decided, &admission.actor)
     }
 
     /// Returns whether a subject holds a right over a tenant now and, if `until` is given, keeps it up to that time.
-    pub fn holds_right<'a>(
-        &'a self,
-        (who, groups): (&'a Object, &'a [Object]),
-        (right, tenant): (Right, &'a TenantId),
+    pub fn holds_right(
+        self,
+        (who, groups): (&'n Object, &'n [Object]),
+        (right, tenant): (Right, &'n TenantId),
         until: Option<Timestamp>,
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<bool, DecideError>> {
+    ) -> BoxFuture<'n, Result<bool, DecideError>> {
         let evaluate = move |read_context: &ReadContext<'_>| {
             let system = TenantId::system();
             let (stored, overlay) = read_context.tenant(&system)?;
@@ -390,31 +391,33 @@ impl Node {
                     Asked { snapshot, clock, budget: &budget, until: &ends }.holds(who, groups, right, tenant)
                 })
             };
-            let mut value = holds(read_context.now(self))?.decided().ok_or(CheckError::Undecided)?;
+            let mut value = holds(read_context.now(self.node))?.decided().ok_or(CheckError::Undecided)?;
             if let (true, Some(until)) = (value, until) {
                 value = holds(just_before(until))?.lower;
             }
             Ok(Evaluated { value, allows: value })
         };
-        async move { Ok(self.decide(Freshness::Linearizable, &TenantId::system(), deadline, evaluate).await?.0) }
-            .boxed()
+        async move {
+            Ok(self.node.checks().decide(Freshness::Linearizable, &TenantId::system(), deadline, evaluate).await?.0)
+        }
+        .boxed()
     }
 
     /// Returns whether a subject holds, by grants, all that a role gives on a scope, and keeps it up to `until` if that is given.
     /// A grant with a limit on its uses does not count, because any use may end it.
-    pub fn holds_role<'a>(
-        &'a self,
-        who: &'a Subject,
-        tenant: &'a TenantId,
-        given: (&'a RoleId, &'a Object),
+    pub fn holds_role(
+        self,
+        who: &'n Subject,
+        tenant: &'n TenantId,
+        given: (&'n RoleId, &'n Object),
         until: Option<Timestamp>,
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<Holding, DecideError>> {
+    ) -> BoxFuture<'n, Result<Holding, DecideError>> {
         self.covers(who, tenant, given, until, deadline).boxed()
     }
 
     async fn covers(
-        &self,
+        self,
         who: &Subject,
         tenant: &TenantId,
         (role, scope): (&RoleId, &Object),
@@ -422,10 +425,10 @@ impl Node {
         deadline: Instant,
     ) -> Result<Holding, DecideError> {
         // Read the version before evaluating, because older cluster versions do not record lost access.
-        let is_noted = self.active_version().is_none_or(|version| version >= since::HOLDINGS);
+        let is_noted = self.node.active_version().is_none_or(|version| version >= since::HOLDINGS);
         let nothing = Context::default();
         let is_unlimited = |grant: &GrantId| {
-            let terms = self.reader.present().and_then(|present| present.terms(tenant, grant));
+            let terms = self.node.reader.present().and_then(|present| present.terms(tenant, grant));
             terms.is_ok_and(|terms| terms.is_none_or(|terms| terms.uses_left.is_none()))
         };
         let evaluate = |read_context: &ReadContext<'_>| {
@@ -438,14 +441,15 @@ impl Node {
                         .map(|held| (held, snapshot.role(role).is_some()))
                 })
             };
-            let (held, exists) = covers(read_context.now(self))?;
+            let (held, exists) = covers(read_context.now(self.node))?;
             let mut is_all = held.decided().ok_or(CheckError::Undecided)?;
             if let (true, Some(until)) = (is_all, until) {
                 is_all = covers(just_before(until))?.0.lower;
             }
             Ok(Evaluated { value: (exists, is_all), allows: is_all })
         };
-        let ((exists, is_all), served) = self.decide(Freshness::Linearizable, tenant, deadline, evaluate).await?;
+        let ((exists, is_all), served) =
+            self.node.checks().decide(Freshness::Linearizable, tenant, deadline, evaluate).await?;
         let looked = served.view.revision;
         let is_guarded = is_noted && *tenant != TenantId::system();
         Ok(match (exists, is_all) {
@@ -457,7 +461,7 @@ impl Node {
 
     /// Evaluates an authorization request, and returns the result with its earliest possible expiry.
     fn find(
-        &self,
+        self,
         read_context: &ReadContext<'_>,
         request: &Request,
         deadline: Instant,
@@ -465,7 +469,7 @@ impl Node {
         let system = TenantId::system();
         let (stored, overlay) = read_context.tenant(&system)?;
         let is_late = || Instant::now() >= deadline;
-        let (clock, budget) = (read_context.now(self), Budget::new(&is_late));
+        let (clock, budget) = (read_context.now(self.node), Budget::new(&is_late));
         let until = Cell::new(NEVER);
         if let Credential::Proven { subject, issued, expires, .. } = &request.claim {
             if read_context.not_before(subject).is_some_and(|time| issued.is_none_or(|issued| issued < time)) {
@@ -506,7 +510,7 @@ impl<S: Snapshot> Asked<'_, S> {
             None => self.lacks(&caller, groups, request.needs, &request.tenant)?,
             Some(other) => match self.lacks(&caller, groups, &[Right::Impersonate], &request.tenant)? {
                 Lacks::Nothing => self.lacks(other, &[], request.needs, &request.tenant)?,
-                lacks => lacks,
+                lacks @ (Lacks::Everything(_) | Lacks::This(..) | Lacks::Unclear) => lacks,
             },
         };
         Ok(match lacks {

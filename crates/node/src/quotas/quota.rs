@@ -8,15 +8,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use portcullis_machine::command::{Adds, QuotaClass};
 use portcullis_machine::{Demand, Envelope, IdempotencyRecordKey, Read, VERSION_SUPPORTED};
 use portcullis_model::{Quota, Quotas, Revision, TenantId};
 use portcullis_storage::resident::Usage;
 use serde::{Deserialize, Serialize};
 
-use crate::node::Node;
+use crate::facets::Metering;
 use crate::quotas::accounts::Account;
 use crate::read::past::blocking;
-use crate::write::write_request::{Action, Adds, WriteRequest};
+use crate::write::write_request::WriteRequest;
 
 /// A tenant has exhausted a quota. The request had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -82,34 +83,35 @@ pub struct Measured {
     pub watchers: u64,
 }
 
-impl Node {
+impl Metering<'_> {
     /// Counts a request against the tenant's rate quota, and refuses it if the quota is exhausted.
-    pub(crate) fn charge(&self, tenant: &TenantId, load: Load) -> Result<(), OverQuota> {
-        let view = self.reader.view();
+    pub(crate) fn charge(self, tenant: &TenantId, load: Load) -> Result<(), OverQuota> {
+        let view = self.node.reader.view();
         let quotas = view.resident.quotas(tenant);
         // The request itself will report a missing tenant.
         let Some(created) = view.resident.created(tenant) else { return Ok(()) };
-        self.accounts
+        self.node
+            .accounts
             .look(tenant, created, |account| self.charge_to(tenant, account, quotas, load))
-            .unwrap_or_else(|| self.charge_to(tenant, &self.accounts.open(tenant, created), quotas, load))
+            .unwrap_or_else(|| self.charge_to(tenant, &self.node.accounts.open(tenant, created), quotas, load))
     }
 
     /// Counts a write against the tenant's rate quota. One that only narrows access may overdraw it.
-    pub(crate) async fn charge_write(&self, write_request: &WriteRequest) -> Result<(), OverQuota> {
+    pub(crate) async fn charge_write(self, write_request: &WriteRequest) -> Result<(), OverQuota> {
         let tenant = &write_request.tenant;
-        let Err(over) = self.charge(tenant, Load::Write(write_request.action.adds())) else { return Ok(()) };
+        let Err(over) = self.charge(tenant, Load::Write(write_request.adds())) else { return Ok(()) };
         if self.only_narrows(write_request).await { self.charge(tenant, Load::Write(Adds::Not)) } else { Err(over) }
     }
 
     /// Returns whether a write that is not a plain removal may do nothing but narrow access.
-    pub(crate) async fn only_narrows(&self, write_request: &WriteRequest) -> bool {
-        let (reader, (revision, envelope)) = (self.reader.clone(), self.rehearsal(write_request));
+    pub(crate) async fn only_narrows(self, write_request: &WriteRequest) -> bool {
+        let (reader, (revision, envelope)) = (self.node.reader.clone(), self.rehearsal(write_request));
         let demand = blocking(move || Ok(reader.demand(revision, &envelope))).await;
         matches!(demand, Ok(Ok(demand)) if demand.narrows)
     }
 
     fn charge_to(
-        &self,
+        self,
         tenant: &TenantId,
         account: &Account,
         quotas: Option<&Quotas>,
@@ -121,9 +123,9 @@ impl Node {
         };
         if let Some(max) = quotas.and_then(|quotas| quotas.get(&quota)).copied() {
             if load == Load::Write(Adds::Not) {
-                meter.bucket.overdraw(self.accounts.now(), amount, max);
+                meter.bucket.overdraw(self.node.accounts.now(), amount, max);
             } else {
-                let taken = meter.bucket.take(self.accounts.now(), amount, max);
+                let taken = meter.bucket.take(self.node.accounts.now(), amount, max);
                 taken.map_err(|wait| OverQuota { tenant: tenant.clone(), quota, max, wait })?;
             }
         }
@@ -132,10 +134,10 @@ impl Node {
     }
 
     /// Counts a watcher against the tenant's quota until the returned guard is dropped.
-    pub(crate) fn admit_watcher(&self, tenant: &TenantId) -> Result<Option<Watching>, OverQuota> {
-        let view = self.reader.view();
+    pub(crate) fn admit_watcher(self, tenant: &TenantId) -> Result<Option<Watching>, OverQuota> {
+        let view = self.node.reader.view();
         let Some(created) = view.resident.created(tenant) else { return Ok(None) };
-        let (account, quota) = (self.accounts.open(tenant, created), Quota::Watchers);
+        let (account, quota) = (self.node.accounts.open(tenant, created), Quota::Watchers);
         let max = view.resident.quotas(tenant).and_then(|quotas| quotas.get(&quota)).copied().unwrap_or(u64::MAX);
         let one_more = |watchers| (watchers < max).then_some(watchers + 1);
         match account.watchers.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
@@ -145,26 +147,26 @@ impl Node {
     }
 
     /// Returns a tenant's usage as known to this node; `None` if the tenant does not exist.
-    pub fn measured(&self, tenant: &TenantId) -> Option<Measured> {
-        let view = self.reader.view();
+    pub fn measured(self, tenant: &TenantId) -> Option<Measured> {
+        let view = self.node.reader.view();
         let (index, created) = view.resident.tenant(tenant).zip(view.resident.created(tenant))?;
         let asked = |account: &Account| {
             (account.checks.total(), account.writes.total(), account.watchers.load(Ordering::Relaxed))
         };
-        let (checks, writes, watchers) = self.accounts.look(tenant, created, asked).unwrap_or_default();
+        let (checks, writes, watchers) = self.node.accounts.look(tenant, created, asked).unwrap_or_default();
         let quotas = view.resident.quotas(tenant).cloned().unwrap_or_default();
         Some(Measured { quotas, stored: index.usage(), checks, writes, watchers })
     }
 
     /// Returns the usage of all tenants, unordered.
-    pub fn all_tenant_usage(&self) -> Vec<(TenantId, Measured)> {
-        let view = self.reader.view();
+    pub fn all_tenant_usage(self) -> Vec<(TenantId, Measured)> {
+        let view = self.node.reader.view();
         view.resident.tenants().filter_map(|tenant| Some((tenant.clone(), self.measured(tenant)?))).collect()
     }
 
     /// Returns the quota that a write would exceed, if any. Called on the leader.
-    pub(crate) fn over_quota(&self, write_request: &WriteRequest) -> Read<Option<OverQuota>> {
-        let view = self.reader.view();
+    pub(crate) fn over_quota(self, write_request: &WriteRequest) -> Read<Option<OverQuota>> {
+        let view = self.node.reader.view();
         let (quotas, index) =
             (view.resident.quotas(&write_request.tenant), view.resident.tenant(&write_request.tenant));
         let Some((quotas, index)) = quotas.zip(index) else { return Ok(None) };
@@ -177,14 +179,14 @@ impl Node {
                 caller: write_request.actor.caller.clone(),
                 key,
             };
-            if self.reader.idempotency_record(&key)?.is_some() {
+            if self.node.reader.idempotency_record(&key)?.is_some() {
                 return Ok(None);
             }
         }
         Ok(Some(OverQuota { tenant: write_request.tenant.clone(), quota, max, wait: None }))
     }
 
-    fn exceeded(&self, quotas: &Quotas, usage: Usage, write_request: &WriteRequest) -> Read<Option<(Quota, u64)>> {
+    fn exceeded(self, quotas: &Quotas, usage: Usage, write_request: &WriteRequest) -> Read<Option<(Quota, u64)>> {
         let first_exceeded = |demand: Demand| {
             let reached = [
                 (Quota::Relationships, demand.relationships, usage.relationships),
@@ -197,24 +199,31 @@ impl Node {
             })
         };
         // The exact demand costs reads, so it is determined only if the largest possible one would be refused.
-        let (adds_grant, relationships) = match &write_request.action {
-            action if action.adds() == Adds::Not => return Ok(None),
-            Action::WriteRelationships(updates) => (false, updates.len() as u64),
-            Action::Idp(step) if let Some(change) = step.provision() => (false, change.add.len() as u64),
-            _ => (true, 0),
-        };
+        let declaration = write_request.proposal.declaration();
+        if declaration.adds == Adds::Not {
+            return Ok(None);
+        }
+        let (adds_grant, relationships) =
+            if matches!(declaration.quota, QuotaClass::Updates(_) | QuotaClass::Members(_)) {
+                (false, declaration.quota.items() as u64)
+            } else {
+                (true, 0)
+            };
         if first_exceeded(Demand { adds_grant, relationships, adds_bytes: true, narrows: false }).is_none() {
             return Ok(None);
         }
         let (revision, envelope) = self.rehearsal(write_request);
-        Ok(first_exceeded(self.reader.demand(revision, &envelope)?))
+        Ok(first_exceeded(self.node.reader.demand(revision, &envelope)?))
     }
 
     /// Returns the command that a write would be if it were applied next. A failed precondition would hide its demand.
-    fn rehearsal(&self, write_request: &WriteRequest) -> (Revision, Envelope) {
-        let version = self.active_version().unwrap_or(VERSION_SUPPORTED);
+    fn rehearsal(self, write_request: &WriteRequest) -> (Revision, Envelope) {
+        let version = self.node.active_version().unwrap_or(VERSION_SUPPORTED);
         let request = WriteRequest { preconditions: Vec::new(), ..write_request.clone() };
-        (Revision(self.visible().0 + 1), request.stamp(version, self.wall(), [0; 16], self.entropy.bytes()))
+        (
+            Revision(self.node.visible().0 + 1),
+            request.stamp(version, self.node.wall(), [0; 16], self.node.process.entropy.bytes()),
+        )
     }
 }
 

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use portcullis_model::{AccessReview, AccessReviewId, Grant, GrantId, Object, ReviewedGrant, Subject, TenantId};
 use portcullis_storage::state::Page;
 
-use crate::node::Node;
+use crate::facets::Reads;
 use crate::read::list::{Listed, Source};
 use crate::read::view::ViewError;
 
-impl Node {
+impl Reads<'_> {
     /// Returns an access review.
     pub fn access_review(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         id: &AccessReviewId,
@@ -22,7 +22,7 @@ impl Node {
 
     /// Lists the access reviews that match `is_wanted`.
     pub fn access_reviews(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         is_wanted: &dyn Fn(&AccessReview) -> bool,
@@ -37,7 +37,7 @@ impl Node {
 
     /// Lists the grants under an access review, with their review decisions.
     pub fn reviewed_grants(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         review: &AccessReviewId,
@@ -58,17 +58,20 @@ impl Node {
 
     /// Returns the first of the grants that a subject may hold through the groups in its token. Blocks on disk I/O.
     pub fn held_through_token<'a>(
-        &self,
+        self,
         tenant: &TenantId,
         holder: (&Object, &[Object]),
         grants: &'a BTreeSet<GrantId>,
     ) -> Result<Option<&'a GrantId>, ViewError> {
-        self.reader.held_through_token(tenant, self.wall(), holder, grants).map_err(|error| ViewError::failed(&error))
+        self.node
+            .reader
+            .held_through_token(tenant, self.node.wall(), holder, grants)
+            .map_err(|error| ViewError::failed(&error))
     }
 
     /// Returns a predicate that matches open reviews with undecided grants that `who` can currently decide.
     pub fn certifies(
-        &self,
+        self,
         tenant: &TenantId,
         who: &Subject,
     ) -> Result<impl Fn(&AccessReview) -> bool + use<>, ViewError> {
@@ -76,7 +79,7 @@ impl Node {
             Subject::Object(object) => Some(self.memberships(tenant, object)?),
             Subject::Userset { .. } | Subject::Wildcard(_) => None,
         };
-        let now = self.wall().latest();
+        let now = self.node.wall().latest();
         Ok(move |review: &AccessReview| {
             let is_asked = groups.as_ref().is_some_and(|groups| groups.is_among(&review.reviewers));
             is_asked && review.is_open() && now < review.due && review.undecided() > 0

@@ -7,7 +7,7 @@ use portcullis_machine::erasure::Erasure;
 use portcullis_model::{Object, Revision, SigningKeys, Timestamp, WitnessedHead};
 use portcullis_storage::state::{LatestReader, StoreError};
 
-use crate::node::Node;
+use crate::facets::History;
 use crate::read::view::ViewError;
 use crate::type_erased::TypeErased;
 
@@ -77,17 +77,17 @@ impl From<StoreError> for AuditLogError {
     }
 }
 
-impl Node {
+impl History<'_> {
     /// Returns a snapshot of the local audit log. The caller must wait for the freshness that it needs first.
-    pub fn evidence(&self) -> Result<AuditLog, AuditLogError> {
-        let rows = self.reader.present()?;
+    pub fn evidence(self) -> Result<AuditLog, AuditLogError> {
+        let rows = self.node.reader.present()?;
         Ok(AuditLog { size: rows.tree_size()?, signing_keys: rows.signing_keys()?, rows: rows.into() })
     }
 
     /// Returns the latest witnessed heads of other audit logs. The caller must wait for the freshness that it needs
     /// first.
-    pub fn witnessed_heads(&self) -> Result<Vec<WitnessedHead>, AuditLogError> {
-        Ok(self.reader.present()?.witnessed_heads()?)
+    pub fn witnessed_heads(self) -> Result<Vec<WitnessedHead>, AuditLogError> {
+        Ok(self.node.reader.present()?.witnessed_heads()?)
     }
 }
 

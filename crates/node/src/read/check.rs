@@ -13,7 +13,7 @@ use portcullis_storage::resident::TenantOverlay;
 use portcullis_storage::state::{StoreError, Stored};
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::facets::Checks;
 use crate::quotas::quota::Load;
 use crate::read::decide::{DecideError, Evaluated, ReadContext};
 use crate::read::over::over;
@@ -237,6 +237,7 @@ impl CheckError {
 
     /// Returns the answer for an evaluation that failed. A pending write may remove the cause, or be the cause, so the error stands
     /// only once that write is visible.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a pending write may remove the cause of any other error")]
     pub(crate) fn under(self, overlay: Option<&TenantOverlay>) -> Self {
         match self {
             // A check that exceeds the short limit starts again with the full one.
@@ -270,30 +271,31 @@ impl From<Error> for CheckError {
     }
 }
 
-impl Node {
+impl Checks<'_> {
     /// Evaluates one check. An expensive check is restarted on the worker pool so that it does not delay others.
     pub async fn check(
-        self: &Arc<Self>,
+        self,
         freshness: Freshness,
         tenant: &TenantId,
         question: &CheckQuery,
         deadline: Instant,
     ) -> Result<(Answer, Served), DecideError> {
-        self.charge(tenant, Load::Checks(1))?;
+        self.node.metering().charge(tenant, Load::Checks(1))?;
         match self.check_within(SHORT_VISITED_MAX, freshness, tenant, question, deadline).await {
             Err(DecideError::Check(CheckError::VisitedExceeded { max: SHORT_VISITED_MAX })) => {
-                let (node, of, question) = (Arc::clone(self), tenant.clone(), question.clone());
-                let whole =
-                    async move { node.check_within(limit::VISITED_MAX, freshness, &of, &question, deadline).await };
+                let (node, of, question) = (self.node.shared(), tenant.clone(), question.clone());
+                let whole = async move {
+                    node.checks().check_within(limit::VISITED_MAX, freshness, &of, &question, deadline).await
+                };
                 // Boxed so that it does not enlarge the future of every check.
-                Box::pin(self.pool.run(tenant, deadline, whole)).await?
+                Box::pin(self.node.process.pool.run(tenant, deadline, whole)).await?
             }
             answered => answered,
         }
     }
 
     async fn check_within(
-        &self,
+        self,
         visited_max: u64,
         freshness: Freshness,
         tenant: &TenantId,
@@ -309,24 +311,24 @@ impl Node {
     }
 
     /// Loads objects, given by type and ID, into the CPU cache for the checks that follow.
-    pub fn prefetch<'a>(&self, tenant: &TenantId, objects: impl Iterator<Item = (&'a str, &'a str)>) {
-        if let Some(index) = self.group.newest().state.resident.tenant(tenant) {
+    pub fn prefetch<'a>(self, tenant: &TenantId, objects: impl Iterator<Item = (&'a str, &'a str)>) {
+        if let Some(index) = self.node.group.newest().state.resident.tenant(tenant) {
             index.prefetch(objects);
         }
     }
 
     /// Evaluates a batch of checks against one version of the state.
     pub async fn check_all(
-        &self,
+        self,
         freshness: Freshness,
         tenant: &TenantId,
         questions: &[CheckQuery],
         deadline: Instant,
     ) -> Result<(Vec<Result<Answer, CheckError>>, Served), DecideError> {
-        self.charge(tenant, Load::Checks(questions.len() as u64))?;
+        self.node.metering().charge(tenant, Load::Checks(questions.len() as u64))?;
         let evaluate = |read_context: &ReadContext<'_>| {
             let is_late = || Instant::now() >= deadline;
-            let (rows, at) = (read_context.tenant(tenant).ok(), (read_context.now(self), &Budget::new(&is_late)));
+            let (rows, at) = (read_context.tenant(tenant).ok(), (read_context.now(self.node), &Budget::new(&is_late)));
             let mut answers = Vec::with_capacity(questions.len());
             for questions in questions.chunks(PREFETCH / 2) {
                 if let Some((Stored::Resident(index), _)) = rows {
@@ -350,7 +352,7 @@ impl Node {
     /// Decides a batch. If a result depends on an expiry that is about to become visible, waits briefly for it; after
     /// that, only the undecided checks fail.
     pub(crate) async fn decide_batch<T>(
-        &self,
+        self,
         freshness: Freshness,
         tenant: &TenantId,
         deadline: Instant,
@@ -377,19 +379,19 @@ impl Node {
 
     /// Evaluates one check and explains the decision.
     pub async fn explain(
-        &self,
+        self,
         freshness: Freshness,
         tenant: &TenantId,
         question: &CheckQuery,
         deadline: Instant,
     ) -> Result<(ExplainedDecision, Served), DecideError> {
-        self.charge(tenant, Load::Checks(1))?;
+        self.node.metering().charge(tenant, Load::Checks(1))?;
         let evaluate = |read_context: &ReadContext<'_>| {
             let (stored, overlay) = read_context.tenant(tenant)?;
             let extended = read_context.contextual.overlay((stored, overlay), &question.contextual)?;
             let overlay = extended.as_deref().or(overlay);
             let is_late = || Instant::now() >= deadline;
-            let (now, budget) = (eval_context(read_context.now(self), &question.context), Budget::new(&is_late));
+            let (now, budget) = (eval_context(read_context.now(self.node), &question.context), Budget::new(&is_late));
             let explained = over!(stored, overlay, |snapshot| eval::explain(snapshot, query(question), now, &budget))?;
             let answer = answer(read_context, explained.outcome)?;
             let allows = answer.is_guarded();
@@ -401,13 +403,13 @@ impl Node {
 
     /// Lists a subject's permissions on a resource. The list is undecided if any permission is.
     pub async fn permissions(
-        &self,
+        self,
         freshness: Freshness,
         tenant: &TenantId,
         pair: &Pair,
         deadline: Instant,
     ) -> Result<(Permissions, Served), DecideError> {
-        self.charge(tenant, Load::Checks(1))?;
+        self.node.metering().charge(tenant, Load::Checks(1))?;
         let evaluate = |read_context: &ReadContext<'_>| {
             let listed = self.list(read_context, tenant, pair, deadline)?;
             let allows = listed.all || !listed.names.is_empty() || !listed.conditional.is_empty();
@@ -419,7 +421,7 @@ impl Node {
     /// Revalidates allows and conditional decisions just before they are sent: the lease must be valid, and no newer
     /// entry may revoke any of them.
     pub fn revalidate_decisions(
-        &self,
+        self,
         served: &Served,
         tenant: &TenantId,
         decided: &[(CheckQuery, Decision)],
@@ -436,7 +438,7 @@ impl Node {
 
     /// Like [`Node::revalidate_decisions`], for a list of permissions.
     pub fn revalidate_permissions(
-        &self,
+        self,
         served: &Served,
         tenant: &TenantId,
         pair: &Pair,
@@ -450,7 +452,7 @@ impl Node {
     }
 
     fn list(
-        &self,
+        self,
         read_context: &ReadContext<'_>,
         tenant: &TenantId,
         pair: &Pair,
@@ -465,7 +467,7 @@ impl Node {
         let Pair { subject, resource, context, .. } = pair;
         let extended = read_context.contextual.overlay((stored, overlay), &pair.contextual)?;
         let overlay = extended.as_deref().or(overlay);
-        let (now, budget) = (eval_context(read_context.now(self), context), Budget::new(&is_late));
+        let (now, budget) = (eval_context(read_context.now(self.node), context), Budget::new(&is_late));
         let held = over!(stored, overlay, |snapshot| eval::permissions(snapshot, subject, resource, now, &budget))?;
         let all = decided(read_context, held.all)?;
         let mut names = Vec::new();
@@ -478,7 +480,7 @@ impl Node {
     }
 
     pub(crate) fn evaluate_on(
-        &self,
+        self,
         read_context: &ReadContext<'_>,
         tenant: &TenantId,
         question: &CheckQuery,
@@ -488,7 +490,7 @@ impl Node {
     }
 
     fn evaluate_check_with_limit(
-        &self,
+        self,
         visited_max: u64,
         read_context: &ReadContext<'_>,
         tenant: &TenantId,
@@ -497,7 +499,7 @@ impl Node {
     ) -> Result<Answer, CheckError> {
         let is_late = || Instant::now() >= deadline;
         let budget = Budget { visited: visited_max, ..Budget::new(&is_late) };
-        evaluate_rows(read_context, read_context.tenant(tenant)?, question, (read_context.now(self), &budget))
+        evaluate_rows(read_context, read_context.tenant(tenant)?, question, (read_context.now(self.node), &budget))
     }
 }
 

@@ -3,14 +3,14 @@
 use portcullis_model::{Deactivation, Object, TenantId};
 use portcullis_storage::state::Page;
 
-use crate::node::Node;
+use crate::facets::Reads;
 use crate::read::list::{Listed, Source};
 use crate::read::view::ViewError;
 
-impl Node {
+impl Reads<'_> {
     /// Returns a subject's deactivation.
     pub fn deactivation(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         subject: &Object,
@@ -20,7 +20,7 @@ impl Node {
 
     /// Lists deactivations.
     pub fn deactivations(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         after: Option<&[u8]>,

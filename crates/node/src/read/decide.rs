@@ -15,6 +15,7 @@ use portcullis_storage::resident::{PendingOverlay, TenantOverlay};
 use portcullis_storage::state::{self, Stored};
 use tokio::time::Instant;
 
+use crate::facets::Checks;
 use crate::node::Node;
 use crate::quotas::quota::OverQuota;
 use crate::read::check::CheckError;
@@ -143,10 +144,10 @@ impl<'a> ReadContext<'a> {
     }
 }
 
-impl Node {
+impl Checks<'_> {
     /// Evaluates `evaluate_on` at the requested freshness. Waits, until `deadline`, only if the decision itself is changing.
     pub(crate) async fn decide<T>(
-        &self,
+        self,
         freshness: Freshness,
         tenant: &TenantId,
         deadline: Instant,
@@ -155,21 +156,22 @@ impl Node {
         let fail_closed = freshness == Freshness::FailClosed;
         // Every wait is boxed: this future is moved several times for each check, and most checks never wait.
         if !matches!(freshness, Freshness::Linearizable | Freshness::FailClosed) {
-            let served = Box::pin(self.view(freshness, tenant, deadline)).await?;
+            let served = Box::pin(self.node.view(freshness, tenant, deadline)).await?;
             let evaluated = evaluate_on(&ReadContext::served(&served))?;
             return Ok((evaluated.value, served));
         }
         loop {
-            let Ok((began, view)) = self.group.begin_read() else {
-                let served = Box::pin(self.view_without_lease(deadline)).await?;
+            let Ok((began, view)) = self.node.group.begin_read() else {
+                let served = Box::pin(self.node.view_without_lease(deadline)).await?;
                 let evaluated = evaluate_on(&ReadContext::certain(&served.view, fail_closed))?;
                 return Ok((evaluated.value, served));
             };
             let (evaluated, view, by) = match evaluate_on(&ReadContext::with_pending(&view, tenant, fail_closed)) {
                 Err(CheckError::Undecided) => {
-                    let waited = Box::pin(self.group.unless_cut_off(self.group.wait_registered(&began, deadline)))
-                        .await
-                        .map_err(ViewError::from)?;
+                    let waited =
+                        Box::pin(self.node.group.unless_cut_off(self.node.group.wait_registered(&began, deadline)))
+                            .await
+                            .map_err(ViewError::from)?;
                     let Some(view) = waited else { continue };
                     let evaluated = evaluate_on(&ReadContext::certain(&view.state, fail_closed));
                     (evaluated, view, ServedBy::Waiting)
@@ -179,13 +181,13 @@ impl Node {
             let base = view.mark().base;
             let evaluated = match evaluated {
                 Ok(evaluated) => evaluated,
-                Err(CheckError::Undecided) if self.faults.has(Fault::GrantEndsByLocalClock) => {
+                Err(CheckError::Undecided) if self.node.process.faults.has(Fault::GrantEndsByLocalClock) => {
                     evaluate_on(&ReadContext::certain(&view.state, true))?
                 }
                 // Only the time is uncertain: a grant's expiry is about to become visible, or the time is unconfirmed.
                 Err(CheckError::Undecided) => {
                     let until = deadline.min(Instant::now() + TIME_RETRY);
-                    let next = Box::pin(self.group.wait_published(base + 1, until)).await;
+                    let next = Box::pin(self.node.group.wait_published(base + 1, until)).await;
                     if next.is_err() && !(until..deadline).contains(&Instant::now()) {
                         return Err(CheckError::Undecided.into());
                     }
@@ -195,7 +197,7 @@ impl Node {
             };
             let counted = if by == ServedBy::Waiting { view.counted_without_overlay() } else { view.counted() };
             let made = Made { evaluated, view, counted };
-            let emitted = if self.faults.has(Fault::EmitTouched) {
+            let emitted = if self.node.process.faults.has(Fault::EmitTouched) {
                 Box::pin(tokio::time::sleep(LIES)).await;
                 Some(made)
             } else {
@@ -213,14 +215,14 @@ impl Node {
     /// Revalidates an allow: the lease must still be valid, and no newer entry may revoke it. Returns `None` if the
     /// read must restart.
     fn emitted<T>(
-        &self,
+        self,
         mut made: Made<T>,
         tenant: &TenantId,
         fail_closed: bool,
         evaluate_on: &impl Fn(&ReadContext<'_>) -> Result<Evaluated<T>, CheckError>,
     ) -> Option<Made<T>> {
         while made.evaluated.allows {
-            let last = self.group.emit().ok()?;
+            let last = self.node.group.emit().ok()?;
             if !last.may_revoke(made.counted, tenant) {
                 break;
             }
@@ -233,14 +235,16 @@ impl Node {
     /// Returns whether allows in a tenant may still be sent. `holds` re-evaluates them in a newer read context.
     /// Decisions that were not served under the lease always pass.
     pub(crate) fn revalidate(
-        &self,
+        self,
         served: &Served,
         tenant: &TenantId,
         holds: impl Fn(&ReadContext<'_>) -> bool,
     ) -> bool {
-        let Some(mut counted) = served.counted.filter(|_| !self.faults.has(Fault::EmitTouched)) else { return true };
+        let Some(mut counted) = served.counted.filter(|_| !self.node.process.faults.has(Fault::EmitTouched)) else {
+            return true;
+        };
         loop {
-            match self.group.emit() {
+            match self.node.group.emit() {
                 Ok(last) if !last.may_revoke(counted, tenant) => return true,
                 Ok(last) if holds(&ReadContext::with_pending(&last, tenant, false)) => counted = last.counted(),
                 Ok(_) | Err(_) => return false,

@@ -11,7 +11,7 @@ use portcullis_eval::{self as eval, Budget, NodeKey, RelationKey, Snapshot};
 use portcullis_model::{Object, TenantId};
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::facets::Checks;
 use crate::quotas::quota::Load;
 use crate::read::check::{Answer, CheckError, CheckQuery, Decision, answer, eval_context, query, settled};
 use crate::read::decide::{DecideError, Evaluated, ReadContext};
@@ -51,16 +51,16 @@ pub enum Contact {
 const DENIED: Answer =
     Answer { decision: Decision::Deny, grant: None, locked: false, in_doubt: false, visited: 0, ends: false };
 
-impl Node {
+impl Checks<'_> {
     /// Returns the check that allows the request, one on a locked object, or else the main one, with its
     /// linearizable answer. A permission that the schema does not know is denied.
     pub async fn check_delegated<'a>(
-        &self,
+        self,
         tenant: &TenantId,
         checks: &'a Alternatives,
         deadline: Instant,
     ) -> Result<(Cow<'a, CheckQuery>, Answer, Served), DecideError> {
-        self.charge(tenant, Load::Checks(1))?;
+        self.node.metering().charge(tenant, Load::Checks(1))?;
         let evaluate = |read_context: &ReadContext<'_>| {
             let value = self.evaluate_delegated(read_context, tenant, checks, deadline)?;
             Ok(Evaluated { allows: !value.1.locked, value })
@@ -71,7 +71,7 @@ impl Node {
 
     /// Revalidates an answer without a lock just before it is sent: there is still no lock, and an allow still holds.
     pub fn revalidate_delegated(
-        &self,
+        self,
         served: &Served,
         tenant: &TenantId,
         (checks, is_allowed): (&Alternatives, bool),
@@ -84,7 +84,7 @@ impl Node {
     }
 
     fn evaluate_delegated<'a>(
-        &self,
+        self,
         read_context: &ReadContext<'_>,
         tenant: &TenantId,
         checks: &'a Alternatives,
@@ -118,7 +118,7 @@ impl Node {
         let extended = read_context.contextual.overlay((stored, overlay), &main.contextual)?;
         let overlay = extended.as_deref().or(overlay);
         let is_late = || Instant::now() >= deadline;
-        let (now, budget) = (eval_context(read_context.now(self), &main.context), Budget::new(&is_late));
+        let (now, budget) = (eval_context(read_context.now(self.node), &main.context), Budget::new(&is_late));
         let ends = (&main.subject, &main.resource);
         let locked = over!(stored, overlay, |snapshot| eval::locked(snapshot, ends, now, &budget))?;
         if locked.decided().is_none() && !read_context.is_certain() {
@@ -129,7 +129,7 @@ impl Node {
     }
 
     fn evaluate_by_name(
-        &self,
+        self,
         read_context: &ReadContext<'_>,
         tenant: &TenantId,
         question: &CheckQuery,
@@ -139,7 +139,7 @@ impl Node {
         let extended = read_context.contextual.overlay((stored, overlay), &question.contextual)?;
         let overlay = extended.as_deref().or(overlay);
         let is_late = || Instant::now() >= deadline;
-        let (now, budget) = (eval_context(read_context.now(self), &question.context), Budget::new(&is_late));
+        let (now, budget) = (eval_context(read_context.now(self.node), &question.context), Budget::new(&is_late));
         let outcome = over!(stored, overlay, |snapshot| eval::check_by_name(snapshot, query(question), now, &budget))?;
         answer(read_context, settled(outcome, overlay))
     }

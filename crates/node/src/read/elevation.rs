@@ -11,7 +11,7 @@ use portcullis_model::{
 };
 use portcullis_storage::state::{HistoricalReader, HistoryError, LatestReader, Page, StoreError};
 
-use crate::node::Node;
+use crate::facets::Reads;
 use crate::read::list::{Listed, Source};
 use crate::read::view::ViewError;
 
@@ -48,11 +48,11 @@ pub struct Reviewer {
     known: RefCell<BTreeMap<EntitlementId, Option<Entitlement>>>,
 }
 
-impl Node {
+impl Reads<'_> {
     /// Returns how a grant was obtained, which never changes. Blocks on disk I/O.
-    pub fn origin(&self, tenant: &TenantId, grant: &GrantId) -> Result<Origin, ViewError> {
+    pub fn origin(self, tenant: &TenantId, grant: &GrantId) -> Result<Origin, ViewError> {
         let read = || {
-            let present = self.reader.present()?;
+            let present = self.node.reader.present()?;
             if present.terms(tenant, grant)?.is_none_or(|terms| terms.entitlement.is_none()) {
                 return Ok(Origin::Given);
             }
@@ -65,7 +65,7 @@ impl Node {
 
     /// Returns whether `who` is involved in a record; false if the record does not exist.
     pub fn concerns(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         concern: Concern<'_>,
@@ -87,7 +87,7 @@ impl Node {
 
     /// Returns whether a role applies only when obtained through a request.
     pub fn is_elevated_only(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         role: &RoleId,
@@ -97,7 +97,7 @@ impl Node {
 
     /// Returns an external subject.
     pub fn external(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         subject: &Object,
@@ -107,7 +107,7 @@ impl Node {
 
     /// Lists external subjects.
     pub fn externals(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         after: Option<&[u8]>,
@@ -117,13 +117,13 @@ impl Node {
     }
 
     /// Lists a tenant's separation-of-duty rules.
-    pub fn separations(&self, source: &Source, tenant: &TenantId) -> Result<Listed<Vec<Separation>>, ViewError> {
+    pub fn separations(self, source: &Source, tenant: &TenantId) -> Result<Listed<Vec<Separation>>, ViewError> {
         source.read(|past| past.separations(tenant), |present| present.separations(tenant))
     }
 
     /// Returns an entitlement.
     pub fn entitlement(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         id: &EntitlementId,
@@ -132,17 +132,17 @@ impl Node {
     }
 
     /// Returns whether the cluster version allows strict entitlements.
-    pub fn supports_strict(&self) -> bool {
-        self.reader.active_version().is_ok_and(|version| version >= since::STRICT_ENTITLEMENTS)
+    pub fn supports_strict(self) -> bool {
+        self.node.reader.active_version().is_ok_and(|version| version >= since::STRICT_ENTITLEMENTS)
     }
 
     /// Returns whether an entitlement is strict.
-    pub fn is_strict(&self, source: &Source, tenant: &TenantId, id: &EntitlementId) -> Result<bool, ViewError> {
+    pub fn is_strict(self, source: &Source, tenant: &TenantId, id: &EntitlementId) -> Result<bool, ViewError> {
         Ok(source.read(|past| past.is_strict(tenant, id), |present| present.is_strict(tenant, id))?.found)
     }
 
     /// Returns the grant that a request extends, if it is a renewal.
-    pub fn renewed_by(&self, source: &Source, tenant: &TenantId, id: &RequestId) -> Result<Option<GrantId>, ViewError> {
+    pub fn renewed_by(self, source: &Source, tenant: &TenantId, id: &RequestId) -> Result<Option<GrantId>, ViewError> {
         let state: Option<StrictRequest> =
             source.read(|past| past.strict_request(tenant, id), |present| present.strict_request(tenant, id))?.found;
         Ok(state.and_then(|state| state.renews))
@@ -150,7 +150,7 @@ impl Node {
 
     /// Returns the terms that a request keeps, if it has any.
     pub fn request_terms(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         id: &RequestId,
@@ -160,7 +160,7 @@ impl Node {
 
     /// Lists entitlements.
     pub fn entitlements(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         after: Option<&[u8]>,
@@ -171,7 +171,7 @@ impl Node {
 
     /// Lists the entitlements that `who` may request. Always reads the latest state, even for a historical `source`.
     pub fn entitlements_of(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         who: &Object,
@@ -181,14 +181,14 @@ impl Node {
         let groups = self.memberships(tenant, who)?;
         let found = |present: &LatestReader| present.entitlements_of(tenant, groups.iter(), after, max);
         let now = |_: &HistoricalReader| {
-            self.reader.present().and_then(|present| found(&present)).map_err(HistoryError::from)
+            self.node.reader.present().and_then(|present| found(&present)).map_err(HistoryError::from)
         };
         source.read(now, found)
     }
 
     /// Returns an access request.
     pub fn access_request(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         id: &RequestId,
@@ -197,9 +197,9 @@ impl Node {
     }
 
     /// Returns the request that a caller's earlier call with this idempotency key created, as far as this node knows.
-    pub fn requested_with(&self, key: &IdempotencyRecordKey) -> Result<Option<AccessRequest>, ViewError> {
-        let record = self.reader.idempotency_record(key).map_err(|error| ViewError::failed(&error))?;
-        let now = self.wall().reading.0;
+    pub fn requested_with(self, key: &IdempotencyRecordKey) -> Result<Option<AccessRequest>, ViewError> {
+        let record = self.node.reader.idempotency_record(key).map_err(|error| ViewError::failed(&error))?;
+        let now = self.node.wall().reading.0;
         let record = record.filter(|record| now.saturating_sub(record.at.0) < limit::IDEMPOTENCY_RETENTION_MS);
         Ok(if let Some(Ok(Outcome::Request(request))) = record.map(|record| record.result) {
             Some(*request)
@@ -210,7 +210,7 @@ impl Node {
 
     /// Lists the requests that match the filter and `is_wanted` and, if a reviewer is given, await its review.
     pub fn access_requests(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         (filter, reviewer): (&RequestFilter, Option<&Reviewer>),
@@ -228,12 +228,12 @@ impl Node {
     }
 
     /// Resolves `who` as a reviewer, using the latest state.
-    pub fn reviewer(&self, tenant: &TenantId, who: &Subject) -> Result<Reviewer, ViewError> {
+    pub fn reviewer(self, tenant: &TenantId, who: &Subject) -> Result<Reviewer, ViewError> {
         let groups = match who {
             Subject::Object(object) => self.memberships(tenant, object)?.iter().cloned().collect(),
             Subject::Userset { .. } | Subject::Wildcard(_) => BTreeSet::new(),
         };
-        let present = self.reader.present().map_err(|error| ViewError::failed(&error))?;
+        let present = self.node.reader.present().map_err(|error| ViewError::failed(&error))?;
         let is_deactivated = match who {
             Subject::Object(who) => {
                 present.deactivation(tenant, who).map_err(|error| ViewError::failed(&error))?.is_some()
@@ -252,7 +252,7 @@ impl Node {
 
     /// Returns a grant's constraints other than its validity window, if any.
     pub fn terms(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         grant: &GrantId,
@@ -262,11 +262,14 @@ impl Node {
 
     /// Returns the terms that a grant had after the change that last modified it. Once that history is compacted, returns the
     /// current terms.
-    pub fn terms_of(&self, tenant: &TenantId, grant: &Grant) -> Result<Option<Terms>, ViewError> {
-        let terms = match self.reader.past(grant.modified).terms(tenant, &grant.id) {
-            Err(HistoryError::Compacted { .. }) => {
-                self.reader.present().and_then(|present| present.terms(tenant, &grant.id)).map_err(HistoryError::from)
-            }
+    pub fn terms_of(self, tenant: &TenantId, grant: &Grant) -> Result<Option<Terms>, ViewError> {
+        let terms = match self.node.reader.past(grant.modified).terms(tenant, &grant.id) {
+            Err(HistoryError::Compacted { .. }) => self
+                .node
+                .reader
+                .present()
+                .and_then(|present| present.terms(tenant, &grant.id))
+                .map_err(HistoryError::from),
             terms => terms,
         };
         // A later tenant of the same name may have a grant with the same id.
@@ -276,16 +279,16 @@ impl Node {
 
     /// Evaluates an access request as a dry run.
     pub fn preview(
-        &self,
+        self,
         tenant: &TenantId,
         by: (&Actor, Option<&Reason>),
         asked: &RequestAccess,
     ) -> Result<Preview, ViewError> {
-        self.reader.preview(tenant, by, self.wall(), asked).map_err(|error| ViewError::failed(&error))
+        self.node.reader.preview(tenant, by, self.node.wall(), asked).map_err(|error| ViewError::failed(&error))
     }
 
-    pub(crate) fn memberships(&self, tenant: &TenantId, who: &Object) -> Result<Memberships, ViewError> {
-        self.reader.memberships(tenant, who, self.wall()).map_err(|error| ViewError::failed(&error))
+    pub(crate) fn memberships(self, tenant: &TenantId, who: &Object) -> Result<Memberships, ViewError> {
+        self.node.reader.memberships(tenant, who, self.node.wall()).map_err(|error| ViewError::failed(&error))
     }
 }
 

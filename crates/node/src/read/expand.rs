@@ -4,23 +4,23 @@ use portcullis_eval::{self as eval, Budget, Expanded};
 use portcullis_model::{Object, PermissionName, TenantId};
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::facets::Checks;
 use crate::quotas::quota::Load;
 use crate::read::check::CheckError;
 use crate::read::decide::DecideError;
 use crate::read::over::over;
 use crate::read::view::{Freshness, Served};
 
-impl Node {
+impl Checks<'_> {
     /// Expands a permission of an object; `None` for one that only roles name.
     pub async fn expand(
-        &self,
+        self,
         freshness: Freshness,
         tenant: &TenantId,
         (resource, permission): (&Object, &PermissionName),
         deadline: Instant,
     ) -> Result<(Option<Expanded>, Served), DecideError> {
-        self.charge(tenant, Load::Checks(1))?;
+        self.node.metering().charge(tenant, Load::Checks(1))?;
         let served = self.standing(freshness, tenant, deadline).await?;
         let missing = || CheckError::unusable(&served.view, tenant);
         let stored = served.view.tenant(tenant).ok_or_else(missing)?;
@@ -31,7 +31,7 @@ impl Node {
     }
 
     /// Returns whether an expansion may still be sent.
-    pub fn revalidate_expansion(&self, served: &Served, tenant: &TenantId) -> bool {
+    pub fn revalidate_expansion(self, served: &Served, tenant: &TenantId) -> bool {
         self.revalidate(served, tenant, |_| false)
     }
 }

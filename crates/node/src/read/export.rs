@@ -5,7 +5,7 @@ use portcullis_model::{Revision, TenantId};
 use portcullis_storage::state::{ExportCursor, LatestReader, OpenDump};
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::facets::Reads;
 use crate::read::check::CheckError;
 use crate::read::decide::DecideError;
 use crate::read::past::blocking;
@@ -21,13 +21,13 @@ pub struct TenantExport {
     _open: TypeErased<OpenDump>,
 }
 
-impl Node {
+impl Reads<'_> {
     /// Begins an export that includes every write acknowledged before the call.
-    pub async fn export_tenant(&self, tenant: TenantId, deadline: Instant) -> Result<TenantExport, DecideError> {
-        self.prove_fresh(deadline).await?;
+    pub async fn export_tenant(self, tenant: TenantId, deadline: Instant) -> Result<TenantExport, DecideError> {
+        self.node.prove_fresh(deadline).await?;
         let failed = |error| ViewError::failed(&error);
-        let open = self.reader.postpone_purge();
-        let rows = self.reader.present().map_err(failed)?;
+        let open = self.node.reader.postpone_purge();
+        let rows = self.node.reader.present().map_err(failed)?;
         if rows.tenant(&tenant).map_err(failed)?.is_none() {
             return Err(CheckError::TenantMissing(tenant).into());
         }

@@ -13,7 +13,7 @@ use portcullis_storage::state::{
 };
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::facets::Reads;
 use crate::read::view::{Freshness, ViewError};
 use crate::type_erased::TypeErased;
 
@@ -62,60 +62,60 @@ impl Source {
 }
 
 /// Lists are read from the store after [`Node::source`] has waited for the requested freshness.
-impl Node {
+impl<'n> Reads<'n> {
     /// Waits for the requested freshness and returns a snapshot to read from.
-    pub fn source(&self, freshness: Freshness, deadline: Instant) -> BoxFuture<'_, Result<Source, ViewError>> {
+    pub fn source(self, freshness: Freshness, deadline: Instant) -> BoxFuture<'n, Result<Source, ViewError>> {
         // Boxed for the same reason as `write`.
         self.fresh(freshness, deadline).boxed()
     }
 
-    async fn fresh(&self, freshness: Freshness, deadline: Instant) -> Result<Source, ViewError> {
+    async fn fresh(self, freshness: Freshness, deadline: Instant) -> Result<Source, ViewError> {
         match freshness {
             Freshness::Exactly(token) => return self.source_of_past(token, deadline).await,
             Freshness::ExactlyAt(time) => {
-                let token = self.token_at(time, deadline).await?;
+                let token = self.node.token_at(time, deadline).await?;
                 return self.source_of_past(token, deadline).await;
             }
             Freshness::Linearizable | Freshness::FailClosed => {
-                self.prove_fresh(deadline).await?;
+                self.node.prove_fresh(deadline).await?;
             }
             Freshness::AtLeast(token) => {
-                self.at_least(token, deadline).await?;
+                self.node.at_least(token, deadline).await?;
             }
             Freshness::MinimizeLatency => {}
         }
-        let present = self.reader.present().map_err(|error| ViewError::failed(&error))?;
+        let present = self.node.reader.present().map_err(|error| ViewError::failed(&error))?;
         Ok(Source { revision: present.revision(), rows: Rows::Present(present).into() })
     }
 
-    async fn source_of_past(&self, token: Token, deadline: Instant) -> Result<Source, ViewError> {
-        Ok(Source { revision: token.revision, rows: Rows::Past(self.past(token, deadline).await?).into() })
+    async fn source_of_past(self, token: Token, deadline: Instant) -> Result<Source, ViewError> {
+        Ok(Source { revision: token.revision, rows: Rows::Past(self.node.past(token, deadline).await?).into() })
     }
 
     /// Returns whether a fact is true of this node's latest state.
-    pub fn is_true(&self, observed: &Observed) -> Result<bool, ViewError> {
-        self.reader.holds(observed).map_err(|error| ViewError::failed(&error))
+    pub fn is_true(self, observed: &Observed) -> Result<bool, ViewError> {
+        self.node.reader.holds(observed).map_err(|error| ViewError::failed(&error))
     }
 
     /// Returns the revision at which a tenant was created, as published on this node.
-    pub fn tenant_created(&self, tenant: &TenantId) -> Option<Revision> {
-        self.reader.view().resident.created(tenant)
+    pub fn tenant_created(self, tenant: &TenantId) -> Option<Revision> {
+        self.node.reader.view().resident.created(tenant)
     }
 
     /// Returns the precondition that a write goes to the tenant that had its name at `revision`, if the cluster supports it.
-    pub fn same_tenant(&self, revision: Revision) -> Option<Precondition> {
-        let is_supported = self.active_version().is_some_and(|version| version >= since::OBSERVED_FACTS);
+    pub fn same_tenant(self, revision: Revision) -> Option<Precondition> {
+        let is_supported = self.node.active_version().is_some_and(|version| version >= since::OBSERVED_FACTS);
         is_supported.then_some(Precondition::TenantCreatedBy(revision))
     }
 
     /// Returns a role.
-    pub fn role(&self, source: &Source, tenant: &TenantId, role: &RoleId) -> Result<Listed<Option<Role>>, ViewError> {
+    pub fn role(self, source: &Source, tenant: &TenantId, role: &RoleId) -> Result<Listed<Option<Role>>, ViewError> {
         source.read(|past| past.role(tenant, role), |present| present.role(tenant, role))
     }
 
     /// Returns a grant.
     pub fn grant(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         grant: &GrantId,
@@ -124,32 +124,30 @@ impl Node {
     }
 
     /// Returns the lease configuration. Always reads the latest state, even for a historical `source`.
-    pub fn lease_configuration(&self, source: &Source) -> Result<Listed<Configuration>, ViewError> {
-        let found = self.reader.leases().map_err(|error| ViewError::failed(&error))?;
+    pub fn lease_configuration(self, source: &Source) -> Result<Listed<Configuration>, ViewError> {
+        let found = self.node.reader.leases().map_err(|error| ViewError::failed(&error))?;
         Ok(source.listed(found))
     }
 
     /// Returns a tenant. Reads the latest state for a historical `source`.
-    pub fn tenant(&self, source: &Source, tenant: &TenantId) -> Result<Listed<Option<Tenant>>, ViewError> {
+    pub fn tenant(self, source: &Source, tenant: &TenantId) -> Result<Listed<Option<Tenant>>, ViewError> {
         let found = |present: &LatestReader| present.tenant(tenant);
-        source.read(|_| self.reader.present().and_then(|present| found(&present)).map_err(HistoryError::from), found)
+        source
+            .read(|_| self.node.reader.present().and_then(|present| found(&present)).map_err(HistoryError::from), found)
     }
 
     /// Lists tenants. Reads the latest state for a historical `source`, because deleted tenants leave no history.
-    pub fn tenants(
-        &self,
-        source: &Source,
-        after: Option<&[u8]>,
-        max: usize,
-    ) -> Result<Listed<Page<Tenant>>, ViewError> {
+    pub fn tenants(self, source: &Source, after: Option<&[u8]>, max: usize) -> Result<Listed<Page<Tenant>>, ViewError> {
         let tenants = |present: &LatestReader| present.tenants(after, max);
-        source
-            .read(|_| self.reader.present().and_then(|present| tenants(&present)).map_err(HistoryError::from), tenants)
+        source.read(
+            |_| self.node.reader.present().and_then(|present| tenants(&present)).map_err(HistoryError::from),
+            tenants,
+        )
     }
 
     /// Lists roles.
     pub fn roles(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         after: Option<&[u8]>,
@@ -160,7 +158,7 @@ impl Node {
 
     /// Lists matching grants.
     pub fn grants(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         (filter, live_only): (&GrantFilter, bool),
@@ -175,7 +173,7 @@ impl Node {
 
     /// Lists grants by their labels and origin as well.
     pub fn select_grants(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         selection: GrantSelection<'_>,
@@ -189,13 +187,13 @@ impl Node {
     }
 
     /// Returns a lock.
-    pub fn lock(&self, source: &Source, tenant: &TenantId, lock: &LockId) -> Result<Listed<Option<Lock>>, ViewError> {
+    pub fn lock(self, source: &Source, tenant: &TenantId, lock: &LockId) -> Result<Listed<Option<Lock>>, ViewError> {
         source.read(|past| past.lock(tenant, lock), |present| present.lock(tenant, lock))
     }
 
     /// Lists locks.
     pub fn locks(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         after: Option<&[u8]>,
@@ -205,18 +203,13 @@ impl Node {
     }
 
     /// Returns a subject's risk score.
-    pub fn risk(
-        &self,
-        source: &Source,
-        tenant: &TenantId,
-        subject: &Object,
-    ) -> Result<Listed<Option<Risk>>, ViewError> {
+    pub fn risk(self, source: &Source, tenant: &TenantId, subject: &Object) -> Result<Listed<Option<Risk>>, ViewError> {
         source.read(|past| past.risk(tenant, subject), |present| present.risk(tenant, subject))
     }
 
     /// Lists risk scores.
     pub fn risks(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         after: Option<&[u8]>,
@@ -226,7 +219,7 @@ impl Node {
     }
 
     /// The schema of a tenant, if it has one.
-    pub fn schema(&self, source: &Source, tenant: &TenantId) -> Result<Listed<Option<StoredSchema>>, ViewError> {
+    pub fn schema(self, source: &Source, tenant: &TenantId) -> Result<Listed<Option<StoredSchema>>, ViewError> {
         source.read(|past| past.schema(tenant), |present| present.schema(tenant))
     }
 
@@ -237,7 +230,7 @@ impl Node {
 
     /// Lists matching relationships with their caveats and expiries.
     pub fn relationships(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         filter: &TupleFilter,
@@ -245,7 +238,7 @@ impl Node {
         max: usize,
     ) -> Result<Listed<Page<Tuple>>, ViewError> {
         // Without the index the read is slower, and has the same result.
-        let index = || self.reader.view_at(tenant, source.revision).ok()??.resident.tenant(tenant).cloned();
+        let index = || self.node.reader.view_at(tenant, source.revision).ok()??.resident.tenant(tenant).cloned();
         source.read(
             |past| past.relationships_with(tenant, filter, &index, after, max),
             |present| present.relationships_with(tenant, filter, &index, after, max),

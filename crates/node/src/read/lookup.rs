@@ -27,7 +27,7 @@ use portcullis_storage::state::{Stored, View};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::facets::Checks;
 use crate::quotas::quota::Load;
 use crate::read::check::CheckError;
 use crate::read::decide::DecideError;
@@ -161,21 +161,21 @@ pub struct Lookup {
     pool: Arc<WorkerPool>,
 }
 
-impl Node {
+impl Checks<'_> {
     /// Starts a lookup that returns at most `max` results: waits for a suitable version and collects the candidates.
     pub async fn lookup(
-        &self,
+        self,
         beginning: Beginning,
         tenant: &TenantId,
         (sought, max): (LookupQuery, usize),
         deadline: Instant,
     ) -> Result<Lookup, DecideError> {
-        self.charge(tenant, Load::Checks(1))?;
+        self.node.metering().charge(tenant, Load::Checks(1))?;
         let request = Request::new(tenant, sought);
         let lookup = match beginning {
             Beginning::First(freshness) => {
                 let served = self.standing(freshness, tenant, deadline).await?;
-                let now = served.then.unwrap_or_else(|| self.wall());
+                let now = served.then.unwrap_or_else(|| self.node.wall());
                 let lookup = self.lookup_on((served, now), request, deadline).await?;
                 if lookup.prepared.candidates.ids.len() >= max {
                     self.keep_lookup(&lookup, Revision::default());
@@ -190,7 +190,7 @@ impl Node {
                     if present.view.resident.created(tenant).is_none_or(|created| created > cursor.token.revision) {
                         return Err(CheckError::TenantMissing(tenant.clone()).into());
                     }
-                    lookup.present = Some((Arc::clone(&present.view), self.wall()));
+                    lookup.present = Some((Arc::clone(&present.view), self.node.wall()));
                     lookup.served = Served { view: lookup.served.view, token: lookup.served.token, ..present };
                 }
                 Lookup { next: lookup.prepared.candidates.ids.after(&cursor.after), ..lookup }
@@ -201,16 +201,16 @@ impl Node {
 
     /// Returns a lookup at the version and time of a cursor, from the cache if possible.
     async fn resume_lookup(
-        &self,
+        self,
         &Cursor { token, now, .. }: &Cursor,
         request: Arc<Request>,
         deadline: Instant,
     ) -> Result<Lookup, DecideError> {
-        let (past, tenant) = (self.past(token, deadline).await?, request.tenant.clone());
+        let (past, tenant) = (self.node.past(token, deadline).await?, request.tenant.clone());
         let erased = past.last_erasure(&tenant).map_err(ViewError::from)?;
         let erased = erased.ok_or_else(|| CheckError::TenantMissing(tenant.clone()))?;
-        let Some(prepared) = self.lookups.get(&request, (token.revision, now), erased) else {
-            let served = self.exactly(token, &tenant, deadline).await?;
+        let Some(prepared) = self.node.lookups.get(&request, (token.revision, now), erased) else {
+            let served = self.node.exactly(token, &tenant, deadline).await?;
             let lookup = self.lookup_on((served, now), request, deadline).await?;
             self.keep_lookup(&lookup, erased);
             return Ok(lookup);
@@ -228,32 +228,33 @@ impl Node {
     }
 
     /// Keeps a lookup for its next page. It reflects the erasures up to `erased`, and up to its own revision.
-    fn keep_lookup(&self, Lookup { prepared, served, .. }: &Lookup, erased: Revision) {
-        let is_rebuilt = served.then.is_some() && self.remade.may_hold(&served.view);
+    fn keep_lookup(self, Lookup { prepared, served, .. }: &Lookup, erased: Revision) {
+        let is_rebuilt = served.then.is_some() && self.node.remade.may_hold(&served.view);
         let view_bytes = if is_rebuilt { served.view.resident.bytes_estimate() } else { 0 };
-        self.lookups.put(prepared, erased, usize::try_from(view_bytes).unwrap_or(usize::MAX / 2));
+        self.node.lookups.put(prepared, erased, usize::try_from(view_bytes).unwrap_or(usize::MAX / 2));
     }
 
     /// Starts a lookup at a given version and time.
     async fn lookup_on(
-        &self,
+        self,
         (served, now): (Served, Clock),
         request: Arc<Request>,
         deadline: Instant,
     ) -> Result<Lookup, DecideError> {
-        let candidates =
-            request.evaluate((&self.pool, deadline), (&served.view, now), |sought, stored, now, budget| {
-                sought.candidates((stored, None), now, budget)
-            });
+        let candidates = request.evaluate(
+            (&self.node.process.pool, deadline),
+            (&served.view, now),
+            |sought, stored, now, budget| sought.candidates((stored, None), now, budget),
+        );
         let candidates = candidates.await?;
         let prepared = Prepared::new(request, (Arc::clone(&served.view), now), candidates);
         Ok(self.begin_lookup(Arc::new(prepared), served, deadline))
     }
 
-    fn begin_lookup(&self, prepared: Arc<Prepared>, served: Served, deadline: Instant) -> Lookup {
+    fn begin_lookup(self, prepared: Arc<Prepared>, served: Served, deadline: Instant) -> Lookup {
         Lookup {
             prepared,
-            token: Token { group: self.group_id(), revision: served.view.revision },
+            token: Token { group: self.node.group_id(), revision: served.view.revision },
             served,
             present: None,
             dropped: 0,
@@ -264,13 +265,13 @@ impl Node {
             batch: BATCH_MAX,
             is_done: false,
             deadline,
-            pool: Arc::clone(&self.pool),
+            pool: Arc::clone(&self.node.process.pool),
         }
     }
 
     /// Returns the next batch of results in id order, with the wildcard last; `None` at the end. Unless the batch is sent
     /// immediately, it must be revalidated with its guard.
-    pub async fn found(&self, lookup: &mut Lookup) -> Result<Option<(Vec<Found>, LookupGuard)>, DecideError> {
+    pub async fn found(self, lookup: &mut Lookup) -> Result<Option<(Vec<Found>, LookupGuard)>, DecideError> {
         while lookup.left > 0 {
             // Boxed so that it does not enlarge the future of every result.
             let found = Box::pin(lookup.next_batch()).await?;
@@ -287,7 +288,7 @@ impl Node {
 
     /// Returns the part of a batch that may be sent now, and its guard.
     async fn settle_batch(
-        &self,
+        self,
         lookup: &mut Lookup,
         mut found: Vec<Found>,
     ) -> Result<(Vec<Found>, LookupGuard), DecideError> {
@@ -314,19 +315,22 @@ impl Node {
 
     /// Like [`Node::prove_fresh`], but also records the read watermark if the read is served under the lease.
     pub(crate) async fn standing(
-        &self,
+        self,
         freshness: Freshness,
         tenant: &TenantId,
         deadline: Instant,
     ) -> Result<Served, DecideError> {
         if !matches!(freshness, Freshness::Linearizable | Freshness::FailClosed) {
-            return self.view(freshness, tenant, deadline).await;
+            return self.node.view(freshness, tenant, deadline).await;
         }
         loop {
-            let Ok((began, _)) = self.group.begin_read() else { return Ok(self.view_without_lease(deadline).await?) };
+            let Ok((began, _)) = self.node.group.begin_read() else {
+                return Ok(self.node.view_without_lease(deadline).await?);
+            };
             let waited = self
+                .node
                 .group
-                .unless_cut_off(self.group.wait_registered(&began, deadline))
+                .unless_cut_off(self.node.group.wait_registered(&began, deadline))
                 .await
                 .map_err(ViewError::from)?;
             if let Some(view) = waited {

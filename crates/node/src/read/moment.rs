@@ -9,6 +9,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use portcullis_machine::command::RevokeGrants;
 use portcullis_model::{Revision, Timestamp, Token};
 use portcullis_storage::state::{Moment, ReadLimits};
 use tokio::time::Instant;
@@ -16,7 +17,6 @@ use tokio::time::Instant;
 use crate::node::Node;
 use crate::read::past::blocking;
 use crate::read::view::ViewError;
-use crate::write::write_request::Action;
 
 impl Node {
     /// Returns the consistency token for a timestamp.
@@ -47,7 +47,7 @@ impl Node {
         // A time between the last restored change and the restore is unknown. A restore's first change follows its
         // membership entry, and that follows the skipped revisions.
         if let Some(next) = next.await? {
-            self.check_not_skipped(Revision(next.0.saturating_sub(2)))?;
+            self.history().check_not_skipped(Revision(next.0.saturating_sub(2)))?;
         }
         Ok(Token { group: self.group_id(), revision: moment.last })
     }
@@ -64,8 +64,8 @@ impl Node {
         let passed = time.plus_ms(2 * now.error_ms + 1);
         let left = Duration::from_millis(u64::try_from(passed.0.saturating_sub(now.reading.0)).unwrap_or(0));
         tokio::time::sleep_until((Instant::now() + left).min(deadline)).await;
-        let nothing = self.internal_write_request(Action::RevokeGrants(BTreeSet::new()));
-        let written = self.write(nothing, deadline).await;
+        let nothing = self.writes().internal_write_request(RevokeGrants { ids: BTreeSet::new() });
+        let written = self.writes().write(nothing, deadline).await;
         let written = written.map_err(|why| ViewError::TimeNotSettled { asked: time, why })?;
         Ok(self.group.wait_published(written.revision.0, deadline).await?)
     }

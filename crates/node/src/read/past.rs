@@ -92,7 +92,7 @@ impl Node {
     pub(crate) async fn past(&self, token: Token, deadline: Instant) -> Result<HistoricalReader, ViewError> {
         let revision = self.check_group(token)?;
         self.group.unless_cut_off(self.group.wait_published(revision.0, deadline)).await?;
-        self.check_not_skipped(revision)?;
+        self.history().check_not_skipped(revision)?;
         Ok(self.reader.past(revision))
     }
 

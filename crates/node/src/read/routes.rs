@@ -6,20 +6,20 @@ use portcullis_model::{Route, RouteTable, TenantId};
 use portcullis_storage::resident::TenantOverlay;
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::facets::Checks;
 use crate::read::check::CheckError;
 use crate::read::decide::{DecideError, Evaluated, ReadContext};
 use crate::read::list::{Listed, Source};
 use crate::read::view::{Freshness, Served, ViewError};
 
-impl Node {
+impl Checks<'_> {
     /// Lists a tenant's route rules.
-    pub fn route_rules(&self, source: &Source, tenant: &TenantId) -> Result<Listed<Vec<Route>>, ViewError> {
+    pub fn route_rules(self, source: &Source, tenant: &TenantId) -> Result<Listed<Vec<Route>>, ViewError> {
         source.read(|past| past.routes(tenant), |present| present.routes(tenant))
     }
 
     /// Returns a version whose route rules reflect every write that was acknowledged before the call.
-    pub async fn current_routes(&self, tenant: &TenantId, deadline: Instant) -> Result<Served, DecideError> {
+    pub async fn current_routes(self, tenant: &TenantId, deadline: Instant) -> Result<Served, DecideError> {
         // The caller revalidates, with `revalidate_routes`, once it knows that the request is allowed.
         let evaluate = |read_context: &ReadContext<'_>| {
             settled(read_context, tenant).map(|_| Evaluated { value: (), allows: false })
@@ -28,7 +28,7 @@ impl Node {
     }
 
     /// Returns whether the rules of a version from [`Node::current_routes`] are still in force.
-    pub fn revalidate_routes(&self, served: &Served, tenant: &TenantId) -> bool {
+    pub fn revalidate_routes(self, served: &Served, tenant: &TenantId) -> bool {
         self.revalidate(served, tenant, |read_context| {
             settled(read_context, tenant).is_ok_and(|routes| Some(routes) == served.routes(tenant))
         })

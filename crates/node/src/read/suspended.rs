@@ -8,16 +8,16 @@ use portcullis_eval::{self as eval, Bounds, Budget};
 use portcullis_model::{Grant, GrantId, GrantState, TenantId, Token};
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::facets::Checks;
 use crate::read::check::CheckError;
 use crate::read::decide::DecideError;
 use crate::read::list::Source;
 use crate::read::over::over;
 
-impl Node {
+impl Checks<'_> {
     /// Returns the ids of those `grants`, read from `source`, that are active and suspended at its revision.
     pub async fn suspended(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         grants: &[Grant],
@@ -26,14 +26,14 @@ impl Node {
         let active: Vec<Grant> = grants.iter().filter(|grant| grant.state == GrantState::Active).cloned().collect();
         // Fast path: most tenants have no locks.
         if active.is_empty()
-            || (self.locks(source, tenant, None, 1)?.found.items.is_empty()
-                && self.deactivations(source, tenant, None, 1)?.found.items.is_empty())
+            || (self.node.reads().locks(source, tenant, None, 1)?.found.items.is_empty()
+                && self.node.reads().deactivations(source, tenant, None, 1)?.found.items.is_empty())
         {
             return Ok(BTreeSet::new());
         }
-        let token = Token { group: self.group_id(), revision: source.revision() };
-        let served = self.exactly(token, tenant, deadline).await?;
-        let (now, of) = (served.then.unwrap_or_else(|| self.wall()), tenant.clone());
+        let token = Token { group: self.node.group_id(), revision: source.revision() };
+        let served = self.node.exactly(token, tenant, deadline).await?;
+        let (now, of) = (served.then.unwrap_or_else(|| self.node.wall()), tenant.clone());
         let look = async move {
             let Some(stored) = served.view.tenant(&of) else { return Ok(BTreeSet::new()) };
             let is_late = || Instant::now() >= deadline;
@@ -47,7 +47,7 @@ impl Node {
                 suspended.collect::<Result<BTreeSet<GrantId>, eval::Error>>()
             })
         };
-        let found: Result<BTreeSet<GrantId>, CheckError> = self.pool.run(tenant, deadline, look).await?;
+        let found: Result<BTreeSet<GrantId>, CheckError> = self.node.process.pool.run(tenant, deadline, look).await?;
         Ok(found?)
     }
 }

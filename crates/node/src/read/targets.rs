@@ -4,19 +4,19 @@ use portcullis_machine::elevation::{Mirror, Target};
 use portcullis_model::{Grant, GrantId, Label, TenantId};
 use portcullis_storage::state::Page;
 
-use crate::node::Node;
+use crate::facets::Reads;
 use crate::read::list::Source;
 use crate::read::view::ViewError;
 
-impl Node {
+impl Reads<'_> {
     /// Returns a tenant's targets, ordered by id.
-    pub fn targets(&self, source: &Source, tenant: &TenantId) -> Result<Vec<Target>, ViewError> {
+    pub fn targets(self, source: &Source, tenant: &TenantId) -> Result<Vec<Target>, ViewError> {
         Ok(source.read(|past| past.targets(tenant), |present| present.targets(tenant))?.found)
     }
 
     /// Returns the progress of a grant in a target; `None` if it is not there.
     pub fn mirror(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         target: &Label,
@@ -29,7 +29,7 @@ impl Node {
 
     /// Lists the grants that may be present in a target, ordered by id.
     pub fn mirrored_grants(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         target: &Label,

@@ -4,7 +4,7 @@ use portcullis_eval::{self as eval, Budget, Step};
 use portcullis_model::TenantId;
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::facets::Checks;
 use crate::quotas::quota::Load;
 use crate::read::check::{Answer, CheckError, CheckQuery, answer, eval_context, query};
 use crate::read::decide::{DecideError, Evaluated, ReadContext};
@@ -25,16 +25,16 @@ pub struct Traced {
     pub truncated: bool,
 }
 
-impl Node {
+impl Checks<'_> {
     /// Evaluates one check like [`Node::check`], and returns its trace.
     pub async fn trace(
-        &self,
+        self,
         freshness: Freshness,
         tenant: &TenantId,
         question: &CheckQuery,
         deadline: Instant,
     ) -> Result<(Traced, Served), DecideError> {
-        self.charge(tenant, Load::Checks(1))?;
+        self.node.metering().charge(tenant, Load::Checks(1))?;
         let evaluate = |read_context: &ReadContext<'_>| {
             let traced = self.evaluate_traced(read_context, tenant, question, deadline)?;
             Ok(Evaluated { allows: traced.answer.is_guarded(), value: traced })
@@ -45,13 +45,13 @@ impl Node {
     /// Evaluates a batch like [`Node::check_all`], and returns the trace of each check that succeeded. Returns `None`
     /// if a trace is incomplete, or if all together are too large.
     pub async fn trace_all(
-        &self,
+        self,
         freshness: Freshness,
         tenant: &TenantId,
         questions: &[CheckQuery],
         deadline: Instant,
     ) -> Result<Option<(Vec<Result<Answer, CheckError>>, Vec<Option<Step>>, Served)>, DecideError> {
-        self.charge(tenant, Load::Checks(questions.len() as u64))?;
+        self.node.metering().charge(tenant, Load::Checks(questions.len() as u64))?;
         let evaluate = |read_context: &ReadContext<'_>| {
             let (mut answers, mut steps, mut count) = (Vec::new(), Vec::new(), 0);
             for question in questions {
@@ -74,7 +74,7 @@ impl Node {
     }
 
     fn evaluate_traced(
-        &self,
+        self,
         read_context: &ReadContext<'_>,
         tenant: &TenantId,
         question: &CheckQuery,
@@ -84,7 +84,7 @@ impl Node {
         let extended = read_context.contextual.overlay((stored, overlay), &question.contextual)?;
         let overlay = extended.as_deref().or(overlay);
         let is_late = || Instant::now() >= deadline;
-        let (now, budget) = (eval_context(read_context.now(self), &question.context), Budget::new(&is_late));
+        let (now, budget) = (eval_context(read_context.now(self.node), &question.context), Budget::new(&is_late));
         let traced = over!(stored, overlay, |snapshot| eval::trace(snapshot, query(question), now, &budget));
         let eval::Traced { outcome, step, truncated } = traced?;
         Ok(Traced { answer: answer(read_context, outcome)?, step, truncated })

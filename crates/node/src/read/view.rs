@@ -241,7 +241,7 @@ impl Node {
     pub async fn prove_fresh(&self, deadline: Instant) -> Result<Served, ViewError> {
         loop {
             let Ok((began, _)) = self.group.begin_read() else { return self.view_without_lease(deadline).await };
-            let asked = self.clock.read();
+            let asked = self.process.clock.read();
             if self.group.unless_cut_off(self.group.wait_registered(&began, deadline)).await?.is_some() {
                 self.was_fresh(asked);
                 return Ok(self.newest(ServedBy::Lease));
@@ -257,7 +257,7 @@ impl Node {
     pub(crate) async fn at_least(&self, token: Token, deadline: Instant) -> Result<Served, ViewError> {
         let revision = self.check_group(token)?;
         self.group.unless_cut_off(self.group.wait_published(revision.0, deadline)).await?;
-        self.check_not_lost(revision)?;
+        self.history().check_not_lost(revision)?;
         Ok(self.newest(ServedBy::Nothing))
     }
 
@@ -270,12 +270,12 @@ impl Node {
     pub(crate) fn age(&self) -> Duration {
         let last_fresh = *self.last_fresh.borrow();
         // A clock that went backwards proves nothing about the age.
-        self.clock.read().eager_since(&last_fresh).unwrap_or(Duration::MAX)
+        self.process.clock.read().eager_since(&last_fresh).unwrap_or(Duration::MAX)
     }
 
     /// Returns a version proven fresh by a read index from the leader, for a node without a lease.
     pub(crate) async fn view_without_lease(&self, deadline: Instant) -> Result<Served, ViewError> {
-        let asked = self.clock.read();
+        let asked = self.process.clock.read();
         let fresh = self.group.unless_cut_off(self.group.wait_fresh(deadline)).await;
         fresh.map_err(|error| if self.cluster().is_some() { error } else { ReadError::NoCluster })?;
         self.was_fresh(asked);
@@ -295,7 +295,7 @@ impl Node {
     /// Records when the replica was known to be up to date. Proofs may finish out of order, so an older one never
     /// replaces a newer one.
     fn was_fresh(&self, asked: Reading) {
-        let now = self.clock.read();
+        let now = self.process.clock.read();
         self.last_fresh.send_if_modified(|known| {
             // If the clock has gone backwards, the stored reading is meaningless.
             let is_older = known.eager_since(&asked).is_some() && now.eager_since(known).is_some();

@@ -9,11 +9,10 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::node::Node;
 use crate::write::fair_queue::{FairQueue, Overloaded, Places, Turn};
 
 /// The number of checks that justifies moving to another thread, which costs about as much as a few checks.
-const LONG: usize = 64;
+pub(crate) const LONG: usize = 64;
 
 const ONE: Turn = Turn { places: 1, urgent: false };
 
@@ -26,7 +25,7 @@ pub(crate) struct WorkerPool {
 
 impl WorkerPool {
     /// Returns the thread count: one per CPU, which a single tenant may use, plus one for another tenant.
-    fn threads() -> usize {
+    pub(crate) fn threads() -> usize {
         available_parallelism().map_or(1, NonZeroUsize::get) + 1
     }
 
@@ -66,23 +65,5 @@ impl WorkerPool {
                 Err(_) => Err(Overloaded(tenant.clone())),
             },
         }
-    }
-}
-
-impl Node {
-    /// Returns the number of threads that the worker pool needs.
-    pub fn worker_threads() -> usize {
-        WorkerPool::threads()
-    }
-
-    /// Runs work that amounts to `checks` checks: inline if they are few, otherwise on the worker pool.
-    pub async fn run_on_worker_pool<T: Send + 'static>(
-        &self,
-        tenant: &TenantId,
-        deadline: Instant,
-        checks: usize,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> Result<T, Overloaded> {
-        if checks < LONG { Ok(work.await) } else { self.pool.run(tenant, deadline, work).await }
     }
 }

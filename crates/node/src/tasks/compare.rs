@@ -83,11 +83,9 @@ async fn hash_of(node: &Arc<Node>, member: &NodeStatus, revision: Revision) -> O
         return node.state_hash(revision);
     }
     let message = codec::encode(&Message::StateHash(revision));
-    let answer = node.group.call(member.id, &member.peer, message, node.config.timing.query_timeout()).await.ok()?;
-    match codec::decode(&answer).ok()? {
-        Answer::StateHash(hash) => hash.map(Sum::from_bytes),
-        _ => None,
-    }
+    let answer =
+        node.group.call(member.id, &member.peer, message, node.process.config.timing.query_timeout()).await.ok()?;
+    if let Answer::StateHash(hash) = codec::decode(&answer).ok()? { hash.map(Sum::from_bytes) } else { None }
 }
 
 /// Bisects for the first revision at which two states differ, within the history that both nodes keep. Diverged states

@@ -13,6 +13,7 @@ use portcullis_storage::state::{ErasureCount, ErasureSubscription, InUse, Subjec
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::facets::History;
 use crate::node::Node;
 use crate::read::past::blocking;
 use crate::read::view::{Freshness, ViewError};
@@ -90,20 +91,20 @@ impl Erasing {
     }
 }
 
-impl Node {
+impl History<'_> {
     /// Scans the next batch and returns what to write. Fails while the subject is in use, after scanning on for the other
     /// references. Its not-before time is dropped, which makes older credentials valid again, only if `forgets_not_before` is set.
     pub async fn erase(
-        &self,
+        self,
         subject: Object,
         erasing: Erasing,
         forgets_not_before: bool,
         deadline: Instant,
     ) -> Result<ErasureStep, ErasureError> {
-        self.source(Freshness::Linearizable, deadline).await?;
+        self.node.reads().source(Freshness::Linearizable, deadline).await?;
         let (mut blockers, mut after) = (Blockers::default(), erasing.after.clone());
         loop {
-            let (reader, whom, began) = (self.reader.clone(), subject.clone(), Instant::now());
+            let (reader, whom, began) = (self.node.reader.clone(), subject.clone(), Instant::now());
             let mut found = blocking(move || Ok(reader.named_in(&whom, after.as_deref())?)).await?;
             if found.needs_upgrade {
                 return Err(ErasureError::NeedsUpgrade(subject));
@@ -125,25 +126,25 @@ impl Node {
     }
 
     /// Returns the count by which a cache recognizes records that an erasure may have rewritten since it read them.
-    pub fn erasure_count(&self) -> ErasureCount {
-        self.reader.erasure_count()
+    pub fn erasure_count(self) -> ErasureCount {
+        self.node.reader.erasure_count()
     }
 
     /// Starts collecting the subjects that are erased.
-    pub fn subscribe_to_erasures(&self) -> ErasureSubscription {
-        self.reader.subscribe_to_erasures()
+    pub fn subscribe_to_erasures(self) -> ErasureSubscription {
+        self.node.reader.subscribe_to_erasures()
     }
 
     /// Waits until every member that answers has published a revision. A watch or a read at an earlier revision does not wait for
     /// later entries, so a node that lags would still return an erased name.
-    pub async fn await_members(&self, revision: Revision, deadline: Instant) {
-        let members = self.group_status().nodes;
-        let peers = members.iter().filter(|member| member.id != self.id()).map(async |member| {
-            while self.fetch_status(member).await.is_some_and(|about| about.visible < revision.0) {
+    pub async fn await_members(self, revision: Revision, deadline: Instant) {
+        let members = self.node.group_status().nodes;
+        let peers = members.iter().filter(|member| member.id != self.node.id()).map(async |member| {
+            while self.node.fetch_status(member).await.is_some_and(|about| about.visible < revision.0) {
                 tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
             }
         });
-        let all = futures::future::join(self.group.wait_published(revision.0, deadline), join_all(peers));
+        let all = futures::future::join(self.node.group.wait_published(revision.0, deadline), join_all(peers));
         // The erasure is committed, so a node that is too slow is treated like one that is down.
         let _ = tokio::time::timeout_at(deadline, all).await;
     }
@@ -156,7 +157,7 @@ pub(crate) async fn purge_erased_subjects(node: Weak<Node>) {
     loop {
         looks.tick().await;
         let Some(node) = node.upgrade() else { return };
-        node.erase_refused_calls();
+        node.auth().erase_refused_calls();
         match node.reader.unpurged_erasure() {
             Ok(Some(erased)) => clean(&node, erased).await,
             Ok(None) => {}

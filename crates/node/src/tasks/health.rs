@@ -5,7 +5,7 @@
 //! A leader whose wall clock deviates from the majority uses the confirmed time and transfers leadership.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -19,8 +19,8 @@ use tokio::time::Instant;
 use crate::admin::recovery;
 use crate::admin::split::Withheld;
 use crate::config::ClockSync;
+use crate::facets::Monitor;
 use crate::node::Node;
-use crate::tasks::certificate_alarms::CertificateTimes;
 use crate::tasks::issuer_alarms::IssuerAlarms;
 use crate::tasks::target_alarms::TargetScan;
 
@@ -197,10 +197,6 @@ pub struct LowDisk {
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     seen: Mutex<Seen>,
-    /// When the node's certificate expires, if it has one.
-    certificate_ends: Mutex<Option<Timestamp>>,
-    certificate_times: Mutex<CertificateTimes>,
-    issuers: OnceLock<IssuerAlarms>,
     backup_failure: Mutex<Option<String>>,
     archive_failure: Mutex<Option<String>>,
     target_alarm: Mutex<Option<Alarm>>,
@@ -231,60 +227,43 @@ fn certificate_alarm(ends: Timestamp, now: Timestamp) -> Option<Alarm> {
     (left_ms < CERTIFICATE_LEFT_MS_MIN).then_some(Alarm::CertificateEnds { hours: left_ms.div_euclid(HOUR_MS) })
 }
 
-impl Node {
+impl Monitor<'_> {
     /// Returns the free space on the data folder's disk, in bytes; `None` until it has been measured.
-    pub fn disk_free_bytes(&self) -> Option<u64> {
-        self.health.seen().free_bytes
+    pub fn disk_free_bytes(self) -> Option<u64> {
+        self.node.health.seen().free_bytes
     }
 
     /// Returns the estimated size of the in-memory index, in bytes.
-    pub fn resident_bytes(&self) -> u64 {
-        self.reader.view().resident.bytes_estimate()
+    pub fn resident_bytes(self) -> u64 {
+        self.node.reader.view().resident.bytes_estimate()
     }
 
     /// Returns the number of tenants whose relationships are only on disk.
-    pub fn spilled_tenants(&self) -> u64 {
-        self.reader.view().resident.spilled() as u64
-    }
-
-    /// Returns when this node's certificate expires, if it has one.
-    pub fn certificate_ends(&self) -> Option<Timestamp> {
-        *self.health.certificate_ends.lock().expect("INVARIANT: nothing panics while holding it")
-    }
-
-    /// Records when this node's certificate expires.
-    pub fn set_certificate_ends(&self, ends: Timestamp) {
-        *self.health.certificate_ends.lock().expect("INVARIANT: nothing panics while holding it") = Some(ends);
-    }
-
-    /// Records the validity of the certificates that only an operator can replace.
-    pub fn set_certificate_times(&self, times: CertificateTimes) {
-        *self.health.certificate_times.lock().expect("INVARIANT: nothing panics while holding it") = times;
-    }
-
-    /// Adds the issuers' alarms to this node's. Only the first call has an effect: all listeners share their issuers.
-    pub fn set_issuer_alarms(&self, alarms: IssuerAlarms) {
-        self.health.issuers.get_or_init(|| alarms);
+    pub fn spilled_tenants(self) -> u64 {
+        self.node.reader.view().resident.spilled() as u64
     }
 
     /// Raises or clears the alarm about scheduled backups.
-    pub fn set_backup_failure(&self, cause: Option<String>) {
-        *self.health.backup_failure.lock().expect("INVARIANT: nothing panics while holding it") = cause;
+    pub fn set_backup_failure(self, cause: Option<String>) {
+        *self.node.health.backup_failure.lock().expect("INVARIANT: nothing panics while holding it") = cause;
     }
 
     /// Raises or clears the alarm about the change archive.
-    pub fn set_archive_failure(&self, cause: Option<String>) {
-        *self.health.archive_failure.lock().expect("INVARIANT: nothing panics while holding it") = cause;
+    pub fn set_archive_failure(self, cause: Option<String>) {
+        *self.node.health.archive_failure.lock().expect("INVARIANT: nothing panics while holding it") = cause;
     }
 
     /// Returns this node's active alarms.
-    pub fn alarms(&self) -> Vec<Alarm> {
-        let (seen, reserve_bytes) = (self.health.seen(), self.config.disk_reserve_bytes);
-        let certificates = *self.health.certificate_times.lock().expect("INVARIANT: nothing panics while holding it");
+    pub fn alarms(self) -> Vec<Alarm> {
+        let (seen, reserve_bytes) = (self.node.health.seen(), self.node.process.config.disk_reserve_bytes);
+        let certificates =
+            *self.node.process.certificate_times.lock().expect("INVARIANT: nothing panics while holding it");
         let disk = seen.free_bytes.filter(|free| *free < reserve_bytes);
-        let (used_bytes, budget_bytes) = (self.resident_bytes(), self.config.memory_budget_bytes);
-        let archive = self.health.archive_failure.lock().expect("INVARIANT: nothing panics while holding it").clone();
-        let backup = self.health.backup_failure.lock().expect("INVARIANT: nothing panics while holding it").clone();
+        let (used_bytes, budget_bytes) = (self.resident_bytes(), self.node.process.config.memory_budget_bytes);
+        let archive =
+            self.node.health.archive_failure.lock().expect("INVARIANT: nothing panics while holding it").clone();
+        let backup =
+            self.node.health.backup_failure.lock().expect("INVARIANT: nothing panics while holding it").clone();
         [
             disk.map(|free_bytes| Alarm::DiskReserve { free_bytes, reserve_bytes }),
             (used_bytes > budget_bytes).then_some(Alarm::MemoryBudget { used_bytes, budget_bytes }),
@@ -292,43 +271,44 @@ impl Node {
             Some(self.spilled_tenants())
                 .filter(|tenants| *tenants > 0)
                 .map(|tenants| Alarm::TenantsSpilled { tenants }),
-            self.certificate_ends().and_then(|ends| certificate_alarm(ends, self.wall().reading)),
-            self.reader
+            self.node.process().certificate_ends().and_then(|ends| certificate_alarm(ends, self.node.wall().reading)),
+            self.node
+                .reader
                 .broken_invariant()
-                .filter(|(_, at)| self.wall().reading < at.plus_ms(INVARIANT_ALARM_MS))
+                .filter(|(_, at)| self.node.wall().reading < at.plus_ms(INVARIANT_ALARM_MS))
                 .map(|(revision, _)| Alarm::InvariantBroken { revision }),
-            match self.withheld() {
+            match self.node.process().withheld() {
                 Some(Withheld::Split(cause)) => Some(Alarm::ClusterSplit { cause }),
                 Some(Withheld::Asking) | None => None,
             },
             backup.map(|cause| Alarm::BackupFailed { cause }),
             archive.map(|cause| Alarm::ArchiveFailed { cause }),
-            self.health.target_alarm.lock().expect("INVARIANT: nothing panics while holding it").clone(),
+            self.node.health.target_alarm.lock().expect("INVARIANT: nothing panics while holding it").clone(),
         ]
         .into_iter()
         .flatten()
-        .chain(self.time_alarms())
-        .chain(certificates.alarms(self.wall().reading))
-        .chain(self.health.issuers.get().into_iter().flat_map(IssuerAlarms::raised))
+        .chain(self.node.time_alarms())
+        .chain(certificates.alarms(self.node.wall().reading))
+        .chain(self.node.process.issuers.get().into_iter().flat_map(IssuerAlarms::raised))
         .collect()
     }
 
     /// Returns an alarm for the clock status that the OS reports, unless that is ignored.
-    fn clock_alarm(&self) -> Option<Alarm> {
-        match self.config.clock_sync {
+    fn clock_alarm(self) -> Option<Alarm> {
+        match self.node.process.config.clock_sync {
             ClockSync::Ignore => None,
             ClockSync::Warn | ClockSync::Require => {
-                clock_alarm(self.health.seen().wall_error, self.config.max_clock_error_ms)
+                clock_alarm(self.node.health.seen().wall_error, self.node.process.config.max_clock_error_ms)
             }
         }
     }
 
     /// Returns why the clock makes the node not ready, if a synchronised clock is required.
-    pub fn unready_clock(&self) -> Option<String> {
-        if self.config.clock_sync != ClockSync::Require {
+    pub fn unready_clock(self) -> Option<String> {
+        if self.node.process.config.clock_sync != ClockSync::Require {
             return None;
         }
-        match (self.clock_alarm(), self.clock.wall_error()) {
+        match (self.clock_alarm(), self.node.process.clock.wall_error()) {
             (Some(alarm), _) => Some(alarm.to_string()),
             (None, WallError::Unknown) => {
                 Some("CLOCK_UNKNOWN: this machine does not report whether its clock is synchronised".to_owned())
@@ -338,8 +318,8 @@ impl Node {
     }
 
     /// Returns a voter that this leader knows to be low on disk space.
-    pub(crate) fn low_disk(&self) -> Option<LowDisk> {
-        self.health.seen().low_disk
+    pub(crate) fn low_disk(self) -> Option<LowDisk> {
+        self.node.health.seen().low_disk
     }
 }
 
@@ -352,14 +332,16 @@ pub(crate) async fn monitor_health(node: Weak<Node>) {
         looks.tick().await;
         let Some(node) = node.upgrade() else { return };
         node.accounts.close(|tenant| node.reader.view().resident.tenant(tenant).is_none());
-        let before = node.clock_alarm();
+        let before = node.monitor().clock_alarm();
         let seen = look(&node).await;
         node.health.see(seen);
-        node.uses.keep(node.wall().reading);
+        node.process.uses.keep(node.wall().reading);
         recovery::go_on(&node).await;
         // The error grows at every check, so only a new kind of alarm is logged.
         let kind_before = before.as_ref().map(std::mem::discriminant);
-        if let Some(alarm) = node.clock_alarm().filter(|alarm| kind_before != Some(std::mem::discriminant(alarm))) {
+        if let Some(alarm) =
+            node.monitor().clock_alarm().filter(|alarm| kind_before != Some(std::mem::discriminant(alarm)))
+        {
             tracing::warn!(%alarm, "this machine's clock is unreliable");
         }
         if let Some(by_ms) = node.clock_deviation_ms().filter(|_| node.group_status().leads) {
@@ -372,7 +354,7 @@ pub(crate) async fn monitor_health(node: Weak<Node>) {
 }
 
 async fn look(node: &Arc<Node>) -> Seen {
-    let (free_bytes, wall_error) = (free_bytes(&node.config.data_dir), node.clock.wall_error());
+    let (free_bytes, wall_error) = (free_bytes(&node.process.config.data_dir), node.process.clock.wall_error());
     let status = node.group_status();
     if !status.leads {
         return Seen { free_bytes, wall_error, ..Seen::default() };
@@ -382,7 +364,7 @@ async fn look(node: &Arc<Node>) -> Seen {
     let own = free_bytes.map(|free_bytes| LowDisk {
         node: node.id(),
         free_bytes,
-        reserve_bytes: node.config.disk_reserve_bytes,
+        reserve_bytes: node.process.config.disk_reserve_bytes,
     });
     let disks = heard.iter().filter_map(|heard| heard.disk).chain(own);
     node.raise_version(heard.iter().map(|heard| heard.command_version)).await;
@@ -422,7 +404,7 @@ async fn hear(node: &Arc<Node>, member: &NodeStatus) -> Heard {
 }
 
 async fn hand_over(node: &Arc<Node>) {
-    if let Err(error) = node.transfer_leader(None, Instant::now() + HAND_OVER_TIMEOUT).await {
+    if let Err(error) = node.admin().transfer_leader(None, Instant::now() + HAND_OVER_TIMEOUT).await {
         tracing::warn!(%error, "leadership transfer failed");
     }
 }

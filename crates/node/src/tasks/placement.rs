@@ -16,12 +16,12 @@ use portcullis_model::{NodeId, Region};
 use tokio::time::Instant;
 
 use crate::admin::administer::LEADER_PAUSE;
+use crate::facets::Admin;
 use crate::internal::Message;
 use crate::node::Node;
 use crate::read::list::{Listed, Source};
 use crate::read::view::ViewError;
 use crate::write::propose::WriteError;
-use crate::write::write_request::Action;
 pub(crate) use policy::rank;
 use policy::{Candidate, Policy};
 
@@ -37,33 +37,33 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1_800);
 const WIDE_AREA_LEASE_LENGTH: Duration = Duration::from_secs(5);
 const WIDE_AREA_LEASE_RENEWAL: Duration = Duration::from_millis(250);
 
-impl Node {
+impl Admin<'_> {
     /// Returns the regions in which the leader should be, best first.
-    pub fn leader_preference(&self, source: &Source) -> Result<Listed<Vec<Region>>, ViewError> {
-        Ok(source.listed(self.reader.leader_preference().map_err(|error| ViewError::failed(&error))?))
+    pub fn leader_preference(self, source: &Source) -> Result<Listed<Vec<Region>>, ViewError> {
+        Ok(source.listed(self.node.reader.leader_preference().map_err(|error| ViewError::failed(&error))?))
     }
 
     /// Gives a new wide-area cluster its recommended lease settings. Does nothing at other timings, or once leases were configured.
-    pub async fn configure_wide_area_leases(&self, deadline: Instant) -> Result<(), WriteError> {
-        let leases = self.reader.leases().map_err(|error| WriteError::Failed(error.to_string()))?;
-        if self.config.timing.heartbeat <= Timing::LAN.heartbeat || leases.changed_at() != 0 {
+    pub async fn configure_wide_area_leases(self, deadline: Instant) -> Result<(), WriteError> {
+        let leases = self.node.reader.leases().map_err(|error| WriteError::Failed(error.to_string()))?;
+        if self.node.process.config.timing.heartbeat <= Timing::LAN.heartbeat || leases.changed_at() != 0 {
             return Ok(());
         }
         let (length, renewal) = (Some(WIDE_AREA_LEASE_LENGTH), Some(WIDE_AREA_LEASE_RENEWAL));
         let change = ConfigureLeases { length, renewal, ..ConfigureLeases::default() };
-        self.write(self.internal_write_request(Action::ConfigureLeases(change)), deadline).await.map(|_| ())
+        self.node.writes().write(self.node.writes().internal_write_request(change), deadline).await.map(|_| ())
     }
 
     /// Waits briefly for a learner to respond and catch up, and otherwise returns why it must not vote: commits would
     /// wait for it. A node that is not a learner of this leader passes, and is left to the membership change.
-    pub(crate) async fn check_promotable(&self, id: NodeId) -> Result<(), String> {
-        let (deadline, needed) = (Instant::now() + CATCH_UP_TIMEOUT, self.group.status().last_log);
+    pub(crate) async fn check_promotable(self, id: NodeId) -> Result<(), String> {
+        let (deadline, needed) = (Instant::now() + CATCH_UP_TIMEOUT, self.node.group.status().last_log);
         let mut has_answered = false;
         loop {
-            let status = self.group.status();
+            let status = self.node.group.status();
             let learner = status.nodes.iter().find(|node| node.id == id && node.role == NodeRole::Learner);
             let Some(learner) = learner.filter(|_| status.leads) else { return Ok(()) };
-            let about = self.fetch_status(learner).await;
+            let about = self.node.fetch_status(learner).await;
             if about
                 .as_ref()
                 .is_some_and(|about| about.disk_free_bytes.is_some_and(|free| free < about.disk_reserve_bytes))
@@ -97,12 +97,12 @@ impl Node {
 
     /// Whether a voter could lead now: it has the log up to `needed`, takes part in elections, has not just stalled as
     /// the leader, and its clock agrees.
-    async fn is_fit_to_lead(&self, voter: &NodeStatus, needed: Option<u64>) -> bool {
-        if voter.matched < needed || !self.reader.is_retired(voter.id).is_ok_and(|retired| !retired) {
+    async fn is_fit_to_lead(self, voter: &NodeStatus, needed: Option<u64>) -> bool {
+        if voter.matched < needed || !self.node.reader.is_retired(voter.id).is_ok_and(|retired| !retired) {
             return false;
         }
-        let Some(about) = self.fetch_status(voter).await else { return false };
-        about.wall_ms.abs_diff(self.wall().reading.0) <= CLOCK_DIFFERENCE_MS_MAX
+        let Some(about) = self.node.fetch_status(voter).await else { return false };
+        about.wall_ms.abs_diff(self.node.wall().reading.0) <= CLOCK_DIFFERENCE_MS_MAX
             && self.ask_voter(voter, &Message::ShouldLead).await
     }
 }
@@ -124,7 +124,7 @@ pub(crate) async fn follow_leader_preference(node: Weak<Node>) {
         let better =
             status.nodes.iter().filter(|member| member.role == NodeRole::Follower && rank_of(member) < own_rank);
         let better: Vec<&NodeStatus> = better.collect();
-        let fit = join_all(better.iter().map(|voter| node.is_fit_to_lead(voter, needed))).await;
+        let fit = join_all(better.iter().map(|voter| node.admin().is_fit_to_lead(voter, needed))).await;
         let healthy = better.iter().zip(fit).filter(|(_, fit)| *fit);
         let healthy: Vec<Candidate> =
             healthy.map(|(voter, _)| Candidate { rank: rank_of(voter), id: voter.id }).collect();
@@ -132,7 +132,7 @@ pub(crate) async fn follow_leader_preference(node: Weak<Node>) {
         if node.leader() != Some(node.id()) {
             continue;
         }
-        match node.transfer_leader(Some(to), Instant::now() + TRANSFER_TIMEOUT).await {
+        match node.admin().transfer_leader(Some(to), Instant::now() + TRANSFER_TIMEOUT).await {
             Ok(_) => tracing::info!(to = to.0, "leadership moved to a preferred region"),
             Err(error) => tracing::warn!(%error, to = to.0, "leadership did not move to a preferred region"),
         }

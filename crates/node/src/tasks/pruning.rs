@@ -4,7 +4,6 @@
 //! webhook progress only advance, new webhooks begin later, and a new dead letter is an event that was still to be delivered.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use portcullis_machine::command::PruneChanges;
@@ -12,7 +11,7 @@ use portcullis_machine::{Change, Command, since};
 use portcullis_model::{EventPlace, Revision, TenantId, Timestamp, Webhook};
 use portcullis_storage::state::{ReadLimits, Reader, StoreError};
 
-use crate::node::Node;
+use crate::facets::History;
 use crate::read::past::blocking;
 use crate::read::view::ViewError;
 use crate::tasks::scheduler::propose;
@@ -23,24 +22,24 @@ const STEP: ReadLimits = ReadLimits { records: 1_000, bytes: 2 * 1_024 * 1_024 }
 /// Returns whether a change holds an event for a tenant's webhook after a position.
 pub type HasEvent = fn(&Change, &TenantId, &Webhook, EventPlace) -> bool;
 
-impl Node {
+impl History<'_> {
     /// Prunes the next records that are older than `retention`, if this node leads. Returns whether it pruned any.
-    pub async fn prune_changes(self: &Arc<Self>, retention: Duration, has_event: HasEvent) -> Result<bool, ViewError> {
-        let may_prune = self.leader() == Some(self.id())
-            && self.active_version().is_some_and(|version| version >= since::CHANGE_PRUNING);
-        let Some(clock) = self.confirmed_clock().filter(|_| may_prune) else { return Ok(false) };
+    pub async fn prune_changes(self, retention: Duration, has_event: HasEvent) -> Result<bool, ViewError> {
+        let may_prune = self.node.leader() == Some(self.node.id())
+            && self.node.active_version().is_some_and(|version| version >= since::CHANGE_PRUNING);
+        let Some(clock) = self.node.confirmed_clock().filter(|_| may_prune) else { return Ok(false) };
         let by = clock.earliest().minus_ms(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX));
-        let floor = self.reader.history_floor().map_err(|error| ViewError::failed(&*error.0))?;
-        let reader = self.reader.clone();
+        let floor = self.node.reader.history_floor().map_err(|error| ViewError::failed(&*error.0))?;
+        let reader = self.node.reader.clone();
         let Some(command) = blocking(move || Ok(prunable(&reader, floor, by, has_event)?)).await? else {
             return Ok(false);
         };
-        Ok(propose(self, self.reached_clock(), Command::PruneChanges(command)).await)
+        Ok(propose(&self.node.shared(), self.node.reached_clock(), Command::PruneChanges(command)).await)
     }
 
     /// Returns the revision up to which change records have been pruned, or 0.
-    pub fn pruned(&self) -> Result<Revision, ViewError> {
-        self.reader.pruned().map_err(|error| ViewError::failed(&error))
+    pub fn pruned(self) -> Result<Revision, ViewError> {
+        self.node.reader.pruned().map_err(|error| ViewError::failed(&error))
     }
 }
 

@@ -76,22 +76,29 @@ impl RaisedAlarms {
     }
 }
 
-impl Node {
+impl crate::facets::Monitor<'_> {
     /// Returns this node's report, or `None` if it is not the leader.
-    pub fn own_replication(&self) -> Option<ReplicationReport> {
-        Some(ReplicationReport { progress: self.group.replication()?, alarms: self.replication_alarms.lock().clone() })
+    pub fn own_replication(self) -> Option<ReplicationReport> {
+        Some(ReplicationReport {
+            progress: self.node.group.replication()?,
+            alarms: self.node.replication_alarms.lock().clone(),
+        })
     }
 
     /// Returns the leader's report, or `None` if no leader answers or it is too old to have one.
-    pub async fn replication(&self) -> Option<ReplicationReport> {
-        let (leader, peer) = self.group.leader()?;
-        if leader == self.id() {
+    pub async fn replication(self) -> Option<ReplicationReport> {
+        let (leader, peer) = self.node.group.leader()?;
+        if leader == self.node.id() {
             return self.own_replication();
         }
-        let (message, timeout) = (codec::encode(&Message::Replication), self.config.timing.query_timeout());
-        match codec::decode(&self.group.call(leader, &peer, message, timeout).await.ok()?).ok()? {
-            Answer::Replication(report) => report,
-            _ => None,
+        let (message, timeout) =
+            (codec::encode(&Message::Replication), self.node.process.config.timing.query_timeout());
+        if let Answer::Replication(report) =
+            codec::decode(&self.node.group.call(leader, &peer, message, timeout).await.ok()?).ok()?
+        {
+            report
+        } else {
+            None
         }
     }
 }
@@ -105,7 +112,8 @@ pub(crate) async fn monitor_replication(node: Weak<Node>) {
         ticks.tick().await;
         let Some(node) = node.upgrade() else { return };
         let progress = node.group.replication();
-        let alarms = progress.as_ref().map(|progress| monitor.evaluate(Instant::now(), node.config.timing, progress));
+        let alarms =
+            progress.as_ref().map(|progress| monitor.evaluate(Instant::now(), node.process.config.timing, progress));
         let alarms = alarms.map(|alarms| {
             let quarantined = node.group.lease_status().quarantined.into_iter().map(quarantine_alarm).collect();
             [alarms, node.replication_alarms.links.alarms(), quarantined].concat()

@@ -31,9 +31,9 @@ pub(crate) async fn keep_history_short(node: Weak<Node>) {
             let begins = node.reader.history_floor().unwrap_or_default();
             if compactable.replaces || compactable.upto.0 - begins.0 > IDLE_ENTRIES_MAX {
                 let command = Command::CompactHistory(CompactHistory { floor: compactable.upto });
-                node.points.wait(Point::RetentionBeforePropose).await;
+                node.process.points.wait(Point::RetentionBeforePropose).await;
                 propose(&node, node.reached_clock(), command).await;
-                node.points.wait(Point::RetentionProposed).await;
+                node.process.points.wait(Point::RetentionProposed).await;
             }
             seen = compactable.upto;
             if !compactable.more {
@@ -45,8 +45,8 @@ pub(crate) async fn keep_history_short(node: Weak<Node>) {
 
 /// Makes the leader's setting the cluster's.
 async fn store_retention(node: &Arc<Node>) {
-    let seconds = node.config.history_retention.as_secs();
-    if node.config.is_history_retention_set
+    let seconds = node.process.config.history_retention.as_secs();
+    if node.process.config.is_history_retention_set
         && node.leader() == Some(node.id())
         && node.active_version().is_some_and(|version| version >= since::STORED_RETENTION)
         && node.reader.history_retention_s().is_ok_and(|stored| stored != Some(seconds))
@@ -61,8 +61,8 @@ fn compactable(node: &Arc<Node>, seen: Revision) -> Option<CompactionRange> {
     if !leads || node.reader.active_version().ok()? < since::HISTORY_COMPACTION {
         return None;
     }
-    let stored = node.reader.history_retention_s().ok()?.filter(|_| !node.config.is_history_retention_set);
-    let retention = stored.map_or(node.config.history_retention, Duration::from_secs);
+    let stored = node.reader.history_retention_s().ok()?.filter(|_| !node.process.config.is_history_retention_set);
+    let retention = stored.map_or(node.process.config.history_retention, Duration::from_secs);
     let retention_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
     let by = node.confirmed_clock()?.earliest().minus_ms(retention_ms);
     let begins = node.reader.history_floor().ok()?;

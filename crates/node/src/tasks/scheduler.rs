@@ -135,7 +135,7 @@ async fn try_propose(node: &Node, clock: Clock, command: Command) -> Proposal {
         idempotency: None,
         preconditions: Vec::new(),
         stamp: Stamp::from(clock),
-        salt: node.entropy.bytes(),
+        salt: node.process.entropy.bytes(),
         metadata: None,
         command,
     };

@@ -7,10 +7,10 @@ use std::time::Duration;
 use portcullis_consensus::Unsettled;
 use portcullis_fault::Point;
 use portcullis_lease::{Reading, Wait};
+use portcullis_machine::command::SettleLeases;
 
 use crate::internal::Answer;
 use crate::node::Node;
-use crate::write::write_request::Action;
 
 /// How often the leader polls. No request waits for settlement.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -25,11 +25,11 @@ pub(crate) async fn settle_leases(node: Weak<Node>) {
         let Some(node) = node.upgrade() else { return };
         // Read the clocks only after confirming that this node leads and grants leases under the new configuration.
         let seen = node.group.unsettled();
-        settling = look(settling, seen, node.clock.read());
+        settling = look(settling, seen, node.process.clock.read());
         // The wait restarts if this node loses and regains leadership.
         let is_still_so = |seen: &Unsettled| node.group.unsettled().as_ref() == Some(seen);
         if let Some((seen, wait)) = settling
-            && wait.is_over(&node.clock.read())
+            && wait.is_over(&node.process.clock.read())
             && is_still_so(&seen)
         {
             say(&node, seen.changed_at).await;
@@ -44,8 +44,9 @@ fn look(before: Option<(Unsettled, Wait)>, seen: Option<Unsettled>, now: Reading
 }
 
 async fn say(node: &Node, changed_at: u64) {
-    node.points.wait(Point::LeaseSettleBeforePropose).await;
-    let answer = node.write_as_leader(node.internal_write_request(Action::SettleLeases { changed_at }), None).await;
+    node.process.points.wait(Point::LeaseSettleBeforePropose).await;
+    let answer =
+        node.writes().write_as_leader(node.writes().internal_write_request(SettleLeases { changed_at }), None).await;
     // On failure, the leader at the next poll retries.
     let Answer::Wrote(proposed) = answer else { return };
     match proposed.reply.result {

@@ -4,29 +4,30 @@
 use std::sync::Arc;
 
 use portcullis_consensus::Ack;
-use portcullis_machine::{Change, IdempotencyRecord, IdempotencyRecordKey, Refusal, Unreadable, since};
+use portcullis_machine::command::RaiseAlert;
+use portcullis_machine::{Change, IdempotencyRecord, IdempotencyRecordKey, Operation, Refusal, Unreadable, since};
 use portcullis_model::{Actor, Alert, IdempotencyKey, Object, Revision, Subject, TenantId, Verified, limit};
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::facets::Events;
 use crate::read::past::blocking;
 use crate::read::view::ViewError;
 use crate::write::propose::WriteError;
-use crate::write::write_request::{ALERT_DIGEST, Action, WriteRequest};
+use crate::write::write_request::{ALERT_DIGEST, WriteRequest};
 
 /// The caller of all alert writes. It is the same on every node, so that idempotency keys deduplicate across nodes.
 const CALLER: &str = "cluster:signals";
 
-impl Node {
+impl Events<'_> {
     /// Returns whether this node runs the rules over changes: it leads, and the cluster version supports alerts.
-    pub fn runs_detection_rules(&self) -> bool {
-        self.leader() == Some(self.id()) && self.can_alert()
+    pub fn runs_detection_rules(self) -> bool {
+        self.node.leader() == Some(self.node.id()) && self.can_alert()
     }
 
     /// Returns, for each change, the object through which its caller expanded its own access, if any.
-    pub async fn expansions(&self, changes: Vec<Arc<Change>>) -> Result<Vec<Option<Object>>, ViewError> {
-        let reader = self.reader.clone();
+    pub async fn expansions(self, changes: Vec<Arc<Change>>) -> Result<Vec<Option<Object>>, ViewError> {
+        let reader = self.node.reader.clone();
         let read = move || changes.iter().map(|change| reader.expansion(change)).collect::<Result<_, _>>();
         blocking(move || Ok(read())).await?.map_err(|error: Unreadable| ViewError::failed(&error))
     }
@@ -34,13 +35,13 @@ impl Node {
     /// Raises an alert in the tenant that was created at `created`, and returns whether it is new. Duplicates are suppressed for a
     /// day.
     pub async fn raise(
-        &self,
+        self,
         tenant: &TenantId,
         created: Revision,
         alert: Alert,
         deadline: Instant,
     ) -> Result<bool, WriteError> {
-        if self.tenant_created(tenant) != Some(created) || self.was_raised(tenant, &alert)? {
+        if self.node.reads().tenant_created(tenant) != Some(created) || self.was_raised(tenant, &alert)? {
             return Ok(false);
         }
         let IdempotencyRecordKey { caller, key, .. } = record_key(tenant, &alert);
@@ -49,34 +50,35 @@ impl Node {
             actor: Actor { caller, on_behalf_of: None, verified: Verified::Internal },
             reason: None,
             idempotency_key: Some(key),
-            preconditions: Vec::from_iter(self.same_tenant(created)),
+            preconditions: Vec::from_iter(self.node.reads().same_tenant(created)),
             ack: Ack::Everywhere,
             metadata: None,
-            action: Action::RaiseAlert(alert),
+            proposal: RaiseAlert { alert }.proposal().untyped(),
         };
         let keyless = WriteRequest { idempotency_key: None, ..write_request.clone() };
-        match self.write(write_request, deadline).await {
+        match self.node.writes().write(write_request, deadline).await {
             // Another write has taken the idempotency key, which would suppress the alert. Raise it without a key.
             Err(WriteError::Refused { refusal: Refusal::IdempotencyKeyReused(_), .. }) => {
-                self.write(keyless, deadline).await.map(|_| true)
+                self.node.writes().write(keyless, deadline).await.map(|_| true)
             }
             written => written.map(|_| true),
         }
     }
 
     /// Returns whether the cluster version supports alerts.
-    pub fn can_alert(&self) -> bool {
-        self.reader.active_version().is_ok_and(|version| version >= since::ALERTS)
+    pub fn can_alert(self) -> bool {
+        self.node.reader.active_version().is_ok_and(|version| version >= since::ALERTS)
     }
 
     /// Returns whether the local state shows the same alert within the last day. A node that does not know yet proposes
     /// it again. The state machine then detects the duplicate, but each attempt adds an audit leaf.
-    pub fn was_raised(&self, tenant: &TenantId, alert: &Alert) -> Result<bool, WriteError> {
+    pub fn was_raised(self, tenant: &TenantId, alert: &Alert) -> Result<bool, WriteError> {
         let known = self
+            .node
             .reader
             .idempotency_record(&record_key(tenant, alert))
             .map_err(|error| WriteError::Failed(error.to_string()))?;
-        let now = self.wall().reading.0;
+        let now = self.node.wall().reading.0;
         let is_recent = |known: &IdempotencyRecord| now.saturating_sub(known.at.0) < limit::IDEMPOTENCY_RETENTION_MS;
         Ok(known.is_some_and(|known| known.digest == ALERT_DIGEST && is_recent(&known)))
     }

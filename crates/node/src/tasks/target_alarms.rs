@@ -49,19 +49,20 @@ impl TargetScan {
     }
 
     async fn scan(&mut self, node: &Node, now: Instant) -> Result<(), DecideError> {
-        let source = node.source(Freshness::MinimizeLatency, now + SCAN_TIMEOUT).await?;
+        let source = node.reads().source(Freshness::MinimizeLatency, now + SCAN_TIMEOUT).await?;
         let (mut failing, mut unremoved) = (0, BTreeMap::new());
-        for (nth, tenant) in node.tenants(&source, None, usize::MAX)?.found.items.into_iter().enumerate() {
+        for (nth, tenant) in node.reads().tenants(&source, None, usize::MAX)?.found.items.into_iter().enumerate() {
             if nth % PAGE_SIZE == PAGE_SIZE - 1 {
                 tokio::task::yield_now().await;
             }
-            for target in node.targets(&source, &tenant.id)? {
+            for target in node.reads().targets(&source, &tenant.id)? {
                 failing += u64::from(target.error.is_some());
                 let mut after = None;
                 loop {
-                    let page = node.mirrored_grants(&source, &tenant.id, &target.id, after.as_deref(), PAGE_SIZE)?;
+                    let page =
+                        node.reads().mirrored_grants(&source, &tenant.id, &target.id, after.as_deref(), PAGE_SIZE)?;
                     let deadline = Instant::now() + SCAN_TIMEOUT;
-                    let suspended = node.suspended(&source, &tenant.id, &page.items, deadline).await?;
+                    let suspended = node.checks().suspended(&source, &tenant.id, &page.items, deadline).await?;
                     for grant in page.items {
                         if grant.state != GrantState::Active || suspended.contains(&grant.id) {
                             let key = (tenant.id.clone(), target.id.clone(), grant.id);

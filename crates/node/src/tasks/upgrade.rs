@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use portcullis_machine::command::{CreateRole, RaiseVersion};
 use portcullis_machine::{Unreadable, VERSION_SUPPORTED, since};
 use portcullis_model::{BuiltInRole, NodeId, TenantId};
 use tokio::time::Instant;
 
 use crate::node::Node;
-use crate::write::write_request::Action;
 
 /// Timeout for a version raise, which is retried at the next health check.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -39,10 +39,11 @@ impl Node {
     /// member that did not respond.
     pub(crate) async fn raise_version(&self, others: impl Iterator<Item = Option<u32>>) {
         let Ok(active) = self.reader.active_version() else { return };
-        let own = self.config.active_version_max.map_or(VERSION_SUPPORTED, |max| max.min(VERSION_SUPPORTED));
+        let own = self.process.config.active_version_max.map_or(VERSION_SUPPORTED, |max| max.min(VERSION_SUPPORTED));
         if let Some(version) = next(active, others.chain([Some(own)])) {
             match self
-                .write(self.internal_write_request(Action::RaiseVersion(version)), Instant::now() + RAISE_TIMEOUT)
+                .writes()
+                .write(self.writes().internal_write_request(RaiseVersion { version }), Instant::now() + RAISE_TIMEOUT)
                 .await
             {
                 Ok(_) => tracing::info!(version, "the active version was raised"),
@@ -63,8 +64,10 @@ impl Node {
                 continue;
             }
             let (id, permissions) = (role.id(), role.permissions());
-            let made = Action::CreateRole { id, permissions, inherits: BTreeSet::new() };
-            if let Err(error) = self.write(self.internal_write_request(made), Instant::now() + RAISE_TIMEOUT).await {
+            let made = CreateRole { id, permissions, inherits: BTreeSet::new() };
+            if let Err(error) =
+                self.writes().write(self.writes().internal_write_request(made), Instant::now() + RAISE_TIMEOUT).await
+            {
                 tracing::warn!(%error, role = %role.id(), "cannot create a built-in role yet");
                 return;
             }

@@ -14,7 +14,7 @@ use portcullis_model::{
 use portcullis_storage::resident::Webhooks;
 use portcullis_storage::state::{HistoryError, LatestReader, Page, StoreError};
 
-use crate::node::Node;
+use crate::facets::Events;
 use crate::read::list::{Listed, Source};
 use crate::read::past::blocking;
 use crate::read::view::ViewError;
@@ -65,39 +65,36 @@ impl WebhookStatus {
 /// The status of some grants at each webhook that confirms them.
 pub type Confirmations = BTreeMap<GrantId, Vec<(WebhookId, Confirmation)>>;
 
-impl Node {
+impl Events<'_> {
     /// Returns the webhooks to deliver to, which are none unless this node leads. The leader returns the same `Arc`
     /// until they change.
-    pub fn webhooks_to_deliver(&self) -> Arc<Webhooks> {
-        let leads = self.represents_cluster();
-        let can = self.reader.active_version().is_ok_and(|version| version >= since::WEBHOOKS);
-        if leads && can { Arc::clone(self.reader.view().resident.webhooks()) } else { Arc::default() }
+    pub fn webhooks_to_deliver(self) -> Arc<Webhooks> {
+        let leads = self.node.represents_cluster();
+        let can = self.node.reader.active_version().is_ok_and(|version| version >= since::WEBHOOKS);
+        if leads && can { Arc::clone(self.node.reader.view().resident.webhooks()) } else { Arc::default() }
     }
 
     /// Returns a webhook's latest status; `None` if it does not exist.
-    pub async fn webhook_now(
-        &self,
-        tenant: &TenantId,
-        webhook: &WebhookId,
-    ) -> Result<Option<WebhookStatus>, ViewError> {
-        let (reader, tenant, webhook) = (self.reader.clone(), tenant.clone(), webhook.clone());
+    pub async fn webhook_now(self, tenant: &TenantId, webhook: &WebhookId) -> Result<Option<WebhookStatus>, ViewError> {
+        let (reader, tenant, webhook) = (self.node.reader.clone(), tenant.clone(), webhook.clone());
         blocking(move || Ok(standing(&reader.present()?, &tenant, &webhook)?)).await
     }
 
     /// Returns the change record at a revision, if it is visible and that entry was a command.
-    pub async fn change(&self, revision: Revision) -> Result<Option<Change>, ViewError> {
-        let reader = self.reader.clone();
+    pub async fn change(self, revision: Revision) -> Result<Option<Change>, ViewError> {
+        let reader = self.node.reader.clone();
         blocking(move || if revision > reader.view().revision { Ok(None) } else { Ok(reader.change(revision)?) }).await
     }
 
     /// Records webhook delivery progress and returns whether that succeeded. Idempotent.
-    pub async fn note_deliveries(self: &Arc<Self>, webhooks: BTreeMap<(TenantId, WebhookId), Deliveries>) -> bool {
-        propose(self, self.reached_clock(), Command::NoteDeliveries(NoteDeliveries { webhooks })).await
+    pub async fn note_deliveries(self, webhooks: BTreeMap<(TenantId, WebhookId), Deliveries>) -> bool {
+        propose(&self.node.shared(), self.node.reached_clock(), Command::NoteDeliveries(NoteDeliveries { webhooks }))
+            .await
     }
 
     /// Returns a webhook and its status. Reads the latest state for a historical `source`.
     pub fn webhook(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         webhook: &WebhookId,
@@ -106,7 +103,7 @@ impl Node {
     }
 
     /// The webhooks of a tenant, in the order of their ids.
-    pub fn webhooks(&self, source: &Source, tenant: &TenantId) -> Result<Listed<Vec<WebhookStatus>>, ViewError> {
+    pub fn webhooks(self, source: &Source, tenant: &TenantId) -> Result<Listed<Vec<WebhookStatus>>, ViewError> {
         self.as_of_now(source, |present| {
             let webhooks = present.webhooks(tenant)?;
             let standing = webhooks.iter().map(|webhook| standing(present, tenant, &webhook.id));
@@ -116,7 +113,7 @@ impl Node {
 
     /// Returns the status of grants at the webhooks that confirm grants and were created before them.
     pub fn confirmations(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         grants: &[Grant],
@@ -143,12 +140,12 @@ impl Node {
     }
 
     /// Returns the position of a grant's creation, as exactly as a comparison with `upto` needs it.
-    fn event_of(&self, grant: &Grant, upto: EventPlace) -> Result<EventPlace, StoreError> {
+    fn event_of(self, grant: &Grant, upto: EventPlace) -> Result<EventPlace, StoreError> {
         let end = EventPlace::end_of(grant.created);
         if upto.revision != grant.created || upto == end {
             return Ok(end);
         }
-        let effects = self.reader.change(grant.created)?.map(|change| change.effects).unwrap_or_default();
+        let effects = self.node.reader.change(grant.created)?.map(|change| change.effects).unwrap_or_default();
         let creates = |effect: &Effect| matches!(effect, Effect::PutGrant { grant: put, .. } if put.id == grant.id);
         let effect = (0..).zip(&effects).find(|(_, effect)| creates(effect)).map(|(effect, _)| effect);
         Ok(effect.map_or(end, |effect| EventPlace { effect, ..end }))
@@ -156,7 +153,7 @@ impl Node {
 
     /// Lists a webhook's dead letters in log order.
     pub fn dead_letters(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         webhook: &WebhookId,
@@ -167,11 +164,12 @@ impl Node {
     }
 
     fn as_of_now<T>(
-        &self,
+        self,
         source: &Source,
         read: impl Fn(&LatestReader) -> Result<T, StoreError>,
     ) -> Result<Listed<T>, ViewError> {
-        source.read(|_| self.reader.present().and_then(|present| read(&present)).map_err(HistoryError::from), &read)
+        source
+            .read(|_| self.node.reader.present().and_then(|present| read(&present)).map_err(HistoryError::from), &read)
     }
 }
 

@@ -11,6 +11,7 @@ use portcullis_storage::state::{ReadLimits, Reader, StoreError};
 use tokio::time::Instant;
 
 use crate::admin::administer::AdministerError;
+use crate::facets::Admin;
 use crate::node::Node;
 use crate::read::past::blocking;
 use crate::tasks::scheduler::propose;
@@ -55,31 +56,33 @@ pub struct TimeFinding {
     pub revision: Revision,
 }
 
-impl Node {
+impl Admin<'_> {
     /// Compares the time of the log with the confirmed time.
-    pub async fn time_report(&self, deadline: Instant) -> Result<TimeReport, AdministerError> {
+    pub async fn time_report(self, deadline: Instant) -> Result<TimeReport, AdministerError> {
         let refused = |error: &dyn std::error::Error| AdministerError::Refused(error.to_string());
-        self.prove_fresh(deadline).await.map_err(|error| refused(&error))?;
-        let now = self.examined_now().await;
+        self.node.prove_fresh(deadline).await.map_err(|error| refused(&error))?;
+        let now = self.node.examined_now().await;
         if !now.is_confirmed() {
             let why = "the time is unconfirmed: correct the clocks, and try again once the alarm TIME_UNCONFIRMED \
                  has cleared";
             return Err(AdministerError::Refused(why.to_owned()));
         }
-        let logged = self.last_stamp().unwrap_or(now.best);
+        let logged = self.node.last_stamp().unwrap_or(now.best);
         let mut report = TimeReport { now: now.best, logged, last_correct: None, findings: Vec::new(), omitted: 0 };
-        if self.log_ahead_ms(&now).is_none() {
+        if self.node.log_ahead_ms(&now).is_none() {
             return Ok(report);
         }
-        let (reader, correct_until) = (self.reader.clone(), now.latest.plus_ms(self.deviation_ms_max()));
+        let (reader, correct_until) = (self.node.reader.clone(), now.latest.plus_ms(self.node.deviation_ms_max()));
         let filled = blocking(move || Ok(report.fill(&reader, correct_until).map(|()| report)?));
         filled.await.map_err(|error| refused(&error))
     }
 
-    fn is_log_younger_than(&self, age: Duration) -> bool {
-        let first = self.reader.changes(Revision(0), self.visible(), ReadLimits { records: 1, ..PIECE }).ok();
+    fn is_log_younger_than(self, age: Duration) -> bool {
+        let first = self.node.reader.changes(Revision(0), self.node.visible(), ReadLimits { records: 1, ..PIECE }).ok();
         let first = first.and_then(|read| read.records.first().map(|record| record.change.at));
-        first.zip(self.last_stamp()).is_some_and(|(first, last)| Duration::from_millis(last.0.abs_diff(first.0)) < age)
+        first
+            .zip(self.node.last_stamp())
+            .is_some_and(|(first, last)| Duration::from_millis(last.0.abs_diff(first.0)) < age)
     }
 }
 
@@ -100,12 +103,12 @@ pub(crate) async fn reset_after_first_sync(node: Weak<Node>) {
             && logged_at_start <= now.latest
             && node.log_ahead_ms(&now).is_some()
             // An empty store may as well have joined an old cluster.
-            && (logged_at_start.0 > 0 || node.is_log_younger_than(FIRST_SYNC_WINDOW));
+            && (logged_at_start.0 > 0 || node.admin().is_log_younger_than(FIRST_SYNC_WINDOW));
         if !may_reset {
             continue;
         }
         let examined = node.visible();
-        let Ok(report) = node.time_report(Instant::now() + REPORT_TIMEOUT).await else { continue };
+        let Ok(report) = node.admin().time_report(Instant::now() + REPORT_TIMEOUT).await else { continue };
         if !report.findings.is_empty() {
             return;
         }
@@ -131,6 +134,7 @@ impl TimeReport {
         Ok(())
     }
 
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the report covers the records that have deadlines")]
     fn examine(&mut self, reader: &Reader, change: &Change) {
         let (now, revision) = (self.now, change.revision);
         let mut found = |kind, tenant: &TenantId, name: String, due: Option<Timestamp>| match due {

@@ -6,14 +6,13 @@
 use std::collections::BTreeSet;
 
 use portcullis_eval::Snapshot;
-use portcullis_machine::Effect;
+use portcullis_machine::{Effect, Item};
 use portcullis_model::{Object, RelationName, Relationship, Subject, SubjectFilter, TenantId, TupleFilter, Which};
 use portcullis_schema::{Definition, Expression, Member, Schema};
 use portcullis_storage::resident::TenantIndex;
 use tokio::time::Instant;
 
-use super::concerned;
-use crate::node::Node;
+use crate::facets::Watches;
 use crate::read::list::Source;
 use crate::read::view::Freshness;
 
@@ -38,26 +37,17 @@ impl Affected {
         Self { is_all: true, ..Self::default() }
     }
 
-    fn add(&mut self, effect: &Effect, schema: Option<&Schema>, links: &mut Vec<Link>) {
-        match effect {
-            Effect::PutRelationship { relationship, .. } | Effect::DeleteRelationship { relationship, .. } => {
-                self.add_relationship(relationship, schema, links);
-            }
-            Effect::PutTuple { tuple, .. } => self.add_relationship(&tuple.relationship, schema, links),
-            Effect::PutGrant { grant, .. } => match &grant.subject {
+    fn add(&mut self, item: Item<'_>, schema: Option<&Schema>, links: &mut Vec<Link>) {
+        match item {
+            Item::Relationship(relationship, _) => self.add_relationship(relationship, schema, links),
+            Item::Grant(grant) => match &grant.subject {
                 Subject::Object(subject) => self.add_subject(subject),
                 Subject::Userset { .. } | Subject::Wildcard(_) => links.push((grant.scope.clone(), None)),
             },
-            Effect::PutLock { lock, .. } => self.add_lock(lock.target.as_subject(), links),
-            Effect::DeleteLock { target, .. } => self.add_lock(target.as_subject(), links),
-            Effect::PutDeactivation { deactivation, .. } => self.add_subject(&deactivation.subject),
-            Effect::PutRisk { risk, .. } => self.add_subject(&risk.subject),
-            Effect::DeleteDeactivation { subject, .. } | Effect::DeleteRisk { subject, .. } => {
-                self.add_subject(subject);
-            }
-            // Requests, alerts and the records about identity providers decide nothing.
-            Effect::Elevation { .. } | Effect::Alert { .. } | Effect::Idp { .. } => {}
-            _ => self.is_all = true,
+            Item::Lock(_, target, _) => self.add_lock(target.as_subject(), links),
+            Item::Deactivation(subject, _) | Item::Risk(subject, _) => self.add_subject(subject),
+            Item::Role(..) | Item::Schema(_) | Item::Import(_) | Item::TenantDeleted => self.is_all = true,
+            Item::Request(_) | Item::ElevatedOnly | Item::Alert(_) => {}
         }
     }
 
@@ -88,16 +78,16 @@ impl Affected {
     }
 }
 
-impl Node {
+impl Watches<'_> {
     /// Returns the checks of a tenant that published effects may affect.
-    pub(super) async fn affected<'a>(&self, tenant: &TenantId, effects: impl Iterator<Item = &'a Effect>) -> Affected {
+    pub(super) async fn affected<'a>(self, tenant: &TenantId, effects: impl Iterator<Item = &'a Effect>) -> Affected {
         let (mut affected, mut links) = (Affected::default(), Vec::new());
-        let schema = self.published_schema(tenant);
-        for effect in effects.filter(|effect| concerned(effect) == Some(tenant)) {
-            affected.add(effect, schema.as_ref(), &mut links);
+        let schema = self.node.published_schema(tenant);
+        for (_, item) in effects.filter_map(Effect::item).filter(|(of, _)| *of == tenant) {
+            affected.add(item, schema.as_ref(), &mut links);
         }
         if !links.is_empty() && !affected.is_all {
-            let source = self.source(Freshness::MinimizeLatency, Instant::now()).await.ok();
+            let source = self.node.reads().source(Freshness::MinimizeLatency, Instant::now()).await.ok();
             let resources = source.and_then(|source| self.referrers(&source, tenant, schema.as_ref(), links));
             affected.is_all = resources.is_none();
             affected.resources = resources.unwrap_or_default();
@@ -108,13 +98,13 @@ impl Node {
     /// Returns the linked objects and all that refer to them. Returns `None` if there are too many, or if one is a group
     /// with a grant or a lock, which may concern any resource.
     fn referrers(
-        &self,
+        self,
         source: &Source,
         tenant: &TenantId,
         schema: Option<&Schema>,
         mut waiting: Vec<Link>,
     ) -> Option<BTreeSet<Object>> {
-        let index = self.reader.view().resident.tenant(tenant)?.clone();
+        let index = self.node.reader.view().resident.tenant(tenant)?.clone();
         let mut found = BTreeSet::new();
         while let Some((object, relation)) = waiting.pop() {
             let definition = schema.and_then(|schema| schema.definition(&object.object_type));
@@ -127,7 +117,7 @@ impl Node {
             let subject = Some(SubjectFilter { object_type: object.object_type.clone(), which, relation: None });
             if found.insert(object) {
                 let filter = TupleFilter { subject, ..TupleFilter::default() };
-                let page = self.relationships(source, tenant, &filter, None, RESOURCES_MAX).ok()?.found;
+                let page = self.node.reads().relationships(source, tenant, &filter, None, RESOURCES_MAX).ok()?.found;
                 if page.next.is_some() {
                     return None;
                 }

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::affected::Affected;
 use super::{Place, Records, WatchError};
+use crate::facets::Watches;
 use crate::node::Node;
 use crate::read::check::CheckQuery;
 
@@ -54,10 +55,10 @@ pub struct CheckWaker {
     _place: Place,
 }
 
-impl Node {
+impl Watches<'_> {
     /// Returns a waker that signals every change which is published after this call and may affect a check.
-    pub fn check_waker(self: &Arc<Self>, tenant: &TenantId, query: &CheckQuery) -> Result<CheckWaker, WatchError> {
-        let place = Place::take(self, tenant)?;
+    pub fn check_waker(self, tenant: &TenantId, query: &CheckQuery) -> Result<CheckWaker, WatchError> {
+        let place = Place::take(&self.node.shared(), tenant)?;
         let group = self.waker_group(tenant);
         let subject = match &query.subject {
             Subject::Object(object) | Subject::Userset { object, .. } => Some(object.clone()),
@@ -75,14 +76,14 @@ impl Node {
         Ok(CheckWaker { group, number, subject, resource: query.resource.clone(), notify, _place: place })
     }
 
-    fn waker_group(self: &Arc<Self>, tenant: &TenantId) -> Arc<Group> {
-        let mut tenants = lock(&self.watchers.checks.0);
+    fn waker_group(self, tenant: &TenantId) -> Arc<Group> {
+        let mut tenants = lock(&self.node.watchers.checks.0);
         if let Some(group) = tenants.get(tenant).and_then(Weak::upgrade) {
             return group;
         }
         let registry = Arc::<Mutex<Registry>>::default();
-        let records = self.records(tenant, self.visible());
-        let task = tokio::spawn(follow(Arc::clone(self), tenant.clone(), records, Arc::clone(&registry)));
+        let records = self.records(tenant, self.node.visible());
+        let task = tokio::spawn(follow(self.node.shared(), tenant.clone(), records, Arc::clone(&registry)));
         let group = Arc::new(Group { registry, epoch: Instant::now(), task: task.abort_handle() });
         tenants.retain(|_, group| group.strong_count() > 0);
         tenants.insert(tenant.clone(), Arc::downgrade(&group));
@@ -139,7 +140,7 @@ async fn follow(node: Arc<Node>, tenant: TenantId, mut records: Records, registr
             changes = records.next() => {
                 let affected = match changes {
                     Ok(changes) if changes.is_empty() => continue,
-                    Ok(changes) => node.affected(&tenant, changes.iter().flat_map(|change| &change.effects)).await,
+                    Ok(changes) => node.watches().affected(&tenant, changes.iter().flat_map(|change| &change.effects)).await,
                     // The watchers find out whether this node can still decide.
                     Err(_) => Affected::all(),
                 };

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_machine::Effect;
-use portcullis_machine::elevation::Put;
+use portcullis_machine::{Effect, Item};
 use portcullis_model::{Grant, Relationship, TenantId, TupleFilter, TypeName};
 
 /// A watch filter. The default matches every change.
@@ -38,107 +37,24 @@ pub enum ChangeKind {
 
 /// Returns the tenant whose watchers an effect should wake.
 pub(crate) fn concerned(effect: &Effect) -> Option<&TenantId> {
-    match effect {
-        Effect::PutRelationship { tenant, .. }
-        | Effect::PutTuple { tenant, .. }
-        | Effect::DeleteRelationship { tenant, .. }
-        | Effect::PutGrant { tenant, .. }
-        | Effect::PutRole { tenant, .. }
-        | Effect::DeleteRole { tenant, .. }
-        | Effect::PutSchema { tenant, .. }
-        | Effect::Elevation { tenant, put: Put::Request(_) | Put::ElevatedOnly(_) }
-        | Effect::PutLock { tenant, .. }
-        | Effect::DeleteLock { tenant, .. }
-        | Effect::PutDeactivation { tenant, .. }
-        | Effect::DeleteDeactivation { tenant, .. }
-        | Effect::PutRisk { tenant, .. }
-        | Effect::DeleteRisk { tenant, .. }
-        // Not delivered, but lookups in the past follow it.
-        | Effect::Import { tenant, .. }
-        // Delivered only to webhooks.
-        | Effect::Alert { tenant, .. }
-        | Effect::DropTenant(tenant) => Some(tenant),
-        Effect::Cluster(_)
-        | Effect::ActiveVersion(_)
-        | Effect::AdmitNode(_)
-        | Effect::RetireNode(_)
-        | Effect::PutTenant(_)
-        | Effect::Remember { .. }
-        | Effect::Forget { .. }
-        | Effect::Leases(_)
-        | Effect::HistoryFloor(_)
-        | Effect::EraseSubject { .. }
-        | Effect::Trust(_)
-        | Effect::SigningKeys(_)
-        | Effect::HistoryRetention { .. }
-        | Effect::LeaderPreference(_)
-        | Effect::PutRoute { .. }
-        | Effect::DeleteRoute { .. }
-        | Effect::PruneChanges { .. }
-        | Effect::WitnessHead(_)
-        | Effect::Idp { .. }
-        | Effect::RightsReduced(_)
-        | Effect::HoldingsReduced(..)
-        | Effect::PutQuotas { .. }
-        | Effect::PutNotBefore { .. }
-        | Effect::Elevation { .. }
-        | Effect::Webhook { .. } => None,
-    }
+    effect.item().map(|(tenant, _)| tenant)
 }
 
 impl WatchFilter {
     /// Returns whether an effect is delivered to a watcher of `tenant`.
     pub(super) fn selects(&self, tenant: &TenantId, effect: &Effect) -> bool {
-        concerned(effect) == Some(tenant)
-            && match effect {
-                Effect::PutRelationship { relationship, .. } | Effect::DeleteRelationship { relationship, .. } => {
-                    self.selects_relationship(relationship)
-                }
-                Effect::PutTuple { tuple, .. } => self.selects_relationship(&tuple.relationship),
-                Effect::PutGrant { grant, .. } => self.selects_grant(grant),
-                // A role's elevated-only flag is delivered as a role change.
-                Effect::PutRole { .. }
-                | Effect::DeleteRole { .. }
-                | Effect::Elevation { put: Put::ElevatedOnly(_), .. } => self.has(ChangeKind::Role),
-                Effect::PutSchema { .. } => self.has(ChangeKind::Schema),
-                Effect::Elevation { put: Put::Request(request), .. } => {
-                    self.has(ChangeKind::Request) && self.has_type(&request.scope.object_type)
-                }
-                // A lock on a subject affects objects of every type.
-                Effect::PutLock { .. }
-                | Effect::DeleteLock { .. }
-                | Effect::PutDeactivation { .. }
-                | Effect::DeleteDeactivation { .. } => self.has(ChangeKind::Lock),
-                Effect::PutRisk { .. } | Effect::DeleteRisk { .. } => self.has(ChangeKind::RiskScore),
-                Effect::Cluster(_)
-                | Effect::ActiveVersion(_)
-                | Effect::AdmitNode(_)
-                | Effect::RetireNode(_)
-                | Effect::PutTenant(_)
-                | Effect::DropTenant(_)
-                | Effect::Remember { .. }
-                | Effect::Forget { .. }
-                | Effect::Leases(_)
-                | Effect::HistoryFloor(_)
-                | Effect::EraseSubject { .. }
-                | Effect::Trust(_)
-                | Effect::SigningKeys(_)
-                | Effect::HistoryRetention { .. }
-                | Effect::LeaderPreference(_)
-                | Effect::PutRoute { .. }
-                | Effect::DeleteRoute { .. }
-                | Effect::Import { .. }
-                | Effect::PruneChanges { .. }
-                | Effect::WitnessHead(_)
-                | Effect::Idp { .. }
-                | Effect::RightsReduced(_)
-                | Effect::HoldingsReduced(..)
-                | Effect::PutQuotas { .. }
-                | Effect::PutNotBefore { .. }
-                | Effect::Elevation { .. }
-                | Effect::Webhook { .. }
-                | Effect::Alert { .. } => false,
-            }
+        let Some((_, item)) = effect.item().filter(|(of, _)| *of == tenant) else { return false };
+        match item {
+            Item::Relationship(relationship, _) => self.selects_relationship(relationship),
+            Item::Grant(grant) => self.selects_grant(grant),
+            Item::Role(..) | Item::ElevatedOnly => self.has(ChangeKind::Role),
+            Item::Schema(_) => self.has(ChangeKind::Schema),
+            Item::Request(request) => self.has(ChangeKind::Request) && self.has_type(&request.scope.object_type),
+            // A lock on a subject affects objects of every type.
+            Item::Lock(..) | Item::Deactivation(..) => self.has(ChangeKind::Lock),
+            Item::Risk(..) => self.has(ChangeKind::RiskScore),
+            Item::Alert(_) | Item::Import(_) | Item::TenantDeleted => false,
+        }
     }
 
     fn selects_relationship(&self, relationship: &Relationship) -> bool {

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::LOOK_EVERY;
 use super::notifier::{self, Subscription};
+use crate::facets::Watches;
 use crate::node::Node;
 use crate::read::view::ViewError;
 
@@ -23,20 +24,20 @@ pub struct Records {
     reached: Revision,
 }
 
-impl Node {
+impl Watches<'_> {
     /// Starts reading a tenant's changes after a revision.
-    pub fn records(self: &Arc<Self>, tenant: &TenantId, after: Revision) -> Records {
-        Records { ear: notifier::hear(self, tenant), node: Arc::clone(self), reached: after }
+    pub fn records(self, tenant: &TenantId, after: Revision) -> Records {
+        Records { ear: notifier::hear(&self.node.shared(), tenant), node: self.node.shared(), reached: after }
     }
 
     /// Returns the next changes of all tenants after a revision, in order, and the revision up to which they are
     /// complete.
-    pub async fn changes(&self, after: Revision) -> Result<(VecDeque<Arc<Change>>, Revision), ViewError> {
-        let (after, upto) = (after.max(self.pruned()?), self.visible());
+    pub async fn changes(self, after: Revision) -> Result<(VecDeque<Arc<Change>>, Revision), ViewError> {
+        let (after, upto) = (after.max(self.node.history().pruned()?), self.node.visible());
         if after >= upto {
             return Ok((VecDeque::new(), after));
         }
-        let piece = self.watchers.tail.read(&self.reader, after, upto).await?;
+        let piece = self.node.watchers.tail.read(&self.node.reader, after, upto).await?;
         Ok((piece.changes, piece.reached))
     }
 }
@@ -61,7 +62,7 @@ impl Records {
         }
         self.ear.forget();
         let view = Arc::clone(&reader.view());
-        self.reached = self.reached.max(self.node.pruned()?);
+        self.reached = self.reached.max(self.node.history().pruned()?);
         if self.reached >= view.revision {
             self.ear.catch_up();
             return Ok(VecDeque::new());

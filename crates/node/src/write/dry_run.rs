@@ -4,21 +4,21 @@ use portcullis_machine::{Outcome, Refusal, VERSION_SUPPORTED};
 use portcullis_model::Revision;
 use tokio::time::Instant;
 
-use crate::node::Node;
+use crate::facets::Writes;
 use crate::read::past::blocking;
 use crate::read::view::{Freshness, ViewError};
 use crate::write::write_request::WriteRequest;
 
-impl Node {
+impl Writes<'_> {
     /// Returns what the state machine would answer to a write now. Concurrent writes may be partly reflected.
     pub async fn dry_run(
-        &self,
+        self,
         request: WriteRequest,
         deadline: Instant,
     ) -> Result<Result<Outcome, Refusal>, ViewError> {
-        let next = Revision(self.source(Freshness::Linearizable, deadline).await?.revision().0 + 1);
-        let version = self.active_version().unwrap_or(VERSION_SUPPORTED);
-        let (reader, envelope) = (self.reader.clone(), request.stamp(version, self.wall(), [0; 16], [0; 16]));
+        let next = Revision(self.node.reads().source(Freshness::Linearizable, deadline).await?.revision().0 + 1);
+        let version = self.node.active_version().unwrap_or(VERSION_SUPPORTED);
+        let (reader, envelope) = (self.node.reader.clone(), request.stamp(version, self.node.wall(), [0; 16], [0; 16]));
         let decided = blocking(move || Ok(reader.dry_run(next, &envelope))).await?;
         decided.map_err(|error| ViewError::failed(&error))
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use portcullis_consensus::Traffic;
+use portcullis_machine::Command;
 use portcullis_machine::command::WriteSchema;
 use portcullis_machine::elevation::precompile_conditions;
 use portcullis_machine::import::Record;
@@ -21,11 +22,11 @@ use tokio::runtime::Handle;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::facets::Writes;
 use crate::internal::Message;
-use crate::node::Node;
 use crate::read::past::blocking;
 use crate::write::fair_queue::Overloaded;
-use crate::write::write_request::{Action, WriteRequest};
+use crate::write::write_request::WriteRequest;
 
 /// A schema that the leader compiles faster than this is compiled by the other members when they apply it.
 const SLOW: Duration = Duration::from_millis(10);
@@ -69,25 +70,32 @@ pub(crate) struct Precompiled {
     _turn: OwnedMutexGuard<VecDeque<Compiled>>,
 }
 
-impl Node {
+impl Writes<'_> {
     /// Compiles the schema of a write, if it has one. The result must be held until the write has been applied.
-    pub(crate) async fn precompile(&self, request: &WriteRequest) -> Result<Option<Precompiled>, Overloaded> {
-        let text = match &request.action {
-            Action::WriteSchema(text) => text,
-            Action::ImportRecords(import) if let [Record::Schema(schema)] = &import.records[..] => &schema.text,
+    #[expect(clippy::wildcard_enum_match_arm, reason = "no other command compiles a schema")]
+    pub(crate) async fn precompile(self, request: &WriteRequest) -> Result<Option<Precompiled>, Overloaded> {
+        let text = match request.proposal.command() {
+            Command::WriteSchema(schema) => &schema.text,
+            Command::ImportRecords(import) if let [Record::Schema(schema)] = &import.records[..] => &schema.text,
             _ => return Ok(None),
         };
         // Proposing reports why there is no version.
-        let Some(version) = self.version_to_propose().ok().flatten() else { return Ok(None) };
+        let Some(version) = self.node.version_to_propose().ok().flatten() else { return Ok(None) };
         let tenant = &request.tenant;
-        let done = self.precompiler.compile(tenant, version, text).await.ok_or_else(|| Overloaded(tenant.clone()))?;
+        let done = self
+            .node
+            .process
+            .precompiler
+            .compile(tenant, version, text)
+            .await
+            .ok_or_else(|| Overloaded(tenant.clone()))?;
         if done.compiled.took >= SLOW {
             let message = codec::encode(&Message::CompileSchema(tenant.clone(), version, text.clone()));
             let wait = PEER_TIMEOUT + done.compiled.took * PEER_SLOWNESS;
-            let members = self.group.members().await;
-            let others = members.iter().filter(|(id, _)| **id != self.id());
-            let calls =
-                others.map(|(id, peer)| self.group.enqueue(*id, peer, Traffic::LargeWrites, message.clone(), wait));
+            let members = self.node.group.members().await;
+            let others = members.iter().filter(|(id, _)| **id != self.node.id());
+            let calls = others
+                .map(|(id, peer)| self.node.group.enqueue(*id, peer, Traffic::LargeWrites, message.clone(), wait));
             let calls: Vec<_> = calls.collect();
             // A member that is down, or of an earlier release, must not prevent the write.
             drop(timeout(wait, join_all(calls)).await);

@@ -10,20 +10,21 @@ use portcullis_consensus::{
 };
 use portcullis_fault::Point;
 use portcullis_lease::Fault;
+use portcullis_machine::command::{Adds, RevokeByFilter, RevokeGrants};
 use portcullis_machine::elevation::Elevation;
-use portcullis_machine::{Outcome, Refusal};
-use portcullis_model::{NodeId, Revision, TenantId, limit};
+use portcullis_machine::{Command, Operation, Outcome, Output, Proposal, Refusal};
+use portcullis_model::{Actor, NodeId, Revision, Subject, TenantId, Verified, limit};
 use portcullis_storage::codec;
 use tokio::time::Instant;
 
+use crate::facets::Writes;
 use crate::internal::Answer;
-use crate::node::Node;
 use crate::quotas::quota::OverQuota;
 use crate::span::{Kind, Span, Value};
 use crate::tasks::health::LowDisk;
 use crate::write::fair_queue::{Overloaded, Place, Places};
 use crate::write::write_budget::{Permit, SMALL_WRITE_BYTES_MAX};
-use crate::write::write_request::{Action, Adds, WriteRequest};
+use crate::write::write_request::WriteRequest;
 
 /// How long a write waits before it looks for a leader again.
 const LEADER_PAUSE: Duration = Duration::from_millis(20);
@@ -55,13 +56,21 @@ pub(crate) fn places(timing: Timing) -> Places {
 
 /// An applied write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Written {
+pub struct Written<O = Outcome> {
     /// Its revision.
     pub revision: Revision,
     /// Its outcome.
-    pub outcome: Outcome,
+    pub outcome: O,
     /// The acknowledgement level that it reached.
     pub acked: Acked,
+}
+
+impl Written {
+    /// Restores the type of the output that [`WriteRequest::untyped`] forgot.
+    pub fn typed<O: Output>(self) -> Result<Written<O>, WriteError> {
+        let Self { revision, outcome, acked } = self;
+        Ok(Written { revision, outcome: O::from_outcome(outcome).ok_or(WriteError::UnexpectedOutcome)?, acked })
+    }
 }
 
 /// Why a write failed or has an unknown outcome.
@@ -130,6 +139,9 @@ pub enum WriteError {
     /// This node cannot accept the write. Nothing was changed; a retry at another node is safe.
     #[error("this node cannot accept the write: {0}")]
     Failed(String),
+    /// The leader's reply belongs to another kind of command, which only a faulty build can cause.
+    #[error("the write was applied, but returned an outcome of an unexpected type")]
+    UnexpectedOutcome,
 }
 
 /// The result of one attempt.
@@ -141,24 +153,39 @@ enum Attempt {
     Failed(WriteError),
 }
 
-impl Node {
+impl<'n> Writes<'n> {
     /// Executes a write through the leader. A write with an idempotency key is retried while its outcome is unknown.
-    pub fn write(&self, write_request: WriteRequest, deadline: Instant) -> BoxFuture<'_, Result<Written, WriteError>> {
+    pub fn write(self, write_request: WriteRequest, deadline: Instant) -> BoxFuture<'n, Result<Written, WriteError>> {
         // Boxed so that it is compiled here, and not again in every method of every interface.
         self.execute_write(write_request, deadline).boxed()
     }
 
-    async fn execute_write(&self, mut write_request: WriteRequest, deadline: Instant) -> Result<Written, WriteError> {
-        if write_request.ack == Ack::Quorum && write_request.action.adds() != Adds::Only {
+    /// Builds an internal write by this node in the `system` tenant.
+    pub(crate) fn internal_write_request(self, command: impl Operation) -> WriteRequest {
+        let caller: Subject = format!("node:{}", self.node.id()).parse().expect("INVARIANT: a node id is a subject");
+        WriteRequest {
+            tenant: TenantId::system(),
+            actor: Actor { caller, on_behalf_of: None, verified: Verified::Internal },
+            reason: None,
+            idempotency_key: None,
+            preconditions: Vec::new(),
+            ack: Ack::Everywhere,
+            metadata: None,
+            proposal: command.proposal().untyped(),
+        }
+    }
+
+    async fn execute_write(self, mut write_request: WriteRequest, deadline: Instant) -> Result<Written, WriteError> {
+        if write_request.ack == Ack::Quorum && write_request.adds() != Adds::Only {
             return Err(WriteError::AckTooEarly);
         }
         // The leader checks this too, but an older leader could not decode the request.
-        if let (Some(_), Some(version)) = (self.cluster(), self.active_version()) {
-            write_request.check_ids(version).map_err(WriteError::Failed)?;
+        if let (Some(_), Some(version)) = (self.node.cluster(), self.node.active_version()) {
+            write_request.check_ids(version).map_err(|error| WriteError::Failed(error.to_string()))?;
         }
-        self.charge_write(&write_request).await?;
-        if self.faults.has(Fault::FilterByTaker) {
-            write_request.action = self.by_ids(&write_request.tenant, write_request.action);
+        self.node.metering().charge_write(&write_request).await?;
+        if self.node.process.faults.has(Fault::FilterByTaker) {
+            write_request.proposal = self.by_ids(&write_request.tenant, write_request.proposal);
         }
         let mut unknown = None;
         loop {
@@ -177,11 +204,11 @@ impl Node {
                 }
                 Attempt::Unknown(why) => {
                     unknown = Some(why);
-                    write_request.idempotency_key.take_if(|_| self.faults.has(Fault::RetryWithoutKey));
+                    write_request.idempotency_key.take_if(|_| self.node.process.faults.has(Fault::RetryWithoutKey));
                 }
             }
             if Instant::now() + LEADER_PAUSE >= deadline {
-                if self.cluster().is_none() {
+                if self.node.cluster().is_none() {
                     return Err(WriteError::NoCluster);
                 }
                 return Err(unknown.map_or(WriteError::NoLeader, WriteError::Unknown));
@@ -191,27 +218,29 @@ impl Node {
     }
 
     /// Replaces a revocation filter with the ids of the grants that currently match on this node.
-    fn by_ids(&self, tenant: &TenantId, action: Action) -> Action {
-        let Action::RevokeByFilter(filter) = &action else { return action };
+    fn by_ids(self, tenant: &TenantId, proposal: Proposal) -> Proposal {
+        let Command::RevokeByFilter(RevokeByFilter { filter }) = proposal.command() else { return proposal };
         let found = self
+            .node
             .reader
             .present()
             .and_then(|present| present.grants(tenant, filter, true, None, limit::ENDED_BY_FILTER_MAX));
-        found.map_or(action, |page| Action::RevokeGrants(page.items.into_iter().map(|grant| grant.id).collect()))
+        let Ok(page) = found else { return proposal };
+        RevokeGrants { ids: page.items.into_iter().map(|grant| grant.id).collect() }.proposal().untyped()
     }
 
-    async fn attempt(&self, write_request: &WriteRequest, deadline: Instant) -> Attempt {
-        let Some((leader, peer)) = self.group.leader() else { return Attempt::NotProposed };
-        if leader == self.id() {
+    async fn attempt(self, write_request: &WriteRequest, deadline: Instant) -> Attempt {
+        let Some((leader, peer)) = self.node.group.leader() else { return Attempt::NotProposed };
+        if leader == self.node.id() {
             return match tokio::time::timeout_at(deadline, self.write_as_leader(write_request.clone(), None)).await {
                 Ok(answer) => attempt(answer),
                 Err(_) => Attempt::Unknown("the deadline expired".to_owned()),
             };
         }
-        self.points.wait(Point::WriteForwardBeforeSend).await;
-        let ticket = self.entropy.bytes();
+        self.node.process.points.wait(Point::WriteForwardBeforeSend).await;
+        let ticket = self.node.process.entropy.bytes();
         let awaited = match write_request.ack {
-            Ack::Everywhere => self.group.await_direct(&peer, ticket),
+            Ack::Everywhere => self.node.group.await_direct(&peer, ticket),
             Ack::Quorum => None,
         };
         let mut span = Span::child("write.forward", Kind::Client);
@@ -220,11 +249,11 @@ impl Node {
         let timeout = deadline.saturating_duration_since(Instant::now());
         let message = codec::encode(&message);
         let called = if message.len() > SMALL_WRITE_BYTES_MAX {
-            self.group.enqueue(leader, &peer, Traffic::LargeWrites, message, timeout)
-        } else if write_request.action.adds() == Adds::Not {
-            self.group.call(leader, &peer, message, timeout)
+            self.node.group.enqueue(leader, &peer, Traffic::LargeWrites, message, timeout)
+        } else if write_request.adds() == Adds::Not {
+            self.node.group.call(leader, &peer, message, timeout)
         } else {
-            self.group.enqueue(leader, &peer, Traffic::Writes, message, timeout)
+            self.node.group.enqueue(leader, &peer, Traffic::Writes, message, timeout)
         };
         // Spawned so that the call continues if the write is acknowledged directly while the leader is still processing
         // it.
@@ -237,18 +266,18 @@ impl Node {
         };
         tokio::select! {
             proposed = answered => {
-                self.points.pass(Point::LeaseDirectBeforeAnswer);
+                self.node.process.points.pass(Point::LeaseDirectBeforeAnswer);
                 Attempt::Done(proposed)
             }
             called = &mut called => {
-                self.points.pass(Point::WriteForwardAnswered);
+                self.node.process.points.pass(Point::WriteForwardAnswered);
                 match called {
                     Ok(called) => attempt_elsewhere(called),
                     Err(error) => Attempt::Unknown(error.to_string()),
                 }
             }
             // A partitioned leader never responds. The new leader can determine the outcome from the idempotency key.
-            () = self.group.until_other_leader(leader), if write_request.idempotency_key.is_some() => {
+            () = self.node.group.until_other_leader(leader), if write_request.idempotency_key.is_some() => {
                 Attempt::Unknown("another node became the leader while the write was in flight".to_owned())
             }
         }
@@ -256,14 +285,14 @@ impl Node {
 
     /// Stamps and proposes a write, if this node leads.
     pub(crate) async fn write_as_leader(
-        &self,
+        self,
         write_request: WriteRequest,
         taken_by: Option<(NodeId, Ticket)>,
     ) -> Answer {
         let Ok(_precompiled) = self.precompile(&write_request).await else {
             return Answer::Crowded(write_request.tenant);
         };
-        if let Some(low) = self.low_disk()
+        if let Some(low) = self.node.monitor().low_disk()
             && !self.may_use_reserve(&write_request).await
         {
             return Answer::LowDisk(low);
@@ -272,20 +301,20 @@ impl Node {
             Ok(admitted) => admitted,
             Err(Overloaded(tenant)) => return Answer::Crowded(tenant),
         };
-        match self.over_quota(&write_request) {
+        match self.node.metering().over_quota(&write_request) {
             Ok(None) => {}
             Ok(Some(over)) => return Answer::OverQuota(over),
             Err(error) => return Answer::Failed(error.to_string()),
         }
-        let pending = self.group.newest().pending();
+        let pending = self.node.group.newest().pending();
         if pending > PENDING_MAX && !self.may_use_reserve(&write_request).await {
             return Answer::TooManyPending(pending);
         }
-        let clock = match self.clock_for(&write_request.action).await {
+        let clock = match self.node.clock_for(write_request.proposal.command()).await {
             Ok(clock) => clock,
             Err(by_ms) => return Answer::ClockDeviates(by_ms),
         };
-        let version = match self.version_to_propose() {
+        let version = match self.node.version_to_propose() {
             Ok(Some(version)) => version,
             Ok(None) => return Answer::NotLeader,
             Err(error) => return Answer::Failed(error.to_string()),
@@ -298,21 +327,22 @@ impl Node {
             ));
         }
         if let Err(problem) = write_request.check_ids(version) {
-            return Answer::Failed(problem);
+            return Answer::Failed(problem.to_string());
         }
         let ack = write_request.ack;
-        let envelope = write_request.stamp(version, clock, self.entropy.bytes(), self.entropy.bytes());
-        self.points.wait(Point::WriteBeforePropose).await;
-        let mut proposing = Proposing { group: &self.group, permit: Some(permit) };
+        let envelope =
+            write_request.stamp(version, clock, self.node.process.entropy.bytes(), self.node.process.entropy.bytes());
+        self.node.process.points.wait(Point::WriteBeforePropose).await;
+        let mut proposing = Proposing { group: &self.node.group, permit: Some(permit) };
         let proposed = self.replicate(&envelope, ack, taken_by).await;
         let permit = proposing.permit.take().expect("INVARIANT: it was set above");
-        self.points.wait(Point::WriteBeforeAnswer).await;
+        self.node.process.points.wait(Point::WriteBeforeAnswer).await;
         match proposed {
             Ok(proposed) => {
                 match proposed.acked {
                     Acked::Everywhere { .. } => permit.visible(),
                     // The write delays later ones until it is visible, even though it is acknowledged earlier.
-                    Acked::Quorum => hold_until_visible(&self.group, proposed.reply.revision.0, place, permit),
+                    Acked::Quorum => hold_until_visible(&self.node.group, proposed.reply.revision.0, place, permit),
                 }
                 Answer::Wrote(proposed)
             }
@@ -323,39 +353,29 @@ impl Node {
     }
 
     /// Returns whether a write is accepted while a disk is nearly full or too many entries are pending.
-    async fn may_use_reserve(&self, write_request: &WriteRequest) -> bool {
-        let action = &write_request.action;
+    async fn may_use_reserve(self, write_request: &WriteRequest) -> bool {
         // A new access review revokes nothing yet, and stores a row for each of its grants.
-        let opens_review =
-            matches!(action, Action::Elevate { step, .. } if matches!(**step, Elevation::CreateReview(_)));
-        action.adds() == Adds::Not || (!opens_review && self.only_narrows(write_request).await)
+        let opens_review = matches!(write_request.proposal.command(), Command::Elevate(Elevation::CreateReview(_)));
+        write_request.adds() == Adds::Not || (!opens_review && self.node.metering().only_narrows(write_request).await)
     }
 
     /// Waits until a write may be proposed. Only writes that add can be refused.
-    async fn admit_write(&self, write_request: &WriteRequest) -> Result<(Option<Place>, Permit), Overloaded> {
+    async fn admit_write(self, write_request: &WriteRequest) -> Result<(Option<Place>, Permit), Overloaded> {
         let _span = Span::child("write.queue", Kind::Internal);
-        let (tenant, turn, bytes) =
-            (&write_request.tenant, write_request.action.turn(), codec::encode(write_request).len());
+        let (tenant, turn, bytes) = (&write_request.tenant, write_request.turn(), codec::encode(write_request).len());
         if !turn.urgent {
             let deadline = Instant::now() + TURN_TIMEOUT;
-            let place = self.writers.enter(tenant, turn, deadline).await?;
-            let permit = self.write_budget.acquire(tenant, bytes, deadline).await;
+            let place = self.node.writers.enter(tenant, turn, deadline).await?;
+            let permit = self.node.write_budget.acquire(tenant, bytes, deadline).await;
             return Ok((Some(place), permit.ok_or_else(|| Overloaded(tenant.clone()))?));
         }
         let is_bulk = turn.places > 1;
-        let place =
-            if is_bulk { self.writers.enter(tenant, turn, Instant::now() + URGENT_TIMEOUT).await.ok() } else { None };
-        Ok((place, self.write_budget.take(bytes)))
-    }
-
-    /// Returns the leader's client address, as known to this node.
-    pub fn leader_address(&self) -> Option<String> {
-        self.group.leader().map(|(_, peer)| peer.client)
-    }
-
-    /// Returns the leader, as known to this node.
-    pub fn leader(&self) -> Option<NodeId> {
-        self.group.leader().map(|(leader, _)| leader)
+        let place = if is_bulk {
+            self.node.writers.enter(tenant, turn, Instant::now() + URGENT_TIMEOUT).await.ok()
+        } else {
+            None
+        };
+        Ok((place, self.node.write_budget.take(bytes)))
     }
 }
 

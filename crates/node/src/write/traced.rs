@@ -6,17 +6,17 @@ use portcullis_consensus::{Ack, Acked, ProposeError, Proposed, Ticket};
 use portcullis_machine::{Envelope, since};
 use portcullis_model::NodeId;
 
+use crate::facets::Writes;
 use crate::internal::{Answer, Message};
-use crate::node::Node;
 use crate::span::{Context, Kind, Span, Value};
 use crate::write::write_request::WriteRequest;
 
-impl Node {
+impl Writes<'_> {
     /// Returns the message that forwards a write. It names `span` only if the leader can decode that.
-    pub(super) fn forwarding(&self, write_request: &WriteRequest, ticket: Option<Ticket>, span: &Span) -> Message {
+    pub(super) fn forwarding(self, write_request: &WriteRequest, ticket: Option<Ticket>, span: &Span) -> Message {
         let write_request = Box::new(write_request.clone());
         match span.context() {
-            Some(parent) if self.active_version().is_some_and(|version| version >= since::TRACED_WRITES) => {
+            Some(parent) if self.node.active_version().is_some_and(|version| version >= since::TRACED_WRITES) => {
                 Message::TracedWrite(write_request, ticket, parent)
             }
             Some(_) | None => Message::Write(write_request, ticket),
@@ -25,7 +25,7 @@ impl Node {
 
     /// Handles a forwarded write as part of the sender's trace.
     pub(crate) async fn write_in_trace(
-        &self,
+        self,
         from: NodeId,
         write_request: WriteRequest,
         ticket: Option<Ticket>,
@@ -39,13 +39,13 @@ impl Node {
 
     /// Proposes an entry, in a span that lasts until it is acknowledged.
     pub(super) async fn replicate(
-        &self,
+        self,
         envelope: &Envelope,
         ack: Ack,
         taken_by: Option<(NodeId, Ticket)>,
     ) -> Result<Proposed, ProposeError> {
         let mut span = Span::child("write.replicate", Kind::Internal);
-        let proposed = self.group.propose(envelope, ack, taken_by).await;
+        let proposed = self.node.group.propose(envelope, ack, taken_by).await;
         match &proposed {
             Ok(Proposed { reply, acked }) => {
                 span.set("portcullis.revision", Value::Number(reply.revision.0));

@@ -61,7 +61,7 @@ pub(crate) async fn start_node(folder: &std::path::Path) -> Arc<Node> {
         databases: Databases::default(),
     };
     let node = Node::start(config, portcullis_node::Dependencies::system(GrpcTransport::new(NodeId(1)))).await.unwrap();
-    node.initialise(None, None, Instant::now() + Duration::from_mins(1)).await.unwrap();
+    node.admin().initialise(None, None, Instant::now() + Duration::from_mins(1)).await.unwrap();
     node
 }
 

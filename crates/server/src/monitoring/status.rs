@@ -31,7 +31,7 @@ pub(crate) fn json(node: &Node, unready: Option<&str>) -> String {
         "lastLogIndex": status.last_log,
         "appliedRevision": status.applied,
         "holdsLease": node.holds_lease(),
-        "diskFreeBytes": node.disk_free_bytes(),
+        "diskFreeBytes": node.monitor().disk_free_bytes(),
         "alarms": alarms(node),
     });
     format!("{document}\n")
@@ -51,7 +51,7 @@ pub(crate) fn render_alarms(node: &Node, group: &str) -> String {
 
 /// Returns the node's alarms and, at the leader, those of replication, each as `NAME: description`.
 fn alarms(node: &Node) -> Vec<String> {
-    let replication = node.own_replication().into_iter().flat_map(|report| report.alarms);
+    let replication = node.monitor().own_replication().into_iter().flat_map(|report| report.alarms);
     let replication = replication.map(|alarm| format!("{alarm} (node {})", alarm.node));
-    node.alarms().iter().map(ToString::to_string).chain(replication).collect()
+    node.monitor().alarms().iter().map(ToString::to_string).chain(replication).collect()
 }

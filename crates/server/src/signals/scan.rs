@@ -43,7 +43,7 @@ pub(super) async fn run_scanner(node: Weak<Node>, shared: Arc<Shared>) {
     let mut looks = tokio::time::interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let detector = Detector::new(&shared.rules);
-    let Some(erasures) = node.upgrade().map(|node| node.subscribe_to_erasures()) else { return };
+    let Some(erasures) = node.upgrade().map(|node| node.history().subscribe_to_erasures()) else { return };
     let mut looking =
         Scanner { detector, erasures, reached: Revision(0), tenants: BTreeMap::new(), waiting: VecDeque::new() };
     loop {
@@ -58,12 +58,13 @@ pub(super) async fn run_scanner(node: Weak<Node>, shared: Arc<Shared>) {
                     (&other.tenant, other.alert.rule, &other.alert.subject)
                         == (&denial.tenant, alert.rule, &alert.subject)
                 };
-                !looking.waiting.iter().any(is_same) && !node.was_raised(&denial.tenant, alert).unwrap_or(false)
+                !looking.waiting.iter().any(is_same)
+                    && !node.events().was_raised(&denial.tenant, alert).unwrap_or(false)
             };
             let raised = looking.detector.denied(&denial, &is_new);
             looking.waiting.extend(raised.into_iter().map(|raised| (raised, created)));
         }
-        if node.runs_detection_rules()
+        if node.events().runs_detection_rules()
             && let Err(error) = looking.follow(&node, at).await
         {
             tracing::warn!(%error, "failed to scan changes for alerts, will retry");
@@ -80,7 +81,7 @@ fn is_weakening(effect: &Effect) -> bool {
 impl Scanner {
     /// Returns when the tenant of an event at `revision` was created, or `None` if it has been deleted since.
     fn creation(&mut self, node: &Node, tenant: &TenantId, revision: Revision) -> Option<Revision> {
-        let created = node.tenant_created(tenant).filter(|created| *created <= revision)?;
+        let created = node.reads().tenant_created(tenant).filter(|created| *created <= revision)?;
         if self.tenants.insert(tenant.clone(), created).is_some_and(|known| known != created) {
             self.detector.forget(tenant);
         }
@@ -92,11 +93,11 @@ impl Scanner {
         let upto = node.visible();
         self.reached = self.reached.max(Revision(upto.0.saturating_sub(BACK_MAX)));
         while self.reached < upto {
-            let (changes, reached) = node.changes(self.reached).await?;
+            let (changes, reached) = node.watches().changes(self.reached).await?;
             // A record with a pseudonym would raise its alert again, about another name.
             let may_alert = |change: &Change| now < change.at.plus_ms(AGE_MS_MAX) && !change.is_altered();
             let judged = changes.iter().filter(|change| may_alert(change)).cloned().collect();
-            let mut expansions = node.expansions(judged).await?.into_iter();
+            let mut expansions = node.events().expansions(judged).await?.into_iter();
             for change in &changes {
                 let expansion = if may_alert(change) { expansions.next().flatten() } else { None };
                 if may_alert(change) && change.effects.iter().any(is_weakening) {
@@ -119,9 +120,10 @@ impl Scanner {
             self.waiting.pop_front();
         }
         self.forget_erased();
-        while let Some((Raised { tenant, alert }, created)) = self.waiting.front().filter(|_| node.can_alert()) {
+        while let Some((Raised { tenant, alert }, created)) = self.waiting.front().filter(|_| node.events().can_alert())
+        {
             let rule = alert.rule;
-            match node.raise(tenant, *created, alert.clone(), Instant::now() + SAY_TIMEOUT).await {
+            match node.events().raise(tenant, *created, alert.clone(), Instant::now() + SAY_TIMEOUT).await {
                 Ok(true) => {
                     meter::alert_raised(rule);
                     tracing::info!(%tenant, %rule, "an alert was raised");

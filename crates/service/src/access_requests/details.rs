@@ -15,9 +15,10 @@ pub(crate) fn detailed(
     request: &AccessRequest,
 ) -> Result<v1::AccessRequest, Error> {
     let read = || -> Result<v1::AccessRequest, ViewError> {
-        let permissions =
-            effective_permissions(&request.role, |role| node.role(source, tenant, role).map(|role| role.found))?;
-        let renews = node.renewed_by(source, tenant, &request.id)?;
+        let permissions = effective_permissions(&request.role, |role| {
+            node.reads().role(source, tenant, role).map(|role| role.found)
+        })?;
+        let renews = node.reads().renewed_by(source, tenant, &request.id)?;
         Ok(v1::AccessRequest {
             max_total: total_ms(node, source, tenant, request, renews.as_ref())?.map(wire::wire_duration),
             role_permissions: permissions.iter().map(ToString::to_string).collect(),
@@ -25,7 +26,7 @@ pub(crate) fn detailed(
             ..wire::wire_access_request(request)
         })
     };
-    read().map_err(|problem| error::view(&problem))
+    Ok(read()?)
 }
 
 /// Returns an upper bound on the time for which the role can be held without another review.
@@ -36,21 +37,23 @@ fn total_ms(
     request: &AccessRequest,
     renews: Option<&GrantId>,
 ) -> Result<Option<u64>, ViewError> {
-    let entitlement = node.entitlement(source, tenant, &request.entitlement)?.found;
+    let entitlement = node.reads().entitlement(source, tenant, &request.entitlement)?.found;
     let Some(entitlement) = entitlement.filter(|found| found.modified == request.entitlement_version) else {
         return Ok(None);
     };
     let policy = &entitlement.policy;
     let is_always_reviewed = !policy.steps.is_empty() && policy.approve_if.is_none() && !policy.emergency;
-    let terms = node.request_terms(source, tenant, &request.id)?.unwrap_or_else(|| RequestTerms::none(&request.id));
-    let is_fixed = is_always_reviewed && node.is_strict(source, tenant, &entitlement.id)?;
+    let terms =
+        node.reads().request_terms(source, tenant, &request.id)?.unwrap_or_else(|| RequestTerms::none(&request.id));
+    let is_fixed = is_always_reviewed && node.reads().is_strict(source, tenant, &entitlement.id)?;
     if !is_fixed {
         let limit_ms = terms.limit_ms(request).filter(|_| renews.is_none());
         return Ok(Some(limit_ms.map_or(policy.total_ms, |limit_ms| limit_ms.min(policy.total_ms))));
     }
     let Some(grant) = renews else { return Ok(Some(request.duration_ms)) };
     // A renewal runs from its approval, which may come as late as the request's deadline.
-    let held_ms = node.grant(source, tenant, grant)?.found.map(|grant| request.expires.0.abs_diff(grant.granted_at.0));
+    let held_ms =
+        node.reads().grant(source, tenant, grant)?.found.map(|grant| request.expires.0.abs_diff(grant.granted_at.0));
     Ok(held_ms.map(|held_ms| {
         held_ms.saturating_add(request.duration_ms).min(policy.total_ms).next_multiple_of(1_000).min(policy.total_ms)
     }))

@@ -3,9 +3,9 @@
 use portcullis_consensus::Ack;
 use portcullis_machine::command::ReactivateSubject;
 use portcullis_machine::erasure::Erasure;
-use portcullis_machine::{Refusal, idp};
+use portcullis_machine::{Operation, Refusal, idp};
 use portcullis_model::{Object, TenantId};
-use portcullis_node::{Action, Erasing, ErasureError, ErasureStep, WriteError, WriteRequest};
+use portcullis_node::{Erasing, ErasureError, ErasureStep, WriteError, WriteRequest};
 use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 
@@ -15,8 +15,8 @@ use crate::{Code, Error, error};
 /// Runs one step of an erasure: scans the next part of the stored data and erases the subject's name from it.
 pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::EraseSubjectResponse, Error> {
     let message = &call.message;
-    let subject: Object = wire::field("subject", &message.subject).map_err(error::field)?;
-    let reason = wire::reason(message.options.as_ref()).map_err(error::field)?;
+    let subject: Object = wire::field("subject", &message.subject)?;
+    let reason = wire::reason(message.options.as_ref())?;
     if reason.as_ref().is_some_and(|reason| Erasure::masking(subject.clone()).is_mentioned(reason.as_str())) {
         return Err(error::invalid("options.reason", "the reason is kept in the audit log: leave the name out of it"));
     }
@@ -24,7 +24,7 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
     let erasing = Erasing::from_bytes(&message.cursor);
     let erasing =
         erasing.ok_or_else(|| error::invalid("cursor", "the cursor is invalid: use one returned by an erasure"))?;
-    let step = call.node.erase(subject.clone(), erasing, message.forget_not_before, call.deadline).await;
+    let step = call.node.history().erase(subject.clone(), erasing, message.forget_not_before, call.deadline).await;
     let ErasureStep { reactivate_in, command, next } = step.map_err(|problem| match &problem {
         ErasureError::InUse(..) => Error::new(Code::FailedPrecondition, "SUBJECT_IN_USE", problem.to_string()),
         ErasureError::NeedsUpgrade(_) => error::write(&WriteError::Failed(problem.to_string())),
@@ -49,14 +49,17 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
             preconditions: Vec::new(),
             ack: Ack::Everywhere,
             metadata: None,
-            action: Action::EraseSubject(command),
+            proposal: command.proposal(),
         };
         let written = call.execute(write_request).await.map_err(|problem| call.hinted(error::write(&problem)))?;
         answer.position = Some(position(&call.node, &written));
         if answer.next_cursor.is_empty() {
             // Half of the remaining time is left for the response.
             let now = Instant::now();
-            call.node.await_members(written.revision, now + call.deadline.saturating_duration_since(now) / 2).await;
+            call.node
+                .history()
+                .await_members(written.revision, now + call.deadline.saturating_duration_since(now) / 2)
+                .await;
         }
     }
     Ok(answer)
@@ -65,7 +68,7 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
 /// Lifts the subject's deactivation. The record of this write names the subject, and a later scan erases it.
 /// The deactivation of an inactive SCIM user waits for the next scan, after this one has deleted the user.
 async fn reactivate(call: &Call<v1::EraseSubjectRequest>, tenant: TenantId, subject: Object) -> Result<(), Error> {
-    let request = call.write_request(tenant, None, Action::ReactivateSubject(ReactivateSubject { subject })).await?;
+    let request = call.write_request(tenant, None, ReactivateSubject { subject }).await?;
     match call.execute(request).await {
         Ok(_)
         | Err(WriteError::Refused {
@@ -92,7 +95,7 @@ fn refuse_unsupported(options: &v1::WriteOptions) -> Result<(), Error> {
         ),
         (!metadata.is_empty(), "options.metadata", "metadata would be stored and could identify the subject: omit it"),
         (
-            ack(Some(options)).map_err(error::field)? == Ack::Quorum,
+            ack(Some(options))? == Ack::Quorum,
             "options.ack",
             "an erasure is always acknowledged everywhere: omit the field",
         ),

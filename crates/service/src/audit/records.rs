@@ -19,7 +19,6 @@ const MESSAGE_BYTES: usize = 2 * 1_024 * 1_024;
 /// The number of refused calls per message.
 const CALLS_PER_MESSAGE: usize = 200;
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn read_records(
         &self,
@@ -29,7 +28,7 @@ impl Service {
         let (caller, message) = Caller::new(self, request).await?;
         let (call, tenant, floor) = scope(caller, &message.tenant, &default).await?;
         call.source_of_now(message.consistency.as_ref()).await?;
-        let log = call.node.evidence().map_err(|problem| refused(&problem))?;
+        let log = call.node.history().evidence()?;
         if message.evidence && tenant.is_some() {
             let problem = "evidence may contain the changes of several tenants: omit `tenant` or `evidence`";
             return Err(error::invalid("evidence", problem));
@@ -37,20 +36,20 @@ impl Service {
         let filter = RecordFilter {
             tenant,
             floor,
-            actor: wire::optional("actor", &message.actor).map_err(error::field)?,
-            subject: wire::optional("subject", &message.subject).map_err(error::field)?,
+            actor: wire::optional("actor", &message.actor)?,
+            subject: wire::optional("subject", &message.subject)?,
             command: command(&message.command)?,
         };
-        let first = |since| log.first(since).map_err(|problem| refused(&problem));
+        let first = |since| log.first(since).map_err(Error::from);
         let from = first(match message.from {
             None => Since::Index(0),
             Some(From::Index(index)) => Since::Index(index),
             Some(From::Revision(revision)) => Since::Revision(Revision(revision)),
-            Some(From::Time(time)) => Since::Time(wire::timestamp("time", &time).map_err(error::field)?),
+            Some(From::Time(time)) => Since::Time(wire::timestamp("time", &time)?),
         })?;
-        let mut to = log.size_of(message.to).map_err(|problem| refused(&problem))?;
+        let mut to = log.size_of(message.to)?;
         if let Some(until) = &message.until {
-            to = to.min(first(Since::Time(wire::timestamp("until", until).map_err(error::field)?))?);
+            to = to.min(first(Since::Time(wire::timestamp("until", until)?))?);
         }
         if from > to {
             let field = if message.until.is_some() { "until" } else { "to" };
@@ -67,9 +66,9 @@ impl Service {
                     Some(next) if next == to => return Ok(None),
                     Some(next) => next,
                     None if last == 0 => from,
-                    None => log.start_of_last(&filter, from..to, last).await.map_err(|problem| refused(&problem))?,
+                    None => log.start_of_last(&filter, from..to, last).await?,
                 };
-                let (found, next) = log.select(&filter, at..to, is_whole).await.map_err(|problem| refused(&problem))?;
+                let (found, next) = log.select(&filter, at..to, is_whole).await?;
                 let messages = messages(found, has_evidence, next).into_iter().map(Ok::<_, Error>);
                 Ok::<_, Error>(Some((stream::iter(messages), Some(next))))
             }
@@ -84,10 +83,10 @@ impl Service {
         let default = self.default_tenant(&request).await?;
         let (caller, message) = Caller::new(self, request).await?;
         let (call, tenant, floor) = scope(caller, &message.tenant, &default).await?;
-        let actor: Option<Subject> = wire::optional("actor", &message.actor).map_err(error::field)?;
+        let actor: Option<Subject> = wire::optional("actor", &message.actor)?;
         let actor = actor.map(|actor| actor.to_string());
-        let since = message.since.map(|since| wire::timestamp("since", &since)).transpose().map_err(error::field)?;
-        let calls = call.node.refused_calls(|refused| {
+        let since = message.since.map(|since| wire::timestamp("since", &since)).transpose()?;
+        let calls = call.node.auth().refused_calls(|refused| {
             tenant.as_ref().is_none_or(|tenant| *tenant == refused.tenant)
                 && refused.revision >= floor
                 && since.is_none_or(|since| refused.time >= since)
@@ -104,14 +103,14 @@ impl Service {
 /// Returns the tenant to read, if it is only one, and the first revision that the caller may see. Only an auditor of
 /// the whole cluster sees deleted tenants of the same name.
 async fn scope(caller: Caller, given: &str, default: &str) -> Result<(Call<()>, Option<TenantId>, Revision), Error> {
-    let tenant: Option<TenantId> = wire::optional("tenant", given).map_err(error::field)?;
+    let tenant: Option<TenantId> = wire::optional("tenant", given)?;
     if let Some(call) = caller.having(&[Right::Audit], &TenantId::system()).await? {
         return Ok((call, tenant, Revision::default()));
     }
-    let tenant = tenant.map_or_else(|| wire::tenant(default), Ok).map_err(error::field)?;
+    let tenant = tenant.map_or_else(|| wire::tenant(default), Ok)?;
     let call = caller.needing(&[Right::Audit], &tenant).await?;
     let source = call.source(None).await?;
-    let found = call.node.tenant(&source, &tenant).map_err(|problem| error::view(&problem))?.found;
+    let found = call.node.reads().tenant(&source, &tenant)?.found;
     let found = found.ok_or_else(|| error::refused(&Refusal::TenantMissing(tenant.clone())))?;
     Ok((call, Some(tenant), found.created))
 }

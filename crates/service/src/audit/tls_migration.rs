@@ -13,13 +13,13 @@ const PURPOSE: &str = "portcullis: audit signing key after a migration to TLS";
 /// cluster had no cluster key. Repeating it after a failure is safe.
 pub async fn complete_tls_migration(node: &Node, credentials: &Credentials, deadline: Instant) -> Result<(), String> {
     let own = credentials.node_credentials();
-    let trust = node.trust(deadline).await.map_err(|error| error.to_string())?;
+    let trust = node.admin().trust(deadline).await.map_err(|error| error.to_string())?;
     let Some(authority) = own.founding.filter(|_| trust.authorities.is_empty()) else { return Ok(()) };
-    let cluster = node.original_cluster().ok_or("the cluster is not initialised")?;
+    let cluster = node.history().original_cluster().ok_or("the cluster is not initialised")?;
     let seed = own.cluster_key.derive(own.name.cluster, PURPOSE);
     let mut rotation = Signing::new(Some(credentials), cluster).rotation(&seed);
     rotation.first = Signing::new(None, cluster).rotation(&seed).first;
-    let log = node.evidence().map_err(|error| error.to_string())?;
+    let log = node.history().evidence().map_err(|error| error.to_string())?;
     let is_rotated = log.signing_keys().keys.iter().any(|key| key.public == rotation.public);
-    node.complete_tls_migration((!is_rotated).then_some(rotation), authority, deadline).await
+    node.admin().complete_tls_migration((!is_rotated).then_some(rotation), authority, deadline).await
 }

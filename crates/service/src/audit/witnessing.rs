@@ -10,7 +10,7 @@ use crate::{Error, error};
 
 /// Parses a tree head, and verifies its signature and its consistency with the previous head.
 pub(crate) fn verified(request: &v1::WitnessHeadRequest) -> Result<WitnessHead, Error> {
-    read(request).map_err(error::field)
+    Ok(read(request)?)
 }
 
 /// Returns whether the head must be proposed. A head that only needs a different consistency proof is rejected here,

@@ -52,7 +52,7 @@ impl AuthCache {
     ) -> Result<Option<Admission>, E> {
         let mut last = self.last();
         let Some(last) = last.as_mut().filter(|last| last.presented == *presented) else { return Ok(None) };
-        let admission = (last.needed == needed()?).then(|| node.admit_cached(&last.found)).flatten();
+        let admission = (last.needed == needed()?).then(|| node.auth().admit_cached(&last.found)).flatten();
         if let Some(admission) = &admission {
             last.found.advance(admission);
         }

@@ -4,10 +4,10 @@
 //! is authenticated, and the call is then authorized as if it had named that tenant.
 
 use http::{HeaderMap, HeaderValue};
+use portcullis_call::ConnectionInfo;
 use portcullis_identity::api_key::{self, ApiKey};
 use portcullis_model::{KeyId, Label, TenantId, limit};
 use portcullis_node::{Freshness, Node, Source};
-use portcullis_transport::ConnectionInfo;
 use tokio::time::Instant;
 
 use super::cache::AuthCache;
@@ -89,7 +89,7 @@ pub(crate) fn tag(tenant: &TenantId) -> Result<Label, Error> {
 
 /// Returns the default tenant of a key.
 pub(crate) fn of_key(node: &Node, source: &Source, id: KeyId) -> Result<Option<TenantId>, Error> {
-    let terms = node.terms(source, &TenantId::system(), &grant_id(id, 1)).map_err(|problem| error::view(&problem))?;
+    let terms = node.reads().terms(source, &TenantId::system(), &grant_id(id, 1))?;
     let tags = terms.found.map(|terms| terms.tags).unwrap_or_default();
     Ok(tags.iter().find_map(|tag| tag.as_str().strip_prefix(TAG_PREFIX)?.parse().ok()))
 }
@@ -98,9 +98,10 @@ pub(crate) fn of_key(node: &Node, source: &Source, id: KeyId) -> Result<Option<T
 /// tenant, so only the absence of the key has to be confirmed by a fresh read.
 async fn source_with_key(node: &Node, id: KeyId, deadline: Instant) -> Result<Option<Source>, Error> {
     for freshness in [Freshness::MinimizeLatency, Freshness::Linearizable] {
-        let source = node.source(freshness, deadline).await.map_err(|problem| hinted(node, error::view(&problem)))?;
-        let first = node.grant(&source, &TenantId::system(), &grant_id(id, 1));
-        if first.map_err(|problem| error::view(&problem))?.found.is_some() {
+        let source =
+            node.reads().source(freshness, deadline).await.map_err(|problem| hinted(node, error::view(&problem)))?;
+        let first = node.reads().grant(&source, &TenantId::system(), &grant_id(id, 1));
+        if first?.found.is_some() {
             return Ok(Some(source));
         }
     }

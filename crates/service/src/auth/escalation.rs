@@ -30,7 +30,11 @@ impl Call<()> {
         let keeps_right = match who {
             Subject::Object(who) => {
                 let holder = (who, self.admission.groups());
-                self.node.holds_right(holder, (Right::Grant, over), Some(*end), self.deadline).await.map_err(failed)?
+                self.node
+                    .auth()
+                    .holds_right(holder, (Right::Grant, over), Some(*end), self.deadline)
+                    .await
+                    .map_err(failed)?
             }
             Subject::Userset { .. } | Subject::Wildcard(_) => false,
         };
@@ -58,7 +62,7 @@ impl Call<()> {
     /// Returns whether the caller holds what it grants, now and up to `until` if that is given.
     async fn holding(&self, requested: &RequestedGrant, until: Option<Timestamp>) -> Result<Holding, DecideError> {
         let (RequestedGrant { tenant, role, scope, .. }, who) = (requested, self.admission.actor.person());
-        let holds = async |scope| self.node.holds_role(who, tenant, (role, scope), until, self.deadline).await;
+        let holds = async |scope| self.node.auth().holds_role(who, tenant, (role, scope), until, self.deadline).await;
         let is_of_system = *tenant == TenantId::system();
         let holding = match holds(scope).await? {
             // Permissions on `system` apply to all tenants.
@@ -79,7 +83,7 @@ impl Call<()> {
             return Ok(true);
         };
         let key = Subject::Object(key.clone());
-        let holding = self.node.holds_role(&key, &TenantId::system(), (role, of), None, self.deadline).await?;
+        let holding = self.node.auth().holds_role(&key, &TenantId::system(), (role, of), None, self.deadline).await?;
         Ok(matches!(holding, Holding::All(_)))
     }
 }

@@ -87,7 +87,7 @@ impl Service {
             needs: &[],
             tenant: tenant.clone(),
         };
-        self.node.admit(request, deadline).await.map_err(|problem: RightsError| error::rights(&problem))
+        Ok(self.node.auth().admit(request, deadline).await?)
     }
 }
 

@@ -31,7 +31,7 @@ impl<T> Call<T> {
     pub(crate) async fn check_concerned(&self, tenant: &TenantId, concern: Concern<'_>) -> Result<(), Error> {
         let source = self.source(None).await?;
         // Tested first, so that a party's write does not depend on a right that it does not need.
-        let concerns = self.node.concerns(&source, tenant, concern, self.admission.actor.person());
+        let concerns = self.node.reads().concerns(&source, tenant, concern, self.admission.actor.person());
         if matches!(concerns, Ok(true)) || self.has(&[Right::Read], tenant).await? {
             return Ok(());
         }
@@ -40,7 +40,8 @@ impl<T> Call<T> {
 
     /// Returns whether the response to a write may show a request or a grant: the caller reads the tenant, or is a party to it.
     pub(crate) async fn may_see(&self, tenant: &TenantId, id: &GrantId) -> bool {
-        let is_party = |source| self.node.concerns(&source, tenant, Concern::Access(id), self.admission.actor.person());
+        let is_party =
+            |source| self.node.reads().concerns(&source, tenant, Concern::Access(id), self.admission.actor.person());
         self.may_read(tenant).await || self.source(None).await.is_ok_and(|source| matches!(is_party(source), Ok(true)))
     }
 

@@ -62,7 +62,8 @@ impl Origin {
             }
             (Credential::Key(id, _), _) => {
                 let (id, alone) = (*id, portcullis_node::Request { on_behalf_of: None, needs: &[], ..asked.clone() });
-                let owner = node.admit(alone, deadline).await.map(|admission| admission.actor.caller.to_string());
+                let owner =
+                    node.auth().admit(alone, deadline).await.map(|admission| admission.actor.caller.to_string());
                 (owner.unwrap_or_else(|_| Verified::ApiKey(id).to_string()), Verified::ApiKey(id))
             }
         };
@@ -84,7 +85,7 @@ impl Origin {
             message: error.details().message.chars().take(MESSAGE_CHARS_MAX).collect(),
             suppressed: 0,
         };
-        if node.record_refused_call(&call) {
+        if node.auth().record_refused_call(&call) {
             let RefusedCall { caller, on_behalf_of, verified, source, message: why, .. } = call;
             let source = source.map(tracing::field::display);
             tracing::warn!(%tenant, %caller, on_behalf_of, %verified, source, method, why, "call refused for lack of rights");

@@ -28,7 +28,7 @@ pub trait RequiresPermissions: Sync {
 
 /// Returns the permissions that a request requires, and their tenant.
 pub(crate) fn needed<T: RequiresPermissions>(message: &T, headers: &HeaderMap) -> Result<RequiredPermissions, Error> {
-    let tenant = wire::tenant(&message.over(headers)).map_err(error::field)?;
+    let tenant = wire::tenant(&message.over(headers))?;
     Ok(RequiredPermissions { rights: over(message.rights(), &tenant), tenant })
 }
 

@@ -8,15 +8,14 @@ use super::{batch, explain, permissions, question, response};
 use crate::call::{self, Call};
 use crate::{Error, Guarded, Request, Service, Stream, error, lookup};
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn check_contextual(
         &self,
         request: Request<v1::CheckContextualRequest>,
     ) -> Result<Guarded<v1::CheckResponse>, Error> {
         let (call, contextual) = ordinary(Call::new(self, request).await?, v1::CheckContextualRequest::split)?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let query = CheckQuery { contextual, ..question(call.message.item.as_ref()).map_err(error::field)? };
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let query = CheckQuery { contextual, ..question(call.message.item.as_ref())? };
         let freshness = call::freshness(call.message.consistency.as_ref())?;
         self.decide(&call, (tenant, query, freshness), response).await
     }
@@ -26,7 +25,7 @@ impl Service {
         request: Request<v1::BatchCheckContextualRequest>,
     ) -> Result<Guarded<v1::BatchCheckResponse>, Error> {
         let (call, contextual) = ordinary(Call::new(self, request).await?, v1::BatchCheckContextualRequest::split)?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
+        let tenant = wire::tenant(&call.message.tenant)?;
         let checks = call.message.items.len();
         self.run_batch(call, tenant, checks, |call, tenant| batch(call, tenant, contextual)).await
     }
@@ -81,6 +80,6 @@ pub(crate) fn parse(texts: &[String]) -> Result<Contextual, Error> {
         let problem = "a contextual relationship cannot have a caveat or an expiration: send it only while it holds";
         return Err(error::invalid(&format!("relationships[{nth}]"), problem));
     }
-    let relationships: Vec<Relationship> = wire::fields("relationships", texts).map_err(error::field)?;
+    let relationships: Vec<Relationship> = wire::fields("relationships", texts)?;
     Ok(Contextual::new(relationships))
 }

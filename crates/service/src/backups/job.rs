@@ -34,7 +34,7 @@ impl BackupJob {
         recipients: Recipients,
         deadline: Instant,
     ) -> Result<Self, Error> {
-        let dump = node.dump(deadline).await.map_err(|problem| error::view(&problem))?;
+        let dump = node.history().dump(deadline).await?;
         let key = credentials.map(|credentials| Secret(*credentials.node_credentials().cluster_key.reveal()));
         let manifest = Manifest::of(&dump, node.id().0, node.wall().reading, key).ok_or_else(|| {
             Error::new(Code::Unavailable, "BACKUP_INTERRUPTED", "the cluster is still being initialised".to_owned())

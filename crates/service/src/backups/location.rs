@@ -56,7 +56,8 @@ impl Location {
     ) -> Option<Self> {
         let mut recipients = recipients.texts();
         recipients.sort();
-        let mut keys = Sha256::new().chain_update("backup keys").chain_update([u8::from(node.has_authority())]);
+        let mut keys =
+            Sha256::new().chain_update("backup keys").chain_update([u8::from(node.history().has_authority())]);
         if let Some(credentials) = credentials {
             keys.update(credentials.node_credentials().cluster_key.reveal());
         }
@@ -81,7 +82,7 @@ impl Location {
     pub async fn examine(&self, node: &Node, depth: Depth) -> Result<Finding, Box<dyn Error + Send + Sync>> {
         let (store, cluster) = (self.schedule.store.clone(), self.cluster);
         let archive = self.schedule.archives.then(|| self.archive());
-        let archived = self.schedule.archives.then(|| node.archived().unwrap_or_default());
+        let archived = self.schedule.archives.then(|| node.history().archived().unwrap_or_default());
         let (receipt, points, was_behind) = in_background(move || {
             let receipt = Receipt::read(&store, cluster)?;
             let mut points = Vec::from_iter(receipt.as_ref().map(|receipt| (receipt.revision, Some(receipt.audit))));
@@ -97,7 +98,7 @@ impl Location {
             return forked(false);
         }
         for (revision, mark) in points {
-            if !node.continues(revision, mark, Instant::now() + CONFIRM_TIMEOUT).await? {
+            if !node.history().continues(revision, mark, Instant::now() + CONFIRM_TIMEOUT).await? {
                 return forked(mark.is_none());
             }
         }

@@ -68,7 +68,7 @@ impl<T> Call<T> {
 
     /// Returns whether the caller has `rights` in `tenant`. If it does, the call's writes depend on that.
     pub(crate) async fn has(&self, rights: &'static [Right], tenant: &TenantId) -> Result<bool, Error> {
-        match self.node.admit_to(&self.admission, rights, tenant.clone(), self.deadline).await {
+        match self.node.auth().admit_to(&self.admission, rights, tenant.clone(), self.deadline).await {
             Ok(admission) => {
                 self.assume(Premise::Rights(admission));
                 Ok(true)
@@ -86,14 +86,14 @@ impl<T> Call<T> {
 
     /// Refuses a call that needs no right if a lock covers a group in the caller's token.
     pub(crate) async fn check_token_locks(&self, tenant: &TenantId) -> Result<(), Error> {
-        let checked = self.node.check_token_locks(&self.admission, tenant, self.deadline).await;
+        let checked = self.node.auth().check_token_locks(&self.admission, tenant, self.deadline).await;
         checked.map_err(|problem| self.hinted(error::rights(&problem)))
     }
 
     /// Returns whether the response to a write may show more of a record than the caller sent. It cannot fail, because the write
     /// has committed.
     pub(crate) async fn may_read(&self, tenant: &TenantId) -> bool {
-        self.node.admit_to(&self.admission, &[Right::Read], tenant.clone(), self.deadline).await.is_ok()
+        self.node.auth().admit_to(&self.admission, &[Right::Read], tenant.clone(), self.deadline).await.is_ok()
     }
 
     /// Returns whether the caller's credential covers all permissions of `role`. An API key may be restricted to fewer.
@@ -117,7 +117,7 @@ impl<T> Call<T> {
         });
         let admissions: Vec<Admission> = further.chain([self.admission.clone()]).collect();
         for admission in &admissions {
-            let again = self.node.admit_again(admission, self.deadline).await;
+            let again = self.node.auth().admit_again(admission, self.deadline).await;
             again.map_err(|problem| self.hinted(error::rights(&problem)))?;
         }
         Ok(())
@@ -142,7 +142,7 @@ impl<T> Call<T> {
     /// Returns what a write would answer now, and changes nothing.
     pub(crate) async fn dry_run(&self, write_request: WriteRequest) -> Result<Outcome, Error> {
         self.with(()).preconditions().await.map_err(|problem| self.hinted(error::write(&problem)))?;
-        let decided = self.node.dry_run(write_request, self.deadline).await;
+        let decided = self.node.writes().dry_run(write_request, self.deadline).await;
         decided.map_err(|problem| self.hinted(error::view(&problem)))?.map_err(|refusal| {
             error::refused(&refusal).with(|details| details.cause = Some(error::Cause::Refused(refusal)))
         })
@@ -158,7 +158,7 @@ impl Call<()> {
         loop {
             let mut write_request = write_request.clone();
             write_request.preconditions.extend(self.preconditions().await?);
-            let written = self.node.write(write_request, self.deadline).await;
+            let written = self.node.writes().write(write_request, self.deadline).await;
             let Err(WriteError::Refused { refusal: Refusal::RightsChanged(_), revision }) = written else {
                 return written;
             };
@@ -174,11 +174,11 @@ impl Call<()> {
 
     /// Tests all rights that the call relies on again, on a state that includes `revision`.
     pub(super) async fn reauthorize(&mut self, revision: Revision) -> Result<(), WriteError> {
-        self.admission = self.node.readmit_after(&self.admission, revision, self.deadline).await?;
+        self.admission = self.node.auth().readmit_after(&self.admission, revision, self.deadline).await?;
         let mut premises = self.premises.all();
         for premise in &mut premises {
             if let Premise::Rights(admission) = premise {
-                *admission = self.node.readmit_after(admission, revision, self.deadline).await?;
+                *admission = self.node.auth().readmit_after(admission, revision, self.deadline).await?;
             }
         }
         self.premises = Premises(Mutex::new(premises));
@@ -199,20 +199,26 @@ impl Call<()> {
                     }
                 }
                 Premise::Restricts(tenant, target) => {
-                    match self.node.admit_to(&self.admission, &[Right::Administer], tenant.clone(), self.deadline).await
+                    match self
+                        .node
+                        .auth()
+                        .admit_to(&self.admission, &[Right::Administer], tenant.clone(), self.deadline)
+                        .await
                     {
                         Ok(admission) => admissions.push(admission),
                         Err(problem) => preconditions.extend(self.spare_administrators(tenant, target, problem).await?),
                     }
                 }
-                Premise::Observed(observed) if self.node.is_true(&observed).map_err(|problem| failed(&problem))? => {
+                Premise::Observed(observed)
+                    if self.node.reads().is_true(&observed).map_err(|problem| failed(&problem))? =>
+                {
                     preconditions.extend(self.unchanged(observed));
                 }
                 Premise::Observed(_) => return Err(WriteError::RightsChanging),
             }
         }
         for admission in &admissions {
-            for precondition in admission.precondition().into_iter().chain(self.node.unsuspended(admission)) {
+            for precondition in admission.precondition().into_iter().chain(self.node.auth().unsuspended(admission)) {
                 if !preconditions.contains(&precondition) {
                     preconditions.push(precondition);
                 }
@@ -233,7 +239,7 @@ impl Call<()> {
         }
         self.node.prove_fresh(self.deadline).await.map_err(|problem| failed(&problem))?;
         let observed = Observed { tenant, fact: Fact::NoAdministrator(target.clone()) };
-        if self.node.is_true(&observed).map_err(|problem| failed(&problem))? {
+        if self.node.reads().is_true(&observed).map_err(|problem| failed(&problem))? {
             return Ok(self.unchanged(observed));
         }
         Err(WriteError::RightLost(format!("restricting `{target}` would suspend an administrator, and {problem}")))

@@ -20,8 +20,8 @@ impl Service {
     /// Decides a request. In the answer, `locked` is set whenever a lock or a deactivation applies.
     pub async fn check_delegated(&self, request: Request<DelegatedCheck>) -> Result<Guarded<Answer>, Error> {
         let (call, DelegatedCheck { tenant, checks }) = Call::new(self, request).await?.split();
-        let tenant = wire::tenant(&tenant).map_err(error::field)?;
-        let answered = call.node.check_delegated(&tenant, &checks, call.deadline).await;
+        let tenant = wire::tenant(&tenant)?;
+        let answered = call.node.checks().check_delegated(&tenant, &checks, call.deadline).await;
         let (query, answered) = match answered {
             Ok((query, answer, served)) => (query, Ok((answer, served))),
             Err(problem) => (Cow::Borrowed(&checks.main), Err(problem)),
@@ -35,7 +35,7 @@ impl Service {
         }
         let is_allowed = answer.decision == Decision::Allow;
         Ok(call.guard(answer, move |node, deadline| {
-            node.revalidate_delegated(&served, &tenant, (&checks, is_allowed), deadline)
+            node.checks().revalidate_delegated(&served, &tenant, (&checks, is_allowed), deadline)
         }))
     }
 }

@@ -27,7 +27,6 @@ pub(super) struct Session {
     pub(super) request: Request<()>,
 }
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn stream_check(
         &self,
@@ -56,7 +55,7 @@ impl Service {
         let Ok(tenant) = portcullis_wire::tenant(&first.tenant) else { return };
         let items = requests.iter().flatten().filter_map(|request| request.item.as_ref());
         let objects = items.flat_map(|item| [&item.subject, &item.resource]);
-        self.node.prefetch(&tenant, objects.filter_map(|object| object.split_once(':')));
+        self.node.checks().prefetch(&tenant, objects.filter_map(|object| object.split_once(':')));
     }
 }
 

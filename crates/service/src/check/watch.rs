@@ -33,7 +33,6 @@ struct Watch {
     sent: Option<(Decision, Instant)>,
 }
 
-#[expect(missing_docs, reason = "each method is documented as an RPC in the proto files")]
 impl Service {
     pub async fn watch_check(
         &self,
@@ -41,10 +40,10 @@ impl Service {
     ) -> Result<Stream<Guarded<v1::WatchCheckResponse>>, Error> {
         let session = Session::new(self, &request);
         let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant).map_err(error::field)?;
-        let query = question(call.message.item.as_ref()).map_err(error::field)?;
-        let interval = interval(call.message.heartbeat_interval.as_ref()).map_err(error::field)?;
-        let waker = call.node.check_waker(&tenant, &query).map_err(|error| error::watch(&error))?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let query = question(call.message.item.as_ref())?;
+        let interval = interval(call.message.heartbeat_interval.as_ref())?;
+        let waker = call.node.watches().check_waker(&tenant, &query)?;
         let watch = Watch { session, tenant, query, waker, interval, sent: None };
         // The stream is evaluated only when the connection asks for a message, so none grows old in a queue.
         Ok(Box::pin(stream::try_unfold(watch, async |mut watch| Ok(Some((watch.next().await?, watch))))))
@@ -77,7 +76,7 @@ impl Watch {
         let Session { service, request } = &self.session;
         let message = v1::CheckRequest { tenant: self.tenant.to_string(), ..v1::CheckRequest::default() };
         let call = Call::within(service, request, message, deadline).await?;
-        let answered = call.node.check(Freshness::Linearizable, &self.tenant, &self.query, deadline).await;
+        let answered = call.node.checks().check(Freshness::Linearizable, &self.tenant, &self.query, deadline).await;
         let (answer, served) = answered.map_err(|error| call.undecided(&self.tenant, &error))?;
         let is_heartbeat = match &self.sent {
             Some((sent, due)) if *sent == answer.decision && Instant::now() < *due => return Ok(None),

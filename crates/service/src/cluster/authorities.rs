@@ -1,7 +1,7 @@
 //! Rotating, listing and dropping the certificate authorities that sign node certificates.
 
+use portcullis_machine::command::{DropAuthority, InstallAuthority};
 use portcullis_model::{Authority, Fingerprint, TenantId};
-use portcullis_node::Action;
 use portcullis_pki::authority;
 use portcullis_pki::tls::Credentials;
 use portcullis_wire::{self as wire, v1};
@@ -30,8 +30,8 @@ pub(crate) async fn rotate(
     );
     let made = made.map_err(|problem| Error::internal(problem.to_string()))?;
     let (node, options) = (call.node.clone(), call.message.options.clone());
-    let action = Action::InstallAuthority(Box::new(made.clone()));
-    let written = call.write(TenantId::system(), options.as_ref(), action).await?;
+    let command = InstallAuthority { authority: made.clone() };
+    let written = call.write(TenantId::system(), options.as_ref(), command).await?;
     let position = Some(position(&node, &written));
     Ok(v1::RotateAuthorityResponse { authority: Some(self::wire(&made)), position })
 }
@@ -52,8 +52,8 @@ pub(crate) async fn import(
     let given = authority::import(&call.message.pem, own.name.cluster, &own.cluster_key, Some(before), now);
     let given = given.map_err(|problem| error::invalid("pem", &problem.to_string()))?;
     let (node, options) = (call.node.clone(), call.message.options.clone());
-    let action = Action::InstallAuthority(Box::new(given.clone()));
-    let written = call.write(TenantId::system(), options.as_ref(), action).await?;
+    let command = InstallAuthority { authority: given.clone() };
+    let written = call.write(TenantId::system(), options.as_ref(), command).await?;
     let position = Some(position(&node, &written));
     Ok(v1::ImportAuthorityResponse { authority: Some(self::wire(&given)), position })
 }
@@ -64,9 +64,9 @@ pub(crate) async fn list(call: Call<v1::ListAuthoritiesRequest>) -> Result<v1::L
 }
 
 pub(crate) async fn drop(call: Call<v1::DropAuthorityRequest>) -> Result<v1::DropAuthorityResponse, Error> {
-    let fingerprint: Fingerprint = wire::field("fingerprint", &call.message.fingerprint).map_err(error::field)?;
+    let fingerprint: Fingerprint = wire::field("fingerprint", &call.message.fingerprint)?;
     let (node, options) = (call.node.clone(), call.message.options.clone());
-    let written = call.write(TenantId::system(), options.as_ref(), Action::DropAuthority(fingerprint)).await?;
+    let written = call.write(TenantId::system(), options.as_ref(), DropAuthority { fingerprint }).await?;
     Ok(v1::DropAuthorityResponse { position: Some(position(&node, &written)) })
 }
 

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use portcullis_machine::command::{AdmitByToken, CreateJoinToken};
+use portcullis_machine::command::{AdmitByToken, CreateJoinToken, RevokeJoinToken};
 use portcullis_model::{JoinTokenId, NodeId, TenantId, Trust};
-use portcullis_node::Action;
 use portcullis_pki::tls::Credentials;
 use portcullis_pki::{JoinSecret, NodeName, authority};
 use portcullis_wire::{self as wire, v1};
@@ -79,7 +78,7 @@ pub(crate) async fn create(call: Call<v1::CreateJoinTokenRequest>) -> Result<v1:
     let expires = call.node.wall().reading.plus_ms(lasting_ms);
     let command = CreateJoinToken { id: secret.id(), proof: secret.proof(), expires };
     let (node, options) = (call.node.clone(), call.message.options.clone());
-    let written = call.write(TenantId::system(), options.as_ref(), Action::CreateJoinToken(command)).await?;
+    let written = call.write(TenantId::system(), options.as_ref(), command).await?;
     let expires = Some(wire::wire_timestamp(expires));
     Ok(v1::CreateJoinTokenResponse {
         token: secret.reveal(),
@@ -99,13 +98,13 @@ pub(crate) async fn list(call: Call<v1::ListJoinTokensRequest>) -> Result<v1::Li
 }
 
 pub(crate) async fn revoke(call: Call<v1::RevokeJoinTokenRequest>) -> Result<v1::RevokeJoinTokenResponse, Error> {
-    let id: JoinTokenId = wire::field("id", &call.message.id).map_err(error::field)?;
+    let id: JoinTokenId = wire::field("id", &call.message.id)?;
     let (node, options) = (call.node.clone(), call.message.options.clone());
-    let written = call.write(TenantId::system(), options.as_ref(), Action::RevokeJoinToken(id)).await?;
+    let written = call.write(TenantId::system(), options.as_ref(), RevokeJoinToken { id }).await?;
     Ok(v1::RevokeJoinTokenResponse { position: Some(position(&node, &written)) })
 }
 
 /// Reads the cluster's latest trust state: its certificate authorities and join tokens.
 pub(crate) async fn trust<T>(call: &Call<T>) -> Result<Trust, Error> {
-    call.node.trust(call.deadline).await.map_err(|error| call.hinted(error::view(&error)))
+    call.node.admin().trust(call.deadline).await.map_err(|error| call.hinted(error::view(&error)))
 }

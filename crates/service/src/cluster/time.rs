@@ -2,9 +2,10 @@
 
 use std::time::SystemTime;
 
+use portcullis_machine::command::ResetTime;
 use portcullis_machine::since;
 use portcullis_model::TenantId;
-use portcullis_node::{Action, AdministerError, Node, TimeFinding, WriteError};
+use portcullis_node::{AdministerError, Node, TimeFinding, WriteError};
 use portcullis_wire::{self as wire, v1, wire_timestamp};
 
 use crate::call::{Call, check_dry_run, position};
@@ -18,10 +19,10 @@ pub(crate) fn confirmed(node: &Node) -> Result<SystemTime, Error> {
 
 pub(crate) async fn reset(call: Call<v1::ResetTimeRequest>) -> Result<v1::ResetTimeResponse, Error> {
     if call.message.dry_run {
-        check_dry_run(call.message.options.as_ref()).map_err(error::field)?;
+        check_dry_run(call.message.options.as_ref())?;
     }
     let node = call.node.clone();
-    let report = node.time_report(call.deadline).await.map_err(|error| error::administer(&error))?;
+    let report = node.admin().time_report(call.deadline).await?;
     let mut response = v1::ResetTimeResponse {
         time: Some(wire_timestamp(report.now)),
         log_time: Some(wire_timestamp(report.logged)),
@@ -41,7 +42,7 @@ pub(crate) async fn reset(call: Call<v1::ResetTimeRequest>) -> Result<v1::ResetT
         return Err(error::administer(&AdministerError::Refused(why)));
     }
     let options = call.message.options.clone();
-    let written = call.write(TenantId::system(), options.as_ref(), Action::ResetTime).await?;
+    let written = call.write(TenantId::system(), options.as_ref(), ResetTime).await?;
     response.position = Some(position(&node, &written));
     Ok(response)
 }

@@ -13,7 +13,7 @@ use crate::{Error, error};
 pub(super) async fn update(call: Call<v1::UpdateNodeRequest>) -> Result<v1::UpdateNodeResponse, Error> {
     let id = super::node_id(call.message.id)?;
     let (peer, client) = (address("peer", &call.message.peer)?, address("client", &call.message.client)?);
-    let region: Option<Region> = wire::optional("region", &call.message.region).map_err(error::field)?;
+    let region: Option<Region> = wire::optional("region", &call.message.region)?;
     if peer.is_none() && client.is_none() && region.is_none() {
         return Err(error::invalid(
             "peer",
@@ -23,7 +23,7 @@ pub(super) async fn update(call: Call<v1::UpdateNodeRequest>) -> Result<v1::Upda
     // Omitted fields keep their values, so those must be current.
     call.node.prove_fresh(call.deadline).await.map_err(|problem| call.hinted(error::view(&problem)))?;
     let unknown = || error::administer(&AdministerError::Refused(MembershipError::NotMember(id).to_string()));
-    let mut others = call.node.members().await;
+    let mut others = call.node.admin().members().await;
     let old = others.remove(&id).ok_or_else(unknown)?;
     for (field, address) in [("peer", &peer), ("client", &client)] {
         let Some(address) = address else { continue };
@@ -36,7 +36,7 @@ pub(super) async fn update(call: Call<v1::UpdateNodeRequest>) -> Result<v1::Upda
     }
     let new =
         Peer { peer: peer.unwrap_or(old.peer), client: client.unwrap_or(old.client), region: region.or(old.region) };
-    call.node.update_node(id, new, call.deadline).await.map_err(|problem| error::administer(&problem))?;
+    call.node.admin().update_node(id, new, call.deadline).await?;
     Ok(v1::UpdateNodeResponse {})
 }
 

@@ -28,7 +28,7 @@ pub(super) struct Secrets {
 impl Secrets {
     /// Reads a key, if it exists.
     pub(super) async fn read(call: &Call<()>, id: KeyId) -> Result<Option<Self>, Error> {
-        Self::at(&call.node, call.source(None).await?, id).map_err(|problem| error::view(&problem))
+        Ok(Self::at(&call.node, call.source(None).await?, id)?)
     }
 
     /// Makes the call's write depend on there being no further secret.
@@ -56,8 +56,13 @@ impl Secrets {
         let of_owner = GrantFilter { scope: Some(first.scope.clone()), ..GrantFilter::default() };
         let (mut live, mut after) = (Vec::new(), None);
         loop {
-            let page =
-                node.grants(&source, &TenantId::system(), (&of_owner, true), after.as_deref(), limit::PAGE_MAX)?;
+            let page = node.reads().grants(
+                &source,
+                &TenantId::system(),
+                (&of_owner, true),
+                after.as_deref(),
+                limit::PAGE_MAX,
+            )?;
             live.extend(page.found.items.into_iter().filter(|grant| is_secret(grant, id)));
             after = page.found.next;
             if after.is_none() {
@@ -77,8 +82,8 @@ fn next_number(node: &Node, source: &Source, id: KeyId) -> Result<usize, ViewErr
     // Before 0.3.0, an access request could take such an id.
     let is_taken = |nth| -> Result<bool, ViewError> {
         let id = grant_id(id, nth);
-        Ok(node.grant(source, &system, &id)?.found.is_some()
-            || node.access_request(source, &system, &id)?.found.is_some())
+        Ok(node.reads().grant(source, &system, &id)?.found.is_some()
+            || node.reads().access_request(source, &system, &id)?.found.is_some())
     };
     let (mut taken, mut free) = (1, 2);
     while is_taken(free)? && free < 1 << 31 {
@@ -92,7 +97,7 @@ fn next_number(node: &Node, source: &Source, id: KeyId) -> Result<usize, ViewErr
 }
 
 fn secret(node: &Node, source: &Source, id: KeyId, nth: usize) -> Result<Option<Grant>, ViewError> {
-    Ok(node.grant(source, &TenantId::system(), &grant_id(id, nth))?.found.filter(|grant| is_secret(grant, id)))
+    Ok(node.reads().grant(source, &TenantId::system(), &grant_id(id, nth))?.found.filter(|grant| is_secret(grant, id)))
 }
 
 fn is_secret(grant: &Grant, id: KeyId) -> bool {

@@ -35,7 +35,7 @@ pub(super) async fn check_edit(
 ) -> Result<(), Error> {
     let local = v1::Consistency { mode: Some(v1::consistency::Mode::MinimizeLatency(true)) };
     let Ok(source) = call.source(Some(&local)).await else { return Ok(()) };
-    let stored = call.node.entitlement(&source, tenant, id).ok().and_then(|read| read.found);
+    let stored = call.node.reads().entitlement(&source, tenant, id).ok().and_then(|read| read.found);
     let (Some(stored), Some(given), Some(mask)) = (stored, &edit.entitlement, &edit.update_mask) else { return Ok(()) };
     let mut edited = wire::wire_entitlement(&stored);
     let bytes_before = size::of_item(&edited);

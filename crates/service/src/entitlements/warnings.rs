@@ -119,8 +119,9 @@ async fn shortage(
         match subject {
             Subject::Wildcard(_) => return Ok(None),
             Subject::Object(who) if call.admission.is_proven() => {
-                let holds = call.node.holds_right((&who, &[]), (Right::Review, tenant), None, call.deadline).await;
-                able += u32::from(holds.map_err(|problem| error::decide(&problem))?);
+                let holds =
+                    call.node.auth().holds_right((&who, &[]), (Right::Review, tenant), None, call.deadline).await;
+                able += u32::from(holds?);
             }
             Subject::Object(_) => able += 1,
             Subject::Userset { object, relation } => {
@@ -130,8 +131,8 @@ async fn shortage(
                     relation: Some(relation),
                     ..TupleFilter::default()
                 };
-                let members = call.node.relationships(source, tenant, &filter, None, EXAMINED_MAX);
-                let members = members.map_err(|problem| error::view(&problem))?.found.items.into_iter();
+                let members = call.node.reads().relationships(source, tenant, &filter, None, EXAMINED_MAX);
+                let members = members?.found.items.into_iter();
                 pending.extend(
                     members.filter(|tuple| tuple.qualifier.caveat.is_none()).map(|tuple| tuple.relationship.subject),
                 );

@@ -92,7 +92,7 @@ pub(super) async fn may_list(
             && call.has(MANAGES_RIGHTS, &over).await?
         {
             let source = call.source(None).await?;
-            if let Some(found) = call.node.tenant(&source, &over).map_err(|problem| error::view(&problem))?.found {
+            if let Some(found) = call.node.reads().tenant(&source, &over)?.found {
                 return Ok((call.needing(MANAGES_RIGHTS, &over).await?, Reader::Manager(found.created)));
             }
         }
@@ -150,7 +150,7 @@ pub(super) async fn may_revoke_by_filter(call: Call<()>, tenant: &TenantId) -> R
 async fn find(call: &Call<()>, tenant: &TenantId, id: &str) -> Result<(Option<Grant>, Revision), Error> {
     let source = call.source(None).await?;
     let Ok(id) = id.parse::<GrantId>() else { return Ok((None, source.revision())) };
-    Ok((call.node.grant(&source, tenant, &id).map_err(|problem| error::view(&problem))?.found, source.revision()))
+    Ok((call.node.reads().grant(&source, tenant, &id)?.found, source.revision()))
 }
 
 /// Returns the tenant over which a grant in `tenant` on `scope` gives rights.

@@ -26,9 +26,9 @@ impl Derived {
         grants: &[Grant],
         deadline: Instant,
     ) -> Result<Self, DecideError> {
-        let suspended = node.suspended(source, tenant, grants, deadline).await?;
+        let suspended = node.checks().suspended(source, tenant, grants, deadline).await?;
         let targets = targets(node, source, tenant, grants, &suspended)?;
-        Ok(Self { suspended, confirmations: node.confirmations(source, tenant, grants)?, targets })
+        Ok(Self { suspended, confirmations: node.events().confirmations(source, tenant, grants)?, targets })
     }
 
     /// Reads the fields for a write that was just applied, without waiting for this node to apply it.
@@ -54,10 +54,14 @@ impl Derived {
         grants: &[Grant],
         deadline: Instant,
     ) -> Self {
-        let Ok(source) = node.source(freshness, deadline).await else { return Self::default() };
-        let suspended = node.suspended(&source, tenant, grants, deadline).await.unwrap_or_default();
+        let Ok(source) = node.reads().source(freshness, deadline).await else { return Self::default() };
+        let suspended = node.checks().suspended(&source, tenant, grants, deadline).await.unwrap_or_default();
         let targets = targets(node, &source, tenant, grants, &suspended).unwrap_or_default();
-        Self { suspended, confirmations: node.confirmations(&source, tenant, grants).unwrap_or_default(), targets }
+        Self {
+            suspended,
+            confirmations: node.events().confirmations(&source, tenant, grants).unwrap_or_default(),
+            targets,
+        }
     }
 
     /// Returns the state of a grant in each target that mirrors it.
@@ -96,10 +100,10 @@ fn targets(
 ) -> Result<BTreeMap<GrantId, Vec<v1::GrantTarget>>, ViewError> {
     use v1::grant_target::State;
     let mut found = BTreeMap::<GrantId, Vec<v1::GrantTarget>>::new();
-    for target in node.targets(source, tenant)? {
+    for target in node.reads().targets(source, tenant)? {
         for grant in grants {
             // A grant that is no longer selected stays in the target until the broker has removed it.
-            let progress = node.mirror(source, tenant, &target.id, &grant.id)?.map(|mirror| mirror.progress);
+            let progress = node.reads().mirror(source, tenant, &target.id, &grant.id)?.map(|mirror| mirror.progress);
             let is_selected = target.selects(grant);
             let is_wanted = is_selected
                 && matches!(grant.state, GrantState::Active | GrantState::Scheduled)

@@ -1,9 +1,10 @@
 //! Operations on a grant by its holder: renew, keep alive, relinquish and consume.
 
-use portcullis_machine::Outcome;
 use portcullis_machine::elevation::{Elevation, EndGrant, Ending, ExtendGrant, Extension, Sight};
+use portcullis_machine::outcome::GrantOrRequest;
+use portcullis_machine::{Operation, Outcome, Proposal};
 use portcullis_model::{GrantId, TenantId};
-use portcullis_node::{Action, Concern, Right, Written};
+use portcullis_node::{Concern, Right, Written};
 use portcullis_wire::{self as wire, v1};
 
 use super::{Derived, readable};
@@ -40,11 +41,11 @@ pub(crate) async fn change<T: Sync>(
     options: Option<&v1::WriteOptions>,
     how: Change,
 ) -> Result<Changed, Error> {
-    let tenant = wire::tenant(tenant).map_err(error::field)?;
-    let id: GrantId = wire::field("id", id).map_err(error::field)?;
+    let tenant = wire::tenant(tenant)?;
+    let id: GrantId = wire::field("id", id)?;
     let changed = async {
         let (step, by_right) = step(call, &tenant, id.clone(), how).await?;
-        let written = call.write(tenant.clone(), options, Action::Elevate { step: Box::new(step), is_named: true });
+        let written = call.write(tenant.clone(), options, step);
         let changed = changed(call, &tenant, &id, written.await?).await?;
         Ok(if by_right && !call.may_see(&tenant, &id).await { changed.states_only() } else { changed })
     };
@@ -55,13 +56,18 @@ pub(crate) async fn change<T: Sync>(
 }
 
 /// Returns the command, and whether the caller acts by its rights.
-async fn step<T>(call: &Call<T>, tenant: &TenantId, grant: GrantId, how: Change) -> Result<(Elevation, bool), Error> {
+async fn step<T>(
+    call: &Call<T>,
+    tenant: &TenantId,
+    grant: GrantId,
+    how: Change,
+) -> Result<(Proposal<GrantOrRequest>, bool), Error> {
     let for_others: &[Right] = match how {
         Change::End(_) => &[Right::Revoke],
         Change::Extend(_) => &[Right::Grant, Right::Escalate],
     };
     let source = call.source(None).await?;
-    let found = call.node.grant(&source, tenant, &grant).map_err(|error| error::view(&error))?.found;
+    let found = call.node.reads().grant(&source, tenant, &grant)?.found;
     // A holder's write must not depend on a right that it does not need.
     let is_holder = found.as_ref().is_some_and(|found| found.subject == *call.admission.actor.person());
     let by_right = !is_holder && call.has(for_others, tenant).await?;
@@ -70,35 +76,39 @@ async fn step<T>(call: &Call<T>, tenant: &TenantId, grant: GrantId, how: Change)
         call.check_token_locks(tenant).await?;
     }
     let step = match how {
-        Change::End(how) => Elevation::End(EndGrant { grant, how, by_right }),
+        Change::End(how) => EndGrant { grant, how, by_right }.proposal(),
         Change::Extend(how) => {
             let found = found.ok_or_else(|| {
                 error::not_found("GRANT_NOT_FOUND", format!("grant `{grant}` does not exist: see `grants list`"))
             })?;
             let sight = Sight { subject: found.subject, role: found.role, scope: found.scope };
             let identity = call.admission.identity();
-            Elevation::Extend(Box::new(ExtendGrant { grant, sight, how, identity, by_right }))
+            Box::new(ExtendGrant { grant, sight, how, identity, by_right }).proposal()
         }
     };
     Ok((step, by_right))
 }
 
 /// Returns the grant that a write changed, with its constraints.
-async fn changed<T>(call: &Call<T>, tenant: &TenantId, id: &GrantId, written: Written) -> Result<Changed, Error> {
+async fn changed<T>(
+    call: &Call<T>,
+    tenant: &TenantId,
+    id: &GrantId,
+    written: Written<GrantOrRequest>,
+) -> Result<Changed, Error> {
     let position = Some(position(&call.node, &written));
     // The write was applied, so a failure to read more about it must not fail the call.
     let source = call.source_after(written.revision).await.ok();
     let (grant, request) = match written.outcome {
-        Outcome::Grant(grant) => (Some(*grant), None),
-        Outcome::Request(request) => {
-            let grant = source.as_ref().and_then(|source| call.node.grant(source, tenant, id).ok()?.found);
+        GrantOrRequest::Grant(grant) => (Some(*grant), None),
+        GrantOrRequest::Request(request) => {
+            let grant = source.as_ref().and_then(|source| call.node.reads().grant(source, tenant, id).ok()?.found);
             let details = source.as_ref().and_then(|source| detailed(&call.node, source, tenant, &request).ok());
             (grant, Some(details.unwrap_or_else(|| wire::wire_access_request(&request))))
         }
-        other => return Err(error::unexpected(&other)),
     };
     let Some(grant) = grant else { return Ok(Changed { grant: None, position, request }) };
-    let terms = source.and_then(|source| call.node.terms(&source, tenant, id).ok()?.found);
+    let terms = source.and_then(|source| call.node.reads().terms(&source, tenant, id).ok()?.found);
     let derived = Derived::of_write(&call.node, tenant, &grant, call.deadline).await;
     let grant = derived.add_to(&grant, wire::wire_grant_under(&grant, terms.as_ref()));
     Ok(Changed { grant: Some(readable(call, tenant, grant).await), position, request })

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures::stream::{self, StreamExt};
+use portcullis_call::ListGuard;
 use portcullis_node::{Found, LookupGuard};
-use portcullis_transport::ListGuard;
 
 use super::ActiveLookup;
 use crate::{Error, Guarded, Stream};
@@ -42,7 +42,7 @@ impl ActiveLookup {
                 }
                 let Some(Batch { found, guard, shared, next }) = batch else { return Ok::<_, Error>(None) };
                 let position = std::mem::replace(next, *next + 1);
-                let guarded = if is_new || lookup.call.node.is_lookup_unaffected(guard) {
+                let guarded = if is_new || lookup.call.node.checks().is_lookup_unaffected(guard) {
                     message(lookup, &found[position]).map(|value| shared.wrap(position, value))
                 } else {
                     let mut one = vec![found[position].clone()];
@@ -62,8 +62,8 @@ impl ActiveLookup {
         let (all, own) = (Arc::clone(&found), guard.clone());
         let shared = self.call.list_guard(move |node, positions| {
             // Writes are less likely to overtake the evaluation of one result than that of many.
-            node.is_lookup_unaffected(&own)
-                || all[positions].chunks(1).all(|one| node.revalidate_lookup(&mut own.clone(), one))
+            node.checks().is_lookup_unaffected(&own)
+                || all[positions].chunks(1).all(|one| node.checks().revalidate_lookup(&mut own.clone(), one))
         });
         Batch { found, guard, shared, next: 0 }
     }

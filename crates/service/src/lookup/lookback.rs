@@ -18,22 +18,22 @@ pub(crate) async fn past_subjects(
     call: Call<v1::LookupPastSubjectsRequest>,
 ) -> Result<Stream<v1::LookupPastSubjectsResponse>, Error> {
     let message = &call.message;
-    let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+    let tenant = wire::tenant(&message.tenant)?;
     let kind = (!message.subject_type.is_empty()).then(|| subject_kind(&message.subject_type));
     let asked = Asked {
-        permission: wire::field("permission", &message.permission).map_err(error::field)?,
-        resource: wire::field("resource", &message.resource).map_err(error::field)?,
-        kind: kind.transpose().map_err(error::field)?,
-        context: wire::context("context", &message.context).map_err(error::field)?,
+        permission: wire::field("permission", &message.permission)?,
+        resource: wire::field("resource", &message.resource)?,
+        kind: kind.transpose()?,
+        context: wire::context("context", &message.context)?,
     };
     let first = message.first.as_ref().map(|first| when("first", Some(first))).transpose()?;
     let last = when("last", message.last.as_ref())?;
     let unknown = unknown_kind(&call.node, &tenant, &asked);
-    let begun = call.node.look_back(&tenant, asked, (first, last), call.deadline).await;
+    let begun = call.node.checks().look_back(&tenant, asked, (first, last), call.deadline).await;
     let lookback = begun.map_err(|problem| call.hinted(error::lookback(&problem)))?;
     // History is immutable, so results need no revalidation before they are sent.
     let next = async |(node, mut lookback, unknown): (Handle, Lookback, Option<Error>)| {
-        let found = node.intervals(&mut lookback).await.map_err(|problem| error::lookback(&problem))?;
+        let found = node.checks().intervals(&mut lookback).await?;
         // Grants and earlier schemas may use a type that the schema lacks, so only an empty result is suspect.
         if let Some(unknown) = unknown.filter(|_| found.is_none()) {
             return Err(unknown);

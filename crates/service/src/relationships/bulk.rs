@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 use portcullis_consensus::Ack;
-use portcullis_machine::command::{Update, check_storable};
+use portcullis_machine::Operation;
+use portcullis_machine::command::{Update, WriteRelationships, check_storable};
+use portcullis_machine::outcome::Counts;
 use portcullis_model::{Context, IdempotencyKey, Reason, Revision, TenantId, Tuple, limit};
-use portcullis_node::{Action, Right, WriteError, WriteRequest, Written};
+use portcullis_node::{Right, WriteError, WriteRequest, Written};
 use portcullis_wire::v1::OnConflict;
 use portcullis_wire::{self as wire, FieldError, v1};
 use sha2::{Digest, Sha256};
@@ -15,7 +17,6 @@ use tokio::time::Instant;
 
 use crate::auth::required_permissions;
 use crate::call::{Call, Caller, freshness, position};
-use crate::relationships::counts;
 use crate::relationships::reading::{Place, Reading};
 use crate::{Error, Stream, error};
 
@@ -72,7 +73,7 @@ impl Import {
         self,
         call: Call<()>,
         writes: S,
-    ) -> impl futures::Stream<Item = Result<(usize, Written), Error>> + Send
+    ) -> impl futures::Stream<Item = Result<(usize, Written<Counts>), Error>> + Send
     where
         S: futures::Stream<Item = Result<Vec<Update>, Error>> + Send + 'static,
     {
@@ -98,17 +99,17 @@ impl Import {
         updates: Vec<Update>,
         nth: u64,
         progressed_at: &Mutex<Instant>,
-    ) -> Result<Written, WriteError> {
+    ) -> Result<Written<Counts>, WriteError> {
         let key = self.key.map(|key| key_of_write(&key, nth));
         let write_request = WriteRequest {
             tenant: self.tenant,
             actor: call.admission.actor.clone(),
             reason: self.reason,
-            idempotency_key: Some(key.unwrap_or_else(|| call.node.new_key())),
-            preconditions: Vec::from_iter(self.first.get().and_then(|first| call.node.same_tenant(*first))),
+            idempotency_key: Some(key.unwrap_or_else(|| call.node.process().new_key())),
+            preconditions: Vec::from_iter(self.first.get().and_then(|first| call.node.reads().same_tenant(*first))),
             ack: self.ack,
             metadata: crate::call::given(self.metadata),
-            action: Action::WriteRelationships(updates),
+            proposal: WriteRelationships { updates }.proposal(),
         };
         let progressed_at = || progressed_at.lock().expect("INVARIANT: nothing panics while holding the time");
         let begun = Instant::now();
@@ -176,9 +177,9 @@ pub(crate) async fn load(
     if first.tenant.is_empty() {
         first.tenant = default_tenant;
     }
-    let tenant = wire::tenant(&first.tenant).map_err(error::field)?;
+    let tenant = wire::tenant(&first.tenant)?;
     let call = caller.needing(required_permissions::over(&[Right::Write], &tenant), &tenant).await?;
-    let import = Import::new(tenant, first.options.as_ref(), deadline).map_err(error::field)?;
+    let import = Import::new(tenant, first.options.as_ref(), deadline)?;
     let update: fn(Tuple) -> Update = match OnConflict::try_from(first.on_conflict) {
         Ok(OnConflict::Unspecified | OnConflict::Skip) => |tuple| Update::CreateIfAbsent(Box::new(tuple)),
         Ok(OnConflict::Touch) => Update::touch,
@@ -192,8 +193,8 @@ pub(crate) async fn load(
     };
     let validate_only = first.validate_only;
     let opening = std::mem::take(&mut first.relationships);
-    let later = messages.map(move |message| relationships_of(&first, message?).map_err(error::field));
-    let batches = stream::iter([Ok(opening)]).chain(later).map(|texts| tuples(&texts?).map_err(error::field));
+    let later = messages.map(move |message| relationships_of(&first, message?).map_err(Error::from));
+    let batches = stream::iter([Ok(opening)]).chain(later).map(|texts| tuples(&texts?).map_err(Error::from));
     if validate_only {
         return validate(call, import.tenant, batches.boxed()).await;
     }
@@ -203,7 +204,7 @@ pub(crate) async fn load(
     let progress = written.scan(v1::ImportRelationshipsResponse::default(), move |sum, written| {
         let progress = written.and_then(|(count, written)| {
             sum.written += count as u64;
-            sum.created += counts(&written.outcome)?.0;
+            sum.created += written.outcome.created;
             sum.position = Some(position(&node, &written));
             Ok(sum.clone())
         });
@@ -263,8 +264,8 @@ pub(crate) async fn export(
     call: Call<v1::ExportRelationshipsRequest>,
 ) -> Result<Stream<v1::ExportRelationshipsResponse>, Error> {
     let message = &call.message;
-    let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
-    let filter = wire::relationship_filter(message.filter.as_ref()).map_err(error::field)?;
+    let tenant = wire::tenant(&message.tenant)?;
+    let filter = wire::relationship_filter(message.filter.as_ref())?;
     let from = if message.page_token.is_empty() {
         Place::First(freshness(message.consistency.as_ref())?)
     } else if message.consistency.as_ref().is_some_and(|consistency| consistency.mode.is_some()) {

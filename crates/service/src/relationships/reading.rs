@@ -2,6 +2,7 @@
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 use portcullis_model::{TenantId, Token, Tuple, TupleFilter};
+use portcullis_node::facets::Reads;
 use portcullis_node::{Freshness, Node};
 use portcullis_wire::{page, page_token};
 
@@ -42,7 +43,7 @@ pub struct Cursors {
 impl Cursors {
     /// Returns the cursor for the position after `tuple`.
     pub fn after(&self, tuple: &Tuple) -> String {
-        let (token, after) = (self.token, page_token(Some(&Node::behind(&tuple.relationship))));
+        let (token, after) = (self.token, page_token(Some(&Reads::behind(&tuple.relationship))));
         match &self.list {
             Some(list) => format!("{list}:{token}.{after}"),
             None => format!("{token}.{after}"),
@@ -80,7 +81,7 @@ impl Reading {
             Place::Behind(token, after) => (token, Some(after)),
         };
         // The tenant is looked up in the current state, once the node has reached the token's revision.
-        let source = call.node.source(Freshness::AtLeast(token), call.deadline).await;
+        let source = call.node.reads().source(Freshness::AtLeast(token), call.deadline).await;
         call.require_tenant(&source.map_err(|problem| call.hinted(error::view(&problem)))?, &tenant).await?;
         let cursors = Cursors { token, list: paging::names_lists(call).then(|| list_name(list, &tenant, &filter)) };
         Ok(Self { call: call.with(()), tenant, filter, cursors, after, left: max, piece, is_done: false })
@@ -108,11 +109,12 @@ impl Reading {
         if self.is_done || self.left == 0 {
             return Ok(None);
         }
-        let source = self.call.node.source(Freshness::Exactly(self.cursors.token), self.call.deadline).await;
+        let source = self.call.node.reads().source(Freshness::Exactly(self.cursors.token), self.call.deadline).await;
         let source = source.map_err(|problem| self.call.hinted(error::view(&problem)))?;
         let max = self.left.min(self.piece);
-        let read = self.call.node.relationships(&source, &self.tenant, &self.filter, self.after.as_deref(), max);
-        let mut found = read.map_err(|problem| error::view(&problem))?.found;
+        let read =
+            self.call.node.reads().relationships(&source, &self.tenant, &self.filter, self.after.as_deref(), max);
+        let mut found = read?.found;
         fit_message(&mut found.items, &mut found.next);
         self.is_done = found.next.is_none();
         self.left -= found.items.len();
@@ -138,6 +140,6 @@ pub(super) fn fit_message(tuples: &mut Vec<Tuple>, next: &mut Option<Vec<u8>>) {
     let count = fitting.count();
     if count < tuples.len() {
         tuples.truncate(count);
-        *next = tuples.last().map(|last| Node::behind(&last.relationship));
+        *next = tuples.last().map(|last| Reads::behind(&last.relationship));
     }
 }

@@ -52,7 +52,7 @@ impl TenantSnapshot {
     ) -> Result<Self, Error> {
         let caller = Request { headers: request.headers.clone(), connection: request.connection.clone(), message: () };
         let (call, mut message) = Call::streamed(service, request).await?.split();
-        let tenant = wire::tenant(message.tenant_field().map_or("", |tenant| tenant.as_str())).map_err(error::field)?;
+        let tenant = wire::tenant(message.tenant_field().map_or("", |tenant| tenant.as_str()))?;
         // The client waits for the response to begin, so it should hear why a revision is not available before it gives up.
         let mut pinning = call.with(());
         pinning.deadline = call.deadline.min(Instant::now() + PIN_TIMEOUT);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_machine::idp::{DELETED_REASON, Entry, Kind, Lookup, has_reason, is_scim_reason};
+use portcullis_machine::idp::{Entry, Kind, Lookup, Owner};
 use portcullis_model::{GrantFilter, Label, Object, TenantId};
 use portcullis_node::LatestReader;
 use portcullis_scim::Document;
@@ -49,8 +49,7 @@ pub(super) fn own_names_beside(
 /// Returns the user that a name stands for, unless it may also mean another one.
 pub(super) fn user_named(rows: &LatestReader, tenant: &TenantId, name: &Object) -> Result<Option<Entry>, Error> {
     let [id] = &Vec::from_iter(claimants(rows, tenant, name)?)[..] else { return Ok(None) };
-    let is_deleted =
-        rows.deactivation(tenant, name)?.is_some_and(|one| has_reason(one.reason.as_ref(), DELETED_REASON));
+    let is_deleted = rows.deactivation_owner(tenant, name)? == Some(Owner::DeletedUser);
     Ok(rows.scim_entry(tenant, Kind::User, id)?.filter(|user| !is_deleted || user.object == *name))
 }
 
@@ -124,8 +123,7 @@ impl Directory<'_> {
 
     /// Returns whether SCIM has deactivated a subject.
     pub(super) fn is_deprovisioned(&self, subject: &Object) -> Result<bool, Error> {
-        let deactivation = self.rows.deactivation(self.tenant, subject)?;
-        Ok(deactivation.is_some_and(|deactivation| is_scim_reason(deactivation.reason.as_ref())))
+        Ok(self.rows.deactivation_owner(self.tenant, subject)? == Some(Owner::Scim))
     }
 
     /// A deleted user's API keys belong to no tenant. Only its deactivation stops them, and a new user would lift that.

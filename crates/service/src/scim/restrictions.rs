@@ -8,11 +8,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use portcullis_machine::command::{DeactivateSubject, End, ReactivateSubject};
-use portcullis_machine::idp::{COPY_REASON, Kind, has_reason, is_fixed_reason, is_scim_reason};
-use portcullis_machine::{Fact, Refusal, since};
+use portcullis_machine::command::{CreateLock, DeactivateSubject, DeleteLock, End, ReactivateSubject};
+use portcullis_machine::idp::{DeactivateAlias, Kind, Owner};
+use portcullis_machine::{Fact, Operation, Refusal, placeholder, since};
 use portcullis_model::{Lock, LockId, LockTarget, Object, Reason, Subject, TenantId, limit};
-use portcullis_node::{Action, Freshness, LatestReader, WriteError};
+use portcullis_node::{Freshness, LatestReader, WriteError};
 use tokio::time::Instant;
 
 use super::aliases::{names_beside, own_names_beside, user_named};
@@ -58,7 +58,7 @@ pub(crate) async fn unlock_copies(call: &Call<()>, tenant: &TenantId, id: &LockI
         locks.retain(|lock| stem(lock) == removed);
         Ok(if locks.iter().all(is_copy) { locks } else { Vec::new() })
     });
-    let lifts = copies.await?.into_iter().map(|lock| Action::DeleteLock(lock.id)).collect();
+    let lifts = copies.await?.into_iter().map(|lock| DeleteLock { id: lock.id }).collect();
     lift(call, tenant, Fact::NoLock(id.clone()), lifts).await
 }
 
@@ -72,10 +72,10 @@ pub(crate) async fn reactivate_copies(call: &Call<()>, tenant: &TenantId, subjec
         let mut lifts = Vec::new();
         for name in &names {
             // The deactivation may also stand in for a lock.
-            if rows.deactivation(tenant, name)?.is_some_and(|one| has_reason(one.reason.as_ref(), COPY_REASON))
+            if rows.deactivation_owner(tenant, name)? == Some(Owner::Copy)
                 && names.iter().all(|other| missing_locks(&locks, other, name).is_empty())
             {
-                lifts.push(Action::ReactivateSubject(ReactivateSubject { subject: name.clone() }));
+                lifts.push(ReactivateSubject { subject: name.clone() });
             }
         }
         Ok(Some((Fact::ActiveUser(user.id, names), lifts)))
@@ -85,11 +85,11 @@ pub(crate) async fn reactivate_copies(call: &Call<()>, tenant: &TenantId, subjec
 }
 
 /// Lifts copies for as long as a fact holds. A new restriction relies on the copies that it finds, so it must stop this.
-async fn lift(call: &Call<()>, tenant: &TenantId, fact: Fact, lifts: Vec<Action>) -> Result<(), Error> {
+async fn lift(call: &Call<()>, tenant: &TenantId, fact: Fact, lifts: Vec<impl Operation>) -> Result<(), Error> {
     let call = call.with(());
     call.rely_on(tenant, fact);
-    for action in lifts {
-        match write(&call, tenant, None, action).await {
+    for command in lifts {
+        match write(&call, tenant, None, command).await {
             Err(error) if error::is_contended(&error) => break,
             written => written?,
         }
@@ -114,7 +114,7 @@ pub(super) async fn copy_after_rename(call: &Call<()>, tenant: &TenantId, user: 
         let mut sources = vec![user.clone()];
         for name in own_names_beside(rows, tenant, &user)? {
             if locks.iter().any(|lock| is_on(lock, &name) && !is_copy(lock))
-                || rows.deactivation(tenant, &name)?.is_some_and(|one| !is_fixed_reason(one.reason.as_ref()))
+                || rows.deactivation_owner(tenant, &name)? == Some(Owner::Caller)
             {
                 sources.push(name);
             }
@@ -136,8 +136,8 @@ pub(crate) async fn offboarded_with(
     read(call, tenant, move |rows, tenant| own_names_beside(rows, tenant, &subject)).await
 }
 
-pub(super) async fn deactivate(call: &Call<()>, tenant: &TenantId, subject: Object, reason: &str) -> Result<(), Error> {
-    write(call, tenant, Some(reason), Action::DeactivateSubject(DeactivateSubject { subject })).await
+pub(super) async fn deactivate(call: &Call<()>, tenant: &TenantId, subject: Object, owner: Owner) -> Result<(), Error> {
+    write(call, tenant, owner.reason(), DeactivateAlias { subject, owner }).await
 }
 
 /// Returns each name with a lock that it lacks, or with `None` if it lacks the deactivation.
@@ -148,7 +148,7 @@ fn missing(rows: &LatestReader, tenant: &TenantId, subject: &Object) -> Result<V
     }
     // SCIM's own deactivation covers the aliases already, and ends when the provider says so.
     let is_deactivated = |name: &Object| {
-        rows.deactivation(tenant, name).map(|found| found.is_some_and(|one| !is_scim_reason(one.reason.as_ref())))
+        rows.deactivation_owner(tenant, name).map(|owner| owner.is_some_and(|owner| owner != Owner::Scim))
     };
     let locks = rows.locks(tenant, None, usize::MAX)?.items;
     for name in names {
@@ -177,26 +177,33 @@ fn is_on(lock: &Lock, name: &Object) -> bool {
 }
 
 fn is_copy(lock: &Lock) -> bool {
-    has_reason(lock.reason.as_ref(), COPY_REASON)
+    Owner::by_reason(lock.reason.as_ref()) == Owner::Copy
 }
 
 async fn write_copy(call: &Call<()>, tenant: &TenantId, name: &Object, lock: Option<&Lock>) -> Result<(), Error> {
     if let (Some(lock), Ok(target)) = (lock, LockTarget::try_from(Subject::Object(name.clone()))) {
-        let id = LockId::new(&format!("{}.{}", stem(lock), call.node.new_key())).ok();
-        let action = Action::CreateLock { id, target, end: lock.end.map_or(End::Never, End::At) };
-        match write(call, tenant, Some(COPY_REASON), action).await {
+        let id = LockId::new(&format!("{}.{}", stem(lock), call.node.process().new_key())).ok();
+        let generates_id = id.is_none();
+        let copy = CreateLock { id: id.unwrap_or_else(placeholder), target, end: lock.end.map_or(End::Never, End::At) };
+        let command = copy.proposal().generating_id(generates_id);
+        match write(call, tenant, Owner::Copy.reason(), command).await {
             // The name must be denied even if the limit or the schema allows no lock on it.
             Err(error) if matches!(error.details().cause, Some(error::Cause::Refused(_))) => {}
             done => return done,
         }
     }
-    deactivate(call, tenant, name.clone(), COPY_REASON).await
+    deactivate(call, tenant, name.clone(), Owner::Copy).await
 }
 
-async fn write(call: &Call<()>, tenant: &TenantId, reason: Option<&str>, action: Action) -> Result<(), Error> {
-    let mut request = call.write_request(tenant.clone(), None, action).await?;
-    request.reason = reason.and_then(|reason| Reason::new(reason).ok());
-    request.idempotency_key = Some(call.node.new_key());
+async fn write(
+    call: &Call<()>,
+    tenant: &TenantId,
+    reason: Option<Reason>,
+    command: impl Operation,
+) -> Result<(), Error> {
+    let mut request = call.write_request(tenant.clone(), None, command).await?;
+    request.reason = reason;
+    request.idempotency_key = Some(call.node.process().new_key());
     match renewed(call).execute(request).await {
         Ok(_)
         | Err(WriteError::Refused {
@@ -229,7 +236,8 @@ async fn read_local<T: Default + Send + 'static>(
         return Ok(T::default());
     }
     let tenant = tenant.clone();
-    let found = call.node.read_present(Freshness::MinimizeLatency, call.deadline, move |rows| find(&rows, &tenant));
+    let found =
+        call.node.reads().read_present(Freshness::MinimizeLatency, call.deadline, move |rows| find(&rows, &tenant));
     found.await.map_err(|problem| call.hinted(error::view(&problem)))?
 }
 

@@ -1,15 +1,20 @@
 //! The records about identity providers in a tenant export. They are validated as their requests would be.
 
-use portcullis_machine::idp::{Alias, Entry, Kind, ScimSettings, Transmitter};
+use portcullis_machine::idp::{Alias, Entry, Kind, Owner, Ownership, ScimSettings, Transmitter};
 use portcullis_machine::import::Record;
 use portcullis_model::{RelationName, Revision};
 use portcullis_scim::Document;
 
-use super::json::{Fields, Reader, Writer, objects};
+use super::json::{Fields, Reader, Writer, objects, variants};
 use crate::scim;
 use crate::signals::receiver::Receiver;
 
+variants! {
+    Owner by "owner" { Caller: "caller", Scim: "scim", Copy: "copy", DeletedUser: "deleted_user" }
+}
+
 objects! {
+    Ownership { subject: "subject"; flat owner };
     Alias { object: "object", user: "user" };
     ScimSettings { users: "user", groups: "group", relation: "relation" };
     Transmitter {

@@ -1,7 +1,7 @@
 //! Defines which effects are webhook events. No other module does this.
 
 use portcullis_machine::elevation::{Put, is_elevated_only};
-use portcullis_machine::{Change, Command, Effect, StoredSchema};
+use portcullis_machine::{Change, Command, Effect, Item, StoredSchema};
 use portcullis_model::{
     AccessRequest, Alert, Deactivation, EventKind, Grant, GrantState, Lock, LockId, Object, RequestState, Role, RoleId,
     TenantId, Terms,
@@ -19,7 +19,6 @@ pub struct Event<'a> {
 }
 
 /// The object of an event.
-#[expect(missing_docs, reason = "each variant is named after its object")]
 pub enum About<'a> {
     Grant(&'a Grant),
     /// A role, and whether it is elevated-only.
@@ -36,56 +35,25 @@ pub enum About<'a> {
 
 /// Returns the event for the effect at index `effect`, or `None` if there is no such effect or it is not an event.
 pub fn event(change: &Change, effect: u32) -> Option<Event<'_>> {
-    let (tenant, kind, about) = match change.effects.get(usize::try_from(effect).ok()?)? {
-        Effect::PutGrant { tenant, grant } => (tenant, grant_kind(grant, &change.command), About::Grant(grant)),
-        Effect::PutRole { tenant, role } => {
-            (tenant, EventKind::RoleChanged, About::Role(role, is_elevated_only(&change.effects, &role.id)))
+    let (tenant, item) = change.effects.get(usize::try_from(effect).ok()?)?.item()?;
+    let (kind, about) = match item {
+        Item::Grant(grant) => (grant_kind(grant, &change.command), About::Grant(grant)),
+        Item::Role(id, Some(role)) => {
+            (EventKind::RoleChanged, About::Role(role, is_elevated_only(&change.effects, id)))
         }
-        Effect::DeleteRole { tenant, role } => (tenant, EventKind::RoleDeleted, About::RoleDeleted(role)),
-        Effect::PutSchema { tenant, schema } => (tenant, EventKind::SchemaChanged, About::Schema(schema)),
-        Effect::Elevation { tenant, put: Put::Request(request) } => {
-            let is_new = request.created == request.modified;
-            (tenant, request_kind(&request.state, is_new), About::Request(request))
+        Item::Role(id, None) => (EventKind::RoleDeleted, About::RoleDeleted(id)),
+        Item::Schema(schema) => (EventKind::SchemaChanged, About::Schema(schema)),
+        Item::Request(request) => {
+            (request_kind(&request.state, request.created == request.modified), About::Request(request))
         }
-        Effect::PutLock { tenant, lock } => (tenant, EventKind::LockCreated, About::Lock(lock)),
-        Effect::DeleteLock { tenant, id, .. } => (tenant, EventKind::LockDeleted, About::LockDeleted(id)),
-        Effect::PutDeactivation { tenant, deactivation } => {
-            (tenant, EventKind::LockCreated, About::Deactivation(deactivation))
+        Item::Lock(.., Some(lock)) => (EventKind::LockCreated, About::Lock(lock)),
+        Item::Lock(id, _, None) => (EventKind::LockDeleted, About::LockDeleted(id)),
+        Item::Deactivation(_, Some(deactivation)) => (EventKind::LockCreated, About::Deactivation(deactivation)),
+        Item::Deactivation(subject, None) => (EventKind::LockDeleted, About::Reactivated(subject)),
+        Item::Alert(alert) => (EventKind::AlertRaised, About::Alert(alert)),
+        Item::Relationship(..) | Item::Risk(..) | Item::ElevatedOnly | Item::Import(_) | Item::TenantDeleted => {
+            return None;
         }
-        Effect::DeleteDeactivation { tenant, subject } => (tenant, EventKind::LockDeleted, About::Reactivated(subject)),
-        Effect::Alert { tenant, alert } => (tenant, EventKind::AlertRaised, About::Alert(alert)),
-        Effect::Elevation { .. }
-        | Effect::PutRelationship { .. }
-        | Effect::PutTuple { .. }
-        | Effect::DeleteRelationship { .. }
-        | Effect::Cluster(_)
-        | Effect::ActiveVersion(_)
-        | Effect::AdmitNode(_)
-        | Effect::RetireNode(_)
-        | Effect::PutTenant(_)
-        | Effect::DropTenant(_)
-        | Effect::Remember { .. }
-        | Effect::Forget { .. }
-        | Effect::Leases(_)
-        | Effect::HistoryFloor(_)
-        | Effect::EraseSubject { .. }
-        | Effect::Trust(_)
-        | Effect::SigningKeys(_)
-        | Effect::HistoryRetention { .. }
-        | Effect::LeaderPreference(_)
-        | Effect::PutRoute { .. }
-        | Effect::DeleteRoute { .. }
-        | Effect::Import { .. }
-        | Effect::PruneChanges { .. }
-        | Effect::WitnessHead(_)
-        | Effect::Idp { .. }
-        | Effect::PutRisk { .. }
-        | Effect::DeleteRisk { .. }
-        | Effect::RightsReduced(_)
-        | Effect::HoldingsReduced(..)
-        | Effect::PutQuotas { .. }
-        | Effect::PutNotBefore { .. }
-        | Effect::Webhook { .. } => return None,
     };
     Some(Event { tenant, kind, about })
 }

@@ -8,7 +8,7 @@ use portcullis_machine::Change;
 use portcullis_model::{
     Actor, ClusterId, EventPlace, GroupId, Reason, Revision, TenantId, Terms, Timestamp, Webhook, WebhookUrl, limit,
 };
-use portcullis_node::Node;
+use portcullis_node::{Node, ROOT_GROUP};
 use portcullis_pki::ClusterKey;
 use portcullis_pki::tls::Credentials;
 use portcullis_webhook::Allowed;
@@ -215,7 +215,7 @@ impl OutgoingEvent<'_> {
             tenant: self.tenant.to_string(),
             actor: Some(wire::wire_actor(self.actor)),
             reason: self.reason.map(ToString::to_string).unwrap_or_default(),
-            position: Some(wire::position(GroupId::FIRST, self.revision)),
+            position: Some(wire::position(ROOT_GROUP, self.revision)),
             object_omitted: self.object.is_none() && self.kind != TEST,
             object: self.object.clone(),
         }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use portcullis_machine::command::RotateWebhookSecret;
+use portcullis_machine::placeholder;
 use portcullis_model::WebhookUrl;
-use portcullis_node::Action;
 use portcullis_webhook::Secrets;
 use portcullis_wire::{self as wire, v1};
 
@@ -22,7 +22,7 @@ pub(super) async fn rotate(
     call: &Call<v1::RotateWebhookSecretRequest>,
 ) -> Result<v1::RotateWebhookSecretResponse, Error> {
     let message = &call.message;
-    let tenant = wire::tenant(&message.tenant).map_err(error::field)?;
+    let tenant = wire::tenant(&message.tenant)?;
     let webhook = standing(call, &message.tenant, &message.id).await?.found.webhook;
     let (secret, made) = if slack::is_slack(&webhook) {
         (slack_url(post, message, &webhook.url)?, String::new())
@@ -44,10 +44,9 @@ pub(super) async fn rotate(
     };
     let sealed_secret = post.seal(cluster(call)?, &secret);
     let command = RotateWebhookSecret { id: webhook.id, previous_sealed_secret: webhook.sealed_secret, sealed_secret };
-    let mut request =
-        call.write_request(tenant, message.options.as_ref(), Action::RotateWebhookSecret(command)).await?;
+    let mut request = call.write_request(tenant, message.options.as_ref(), command).await?;
     // As for a new webhook, the generated key covers a leader change.
-    request.idempotency_key.get_or_insert_with(|| call.node.new_key());
+    request.idempotency_key.get_or_insert_with(|| call.node.process().new_key());
     let written = call.execute(request).await.map_err(|problem| call.hinted(error::write(&problem)))?;
     Ok(v1::RotateWebhookSecretResponse { secret: made, position: Some(position(&call.node, &written)) })
 }

@@ -20,7 +20,7 @@ pub(super) struct Image {
 
 impl Image {
     pub(super) async fn take(node: &Arc<Node>) -> Result<Self> {
-        let dump = node.dump(Instant::now() + DUMP_TIMEOUT).await?;
+        let dump = node.history().dump(Instant::now() + DUMP_TIMEOUT).await?;
         let (mut chunks, mut after) = (Vec::new(), None);
         while let Some(rows) = dump.next_rows(after.as_deref())? {
             let chunk = Chunk::of_encoded(after, rows, false);

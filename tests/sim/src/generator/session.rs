@@ -307,11 +307,13 @@ impl Session {
             if node.visible() <= after {
                 continue;
             }
-            if node.archived().is_none() {
-                self.runtime.block_on(node.mark_archived(Some((cluster, after))))?;
+            if node.history().archived().is_none() {
+                self.runtime.block_on(node.history().mark_archived(Some((cluster, after))))?;
             }
-            let segment =
-                self.runtime.block_on(node.archive_segment(cluster, after)).context("cannot read the changes")?;
+            let segment = self
+                .runtime
+                .block_on(node.history().archive_segment(cluster, after))
+                .context("cannot read the changes")?;
             for record in segment.into_iter().flat_map(|segment| segment.records) {
                 self.apply(&record.change);
                 self.archive.push(record);

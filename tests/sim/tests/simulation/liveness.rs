@@ -141,7 +141,7 @@ fn beside_learner(
         }
     }
     assert_eq!(term(&run.world, 1), first_term, "a holder caused an election");
-    let report = run.world.hosts[&1].node().and_then(|node| node.own_replication());
+    let report = run.world.hosts[&1].node().and_then(|node| node.monitor().own_replication());
     Ok((delayed, report.into_iter().flat_map(|report| report.alarms).map(|alarm| alarm.to_string()).collect()))
 }
 

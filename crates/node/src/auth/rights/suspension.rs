@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::{Admission, Credential, Decided, Request, RightsError};
 use crate::auth::right::Right;
-use crate::node::Node;
+use crate::facets::Auth;
 use crate::read::check::CheckError;
 use crate::read::contextual;
 use crate::read::decide::{DecideError, Evaluated, ReadContext};
@@ -55,10 +55,10 @@ fn holders<'a>(request: &'a Request, actor: &'a Actor) -> impl Iterator<Item = H
     both.into_iter().flatten().filter(|holder| !holder.needs.is_empty())
 }
 
-impl Node {
+impl<'n> Auth<'n> {
     /// Returns the preconditions for a caller's writes: its rights have not been suspended since it was authorized.
-    pub fn unsuspended(&self, admission: &Admission) -> Vec<Precondition> {
-        let is_supported = self.active_version().is_some_and(|version| version >= since::SUSPENSION_RECHECK);
+    pub fn unsuspended(self, admission: &Admission) -> Vec<Precondition> {
+        let is_supported = self.node.active_version().is_some_and(|version| version >= since::SUSPENSION_RECHECK);
         let Some(decided) = admission.decided.as_ref().filter(|_| is_supported) else { return Vec::new() };
         let Decided { request, served, is_exempt, .. } = &**decided;
         let condition = |holder: Holder<'_>| {
@@ -74,12 +74,12 @@ impl Node {
 
     /// Fails if a console session that began at `began` has ended although its credential is valid: the user has a later
     /// not-before time, or is locked or deactivated in `tenant` and not exempt.
-    pub fn check_session<'a>(
-        &'a self,
-        admission: &'a Admission,
-        (tenant, began): (&'a TenantId, Timestamp),
+    pub fn check_session(
+        self,
+        admission: &'n Admission,
+        (tenant, began): (&'n TenantId, Timestamp),
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), RightsError>> {
+    ) -> BoxFuture<'n, Result<(), RightsError>> {
         Box::pin(async move {
             let (Some(decided), Subject::Object(subject)) = (&admission.decided, &admission.actor.caller) else {
                 return Ok(());
@@ -94,12 +94,12 @@ impl Node {
 
     /// Fails if a lock in `tenant` covers the caller only through the groups in its token. The state machine refuses other locked
     /// callers, also in calls that need no right.
-    pub fn check_token_locks<'a>(
-        &'a self,
-        admission: &'a Admission,
-        tenant: &'a TenantId,
+    pub fn check_token_locks(
+        self,
+        admission: &'n Admission,
+        tenant: &'n TenantId,
         deadline: Instant,
-    ) -> BoxFuture<'a, Result<(), RightsError>> {
+    ) -> BoxFuture<'n, Result<(), RightsError>> {
         Box::pin(async move {
             let Subject::Object(subject) = &admission.actor.caller else { return Ok(()) };
             let holder = Holder { subject, groups: admission.groups(), needs: &[], is_lockable: true };
@@ -117,7 +117,7 @@ impl Node {
     /// Fails if a lock or a deactivation suspends a right that the request needs. Returns whether one covers a holder that is
     /// exempt from it. `served` is the version that authorized the request.
     pub(super) async fn check_suspension(
-        &self,
+        self,
         request: &Request,
         actor: &Actor,
         served: &Served,
@@ -133,7 +133,7 @@ impl Node {
 
     /// Returns whether the holders of a cached admission, which nothing covered at `counted`, are certainly still not covered.
     pub(super) fn stays_unsuspended(
-        &self,
+        self,
         request: &Request,
         actor: &Actor,
         view: &View,
@@ -152,7 +152,7 @@ impl Node {
     }
 
     /// Returns whether an admitted caller has certainly not been suspended since. An exempt one relies only on rights in `system`.
-    pub(super) fn revalidate_suspension(&self, decided: &Decided, actor: &Actor) -> bool {
+    pub(super) fn revalidate_suspension(self, decided: &Decided, actor: &Actor) -> bool {
         let Decided { request, served, is_exempt, .. } = decided;
         let tenant = &request.tenant;
         let is_free = |read_context: &ReadContext<'_>, holder: Holder<'_>| {
@@ -163,13 +163,13 @@ impl Node {
             }
         };
         *is_exempt
-            || self.revalidate(served, tenant, |read_context| {
+            || self.node.checks().revalidate(served, tenant, |read_context| {
                 holders(request, actor).all(|holder| is_free(read_context, holder))
             })
     }
 
     async fn check_holder(
-        &self,
+        self,
         holder: &Holder<'_>,
         tenant: &TenantId,
         served: &Served,
@@ -200,19 +200,19 @@ impl Node {
 
     /// Returns whether a lock or a deactivation names the subject itself.
     async fn is_named_in_tenant(
-        &self,
+        self,
         subject: &Object,
         tenant: &TenantId,
         deadline: Instant,
     ) -> Result<bool, DecideError> {
-        let source = self.source(Freshness::Linearizable, deadline).await?;
-        let locks = self.locks(&source, tenant, None, usize::MAX)?.found.items;
+        let source = self.node.reads().source(Freshness::Linearizable, deadline).await?;
+        let locks = self.node.reads().locks(&source, tenant, None, usize::MAX)?.found.items;
         Ok(locks.iter().any(|lock| matches!(lock.target.as_subject(), Subject::Object(target) if target == subject))
-            || self.deactivation(&source, tenant, subject)?.found.is_some())
+            || self.node.reads().deactivation(&source, tenant, subject)?.found.is_some())
     }
 
     async fn is_deactivated(
-        &self,
+        self,
         subject: &Object,
         tenant: &TenantId,
         served: &Served,
@@ -226,10 +226,10 @@ impl Node {
             let value = read_context.deactivated(tenant, subject).decided().ok_or(CheckError::Undecided)?;
             Ok(Evaluated { value, allows: !value })
         };
-        Ok(self.decide(Freshness::Linearizable, tenant, deadline, evaluate).await?.0)
+        Ok(self.node.checks().decide(Freshness::Linearizable, tenant, deadline, evaluate).await?.0)
     }
 
-    async fn is_locked(&self, holder: &Holder<'_>, tenant: &TenantId, deadline: Instant) -> Result<bool, DecideError> {
+    async fn is_locked(self, holder: &Holder<'_>, tenant: &TenantId, deadline: Instant) -> Result<bool, DecideError> {
         let evaluate = |read_context: &ReadContext<'_>| {
             let value = match self.locked(read_context, tenant, holder, &|| Instant::now() >= deadline) {
                 Ok(locked) => locked.decided().ok_or(CheckError::Undecided)?,
@@ -242,12 +242,12 @@ impl Node {
             };
             Ok(Evaluated { value, allows: !value })
         };
-        Ok(self.decide(Freshness::Linearizable, tenant, deadline, evaluate).await?.0)
+        Ok(self.node.checks().decide(Freshness::Linearizable, tenant, deadline, evaluate).await?.0)
     }
 
     /// Returns whether a lock or a deactivation in the tenant covers the holder.
     fn locked(
-        &self,
+        self,
         read_context: &ReadContext<'_>,
         tenant: &TenantId,
         Holder { subject, groups, .. }: &Holder<'_>,
@@ -257,7 +257,7 @@ impl Node {
         let extended =
             contextual::overlay((stored, overlay), &Contextual::memberships(subject, groups.iter().cloned()))?;
         let overlay = extended.as_ref().or(overlay);
-        let (clock, budget) = (read_context.now(self), Budget::new(is_late));
+        let (clock, budget) = (read_context.now(self.node), Budget::new(is_late));
         let locked = over!(stored, overlay, |snapshot| eval::subject_locked(snapshot, subject, clock, &budget))?;
         // A lock on a group of the token applies even if the schema does not allow that membership.
         let is_final = extended.is_some_and(|overlay| overlay.stays_uncertain());

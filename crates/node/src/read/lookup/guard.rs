@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::lookback::{PIECE, matters};
 use super::query::Request;
 use super::{Found, Lookup, LookupQuery, Who};
-use crate::node::Node;
+use crate::facets::Checks;
 use crate::read::check::CheckError;
 use crate::read::decide::{DecideError, ReadContext};
 use crate::read::past::blocking;
@@ -61,9 +61,9 @@ enum Validity {
     Unproven,
 }
 
-impl Node {
+impl Checks<'_> {
     /// Returns whether results may be sent now. Afterwards the guard covers only these, and need not evaluate them again.
-    pub fn revalidate_lookup(&self, guard: &mut LookupGuard, found: &[Found]) -> bool {
+    pub fn revalidate_lookup(self, guard: &mut LookupGuard, found: &[Found]) -> bool {
         // This runs on the connection's thread, and each evaluation of a wildcard may be long.
         let rounds = match guard.dependencies {
             Some(_) => ROUNDS_MAX,
@@ -74,13 +74,13 @@ impl Node {
     }
 
     /// Returns whether all results of a guard may be sent now without evaluating any of them again.
-    pub fn is_lookup_unaffected(&self, guard: &LookupGuard) -> bool {
+    pub fn is_lookup_unaffected(self, guard: &LookupGuard) -> bool {
         matches!(self.validity(guard, &[], 0), Validity::Unaffected)
     }
 
     /// Like [`Node::revalidate_lookup`], but waits for pending writes, and removes revoked access from the results.
     pub async fn confirm_lookup(
-        &self,
+        self,
         lookup: &mut Lookup,
         guard: &mut LookupGuard,
         found: &mut Vec<Found>,
@@ -98,7 +98,7 @@ impl Node {
 
     /// Removes revoked access from results. Returns true if the rest may be sent now, and false if newer writes overtook the evaluation.
     pub(super) async fn settle_lookup(
-        &self,
+        self,
         guard: &mut LookupGuard,
         found: &mut Vec<Found>,
     ) -> Result<bool, DecideError> {
@@ -116,7 +116,7 @@ impl Node {
         }
     }
 
-    fn advance_guard(&self, guard: &mut LookupGuard, found: &[Found], rounds: usize) -> bool {
+    fn advance_guard(self, guard: &mut LookupGuard, found: &[Found], rounds: usize) -> bool {
         match self.validity(guard, found, rounds) {
             Validity::Unaffected => true,
             Validity::Reevaluated(counted) => {
@@ -128,14 +128,14 @@ impl Node {
     }
 
     /// Revalidates results, evaluating them again at most `rounds` times.
-    fn validity(&self, guard: &LookupGuard, found: &[Found], mut rounds: usize) -> Validity {
-        let Some(mut counted) = guard.counted.filter(|_| !self.faults.has(Fault::EmitTouched)) else {
+    fn validity(self, guard: &LookupGuard, found: &[Found], mut rounds: usize) -> Validity {
+        let Some(mut counted) = guard.counted.filter(|_| !self.node.process.faults.has(Fault::EmitTouched)) else {
             return Validity::Unaffected;
         };
         let (Request { tenant, sought, .. }, is_late) = (&*guard.request, || Instant::now() >= guard.deadline);
         let (mut validity, mut dependencies) = (Validity::Unaffected, guard.dependencies.as_deref());
         loop {
-            let Ok(last) = self.group.emit() else { return Validity::Unproven };
+            let Ok(last) = self.node.group.emit() else { return Validity::Unproven };
             if !last.may_revoke(counted, tenant)
                 || dependencies.is_some_and(|known| !may_affect(&last, counted, &guard.request, known))
             {
@@ -145,7 +145,7 @@ impl Node {
             let holds = || {
                 let (rows, budget) = (read_context.tenant(tenant)?, Budget::new(&is_late));
                 sought
-                    .narrow(rows, found, read_context.now(self), &budget, limit::VISITED_MAX)
+                    .narrow(rows, found, read_context.now(self.node), &budget, limit::VISITED_MAX)
                     .map(|kept| kept == found)
             };
             if rounds == 0 || is_late() || !holds().unwrap_or(false) {
@@ -159,8 +159,8 @@ impl Node {
 
     /// Narrows results on the worker pool, once the pending entries are visible. Returns false if that state is
     /// not available under the lease in time.
-    async fn reevaluate_lookup(&self, guard: &mut LookupGuard, found: &mut Vec<Found>) -> Result<bool, DecideError> {
-        if !self.holds_lease() {
+    async fn reevaluate_lookup(self, guard: &mut LookupGuard, found: &mut Vec<Found>) -> Result<bool, DecideError> {
+        if !self.node.holds_lease() {
             return Ok(false);
         }
         let until = guard.deadline.min(Instant::now() + WAIT_MAX);
@@ -176,8 +176,10 @@ impl Node {
                 has_wildcard.then(|| sought.dependencies((stored, None), &Budget { visited, ..*budget })).flatten(),
             ))
         };
-        let (kept, dependencies) =
-            guard.request.evaluate((&self.pool, guard.deadline), (&fresh.view, self.wall()), evaluate).await?;
+        let (kept, dependencies) = guard
+            .request
+            .evaluate((&self.node.process.pool, guard.deadline), (&fresh.view, self.node.wall()), evaluate)
+            .await?;
         *found = kept;
         (guard.counted, guard.dependencies) = (fresh.counted, dependencies.map(Arc::new));
         self.skip_unrelated_changes(guard, fresh.view.revision).await?;
@@ -186,20 +188,20 @@ impl Node {
 
     /// Moves the watermark from `reached` over the changes that are outside the dependency set. A view keeps only the
     /// last few entries, and more may have been applied during the evaluation.
-    async fn skip_unrelated_changes(&self, guard: &mut LookupGuard, mut reached: Revision) -> Result<(), DecideError> {
+    async fn skip_unrelated_changes(self, guard: &mut LookupGuard, mut reached: Revision) -> Result<(), DecideError> {
         let Some(dependencies) = &guard.dependencies else { return Ok(()) };
         let is_related = |effect: &Effect| {
             concerned(effect) == Some(&guard.request.tenant)
                 && (matches!(effect, Effect::DropTenant(_) | Effect::Import { .. }) || matters(dependencies, effect))
         };
         loop {
-            let newest = self.group.newest();
+            let newest = self.node.group.newest();
             let upto = newest.state.revision;
             if upto.0 <= reached.0 + LAG_MAX {
                 return Ok(());
             }
             while reached < upto {
-                let (reader, after) = (self.reader.clone(), reached);
+                let (reader, after) = (self.node.reader.clone(), reached);
                 let read = blocking(move || Ok(reader.changes(after, upto, PIECE)?)).await?;
                 let mut effects = read.records.iter().flat_map(|record| &record.change.effects);
                 if effects.any(is_related) || Instant::now() >= guard.deadline {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use portcullis_eval::{self as eval, Budget, DependencySet, EvaluationContext, Explanation, Query};
-use portcullis_machine::{Change, Effect};
+use portcullis_machine::{Change, Effect, Item};
 use portcullis_model::{
     Clock, Context, Contextual, Object, PermissionName, RelationName, Revision, Subject, TenantId, Timestamp, Token,
     TypeName, limit,
@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::intervals::{AccessInterval, Held, OpenIntervals, Point};
 use super::query::Request;
 use super::{Found, LookupQuery, Who};
-use crate::node::Node;
+use crate::facets::Checks;
 use crate::quotas::quota::Load;
 use crate::read::check::CheckError;
 use crate::read::decide::DecideError;
@@ -132,16 +132,16 @@ pub struct Lookback {
     deadline: Instant,
 }
 
-impl Node {
+impl Checks<'_> {
     /// Starts a historical lookup over an interval, or only at `until` if there is no start.
     pub async fn look_back(
-        &self,
+        self,
         tenant: &TenantId,
         asked: Asked,
         (since, until): (Option<When>, When),
         deadline: Instant,
     ) -> Result<Lookback, LookbackError> {
-        self.charge(tenant, Load::Checks(1)).map_err(DecideError::from)?;
+        self.node.metering().charge(tenant, Load::Checks(1)).map_err(DecideError::from)?;
         let (view, now) = match since {
             None => self.at(until, tenant, deadline).await?,
             Some(since) => self.beginning(since, tenant, deadline).await?,
@@ -173,7 +173,7 @@ impl Node {
     }
 
     /// Returns the next access intervals, ordered by their end; `None` when done.
-    pub async fn intervals(&self, lookback: &mut Lookback) -> Result<Option<Vec<AccessInterval>>, LookbackError> {
+    pub async fn intervals(self, lookback: &mut Lookback) -> Result<Option<Vec<AccessInterval>>, LookbackError> {
         while lookback.ended.is_empty() && !lookback.is_done {
             if let Some(point) = self.next_point(lookback).await? {
                 self.look(lookback, Some(point)).await?;
@@ -193,22 +193,22 @@ impl Node {
 
     /// Returns the version and time of the start, or of the tenant's creation if that is later.
     async fn beginning(
-        &self,
+        self,
         since: When,
         tenant: &TenantId,
         deadline: Instant,
     ) -> Result<(Arc<View>, Clock), LookbackError> {
         match self.at(since, tenant, deadline).await {
             Err(DecideError::Check(missing @ CheckError::TenantMissing(_))) => {
-                let (reader, of) = (self.reader.clone(), tenant.clone());
+                let (reader, of) = (self.node.reader.clone(), tenant.clone());
                 let made = blocking(move || Ok(reader.present()?.tenant(&of)?)).await?;
                 // The latest rows may contain a tenant that is not visible yet.
-                let made = made.filter(|made| made.created <= self.visible()).ok_or(missing)?;
-                let revision = Token { group: self.group_id(), revision: made.created };
+                let made = made.filter(|made| made.created <= self.node.visible()).ok_or(missing)?;
+                let revision = Token { group: self.node.group_id(), revision: made.created };
                 let first = match since {
                     When::Now => made.created,
                     When::Revision(token) => token.revision,
-                    When::Time(time) => self.token_at(time, deadline).await?.revision,
+                    When::Time(time) => self.node.token_at(time, deadline).await?.revision,
                 };
                 if let Some(deleted) = self.last_deletion(tenant, (first, made.created), deadline).await? {
                     return Err(LookbackError::TenantDeleted { tenant: tenant.clone(), deleted });
@@ -221,7 +221,7 @@ impl Node {
 
     /// Returns when a tenant was last deleted between two revisions, if it was.
     async fn last_deletion(
-        &self,
+        self,
         tenant: &TenantId,
         (mut after, upto): (Revision, Revision),
         deadline: Instant,
@@ -232,7 +232,7 @@ impl Node {
             if Instant::now() >= deadline {
                 return Err(CheckError::DeadlineExceeded.into());
             }
-            let reader = self.reader.clone();
+            let reader = self.node.reader.clone();
             let read = blocking(move || Ok(reader.changes(after, upto, PIECE)?)).await?;
             let last = read.records.iter().rfind(|record| record.change.effects.iter().any(is_deletion));
             deleted = last.map(|record| record.change.at).or(deleted);
@@ -242,36 +242,36 @@ impl Node {
     }
 
     /// Resolves `when` to a version and a time.
-    async fn at(&self, when: When, tenant: &TenantId, deadline: Instant) -> Result<(Arc<View>, Clock), DecideError> {
+    async fn at(self, when: When, tenant: &TenantId, deadline: Instant) -> Result<(Arc<View>, Clock), DecideError> {
         let served = match when {
             When::Now => self.standing(Freshness::Linearizable, tenant, deadline).await?,
-            When::Revision(token) => self.exactly(token, tenant, deadline).await?,
-            When::Time(time) => self.exactly_at(time, tenant, deadline).await?,
+            When::Revision(token) => self.node.exactly(token, tenant, deadline).await?,
+            When::Time(time) => self.node.exactly_at(time, tenant, deadline).await?,
         };
-        Ok((served.view, served.then.unwrap_or_else(|| self.wall())))
+        Ok((served.view, served.then.unwrap_or_else(|| self.node.wall())))
     }
 
     /// Like `at`, but does not build the version, which can be slow.
-    async fn point(&self, when: When, tenant: &TenantId, deadline: Instant) -> Result<Point, DecideError> {
+    async fn point(self, when: When, tenant: &TenantId, deadline: Instant) -> Result<Point, DecideError> {
         let (token, time) = match when {
             When::Now => {
                 let (view, now) = self.at(when, tenant, deadline).await?;
                 return Ok(Point { revision: view.revision, time: now.reading });
             }
             When::Revision(token) => (token, None),
-            When::Time(time) => (self.token_at(time, deadline).await?, Some(time)),
+            When::Time(time) => (self.node.token_at(time, deadline).await?, Some(time)),
         };
-        let (past, of) = (self.past(token, deadline).await?, tenant.clone());
+        let (past, of) = (self.node.past(token, deadline).await?, tenant.clone());
         let stamp = blocking(move || past.stamp(&of)).await?;
         let stamp = stamp.ok_or_else(|| CheckError::TenantMissing(tenant.clone()))?;
         Ok(Point { revision: token.revision, time: time.unwrap_or(stamp) })
     }
 
     /// Advances to the next point at which the result may change, if any.
-    async fn next_point(&self, lookback: &mut Lookback) -> Result<Option<Point>, LookbackError> {
+    async fn next_point(self, lookback: &mut Lookback) -> Result<Option<Point>, LookbackError> {
         loop {
             if lookback.changes.is_empty() && lookback.reached < lookback.end.revision {
-                let (reader, after, upto) = (self.reader.clone(), lookback.reached, lookback.end.revision);
+                let (reader, after, upto) = (self.node.reader.clone(), lookback.reached, lookback.end.revision);
                 let read = blocking(move || Ok((reader.changes(after, upto, PIECE)?, reader.time_resets()?)));
                 let (read, resets) = read.await?;
                 lookback.reached = read.reached;
@@ -299,7 +299,7 @@ impl Node {
     }
 
     /// Advances to the version after a change, and returns whether the result may differ there.
-    async fn follow(&self, lookback: &mut Lookback, change: &Change) -> Result<bool, LookbackError> {
+    async fn follow(self, lookback: &mut Lookback, change: &Change) -> Result<bool, LookbackError> {
         let Lookback { tenant, view, basis, deadline, .. } = lookback;
         let effects = || change.effects.iter().filter(|effect| concerned(effect) == Some(tenant));
         if effects().next().is_none() {
@@ -313,8 +313,8 @@ impl Node {
             Some(next) => *view = Arc::new(next),
             // Rebuild from disk, but only if the version will be evaluated.
             None if matters => {
-                let token = Token { group: self.group_id(), revision: change.revision };
-                *view = self.exactly(token, tenant, *deadline).await?.view;
+                let token = Token { group: self.node.group_id(), revision: change.revision };
+                *view = self.node.exactly(token, tenant, *deadline).await?.view;
             }
             None => {}
         }
@@ -322,7 +322,7 @@ impl Node {
     }
 
     /// Evaluates the lookup at a point and updates the access intervals.
-    async fn look(&self, lookback: &mut Lookback, at: Option<Point>) -> Result<(), LookbackError> {
+    async fn look(self, lookback: &mut Lookback, at: Option<Point>) -> Result<(), LookbackError> {
         if lookback.looks == limit::LOOKS_MAX {
             // Every point before this one has been evaluated.
             let reached = lookback.now.reading.minus_ms(1);
@@ -348,7 +348,7 @@ impl Node {
     }
 
     /// Returns the subjects with access, and their paths, at the current version and time.
-    async fn holders(&self, lookback: &mut Lookback) -> Result<BTreeMap<Subject, Held>, DecideError> {
+    async fn holders(self, lookback: &mut Lookback) -> Result<BTreeMap<Subject, Held>, DecideError> {
         let Lookback { tenant, asked, view, now, deadline, .. } = lookback;
         let (now, deadline) = (*now, *deadline);
         let (of, resource, seen) = (tenant.clone(), asked.resource.clone(), Arc::clone(view));
@@ -358,7 +358,7 @@ impl Node {
             let budget = Budget { visited: limit::LOOKUP_VISITED_MAX, ..Budget::new(&is_late) };
             over!(stored, None, |snapshot| DependencySet::of(snapshot, &resource, &budget))
         };
-        lookback.basis = self.pool.run(tenant, deadline, basis).await??;
+        lookback.basis = self.node.process.pool.run(tenant, deadline, basis).await??;
         let kinds = match &asked.kind {
             Some(kind) => vec![kind.clone()],
             None => lookback.basis.types().iter().map(|object_type| (object_type.clone(), None)).collect(),
@@ -397,49 +397,14 @@ fn exactly(time: Timestamp) -> Clock {
 
 /// Returns whether an effect may change a result that has this basis.
 pub(super) fn matters(basis: &DependencySet, effect: &Effect) -> bool {
-    match effect {
-        Effect::PutRelationship { relationship, .. } | Effect::DeleteRelationship { relationship, .. } => {
-            basis.holds(&relationship.resource)
-        }
-        Effect::PutTuple { tuple, .. } => basis.holds(&tuple.relationship.resource),
-        Effect::PutGrant { grant, .. } => basis.holds(&grant.scope),
-        Effect::PutRole { .. }
-        | Effect::DeleteRole { .. }
-        | Effect::PutSchema { .. }
-        | Effect::PutLock { .. }
-        | Effect::DeleteLock { .. } => true,
-        Effect::Import { progress, .. } => !progress.is_incomplete(),
-        Effect::PutDeactivation { deactivation, .. } => basis.is_about(&deactivation.subject),
-        Effect::PutRisk { risk, .. } => basis.is_about(&risk.subject),
-        Effect::DeleteRisk { subject, .. } | Effect::DeleteDeactivation { subject, .. } => basis.is_about(subject),
-        Effect::Cluster(_)
-        | Effect::ActiveVersion(_)
-        | Effect::AdmitNode(_)
-        | Effect::RetireNode(_)
-        | Effect::PutTenant(_)
-        | Effect::DropTenant(_)
-        | Effect::Remember { .. }
-        | Effect::Forget { .. }
-        | Effect::Leases(_)
-        | Effect::HistoryFloor(_)
-        | Effect::EraseSubject { .. }
-        | Effect::Trust(_)
-        | Effect::SigningKeys(_)
-        | Effect::HistoryRetention { .. }
-        | Effect::LeaderPreference(_)
-        | Effect::PutRoute { .. }
-        | Effect::DeleteRoute { .. }
-        | Effect::PruneChanges { .. }
-        | Effect::WitnessHead(_)
-        | Effect::Idp { .. }
-        | Effect::RightsReduced(_)
-        | Effect::HoldingsReduced(..)
-        | Effect::PutQuotas { .. }
-        | Effect::PutNotBefore { .. }
-        | Effect::Elevation { .. }
-        | Effect::Webhook { .. }
-        | Effect::Alert { .. } => false,
-    }
+    effect.item().is_some_and(|(_, item)| match item {
+        Item::Relationship(relationship, _) => basis.holds(&relationship.resource),
+        Item::Grant(grant) => basis.holds(&grant.scope),
+        Item::Role(..) | Item::Schema(_) | Item::Lock(..) => true,
+        Item::Import(progress) => !progress.is_incomplete(),
+        Item::Deactivation(subject, _) | Item::Risk(subject, _) => basis.is_about(subject),
+        Item::Request(_) | Item::ElevatedOnly | Item::Alert(_) | Item::TenantDeleted => false,
+    })
 }
 
 /// Converts a lookup result to a subject and its access, without the path.

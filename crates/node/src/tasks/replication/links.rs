@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::ReplicationAlarm;
 use crate::admin::quorum::is_quorum;
+use crate::facets::Monitor;
 use crate::internal::{Answer, Message};
 use crate::node::Node;
 
@@ -68,7 +69,7 @@ pub(crate) async fn monitor_links(node: Weak<Node>) {
         ticks.tick().await;
         let Some(node) = node.upgrade() else { return };
         let status = node.group.status();
-        let observed = node.probe_links(&status).await;
+        let observed = node.monitor().probe_links(&status).await;
         let now = Instant::now();
         links.retain(|id, _| observed.iter().any(|(observed, ..)| observed == id));
         for (id, has_called, probe) in observed {
@@ -77,11 +78,11 @@ pub(crate) async fn monitor_links(node: Weak<Node>) {
         node.replication_alarms.links.lock().alarms = alarms(&status, &links, now);
         if now >= next_attempt && should_hand_over(status.me, &status.voters, &links) {
             tracing::warn!(
-                address = node.config.peer,
+                address = node.process.config.peer,
                 "ONE_WAY_LINK: this leader reaches the other voters, but they cannot connect to its peer \
                  address; transferring leadership"
             );
-            if let Answer::Failed(why) = node.transfer_as_leader(None).await {
+            if let Answer::Failed(why) = node.admin().transfer_as_leader(None).await {
                 tracing::warn!(why, "leadership transfer failed");
             }
             next_attempt = Instant::now() + HAND_OVER_EVERY;
@@ -89,27 +90,33 @@ pub(crate) async fn monitor_links(node: Weak<Node>) {
     }
 }
 
-impl Node {
+impl Monitor<'_> {
     /// Whether this node leads, or has recently been called as a leader calls its followers. On an idle cluster, a node that only
     /// makes calls can prove itself fresh, but would miss the next write.
-    pub fn is_reached(&self) -> bool {
-        let last_call = self.replication_alarms.links.lock().last_call;
-        self.leader() == Some(self.id()) || last_call.is_some_and(|at| at.elapsed() <= CALL_PAUSE_MAX)
+    pub fn is_reached(self) -> bool {
+        let last_call = self.node.replication_alarms.links.lock().last_call;
+        self.node.leader() == Some(self.node.id()) || last_call.is_some_and(|at| at.elapsed() <= CALL_PAUSE_MAX)
     }
 
     /// Whether a call from this node reaches another member.
-    pub(crate) async fn reaches(&self, id: NodeId) -> Answer {
-        let Some(member) = self.group.status().nodes.into_iter().find(|member| member.id == id) else {
+    pub(crate) async fn reaches(self, id: NodeId) -> Answer {
+        let Some(member) = self.node.group.status().nodes.into_iter().find(|member| member.id == id) else {
             return Answer::Failed(format!("node {id} is not known here yet"));
         };
         let message = codec::encode(&Message::MayLead);
-        Answer::Reaches(self.group.call(id, &member.peer, message, self.config.timing.query_timeout()).await.is_ok())
+        Answer::Reaches(
+            self.node
+                .group
+                .call(id, &member.peer, message, self.node.process.config.timing.query_timeout())
+                .await
+                .is_ok(),
+        )
     }
 
     /// Returns for each other member whether it has called, and the result of its probe. Empty unless this node leads.
-    async fn probe_links(&self, status: &Status) -> Vec<(NodeId, bool, Probe)> {
-        let callers = std::mem::take(&mut self.replication_alarms.links.lock().callers);
-        let peers = self.group.replication().map(|replication| replication.peers).unwrap_or_default();
+    async fn probe_links(self, status: &Status) -> Vec<(NodeId, bool, Probe)> {
+        let callers = std::mem::take(&mut self.node.replication_alarms.links.lock().callers);
+        let peers = self.node.group.replication().map(|replication| replication.peers).unwrap_or_default();
         let others = status.nodes.iter().filter(|member| status.leads && member.id != status.me);
         let probes =
             others.map(|member| {
@@ -123,9 +130,11 @@ impl Node {
         join_all(probes).await
     }
 
-    async fn probe_link(&self, member: &NodeStatus) -> Probe {
-        let (message, timeout) = (codec::encode(&Message::CallBack), 2 * self.config.timing.query_timeout());
-        match self.group.call(member.id, &member.peer, message, timeout).await.map(|answer| codec::decode(&answer)) {
+    async fn probe_link(self, member: &NodeStatus) -> Probe {
+        let (message, timeout) =
+            (codec::encode(&Message::CallBack), 2 * self.node.process.config.timing.query_timeout());
+        match self.node.group.call(member.id, &member.peer, message, timeout).await.map(|answer| codec::decode(&answer))
+        {
             Ok(Ok(Answer::Reaches(false))) => Probe::CallBackFailed,
             // An older node does not know the message.
             Ok(_) => Probe::Passed,

@@ -156,6 +156,7 @@ fn request_records(kind: RecordKind) -> usize {
         RecordKind::Role
         | RecordKind::ScimResource
         | RecordKind::ScimAlias
+        | RecordKind::DeactivationOwner
         | RecordKind::Request
         | RecordKind::RequestTerms
         | RecordKind::Webhook
