@@ -12,10 +12,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
-use crate::head::{Head, HeadError, PublicKey};
+use crate::head::{Head, PublicKey};
 use crate::record::{self, Counts, Describe};
 use crate::tree::{self, Hash, Span};
-use crate::{Opening, standing};
+use crate::{Opening, commitments};
+
+pub use crate::verify_error::VerifyError;
 
 /// The prefix of a leaf line. `HASH` separates the leaf from its hash, and `END` closes the line.
 const LEAF: &[u8] = br#"{"leaf":"#;
@@ -49,133 +51,6 @@ pub struct Verified {
     pub key: u32,
 }
 
-/// The reason an export failed verification.
-#[derive(Debug, thiserror::Error)]
-pub enum VerifyError {
-    /// The export cannot be read.
-    #[error("the export cannot be read")]
-    Unreadable(#[from] io::Error),
-    /// A line is malformed.
-    #[error("line {0} is not a valid export line: it was modified or truncated")]
-    Malformed(u64),
-    /// A leaf does not match its hash.
-    #[error("leaf {index}, on line {line}, was changed: it does not match its hash")]
-    Changed {
-        /// The leaf index.
-        index: u64,
-        /// The line number, starting at 1.
-        line: u64,
-    },
-    /// A record does not match its leaf.
-    #[error("the record of leaf {index}, on line {line}, was changed: it does not match the leaf")]
-    RecordChanged {
-        /// The leaf index.
-        index: u64,
-        /// The line number, starting at 1.
-        line: u64,
-    },
-    /// A record matches its leaf, but cannot be decoded.
-    #[error(
-        "the record of leaf {index}, on line {line}, matches the leaf but has an unknown format: use a newer version"
-    )]
-    Unsupported {
-        /// The leaf index.
-        index: u64,
-        /// The line number, starting at 1.
-        line: u64,
-    },
-    /// A record is absent, or is omitted as erased although no erasure follows it.
-    #[error("the record of leaf {index} was removed")]
-    RecordMissing {
-        /// The leaf index.
-        index: u64,
-    },
-    /// A name or reason does not match its commitment.
-    #[error(
-        "line {line} says that `{stands}` is `{value}`, which was changed: the value does not match the \
-     commitment"
-    )]
-    Forged {
-        /// The commitment as it appears in the leaves.
-        stands: String,
-        /// The claimed value.
-        value: String,
-        /// The line number, starting at 1.
-        line: u64,
-    },
-    /// Leaves are missing, repeated or out of order.
-    #[error("leaf {expected} is missing: line {line} holds leaf {found}")]
-    Missing {
-        /// The expected leaf index.
-        expected: u64,
-        /// The leaf index that was found.
-        found: u64,
-        /// The line number, starting at 1.
-        line: u64,
-    },
-    /// The export does not end with a signed head.
-    #[error("the export ends after leaf {last} without a signed head: it was truncated")]
-    CutOff {
-        /// The index of the last leaf, or 0 if there is none.
-        last: u64,
-    },
-    /// The signed head is invalid.
-    #[error(transparent)]
-    Head(#[from] HeadError),
-    /// The head belongs to a larger or smaller tree.
-    #[error("the head covers {size} leaves but the export ends after {read}: leaves were removed or added")]
-    WrongSize {
-        /// The tree size in the head.
-        size: u64,
-        /// The tree size at the end of the export.
-        read: u64,
-    },
-    /// A leaf was modified together with its hash.
-    #[error("leaves {from} to {to} do not match the signed root: one of them was changed together with its hash")]
-    WrongRoot {
-        /// The first leaf that may have been modified.
-        from: u64,
-        /// The last leaf that may have been modified.
-        to: u64,
-    },
-    /// The tree is inconsistent with an earlier head.
-    #[error(
-        "the first {size} leaves do not match the earlier head: the log was rolled back and rewritten, or is \
-         a different log"
-    )]
-    Forked {
-        /// The tree size in the earlier head.
-        size: u64,
-    },
-    /// The earlier head lies outside the exported range.
-    #[error(
-        "the earlier head covers {size} leaves but the export holds {from} to {to}: export a range \
-         that starts at or before leaf {size} and reaches it"
-    )]
-    Elsewhere {
-        /// The tree size in the earlier head.
-        size: u64,
-        /// The index of the first exported leaf.
-        from: u64,
-        /// The end of the exported range, exclusive.
-        to: u64,
-    },
-}
-
-impl VerifyError {
-    /// Returns whether the export or the log was changed. Otherwise the verifier cannot tell.
-    pub fn shows_change(&self) -> bool {
-        // An unknown key of the same log is the result of any rotation.
-        !matches!(
-            self,
-            Self::Unreadable(_)
-                | Self::Unsupported { .. }
-                | Self::Elsewhere { .. }
-                | Self::Head(HeadError::OtherKey(_))
-        )
-    }
-}
-
 /// What an export has besides its leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contents {
@@ -193,7 +68,7 @@ struct Commitments(HashMap<Box<str>, bool>);
 
 impl Commitments {
     fn see(&mut self, leaf: &[u8]) {
-        for (_, commitment) in standing(str::from_utf8(leaf).unwrap_or_default()) {
+        for (_, commitment) in commitments(str::from_utf8(leaf).unwrap_or_default()) {
             if !self.0.contains_key(commitment) {
                 self.0.insert(commitment.into(), false);
             }
@@ -405,7 +280,7 @@ mod tests {
             let mut log = Self { leaves: Vec::new(), kept: Vec::new() };
             for leaf in leaves {
                 let size = log.leaves.len() as u64;
-                let new = tree::append(size, tree::leaf_hash(&leaf), |place| log.read(place)).unwrap();
+                let new = tree::append(size, tree::leaf_hash(&leaf), |position| log.read(position)).unwrap();
                 log.kept.extend(new.into_iter().map(|(_, hash)| hash));
                 log.leaves.push(leaf);
             }
@@ -413,18 +288,18 @@ mod tests {
         }
 
         #[expect(clippy::unnecessary_wraps, reason = "matches the signature of a hash reader")]
-        fn read(&self, place: u64) -> Result<Hash, Infallible> {
-            Ok(self.kept[usize::try_from(place).unwrap()])
+        fn read(&self, position: u64) -> Result<Hash, Infallible> {
+            Ok(self.kept[usize::try_from(position).unwrap()])
         }
 
         fn head(&self, size: u64) -> Head {
-            Head { size, root: tree::root(size, |place| self.read(place)).unwrap() }
+            Head { size, root: tree::root(size, |position| self.read(position)).unwrap() }
         }
 
         fn export(&self, from: u64, to: u64) -> Vec<u8> {
             let range = usize::try_from(from).unwrap()..usize::try_from(to).unwrap();
             let mut lines: Vec<Vec<u8>> = self.leaves[range].iter().map(|leaf| leaf_line(leaf)).collect();
-            let before: Vec<Hash> = tree::largest(from).map(|place| self.read(place).unwrap()).collect();
+            let before: Vec<Hash> = tree::largest(from).map(|position| self.read(position).unwrap()).collect();
             lines.push(last_line(&signer().sign(self.head(to)).checkpoint, &before));
             lines.into_iter().flat_map(|line| [line, b"\n".to_vec()].concat()).collect()
         }
@@ -508,7 +383,7 @@ mod tests {
         let log = log(6);
         let export = log.export(0, 6);
         let lines: Vec<&[u8]> = export.split_inclusive(|byte| *byte == b'\n').collect();
-        let with = |order: &[usize]| check(&order.iter().map(|nth| lines[*nth]).collect::<Vec<_>>().concat(), None);
+        let with = |order: &[usize]| check(&order.iter().map(|index| lines[*index]).collect::<Vec<_>>().concat(), None);
         assert!(with(&[0, 1, 2, 3, 4, 5, 6]).is_ok());
         assert!(matches!(with(&[0, 1, 2]), Err(VerifyError::CutOff { last: 2 })));
         assert!(matches!(with(&[]), Err(VerifyError::CutOff { last: 0 })));

@@ -18,9 +18,10 @@ mod leaf;
 mod opening;
 pub mod record;
 pub mod tree;
+mod verify_error;
 pub mod witness;
 
 pub use head::{Head, HeadError, KeyError, PublicKey, Signed, Signer};
 pub use leaf::Leaf;
-pub use opening::{Opening, Salt, commit, standing};
+pub use opening::{Opening, Salt, commit, commitments};
 pub use tree::Hash;

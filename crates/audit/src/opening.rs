@@ -67,7 +67,7 @@ fn salt(digits: &str) -> Option<Salt> {
 }
 
 /// Returns the commitments in a text, in order, with their byte offsets.
-pub fn standing(text: &str) -> impl Iterator<Item = (usize, &str)> {
+pub fn commitments(text: &str) -> impl Iterator<Item = (usize, &str)> {
     // A commitment to a name is preceded by the name's type.
     let is_of_type = |byte: &&u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"_/:".contains(byte);
     text.match_indices(MARK).filter_map(move |(at, _)| {
@@ -82,7 +82,7 @@ pub fn standing(text: &str) -> impl Iterator<Item = (usize, &str)> {
 /// Replaces each commitment that `known` resolves with its value, and leaves the others unchanged.
 pub(crate) fn reveal<'a>(text: &str, known: impl Fn(&str) -> Option<&'a str>) -> String {
     let (mut reveal, mut upto) = (String::new(), 0);
-    for (at, stands) in standing(text) {
+    for (at, stands) in commitments(text) {
         if let Some(value) = known(stands) {
             reveal.push_str(&text[upto..at]);
             reveal.push_str(value);

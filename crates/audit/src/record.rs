@@ -9,8 +9,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::export::VerifyError;
 use crate::head::{Head, HeadError};
+use crate::verify_error::VerifyError;
 use crate::{Hash, Leaf, PublicKey, tree};
 
 const RECORD: &[u8] = br#"{"record":"#;

@@ -73,7 +73,7 @@ pub fn is_consistent(proof: &[Hash], (size, root): (u64, Hash), (before, known):
 
 /// Returns the storage positions of the largest complete subtrees of the first `size` leaves, from left to right.
 pub fn largest(size: u64) -> impl Iterator<Item = u64> {
-    whole(size).map(|(level, nth)| tlog::stored_hash_index(level, nth))
+    whole(size).map(|(level, index)| tlog::stored_hash_index(level, index))
 }
 
 /// Returns the level and index of each of the largest complete subtrees.
@@ -110,13 +110,13 @@ impl Span {
     /// Returns the root, given the hashes of the [`largest`] subtrees before the span. Returns `None` if `before` has
     /// the wrong length.
     pub fn root(&self, before: &[Hash]) -> Option<Hash> {
-        let first = self.whole.first().map_or(self.size, |(level, nth, _)| nth << level);
+        let first = self.whole.first().map_or(self.size, |(level, index, _)| index << level);
         let mut whole = Self::default();
-        let places: Vec<_> = self::whole(first).collect();
-        if places.len() != before.len() {
+        let positions: Vec<_> = self::whole(first).collect();
+        if positions.len() != before.len() {
             return None;
         }
-        whole.whole = places.into_iter().zip(before).map(|((level, nth), hash)| (level, nth, *hash)).collect();
+        whole.whole = positions.into_iter().zip(before).map(|((level, index), hash)| (level, index, *hash)).collect();
         self.whole.iter().for_each(|subtree| whole.join(*subtree));
         let hashes = whole.whole.into_iter().rev().map(|(_, _, hash)| hash);
         Some(hashes.reduce(|right, left| node_hash(left, right)).unwrap_or(tlog::EMPTY_HASH.0))
@@ -124,15 +124,15 @@ impl Span {
 
     /// Adds a subtree and merges it with its left sibling for as long as there is one.
     fn join(&mut self, subtree: (u8, u64, Hash)) {
-        let (mut level, mut nth, mut hash) = subtree;
-        while nth % 2 == 1
-            && let Some((left_level, left_nth, left)) = self.whole.last().copied()
-            && (left_level, left_nth + 1) == (level, nth)
+        let (mut level, mut index, mut hash) = subtree;
+        while index % 2 == 1
+            && let Some((left_level, left_index, left)) = self.whole.last().copied()
+            && (left_level, left_index + 1) == (level, index)
         {
             self.whole.pop();
-            (level, nth, hash) = (level + 1, nth / 2, node_hash(left, hash));
+            (level, index, hash) = (level + 1, index / 2, node_hash(left, hash));
         }
-        self.whole.push((level, nth, hash));
+        self.whole.push((level, index, hash));
     }
 }
 
@@ -147,14 +147,14 @@ struct Reading<F, E> {
 }
 
 impl<F: Fn(u64) -> Result<Hash, E>, E> tlog::HashReader for Reading<F, E> {
-    fn read_hashes(&self, places: &[u64]) -> Result<Vec<tlog::Hash>, tlog::Error> {
-        let read = |place: &u64| {
-            (self.kept)(*place).map(tlog::Hash).map_err(|error| {
+    fn read_hashes(&self, positions: &[u64]) -> Result<Vec<tlog::Hash>, tlog::Error> {
+        let read = |position: &u64| {
+            (self.kept)(*position).map(tlog::Hash).map_err(|error| {
                 self.failed.set(Some(error));
                 tlog::Error::IndexesNotInTree
             })
         };
-        places.iter().map(read).collect()
+        positions.iter().map(read).collect()
     }
 }
 
@@ -205,17 +205,17 @@ mod tests {
         }
     }
 
-    fn leaf(nth: u64) -> Hash {
-        Sha256::new().chain_update([0]).chain_update(nth.to_be_bytes()).finalize().into()
+    fn leaf(index: u64) -> Hash {
+        Sha256::new().chain_update([0]).chain_update(index.to_be_bytes()).finalize().into()
     }
 
     /// Returns the stored hashes of a tree.
     fn kept(size: u64) -> Vec<Hash> {
         let mut kept: Vec<Hash> = Vec::new();
-        for nth in 0..size {
-            let new = append(nth, leaf(nth), |place| read(&kept, place)).unwrap();
-            for (place, hash) in new {
-                assert_eq!(place, kept.len() as u64, "places are taken one after another");
+        for index in 0..size {
+            let new = append(index, leaf(index), |position| read(&kept, position)).unwrap();
+            for (position, hash) in new {
+                assert_eq!(position, kept.len() as u64, "places are taken one after another");
                 kept.push(hash);
             }
         }
@@ -223,8 +223,8 @@ mod tests {
     }
 
     #[expect(clippy::unnecessary_wraps, reason = "matches the signature of a hash reader")]
-    fn read(kept: &[Hash], place: u64) -> Result<Hash, Infallible> {
-        Ok(kept[usize::try_from(place).unwrap()])
+    fn read(kept: &[Hash], position: u64) -> Result<Hash, Infallible> {
+        Ok(kept[usize::try_from(position).unwrap()])
     }
 
     #[test]
@@ -249,11 +249,11 @@ mod tests {
         let leaves: Vec<Hash> = (0..SIZE_MAX).map(leaf).collect();
         for size in 0..=SIZE_MAX {
             let expected = naive_root(&leaves[..usize::try_from(size).unwrap()]);
-            assert_eq!(root(size, |place| read(&kept, place)).unwrap(), expected, "{size} leaves");
+            assert_eq!(root(size, |position| read(&kept, position)).unwrap(), expected, "{size} leaves");
             for from in 0..=size {
                 let mut span = Span::behind(from);
-                (from..size).for_each(|nth| span.push(leaf(nth)));
-                let before: Vec<Hash> = largest(from).map(|place| read(&kept, place).unwrap()).collect();
+                (from..size).for_each(|index| span.push(leaf(index)));
+                let before: Vec<Hash> = largest(from).map(|position| read(&kept, position).unwrap()).collect();
                 assert_eq!(span.root(&before), Some(expected), "leaves {from} to {size}");
             }
         }
@@ -263,9 +263,9 @@ mod tests {
     fn inclusion_proofs_verify_unless_modified() {
         let kept = kept(SIZE_MAX);
         for size in 1..=SIZE_MAX {
-            let head = (size, root(size, |place| read(&kept, place)).unwrap());
+            let head = (size, root(size, |position| read(&kept, position)).unwrap());
             for index in 0..size {
-                let proof = prove_inclusion(index, size, |place| read(&kept, place)).unwrap();
+                let proof = prove_inclusion(index, size, |position| read(&kept, position)).unwrap();
                 assert!(is_included(&proof, head, (index, leaf(index))), "leaf {index} of {size}");
                 assert!(!is_included(&proof, head, (index, leaf(index + 1))));
                 assert!(!is_included(&proof, head, (size, leaf(index))));
@@ -279,10 +279,10 @@ mod tests {
     #[test]
     fn consistency_proofs_verify_unless_modified() {
         let kept = kept(SIZE_MAX);
-        let head = |size| (size, root(size, |place| read(&kept, place)).unwrap());
+        let head = |size| (size, root(size, |position| read(&kept, position)).unwrap());
         for to in 0..=SIZE_MAX {
             for from in 0..=to {
-                let proof = prove_consistency(from, to, |place| read(&kept, place)).unwrap();
+                let proof = prove_consistency(from, to, |position| read(&kept, position)).unwrap();
                 assert!(is_consistent(&proof, head(to), head(from)), "{from} to {to}");
                 assert!(!is_consistent(&proof, head(to), (from, leaf(0))) || from == 1, "{from} to {to}");
                 assert!(from == to || !is_consistent(&proof, head(from), head(to)));
@@ -295,9 +295,9 @@ mod tests {
 
     /// Returns variants of a proof with one hash changed, removed or added.
     fn changed(proof: &[Hash]) -> impl Iterator<Item = Vec<Hash>> {
-        let flipped = (0..proof.len()).map(|nth| {
+        let flipped = (0..proof.len()).map(|index| {
             let mut proof = proof.to_vec();
-            proof[nth][nth % 32] ^= 1;
+            proof[index][index % 32] ^= 1;
             proof
         });
         let shorter = proof.split_last().map(|(_, rest)| rest.to_vec());

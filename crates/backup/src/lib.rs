@@ -7,6 +7,7 @@
 
 pub mod archive;
 pub mod catalog;
+mod checksum;
 mod file;
 mod frames;
 mod keys;
@@ -15,9 +16,10 @@ mod receipt;
 pub mod source;
 mod store;
 
+pub use checksum::Checksum;
 pub use file::{BackupReader, BackupWriter, Totals, WriteError};
 pub use frames::{Format, FrameReader, FrameWriter, ReadError};
 pub use keys::{Identities, KeyError, Recipients, generate_identity};
 pub use manifest::{Manifest, Secret};
-pub use receipt::{Checksum, Depth, Receipt};
+pub use receipt::{Depth, Receipt};
 pub use store::{Entry, Store, StoreError, Upload};

@@ -4,14 +4,14 @@
 //! another course than the location. `clusters/CLUSTER.behind` says the same where only a revision showed it. The cluster
 //! will pass that revision, so only an operator deletes that file.
 
-use std::io::{self, Read, Write};
+use std::io::Read;
 
 use portcullis_model::{ClusterId, Revision};
 use portcullis_storage::state::AuditMark;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::{Archive, Head};
+use crate::checksum::{Checksum, sealed, unreadable, unsealed};
 use crate::{Identities, Store, StoreError, catalog};
 
 const FOLDER: &str = "clusters/";
@@ -48,10 +48,6 @@ pub enum Depth {
     /// The files are also read.
     Contents,
 }
-
-/// The CRC-32C of what has been written to it.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Checksum(pub u32);
 
 impl Receipt {
     /// Reads a cluster's receipt. A damaged one counts as none.
@@ -147,43 +143,4 @@ impl Receipt {
         let parse = |name: &str| name.strip_prefix(FOLDER)?.strip_suffix(".receipt")?.parse().ok();
         Ok(store.list(FOLDER)?.iter().filter_map(|entry| parse(&entry.name)).collect())
     }
-}
-
-impl Checksum {
-    /// Adds some bytes.
-    pub fn add(&mut self, bytes: &[u8]) {
-        self.0 = crc32c::crc32c_append(self.0, bytes);
-    }
-
-    pub(crate) fn add_file(&mut self, store: &Store, name: &str) -> Result<Self, StoreError> {
-        io::copy(&mut store.get(name)?, self).map_err(unreadable(store, name))?;
-        Ok(*self)
-    }
-}
-
-impl Write for Checksum {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.add(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// Returns a line of JSON and a line with its checksum, so that damage is not taken for a fork.
-pub(crate) fn sealed(value: &impl Serialize) -> String {
-    let json = serde_json::to_string(value).expect("INVARIANT: texts and numbers have a form in JSON");
-    format!("{json}\n{:08x}\n", crc32c::crc32c(json.as_bytes()))
-}
-
-pub(crate) fn unsealed<T: DeserializeOwned>(text: &str) -> Option<T> {
-    let (json, checksum) = text.split_once('\n')?;
-    serde_json::from_str(json).ok().filter(|_| checksum == format!("{:08x}\n", crc32c::crc32c(json.as_bytes())))
-}
-
-fn unreadable(store: &Store, name: &str) -> impl FnOnce(io::Error) -> StoreError {
-    let location = store.locate(name);
-    move |cause| StoreError::Io { action: "read", location, cause }
 }

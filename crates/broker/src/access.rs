@@ -19,7 +19,7 @@ const OWNER_DIGITS: usize = 12;
 
 /// A grant that is in effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct ActiveGrant {
     pub(crate) id: String,
     pub(crate) subject: String,
     pub(crate) role: String,
@@ -46,7 +46,7 @@ pub(crate) struct Access {
     pub(crate) user: String,
     /// See [`Rule::gives`].
     pub(crate) gives: String,
-    /// See [`Held::agreed_end`].
+    /// See [`ActiveGrant::agreed_end`].
     pub(crate) end: Option<Timestamp>,
 }
 
@@ -71,7 +71,7 @@ pub(crate) struct Mapping {
     rules: Vec<Rule>,
 }
 
-impl Held {
+impl ActiveGrant {
     /// Returns `None` unless the grant is in effect.
     pub(crate) fn of(grant: &v1::Grant) -> Option<Self> {
         (grant.state() == v1::grant::State::Active).then(|| Self::in_any_state(grant))
@@ -137,6 +137,19 @@ impl Rule {
     }
 }
 
+/// The reason why a grant's holder has no user name in a target.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum MappingError {
+    #[error("only grants to a single subject are mirrored: let the members request the role")]
+    NotSingleSubject,
+    #[error("subjects of the type `{subject_type}` have no name in the target: add the type to its `users`")]
+    UnmappedType { subject_type: String },
+    #[error("the holder's name contains a control character")]
+    ControlCharacter,
+    #[error("the holder's name in the target belongs to another subject type: see its `users`")]
+    NameTaken,
+}
+
 impl Mapping {
     pub(crate) fn new(
         tenant: &str,
@@ -169,27 +182,33 @@ impl Mapping {
     }
 
     /// Returns the access that a grant gives, which is none if no rule selects it. The error names no subject.
-    pub(crate) fn accesses(&self, held: &Held) -> Result<Vec<Access>, String> {
+    pub(crate) fn accesses(&self, active: &ActiveGrant) -> Result<Vec<Access>, MappingError> {
         let access = |rule: &Rule| {
-            let (user, kind) = (self.user(&held.subject)?, if held.is_elevated { 'e' } else { 's' });
-            let key = format!("{kind}{}{}", self.grant_hash(&held.id), access_hash(&user, &rule.gives));
-            Ok(Access { key: Key(key), grant: held.id.clone(), user, gives: rule.gives.clone(), end: held.agreed_end })
+            let (user, kind) = (self.user(&active.subject)?, if active.is_elevated { 'e' } else { 's' });
+            let key = format!("{kind}{}{}", self.grant_hash(&active.id), access_hash(&user, &rule.gives));
+            Ok(Access {
+                key: Key(key),
+                grant: active.id.clone(),
+                user,
+                gives: rule.gives.clone(),
+                end: active.agreed_end,
+            })
         };
-        self.rules.iter().filter(|rule| rule.role == held.role && rule.scope == held.scope).map(access).collect()
+        self.rules.iter().filter(|rule| rule.role == active.role && rule.scope == active.scope).map(access).collect()
     }
 
-    fn user(&self, subject: &str) -> Result<String, String> {
+    fn user(&self, subject: &str) -> Result<String, MappingError> {
         let Ok(Subject::Object(holder)) = subject.parse() else {
-            return Err("only grants to a single subject are mirrored: let the members request the role".to_owned());
+            return Err(MappingError::NotSingleSubject);
         };
         let id = holder.key.unescape();
         let Some(users) = &self.users else { return Ok(id.into_owned()) };
         let subject_type = holder.object_type.as_str();
-        let template = users.get(subject_type).ok_or_else(|| {
-            format!("subjects of the type `{subject_type}` have no name in the target: add the type to its `users`")
-        })?;
+        let template = users
+            .get(subject_type)
+            .ok_or_else(|| MappingError::UnmappedType { subject_type: subject_type.to_owned() })?;
         if id.contains(char::is_control) {
-            return Err("the holder's name contains a control character".to_owned());
+            return Err(MappingError::ControlCharacter);
         }
         let user = template.replace(ID, &id);
         // With `{id}` and `svc_{id}`, the user `svc_ci` would share an account with the service `ci`.
@@ -199,7 +218,7 @@ impl Mapping {
             other_type != subject_type && other.len() > template.len() && fits
         };
         if users.iter().any(is_taken) {
-            return Err("the holder's name in the target belongs to another subject type: see its `users`".to_owned());
+            return Err(MappingError::NameTaken);
         }
         Ok(user)
     }
@@ -239,27 +258,30 @@ pub(crate) mod tests {
         Mapping::new("default", "db", Some(users.into()), rules).unwrap()
     }
 
-    pub(crate) fn held(id: &str, subject: &str) -> Held {
+    pub(crate) fn active(id: &str, subject: &str) -> ActiveGrant {
         let [id, subject, role, scope] = [id, subject, "dba", "database:orders"].map(str::to_owned);
-        Held { id, subject, role, scope, end: None, agreed_end: None, is_elevated: true }
+        ActiveGrant { id, subject, role, scope, end: None, agreed_end: None, is_elevated: true }
     }
 
     #[test]
     fn subjects_become_distinct_user_names() {
-        let user = |subject| mapping().accesses(&held("g", subject)).map(|found| found[0].user.clone()).ok();
+        let user = |subject| mapping().accesses(&active("g", subject)).map(|found| found[0].user.clone()).ok();
         assert_eq!(user("user:o%27brien").as_deref(), Some("o'brien"));
         assert_eq!(user("service:ci").as_deref(), Some("svc_ci"));
         for refused in ["user:svc_ci", "user:*", "group:dba#member", "robot:r2", "user:a%0Ab"] {
             assert_eq!(user(refused), None, "{refused}");
         }
-        assert_eq!(mapping().accesses(&Held { scope: "database:other".to_owned(), ..held("g", "user:*") }), Ok(vec![]));
+        assert_eq!(
+            mapping().accesses(&ActiveGrant { scope: "database:other".to_owned(), ..active("g", "user:*") }),
+            Ok(vec![])
+        );
     }
 
     /// A broker that derived other names would not find what an earlier version created.
     #[test]
     fn owners_and_keys_never_change() {
         let mapping = mapping();
-        let key = mapping.accesses(&held("g", "user:ann")).unwrap().remove(0).key;
+        let key = mapping.accesses(&active("g", "user:ann")).unwrap().remove(0).key;
         assert_eq!((mapping.owner.as_str(), key.0.as_str()), ("a5b707185588", "ed30558f632459313ac8acfee7ce2d7d"));
         assert_eq!(Key::parse(&key.0).unwrap().grant_hash(), mapping.grant_hash("g"));
     }

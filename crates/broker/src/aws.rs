@@ -20,8 +20,8 @@ use serde_json::{Value, json};
 
 use self::api::{Api, Keys};
 use crate::access::{self, Access, Key, Mapping, Rule};
-use crate::config::read_file;
 use crate::https::Https;
+use crate::setting_file::read_file;
 use crate::target::{Entry, Failure, Results, Target, refusal};
 
 /// The shortest session that STS issues, and the longest that it issues to every caller, in seconds.

@@ -1,10 +1,10 @@
 //! The broker's configuration file.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{bail, ensure};
 use serde::{Deserialize, Deserializer};
 
 use crate::{aws, kubernetes, postgres};
@@ -89,34 +89,6 @@ impl Config {
 
 fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
     portcullis_model::parse::duration(&String::deserialize(deserializer)?).map(Some).map_err(serde::de::Error::custom)
-}
-
-/// Reads the file that a setting names.
-pub(crate) fn read_file(setting: &str, path: &Path) -> anyhow::Result<String> {
-    portcullis_input::read_file(path, portcullis_input::SMALL_BYTES_MAX)
-        .with_context(|| format!("{setting}: cannot read `{}`", path.display()))
-}
-
-/// A file with a secret. It is read at each use, so that it can be rotated.
-#[derive(Clone, Debug)]
-pub(crate) struct SecretFile {
-    setting: &'static str,
-    path: PathBuf,
-}
-
-impl SecretFile {
-    /// Fails if the file cannot be read now.
-    pub(crate) fn new(setting: &'static str, path: &Path) -> anyhow::Result<Self> {
-        let file = Self { setting, path: path.to_owned() };
-        file.read().map(|_| file)
-    }
-
-    /// Returns the text without its final line breaks.
-    pub(crate) fn read(&self) -> anyhow::Result<String> {
-        let text = read_file(self.setting, &self.path)?;
-        ensure!(!text.trim().is_empty(), "{}: `{}` is empty", self.setting, self.path.display());
-        Ok(text.trim_end_matches('\n').to_owned())
-    }
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use portcullis_client::{Client, Error, v1};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::access::Held;
+use crate::access::ActiveGrant;
 use crate::config::Timing;
 
 /// The interval between linearizable reads, which prove contact with the cluster.
@@ -25,7 +25,7 @@ const ENDED_MAX: usize = 100;
 #[derive(Clone, Debug)]
 pub(crate) struct Desired {
     /// The grants in effect by id; `None` until the cluster has answered.
-    pub(crate) grants: Option<BTreeMap<String, Held>>,
+    pub(crate) grants: Option<BTreeMap<String, ActiveGrant>>,
     /// When they were last known to be current, or else when the broker started.
     pub(crate) confirmed: Instant,
     /// The grants that the watch last showed to end, newest first.
@@ -40,7 +40,7 @@ impl Desired {
     /// Removes the grants whose subject or scope is locked, and returns whether there were any.
     fn end_locked(&mut self, target: &str) -> bool {
         let Some(grants) = &mut self.grants else { return false };
-        let ended = grants.extract_if(.., |_, held| held.subject == target || held.scope == target);
+        let ended = grants.extract_if(.., |_, active| active.subject == target || active.scope == target);
         let ended = ended.map(|(id, _)| id).collect();
         self.note_ended(ended)
     }
@@ -153,12 +153,12 @@ impl Follower {
                 };
                 let is_selected = self.selectors.contains(&(grant.role.clone(), grant.scope.clone()));
                 let Some(grants) = desired.grants.as_mut().filter(|_| is_selected) else { continue };
-                match (Held::of(&grant), grants.get_mut(&grant.id)) {
+                match (ActiveGrant::of(&grant), grants.get_mut(&grant.id)) {
                     (None, _) => {
-                        let ended = Vec::from_iter(grants.remove(&grant.id).map(|held| held.id));
+                        let ended = Vec::from_iter(grants.remove(&grant.id).map(|active| active.id));
                         is_modified |= desired.note_ended(ended);
                     }
-                    (Some(held), Some(known)) => (*known, is_modified) = (held, true),
+                    (Some(active), Some(known)) => (*known, is_modified) = (active, true),
                     // An event can show a suspended grant as active, so only a list adds grants.
                     (Some(_), None) => self.listed = None,
                 }
@@ -190,7 +190,7 @@ impl Follower {
         Ok(())
     }
 
-    async fn list(&self) -> Result<(BTreeMap<String, Held>, u64), Error> {
+    async fn list(&self) -> Result<(BTreeMap<String, ActiveGrant>, u64), Error> {
         let (mut grants, mut first) = (BTreeMap::new(), None);
         for (role, scope) in self.selectors.iter().cloned() {
             let filter = Some(v1::GrantFilter { role, scope, ..v1::GrantFilter::default() });
@@ -204,7 +204,7 @@ impl Follower {
                     page => page?,
                 };
                 first = first.or(page.position.map(|position| position.revision));
-                grants.extend(page.grants.iter().filter_map(Held::of).map(|held| (held.id.clone(), held)));
+                grants.extend(page.grants.iter().filter_map(ActiveGrant::of).map(|active| (active.id.clone(), active)));
                 if page.next_page_token.is_empty() {
                     break;
                 }

@@ -1,16 +1,16 @@
 //! A blocking HTTP client, and the trust stores of all connections to targets.
 
-use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use http::{Request, Uri};
+use portcullis_http_client::is_loopback;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use ureq::tls::{Certificate, ClientCert, RootCerts, TlsConfig};
+use ureq::tls::{Certificate, ClientCert};
 
-use crate::config::read_file;
+use crate::setting_file::read_file;
 use crate::target::Failure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -39,16 +39,9 @@ impl Https {
         );
         let roots = if is_tls || ca_file.is_some() { authorities(ca_file)? } else { Vec::new() };
         let roots: Vec<_> = roots.iter().map(|root| Certificate::from_der(root).to_owned()).collect();
-        let mut config = ureq::Agent::config_builder()
+        let mut config = portcullis_http_client::config(roots, certificate)
             .timeout_connect(Some(CONNECT_TIMEOUT))
-            .timeout_global(Some(REQUEST_TIMEOUT))
-            .max_redirects(0)
-            .max_redirects_will_error(false)
-            .http_status_as_error(false)
-            .user_agent("portcullis")
-            .tls_config(
-                TlsConfig::builder().root_certs(RootCerts::Specific(roots.into())).client_cert(certificate).build(),
-            );
+            .timeout_global(Some(REQUEST_TIMEOUT));
         if is_local {
             config = config.proxy(None);
         }
@@ -84,10 +77,6 @@ pub(crate) fn failure(status: u16, message: &str) -> Failure {
         400 | 402..=407 | 409..=428 => Failure::Refused(text),
         _ => Failure::Unavailable(text),
     }
-}
-
-pub(crate) fn is_loopback(host: &str) -> bool {
-    host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
 /// Returns the certificates in `ca_file`, or else the system's trust store.

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use ureq::tls::{Certificate, ClientCert, PrivateKey};
 
 use crate::access::{Access, Key, Mapping, Rule};
-use crate::config::{SecretFile, read_file};
 use crate::https::{self, Https};
+use crate::setting_file::{SecretFile, read_file};
 use crate::target::{Entry, Failure, Results, Target, one_by_one};
 
 const GROUP: &str = "rbac.authorization.k8s.io";

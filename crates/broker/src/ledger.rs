@@ -7,7 +7,7 @@ use anyhow::Context;
 use portcullis_client::{Client, Error, v1};
 use tokio::runtime::Handle;
 
-use crate::access::{Held, Mapping};
+use crate::access::{ActiveGrant, Mapping};
 
 /// What the cluster knows about a target.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -17,7 +17,7 @@ pub(crate) struct Record {
     /// The last report on each grant that may be present.
     pub(crate) grants: BTreeMap<String, v1::GrantReport>,
     /// The grants that may have had access when the record was read.
-    pub(crate) held: Vec<Held>,
+    pub(crate) active: Vec<ActiveGrant>,
 }
 
 /// Reads and writes a [`Record`]. `timeout` limits each call to the cluster.
@@ -63,7 +63,7 @@ impl Records for Ledger {
             for row in page.grants {
                 let Some(report) = row.report else { continue };
                 if report.progress() != v1::grant_report::Progress::Failed {
-                    record.held.extend(row.grant.as_ref().map(Held::in_any_state));
+                    record.active.extend(row.grant.as_ref().map(ActiveGrant::in_any_state));
                 }
                 record.grants.insert(report.grant_id.clone(), report);
             }

@@ -15,6 +15,7 @@ mod https;
 mod kubernetes;
 mod ledger;
 mod postgres;
+mod setting_file;
 mod target;
 mod worker;
 

@@ -85,7 +85,7 @@ struct Account {
     id: u32,
     can_login: bool,
     /// Whether the broker's login is a member.
-    is_held: bool,
+    is_member: bool,
 }
 
 impl Postgres {
@@ -129,7 +129,7 @@ impl Postgres {
         let Access { key, grant, user, gives, end } = access;
         // The server cuts a long name to 63 bytes, where it may be another user's, so the names are compared again.
         let accounts: Vec<Account> = self.connection.query(&format!(
-            "SELECT rolname AS name, oid::bigint AS id, rolcanlogin AS can_login, pg_has_role(oid, 'MEMBER') AS is_held \
+            "SELECT rolname AS name, oid::bigint AS id, rolcanlogin AS can_login, pg_has_role(oid, 'MEMBER') AS is_member \
              FROM pg_roles WHERE rolname IN ({}, {})",
             literal(gives),
             literal(user),
@@ -149,7 +149,7 @@ impl Postgres {
             // The members of an earlier use must not get the access.
             Some(old) => self.revoke_all(key, &old).map(|()| format!("ALTER ROLE {own} NOLOGIN INHERIT"))?,
             // Either `CREATE ROLE` fails without effect if a role that the broker does not own has the name.
-            None if !self.server.has_options() && role.is_held => {
+            None if !self.server.has_options() && role.is_member => {
                 // Without the option, the broker could not remove the role after an upgrade to version 16. It makes the
                 // broker a member, so it is only for one that has the access already.
                 format!("CREATE ROLE {own} NOLOGIN INHERIT ADMIN CURRENT_USER")

@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use self::removals::Removals;
-use crate::access::{self, Access, Held, Key, Mapping};
+use crate::access::{self, Access, ActiveGrant, Key, Mapping, MappingError};
 use crate::config::Timing;
 use crate::follow::Desired;
 use crate::ledger::{Record, Records};
@@ -68,7 +68,7 @@ pub(crate) struct Worker {
 /// What a target should hold at one moment.
 struct Plan {
     /// The access of each grant, or why it has none; `None` until the cluster has answered.
-    wanted: Option<BTreeMap<String, Result<Vec<Access>, String>>>,
+    intended: Option<BTreeMap<String, Result<Vec<Access>, MappingError>>>,
     /// The hashes of the grants that ended last, newest first.
     ended: Vec<String>,
     /// Whether the cluster has been unreachable for longer than `max-silence`.
@@ -123,22 +123,22 @@ impl Worker {
         let silent_at = desired.confirmed + self.timing.max_silence;
         let is_silent = now.0 >= silent_at;
         let mut valid_until = if is_silent { now.0 + self.timing.reconcile_every } else { silent_at };
-        let wanted = desired.grants.as_ref().map(|grants| {
-            let mut wanted = BTreeMap::new();
-            for held in grants.values() {
-                if held.end.is_some_and(|end| end <= now.1) || (is_silent && held.is_elevated) {
+        let intended = desired.grants.as_ref().map(|grants| {
+            let mut intended = BTreeMap::new();
+            for active in grants.values() {
+                if active.end.is_some_and(|end| end <= now.1) || (is_silent && active.is_elevated) {
                     continue;
                 }
-                let accesses = self.mapping.accesses(held);
+                let accesses = self.mapping.accesses(active);
                 if !accesses.as_ref().is_ok_and(Vec::is_empty) {
-                    valid_until = earlier(valid_until, held.end, now);
-                    wanted.insert(held.id.clone(), accesses);
+                    valid_until = earlier(valid_until, active.end, now);
+                    intended.insert(active.id.clone(), accesses);
                 }
             }
-            wanted
+            intended
         });
         let ended = desired.ended.iter().map(|grant| self.mapping.grant_hash(grant)).collect();
-        Plan { wanted, ended, is_silent, now, valid_until }
+        Plan { intended, ended, is_silent, now, valid_until }
     }
 
     /// Moves the target and the record towards the plan, and returns when the next round is due.
@@ -151,7 +151,7 @@ impl Worker {
             tracing::error!("the cluster has been silent for longer than `max-silence`; removing elevated access");
         }
         self.was_silent = plan.is_silent;
-        self.failed.retain(|grant, _| plan.wanted.as_ref().is_some_and(|wanted| wanted.contains_key(grant)));
+        self.failed.retain(|grant, _| plan.intended.as_ref().is_some_and(|intended| intended.contains_key(grant)));
         let (pause, error) = self.reconcile(plan).unwrap_or_else(|failure| (None, Some(failure)));
         let is_failing = error.is_some();
         let refused = self.failed.values().map(|(failure, _)| failure).find(|one| matches!(one, Failure::Refused(_)));
@@ -176,7 +176,7 @@ impl Worker {
             self.retry_after = RETRY_MIN;
             next = self.failed.values().map(|(_, at)| *at).filter(|at| *at > now).fold(next, Instant::min);
         }
-        if plan.wanted.is_none() {
+        if plan.intended.is_none() {
             let ends = self.actual.iter().flatten().map(|(_, entry)| entry.end.filter(|end| *end > plan.now.1));
             next = ends.fold(next, |next, end| earlier(next, end, plan.now));
         }
@@ -225,9 +225,9 @@ impl Worker {
         plan: &Plan,
         actual: &mut BTreeMap<Key, Entry>,
     ) -> Result<Option<Failure>, Failure> {
-        let wanted: BTreeMap<&Key, &Access> = plan.accesses().map(|access| (&access.key, access)).collect();
-        let is_kept = |key: &Key, entry: &Entry| match plan.wanted {
-            Some(_) => entry.is_intact && wanted.contains_key(key),
+        let intended: BTreeMap<&Key, &Access> = plan.accesses().map(|access| (&access.key, access)).collect();
+        let is_kept = |key: &Key, entry: &Entry| match plan.intended {
+            Some(_) => entry.is_intact && intended.contains_key(key),
             None => {
                 entry.is_intact
                     && entry.end.is_none_or(|end| end > plan.now.1)
@@ -249,7 +249,7 @@ impl Worker {
             }
         }
         let mut refused = self.removals.refusal();
-        for access in wanted.values() {
+        for access in intended.values() {
             let Some(entry) = actual.get_mut(&access.key).filter(|entry| entry.is_intact && entry.end != access.end)
             else {
                 continue;
@@ -264,7 +264,7 @@ impl Worker {
 
     /// Returns the reports that make the record agree with the target and announce what is about to be added.
     fn reports(&self, plan: &Plan, actual: &BTreeMap<Key, Entry>, record: &Record) -> Vec<v1::GrantReport> {
-        let Some(wanted) = &plan.wanted else { return Vec::new() };
+        let Some(intended) = &plan.intended else { return Vec::new() };
         let report = |grant: &String, progress: Progress, error: String| v1::GrantReport {
             grant_id: grant.clone(),
             progress: progress.into(),
@@ -272,7 +272,7 @@ impl Worker {
         };
         let present: BTreeSet<&str> = actual.keys().map(Key::grant_hash).collect();
         let is_gone = |grant: &&String| {
-            !wanted.contains_key(*grant)
+            !intended.contains_key(*grant)
                 && self.inherited.as_ref().is_none_or(|inherited| !inherited.contains_key(*grant))
                 && !present.contains(self.mapping.grant_hash(grant).as_str())
         };
@@ -284,10 +284,10 @@ impl Worker {
         reports.extend(
             returned.collect::<BTreeSet<_>>().into_iter().map(|grant| report(grant, Progress::Added, String::new())),
         );
-        for (grant, accesses) in wanted {
+        for (grant, accesses) in intended {
             let is_usable = |access: &Access| actual.get(&access.key).is_some_and(|entry| entry.is_intact);
             let new = match (accesses, self.failed.get(grant)) {
-                (Err(error), _) => report(grant, Progress::Failed, error.clone()),
+                (Err(error), _) => report(grant, Progress::Failed, error.to_string()),
                 (Ok(accesses), _) if accesses.iter().all(is_usable) => report(grant, Progress::Added, String::new()),
                 (Ok(_), Some((failure, _))) => report(grant, Progress::Failed, one_line(failure)),
                 (Ok(_), None) => report(grant, Progress::Adding, String::new()),
@@ -319,8 +319,8 @@ impl Worker {
         let timeout =
             || plan.valid_until.saturating_duration_since(Instant::now()).clamp(CALL_TIMEOUT_MIN, CALL_TIMEOUT_MAX);
         let result = record.map_or_else(|| self.records.read(timeout()), Ok).and_then(|mut record| {
-            let accesses = |held: &Held| Some((held.id.clone(), self.mapping.accesses(held).ok()?));
-            self.inherited.get_or_insert_with(|| record.held.iter().filter_map(accesses).collect());
+            let accesses = |active: &ActiveGrant| Some((active.id.clone(), self.mapping.accesses(active).ok()?));
+            self.inherited.get_or_insert_with(|| record.active.iter().filter_map(accesses).collect());
             let mut reports = reports(self, &record);
             let count = reports.len();
             reports.truncate(limit::UPDATES_MAX);
@@ -356,7 +356,7 @@ impl Worker {
     fn add(&mut self, plan: &Plan, actual: &mut BTreeMap<Key, Entry>) -> Result<bool, Failure> {
         let Some(record) = &self.record else { return Ok(false) };
         let mut missing: Vec<&Access> = Vec::new();
-        for (grant, accesses) in plan.wanted.iter().flatten() {
+        for (grant, accesses) in plan.intended.iter().flatten() {
             let Some(report) = record.grants.get(grant) else { continue };
             let before = missing.len();
             if report.progress() != Progress::Added {
@@ -394,15 +394,15 @@ impl Worker {
 
 impl Plan {
     fn accesses(&self) -> impl Iterator<Item = &Access> {
-        self.wanted.iter().flat_map(BTreeMap::values).flatten().flatten()
+        self.intended.iter().flat_map(BTreeMap::values).flatten().flatten()
     }
 
     fn has_ended(&self, grant: &str) -> bool {
-        self.wanted.as_ref().is_some_and(|wanted| !wanted.contains_key(grant))
+        self.intended.as_ref().is_some_and(|intended| !intended.contains_key(grant))
     }
 
     fn can_report(&self) -> bool {
-        self.wanted.is_some() && !self.is_silent
+        self.intended.is_some() && !self.is_silent
     }
 }
 

@@ -32,7 +32,7 @@ mod tests {
 
     #[test]
     fn ranges_contain_addresses_with_the_same_prefix() {
-        for (range, address, held) in [
+        for (range, address, contained) in [
             ("10.0.0.0/8", "10.255.1.2", true),
             ("10.0.0.0/8", "11.0.0.0", false),
             ("10.1.2.3/8", "10.9.9.9", true),
@@ -46,7 +46,11 @@ mod tests {
             ("::/0", "10.0.0.1", false),
             ("10.0.0.0/8", "::ffff:10.0.0.1", false),
         ] {
-            assert_eq!(Range::parse(range).unwrap().contains(address.parse().unwrap()), held, "{address} in {range}");
+            assert_eq!(
+                Range::parse(range).unwrap().contains(address.parse().unwrap()),
+                contained,
+                "{address} in {range}"
+            );
         }
         for bad in [
             "",

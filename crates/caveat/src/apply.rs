@@ -120,7 +120,7 @@ fn order(
     one: &Value,
     two: &Value,
     meter: &mut Meter,
-    wanted: fn(Ordering) -> bool,
+    accepts: fn(Ordering) -> bool,
 ) -> Applied {
     if let (Value::Text(one), Value::Text(two)) = (one, two) {
         meter.charge(bytes_steps(one.len().min(two.len())))?;
@@ -129,7 +129,7 @@ fn order(
         meter.charge(bytes_steps(one.len().min(two.len())))?;
     }
     match one.compare(two) {
-        Some(Order::Is(order)) => Ok(Value::Bool(wanted(order))),
+        Some(Order::Is(order)) => Ok(Value::Bool(accepts(order))),
         // If the result were false, its negation would allow access.
         Some(Order::NotNumber) if edition >= Edition::V9 => {
             Err(Box::new(Error::Unordered { operation: function.name() }))
@@ -234,11 +234,11 @@ fn is_subtree(one: &Arc<Map>, two: &Arc<Map>, meter: &mut Meter) -> Result<bool,
     for (key, value) in one.entries() {
         meter.charge(1)?;
         let Some(other) = two.entries().get(key) else { return Ok(false) };
-        let held = match (value, other) {
+        let is_contained = match (value, other) {
             (Value::Map(value), Value::Map(other)) => is_subtree(value, other, meter)?,
             _ => value.equals(other, meter)?,
         };
-        if !held {
+        if !is_contained {
             return Ok(false);
         }
     }

@@ -52,7 +52,7 @@ pub(crate) fn check(
     let (node, kind) = checker.part(expression);
     // The result must be statically typed as bool, so that a caveat cannot evaluate to another type.
     if kind != Kind::Bool && (kind != Kind::Any || checker.problems.is_empty()) {
-        let problem = ProblemKind::NotBool { place: "the result", found: kind.to_string() };
+        let problem = ProblemKind::NotBool { position: "the result", found: kind.to_string() };
         checker.report(expression.span.clone(), problem);
     }
     match checker.problems {
@@ -113,16 +113,16 @@ impl Checker<'_> {
     }
 
     /// Checks a subexpression that must be a bool.
-    fn condition(&mut self, expression: &Expression, place: &'static str) -> Node {
+    fn condition(&mut self, expression: &Expression, position: &'static str) -> Node {
         let (node, kind) = self.part(expression);
         if !matches!(kind, Kind::Bool | Kind::Any) {
-            self.report(expression.span.clone(), ProblemKind::NotBool { place, found: kind.to_string() });
+            self.report(expression.span.clone(), ProblemKind::NotBool { position, found: kind.to_string() });
         }
         node
     }
 
-    fn conditions(&mut self, operands: &[Expression], place: &'static str) -> Box<[Node]> {
-        operands.iter().map(|operand| self.condition(operand, place)).collect()
+    fn conditions(&mut self, operands: &[Expression], position: &'static str) -> Box<[Node]> {
+        operands.iter().map(|operand| self.condition(operand, position)).collect()
     }
 
     fn name(&mut self, name: &str, span: &Range<usize>) -> Part {

@@ -7,9 +7,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use portcullis_model as model;
 
+use crate::date_time::DateTime;
 use crate::edition::Edition;
 use crate::error::{Error, shortened};
-use crate::moment::Moment;
 use crate::span::Span;
 use crate::types::Type;
 use crate::value::number::whole;
@@ -56,8 +56,9 @@ fn read(edition: Edition, expected: &Type, given: &model::Value) -> Result<Value
         }
         (Type::Duration, model::Value::Text(text)) => duration(edition, text).map(Value::Duration),
         (Type::Timestamp, model::Value::Text(text)) => {
-            let moment = timestamp(edition, text).map_err(|form| ConversionError::Type { given: display(given), form });
-            Some(Value::Timestamp(moment?))
+            let date_time =
+                timestamp(edition, text).map_err(|form| ConversionError::Type { given: display(given), form });
+            Some(Value::Timestamp(date_time?))
         }
         (Type::IpAddress, model::Value::Text(text)) => text.parse().ok().map(Value::Address),
         (Type::List(element), model::Value::List(items)) => {
@@ -90,18 +91,18 @@ fn duration(edition: Edition, text: &str) -> Option<Span> {
 }
 
 /// Parses CEL's form of a timestamp or, after version 8, any absolute time that a flag takes. The error is the form to ask for.
-fn timestamp(edition: Edition, text: &str) -> Result<Moment, &'static str> {
-    if let Some(moment) = Moment::parse(text) {
-        return Ok(moment);
+fn timestamp(edition: Edition, text: &str) -> Result<DateTime, &'static str> {
+    if let Some(date_time) = DateTime::parse(text) {
+        return Ok(date_time);
     }
     let form = Type::Timestamp.form();
     if edition == Edition::V8 {
         return Err(form);
     }
     match model::parse::time(text, model::parse::TimeDefaults::default()) {
-        Ok(time) => {
-            Moment::from_seconds(time.seconds).and_then(|moment| moment.plus(Span::new(time.nanos.into()))).ok_or(form)
-        }
+        Ok(time) => DateTime::from_seconds(time.seconds)
+            .and_then(|date_time| date_time.plus(Span::new(time.nanos.into())))
+            .ok_or(form),
         Err(model::NameError::Malformed { expected, .. }) => Err(expected),
         Err(_) => Err(form),
     }

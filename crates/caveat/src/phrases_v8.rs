@@ -49,7 +49,7 @@ pub(crate) fn problem(kind: &ProblemKind) -> ProblemKind {
                 old.clone_into(found);
             }
         }
-        ProblemKind::WrongOperands { remedy: phrase, .. } | ProblemKind::NotBool { place: phrase, .. } => {
+        ProblemKind::WrongOperands { remedy: phrase, .. } | ProblemKind::NotBool { position: phrase, .. } => {
             *phrase = restored(phrase).unwrap_or(*phrase);
         }
         ProblemKind::Constant { error: cause } => *cause = error(cause),

@@ -139,10 +139,10 @@ pub enum ProblemKind {
         remedy: &'static str,
     },
     /// A condition is not a bool.
-    #[error("{place} must be bool, not {found}: compare it with a value, as in `x == true` or `x > 0`")]
+    #[error("{position} must be bool, not {found}: compare it with a value, as in `x == true` or `x > 0`")]
     NotBool {
         /// The position of the condition in the expression.
-        place: &'static str,
+        position: &'static str,
         /// Its type.
         found: String,
     },

@@ -7,10 +7,10 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::date_time::DateTime;
 use crate::error::Error;
 use crate::limit;
 use crate::meter::{Meter, bytes_steps};
-use crate::moment::Moment;
 use crate::span::Span;
 use number::Number;
 
@@ -25,7 +25,7 @@ pub(crate) enum Value {
     Text(Arc<str>),
     Bytes(Arc<[u8]>),
     Duration(Span),
-    Timestamp(Moment),
+    Timestamp(DateTime),
     Address(IpAddr),
     List(Arc<List>),
     Map(Arc<Map>),
@@ -147,7 +147,7 @@ impl Value {
             Self::Double(value) => value.to_string(),
             Self::Text(text) => crate::error::shortened(text),
             Self::Duration(span) => span.to_string(),
-            Self::Timestamp(moment) => moment.to_string(),
+            Self::Timestamp(date_time) => date_time.to_string(),
             Self::Address(address) => address.to_string(),
             Self::Type(name) => (*name).to_owned(),
             Self::Null | Self::Bytes(_) | Self::List(_) | Self::Map(_) | Self::Optional(_) => self.kind().to_owned(),

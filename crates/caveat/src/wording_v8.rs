@@ -50,8 +50,8 @@ pub(crate) fn problem(kind: &ProblemKind) -> String {
         ProblemKind::WrongOperands { operator, given, remedy } => {
             format!("`{operator}` does not take {given}: {remedy}")
         }
-        ProblemKind::NotBool { place, found } => {
-            format!("{place} must be bool, not {found}: compare it with a value, as in `x == true` or `x > 0`")
+        ProblemKind::NotBool { position, found } => {
+            format!("{position} must be bool, not {found}: compare it with a value, as in `x == true` or `x > 0`")
         }
         ProblemKind::Branches { first, second } => {
             format!("both results of `? :` must have one type, not {first} and {second}: convert one of them")

@@ -2,9 +2,9 @@
 
 use portcullis_model::TimeZone;
 
+use crate::date_time::{DateTime, zone_seconds};
 use crate::edition::Edition;
 use crate::error::{Error, shortened};
-use crate::moment::{Moment, zone_seconds};
 
 /// A fixed offset or a named zone.
 #[derive(Clone, Copy, Debug)]
@@ -22,7 +22,7 @@ impl Zone {
     }
 
     /// Returns how many seconds the zone is ahead of UTC at a time.
-    pub(crate) fn offset_seconds(self, at: Moment) -> i64 {
+    pub(crate) fn offset_seconds(self, at: DateTime) -> i64 {
         match self {
             Self::Fixed(seconds) => seconds,
             Self::Named(zone) => zone.offset_seconds(at.seconds()),

@@ -69,8 +69,9 @@ struct Grant<'a> {
 
 impl<'a> Grant<'a> {
     fn of(operations: &[&'a Operation]) -> Self {
-        let all =
-            |wanted: fn(&Operation) -> bool| operations.iter().copied().filter(move |operation| wanted(operation));
+        let all = |predicate: fn(&Operation) -> bool| {
+            operations.iter().copied().filter(move |operation| predicate(operation))
+        };
         let grants: Vec<&Operation> =
             all(|operation| operation.action == Action::Grant && operation.may_have_written()).collect();
         // With two grants, an allow does not show which one took effect.

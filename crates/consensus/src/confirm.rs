@@ -140,7 +140,7 @@ impl Confirmer {
         match start.await.map_err(|_| ReadError::Stopped)? {
             (false, ..) => Err(ReadError::NotLeader),
             (true, vote, index, membership) => {
-                // More may be committed than this leader knows, and gateways may already have acknowledged those
+                // More may be committed than this leader knows, and forwarders may already have acknowledged those
                 // writes.
                 let answerable = self.leases.answerable(vote.term);
                 let index = index.zip(answerable).map(|(committed, answerable)| committed.max(answerable));

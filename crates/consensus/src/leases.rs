@@ -42,7 +42,7 @@ use crate::watchdog::Verdict;
 
 #[cfg(test)]
 pub(crate) use direct::Direct;
-use direct::GatewayWrites;
+use direct::ForwardedWrites;
 pub(crate) use direct::Listing;
 pub use direct::{Awaited, Ticket};
 pub(crate) use drive::drive;
@@ -121,8 +121,8 @@ struct Core {
     is_leaving: bool,
     /// Since when a committed entry has been waiting to be declared visible.
     stalled_since: Option<Reading>,
-    /// The writes for which this node is the gateway.
-    desk: GatewayWrites,
+    /// The writes for which this node is the forwarder.
+    desk: ForwardedWrites,
     /// The durable position that this node last reported.
     stored: Option<Stored>,
     /// Since when appended entries have been waiting for the disk, and how long the last ones waited.
@@ -203,7 +203,7 @@ impl Leases {
             disagreement: None,
             is_leaving: false,
             stalled_since: None,
-            desk: GatewayWrites::new(faults),
+            desk: ForwardedWrites::new(faults),
             stored: None,
             syncs: (None, Duration::ZERO),
             watchers: BTreeMap::new(),

@@ -51,7 +51,7 @@ pub enum Ack {
 pub enum Acked {
     /// No node can serve the state from before the write.
     Everywhere {
-        /// The time from commit to visibility. `None` if the gateway acknowledged the write, because it cannot measure
+        /// The time from commit to visibility. `None` if the forwarder acknowledged the write, because it cannot measure
         /// this.
         after_commit: Option<Duration>,
     },
@@ -87,7 +87,7 @@ pub enum ProposeError {
 
 impl Group {
     /// Proposes a stamped command and waits until it has reached the guarantee `ack`. Leader only. `taken_by` is the
-    /// gateway, if it may acknowledge the write directly.
+    /// forwarder, if it may acknowledge the write directly.
     pub fn propose<'a>(
         &'a self,
         envelope: &'a Envelope,
@@ -150,7 +150,7 @@ impl Group {
         .boxed()
     }
 
-    /// Waits until a proposal is committed or has failed. Meanwhile, sends the gateway its listing once the entry is
+    /// Waits until a proposal is committed or has failed. Meanwhile, sends the forwarder its listing once the entry is
     /// appended. Returns the committed log ID, if any, and whether the listing was sent.
     async fn notify_meanwhile(
         &self,
@@ -172,7 +172,7 @@ impl Group {
         }
     }
 
-    /// Sends the gateway the listing and outcome of an appended write. Returns whether it was sent.
+    /// Sends the forwarder the listing and outcome of an appended write. Returns whether it was sent.
     async fn notify(&self, taken_by: (NodeId, Ticket), entry: Position, sessions: Option<Sessions>) -> bool {
         if self.leases.is_fenced() {
             return false;

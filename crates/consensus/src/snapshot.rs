@@ -69,7 +69,7 @@ async fn send_pieces(
 ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
     let mut piece = None;
     loop {
-        link.leases.points.wait(Point::SnapshotSendBeforePiece).await;
+        link.leases.points.wait(Point::SnapshotSendBeforeChunk).await;
         let part = SnapshotPart { vote: leader, header: snapshot.header().clone(), piece: piece.take() };
         let carries_rows = part.piece.is_some();
         link.leases.points.wait(Point::TransportSnapshotBeforeSend).await;

@@ -47,7 +47,7 @@ impl<W: Write> Export<W> {
 
     /// Exports the next segment. An incomplete last line is skipped.
     pub fn segment(&mut self, mut segment: impl BufRead) -> io::Result<()> {
-        self.verifier.turn_to_segment();
+        self.verifier.begin_segment();
         let mut line = Vec::new();
         while next_line(&mut segment, &mut line)? == Line::Whole {
             if self.flaw.is_none() {

@@ -13,8 +13,10 @@ use flate2::bufread::MultiGzDecoder;
 
 use crate::chain::{self, Chain};
 use crate::entry::{Entry, Kind};
-use crate::segment::SEGMENT_BYTES;
 use crate::verify::{Line, next_line};
+
+/// The target size of a segment in uncompressed bytes.
+pub(crate) const SEGMENT_BYTES: u64 = 16 * 1_024 * 1_024;
 
 /// The name of the directory inside a node's data directory.
 pub const NAME: &str = "decisions";
@@ -36,21 +38,21 @@ pub struct Retention {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentPath {
     folder: PathBuf,
-    pub(crate) nth: u64,
+    pub(crate) ordinal: u64,
 }
 
 /// The end of the last segment in a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Tail {
-    pub(crate) nth: u64,
+    pub(crate) ordinal: u64,
     pub(crate) chain: Chain,
     /// The time of the last entry, if it is not a seal.
     pub(crate) unsealed_since: Option<String>,
 }
 
 impl SegmentPath {
-    pub(crate) fn new(folder: &Path, nth: u64) -> Self {
-        Self { folder: folder.to_owned(), nth }
+    pub(crate) fn new(folder: &Path, ordinal: u64) -> Self {
+        Self { folder: folder.to_owned(), ordinal }
     }
 
     pub(crate) fn plain(&self) -> PathBuf {
@@ -66,7 +68,7 @@ impl SegmentPath {
     }
 
     fn named(&self, extension: &str) -> PathBuf {
-        self.folder.join(format!("{:010}.{extension}", self.nth))
+        self.folder.join(format!("{:010}.{extension}", self.ordinal))
     }
 
     /// Returns the current path of the segment's file.
@@ -102,7 +104,7 @@ pub fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
 /// Returns whether a file is named like a segment that has not been sealed, and so may end anywhere.
 pub fn is_open_segment(path: &Path) -> bool {
     let parts = path.file_name().and_then(|name| name.to_str()?.split_once('.'));
-    matches!(parts, Some((nth, PLAIN)) if nth.len() == 10 && nth.parse::<u64>().is_ok())
+    matches!(parts, Some((ordinal, PLAIN)) if ordinal.len() == 10 && ordinal.parse::<u64>().is_ok())
 }
 
 /// Returns the segments in a directory, oldest first.
@@ -111,49 +113,49 @@ pub fn segments(folder: &Path) -> io::Result<Vec<SegmentPath>> {
     for file in fs::read_dir(folder)? {
         let name = file?.file_name();
         let parts = name.to_str().and_then(|name| name.split_once('.'));
-        if let Some((nth, PLAIN | PACKED)) = parts
-            && let Ok(nth) = nth.parse()
+        if let Some((ordinal, PLAIN | PACKED)) = parts
+            && let Ok(ordinal) = ordinal.parse()
         {
-            found.push(nth);
+            found.push(ordinal);
         }
     }
     found.sort_unstable();
     found.dedup();
-    Ok(found.into_iter().map(|nth| SegmentPath::new(folder, nth)).collect())
+    Ok(found.into_iter().map(|ordinal| SegmentPath::new(folder, ordinal)).collect())
 }
 
 /// Removes files left by a process that was killed while sealing a segment, and finds the end of the last segment.
 pub(crate) fn tail(folder: &Path) -> io::Result<Option<Tail>> {
-    for place in segments(folder)?.iter().rev() {
-        remove_if_there(&place.unfinished())?;
-        if place.packed().exists() {
-            remove_if_there(&place.plain())?;
+    for location in segments(folder)?.iter().rev() {
+        remove_if_there(&location.unfinished())?;
+        if location.packed().exists() {
+            remove_if_there(&location.plain())?;
         }
         let (mut last, mut line) = (Vec::new(), Vec::new());
-        let mut segment = place.open()?;
+        let mut segment = location.open()?;
         // The verifier reports unreadable data; the log continues without it.
         while let Ok(Line::Whole) = next_line(&mut segment, &mut line) {
             std::mem::swap(&mut last, &mut line);
         }
         if !last.is_empty() {
-            return Ok(Some(end(place.nth, &last)));
+            return Ok(Some(end(location.ordinal, &last)));
         }
         // The process was killed before it wrote anything to this segment.
-        place.remove()?;
+        location.remove()?;
     }
     Ok(None)
 }
 
 /// Derives the end of a segment from its last line. If that line is malformed, a new chain starts, which the verifier
 /// reports.
-fn end(nth: u64, last: &[u8]) -> Tail {
+fn end(ordinal: u64, last: &[u8]) -> Tail {
     let read = chain::split(last).and_then(|(entry, hash)| Some((Entry::parse(entry)?, hash)));
     let Some((entry, hash)) = read else {
-        tracing::warn!(segment = nth, "the decision log was changed: starting a new hash chain after this segment");
-        return Tail { nth, chain: Chain::default(), unsealed_since: None };
+        tracing::warn!(segment = ordinal, "the decision log was changed: starting a new hash chain after this segment");
+        return Tail { ordinal, chain: Chain::default(), unsealed_since: None };
     };
     let chain = Chain { next: entry.number + 1, hash };
-    Tail { nth, chain, unsealed_since: (entry.kind != Kind::Seal {}).then_some(entry.time) }
+    Tail { ordinal, chain, unsealed_since: (entry.kind != Kind::Seal {}).then_some(entry.time) }
 }
 
 fn remove_if_there(path: &Path) -> io::Result<()> {
@@ -166,18 +168,18 @@ fn remove_if_there(path: &Path) -> io::Result<()> {
 /// Removes the oldest segments until the rest, plus one new segment, fit the retention limits. The last segment is
 /// never removed.
 pub(crate) fn prune(folder: &Path, keep: Retention, now: SystemTime) -> io::Result<()> {
-    let mut places = segments(folder)?;
-    places.pop();
+    let mut locations = segments(folder)?;
+    locations.pop();
     let files: Vec<_> =
-        places.iter().map(|place| Ok((place, fs::metadata(place.path())?))).collect::<io::Result<_>>()?;
+        locations.iter().map(|location| Ok((location, fs::metadata(location.path())?))).collect::<io::Result<_>>()?;
     let mut bytes = files.iter().map(|(_, file)| file.len()).sum::<u64>() + SEGMENT_BYTES;
-    for (place, file) in files {
+    for (location, file) in files {
         // If the clock was set back, the age is zero.
         let age = now.duration_since(file.modified()?).unwrap_or_default();
         if bytes <= keep.bytes && age <= keep.age {
             return Ok(());
         }
-        place.remove()?;
+        location.remove()?;
         bytes -= file.len();
     }
     Ok(())

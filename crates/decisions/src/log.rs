@@ -4,29 +4,18 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
-use std::thread::JoinHandle;
-use std::time::SystemTime;
 
-use metrics::{Counter, counter};
-use portcullis_model::{GrantId, GroupId, NodeId, TenantId, Timestamp};
+use metrics::counter;
+use portcullis_model::{GroupId, NodeId};
 
-use crate::entry::Access;
 use crate::folder::Retention;
 use crate::policy::Policy;
-use crate::queued::{Decided, QueuedDecision};
+use crate::queue::{Meter, Open, QUEUE_MAX};
+use crate::queued::Decided;
 use crate::standing::StandingGrantCache;
-use crate::writer::Writer;
-
-/// The queue's capacity, which is a few tens of milliseconds of decisions at the peak rate.
-pub(crate) const QUEUE_MAX: usize = 8_192;
-
-/// Returns how a grant was obtained, if known. May block on disk I/O.
-pub type AccessOf = Box<dyn Fn(&TenantId, &GrantId) -> Option<Access> + Send>;
-
-/// Returns the time, if it is certain enough to delete segments by their age.
-pub type ConfirmedTime = Box<dyn Fn() -> Option<SystemTime> + Send>;
+use crate::writer::{AccessOf, ConfirmedTime, Writer};
 
 /// Decision log configuration.
 pub struct Options {
@@ -43,24 +32,6 @@ pub struct Options {
 /// A node's decision log. The default is disabled and has no cost.
 #[derive(Clone, Default)]
 pub struct Log(Option<Arc<Open>>);
-
-/// State shared between checks and the writer thread.
-pub(crate) struct Open {
-    pub(crate) standing: StandingGrantCache,
-    /// The number of dropped decisions not yet reported in an entry.
-    pub(crate) dropped: AtomicU64,
-    pub(crate) stopped: AtomicBool,
-    pub(crate) meter: Meter,
-    policy: Policy,
-    queue: SyncSender<QueuedDecision>,
-    writer: Mutex<Option<JoinHandle<()>>>,
-}
-
-/// The log's metrics.
-pub(crate) struct Meter {
-    pub(crate) written: Counter,
-    pub(crate) dropped: Counter,
-}
 
 impl Log {
     /// Starts the writer thread. Call this after the metrics recorder is installed.
@@ -116,33 +87,6 @@ impl fmt::Debug for Log {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Log").field(&self.is_on()).finish()
     }
-}
-
-impl Open {
-    fn note(&self, decided: &Decided<'_>) {
-        let Decided { tenant, grant, locked, .. } = *decided;
-        let permission = (&decided.resource.object_type, decided.permission);
-        let wanted = locked || self.policy.wants(permission, decided.answer, rand::random);
-        // Only the writer thread can determine whether a grant is elevated, so enqueue unless it has cached the grant
-        // as standing.
-        if !wanted && grant.is_none_or(|grant| self.standing.has(tenant, grant)) {
-            return;
-        }
-        if self.queue.try_send(QueuedDecision::new(decided, now(), wanted)).is_err() {
-            self.lose(1);
-        }
-    }
-
-    /// Counts dropped decisions.
-    pub(crate) fn lose(&self, count: u64) {
-        self.dropped.fetch_add(count, Ordering::Relaxed);
-        self.meter.dropped.increment(count);
-    }
-}
-
-pub(crate) fn now() -> Timestamp {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since.as_millis()).unwrap_or(i64::MAX)).min(Timestamp::MAX)
 }
 
 #[cfg(test)]

@@ -49,7 +49,7 @@ pub(crate) struct QueuedDecision {
     pub(crate) tenant: TenantId,
     pub(crate) grant: Option<GrantId>,
     /// Whether the decision is recorded regardless of the kind of grant.
-    pub(crate) wanted: bool,
+    pub(crate) selected: bool,
     subject: Subject,
     permission: PermissionName,
     resource: Object,
@@ -65,12 +65,12 @@ pub(crate) struct QueuedDecision {
 }
 
 impl QueuedDecision {
-    pub(crate) fn new(decided: &Decided<'_>, time: Timestamp, wanted: bool) -> Self {
+    pub(crate) fn new(decided: &Decided<'_>, time: Timestamp, selected: bool) -> Self {
         Self {
             time,
             tenant: decided.tenant.clone(),
             grant: decided.grant.cloned(),
-            wanted,
+            selected,
             subject: decided.subject.clone(),
             permission: decided.permission.clone(),
             resource: decided.resource.clone(),

@@ -11,7 +11,7 @@ use crate::entry::{Answer, Recorded};
 
 /// The point at which a decision is replayed. Decisions with the same point are replayed in one batch.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Moment {
+pub struct ReplayPoint {
     /// The tenant.
     pub tenant: String,
     /// The revision.
@@ -49,8 +49,8 @@ pub enum Compared {
 
 impl Recorded {
     /// Returns the point at which the decision was made.
-    pub fn moment(&self) -> Moment {
-        Moment {
+    pub fn replay_point(&self) -> ReplayPoint {
+        ReplayPoint {
             tenant: self.tenant.clone(),
             revision: self.revision,
             as_of: self.as_of.clone(),

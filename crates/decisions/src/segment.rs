@@ -11,12 +11,9 @@ use flate2::write::GzEncoder;
 
 use crate::folder::SegmentPath;
 
-/// The target size of a segment in uncompressed bytes.
-pub(crate) const SEGMENT_BYTES: u64 = 16 * 1_024 * 1_024;
-
 /// An open segment and its compressed copy.
 pub(crate) struct Segment {
-    pub(crate) place: SegmentPath,
+    pub(crate) location: SegmentPath,
     pub(crate) bytes: u64,
     pub(crate) begun: Instant,
     plain: File,
@@ -25,18 +22,18 @@ pub(crate) struct Segment {
 
 impl Segment {
     /// Creates a segment, and its directory if needed. Both are readable only by the node's user.
-    pub(crate) fn create(folder: &Path, nth: u64) -> io::Result<Self> {
+    pub(crate) fn create(folder: &Path, ordinal: u64) -> io::Result<Self> {
         // Never the parent: a data folder that was moved away could not be moved back onto a new one.
         match DirBuilder::new().mode(0o700).create(folder) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             Ok(()) | Err(_) => {}
         }
-        let place = SegmentPath::new(folder, nth);
+        let location = SegmentPath::new(folder, ordinal);
         let create = |path: &Path| OpenOptions::new().append(true).create_new(true).mode(0o600).open(path);
-        let plain = create(&place.plain())?;
-        let packed = GzEncoder::new(create(&place.unfinished())?, Compression::fast());
+        let plain = create(&location.plain())?;
+        let packed = GzEncoder::new(create(&location.unfinished())?, Compression::fast());
         File::open(folder)?.sync_all()?;
-        Ok(Self { place, bytes: 0, begun: Instant::now(), plain, packed })
+        Ok(Self { location, bytes: 0, begun: Instant::now(), plain, packed })
     }
 
     /// Appends lines. After this call they survive a process crash.
@@ -55,8 +52,8 @@ impl Segment {
     /// Closes a sealed segment by replacing the plain file with the compressed one.
     pub(crate) fn finish(self, folder: &Path) -> io::Result<()> {
         self.packed.finish()?.sync_all()?;
-        fs::rename(self.place.unfinished(), self.place.packed())?;
+        fs::rename(self.location.unfinished(), self.location.packed())?;
         File::open(folder)?.sync_all()?;
-        fs::remove_file(self.place.plain())
+        fs::remove_file(self.location.plain())
     }
 }

@@ -12,37 +12,37 @@ use foldhash::fast::RandomState;
 use portcullis_model::{GrantId, TenantId};
 
 /// The number of slots, which take 128 KiB in total.
-const PLACES: usize = 16_384;
+const SLOTS: usize = 16_384;
 
 pub(crate) struct StandingGrantCache {
     hasher: RandomState,
     /// The 64-bit hashes of the grants. Two grants collide with probability 2^-64.
-    places: Box<[AtomicU64]>,
+    slots: Box<[AtomicU64]>,
 }
 
 impl StandingGrantCache {
     pub(crate) fn new() -> Self {
-        Self { hasher: RandomState::default(), places: (0..PLACES).map(|_| AtomicU64::new(0)).collect() }
+        Self { hasher: RandomState::default(), slots: (0..SLOTS).map(|_| AtomicU64::new(0)).collect() }
     }
 
     pub(crate) fn has(&self, tenant: &TenantId, grant: &GrantId) -> bool {
         let hash = self.hasher.hash_one((tenant, grant));
-        self.place(hash).load(Ordering::Relaxed) == hash
+        self.slot(hash).load(Ordering::Relaxed) == hash
     }
 
     pub(crate) fn learn(&self, tenant: &TenantId, grant: &GrantId) {
         let hash = self.hasher.hash_one((tenant, grant));
-        self.place(hash).store(hash, Ordering::Relaxed);
+        self.slot(hash).store(hash, Ordering::Relaxed);
     }
 
     /// Clears the cache. A tenant that is deleted and recreated can reuse IDs for different grants.
     pub(crate) fn forget(&self) {
-        self.places.iter().for_each(|place| place.store(0, Ordering::Relaxed));
+        self.slots.iter().for_each(|slot| slot.store(0, Ordering::Relaxed));
     }
 
-    fn place(&self, hash: u64) -> &AtomicU64 {
-        let places = self.places.len() as u64;
-        &self.places[usize::try_from(hash % places).expect("INVARIANT: there are as many places")]
+    fn slot(&self, hash: u64) -> &AtomicU64 {
+        let slots = self.slots.len() as u64;
+        &self.slots[usize::try_from(hash % slots).expect("INVARIANT: there are as many places")]
     }
 }
 
@@ -53,7 +53,7 @@ mod tests {
     #[test]
     fn grants_stay_cached_until_the_cache_is_cleared() {
         let (standing, tenant) = (StandingGrantCache::new(), TenantId::default_tenant());
-        let grants: Vec<GrantId> = (0..100).map(|nth| format!("g{nth}").parse().unwrap()).collect();
+        let grants: Vec<GrantId> = (0..100).map(|index| format!("g{index}").parse().unwrap()).collect();
         assert!(grants.iter().all(|grant| !standing.has(&tenant, grant)));
         for grant in &grants {
             standing.learn(&tenant, grant);

@@ -12,7 +12,7 @@ const LINE_BYTES_MAX: u64 = 32 * 1_024 * 1_024;
 #[derive(Debug, Default)]
 pub struct Verifier {
     chain: Chain,
-    place: Place,
+    position: Position,
     /// The current line number, starting at 1 in each segment.
     line: u64,
     /// The number of the torn line, if the previous segment ended with one.
@@ -24,7 +24,7 @@ pub struct Verifier {
 
 /// The verifier's position in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Place {
+enum Position {
     /// Nothing has been read. The previous hash in the first entry is trusted.
     #[default]
     Nowhere,
@@ -158,7 +158,7 @@ impl Verifier {
     /// Returns the verified entries of the next segment, or of several concatenated segments. Items after an error are
     /// meaningless.
     pub fn entries(&mut self, mut segment: impl BufRead) -> impl Iterator<Item = Result<Entry, VerifyError>> {
-        self.turn_to_segment();
+        self.begin_segment();
         let mut line = Vec::new();
         std::iter::from_fn(move || self.next(&mut segment, &mut line).transpose())
     }
@@ -175,13 +175,13 @@ impl Verifier {
     }
 
     /// Resets the line counter.
-    pub(crate) fn turn_to_segment(&mut self) {
+    pub(crate) fn begin_segment(&mut self) {
         self.line = 0;
     }
 
     /// Verifies the end of the log and returns its summary.
     pub fn finish(self, end: End) -> Result<Intact, VerifyError> {
-        let (sealed, entry) = (self.place == Place::Sealed, self.chain.next);
+        let (sealed, entry) = (self.position == Position::Sealed, self.chain.next);
         if let Some(line) = self.torn.filter(|_| sealed || end == End::Sealed) {
             return Err(VerifyError::Malformed { entry, line });
         }
@@ -194,9 +194,9 @@ impl Verifier {
     /// Returns a line that seals the open segment, if there is one, so that an export has a verifiable end.
     pub(crate) fn seal(&mut self, time: String) -> Vec<u8> {
         let mut line = Vec::new();
-        if self.place == Place::Within {
+        if self.position == Position::Within {
             self.chain.append(time, Kind::Seal {}, &mut line);
-            (self.place, self.found.entries) = (Place::Sealed, self.found.entries + 1);
+            (self.position, self.found.entries) = (Position::Sealed, self.found.entries + 1);
         }
         line
     }
@@ -210,7 +210,7 @@ impl Verifier {
         let (bytes, hash) = chain::split(text).ok_or_else(malformed)?;
         let entry = match Entry::parse(bytes) {
             Some(entry) => entry,
-            None if self.place == Place::Within && self.chain.behind(bytes).hash == hash => {
+            None if self.position == Position::Within && self.chain.behind(bytes).hash == hash => {
                 // The rest of the chain still shows whether it was changed.
                 self.unsupported.get_or_insert(VerifyError::Unsupported { entry: expected, line });
                 Entry { number: expected, time: String::new(), kind: Kind::Dropped { count: 0 } }
@@ -222,7 +222,7 @@ impl Verifier {
         if let (Some(line), false) = (torn, matches!(entry.kind, Kind::Begin { missing_since: Some(_), .. })) {
             return Err(VerifyError::Malformed { entry: expected, line });
         }
-        if self.place == Place::Nowhere {
+        if self.position == Position::Nowhere {
             let Kind::Begin { previous, .. } = &entry.kind else {
                 return Err(VerifyError::Outside { entry: number, line });
             };
@@ -236,24 +236,24 @@ impl Verifier {
             return Err(VerifyError::Changed { entry: number, line });
         }
         self.found.entries += 1;
-        self.place = match (&entry.kind, self.place) {
-            (Kind::Begin { missing_since: None, .. }, Place::Within) => {
+        self.position = match (&entry.kind, self.position) {
+            (Kind::Begin { missing_since: None, .. }, Position::Within) => {
                 return Err(VerifyError::Unsealed { entry: number });
             }
             (Kind::Begin { missing_since, .. }, _) => {
                 self.found.gaps += u64::from(missing_since.is_some());
-                Place::Within
+                Position::Within
             }
-            (_, Place::Nowhere | Place::Sealed) => return Err(VerifyError::Outside { entry: number, line }),
-            (Kind::Decision(_), Place::Within) => {
+            (_, Position::Nowhere | Position::Sealed) => return Err(VerifyError::Outside { entry: number, line }),
+            (Kind::Decision(_), Position::Within) => {
                 self.found.decisions += 1;
-                Place::Within
+                Position::Within
             }
-            (Kind::Dropped { count }, Place::Within) => {
+            (Kind::Dropped { count }, Position::Within) => {
                 self.found.dropped += count;
-                Place::Within
+                Position::Within
             }
-            (Kind::Seal {}, Place::Within) => Place::Sealed,
+            (Kind::Seal {}, Position::Within) => Position::Sealed,
         };
         self.chain = next_chain;
         Ok(entry)

@@ -9,17 +9,23 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant, SystemTime};
 
-use portcullis_model::NodeId;
+use portcullis_model::{GrantId, NodeId, TenantId};
 
 use crate::chain::Chain;
 use crate::entry::{Access, Kind};
-use crate::folder::{self, Retention};
-use crate::log::{AccessOf, ConfirmedTime, Open, QUEUE_MAX, now};
+use crate::folder::{self, Retention, SEGMENT_BYTES};
+use crate::queue::{Open, QUEUE_MAX, now};
 use crate::queued::QueuedDecision;
-use crate::segment::{SEGMENT_BYTES, Segment};
+use crate::segment::Segment;
+
+/// Returns how a grant was obtained, if known. May block on disk I/O.
+pub type AccessOf = Box<dyn Fn(&TenantId, &GrantId) -> Option<Access> + Send>;
+
+/// Returns the time, if it is certain enough to delete segments by their age.
+pub type ConfirmedTime = Box<dyn Fn() -> Option<SystemTime> + Send>;
 
 /// The queue polling interval. Decisions still queued when the process is killed are lost.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The interval between syncs to disk.
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// The maximum time that a segment stays open, so that old entries can be removed.
@@ -42,9 +48,9 @@ pub(crate) struct Writer {
     /// The head of the hash chain. It is unknown while no segment is open.
     chain: Chain,
     segment: Option<Segment>,
-    /// Buffered lines. `held` is the number of decisions in them, and `missing` the number that they report as dropped.
+    /// Buffered lines. `buffered` is the number of decisions in them, and `missing` the number that they report as dropped.
     lines: Vec<u8>,
-    held: u64,
+    buffered: u64,
     missing: u64,
     /// The time of the last sync. `is_synced` is false if anything was written since.
     synced: Instant,
@@ -71,7 +77,7 @@ impl Writer {
             chain: Chain::default(),
             segment: None,
             lines: Vec::new(),
-            held: 0,
+            buffered: 0,
             missing: 0,
             synced: Instant::now(),
             is_synced: true,
@@ -94,7 +100,7 @@ impl Writer {
             if is_last {
                 return;
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -127,18 +133,18 @@ impl Writer {
     /// Starts a new segment after the existing ones.
     fn resume(&mut self) -> io::Result<()> {
         let tail = if self.folder.exists() { folder::tail(&self.folder)? } else { None };
-        let (nth, unsealed_since) = match tail {
+        let (ordinal, unsealed_since) = match tail {
             Some(tail) => {
                 self.chain = tail.chain;
-                (tail.nth + 1, tail.unsealed_since)
+                (tail.ordinal + 1, tail.unsealed_since)
             }
             None => (1, None),
         };
-        self.begin(nth, unsealed_since)
+        self.begin(ordinal, unsealed_since)
     }
 
-    fn begin(&mut self, nth: u64, missing_since: Option<String>) -> io::Result<()> {
-        let segment = Segment::create(&self.folder, nth)?;
+    fn begin(&mut self, ordinal: u64, missing_since: Option<String>) -> io::Result<()> {
+        let segment = Segment::create(&self.folder, ordinal)?;
         let begin = Kind::Begin { node: self.node.0, previous: self.chain.describe(), missing_since };
         self.chain.append(now().to_string(), begin, &mut self.lines);
         self.segment = Some(segment);
@@ -166,10 +172,10 @@ impl Writer {
             access
         });
         // A grant of unknown kind may be elevated, so record it.
-        if noted.wanted || access != Some(Access::Standing) {
+        if noted.selected || access != Some(Access::Standing) {
             let time = noted.time.to_string();
             self.chain.append(time, Kind::Decision(Box::new(noted.recorded(access))), &mut self.lines);
-            self.held += 1;
+            self.buffered += 1;
         }
     }
 
@@ -178,14 +184,14 @@ impl Writer {
         let segment = self.segment.as_mut().expect("INVARIANT: lines are made for a segment");
         if !self.lines.is_empty() {
             segment.write(&self.lines)?;
-            self.open.meter.written.increment(self.held);
-            (self.held, self.missing, self.is_synced) = (0, 0, false);
+            self.open.meter.written.increment(self.buffered);
+            (self.buffered, self.missing, self.is_synced) = (0, 0, false);
             self.lines.clear();
         }
-        let (nth, is_old) = (segment.place.nth, segment.begun.elapsed() >= SEGMENT_AGE_MAX);
+        let (ordinal, is_old) = (segment.location.ordinal, segment.begun.elapsed() >= SEGMENT_AGE_MAX);
         if segment.bytes >= SEGMENT_BYTES || is_old {
             self.seal()?;
-            self.begin(nth + 1, None)?;
+            self.begin(ordinal + 1, None)?;
         }
         if let Some(now) = self.is_pruning_due.then(&self.time).flatten() {
             self.prune(Some(now))?;
@@ -207,10 +213,15 @@ impl Writer {
         self.chain.append(now().to_string(), Kind::Seal {}, &mut self.lines);
         segment.write(&self.lines)?;
         self.lines.clear();
-        let nth = segment.place.nth;
+        let ordinal = segment.location.ordinal;
         segment.finish(&self.folder)?;
         // If the node's process log is stored elsewhere, this hash proves that the decisions were not rewritten.
-        tracing::info!(segment = nth, entries = self.chain.next, hash = self.chain.describe(), "decisions were sealed");
+        tracing::info!(
+            segment = ordinal,
+            entries = self.chain.next,
+            hash = self.chain.describe(),
+            "decisions were sealed"
+        );
         Ok(())
     }
 
@@ -219,9 +230,9 @@ impl Writer {
         if self.failed.replace(Instant::now()).is_none() {
             tracing::warn!(%error, folder = %self.folder.display(), "decisions are not recorded");
         }
-        self.open.lose(self.held);
+        self.open.lose(self.buffered);
         self.open.dropped.fetch_add(self.missing, Ordering::Relaxed);
-        (self.held, self.missing) = (0, 0);
+        (self.buffered, self.missing) = (0, 0);
         self.lines.clear();
         self.segment = None;
     }

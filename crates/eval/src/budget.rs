@@ -5,13 +5,13 @@ use std::sync::Arc;
 use portcullis_model::{CaveatName, PermissionName, TypeName, limit};
 
 /// The number of visits between deadline checks.
-const VISITS_PER_LOOK: u64 = 256;
+const VISITS_PER_POLL: u64 = 256;
 /// The maximum nesting of expressions on one path, which bounds stack usage.
 const FRAMES_MAX: u32 = 500;
 /// The number of expressions that may be evaluated for each tuple that may be visited.
 const EXPRESSIONS_PER_VISIT: u64 = 64;
 /// The number of expressions between checks of that limit and of the deadline.
-const EXPRESSIONS_PER_LOOK: u64 = 1_024;
+const EXPRESSIONS_PER_POLL: u64 = 1_024;
 /// The default of [`Budget::wide`].
 const WIDE: usize = 16;
 /// The limit of the first attempt at the other side of a join, in visits.
@@ -177,14 +177,14 @@ impl<'a> Meter<'a> {
     pub(crate) fn cheapest(&mut self, count: usize, trial: &mut Trial<'_>) -> Result<Option<usize>, Error> {
         let (outer, mut limit, mut open) = (self.max, TRIAL_MIN, (0..count).collect::<Vec<_>>());
         while limit <= TRIAL_MAX {
-            for nth in std::mem::take(&mut open) {
+            for index in std::mem::take(&mut open) {
                 self.max = outer.min(self.visited + limit);
-                let tried = trial(nth, self);
+                let tried = trial(index, self);
                 self.max = outer;
                 match tried {
-                    Ok(true) => return Ok(Some(nth)),
+                    Ok(true) => return Ok(Some(index)),
                     Ok(false) => {}
-                    Err(Error::VisitedExceeded { .. }) if self.visited <= outer => open.push(nth),
+                    Err(Error::VisitedExceeded { .. }) if self.visited <= outer => open.push(index),
                     Err(error) => return Err(error),
                 }
             }
@@ -200,7 +200,7 @@ impl<'a> Meter<'a> {
         if self.visited > self.max {
             return Err(Error::VisitedExceeded { max: self.budget.visited });
         }
-        if self.visited.is_multiple_of(VISITS_PER_LOOK) && (self.budget.is_late)() {
+        if self.visited.is_multiple_of(VISITS_PER_POLL) && (self.budget.is_late)() {
             return Err(Error::DeadlineExceeded);
         }
         Ok(())
@@ -215,7 +215,7 @@ impl<'a> Meter<'a> {
             return Err(Error::NestingExceeded { max: FRAMES_MAX });
         }
         self.expressions += 1;
-        if self.expressions.is_multiple_of(EXPRESSIONS_PER_LOOK) {
+        if self.expressions.is_multiple_of(EXPRESSIONS_PER_POLL) {
             if self.expressions / EXPRESSIONS_PER_VISIT > self.budget.visited {
                 return Err(Error::VisitedExceeded { max: self.budget.visited });
             }

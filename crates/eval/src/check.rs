@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use portcullis_model::{Clock, Context, GrantId, Object, PermissionName, Subject};
+use portcullis_model::{GrantId, Object, PermissionName, Subject};
 
 use crate::bounds::Bounds;
 use crate::budget::{Budget, Error};
+use crate::conditions::EvaluationContext;
 use crate::joined::Evaluator;
 use crate::snapshot::Snapshot;
 use crate::value::Value;
@@ -21,21 +22,6 @@ pub struct Query<'a> {
     pub permission: &'a PermissionName,
     /// The resource being accessed.
     pub resource: &'a Object,
-}
-
-/// The evaluation context: the current time and the caveat context. Can be created from a clock alone.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct EvaluationContext<'a> {
-    /// The current time. Without it, access that expires is never certain.
-    pub clock: Option<Clock>,
-    /// The request context for caveats.
-    pub context: Option<&'a Context>,
-}
-
-impl From<Option<Clock>> for EvaluationContext<'_> {
-    fn from(clock: Option<Clock>) -> Self {
-        Self { clock, context: None }
-    }
 }
 
 /// The decision of a check and its cost.

@@ -14,8 +14,9 @@ use std::collections::HashSet;
 use foldhash::fast::FixedState;
 
 use crate::budget::{Error, Meter};
+use crate::key::RelationKey;
 use crate::members::{CheckedSubject, UNKNOWN};
-use crate::snapshot::{NodeKey, ObjectKey, RelationKey, Snapshot};
+use crate::snapshot::{NodeKey, ObjectKey, Snapshot};
 use plan::{Plan, START, Step};
 
 pub(crate) use plan::Goal;
@@ -29,15 +30,15 @@ pub(crate) type Choices = std::collections::HashMap<usize, usize, FixedState>;
 /// Climbs for one subject.
 pub(crate) struct Climb<'a, S> {
     snapshot: &'a S,
-    asked: CheckedSubject,
+    checked: CheckedSubject,
     choices: &'a mut Choices,
     trials: u32,
 }
 
 impl<'a, S: Snapshot> Climb<'a, S> {
     /// Creates a climb. `choices` keeps what trials have found, for later climbs from the same subject.
-    pub(crate) fn new(snapshot: &'a S, asked: CheckedSubject, choices: &'a mut Choices) -> Self {
-        Self { snapshot, asked, choices, trials: 0 }
+    pub(crate) fn new(snapshot: &'a S, checked: CheckedSubject, choices: &'a mut Choices) -> Self {
+        Self { snapshot, checked, choices, trials: 0 }
     }
 
     /// Returns the nodes of `goal` that may contain the subject, sorted and without duplicates.
@@ -56,8 +57,8 @@ impl<'a, S: Snapshot> Climb<'a, S> {
             // An operand may lead back to this intersection.
             self.choices.insert(key, 0);
             self.trials += 1;
-            let chosen =
-                meter.cheapest(operands.count(), &mut |nth, meter| self.to(operands.goal(nth), meter).map(|_| true));
+            let chosen = meter
+                .cheapest(operands.count(), &mut |index, meter| self.to(operands.goal(index), meter).map(|_| true));
             self.trials -= 1;
             self.choices.remove(&key);
             let chosen = chosen?.unwrap_or(0);
@@ -65,7 +66,7 @@ impl<'a, S: Snapshot> Climb<'a, S> {
             Ok(chosen)
         })?;
         let mut walk = Walk { snapshot, plan: &plan, seen: HashSet::default(), waiting: Vec::new(), found: Vec::new() };
-        for node in self.asked.nodes().filter(|node| node.object != UNKNOWN) {
+        for node in self.checked.nodes().filter(|node| node.object != UNKNOWN) {
             walk.leave(START, node, meter)?;
             if let Some(state) = plan.state_of(snapshot.type_of(node.object), node.relation) {
                 walk.arrive(state, node.object);

@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use portcullis_caveat::{Program as Caveat, Verdict};
-use portcullis_model::{CaveatName, Clock, Context, SUBJECT_RISK, Subject, Timestamp, Value as Said};
+use portcullis_model::{CaveatName, Clock, Context, SUBJECT_RISK, Subject, Timestamp, Value as ContextValue};
 
 use crate::bounds::Bounds;
 use crate::budget::Error;
-use crate::check::EvaluationContext;
 use crate::program::Program;
 use crate::snapshot::{Edge, QualifierKey, Scored, Snapshot};
 use crate::value::Value;
@@ -19,7 +18,7 @@ pub(crate) struct Conditions<'a> {
     subject: &'a Subject,
     eval_context: EvaluationContext<'a>,
     /// Cached results, so that rows reaching the same group by several paths are evaluated once. There are few of them.
-    known: Vec<(QualifierKey, Held)>,
+    known: Vec<(QualifierKey, EdgeValidity)>,
     /// Errors of failed caveats, keyed by the placeholder that represents each among the missing parameters.
     failures: BTreeMap<Arc<str>, Error>,
     /// Whether a relationship or grant with an expiry was evaluated.
@@ -30,14 +29,29 @@ pub(crate) struct Conditions<'a> {
 
 /// Whether a relationship holds.
 #[derive(Clone, Debug)]
-pub(crate) struct Held {
+pub(crate) struct EdgeValidity {
     /// Whether the relationship exists and has not expired.
     pub(crate) is_there: Bounds,
     /// The result of its caveat.
     pub(crate) caveat: Value,
 }
 
-impl Held {
+/// The evaluation context: the current time and the caveat context. Can be created from a clock alone.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct EvaluationContext<'a> {
+    /// The current time. Without it, access that expires is never certain.
+    pub clock: Option<Clock>,
+    /// The request context for caveats.
+    pub context: Option<&'a Context>,
+}
+
+impl From<Option<Clock>> for EvaluationContext<'_> {
+    fn from(clock: Option<Clock>) -> Self {
+        Self { clock, context: None }
+    }
+}
+
+impl EdgeValidity {
     pub(crate) fn value(self) -> Value {
         self.caveat.and(self.is_there.into())
     }
@@ -64,7 +78,9 @@ impl<'a> Conditions<'a> {
         match snapshot.risk(subject) {
             None => Some(given),
             // The stored score overrides one supplied by the caller.
-            Some(Scored::At(score)) => Some(Cow::Owned(given.with(SUBJECT_RISK, Said::Int(u32::from(score).into())))),
+            Some(Scored::At(score)) => {
+                Some(Cow::Owned(given.with(SUBJECT_RISK, ContextValue::Int(u32::from(score).into()))))
+            }
             Some(Scored::InDoubt) => None,
         }
     }
@@ -80,14 +96,14 @@ impl<'a> Conditions<'a> {
     pub(crate) fn evaluate<S: Snapshot>(&mut self, snapshot: &S, edge: &Edge) -> Value {
         match edge.qualifier {
             None => edge.certainty.into(),
-            Some(_) => self.held(snapshot, edge).value(),
+            Some(_) => self.validity(snapshot, edge).value(),
         }
     }
 
     /// Like `evaluate`, but returns existence and the caveat result separately.
-    pub(crate) fn held<S: Snapshot>(&mut self, snapshot: &S, edge: &Edge) -> Held {
-        let Held { is_there, mut caveat } = match edge.qualifier {
-            None => Held { is_there: Bounds::YES, caveat: Value::YES },
+    pub(crate) fn validity<S: Snapshot>(&mut self, snapshot: &S, edge: &Edge) -> EdgeValidity {
+        let EdgeValidity { is_there, mut caveat } = match edge.qualifier {
+            None => EdgeValidity { is_there: Bounds::YES, caveat: Value::YES },
             Some(key) => self.qualified(snapshot, key),
         };
         // Write sets omit caveats, so a pending write may give the relationship one that fails. Under `.all`, that
@@ -95,12 +111,12 @@ impl<'a> Conditions<'a> {
         if !edge.certainty.lower && snapshot.program().is_some_and(Program::has_caveats) {
             caveat = caveat.and(Bounds::MAYBE.into());
         }
-        Held { is_there: edge.certainty.and(is_there), caveat }
+        EdgeValidity { is_there: edge.certainty.and(is_there), caveat }
     }
 
-    fn qualified<S: Snapshot>(&mut self, snapshot: &S, key: QualifierKey) -> Held {
-        if let Some((_, held)) = self.known.iter().find(|(known, _)| *known == key) {
-            return held.clone();
+    fn qualified<S: Snapshot>(&mut self, snapshot: &S, key: QualifierKey) -> EdgeValidity {
+        if let Some((_, validity)) = self.known.iter().find(|(known, _)| *known == key) {
+            return validity.clone();
         }
         let qualifier = snapshot.qualifier(key);
         let caveat = match &qualifier.caveat {
@@ -108,11 +124,11 @@ impl<'a> Conditions<'a> {
             Some(caveat) => self.caveat(snapshot, &caveat.name, &caveat.context),
         };
         self.ends |= qualifier.expires.is_some();
-        let held = Held { is_there: before(qualifier.expires, self.eval_context.clock), caveat };
+        let validity = EdgeValidity { is_there: before(qualifier.expires, self.eval_context.clock), caveat };
         if self.known.len() < KNOWN_MAX {
-            self.known.push((key, held.clone()));
+            self.known.push((key, validity.clone()));
         }
-        held
+        validity
     }
 
     /// A failed caveat is treated like one with a missing parameter, so a result that does not depend on it is

@@ -7,9 +7,9 @@ use portcullis_model::{GrantId, Object, PermissionPattern, Role, RoleId, Subject
 
 use crate::bounds::Bounds;
 use crate::budget::{Budget, Error};
-use crate::check::EvaluationContext;
-use crate::conditions::before;
-use crate::joined::{Evaluator, Order};
+use crate::conditions::{EvaluationContext, before};
+use crate::joined::Evaluator;
+use crate::order::Order;
 use crate::snapshot::{RoleKey, Snapshot};
 use crate::value::Value;
 use crate::walk::Scratch;
@@ -40,16 +40,16 @@ pub fn covers_by<'a, S: Snapshot>(
 ) -> Result<Bounds, Error> {
     let eval_context = eval_context.into();
     let mut joined = Evaluator::new(snapshot, (subject, scope), eval_context, budget);
-    let (mut held, mut scratch): (Vec<(RoleKey, Value)>, _) = (Vec::new(), Scratch::default());
-    let free = Value::YES.without(joined.locked(&mut scratch)?).held();
+    let (mut by_role, mut scratch): (Vec<(RoleKey, Value)>, _) = (Vec::new(), Scratch::default());
+    let free = Value::YES.without(joined.locked(&mut scratch)?).definite_bounds();
     joined.by_grants(&mut scratch, Order::AsStored, |row, joined| {
         if !is_included(&snapshot.grant_id(row.handle)) {
             return false;
         }
         let has = joined.and(before(row.end, eval_context.clock).into());
-        match held.iter_mut().find(|(role, _)| *role == row.role) {
+        match by_role.iter_mut().find(|(role, _)| *role == row.role) {
             Some((_, known)) => *known = std::mem::take(known).or(has),
-            None => held.push((row.role, has)),
+            None => by_role.push((row.role, has)),
         }
         false
     })?;
@@ -58,7 +58,10 @@ pub fn covers_by<'a, S: Snapshot>(
             PermissionPattern::One(one) => snapshot.holds(role, &one.object_type, &one.name),
             PermissionPattern::All(object_type) => snapshot.holds_all(role, object_type),
         };
-        held.iter().fold(Value::NO, |known, (role, has)| known.or(has.clone().and(holds(*role).into()))).held()
+        by_role
+            .iter()
+            .fold(Value::NO, |known, (role, has)| known.or(has.clone().and(holds(*role).into())))
+            .definite_bounds()
     };
     let patterns = patterns(snapshot, role);
     let mut all = patterns.iter().fold(free, |all, pattern| all.and(covers(pattern)));
@@ -69,7 +72,7 @@ pub fn covers_by<'a, S: Snapshot>(
             PermissionPattern::All(object_type) => *object_type == scope.object_type,
         };
         if joined.names_granted(name) && patterns.iter().any(is_listed) {
-            all = all.and(joined.by_schema(name)?.held());
+            all = all.and(joined.by_schema(name)?.definite_bounds());
         }
     }
     Ok(all)

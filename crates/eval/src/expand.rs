@@ -12,9 +12,10 @@ use portcullis_schema::Mode;
 use crate::budget::{Budget, Error, Meter};
 use crate::granted::grants_above;
 use crate::joined::require_listed_by_role;
+use crate::key::RelationKey;
 use crate::members::UNKNOWN;
 use crate::program::{Expr, ItemKey, Kind, Program};
-use crate::snapshot::{NodeKey, ObjectKey, RelationKey, Snapshot};
+use crate::snapshot::{NodeKey, ObjectKey, Snapshot};
 
 /// The maximum number of nodes in a tree. A permission is expanded wherever it is named, so a short schema can have an
 /// exponential number.
@@ -78,13 +79,13 @@ type Named = (ObjectKey, Arc<str>);
 
 impl<S: Snapshot> Expansion<'_, '_, S> {
     fn item(&mut self, object: &Named, key: ItemKey) -> Result<Expanded, Error> {
-        let (program, place) = (self.program, (object.0, key));
+        let (program, userset) = (self.program, (object.0, key));
         let item = program.item(key);
         let relation = self.snapshot.relation_name(item.name);
-        if self.path.contains(&place) {
+        if self.path.contains(&userset) {
             return Ok(Expanded { object: Arc::clone(&object.1), relation, parts: Parts::Subjects(Vec::new()) });
         }
-        self.path.push(place);
+        self.path.push(userset);
         self.meter.descend(u32::try_from(self.path.len()).unwrap_or(u32::MAX))?;
         let parts = match &item.kind {
             Kind::Group | Kind::Relation(_) => {

@@ -10,11 +10,13 @@ use portcullis_model::{GrantId, Permission, PermissionPattern, RoleId, Subject};
 
 use crate::bounds::Bounds;
 use crate::budget::{Budget, Error};
-use crate::check::{EvaluationContext, Outcome, Query};
-use crate::conditions::before;
-use crate::joined::{Evaluator, Order};
+use crate::check::{Outcome, Query};
+use crate::conditions::{EvaluationContext, before};
+use crate::joined::Evaluator;
+use crate::key::RelationKey;
+use crate::order::Order;
 use crate::reasons::answer;
-use crate::snapshot::{GrantRow, LockRow, NodeKey, RelationKey, Snapshot};
+use crate::snapshot::{GrantRow, LockRow, NodeKey, Snapshot};
 use crate::value::Value;
 use crate::walk::{self, Reached, Scratch};
 
@@ -87,7 +89,7 @@ fn explain_every_path<'a, S: Snapshot>(
             let evaluated = EvaluatedGrant {
                 row,
                 joined,
-                held: snapshot.holds(row.role, &query.resource.object_type, query.permission),
+                in_role: snapshot.holds(row.role, &query.resource.object_type, query.permission),
                 now: before(row.end, eval_context.clock),
             };
             value = std::mem::take(&mut value).or(evaluated.value());
@@ -188,13 +190,13 @@ fn describe_lock<S: Snapshot>(snapshot: &S, row: &LockRow, covers: &Value) -> St
 struct EvaluatedGrant {
     row: GrantRow,
     joined: Value,
-    held: Bounds,
+    in_role: Bounds,
     now: Bounds,
 }
 
 impl EvaluatedGrant {
     fn value(&self) -> Value {
-        self.joined.clone().and(self.held.into()).and(self.now.into())
+        self.joined.clone().and(self.in_role.into()).and(self.now.into())
     }
 }
 
@@ -290,7 +292,9 @@ fn deny_steps<S: Snapshot>(
         let grant = describe(snapshot, &evaluated.row);
         let (object_type, permission) = (&query.resource.object_type, query.permission);
         match evaluated {
-            EvaluatedGrant { held: Bounds::NO, .. } => format!("{grant} does not include {object_type}#{permission}"),
+            EvaluatedGrant { in_role: Bounds::NO, .. } => {
+                format!("{grant} does not include {object_type}#{permission}")
+            }
             EvaluatedGrant { now: Bounds::MAYBE, .. } => format!("{grant} may have ended"),
             EvaluatedGrant { joined, .. } if joined.is_conditional() => format!("{grant} {}", answer(joined)),
             EvaluatedGrant { .. } => format!("{grant} depends on a pending change"),

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use portcullis_model::Permission;
 
 use crate::budget::{Error, Meter};
-use crate::joined::Order;
 use crate::members::{Members, UNKNOWN};
+use crate::order::Order;
 use crate::snapshot::{GrantRow, NodeKey, ObjectKey, Snapshot};
 use crate::value::Value;
 use crate::walk::{self, Reached, Targets};
@@ -54,16 +54,16 @@ impl<S: Snapshot> Members<'_, '_, S> {
             return Ok(());
         }
         let (mut scopes, conditions) = (self.memory.scopes.pop().unwrap_or_default(), &mut self.conditions);
-        let ends = (Some(NodeKey::object(object)), Targets::GrantsOf(self.asked));
+        let ends = (Some(NodeKey::object(object)), Targets::GrantsOf(self.checked));
         scopes.ancestors((snapshot, Order::AsStored), ends, &mut self.meter, |edge| {
             conditions.evaluate(snapshot, edge)
         })?;
         self.grants_on(&scopes, |members, row, on_scope| {
-            let held = snapshot.holds(row.role, &permission.object_type, &permission.name);
-            if !held.upper {
+            let in_role = snapshot.holds(row.role, &permission.object_type, &permission.name);
+            if !in_role.upper {
                 return Ok(false);
             }
-            let joined = on_scope.and(held.and(row.certainty).into()).and(members.is_in(row.subject)?);
+            let joined = on_scope.and(in_role.and(row.certainty).into()).and(members.is_in(row.subject)?);
             Ok(!joined.is_no() && visit(row, joined.and(members.conditions.is_before(row.end).into())))
         })?;
         self.memory.scopes.push(scopes);

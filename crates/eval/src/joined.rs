@@ -10,13 +10,15 @@ use std::sync::Arc;
 use portcullis_model::{Object, PermissionName, Subject, TypeName};
 
 use crate::budget::{Budget, Error, Meter};
-use crate::check::{EvaluationContext, Outcome};
-use crate::conditions::{Conditions, before};
+use crate::check::Outcome;
+use crate::conditions::{Conditions, EvaluationContext, before};
 use crate::granted::each_grant_on;
+use crate::key::RelationKey;
 use crate::members::{CheckedSubject, Members, Memory, UNKNOWN};
+use crate::order::Order;
 use crate::program::ItemKey;
 use crate::reasons::Reasons;
-use crate::snapshot::{Edge, GrantHandle, GrantRow, NodeKey, ObjectKey, RelationKey, Snapshot};
+use crate::snapshot::{GrantHandle, GrantRow, NodeKey, ObjectKey, Snapshot};
 use crate::trace::{Step, StepAnswer, StepKind, Tracer};
 use crate::value::Value;
 use crate::walk::{Reached, Scratch, Targets};
@@ -30,7 +32,7 @@ pub(crate) struct Evaluator<'a, 'b, S> {
     resource: &'a Object,
     /// The key of the resource, if stored data mentions it.
     object: Option<ObjectKey>,
-    asked: CheckedSubject,
+    checked: CheckedSubject,
     eval_context: EvaluationContext<'a>,
     side: Side<'a, 'b, S>,
     groups: Groups,
@@ -78,8 +80,8 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         budget: &'b Budget<'b>,
         memory: &mut Option<Box<Memory>>,
     ) -> Self {
-        let asked = CheckedSubject::new(snapshot, subject);
-        Self::asking(snapshot, (subject, asked, resource), eval_context, budget, memory)
+        let checked = CheckedSubject::new(snapshot, subject);
+        Self::asking(snapshot, (subject, checked, resource), eval_context, budget, memory)
     }
 
     /// Like `new`, but for a subject of the type of `wildcard` that no stored data mentions.
@@ -89,8 +91,8 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         eval_context: EvaluationContext<'a>,
         budget: &'b Budget<'b>,
     ) -> Self {
-        let asked = CheckedSubject { subject: None, wildcard: snapshot.subject(wildcard) };
-        let mut evaluator = Self::asking(snapshot, (wildcard, asked, resource), eval_context, budget, &mut None);
+        let checked = CheckedSubject { subject: None, wildcard: snapshot.subject(wildcard) };
+        let mut evaluator = Self::asking(snapshot, (wildcard, checked, resource), eval_context, budget, &mut None);
         if let Side::BySchema(members) = &mut evaluator.side {
             members.conditions.is_unscored = true;
         }
@@ -104,14 +106,14 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         eval_context: EvaluationContext<'a>,
         budget: &'b Budget<'b>,
     ) -> Self {
-        let asked = CheckedSubject { subject: snapshot.subject(subject), wildcard: None };
-        Self::asking(snapshot, (subject, asked, resource), eval_context, budget, &mut None)
+        let checked = CheckedSubject { subject: snapshot.subject(subject), wildcard: None };
+        Self::asking(snapshot, (subject, checked, resource), eval_context, budget, &mut None)
     }
 
     #[inline]
     fn asking(
         snapshot: &'a S,
-        (subject, asked, resource): (&'a Subject, CheckedSubject, &'a Object),
+        (subject, checked, resource): (&'a Subject, CheckedSubject, &'a Object),
         eval_context: EvaluationContext<'a>,
         budget: &'b Budget<'b>,
         memory: &mut Option<Box<Memory>>,
@@ -122,14 +124,14 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
             subject,
             resource,
             object: snapshot.object(resource),
-            asked,
+            checked,
             eval_context,
             side: match snapshot.program() {
                 None => Side::Plain(meter),
                 Some(program) => {
                     let (conditions, memory) = (Conditions::new(subject, eval_context), memory.take());
                     let memory = memory.unwrap_or_default();
-                    Side::BySchema(Members::new((snapshot, program), asked, conditions, meter, memory))
+                    Side::BySchema(Members::new((snapshot, program), checked, conditions, meter, memory))
                 }
             },
             groups: Groups::Unknown,
@@ -179,8 +181,8 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
             let (mut ends, mut grant) = (false, None);
             self.by_grants(scratch, Order::AsStored, |row, joined| {
                 ends |= row.end.is_some();
-                let held = snapshot.holds(row.role, &resource.object_type, permission);
-                let by_grant = joined.and(held.into()).and(before(row.end, clock).into());
+                let in_role = snapshot.holds(row.role, &resource.object_type, permission);
+                let by_grant = joined.and(in_role.into()).and(before(row.end, clock).into());
                 // An allow always comes from a single certain grant, regardless of the grants visited before it.
                 grant = by_grant.is_yes().then_some(row.handle);
                 value = std::mem::take(&mut value).or(by_grant);
@@ -247,7 +249,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
             Subject::Object(_) | Subject::Userset { .. } | Subject::Wildcard(_) => None,
         };
         let itself = itself.map(|relation| NodeKey { relation, object });
-        members.switch_subject(CheckedSubject { subject: itself.or(self.asked.subject), ..self.asked });
+        members.switch_subject(CheckedSubject { subject: itself.or(self.checked.subject), ..self.checked });
         let value = members.item(object, item)?;
         self.grant = members.grant.take();
         Ok(value)
@@ -294,17 +296,17 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         mut visit: impl FnMut(GrantRow, Value) -> bool,
     ) -> Result<(), Error> {
         let (snapshot, Scratch { subjects, scopes, .. }) = (self.snapshot, scratch);
-        let (asked, reading) = (self.asked, (snapshot, order));
-        let ends = (self.object.map(NodeKey::object), Targets::GrantsOf(asked));
+        let (checked, reading) = (self.checked, (snapshot, order));
+        let ends = (self.object.map(NodeKey::object), Targets::GrantsOf(checked));
         match &mut self.side {
             Side::Plain(meter) => {
                 if self.groups == Groups::Unknown || order == Order::ByName {
                     self.groups =
-                        if subjects.groups(reading, asked, meter)? { Groups::Walked } else { Groups::TooMany };
+                        if subjects.groups(reading, checked, meter)? { Groups::Walked } else { Groups::TooMany };
                 }
                 scopes.ancestors(reading, ends, meter, |edge| edge.certainty.into())?;
                 if self.groups == Groups::TooMany {
-                    subjects.finish_groups(reading, (asked, Targets::GrantsOn(&scopes.nodes)), meter)?;
+                    subjects.finish_groups(reading, (checked, Targets::GrantsOn(&scopes.nodes)), meter)?;
                     if !subjects.is_partial {
                         self.groups = Groups::Walked;
                     }
@@ -354,7 +356,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
                 // Membership through a permission is explained separately. The subject of `members` may be a placeholder
                 // without a name.
                 way if way.is_empty() => {
-                    self.asked.subject.into_iter().filter(|own| *own != node).chain([node]).collect()
+                    self.checked.subject.into_iter().filter(|own| *own != node).chain([node]).collect()
                 }
                 way => way,
             },
@@ -407,52 +409,6 @@ pub(crate) fn require_listed_by_role<S: Snapshot>(
     Err(Error::PermissionUnknown { object_type: object_type.clone(), permission: permission.clone() })
 }
 
-/// The order in which relationships are followed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
-    /// Storage order, which is arbitrary.
-    AsStored,
-    /// Sorted by the name of the other end, for human-readable output.
-    ByName,
-}
-
-impl Order {
-    pub(crate) fn apply<S: Snapshot>(
-        self,
-        snapshot: &S,
-        edges: impl Iterator<Item = Edge>,
-    ) -> impl Iterator<Item = Edge> {
-        match self {
-            Self::AsStored => Ordered::AsStored(edges),
-            Self::ByName => Ordered::ByName(by_name(snapshot, edges.collect())),
-        }
-    }
-}
-
-#[cold]
-fn by_name<S: Snapshot>(snapshot: &S, mut edges: Vec<Edge>) -> std::vec::IntoIter<Edge> {
-    edges.sort_by_cached_key(|edge| snapshot.name(edge.node));
-    edges.into_iter()
-}
-
-/// Relationships in an [`Order`]. A chain of the two iterators would be several times as large, and checks move it.
-enum Ordered<I> {
-    AsStored(I),
-    ByName(std::vec::IntoIter<Edge>),
-}
-
-impl<I: Iterator<Item = Edge>> Iterator for Ordered<I> {
-    type Item = Edge;
-
-    #[inline]
-    fn next(&mut self) -> Option<Edge> {
-        match self {
-            Self::AsStored(edges) => edges.next(),
-            Self::ByName(edges) => edges.next(),
-        }
-    }
-}
-
 /// Calls `visit` with each grant for which both the subject and the scope were reached, and the certainty of the
 /// connection, until `visit` returns true.
 ///
@@ -469,7 +425,7 @@ fn meet<S: Snapshot>(
     let counts = scopes.nodes.iter().map(|scope| snapshot.grants_on_count(scope.object));
     let on_scopes: usize = counts.map(|count| if is_searched(count) { searches } else { count }).sum();
     let of_subjects = || subjects.nodes.iter().map(|subject| snapshot.grants_of_count(*subject)).sum::<usize>();
-    let mut look = |row: Option<GrantRow>| -> Result<bool, Error> {
+    let mut visit_grant = |row: Option<GrantRow>| -> Result<bool, Error> {
         meter.visit()?;
         let Some(row) = row else { return Ok(false) };
         let ends = subjects.value(row.subject).and(scopes.value(NodeKey::object(row.scope)));
@@ -483,7 +439,7 @@ fn meet<S: Snapshot>(
     if searches <= wide.max(on_scopes) && of_subjects() <= on_scopes {
         for subject in &subjects.nodes {
             for row in snapshot.grants_of(*subject) {
-                if look(Some(row))? {
+                if visit_grant(Some(row))? {
                     return Ok(());
                 }
             }
@@ -492,7 +448,7 @@ fn meet<S: Snapshot>(
     }
     for scope in &scopes.nodes {
         let grantees = is_searched(snapshot.grants_on_count(scope.object)).then_some(subjects.nodes.as_slice());
-        if each_grant_on(snapshot, scope.object, grantees, &mut look)? {
+        if each_grant_on(snapshot, scope.object, grantees, &mut visit_grant)? {
             break;
         }
     }

@@ -30,11 +30,13 @@ mod expand;
 mod explain;
 mod granted;
 mod joined;
+mod key;
 mod key_binding;
 mod lookup;
 mod members;
 mod memo;
 pub mod memory;
+mod order;
 mod permissions;
 mod program;
 mod reasons;
@@ -47,21 +49,23 @@ mod walk;
 
 pub use bounds::Bounds;
 pub use budget::{Budget, Error};
-pub use check::{EvaluationContext, Outcome, Query, check, check_by_name, check_with};
+pub use check::{Outcome, Query, check, check_by_name, check_with};
+pub use conditions::EvaluationContext;
 pub use covers::{covers, covers_by};
 pub use expand::{Expanded, Parts, expand};
 pub use explain::{Explanation, Path, explain};
 pub use joined::{locked, subject_locked};
+pub use key::{RelationKey, TypeKey};
 pub use key_binding::{KeyBinding, key_binding};
 pub use lookup::{
     DependencySet, IdList, ResourceCandidates, ResourceQuery, SubjectCandidates, SubjectQuery, Verdict, check_anyone,
     check_resources, check_subjects, resource_candidates, subject_candidates, wildcard_exceptions,
 };
-pub use permissions::{Held, permissions};
+pub use permissions::{EffectivePermissions, permissions};
 pub use program::{Keys, Program};
 pub use snapshot::{
-    Edge, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, PREFETCH, QualifierKey, RelationKey, RoleKey,
-    Scored, Snapshot, TypeKey,
+    Edge, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, PREFETCH, QualifierKey, RoleKey, Scored,
+    Snapshot,
 };
 pub use trace::{CaveatStep, Step, StepAnswer, StepKind, Traced, trace};
 pub use walk::Scratch;

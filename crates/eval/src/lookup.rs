@@ -20,8 +20,8 @@ use portcullis_model::{
 };
 
 use crate::budget::{Budget, Error, Meter};
-use crate::check::EvaluationContext;
 use crate::climb::{Choices, Climb, Goal};
+use crate::conditions::EvaluationContext;
 use crate::joined::{Evaluator, require_listed_by_role};
 use crate::members::{CheckedSubject, UNKNOWN};
 use crate::program::Program;
@@ -179,8 +179,8 @@ fn check_each_resource<S: Snapshot>(
     let mut joined = Evaluator::new(snapshot, (subject, first), eval_context, budget);
     joined.reserve(resources.len());
     let (item, mut verdicts) = (joined.item(query.permission), Vec::with_capacity(resources.len()));
-    for (nth, resource) in resources.iter().enumerate() {
-        joined.switch_resource(resource, hints.get(nth).copied().unwrap_or(UNKNOWN));
+    for (index, resource) in resources.iter().enumerate() {
+        joined.switch_resource(resource, hints.get(index).copied().unwrap_or(UNKNOWN));
         let mut value = joined.value_of(&mut scratch, item, query.permission)?;
         if let Some(scope) = query.within.filter(|_| !value.is_no()) {
             value = value.and(joined.is_within(&mut scratch, scope, budget)?);

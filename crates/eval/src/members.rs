@@ -19,10 +19,11 @@ use portcullis_schema::Mode;
 
 use crate::bounds::Bounds;
 use crate::budget::{Error, Meter};
-use crate::conditions::{Conditions, Held};
+use crate::conditions::{Conditions, EdgeValidity};
+use crate::key::RelationKey;
 use crate::memo::Memo;
 use crate::program::{Arrow, Expr, ItemKey, Kind, Leads, Program};
-use crate::snapshot::{Edge, GrantHandle, NodeKey, ObjectKey, RelationKey, Snapshot};
+use crate::snapshot::{Edge, GrantHandle, NodeKey, ObjectKey, Snapshot};
 use crate::value::Value;
 use crate::walk::{self, Reached};
 use wide::Climbs;
@@ -54,7 +55,7 @@ impl CheckedSubject {
 pub(crate) struct Members<'a, 'b, S> {
     pub(crate) snapshot: &'a S,
     pub(crate) program: &'a Program,
-    pub(crate) asked: CheckedSubject,
+    pub(crate) checked: CheckedSubject,
     pub(crate) conditions: Conditions<'a>,
     pub(crate) meter: Meter<'b>,
     /// The last grant that made the term `granted` hold.
@@ -94,7 +95,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     #[inline]
     pub(crate) fn new(
         (snapshot, program): (&'a S, &'a Program),
-        asked: CheckedSubject,
+        checked: CheckedSubject,
         conditions: Conditions<'a>,
         meter: Meter<'b>,
         mut memory: Box<Memory>,
@@ -105,7 +106,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         Self {
             snapshot,
             program,
-            asked,
+            checked,
             conditions,
             meter,
             grant: None,
@@ -123,9 +124,9 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     }
 
     /// Switches to another subject, or to the same subject under another key.
-    pub(crate) fn switch_subject(&mut self, asked: CheckedSubject) {
-        if self.asked != asked {
-            self.asked = asked;
+    pub(crate) fn switch_subject(&mut self, checked: CheckedSubject) {
+        if self.checked != checked {
+            self.checked = checked;
             self.groups = Groups::NotCollected;
             self.memory.known.clear();
             self.memory.climbs.clear();
@@ -134,7 +135,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
 
     /// Returns whether `node`, the subject of a relationship or grant, is or contains the subject being checked.
     pub(crate) fn is_in(&mut self, node: NodeKey) -> Result<Value, Error> {
-        if self.asked.nodes().any(|asked| asked == node) {
+        if self.checked.nodes().any(|checked| checked == node) {
             return Ok(Value::YES);
         }
         if node.relation == RelationKey::NONE {
@@ -150,7 +151,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     pub(crate) fn item(&mut self, object: ObjectKey, key: ItemKey) -> Result<Value, Error> {
         let item = self.program.item(key);
         let node = NodeKey { relation: item.name, object };
-        if self.asked.subject == Some(node) {
+        if self.checked.subject == Some(node) {
             return Ok(Value::YES);
         }
         match item.kind {
@@ -163,18 +164,20 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         if let Some(value) = self.memory.known.get(question) {
             return Ok(value.clone());
         }
-        if let Some(place) = self.memory.path.iter().position(|asked| *asked == question) {
-            if place < self.excluded_at {
+        if let Some(index) = self.memory.path.iter().position(|checked| *checked == question) {
+            if index < self.excluded_at {
                 return Err(Error::ExclusionCycle);
             }
-            self.depends_on = self.depends_on.min(place);
+            self.depends_on = self.depends_on.min(index);
             return Ok(Value::NO);
         }
-        let place = self.memory.path.len();
+        let index = self.memory.path.len();
         let others = std::mem::replace(&mut self.depends_on, usize::MAX);
         self.memory.path.push(question);
         let value = match &item.kind {
-            Kind::Permission(expr) if self.asked.subject.is_some_and(|own| self.snapshot.is_disallowed(node, own)) => {
+            Kind::Permission(expr)
+                if self.checked.subject.is_some_and(|own| self.snapshot.is_disallowed(node, own)) =>
+            {
                 self.expr(object, expr).map(|computed| computed.or(Bounds::MAYBE.into()))
             }
             Kind::Permission(expr) => self.expr(object, expr),
@@ -182,7 +185,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             Kind::Relation(leads) => self.relation(node, *leads),
         }?;
         self.memory.path.pop();
-        if self.depends_on >= place {
+        if self.depends_on >= index {
             if !item.wavers {
                 self.memory.known.add(question, value.clone());
             }
@@ -227,7 +230,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     /// Returns whether the subject is a direct subject of a relation, or a member of one of its usersets.
     fn relation(&mut self, node: NodeKey, leads: Leads) -> Result<Value, Error> {
         let mut value = Value::NO;
-        for subject in self.asked.nodes() {
+        for subject in self.checked.nodes() {
             self.meter.visit()?;
             for edge in self.snapshot.between(node, subject) {
                 value = value.or(self.conditions.evaluate(self.snapshot, &edge));
@@ -238,19 +241,19 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         }
         let is_collected = leads == Leads::ToGroups && self.collected()?;
         let groups = if is_collected { self.memory.reached.nodes.len() } else { usize::MAX };
-        for (nth, edge) in self.snapshot.usersets_in(node).enumerate() {
+        for (index, edge) in self.snapshot.usersets_in(node).enumerate() {
             // If the list is longer than the subject's list of groups, stop scanning it and probe for each group
             // instead.
-            if nth == groups {
+            if index == groups {
                 return self.among_groups(node, value);
             }
-            if !is_collected && self.meter.is_wide(nth) {
-                return self.join(List::Usersets(node), nth, value);
+            if !is_collected && self.meter.is_wide(index) {
+                return self.join(List::Usersets(node), index, value);
             }
             self.meter.visit()?;
-            let held = self.conditions.evaluate(self.snapshot, &edge);
-            if !held.is_no() {
-                value = value.or(held.and(self.is_in(edge.node)?));
+            let validity = self.conditions.evaluate(self.snapshot, &edge);
+            if !validity.is_no() {
+                value = value.or(validity.and(self.is_in(edge.node)?));
             }
             if value.is_yes() {
                 break;
@@ -265,8 +268,8 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             let group = self.memory.reached.nodes[position];
             self.meter.visit()?;
             for edge in self.snapshot.between(node, group) {
-                let held = self.conditions.evaluate(self.snapshot, &edge);
-                value = value.or(held.and(self.memory.reached.value(group)));
+                let validity = self.conditions.evaluate(self.snapshot, &edge);
+                value = value.or(validity.and(self.memory.reached.value(group)));
             }
             if value.is_yes() {
                 break;
@@ -284,7 +287,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
 
     fn expr_within(&mut self, object: ObjectKey, expr: &Expr) -> Result<Value, Error> {
         match expr {
-            Expr::Itself if self.asked.subject == Some(NodeKey::object(object)) => Ok(Value::YES),
+            Expr::Itself if self.checked.subject == Some(NodeKey::object(object)) => Ok(Value::YES),
             Expr::Nil | Expr::Itself => Ok(Value::NO),
             Expr::Granted(permission) => self.granted(object, permission),
             Expr::Computed(item) => self.item(object, *item),
@@ -323,9 +326,9 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         }
     }
 
-    /// Evaluates an arrow from its `nth` step on, over the objects that the step leads to.
-    fn arrow(&mut self, object: ObjectKey, arrow: &Arrow, nth: usize) -> Result<Value, Error> {
-        let Some((relation, mode)) = arrow.steps.get(nth) else {
+    /// Evaluates an arrow from its `index` step on, over the objects that the step leads to.
+    fn arrow(&mut self, object: ObjectKey, arrow: &Arrow, index: usize) -> Result<Value, Error> {
+        let Some((relation, mode)) = arrow.steps.get(index) else {
             let item = self.program.item_of(self.snapshot.type_of(object), arrow.target);
             return item.map_or(Ok(Value::NO), |item| self.item(object, item));
         };
@@ -336,12 +339,12 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
                 let mut value = Value::NO;
                 for (done, edge) in edges {
                     if self.meter.is_wide(done) {
-                        return self.join(List::Arrow(node, arrow, nth), done, value);
+                        return self.join(List::Arrow(node, arrow, index), done, value);
                     }
                     self.meter.visit()?;
-                    let held = self.conditions.evaluate(snapshot, &edge);
-                    if !held.is_no() {
-                        value = value.or(held.and(self.beyond(&edge, arrow, nth)?));
+                    let validity = self.conditions.evaluate(snapshot, &edge);
+                    if !validity.is_no() {
+                        value = value.or(validity.and(self.beyond(&edge, arrow, index)?));
                     }
                     if value.is_yes() {
                         break;
@@ -359,7 +362,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
                     if all.is_no() && self.meter.is_wide(done) {
                         break;
                     }
-                    let (Held { is_there, caveat }, rest) = self.follow(&edge, arrow, nth)?;
+                    let (EdgeValidity { is_there, caveat }, rest) = self.follow(&edge, arrow, index)?;
                     let holds = caveat.and(rest);
                     all = all.and(holds.clone().or(Value::YES.without(is_there.into())));
                     some = some.or(holds.and(is_there.into()));
@@ -370,19 +373,19 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     }
 
     /// Evaluates a relationship and, unless it fails, the rest of the arrow on its subject.
-    fn follow(&mut self, edge: &Edge, arrow: &Arrow, nth: usize) -> Result<(Held, Value), Error> {
+    fn follow(&mut self, edge: &Edge, arrow: &Arrow, index: usize) -> Result<(EdgeValidity, Value), Error> {
         self.meter.visit()?;
-        let held = self.conditions.held(self.snapshot, edge);
-        if held.clone().value().is_no() {
-            return Ok((held, Value::NO));
+        let validity = self.conditions.validity(self.snapshot, edge);
+        if validity.clone().value().is_no() {
+            return Ok((validity, Value::NO));
         }
-        Ok((held, self.beyond(edge, arrow, nth)?))
+        Ok((validity, self.beyond(edge, arrow, index)?))
     }
 
     /// Evaluates the rest of an arrow on the subject of a relationship. For a userset, the arrow continues from its
     /// object.
-    fn beyond(&mut self, edge: &Edge, arrow: &Arrow, nth: usize) -> Result<Value, Error> {
-        self.deeper(|members| members.arrow(edge.node.object, arrow, nth + 1))
+    fn beyond(&mut self, edge: &Edge, arrow: &Arrow, index: usize) -> Result<Value, Error> {
+        self.deeper(|members| members.arrow(edge.node.object, arrow, index + 1))
     }
 
     fn deeper(&mut self, ask: impl FnOnce(&mut Self) -> Result<Value, Error>) -> Result<Value, Error> {
@@ -398,7 +401,7 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
         if self.groups == Groups::NotCollected {
             let (snapshot, conditions) = (self.snapshot, &mut self.conditions);
             let evaluate = |edge: &Edge| conditions.evaluate(snapshot, edge);
-            let (starts, reached, meter) = (self.asked.nodes(), &mut self.memory.reached, &mut self.meter);
+            let (starts, reached, meter) = (self.checked.nodes(), &mut self.memory.reached, &mut self.meter);
             let max = meter.groups_max();
             let all = match self.program.groups() {
                 // Most schemas have one kind of group.

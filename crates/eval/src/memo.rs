@@ -20,18 +20,18 @@ pub(crate) struct Memo {
     questions: Vec<Subproblem>,
     answers: Vec<Value>,
     /// An index into `questions`, built once there are too many to scan.
-    places: HashMap<Subproblem, usize, FixedState>,
+    indexes: HashMap<Subproblem, usize, FixedState>,
 }
 
 impl Memo {
     #[inline]
     pub(crate) fn get(&self, question: Subproblem) -> Option<&Value> {
-        let place = if self.questions.len() <= SCAN_MAX {
+        let index = if self.questions.len() <= SCAN_MAX {
             self.questions.iter().position(|known| *known == question)
         } else {
-            self.places.get(&question).copied()
+            self.indexes.get(&question).copied()
         };
-        place.map(|place| &self.answers[place])
+        index.map(|index| &self.answers[index])
     }
 
     /// Adds the result of a subproblem that is not cached yet.
@@ -40,9 +40,9 @@ impl Memo {
         self.answers.push(answer);
         match self.questions.len() {
             few if few <= SCAN_MAX => {}
-            few if few == SCAN_MAX + 1 => self.places.extend(self.questions.iter().copied().zip(0..)),
+            few if few == SCAN_MAX + 1 => self.indexes.extend(self.questions.iter().copied().zip(0..)),
             many => {
-                self.places.insert(question, many - 1);
+                self.indexes.insert(question, many - 1);
             }
         }
     }
@@ -50,7 +50,7 @@ impl Memo {
     /// Makes room for `count` further results.
     pub(crate) fn reserve(&mut self, count: usize) {
         if count > SCAN_MAX {
-            self.places.reserve(count);
+            self.indexes.reserve(count);
         }
     }
 
@@ -58,7 +58,7 @@ impl Memo {
     pub(crate) fn clear(&mut self) {
         self.questions.clear();
         self.answers.clear();
-        self.places.clear();
+        self.indexes.clear();
     }
 }
 

@@ -13,10 +13,10 @@ use portcullis_model::{
 use portcullis_schema::Schema;
 
 use crate::bounds::Bounds;
+use crate::key::{RelationKey, TypeKey};
 use crate::program::{Keys, Program};
 use crate::snapshot::{
-    Edge, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, QualifierKey, RelationKey, RoleKey, Scored,
-    Snapshot, TypeKey,
+    Edge, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, QualifierKey, RoleKey, Scored, Snapshot,
 };
 
 /// One item of tenant data.
@@ -191,11 +191,11 @@ impl Memory {
 
     fn qualifier_key(&mut self, qualifier: &Qualifier) -> QualifierKey {
         let known = self.qualifiers.iter().position(|known| known == qualifier);
-        let place = known.unwrap_or_else(|| {
+        let index = known.unwrap_or_else(|| {
             self.qualifiers.push(qualifier.clone());
             self.qualifiers.len() - 1
         });
-        QualifierKey(NonZeroU32::MIN.saturating_add(number(place)))
+        QualifierKey(NonZeroU32::MIN.saturating_add(number(index)))
     }
 
     fn node(&mut self, subject: &Subject) -> NodeKey {

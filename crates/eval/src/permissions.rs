@@ -7,16 +7,16 @@ use portcullis_model::{Object, PermissionName, Subject};
 
 use crate::bounds::Bounds;
 use crate::budget::{Budget, Error};
-use crate::check::EvaluationContext;
-use crate::conditions::before;
-use crate::joined::{Evaluator, Order};
+use crate::conditions::{EvaluationContext, before};
+use crate::joined::Evaluator;
+use crate::order::Order;
 use crate::snapshot::{RoleKey, Snapshot};
 use crate::value::Value;
 use crate::walk::Scratch;
 
 /// The permissions that a subject has on a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct EffectivePermissions {
     /// The permissions that are certainly or possibly held, sorted. Covers those in the schema and those that roles
     /// list for the type.
     pub permissions: Vec<(PermissionName, Bounds)>,
@@ -35,7 +35,7 @@ pub fn permissions<'a, S: Snapshot>(
     resource: &'a Object,
     eval_context: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
-) -> Result<Held, Error> {
+) -> Result<EffectivePermissions, Error> {
     let eval_context = eval_context.into();
     let mut joined = Evaluator::new(snapshot, (subject, resource), eval_context, budget);
     let mut scratch = Scratch::default();
@@ -55,7 +55,8 @@ pub fn permissions<'a, S: Snapshot>(
     };
     let object_type = &resource.object_type;
     let mut all = any(&|role| snapshot.holds_all(role, object_type)).without(locked.clone());
-    let mut held = Held { permissions: Vec::new(), conditional: Vec::new(), all: Bounds::NO, visited: 0 };
+    let mut effective =
+        EffectivePermissions { permissions: Vec::new(), conditional: Vec::new(), all: Bounds::NO, visited: 0 };
     let mut names: BTreeSet<PermissionName> = snapshot.named_permissions(object_type).into_iter().collect();
     let definition = snapshot.program().and_then(|program| program.schema().definition(object_type));
     names.extend(definition.iter().flat_map(|definition| definition.permissions()).map(|one| one.name.clone()));
@@ -72,11 +73,11 @@ pub fn permissions<'a, S: Snapshot>(
             return Err(failure);
         }
         if value.is_conditional() {
-            held.conditional.extend(value.missing.map(|missing| (name, (*missing).clone())));
+            effective.conditional.extend(value.missing.map(|missing| (name, (*missing).clone())));
         } else if !value.is_no() {
-            held.permissions.push((name, value.bounds()));
+            effective.permissions.push((name, value.bounds()));
         }
     }
-    (held.all, held.visited) = (all.held(), joined.visited());
-    Ok(held)
+    (effective.all, effective.visited) = (all.definite_bounds(), joined.visited());
+    Ok(effective)
 }

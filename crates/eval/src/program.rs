@@ -6,7 +6,7 @@ use foldhash::fast::FixedState;
 use portcullis_model::{CaveatName, Permission, TypeName};
 use portcullis_schema::{Expression, Member, Mode, Schema, SubjectKind};
 
-use crate::snapshot::{RelationKey, TypeKey};
+use crate::key::{RelationKey, TypeKey};
 
 /// Interns names as numeric keys. A name keeps its key as long as any snapshot refers to it.
 pub trait Keys {
@@ -138,9 +138,9 @@ impl Program {
                 of_type.push((name, item));
             }
             of_type.sort_unstable();
-            let place = object_type.0 as usize;
-            program.by_type.resize(program.by_type.len().max(place + 1), Vec::new());
-            program.by_type[place] = of_type;
+            let index = object_type.0 as usize;
+            program.by_type.resize(program.by_type.len().max(index + 1), Vec::new());
+            program.by_type[index] = of_type;
         }
         let mut next = 0;
         for definition in schema.definitions() {
@@ -172,7 +172,7 @@ impl Program {
     #[inline]
     pub(crate) fn item_of(&self, object_type: TypeKey, name: RelationKey) -> Option<ItemKey> {
         let items = self.by_type.get(object_type.0 as usize)?;
-        items.binary_search_by_key(&name, |(known, _)| *known).ok().map(|place| items[place].1)
+        items.binary_search_by_key(&name, |(known, _)| *known).ok().map(|index| items[index].1)
     }
 
     /// Looks up a relation or permission of a type by name.
@@ -261,7 +261,7 @@ impl Program {
             Expression::Nil => Expr::Nil,
             Expression::SelfObject => Expr::Itself,
             Expression::Granted => Expr::Granted(Box::new(owner.0.clone())),
-            Expression::Computed(name) => Expr::Computed(self.place(owner.1, name.as_str())),
+            Expression::Computed(name) => Expr::Computed(self.index(owner.1, name.as_str())),
             Expression::Arrow(arrow) => Expr::Arrow(Arrow {
                 steps: arrow
                     .steps
@@ -322,7 +322,7 @@ impl Program {
         for definition in self.schema.definitions() {
             let object_type = self.types[definition.name()];
             for relation in definition.relations() {
-                let subjects = &mut all[self.place(object_type, relation.name.as_str()).0 as usize];
+                let subjects = &mut all[self.index(object_type, relation.name.as_str()).0 as usize];
                 for subject in &relation.subjects {
                     let end = match &subject.kind {
                         SubjectKind::Userset(name) => self.names[name.as_str()],
@@ -338,7 +338,7 @@ impl Program {
     }
 
     /// Returns the key of a relation or permission that a valid schema refers to.
-    fn place(&self, object_type: TypeKey, name: &str) -> ItemKey {
+    fn index(&self, object_type: TypeKey, name: &str) -> ItemKey {
         self.item_of(object_type, self.names[name]).expect("INVARIANT: a schema names only what it defines")
     }
 }

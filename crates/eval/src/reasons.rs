@@ -11,10 +11,11 @@ use portcullis_schema::Mode;
 
 use crate::budget::Error;
 use crate::explain::{allow_steps, describe, path_over};
-use crate::joined::Order;
+use crate::key::RelationKey;
 use crate::members::{List, Members};
+use crate::order::Order;
 use crate::program::{Arrow, Expr, ItemKey, Kind};
-use crate::snapshot::{Edge, NodeKey, ObjectKey, RelationKey, Snapshot};
+use crate::snapshot::{Edge, NodeKey, ObjectKey, Snapshot};
 use crate::value::Value;
 use crate::walk::{Reached, Targets};
 
@@ -124,8 +125,8 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
         }
         let snapshot = self.members.snapshot;
         let mut scopes = Reached::default();
-        let Members { conditions, meter, asked, .. } = &mut *self.members;
-        let ends = (Some(NodeKey::object(object)), Targets::GrantsOf(*asked));
+        let Members { conditions, meter, checked, .. } = &mut *self.members;
+        let ends = (Some(NodeKey::object(object)), Targets::GrantsOf(*checked));
         scopes.ancestors((snapshot, Order::ByName), ends, meter, |edge| conditions.evaluate(snapshot, edge))?;
         for (row, _) in rows {
             if self.is_full() {
@@ -134,7 +135,8 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
             let groups = self.members.path_to(row.subject);
             // Only plain groups have a chain. Any other userset is explained like a permission.
             let item = self.members.program.item_of(snapshot.type_of(row.subject.object), row.subject.relation);
-            if let Some(item) = item.filter(|_| groups.is_empty() && self.members.asked.subject != Some(row.subject)) {
+            if let Some(item) = item.filter(|_| groups.is_empty() && self.members.checked.subject != Some(row.subject))
+            {
                 self.item(row.subject.object, &snapshot.name(row.subject), item, depth + 1)?;
             }
             for step in allow_steps(&path_over(snapshot, permission, &groups, &scopes, &row), describe(snapshot, &row))
@@ -145,9 +147,9 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
         Ok(())
     }
 
-    fn arrow(&mut self, object: ObjectKey, arrow: &Arrow, nth: usize, depth: usize) -> Result<(), Error> {
+    fn arrow(&mut self, object: ObjectKey, arrow: &Arrow, index: usize, depth: usize) -> Result<(), Error> {
         let snapshot = self.members.snapshot;
-        let Some((relation, mode)) = arrow.steps.get(nth) else {
+        let Some((relation, mode)) = arrow.steps.get(index) else {
             let item = self.members.program.item_of(snapshot.type_of(object), arrow.target);
             let name = snapshot.name(NodeKey { relation: arrow.target, object });
             return match item {
@@ -157,7 +159,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
         };
         let from = NodeKey { relation: *relation, object };
         let max = if *mode == Mode::Any { self.max } else { usize::MAX };
-        let (edges, has_omitted) = self.members.shown(List::Arrow(from, arrow, nth), max)?;
+        let (edges, has_omitted) = self.members.shown(List::Arrow(from, arrow, index), max)?;
         if has_omitted {
             let step =
                 format!("{} leads to over {max} objects; those that give no access are omitted", snapshot.name(from));
@@ -170,7 +172,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
             let to = snapshot.name(NodeKey::object(edge.node.object));
             let step = format!("{} leads to {to}{}", snapshot.name(from), self.qualified(&edge));
             self.say(depth, &step);
-            self.arrow(edge.node.object, arrow, nth + 1, depth + 1)?;
+            self.arrow(edge.node.object, arrow, index + 1, depth + 1)?;
         }
         Ok(())
     }
@@ -178,7 +180,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
     fn relation(&mut self, node: NodeKey, value: &Value, depth: usize) -> Result<(), Error> {
         let snapshot = self.members.snapshot;
         let (usersets, _) = self.members.shown(List::Usersets(node), self.max)?;
-        let objects = self.members.asked.nodes().filter(|subject| subject.relation == RelationKey::NONE);
+        let objects = self.members.checked.nodes().filter(|subject| subject.relation == RelationKey::NONE);
         let edges = objects.flat_map(|subject| snapshot.between(node, subject)).chain(usersets);
         for edge in Order::ByName.apply(snapshot, edges) {
             if self.is_full() || self.members.is_in(edge.node)?.is_no() {

@@ -46,7 +46,8 @@ use portcullis_schema::{Problems, compile};
 
 use crate::bounds::Bounds;
 use crate::budget::{Budget, Error};
-use crate::check::{EvaluationContext, Outcome, Query, check};
+use crate::check::{Outcome, Query, check};
+use crate::conditions::EvaluationContext;
 use crate::covers::covers;
 use crate::expand::{Expanded, Parts, expand};
 use crate::explain::explain;
@@ -100,7 +101,7 @@ pub enum ArgumentError {
 /// Runs a script and returns it with the actual output filled in. `load` builds a snapshot from all facts so far.
 pub fn play<S: Snapshot>(script: &str, load: impl Fn(&[Fact]) -> S) -> Result<String, PlayError> {
     let mut stage =
-        ScriptState { clock: None, context: None, limits: Limits::default(), facts: Vec::new(), world: load(&[]) };
+        ScriptState { clock: None, context: None, limits: Limits::default(), facts: Vec::new(), fixture: load(&[]) };
     let (mut played, mut schema) = (String::new(), String::new());
     for (number, line) in (1..).zip(script.lines()) {
         if let Some(text) = line.strip_prefix('|') {
@@ -115,7 +116,7 @@ pub fn play<S: Snapshot>(script: &str, load: impl Fn(&[Fact]) -> S) -> Result<St
             let compiled =
                 compiled.map_err(|problems| PlayError::Word { line: number - 1, source: spoilt(problems) })?;
             stage.facts.push(Fact::Schema(compiled));
-            stage.world = load(&stage.facts);
+            stage.fixture = load(&stage.facts);
         }
         // Indented lines are the output of an earlier query, which is regenerated.
         if line.starts_with("  ") {
@@ -130,7 +131,7 @@ pub fn play<S: Snapshot>(script: &str, load: impl Fn(&[Fact]) -> S) -> Result<St
             Err(LineError::Word(source)) => return Err(PlayError::Word { line: number, source }),
         }
         if stage.facts.len() > known {
-            stage.world = load(&stage.facts);
+            stage.fixture = load(&stage.facts);
         }
         played.push('\n');
     }
@@ -143,7 +144,7 @@ struct ScriptState<S> {
     context: Option<Context>,
     limits: Limits,
     facts: Vec<Fact>,
-    world: S,
+    fixture: S,
 }
 
 /// The budget for subsequent queries.
@@ -217,12 +218,14 @@ impl<S: Snapshot> ScriptState<S> {
         let answered = match (question, words) {
             ("lookup", [subject, resource]) => {
                 let (subject, resource): (Subject, Object) = (subject.parse()?, resource.parse()?);
-                permissions(&self.world, &subject, &resource, now, &budget).map(|held| {
+                permissions(&self.fixture, &subject, &resource, now, &budget).map(|effective| {
                     let mut names: Vec<String> =
-                        held.permissions.iter().map(|(name, bounds)| format!("{name}{}", mark(*bounds))).collect();
-                    names.extend(held.conditional.iter().map(|(name, missing)| format!("{name} ({})", list(missing))));
-                    if held.all.upper {
-                        names.push(format!("*{}", mark(held.all)));
+                        effective.permissions.iter().map(|(name, bounds)| format!("{name}{}", mark(*bounds))).collect();
+                    names.extend(
+                        effective.conditional.iter().map(|(name, missing)| format!("{name} ({})", list(missing))),
+                    );
+                    if effective.all.upper {
+                        names.push(format!("*{}", mark(effective.all)));
                     }
                     if names.is_empty() { "nothing".to_owned() } else { names.join(", ") }
                 })
@@ -231,9 +234,9 @@ impl<S: Snapshot> ScriptState<S> {
                 let (subject, permission, resource) = (subject.parse()?, permission.parse()?, resource.parse()?);
                 let query = Query { subject: &subject, permission: &permission, resource: &resource };
                 if question == "check" {
-                    check(&self.world, query, now, &budget).map(|outcome| decision(&outcome))
+                    check(&self.fixture, query, now, &budget).map(|outcome| decision(&outcome))
                 } else {
-                    explain(&self.world, query, now, &budget).map(|explained| {
+                    explain(&self.fixture, query, now, &budget).map(|explained| {
                         let mut answer = decision(&explained.outcome);
                         for step in &explained.steps {
                             let _ = write!(answer, "\n  {step}");
@@ -248,17 +251,18 @@ impl<S: Snapshot> ScriptState<S> {
             ("trace", [subject, permission, resource]) => {
                 let (subject, permission, resource) = (subject.parse()?, permission.parse()?, resource.parse()?);
                 let query = Query { subject: &subject, permission: &permission, resource: &resource };
-                trace(&self.world, query, now, &budget)
+                trace(&self.fixture, query, now, &budget)
                     .map(|traced| format!("{}\n{}", decision(&traced.outcome), step(&traced.step, 1)))
             }
             ("covers", [subject, role, scope]) => {
                 let (subject, role, scope) = (subject.parse()?, role.parse()?, scope.parse()?);
-                covers(&self.world, &subject, &role, &scope, now, &budget).map(|held| verdict(held).to_owned())
+                covers(&self.fixture, &subject, &role, &scope, now, &budget)
+                    .map(|effective| verdict(effective).to_owned())
             }
             ("deputy", [key, purpose]) => {
                 let PermissionPattern::One(purpose) = purpose.parse()? else { return Err(LineError::Unclear) };
                 let clock = self.clock.ok_or(LineError::Unclear)?;
-                Ok(key_binding(&self.world, &key.parse()?, &purpose, clock).map_or(
+                Ok(key_binding(&self.fixture, &key.parse()?, &purpose, clock).map_or(
                     "nobody".to_owned(),
                     |key_binding| {
                         let KeyBinding { of, counts, serves, end: _ } = key_binding;
@@ -268,7 +272,7 @@ impl<S: Snapshot> ScriptState<S> {
             }
             ("expand", [permission, resource]) => {
                 let (permission, resource) = (permission.parse()?, resource.parse()?);
-                expand(&self.world, &resource, &permission, &budget)
+                expand(&self.fixture, &resource, &permission, &budget)
                     .map(|expanded| expanded.map_or("no part of the schema".to_owned(), |expanded| tree(&expanded, 0)))
             }
             _ => return Err(LineError::Unclear),

@@ -22,30 +22,12 @@ use portcullis_model::{
     Timestamp, TypeName,
 };
 
+use crate::key::{RelationKey, TypeKey};
 use crate::{Bounds, Program};
 
 /// An interned object. A wildcard such as `user:*` is interned as an object too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey(pub u32);
-
-/// An interned type name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TypeKey(pub u32);
-
-/// An interned relation or permission name. The first few keys are fixed in every snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RelationKey(pub u32);
-
-impl RelationKey {
-    /// No relation: the object itself.
-    pub const NONE: Self = Self(0);
-    /// `parent`, which places an object below another in the hierarchy.
-    pub const PARENT: Self = Self(1);
-    /// `member`, the group membership relation in a tenant without a schema.
-    pub const MEMBER: Self = Self(2);
-    /// The names of the relations with fixed keys, except `NONE`, which has no name.
-    pub const FIXED: [&str; 2] = ["parent", "member"];
-}
 
 /// An object or a userset. Nodes with the same relation sort next to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -11,14 +11,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use portcullis_model::{CaveatName, GrantId, LockId, Permission, Timestamp, Value as Said};
+use portcullis_model::{CaveatName, GrantId, LockId, Permission, Timestamp, Value as ContextValue};
 use portcullis_schema::Mode;
 
 use crate::budget::{Budget, Error};
-use crate::check::{EvaluationContext, Outcome, Query};
-use crate::conditions::{FAILURE, Held, before};
-use crate::joined::{Evaluator, Order};
+use crate::check::{Outcome, Query};
+use crate::conditions::{EdgeValidity, EvaluationContext, FAILURE, before};
+use crate::joined::Evaluator;
 use crate::members::{List, Members};
+use crate::order::Order;
 use crate::program::{Arrow, Expr, ItemKey, Kind};
 use crate::snapshot::{Edge, GrantRow, LockRow, NodeKey, ObjectKey, Snapshot};
 use crate::value::Value;
@@ -96,7 +97,7 @@ pub struct CaveatStep {
     /// The expression, if the schema has the caveat.
     pub expression: Option<String>,
     /// The context that it was evaluated with.
-    pub context: BTreeMap<Arc<str>, Said>,
+    pub context: BTreeMap<Arc<str>, ContextValue>,
     /// The result.
     pub answer: StepAnswer,
 }
@@ -116,8 +117,8 @@ pub fn trace<'a, S: Snapshot>(
     if !value.is_yes() && !joined.names_granted(query.permission) {
         let mut rows = Vec::new();
         joined.by_grants(&mut Scratch::default(), Order::ByName, |row, joined| {
-            let held = snapshot.holds(row.role, &query.resource.object_type, query.permission);
-            let by_grant = joined.and(held.into()).and(before(row.end, eval_context.clock).into());
+            let in_role = snapshot.holds(row.role, &query.resource.object_type, query.permission);
+            let by_grant = joined.and(in_role.into()).and(before(row.end, eval_context.clock).into());
             if !by_grant.is_no() {
                 rows.push((snapshot.grant_id(row.handle), row, by_grant));
             }
@@ -245,12 +246,12 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
         let node = NodeKey { relation: item.name, object };
         let (question, known) = ((object, key), self.known.get(&(object, key)));
         let known = known.filter(|(known, _)| *known == value && !item.wavers).map(|(_, expires)| *expires);
-        let is_asked = self.members.asked.subject == Some(node);
+        let is_checked = self.members.checked.subject == Some(node);
         let is_loop = self.members.is_being_answered(question);
         let mut so_far = StepParts { expires: known.flatten(), ..StepParts::default() };
         self.truncated |= self.left == 0 || self.depth == DEPTH_MAX;
         self.left = self.left.saturating_sub(1);
-        if !self.truncated && !is_asked && !is_loop && known.is_none() {
+        if !self.truncated && !is_checked && !is_loop && known.is_none() {
             self.members.enter(question);
             self.depth += 1;
             let again = match &item.kind {
@@ -369,27 +370,28 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
         object: ObjectKey,
         name: &Arc<str>,
         arrow: &Arrow,
-        nth: usize,
+        index: usize,
         so_far: &mut StepParts,
     ) -> Result<Value, Error> {
         let snapshot = self.members.snapshot;
-        let Some((relation, mode)) = arrow.steps.get(nth) else {
+        let Some((relation, mode)) = arrow.steps.get(index) else {
             let item = self.members.program.item_of(snapshot.type_of(object), arrow.target);
             return item.map_or(Ok(Value::NO), |item| self.below(object, name, item, so_far));
         };
         let (mut any, mut all) = (Value::NO, Value::YES);
-        let list = List::Arrow(NodeKey { relation: *relation, object }, arrow, nth);
+        let list = List::Arrow(NodeKey { relation: *relation, object }, arrow, index);
         let (edges, has_omitted) = self.members.shown(list, if *mode == Mode::Any { STEPS_MAX } else { usize::MAX })?;
         self.has_omitted |= has_omitted;
         for edge in edges {
-            let held = self.look(&edge)?;
-            let leads_there = !held.clone().value().is_no();
+            let validity = self.visit_edge(&edge)?;
+            let leads_there = !validity.clone().value().is_no();
             let to = snapshot.name(NodeKey::object(edge.node.object));
-            let rest = if leads_there { self.arrow(edge.node.object, &to, arrow, nth + 1, so_far)? } else { Value::NO };
+            let rest =
+                if leads_there { self.arrow(edge.node.object, &to, arrow, index + 1, so_far)? } else { Value::NO };
             if !leads_there || !rest.is_no() {
-                self.note(&edge, &held, so_far);
+                self.note(&edge, &validity, so_far);
             }
-            let Held { is_there, caveat } = held;
+            let EdgeValidity { is_there, caveat } = validity;
             let holds = caveat.and(rest);
             any = any.or(holds.clone().and(is_there.into()));
             all = all.and(holds.or(Value::YES.without(is_there.into())));
@@ -406,11 +408,11 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
     fn relation(&mut self, node: NodeKey, so_far: &mut StepParts) -> Result<Value, Error> {
         let snapshot = self.members.snapshot;
         let mut value = Value::NO;
-        for subject in self.members.asked.nodes() {
+        for subject in self.members.checked.nodes() {
             for edge in snapshot.between(node, subject) {
-                let held = self.look(&edge)?;
-                self.note(&edge, &held, so_far);
-                value = value.or(held.value());
+                let validity = self.visit_edge(&edge)?;
+                self.note(&edge, &validity, so_far);
+                value = value.or(validity.value());
             }
         }
         if value.is_yes() {
@@ -423,34 +425,34 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
                 break;
             }
             let item = self.members.program.item_of(snapshot.type_of(edge.node.object), edge.node.relation);
-            let Some(item) = item.filter(|_| self.members.asked.subject != Some(edge.node)) else { continue };
+            let Some(item) = item.filter(|_| self.members.checked.subject != Some(edge.node)) else { continue };
             let is_group = self.members.program.item(item).kind.is_group();
             if is_group && self.members.item(edge.node.object, item)?.is_no() {
                 continue;
             }
-            let held = self.look(&edge)?;
-            let leads_there = !held.clone().value().is_no();
+            let validity = self.visit_edge(&edge)?;
+            let leads_there = !validity.clone().value().is_no();
             let name = snapshot.name(NodeKey::object(edge.node.object));
             let is_in = if leads_there { self.below(edge.node.object, &name, item, so_far)? } else { Value::NO };
             if !leads_there || !is_in.is_no() {
-                self.note(&edge, &held, so_far);
+                self.note(&edge, &validity, so_far);
             }
-            value = value.or(held.value().and(is_in));
+            value = value.or(validity.value().and(is_in));
         }
         Ok(value)
     }
 
     /// Evaluates a relationship and counts the visit.
-    fn look(&mut self, edge: &Edge) -> Result<Held, Error> {
+    fn visit_edge(&mut self, edge: &Edge) -> Result<EdgeValidity, Error> {
         self.members.meter.visit()?;
-        Ok(self.members.conditions.held(self.members.snapshot, edge))
+        Ok(self.members.conditions.validity(self.members.snapshot, edge))
     }
 
     /// Records the caveat of a relationship, and its expiry if the relationship may hold.
-    fn note(&self, edge: &Edge, held: &Held, so_far: &mut StepParts) {
+    fn note(&self, edge: &Edge, validity: &EdgeValidity, so_far: &mut StepParts) {
         let snapshot = self.members.snapshot;
         let Some(qualifier) = edge.qualifier.map(|key| snapshot.qualifier(key)) else { return };
-        if !held.clone().value().is_no() {
+        if !validity.clone().value().is_no() {
             so_far.expires = earliest(so_far.expires, qualifier.expires);
         }
         if let Some(caveat) = &qualifier.caveat {
@@ -466,7 +468,7 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
                 name: caveat.name.clone(),
                 expression,
                 context,
-                answer: step_answer(&held.caveat),
+                answer: step_answer(&validity.caveat),
             });
         }
     }

@@ -89,7 +89,7 @@ impl Value {
     }
 
     /// Returns boolean bounds that treat conditional as no, for callers that need a definite yes.
-    pub(crate) fn held(&self) -> Bounds {
+    pub(crate) fn definite_bounds(&self) -> Bounds {
         Bounds { lower: self.lower == Truth::Yes, upper: self.upper == Truth::Yes }
     }
 

@@ -13,8 +13,9 @@ use portcullis_model::{Subject, TypeName};
 
 use crate::bounds::Bounds;
 use crate::budget::{Error, Meter};
+use crate::key::RelationKey;
 use crate::members::Memory;
-use crate::snapshot::{Edge, NodeKey, RelationKey, Snapshot};
+use crate::snapshot::{Edge, NodeKey, Snapshot};
 use crate::value::Value;
 
 pub(crate) use wide::Targets;
@@ -136,14 +137,14 @@ impl Reached {
     fn improve(&mut self, from: usize, node: NodeKey, value: Value, meter: &Meter<'_>) -> Result<Option<usize>, Error> {
         self.step(from, node, meter)?;
         let position = self.position(node).expect("INVARIANT: a step reaches its node");
-        let Some(nth) = position.checked_sub(self.certain) else { return Ok(None) };
-        if nth == self.others.len() {
+        let Some(index) = position.checked_sub(self.certain) else { return Ok(None) };
+        if index == self.others.len() {
             self.others.push(value);
             return Ok(Some(position));
         }
-        let better = self.others[nth].clone().or(value);
-        let is_better = better != self.others[nth];
-        self.others[nth] = better;
+        let better = self.others[index].clone().or(value);
+        let is_better = better != self.others[index];
+        self.others[index] = better;
         Ok(is_better.then_some(position))
     }
 

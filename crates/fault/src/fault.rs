@@ -108,23 +108,23 @@ faults! {
     SettledEarly,
     /// Settling one configuration change also settles later changes.
     SettledForLater,
-    /// The gateway stops waiting for holders whose leases should have expired.
+    /// The forwarder stops waiting for holders whose leases should have expired.
     AnswerByExpiry,
     /// The leader lists its sessions three seconds before it appends the entry.
     ListedBeforeAppend,
     /// The leader lists its sessions while leases of older epochs may remain.
     ListedWhileFenced,
-    /// The gateway counts voters' stored entries from any epoch.
+    /// The forwarder counts voters' stored entries from any epoch.
     StoredOfAnyEpoch,
     /// A voter reports an entry as stored that it received from a leader other than the entry's own.
     StoredFromAnybody,
     /// A voter reports an entry as stored before it is on disk.
     StoredBeforeSync,
-    /// The gateway counts learners towards the majority.
+    /// The forwarder counts learners towards the majority.
     LearnersCount,
-    /// The gateway uses the voters from before a membership change.
+    /// The forwarder uses the voters from before a membership change.
     VotersBefore,
-    /// The leader's read index is its commit index, ignoring writes that gateways may have acknowledged.
+    /// The leader's read index is its commit index, ignoring writes that forwarders may have acknowledged.
     FreshAsCommitted,
     /// A restarted leader resumes its epoch without a fence.
     LeadsAgain,
@@ -142,7 +142,7 @@ faults! {
     RetryWithoutKey,
     /// The stored outcome of a retried call is returned as soon as the retry commits, even if it is not visible.
     OutcomeBeforeVisible,
-    /// The gateway of a revocation by filter selects the matching grants from its own state.
+    /// The forwarder of a revocation by filter selects the matching grants from its own state.
     FilterByTaker,
     /// A watcher misses the change immediately after a new leader's first entry.
     WatchSkipsFailover,

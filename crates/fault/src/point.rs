@@ -118,15 +118,15 @@ points! {
     /// A snapshot's checkpoint is created.
     Plain SnapshotBuildFrozen = "snapshot.build.frozen",
     /// A snapshot chunk, or the query for the receiver's progress, is about to be sent.
-    Waits SnapshotSendBeforePiece = "snapshot.send.before-piece",
+    Waits SnapshotSendBeforeChunk = "snapshot.send.before-piece",
     /// The receiver has a whole snapshot, but the sender's consensus has not been notified.
     Waits SnapshotSendDone = "snapshot.send.done",
     /// The database that receives a snapshot is open.
     Fails SnapshotReceiveBegun = "snapshot.receive.begun",
     /// A chunk has arrived, but is not yet written.
-    Fails SnapshotReceiveBeforePiece = "snapshot.receive.before-piece",
+    Fails SnapshotReceiveBeforeChunk = "snapshot.receive.before-piece",
     /// A chunk is written, but not yet acknowledged to the sender.
-    Fails SnapshotReceivePiece = "snapshot.receive.piece",
+    Fails SnapshotReceiveChunk = "snapshot.receive.piece",
     /// A snapshot is verified as complete, but its metadata is not yet written.
     Fails SnapshotReceiveChecked = "snapshot.receive.checked",
     /// A snapshot is received, synced and closed.
@@ -187,13 +187,13 @@ points! {
     Plain LeaseRoundBegun = "lease.round.begun",
     /// A Confirm round has completed, but no lease has been granted under it.
     Plain LeaseRoundProved = "lease.round.proved",
-    /// Entries are on disk, but the watching gateways have not been notified.
+    /// Entries are on disk, but the watching forwarders have not been notified.
     Plain LeaseStoredBeforeSend = "lease.stored.before-send",
-    /// A leader is about to send a write's listing to the gateway.
+    /// A leader is about to send a write's listing to the forwarder.
     Plain LeaseListingBeforeSend = "lease.listing.before-send",
-    /// The gateway has received a write's listing.
+    /// The forwarder has received a write's listing.
     Plain LeaseListingReceived = "lease.listing.received",
-    /// The gateway has determined that it may acknowledge a write.
+    /// The forwarder has determined that it may acknowledge a write.
     Plain LeaseDirectBeforeAnswer = "lease.direct.before-answer",
     /// The entry that settles an earlier lease configuration is about to be proposed.
     Waits LeaseSettleBeforePropose = "lease.settle.before-propose",

@@ -49,7 +49,7 @@ fn main() {
 
 /// Returns a token of a size typical for real issuers.
 fn token(algorithm: &str, id: &str, signer: &Signer) -> String {
-    let groups: Vec<String> = (0..10).map(|nth| format!("\"team-{nth}\"")).collect();
+    let groups: Vec<String> = (0..10).map(|index| format!("\"team-{index}\"")).collect();
     TokenBuilder::good()
         .header("alg", &format!("{algorithm:?}"))
         .header("kid", &format!("{id:?}"))

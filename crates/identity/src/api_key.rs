@@ -19,8 +19,9 @@
 //! A node stores the SHA-256 of a key. A slow hash is unnecessary because a 256-bit random secret cannot be guessed.
 //! The checksum does not help an attacker, because it is derived from the rest of the key.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 
+use data_encoding::HEXLOWER;
 pub use portcullis_model::KeyId;
 use portcullis_model::Object;
 use sha2::{Digest as _, Sha256};
@@ -171,10 +172,7 @@ impl ApiKey {
 
     /// Returns the object that represents the key in grants, made of its ID and digest.
     pub fn object(&self) -> Object {
-        let mut name = format!("{OBJECT_TYPE}:{}.", self.id);
-        for byte in self.digest().0 {
-            write!(name, "{byte:02x}").expect("INVARIANT: writing to a string never fails");
-        }
+        let name = format!("{OBJECT_TYPE}:{}.{}", self.id, HEXLOWER.encode(&self.digest().0));
         name.parse().expect("INVARIANT: letters, digits and a dot are the key of an object")
     }
 
@@ -223,8 +221,8 @@ mod tests {
 
     fn key(seed: u8) -> ApiKey {
         let mut random = [0; RANDOM_BYTES];
-        for (nth, byte) in (0_u8..).zip(&mut random) {
-            *byte = nth.wrapping_mul(37) ^ seed;
+        for (index, byte) in (0_u8..).zip(&mut random) {
+            *byte = index.wrapping_mul(37) ^ seed;
         }
         ApiKey::generate(random)
     }

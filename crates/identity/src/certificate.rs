@@ -121,11 +121,11 @@ fn alternative_names<'c>(certificate: &X509Certificate<'c>) -> Result<(Vec<&'c s
         .extensions()
         .iter()
         .filter(|extension| extension.oid == x509_parser::oid_registry::OID_X509_EXT_SUBJECT_ALT_NAME);
-    for (nth, list) in lists.enumerate() {
+    for (index, list) in lists.enumerate() {
         let ParsedExtension::SubjectAlternativeName(list) = list.parsed_extension() else {
             return Err(CertificateError::AlternativeNames);
         };
-        if nth > 0 {
+        if index > 0 {
             return Err(CertificateError::AlternativeNames);
         }
         for name in &list.general_names {

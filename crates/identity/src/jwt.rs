@@ -35,7 +35,7 @@ mod verifier;
 
 pub use algorithm::Algorithm;
 pub use discovery::DiscoveryError;
-pub use error::{Error, Kind};
+pub use error::{Error, Kind, Part, TOKEN_BYTES_MAX};
 pub use fetch::{FetchError, JwksRefresher, TIME_LIMIT};
 pub use issuers::{Issuer, Issuers, IssuersError};
 pub use json::JsonError;
@@ -44,5 +44,4 @@ pub use key_source::{KeySource, ProxyUrl, Remote};
 pub use keys::{Keys, Refetch};
 pub use security_event::{EventVerifier, SecurityEvent, TransmitterError, TransmitterKeys};
 pub use sign_in::{Attempt, SignInClient, SignInError};
-pub use token::{Part, TOKEN_BYTES_MAX};
 pub use verifier::{CACHED_TOKENS, Trusted, Verifier};

@@ -181,8 +181,8 @@ mod tests {
     fn a_flood_of_sources_does_not_evict_the_worst_offender() {
         let mut limiter = limiter(5, 10);
         assert_eq!(failures(&mut limiter, "192.0.2.1", ms(0)), 5);
-        for nth in 0..1_000 {
-            limiter.failed(address(&format!("2001:db8:0:{nth:x}::1")), ms(1));
+        for index in 0..1_000 {
+            limiter.failed(address(&format!("2001:db8:0:{index:x}::1")), ms(1));
             assert!(limiter.sources() <= 10);
         }
         assert!(limiter.allow(address("192.0.2.1"), ms(1)).is_err());
@@ -211,8 +211,8 @@ mod tests {
                     failed.push(now);
                 }
             }
-            for (nth, start) in failed.iter().enumerate() {
-                for (count, end) in (1..).zip(&failed[nth..]) {
+            for (index, start) in failed.iter().enumerate() {
+                for (count, end) in (1..).zip(&failed[index..]) {
                     prop_assert!(count <= 4 + (end - start) / 100, "{} failures from {} to {}", count, start, end);
                 }
             }

@@ -14,8 +14,8 @@ impl Sanitized {
     /// Truncates and escapes a text.
     pub fn new(text: &str) -> Self {
         let mut printed = String::new();
-        for (nth, letter) in text.chars().enumerate() {
-            if nth == CHARACTERS_MAX {
+        for (index, letter) in text.chars().enumerate() {
+            if index == CHARACTERS_MAX {
                 printed.push('…');
                 break;
             }

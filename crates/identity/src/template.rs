@@ -16,13 +16,13 @@ use crate::Sanitized;
 #[serde(try_from = "String")]
 pub struct Template {
     object_type: TypeName,
-    pieces: Vec<Piece>,
+    parts: Vec<Part>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Piece {
+enum Part {
     Literal(String),
-    Place(String),
+    Placeholder(String),
 }
 
 /// The reason a configured template is invalid.
@@ -71,25 +71,25 @@ pub enum Malformed {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FillError {
     /// A value is missing.
-    #[error("`{place}` is missing: configure the issuer to add it, or map another name")]
+    #[error("`{placeholder}` is missing: configure the issuer to add it, or map another name")]
     Missing {
         /// The name of the value.
-        place: String,
+        placeholder: String,
     },
     /// A value is empty.
-    #[error("`{place}` is empty: configure the issuer to set it, or map another name")]
+    #[error("`{placeholder}` is empty: configure the issuer to set it, or map another name")]
     Empty {
         /// The name of the value.
-        place: String,
+        placeholder: String,
     },
     /// A value contains the separator that follows it, so other values could map to the same object.
     #[error(
-        "`{place}` is `{value}`, which contains the separator `{separator}`: use a template with another \
+        "`{placeholder}` is `{value}`, which contains the separator `{separator}`: use a template with another \
      separator"
     )]
     Separator {
         /// The name of the value.
-        place: String,
+        placeholder: String,
         /// The value.
         value: Sanitized,
         /// The separator after the placeholder.
@@ -108,26 +108,27 @@ pub enum FillError {
 
 impl Template {
     /// Returns the names of the placeholders.
-    pub fn places(&self) -> impl Iterator<Item = &str> {
-        self.pieces.iter().filter_map(|piece| match piece {
-            Piece::Place(name) => Some(name.as_str()),
-            Piece::Literal(_) => None,
+    pub fn placeholders(&self) -> impl Iterator<Item = &str> {
+        self.parts.iter().filter_map(|part| match part {
+            Part::Placeholder(name) => Some(name.as_str()),
+            Part::Literal(_) => None,
         })
     }
 
     /// Substitutes the escaped values for the placeholders and returns the object.
     pub fn fill<'v>(&self, value: impl Fn(&str) -> Option<&'v str>) -> Result<Object, FillError> {
         let mut key = String::new();
-        for (nth, piece) in self.pieces.iter().enumerate() {
-            match piece {
-                Piece::Literal(text) => key.push_str(text),
-                Piece::Place(name) => {
-                    let value = value(name).ok_or_else(|| FillError::Missing { place: name.clone() })?;
+        for (index, part) in self.parts.iter().enumerate() {
+            match part {
+                Part::Literal(text) => key.push_str(text),
+                Part::Placeholder(name) => {
+                    let value = value(name).ok_or_else(|| FillError::Missing { placeholder: name.clone() })?;
                     if value.is_empty() {
-                        return Err(FillError::Empty { place: name.clone() });
+                        return Err(FillError::Empty { placeholder: name.clone() });
                     }
                     let value = &*escape_id(value);
-                    if let (Some(Piece::Literal(separator)), true) = (self.pieces.get(nth + 1), self.goes_on(nth + 1)) {
+                    if let (Some(Part::Literal(separator)), true) = (self.parts.get(index + 1), self.goes_on(index + 1))
+                    {
                         separated(name, value, separator)?;
                     }
                     key.push_str(value);
@@ -141,9 +142,9 @@ impl Template {
         }
     }
 
-    /// Returns whether a placeholder occurs at or after piece `nth`.
-    fn goes_on(&self, nth: usize) -> bool {
-        self.pieces[nth..].iter().any(|piece| matches!(piece, Piece::Place(_)))
+    /// Returns whether a placeholder occurs at or after piece `index`.
+    fn goes_on(&self, index: usize) -> bool {
+        self.parts[index..].iter().any(|part| matches!(part, Part::Placeholder(_)))
     }
 }
 
@@ -154,7 +155,7 @@ fn separated(name: &str, value: &str, separator: &str) -> Result<(), FillError> 
         return Ok(());
     }
     let separator = separator.to_owned();
-    Err(FillError::Separator { place: name.to_owned(), value: Sanitized::new(value), separator })
+    Err(FillError::Separator { placeholder: name.to_owned(), value: Sanitized::new(value), separator })
 }
 
 impl FromStr for Template {
@@ -168,29 +169,29 @@ impl FromStr for Template {
         }
         let object_type =
             TypeName::new(object_type).map_err(|source| Malformed::Type { template: template(), source })?;
-        let mut pieces = Vec::new();
+        let mut parts = Vec::new();
         while let Some(at) = rest.find(['{', '}']) {
             let (literal, remainder) = rest.split_at(at);
-            let place = remainder.strip_prefix('{').and_then(|remainder| remainder.split_once('}'));
-            let (name, after) = place.ok_or_else(|| Malformed::Brace { template: template() })?;
+            let placeholder = remainder.strip_prefix('{').and_then(|remainder| remainder.split_once('}'));
+            let (name, after) = placeholder.ok_or_else(|| Malformed::Brace { template: template() })?;
             if name.contains('{') {
                 return Err(Malformed::Brace { template: template() });
             }
             if !literal.is_empty() {
-                pieces.push(Piece::Literal(literal.to_owned()));
-            } else if !pieces.is_empty() {
+                parts.push(Part::Literal(literal.to_owned()));
+            } else if !parts.is_empty() {
                 return Err(Malformed::Adjacent { template: template() });
             }
-            pieces.push(Piece::Place(name.to_owned()));
+            parts.push(Part::Placeholder(name.to_owned()));
             rest = after;
         }
         if !rest.is_empty() {
-            pieces.push(Piece::Literal(rest.to_owned()));
+            parts.push(Part::Literal(rest.to_owned()));
         }
-        if pieces.is_empty() {
+        if parts.is_empty() {
             return Err(Malformed::NoKey { template: template() });
         }
-        Ok(Self { object_type, pieces })
+        Ok(Self { object_type, parts })
     }
 }
 
@@ -205,9 +206,9 @@ impl TryFrom<String> for Template {
 impl fmt::Display for Template {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:", self.object_type)?;
-        self.pieces.iter().try_for_each(|piece| match piece {
-            Piece::Literal(text) => f.write_str(text),
-            Piece::Place(name) => write!(f, "{{{name}}}"),
+        self.parts.iter().try_for_each(|part| match part {
+            Part::Literal(text) => f.write_str(text),
+            Part::Placeholder(name) => write!(f, "{{{name}}}"),
         })
     }
 }

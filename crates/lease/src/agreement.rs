@@ -17,7 +17,7 @@ const COMPARED_MIN: Duration = Duration::from_secs(5);
 /// The longest interval, so that old history does not mask recent drift.
 const COMPARED_MAX: Duration = Duration::from_mins(1);
 /// The tolerated delay between reading one clock and the other on a busy machine.
-const BETWEEN_LOOKS_MAX: Duration = Duration::from_millis(100);
+const READ_GAP_MAX: Duration = Duration::from_millis(100);
 
 /// Tracks the relative rate of this node's clocks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -41,20 +41,21 @@ pub struct Disagreement {
 
 impl Agreement {
     /// Records a reading and returns whether the clocks agree as far as is known. Must be called often: if the clocks
-    /// diverge by more than [`BETWEEN_LOOKS_MAX`] between two calls, that is treated as a step.
-    pub fn look(&mut self, now: &Reading, drift: Drift) -> Result<(), Disagreement> {
+    /// diverge by more than [`READ_GAP_MAX`] between two calls, that is treated as a step.
+    pub fn observe(&mut self, now: &Reading, drift: Drift) -> Result<(), Disagreement> {
         let is_step = self.seen.replace(*now).and_then(|seen| passed(&seen, now)).is_none_or(|passed| {
             let Disagreement { boot, raw } = passed;
-            boot.abs_diff(raw) > BETWEEN_LOOKS_MAX
+            boot.abs_diff(raw) > READ_GAP_MAX
         });
         let compared = self.since.filter(|_| !is_step).and_then(|since| passed(&since, now));
         let Some(Disagreement { boot, raw }) = compared else {
+            // A step, such as a suspend, says nothing about rates. The interval restarts, and the last verdict stands.
             self.since = Some(*now);
             return self.known();
         };
         let (shorter, longer) = (boot.min(raw), boot.max(raw));
         if shorter >= COMPARED_MIN {
-            let disagrees = longer > drift.longest(shorter) + BETWEEN_LOOKS_MAX;
+            let disagrees = longer > drift.longest(shorter) + READ_GAP_MAX;
             self.found = disagrees.then_some(Disagreement { boot, raw });
         }
         if shorter >= COMPARED_MAX {
@@ -77,7 +78,7 @@ fn passed(since: &Reading, now: &Reading) -> Option<Disagreement> {
 mod tests {
     use super::*;
 
-    const LOOK_EVERY_MS: u64 = 100;
+    const SAMPLE_INTERVAL_MS: u64 = 100;
 
     /// Simulated clocks whose rates are given in percent.
     struct Clocks {
@@ -91,12 +92,12 @@ mod tests {
         }
 
         fn run(&mut self, seconds: u64, boot: u32, raw: u32) -> Result<(), Disagreement> {
-            let step = Duration::from_millis(LOOK_EVERY_MS);
+            let step = Duration::from_millis(SAMPLE_INTERVAL_MS);
             let mut known = Ok(());
-            for _ in 0..seconds * 1_000 / LOOK_EVERY_MS {
+            for _ in 0..seconds * 1_000 / SAMPLE_INTERVAL_MS {
                 self.now.boot += step * boot / 100;
                 self.now.raw += step * raw / 100;
-                known = self.agreement.look(&self.now, Drift::DEFAULT);
+                known = self.agreement.observe(&self.now, Drift::DEFAULT);
             }
             known
         }

@@ -168,10 +168,10 @@ mod tests {
 
     #[test]
     fn a_renewal_replaces_only_what_it_outlasts_by_every_clock() {
-        let held = Limit::new(reading(100, 100, 100), ms(50));
-        assert!(Limit::new(reading(110, 110, 0), ms(50)).outlasts(&held));
-        assert!(Limit::new(reading(110, 110, 0), ms(40)).outlasts(&held));
-        assert!(!Limit::new(reading(200, 90, 0), ms(50)).outlasts(&held));
+        let limit = Limit::new(reading(100, 100, 100), ms(50));
+        assert!(Limit::new(reading(110, 110, 0), ms(50)).outlasts(&limit));
+        assert!(Limit::new(reading(110, 110, 0), ms(40)).outlasts(&limit));
+        assert!(!Limit::new(reading(200, 90, 0), ms(50)).outlasts(&limit));
     }
 
     #[test]

@@ -9,31 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::parameters::{Drift, Parameters};
-
-/// Upper bounds on leases: their length, and the clock drift during that time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct LeaseBounds {
-    /// The maximum lease length.
-    pub length: Duration,
-    /// The maximum drift.
-    pub drift: Drift,
-}
-
-impl LeaseBounds {
-    /// The widest bounds that any parameters can have, for use when the configuration is unknown.
-    pub const WIDEST: Self = Self { length: Parameters::LENGTH_MAX, drift: Drift::MAX };
-
-    /// Returns the tightest bounds that cover both `self` and `other`.
-    pub fn and(self, other: Self) -> Self {
-        Self { length: self.length.max(other.length), drift: self.drift.max(other.drift) }
-    }
-
-    /// Returns the maximum time that a new leader waits for the leases of earlier leaders.
-    pub fn fence(self) -> Duration {
-        self.drift.longest(self.length)
-    }
-}
+use crate::parameters::{Drift, LeaseBounds, Parameters};
 
 /// The lease bounds that a leader must assume, given that other nodes may have applied the entries after its applied
 /// state.

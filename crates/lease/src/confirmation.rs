@@ -29,6 +29,7 @@ impl LeadershipConfirmation {
     /// Records a reply that arrived at `now`. Returns whether it completed its round.
     pub fn confirmed(&mut self, now: &Reading, number: u64, voter: u64) -> bool {
         let began = self.rounds.confirmed(now, number, voter);
+        // This never moves backwards, because completing a round discards all older ones.
         self.proved = began.or(self.proved);
         began.is_some()
     }
@@ -48,6 +49,8 @@ impl LeadershipConfirmation {
         let left = if self.faults.has(Fault::LazyProof) {
             length.saturating_sub(now.lazy_since(&proved))
         } else {
+            // The longer measurement applies: a clock that stopped during a suspend would make an old confirmation seem
+            // recent.
             Limit::new(proved, length).left(now)
         };
         (!left.is_zero()).then_some(left)

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::clock::{Reading, Wait};
-use crate::configuration::LeaseBounds;
+use crate::parameters::LeaseBounds;
 
 /// The promise carried by a granted vote, and when it arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -37,8 +37,10 @@ impl Fence {
     /// Creates a fence that is shortened as far as the promises of all voters that elected this leader allow. Returns
     /// `None` if there are no promises.
     pub fn promised(promises: &[Promise], terms: LeaseBounds, holding: BTreeSet<u64>) -> Option<Self> {
+        // The voter measured its silence on its own clock, which may be fast.
         let silent = |vote: &Promise| terms.drift.shortest(vote.silent);
         let waits = promises.iter().map(|vote| Wait::with_credit(&vote.received, silent(vote), terms.fence()));
+        // Any one of these voters may be the one that confirmed the old leader last, so the longest wait applies.
         Some(Self { wait: waits.reduce(Wait::and)?, holding })
     }
 

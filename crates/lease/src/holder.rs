@@ -110,12 +110,15 @@ impl Holder {
     /// Registers an entry (R1). Must be called inside the append, before anything acknowledges the entry.
     pub fn appended(&mut self, entry: Position) -> Registered {
         self.log.append(entry);
+        // This entry may be the barrier that a newer lease is waiting for.
         self.promote();
         self.registration()
     }
 
     /// Unregisters the entries above `index`, which will be replaced by another leader's (R1).
     pub fn truncated_after(&mut self, index: u64) -> Registered {
+        // The leases stay: `expiry` tests the barrier on every call, so one whose barrier was truncated becomes
+        // unusable.
         self.log.truncate_after(index);
         self.registration()
     }
@@ -123,6 +126,7 @@ impl Holder {
     /// Advances past a snapshot, whose last entry is visible (R11). If the log already contains that entry, the entries
     /// after it stay registered.
     pub fn skipped_to(&mut self, last: Position) -> Registered {
+        // Resetting a log that matches would unregister entries that the leader already counts as registered.
         if self.log.at(last.index) != Some(last) {
             self.log = LogShape::ending_at(last);
         }
@@ -153,6 +157,7 @@ impl Holder {
         self.observe(&now);
         self.last_request += 1;
         self.sent.insert(self.last_request, now);
+        // Forgetting a request is safe: its grant is then refused.
         while self.sent.len() > REQUESTS_MAX {
             self.sent.pop_first();
         }
@@ -178,38 +183,49 @@ impl Holder {
     /// Accepts a grant (R4). The lease is measured from when its request was sent.
     pub fn granted(&mut self, now: &Reading, grant: Grant) -> Result<(), Refused> {
         let Grant { epoch, incarnation, number, length, barrier, visible } = grant;
+        // Request numbers restart with the process. A grant for an earlier incarnation could match a recent request,
+        // and would be measured from too late a time.
         if incarnation != self.incarnation && !self.faults.has(Fault::AnyIncarnation) {
             return Err(Refused::Incarnation { granted: incarnation, own: self.incarnation });
         }
+        // A newer leader may have lifted its fence because this node reported that it holds no older lease (R8).
         if epoch < self.vote && !self.faults.has(Fault::GrantBelowVote) {
             return Err(Refused::Epoch { granted: epoch, vote: self.vote });
         }
+        // This comes first, so that a clock that went backwards voids the request before its send time is used.
         self.observe(now);
         let sent = self.sent.remove(&number).ok_or(Refused::NotRequested { number })?;
+        // Visibility is permanent, so even a grant that has expired proves it.
         self.visible = self.visible.max(visible);
+        // The leader's session began between the send and the receipt. A lease measured from the receipt could outlast
+        // it.
         let expiry = Limit::new(if self.faults.has(Fault::LeaseFromReceipt) { *now } else { sent }, length);
         if !expiry.holds(now) {
             return Err(Refused::RunOut);
         }
         let lease = Lease { epoch, expiry, barrier };
-        if !self.lease.is_some_and(|held| held.expiry.holds(now)) {
+        // An expired lease serves no reads, so the waiting one takes over even without its barrier. `expiry` still
+        // withholds it.
+        if !self.lease.is_some_and(|current| current.expiry.holds(now)) {
             self.lease = self.next.take().or(self.lease);
         }
         match self.lease {
-            Some(held) if held.epoch == epoch => self.lease = Some(held.renewed(now, lease, self.faults)),
+            Some(current) if current.epoch == epoch => self.lease = Some(current.renewed(now, lease, self.faults)),
             // A lease of an older epoch stays in use until the newer one is usable.
-            Some(held) if held.epoch < epoch && held.expiry.holds(now) => self.wait_with(now, lease),
-            Some(held) if held.epoch > epoch && held.expiry.holds(now) => {}
+            Some(current) if current.epoch < epoch && current.expiry.holds(now) => self.wait_with(now, lease),
+            // A delayed grant from an earlier leader must not replace a newer lease.
+            Some(current) if current.epoch > epoch && current.expiry.holds(now) => {}
             Some(_) | None => self.lease = Some(lease),
         }
+        // The barrier may already be in the log, and no further append may come.
         self.promote();
         Ok(())
     }
 
     fn wait_with(&mut self, now: &Reading, lease: Lease) {
         self.next = Some(match self.next {
-            Some(held) if held.epoch == lease.epoch => held.renewed(now, lease, self.faults),
-            Some(held) if held.epoch > lease.epoch => held,
+            Some(current) if current.epoch == lease.epoch => current.renewed(now, lease, self.faults),
+            Some(current) if current.epoch > lease.epoch => current,
             Some(_) | None => lease,
         });
     }
@@ -225,6 +241,8 @@ impl Holder {
     pub fn release(&mut self) -> Release {
         self.lease = None;
         self.next = None;
+        // The leader ends the session on a release, so a grant still in flight would give a lease that no write waits
+        // for.
         if !self.faults.has(Fault::GrantSurvivesRelease) {
             self.sent.clear();
         }
@@ -239,6 +257,7 @@ impl Holder {
             self.next = self.next.filter(|lease| lease.epoch >= epoch);
             self.promote();
         }
+        // Without the vote, `granted` could accept another older lease after the new leader has lifted its fence.
         self.vote >= epoch || self.faults.has(Fault::DroppedWithoutVote)
     }
 
@@ -254,6 +273,7 @@ impl Holder {
 
     /// Returns the highest index that may be published when entries up to `applied` have been applied (R6).
     pub fn base_max(&self, applied: u64) -> u64 {
+        // Publishing an entry before it is visible would let a later read on another holder return an older result.
         if self.faults.has(Fault::PublishAtApplied) { applied } else { self.visible.min(applied) }
     }
 
@@ -271,14 +291,17 @@ impl Holder {
     /// Returns the deadline for serving reads from the View, to be published as one value (R7). Returns `None` if there
     /// is no lease, if its barrier is not in the log, or if the state is ahead of the known visible index.
     pub fn expiry(&self) -> Option<Limit> {
+        // Entries up to the barrier may have been declared visible without this holder.
         let lease = self.lease.filter(|lease| lease.reached(&self.log, self.faults))?;
         let unseen = self.faults.has(Fault::ServeAboveVisible) || self.faults.has(Fault::PublishAtApplied);
+        // After a restart, the state on disk may be ahead of what this node knows to be visible (R9).
         (self.base <= self.visible || unseen).then_some(lease.expiry)
     }
 
     /// Compares `now` with the previous reading. If a clock went backwards, drops all leases and requests.
     pub fn observe(&mut self, now: &Reading) {
         if self.seen.is_some_and(|seen| now.eager_since(&seen).is_none()) {
+            // Elapsed time is now unknown, so neither expiries nor send times can be trusted.
             self.drop_leases();
         }
         self.seen = Some(*now);
@@ -343,6 +366,7 @@ impl Holder {
 
 impl Lease {
     fn reached(&self, log: &LogShape, faults: Faults) -> bool {
+        // The index alone is not enough: a deposed leader may have written a different entry there.
         log.contains(self.barrier, self.epoch)
             || faults.has(Fault::NoBarrier)
             || faults.has(Fault::BarrierByIndex) && log.last().index >= self.barrier.index
@@ -355,7 +379,9 @@ impl Lease {
         if !self.expiry.holds(now) && !faults.has(Fault::LapsedKeepsBarrier) {
             return renewal;
         }
+        // Grants may arrive out of order, and their lengths vary with the age of the confirmation.
         let expiry = if renewal.expiry.outlasts(&self.expiry) { renewal.expiry } else { self.expiry };
+        // Adopting the new barrier would suspend reads after each renewal, for as long as writes are in flight.
         Self { expiry, ..self }
     }
 }

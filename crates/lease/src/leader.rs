@@ -7,8 +7,8 @@ use portcullis_fault::{Fault, Faults};
 
 use crate::clock::{Reading, Wait};
 use crate::confirmation::LeadershipConfirmation;
+use crate::direct_ack::Listed;
 use crate::fence::Fence;
-use crate::gateway::Listed;
 use crate::grant::{Grant, Refusal, Release, Request};
 use crate::log::{Epoch, LogShape, Position};
 use crate::parameters::Parameters;
@@ -79,7 +79,7 @@ impl Leader {
     }
 
     /// Whether some committed entries are not yet declared visible.
-    pub fn is_held_up(&self) -> bool {
+    pub fn is_blocked(&self) -> bool {
         self.committed.index > self.visible
     }
 
@@ -140,6 +140,7 @@ impl Leader {
         if !self.faults.has_gates() {
             return;
         }
+        // Entries within one step share a record. That overstates their age, which can only refuse a lease early.
         if self.appends.back().is_none_or(|(_, at)| now.eager_since(at).is_none_or(|age| age >= step)) {
             self.appends.push_back((entry.index, now));
         }
@@ -158,6 +159,7 @@ impl Leader {
 
     /// Records that a holder has registered everything up to `entry` (R1).
     pub fn registered(&mut self, node: u64, incarnation: u64, entry: Position) {
+        // A holder without a session blocks nothing, and reports its position again with its next request.
         if let Some(session) = self.sessions.get_mut(&(node, incarnation)) {
             session.registers(entry, self.faults);
         }
@@ -167,14 +169,17 @@ impl Leader {
     pub fn request(&mut self, now: &Reading, request: Request) -> Result<Grant, Refusal> {
         let length = self.may_grant(now, &request)?;
         let margin = !self.faults.has(Fault::NoDrift);
+        // The session must outlast the lease even if the holder's clock is slow by the whole drift bound.
         let expires = Wait::new(now, if margin { self.parameters.drift().longest(length) } else { length });
         let Request { node, incarnation, number, registered, .. } = request;
-        let fresh = Session { expires, granted: number, registered, holds_up: None };
+        let fresh = Session { expires, granted: number, registered, blocking: None };
         let session = self.sessions.entry((node, incarnation)).or_insert(fresh);
         if !self.faults.has(Fault::SessionNotProlonged) {
+            // An earlier grant may end later than this one, so a session is never shortened.
             session.expires = session.expires.and(expires);
         }
         session.granted = session.granted.max(number);
+        // This makes up for a registration message that was lost.
         session.registers(registered, self.faults);
         Ok(Grant { epoch: self.epoch, incarnation, number, length, barrier: self.barrier(), visible: self.visible })
     }
@@ -183,6 +188,8 @@ impl Leader {
         if self.faults.has(Fault::BarrierAtVisible) {
             return self.log.at(self.visible).unwrap_or_default();
         }
+        // The visible index would not do: later entries may already be listed for a direct acknowledgement that does
+        // not wait for this holder (R5b).
         self.log.last()
     }
 
@@ -191,18 +198,23 @@ impl Leader {
         if !self.roster.contains(&node) && !self.faults.has(Fault::GrantToRemoved) {
             return Err(Refusal::NotRostered { node });
         }
+        // A delayed or duplicated request must not revive or extend a session, which would block writes for no lease in
+        // return.
         let voided = self.released.get(&node).is_some_and(|released| (incarnation, number) <= *released);
         if voided || self.sessions.get(&(node, incarnation)).is_some_and(|session| number <= session.granted) {
             return Err(Refusal::Stale { node, number });
         }
+        // Every write waits for every holder, so a lease for a lagging node would slow the whole cluster.
         if let Err(refusal) = self.keeps_up(now, request) {
             self.quarantine.interrupted(node);
             return Err(refusal);
         }
-        let left = self.quarantine.asked((node, incarnation), now, &self.parameters);
+        let left = self.quarantine.requested((node, incarnation), now, &self.parameters);
         if !left.is_zero() {
             return Err(Refusal::Quarantined { node, left });
         }
+        // A newer leader's fence covers one lease length from the start of the confirmed round, so only the rest is
+        // granted (R2).
         self.authority.left(now, self.parameters.length()).ok_or(Refusal::Unconfirmed)
     }
 
@@ -237,9 +249,11 @@ impl Leader {
         if registered >= self.log.last() {
             return None;
         }
+        // An index from another epoch says nothing about this log, so the holder is taken to lack all of it.
         let next = if registered.epoch == self.epoch { registered.index + 1 } else { 0 };
         let before = self.appends.iter().rev().find(|(index, _)| *index <= next);
         let (_, at) = before.or_else(|| self.appends.front())?;
+        // If a clock went backwards, the holder counts as lagging, because refusing is always safe.
         Some(now.eager_since(at).unwrap_or(Duration::MAX))
     }
 
@@ -257,11 +271,12 @@ impl Leader {
         {
             self.sessions.remove(&key);
         }
+        // The release may have overtaken a request, which `may_grant` must then refuse.
         let voided = self.released.entry(node).or_default();
         *voided = (*voided).max((incarnation, up_to));
     }
 
-    /// Returns the listing to send to the gateway: the nodes that must acknowledge `entry` before the gateway may
+    /// Returns the listing to send to the forwarder: the nodes that must acknowledge `entry` before the forwarder may
     /// acknowledge the write (R5b). `voters` are the voter sets of the effective membership (two if it is joint), read
     /// after the append.
     ///
@@ -276,6 +291,8 @@ impl Leader {
         {
             return None;
         }
+        // Recorded before the listing is sent, because the write may be acknowledged before this leader learns of the
+        // commit.
         self.listed = self.listed.max(entry.index);
         Some(Listed { entry, sessions: self.live(now), voters })
     }
@@ -286,7 +303,7 @@ impl Leader {
         live.map(|(holder, _)| *holder).collect()
     }
 
-    /// Returns the highest index that gateways may have acknowledged based on this leader's listings, with or without
+    /// Returns the highest index that forwarders may have acknowledged based on this leader's listings, with or without
     /// its knowledge (R5b). A read index from this leader must be at least this high.
     pub fn answerable(&self) -> u64 {
         if self.faults.has(Fault::FreshAsCommitted) { 0 } else { self.listed }
@@ -294,6 +311,7 @@ impl Leader {
 
     /// Advances the visible index as far as the rules allow (R5). Returns the new index if it increased.
     pub fn declare(&mut self, now: &Reading) -> Option<u64> {
+        // Expired sessions go first, or an unreachable holder would block writes forever.
         self.end_sessions(now);
         self.watch_sessions(now);
         // A commit index from an older epoch may be below what that epoch's leader declared visible.
@@ -301,9 +319,11 @@ impl Leader {
             return None;
         }
         let mut visible = self.committed.index.min(self.log.last().index);
+        // A majority is not enough: each holder serves reads alone, so the slowest one sets the bound.
         for session in self.sessions.values().filter(|_| !self.faults.has(Fault::NoSessions)) {
             visible = visible.min(session.allows(self.epoch, self.faults)?);
         }
+        // A new session may be behind the visible index. Its barrier keeps it from serving, so nothing is taken back.
         if visible <= self.visible {
             return None;
         }
@@ -318,7 +338,8 @@ impl Leader {
         let Self { sessions, quarantine, epoch, parameters, faults, .. } = self;
         sessions.retain(|holder, session| {
             let is_over = session.expires.is_over(now);
-            if is_over && session.holds_up.is_some_and(|(index, _)| session.lacks(*epoch, index, *faults)) {
+            // `blocking` may be out of date: the holder may have registered that entry since.
+            if is_over && session.blocking.is_some_and(|(index, _)| session.lacks(*epoch, index, *faults)) {
                 quarantine.lost(*holder, now, parameters);
             }
             !is_over
@@ -333,12 +354,14 @@ impl Leader {
         }
         let (lag, committed) = (self.parameters.lag(), self.committed.index);
         for (holder, session) in &mut self.sessions {
+            // The shorter measurement keeps a jump of one clock from being blamed on the holder.
             let delay = session.caught_up(self.epoch, self.faults).map(|since| now.lazy_since(&since));
             if let Some(delay) = delay.filter(|delay| *delay > lag) {
                 self.quarantine.slow(*holder, delay, now, &self.parameters);
             }
             if session.lacks(self.epoch, committed, self.faults) {
-                session.holds_up.get_or_insert((committed, *now));
+                // The oldest wait is kept, or each new commit would restart the measurement.
+                session.blocking.get_or_insert((committed, *now));
             }
         }
     }
@@ -382,7 +405,7 @@ impl Leader {
     }
 
     /// Returns the holders that keep `index` from being declared visible, with their remaining session times.
-    pub fn held_up_by(&self, now: &Reading, index: u64) -> impl Iterator<Item = (u64, Duration)> {
+    pub fn blocked_by(&self, now: &Reading, index: u64) -> impl Iterator<Item = (u64, Duration)> {
         let live = self.sessions.iter().filter(|(_, session)| !session.expires.is_over(now));
         let lacking = live.filter(move |(_, session)| session.lacks(self.epoch, index, self.faults));
         lacking.map(|((node, _), session)| (*node, session.expires.left(now)))

@@ -7,7 +7,7 @@
 //! leaders must have expired.
 //!
 //! The rules are numbered R1 to R12, and each is cited where it is implemented: R2 in [`round`] and [`LeadershipConfirmation`]; R3,
-//! R5 and R8 in [`Leader`]; R5b in [`Gateway`]; R1, R4, R6 and R9 in [`Holder`]; R7 in [`read`].
+//! R5 and R8 in [`Leader`]; R5b in [`DirectAck`]; R1, R4, R6 and R9 in [`Holder`]; R7 in [`read`].
 //!
 //! Leader and holder are plain values. They take messages, log events and clock readings, and return messages and
 //! decisions. The crate reads no clock, does no I/O and depends on no consensus library, so the model checker can drive
@@ -19,8 +19,8 @@ mod agreement;
 mod clock;
 mod configuration;
 mod confirmation;
+mod direct_ack;
 mod fence;
-mod gateway;
 mod grant;
 mod holder;
 mod leader;
@@ -36,14 +36,14 @@ mod voter;
 
 pub use agreement::{Agreement, Disagreement};
 pub use clock::{Limit, Reading, Wait};
-pub use configuration::{AssumedBounds, Configuration, LeaseBounds, Roster};
+pub use configuration::{AssumedBounds, Configuration, Roster};
 pub use confirmation::LeadershipConfirmation;
+pub use direct_ack::{DirectAck, Listed, Stored};
 pub use fence::{Fence, Promise};
-pub use gateway::{Gateway, Listed, Stored};
 pub use grant::{Grant, Refusal, Release, Request};
 pub use holder::{Holder, REQUESTS_MAX, Refused, Registered};
 pub use leader::{BASE_BEHIND_MAX, Leader};
 pub use log::{Epoch, LogShape, Position};
-pub use parameters::{Drift, Parameters, ParametersError};
+pub use parameters::{Drift, LeaseBounds, Parameters, ParametersError};
 pub use portcullis_fault::{Fault, Faults};
 pub use voter::Voter;

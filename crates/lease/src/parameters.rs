@@ -4,13 +4,35 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::configuration::LeaseBounds;
-
 /// The clock drift bound: the elapsed times measured by two machines differ by at most this many parts per million.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u32", into = "u32")]
 pub struct Drift {
     ppm: u32,
+}
+
+/// Upper bounds on leases: their length, and the clock drift during that time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct LeaseBounds {
+    /// The maximum lease length.
+    pub length: Duration,
+    /// The maximum drift.
+    pub drift: Drift,
+}
+
+impl LeaseBounds {
+    /// The widest bounds that any parameters can have, for use when the configuration is unknown.
+    pub const WIDEST: Self = Self { length: Parameters::LENGTH_MAX, drift: Drift::MAX };
+
+    /// Returns the tightest bounds that cover both `self` and `other`.
+    pub fn and(self, other: Self) -> Self {
+        Self { length: self.length.max(other.length), drift: self.drift.max(other.drift) }
+    }
+
+    /// Returns the maximum time that a new leader waits for the leases of earlier leaders.
+    pub fn fence(self) -> Duration {
+        self.drift.longest(self.length)
+    }
 }
 
 impl Drift {

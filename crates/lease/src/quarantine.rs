@@ -56,7 +56,7 @@ struct Probation {
     lost: Option<u64>,
     /// The first and the last request of the current healthy period.
     healthy: Option<(Reading, Reading)>,
-    has_asked: bool,
+    has_requested: bool,
     /// The probation is not reported until this wait is over, because it may end before the node's lease does.
     harmless: Wait,
 }
@@ -66,13 +66,14 @@ impl Quarantine {
     pub(crate) fn lost(&mut self, (node, incarnation): Holder, now: &Reading, parameters: &Parameters) {
         self.interrupted(node);
         let record = self.record(node, now);
+        // One outage counts once, even if it shows both as slow acknowledgements and as an expired session.
         if record.probation.is_some_and(|probation| probation.lost.is_some()) {
             return;
         }
         let length = parameters.length() * (HEALTHY_LEASES << record.losses.min(DOUBLINGS_MAX));
         record.losses = record.losses.saturating_add(1);
         let (lost, harmless) = (Some(incarnation), Wait::default());
-        record.probation = Some(Probation { length, lost, healthy: None, has_asked: false, harmless });
+        record.probation = Some(Probation { length, lost, healthy: None, has_requested: false, harmless });
     }
 
     /// Records that a holder delayed a write by more than the lag. Delays that add up to half a lease are a loss.
@@ -86,7 +87,8 @@ impl Quarantine {
         let delays = if recent.is_over(now) { delay } else { earlier.saturating_add(delay) };
         record.delays = (delays, Wait::new(now, parameters.length() * HEALTHY_LEASES));
         let (length, harmless) = (parameters.length() / 4, Wait::new(now, parameters.length()));
-        record.probation.get_or_insert(Probation { length, lost: None, healthy: None, has_asked: false, harmless });
+        // A probation that is already running may be the longer one for a loss, and must not be replaced.
+        record.probation.get_or_insert(Probation { length, lost: None, healthy: None, has_requested: false, harmless });
         if delays >= parameters.length() / 2 {
             self.lost(holder, now, parameters);
         }
@@ -100,20 +102,28 @@ impl Quarantine {
     }
 
     /// Records a lease request. Returns how much longer the holder must be healthy; zero if it may hold a lease.
-    pub(crate) fn asked(&mut self, (node, incarnation): Holder, now: &Reading, parameters: &Parameters) -> Duration {
+    pub(crate) fn requested(
+        &mut self,
+        (node, incarnation): Holder,
+        now: &Reading,
+        parameters: &Parameters,
+    ) -> Duration {
         let Some(record) = self.nodes.get_mut(&node) else { return Duration::ZERO };
         let Some(probation) = &mut record.probation else { return Duration::ZERO };
+        // Only a first loss is excused, or a node in a crash loop would stall writes on every restart.
         let has_restarted = record.losses == 1 && probation.lost.is_some_and(|lost| lost != incarnation);
         if has_restarted || self.faults.has(Fault::ShortQuarantine) {
             probation.length = probation.length.min(HEALTHY_AFTER_RESTART);
         }
-        probation.has_asked = !has_restarted;
+        probation.has_requested = !has_restarted;
+        // A gap between requests suggests that the link failed again, so the healthy period starts over.
         let pause_max = parameters.renewal().saturating_add(parameters.lag());
         let regular = probation.healthy.filter(|(_, last)| now.lazy_since(last) <= pause_max);
         let since = regular.map_or(*now, |(first, _)| first);
         probation.healthy = Some((since, *now));
         let left = probation.length.saturating_sub(now.lazy_since(&since));
         if left.is_zero() {
+            // The record outlives the probation, so that another loss soon afterwards doubles the next one.
             (record.probation, record.forgiven) = (None, Wait::new(now, FORGIVEN_AFTER));
         }
         left
@@ -122,7 +132,7 @@ impl Quarantine {
     /// Returns the holders that ask in vain and have no lease left, each with the healthy time that it needs.
     pub(crate) fn refused(&self, now: &Reading) -> impl Iterator<Item = (u64, Duration)> {
         let probations = self.nodes.iter().filter_map(|(node, record)| Some((*node, record.probation?)));
-        let refused = probations.filter(|(_, probation)| probation.has_asked && probation.harmless.is_over(now));
+        let refused = probations.filter(|(_, probation)| probation.has_requested && probation.harmless.is_over(now));
         refused.map(|(node, probation)| (node, probation.length))
     }
 
@@ -169,7 +179,7 @@ mod tests {
             let time = Duration::from_millis(500) * step;
             let now = Reading { boot: time, raw: time, monotonic: time };
             match event {
-                '.' => return if quarantine.asked(holder, &now, &parameters).is_zero() { '+' } else { '-' },
+                '.' => return if quarantine.requested(holder, &now, &parameters).is_zero() { '+' } else { '-' },
                 'L' => quarantine.lost(holder, &now, &parameters),
                 's' => quarantine.slow(holder, Duration::from_millis(600), &now, &parameters),
                 'h' => quarantine.interrupted(holder.0),

@@ -67,10 +67,13 @@ pub fn begin<P: Published>(published: &P) -> Result<(Began, P::View), NotLeased>
 
 /// Like [`begin`], with the mutants in `faults` enabled.
 pub fn begin_with_mutants<P: Published>(published: &P, faults: Faults) -> Result<(Began, P::View), NotLeased> {
+    // Only mutants load anything early.
     let early_clock = faults.has(Fault::ClockBeforeExpiry).then(|| published.now());
     let early_view = faults.has(Fault::ViewBeforeExpiry).then(|| published.view());
+    // A renewal loaded after the View could vouch for a View from a time when this node had no lease.
     let expiry = published.expiry();
     let view = early_view.unwrap_or_else(|| published.view());
+    // The clock comes last, so that a pause between the loads counts against the lease.
     let now = early_clock.unwrap_or_else(|| published.now());
     if !expiry.is_some_and(|expiry| expiry.holds(&now) || faults.has(Fault::NoExpiry)) {
         return Err(NotLeased);
@@ -79,6 +82,8 @@ pub fn begin_with_mutants<P: Published>(published: &P, faults: Faults) -> Result
     let waits_for = match faults {
         faults if faults.has(Fault::NoWait) => base,
         faults if faults.has(Fault::WaitForVisible) => visible,
+        // Any registered entry may already be acknowledged to its writer, even if this node has not heard that it is
+        // visible.
         _ => registered.index,
     };
     Ok((Began { registered, waits_for, faults }, view))
@@ -130,24 +135,24 @@ mod tests {
         expiry: Cell<Option<Limit>>,
         mark: Cell<Mark>,
         now: Cell<u64>,
-        looks: RefCell<Vec<&'static str>>,
+        loads: RefCell<Vec<&'static str>>,
     }
 
     impl Published for Scripted {
         type View = Mark;
 
         fn expiry(&self) -> Option<Limit> {
-            self.looks.borrow_mut().push("expiry");
+            self.loads.borrow_mut().push("expiry");
             self.expiry.get()
         }
 
         fn view(&self) -> Mark {
-            self.looks.borrow_mut().push("view");
+            self.loads.borrow_mut().push("view");
             self.mark.get()
         }
 
         fn now(&self) -> Reading {
-            self.looks.borrow_mut().push("clock");
+            self.loads.borrow_mut().push("clock");
             at(self.now.get())
         }
     }
@@ -162,7 +167,7 @@ mod tests {
             expiry: Cell::new(Some(Limit::new(at(0), Duration::from_millis(100)))),
             mark: Cell::new(Mark { base: 3, visible: 3, registered: Position::new(1, 5) }),
             now: Cell::new(now),
-            looks: RefCell::default(),
+            loads: RefCell::default(),
         }
     }
 
@@ -171,7 +176,7 @@ mod tests {
         let state = published(99);
         assert!(begin(&state).is_ok());
         assert!(emit(&state).is_ok());
-        assert_eq!(*state.looks.borrow(), ["expiry", "view", "clock", "expiry", "view", "clock"]);
+        assert_eq!(*state.loads.borrow(), ["expiry", "view", "clock", "expiry", "view", "clock"]);
     }
 
     #[test]

@@ -42,11 +42,13 @@ impl Rounds {
     /// set has confirmed it.
     pub fn confirmed(&mut self, now: &Reading, number: u64, voter: u64) -> Option<Reading> {
         let number = if self.faults.has(Fault::AnswerForNewest) { self.last } else { number };
+        // A reply counts only for its own round. The voter may have elected another leader before a later round began.
         let round = self.open.get_mut(&number)?;
         round.confirmed_by.insert(voter);
         if !is_majority(&round.voters, &round.confirmed_by) {
             return None;
         }
+        // Replies can be delayed without bound, so they prove leadership only as of the round's start.
         let began = if self.faults.has(Fault::RoundFromReceipt) { *now } else { round.began };
         // Older rounds would prove less than this one.
         self.open = self.open.split_off(&(number + 1));
@@ -81,6 +83,7 @@ impl Rounds {
 
 /// Returns whether `yes` contains a majority of every voter set. False if there are no voter sets.
 pub fn is_majority(configurations: &[BTreeSet<u64>], yes: &BTreeSet<u64>) -> bool {
+    // `all` is true of no sets, which would confirm a leader without any voter.
     !configurations.is_empty()
         && configurations.iter().all(|voters| voters.intersection(yes).count() * 2 > voters.len())
 }

@@ -15,7 +15,7 @@ pub(crate) struct Session {
     /// The last entry that the holder has reported as registered.
     pub(crate) registered: Position,
     /// The index of an entry that this holder is blocking, and since when.
-    pub(crate) holds_up: Option<(u64, Reading)>,
+    pub(crate) blocking: Option<(u64, Reading)>,
 }
 
 impl Session {
@@ -24,6 +24,7 @@ impl Session {
         if faults.has(Fault::RegisteredByIndex) && entry.index < self.registered.index {
             return;
         }
+        // Positions compare by epoch first, so an entry that replaced a truncated suffix wins even at a lower index.
         self.registered = self.registered.max(entry);
     }
 
@@ -34,18 +35,18 @@ impl Session {
 
     /// If the holder has now registered the entry that it was blocking, returns when that wait began.
     pub(crate) fn caught_up(&mut self, epoch: Epoch, faults: Faults) -> Option<Reading> {
-        let (index, since) = self.holds_up?;
+        let (index, since) = self.blocking?;
         if self.lacks(epoch, index, faults) {
             return None;
         }
-        self.holds_up = None;
+        self.blocking = None;
         Some(since)
     }
 
     /// Shifts all times into the past; see [`Reading::aged`].
     pub(crate) fn aged(&mut self, by: &Reading) {
         self.expires = self.expires.aged(by);
-        self.holds_up = self.holds_up.map(|(index, since)| (index, since.aged(by)));
+        self.blocking = self.blocking.map(|(index, since)| (index, since.aged(by)));
     }
 
     /// Returns the highest index that this holder's registration lets the leader of `epoch` declare visible; `None` if

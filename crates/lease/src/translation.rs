@@ -89,7 +89,7 @@ fn play_holder(start: Duration, events: &[(u64, Heard)]) -> (Holder, Vec<String>
 }
 
 #[derive(Clone, Debug)]
-enum Asked {
+enum LeaderEvent {
     Round,
     Confirmed { round: u64, voter: u64 },
     Append,
@@ -102,22 +102,22 @@ enum Asked {
     List,
 }
 
-fn asked() -> impl Strategy<Value = Asked> {
+fn leader_event() -> impl Strategy<Value = LeaderEvent> {
     prop_oneof![
-        2 => Just(Asked::Round),
-        4 => (1..5_u64, 1..4_u64).prop_map(|(round, voter)| Asked::Confirmed { round, voter }),
-        2 => Just(Asked::Append),
-        2 => Just(Asked::Commit),
-        3 => (1..4_u64, 1..6_u64).prop_map(|(node, number)| Asked::Request { node, number }),
-        3 => (1..4_u64, 0..2_u64).prop_map(|(node, behind)| Asked::Registered { node, behind }),
-        1 => (1..4_u64, 1..6_u64).prop_map(|(node, up_to)| Asked::Release { node, up_to }),
-        1 => (1..4_u64).prop_map(Asked::Dropped),
-        3 => Just(Asked::Declare),
-        1 => Just(Asked::List),
+        2 => Just(LeaderEvent::Round),
+        4 => (1..5_u64, 1..4_u64).prop_map(|(round, voter)| LeaderEvent::Confirmed { round, voter }),
+        2 => Just(LeaderEvent::Append),
+        2 => Just(LeaderEvent::Commit),
+        3 => (1..4_u64, 1..6_u64).prop_map(|(node, number)| LeaderEvent::Request { node, number }),
+        3 => (1..4_u64, 0..2_u64).prop_map(|(node, behind)| LeaderEvent::Registered { node, behind }),
+        1 => (1..4_u64, 1..6_u64).prop_map(|(node, up_to)| LeaderEvent::Release { node, up_to }),
+        1 => (1..4_u64).prop_map(LeaderEvent::Dropped),
+        3 => Just(LeaderEvent::Declare),
+        1 => Just(LeaderEvent::List),
     ]
 }
 
-fn play_leader(start: Duration, events: &[(u64, Asked)]) -> (Leader, Vec<String>) {
+fn play_leader(start: Duration, events: &[(u64, LeaderEvent)]) -> (Leader, Vec<String>) {
     let ms = Duration::from_millis;
     let parameters = Parameters::new(ms(800), ms(200), ms(400), Drift::DEFAULT).expect("in range");
     let everyone = BTreeSet::from([1, 2, 3]);
@@ -128,30 +128,30 @@ fn play_leader(start: Duration, events: &[(u64, Asked)]) -> (Leader, Vec<String>
         millis += pause;
         let now = at(start, millis);
         let answer = match event {
-            Asked::Round => format!("{:?}", leader.begin_round(now, vec![everyone.clone()])),
-            Asked::Confirmed { round, voter } => format!("{:?}", leader.confirmed(&now, *round, *voter)),
-            Asked::Append => {
+            LeaderEvent::Round => format!("{:?}", leader.begin_round(now, vec![everyone.clone()])),
+            LeaderEvent::Confirmed { round, voter } => format!("{:?}", leader.confirmed(&now, *round, *voter)),
+            LeaderEvent::Append => {
                 last = Position::new(1, last.index + 1);
                 format!("{:?}", leader.appended(now, last))
             }
-            Asked::Commit => format!("{:?}", leader.committed(last)),
-            Asked::Request { node, number } => {
+            LeaderEvent::Commit => format!("{:?}", leader.committed(last)),
+            LeaderEvent::Request { node, number } => {
                 let request = Request { node: *node, incarnation: 1, number: *number, registered: last, base: 0 };
                 format!("{:?}", leader.request(&now, request))
             }
-            Asked::Registered { node, behind } => {
+            LeaderEvent::Registered { node, behind } => {
                 let entry = Position::new(1, last.index.saturating_sub(*behind));
                 format!("{:?}", leader.registered(*node, 1, entry))
             }
-            Asked::Release { node, up_to } => {
+            LeaderEvent::Release { node, up_to } => {
                 format!("{:?}", leader.released(Release { node: *node, incarnation: 1, up_to: *up_to }))
             }
-            Asked::Dropped(node) => format!("{:?}", leader.dropped_older(*node)),
-            Asked::List => format!("{:?}", leader.listed(&now, last, Vec::new())),
-            Asked::Declare => format!("{:?}", leader.declare(&now)),
+            LeaderEvent::Dropped(node) => format!("{:?}", leader.dropped_older(*node)),
+            LeaderEvent::List => format!("{:?}", leader.listed(&now, last, Vec::new())),
+            LeaderEvent::Declare => format!("{:?}", leader.declare(&now)),
         };
-        let held_up: Vec<_> = leader.held_up_by(&now, last.index).collect();
-        text.push(format!("{answer} {held_up:?} {}", leader.is_fenced(&now)));
+        let blockers: Vec<_> = leader.blocked_by(&now, last.index).collect();
+        text.push(format!("{answer} {blockers:?} {}", leader.is_fenced(&now)));
     }
     (leader, text)
 }
@@ -167,32 +167,32 @@ fn kind(answer: Result<Grant, Refusal>) -> Result<Grant, Refusal> {
 proptest! {
     #[test]
     fn a_holder_depends_only_on_elapsed_time(events in prop::collection::vec((0..400_u64, heard()), 1..60)) {
-        let (early, said_early) = play_holder(START, &events);
-        let (late, said_late) = play_holder(START * 2, &events);
-        prop_assert_eq!(said_early, said_late);
+        let (early, output_early) = play_holder(START, &events);
+        let (late, output_late) = play_holder(START * 2, &events);
+        prop_assert_eq!(output_early, output_late);
         prop_assert_eq!(late.aged(&shift()), early);
     }
 
     #[test]
-    fn a_leader_depends_only_on_elapsed_time(events in prop::collection::vec((0..400_u64, asked()), 1..60)) {
-        let (early, said_early) = play_leader(START, &events);
-        let (late, said_late) = play_leader(START * 2, &events);
-        prop_assert_eq!(said_early, said_late);
+    fn a_leader_depends_only_on_elapsed_time(events in prop::collection::vec((0..400_u64, leader_event()), 1..60)) {
+        let (early, output_early) = play_leader(START, &events);
+        let (late, output_late) = play_leader(START * 2, &events);
+        prop_assert_eq!(output_early, output_late);
         prop_assert_eq!(late.aged(&shift()), early);
     }
 
     /// Dropping obsolete state affects no decision: a leader that has called `forget` gives the same results.
     #[test]
-    fn forgetting_changes_no_answer(events in prop::collection::vec((0..400_u64, asked()), 1..60)) {
+    fn forgetting_changes_no_answer(events in prop::collection::vec((0..400_u64, leader_event()), 1..60)) {
         let (mut leader, _) = play_leader(START, &events);
         let now = at(START, events.iter().map(|(pause, _)| pause).sum());
         let mut forgetful = leader.clone();
         forgetful.forget(&now);
         let later = at(START, 60_000);
-        for moment in [now, later] {
-            prop_assert_eq!(leader.declare(&moment), forgetful.declare(&moment));
+        for instant in [now, later] {
+            prop_assert_eq!(leader.declare(&instant), forgetful.declare(&instant));
             let request = Request { node: 2, incarnation: 1, number: 9, registered: Position::default(), base: 0 };
-            prop_assert_eq!(kind(leader.request(&moment, request)), kind(forgetful.request(&moment, request)));
+            prop_assert_eq!(kind(leader.request(&instant, request)), kind(forgetful.request(&instant, request)));
         }
     }
 }

@@ -47,6 +47,7 @@ impl Voter {
         match self.helped {
             Some(helped) => now.lazy_since(&helped),
             None if self.faults.has(Fault::SilentRestart) => Duration::MAX,
+            // The voter may have confirmed a leader just before it restarted.
             None => Duration::ZERO,
         }
     }

@@ -5,13 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use portcullis_model::{Clock, Lock, Qualifier, Relationship, RequestState, Revision, Subject, TenantId};
+use portcullis_model::{Clock, Lock, PARENT, Qualifier, Relationship, RequestState, Revision, Subject, TenantId};
 use portcullis_schema::{Edition, Shared, diff};
 
 use crate::command::{QuotaClass, Update, WriteSchema};
 use crate::idp::{Expected, Provision};
 use crate::membership::{Bound, Graph};
-use crate::relationships::schemaless::PARENT;
 use crate::{Effect, Envelope, Outcome, Read, State, dry_run};
 
 /// What a command would add to the data that quotas measure.

@@ -14,12 +14,11 @@ pub(crate) mod v9;
 use std::collections::{BTreeSet, VecDeque};
 
 use portcullis_model::{
-    Clock, Lock, Object, Qualifier, Relationship, Subject, TenantId, Timestamp, Tuple, TupleFilter, limit,
+    Clock, Lock, Object, PARENT, Qualifier, Relationship, Subject, TenantId, Timestamp, Tuple, TupleFilter, limit,
 };
 use portcullis_schema::{Edition, Schema, Shared};
 
 use crate::command::{Context, Stop};
-use crate::relationships::schemaless::PARENT;
 use crate::{Effect, Read, State, since};
 use relationships::{Changes, Relationships};
 use search::Search;

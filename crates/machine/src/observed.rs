@@ -6,15 +6,15 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    Grant, GrantFilter, GrantId, GrantState, Label, LockId, Object, PermissionPattern, Revision, Right, RiskScore,
-    Subject, TenantId, TupleFilter, limit,
+    Grant, GrantFilter, GrantId, GrantState, Label, LockId, Object, PARENT, PermissionPattern, Revision, Right,
+    RiskScore, Subject, TenantId, TupleFilter, limit,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::administrators::KEY_TYPE;
 use crate::elevation::effective_permissions;
 use crate::idp::{Kind, Owner, ScimSettings};
-use crate::relationships::schemaless::{MEMBER, PARENT};
+use crate::relationships::schemaless::MEMBER;
 use crate::{Read, State};
 
 /// The maximum number of members or scopes that are followed. Beyond it, an administrator is assumed to be among them.

@@ -183,7 +183,7 @@ impl RequestFilter {
             request.requester() == subject
                 || matches!(subject, Subject::Object(object) if *object == request.beneficiary)
         };
-        self.entitlement.as_ref().is_none_or(|wanted| *wanted == request.entitlement)
+        self.entitlement.as_ref().is_none_or(|expected| *expected == request.entitlement)
             && self.of.as_ref().is_none_or(is_of)
             && (!self.open || request.is_open())
     }

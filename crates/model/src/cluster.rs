@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use serde::{Deserialize, Serialize};
 
 use crate::NameError;
@@ -52,7 +53,7 @@ impl fmt::Display for GroupId {
 
 impl fmt::Display for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        HEXLOWER_PERMISSIVE.encode_write(&self.0, f)
     }
 }
 
@@ -62,11 +63,8 @@ impl FromStr for ClusterId {
     fn from_str(text: &str) -> Result<Self, NameError> {
         let malformed =
             || NameError::Malformed { kind: "cluster id", value: text.to_owned(), expected: "32 hexadecimal digits" };
-        if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Err(malformed());
-        }
-        let value = u128::from_str_radix(text, 16).map_err(|_| malformed())?;
-        Ok(Self(value.to_be_bytes()))
+        let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).map_err(|_| malformed())?;
+        bytes.try_into().map(Self).map_err(|_| malformed())
     }
 }
 

@@ -174,8 +174,8 @@ fn within(what: &'static str, given: usize) -> Result<(), StepError> {
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (nth, alternative) in self.alternatives.iter().enumerate() {
-            write!(f, "{}{alternative}", if nth > 0 { " or " } else { "" })?;
+        for (index, alternative) in self.alternatives.iter().enumerate() {
+            write!(f, "{}{alternative}", if index > 0 { " or " } else { "" })?;
         }
         Ok(())
     }
@@ -225,7 +225,7 @@ mod tests {
         for bad in ["", "2", "of user:a", "0 of user:a", "2 of", "2 of user", "1 of user:a deny", "1 of user:a or "] {
             assert!(bad.parse::<Step>().is_err(), "{bad}");
         }
-        let many = (0..101).map(|nth| format!("user:{nth}")).collect::<Vec<_>>().join(",");
+        let many = (0..101).map(|index| format!("user:{index}")).collect::<Vec<_>>().join(",");
         let refused = format!("1 of {many}").parse::<Step>().unwrap_err();
         assert_eq!(refused.to_string(), "101 reviewers given, the maximum is 100: use a group");
     }

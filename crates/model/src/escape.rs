@@ -8,25 +8,6 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
-use crate::{NameError, ObjectKey};
-
-impl ObjectKey {
-    /// Returns the ID of an arbitrary name, such as `Domain%20Users` for `Domain Users`.
-    ///
-    /// Different names have different IDs, and a name that consists of letters,
-    /// digits and `/ _ | - = + . @ :` is its own ID.
-    ///
-    /// Fails if the name is empty, or if its ID is longer than [`crate::limit::ID_BYTES_MAX`].
-    pub fn escape(name: &str) -> Result<Self, NameError> {
-        Self::new(&escape_id(name))
-    }
-
-    /// Returns the name that [`ObjectKey::escape`] maps to this ID. A pseudonym is returned unchanged.
-    pub fn unescape(&self) -> Cow<'_, str> {
-        unescaped(self.as_str()).map_or(Cow::Borrowed(self.as_str()), Cow::Owned)
-    }
-}
-
 /// Escapes a name for use as a part of an object ID. [`ObjectKey::escape`] builds a whole ID.
 pub fn escape_id(name: &str) -> Cow<'_, str> {
     if name.bytes().all(is_plain) {
@@ -72,7 +53,7 @@ pub(crate) fn unescaped(id: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::ObjectKey;
     use crate::{Label, Tuple, TupleFilter};
 
     #[test]

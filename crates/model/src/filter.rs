@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{NameError, ObjectKey, RelationName, Relationship, RelationshipFilter, Subject, TypeName};
+use crate::{NameError, ObjectKey, RelationName, Relationship, Subject, TypeName};
 
 /// The placeholder that matches anything.
 const ANY: &str = "…";
@@ -49,6 +49,50 @@ pub enum Which {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Prefix(ObjectKey);
 
+/// A filter on relationships. Every field that is set must match.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct RelationshipFilter {
+    /// The type of the resource.
+    pub resource_type: Option<TypeName>,
+    /// The ID of the resource within its type.
+    pub resource_key: Option<ObjectKey>,
+    /// The relation.
+    pub relation: Option<RelationName>,
+    /// The exact subject.
+    pub subject: Option<Subject>,
+}
+
+impl RelationshipFilter {
+    /// Returns whether `relationship` is selected.
+    pub fn matches(&self, relationship: &Relationship) -> bool {
+        let resource = &relationship.resource;
+        self.resource_type.as_ref().is_none_or(|expected| *expected == resource.object_type)
+            && self.resource_key.as_ref().is_none_or(|expected| *expected == resource.key)
+            && self.relation.as_ref().is_none_or(|expected| *expected == relationship.relation)
+            && self.subject.as_ref().is_none_or(|expected| *expected == relationship.subject)
+    }
+}
+
+/// Filters are written `type[:id][#relation][@subject]`, where `*` matches any type.
+impl FromStr for RelationshipFilter {
+    type Err = NameError;
+
+    fn from_str(text: &str) -> Result<Self, NameError> {
+        let filter: TupleFilter = text.parse()?;
+        filter.simple().ok_or_else(|| NameError::Malformed {
+            kind: "filter",
+            value: text.to_owned(),
+            expected: "`type[:id][#relation][@subject]` with whole ids, for example `group:eng#member`",
+        })
+    }
+}
+
+impl fmt::Display for RelationshipFilter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        TupleFilter::from(self).fmt(f)
+    }
+}
+
 impl Prefix {
     /// Parses a prefix, which has the same grammar as an ID.
     pub fn new(text: &str) -> Result<Self, NameError> {
@@ -65,11 +109,11 @@ impl TupleFilter {
     /// Returns whether `relationship` is selected.
     pub fn matches(&self, relationship: &Relationship) -> bool {
         let resource = &relationship.resource;
-        self.resource_type.as_ref().is_none_or(|wanted| *wanted == resource.object_type)
-            && self.resource_key.as_ref().is_none_or(|wanted| *wanted == resource.key)
-            && self.resource_prefix.as_ref().is_none_or(|wanted| resource.key.as_str().starts_with(wanted.as_str()))
-            && self.relation.as_ref().is_none_or(|wanted| *wanted == relationship.relation)
-            && self.subject.as_ref().is_none_or(|wanted| wanted.matches(&relationship.subject))
+        self.resource_type.as_ref().is_none_or(|expected| *expected == resource.object_type)
+            && self.resource_key.as_ref().is_none_or(|expected| *expected == resource.key)
+            && self.resource_prefix.as_ref().is_none_or(|expected| resource.key.as_str().starts_with(expected.as_str()))
+            && self.relation.as_ref().is_none_or(|expected| *expected == relationship.relation)
+            && self.subject.as_ref().is_none_or(|expected| expected.matches(&relationship.subject))
     }
 
     /// Converts the filter to the simpler [`RelationshipFilter`], if that type can express it.
@@ -99,12 +143,12 @@ impl SubjectFilter {
             Subject::Wildcard(object_type) => (object_type, None, None),
         };
         let is_which = |which: &Which| match which {
-            Which::One(wanted) => key == Some(wanted),
+            Which::One(expected) => key == Some(expected),
             Which::Wildcard => key.is_none(),
         };
         *object_type == self.object_type
             && self.which.as_ref().is_none_or(is_which)
-            && self.relation.as_ref().is_none_or(|wanted| wanted.as_ref() == relation)
+            && self.relation.as_ref().is_none_or(|expected| expected.as_ref() == relation)
     }
 
     /// Returns the subject that the filter selects, if it selects exactly one.

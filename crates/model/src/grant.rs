@@ -121,9 +121,9 @@ pub struct GrantFilter {
 impl GrantFilter {
     /// Returns whether `grant` is selected.
     pub fn matches(&self, grant: &Grant) -> bool {
-        self.subject.as_ref().is_none_or(|wanted| *wanted == grant.subject)
-            && self.role.as_ref().is_none_or(|wanted| *wanted == grant.role)
-            && self.scope.as_ref().is_none_or(|wanted| *wanted == grant.scope)
+        self.subject.as_ref().is_none_or(|expected| *expected == grant.subject)
+            && self.role.as_ref().is_none_or(|expected| *expected == grant.role)
+            && self.scope.as_ref().is_none_or(|expected| *expected == grant.scope)
     }
 
     /// Returns whether no field is set, so that every grant is selected.

@@ -75,8 +75,8 @@ impl From<KeyId> for String {
 impl fmt::Display for KeyId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let number = self.0.iter().fold(0_u128, |number, byte| number << 8 | u128::from(*byte));
-        (0..Self::LETTERS).rev().try_for_each(|place| {
-            let value = usize::try_from(number >> (5 * place) & 31).expect("INVARIANT: five bits");
+        (0..Self::LETTERS).rev().try_for_each(|position| {
+            let value = usize::try_from(number >> (5 * position) & 31).expect("INVARIANT: five bits");
             write!(f, "{}", char::from(ALPHABET[value]))
         })
     }

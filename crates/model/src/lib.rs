@@ -58,7 +58,7 @@ pub use entitlement::{
 };
 pub use escape::escape_id;
 pub use external::External;
-pub use filter::{Prefix, SubjectFilter, TupleFilter, Which};
+pub use filter::{Prefix, RelationshipFilter, SubjectFilter, TupleFilter, Which};
 pub use grant::{Grant, GrantFilter, GrantId, GrantState};
 pub use key_id::{KeyId, KeyIdError};
 pub use lock::{Lock, LockId, LockTarget};
@@ -66,7 +66,7 @@ pub use name::{CaveatName, NameError, ObjectKey, PermissionName, RelationName, R
 pub use object::{Object, Subject};
 pub use permission::{Permission, PermissionPattern};
 pub use quota::{Quota, QuotaError, Quotas};
-pub use relationship::{Relationship, RelationshipFilter};
+pub use relationship::{PARENT, Relationship};
 pub use revision::{Revision, Token};
 pub use right::{BuiltInRole, Right};
 pub use risk::{Risk, RiskScore, RiskScoreError, SUBJECT_RISK};

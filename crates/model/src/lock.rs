@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 pub use crate::name::LockKey as LockId;
-use crate::{Actor, NameError, Reason, RelationName, Revision, Subject, Timestamp};
+use crate::{Actor, NameError, PARENT, Reason, RelationName, Revision, Subject, Timestamp};
 
 /// A lock, which denies all access for the subjects and resources that it covers, regardless of the schema, grants and
 /// wildcards.
@@ -33,9 +33,6 @@ pub struct Lock {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Subject", into = "Subject")]
 pub struct LockTarget(Subject);
-
-/// The relation that places an object below another.
-const PARENT: &str = "parent";
 
 impl Lock {
     /// Returns whether a relationship with `relation` could extend the lock, by adding a member or a descendant of the

@@ -1,10 +1,12 @@
 //! Objects and subjects.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::escape::{escape_id, unescaped};
 use crate::{NameError, ObjectKey, RelationName, TypeName};
 
 /// A resource or a principal: `document:plan`, `user:alice`.
@@ -86,6 +88,23 @@ impl fmt::Display for Subject {
             Self::Userset { object, relation } => write!(f, "{object}#{relation}"),
             Self::Wildcard(subject_type) => write!(f, "{subject_type}:*"),
         }
+    }
+}
+
+impl ObjectKey {
+    /// Returns the ID of an arbitrary name, such as `Domain%20Users` for `Domain Users`.
+    ///
+    /// Different names have different IDs, and a name that consists of letters,
+    /// digits and `/ _ | - = + . @ :` is its own ID.
+    ///
+    /// Fails if the name is empty, or if its ID is longer than [`crate::limit::ID_BYTES_MAX`].
+    pub fn escape(name: &str) -> Result<Self, NameError> {
+        Self::new(&escape_id(name))
+    }
+
+    /// Returns the name that [`ObjectKey::escape`] maps to this ID. A pseudonym is returned unchanged.
+    pub fn unescape(&self) -> Cow<'_, str> {
+        unescaped(self.as_str()).map_or(Cow::Borrowed(self.as_str()), Cow::Owned)
     }
 }
 

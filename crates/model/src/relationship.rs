@@ -5,7 +5,10 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{NameError, Object, ObjectKey, RelationName, Subject, TupleFilter, TypeName};
+use crate::{NameError, Object, RelationName, Subject};
+
+/// The relation from an object to its parent, through which grants and locks reach the objects below their scope.
+pub const PARENT: &str = "parent";
 
 /// A stored relationship: `group:eng#member@user:alice`, `document:plan#parent@folder:q3`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -16,30 +19,6 @@ pub struct Relationship {
     pub relation: RelationName,
     /// The subject of the relation.
     pub subject: Subject,
-}
-
-/// A filter on relationships. Every field that is set must match.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct RelationshipFilter {
-    /// The type of the resource.
-    pub resource_type: Option<TypeName>,
-    /// The ID of the resource within its type.
-    pub resource_key: Option<ObjectKey>,
-    /// The relation.
-    pub relation: Option<RelationName>,
-    /// The exact subject.
-    pub subject: Option<Subject>,
-}
-
-impl RelationshipFilter {
-    /// Returns whether `relationship` is selected.
-    pub fn matches(&self, relationship: &Relationship) -> bool {
-        let resource = &relationship.resource;
-        self.resource_type.as_ref().is_none_or(|wanted| *wanted == resource.object_type)
-            && self.resource_key.as_ref().is_none_or(|wanted| *wanted == resource.key)
-            && self.relation.as_ref().is_none_or(|wanted| *wanted == relationship.relation)
-            && self.subject.as_ref().is_none_or(|wanted| *wanted == relationship.subject)
-    }
 }
 
 impl FromStr for Relationship {
@@ -57,35 +36,16 @@ impl FromStr for Relationship {
     }
 }
 
-/// Filters are written `type[:id][#relation][@subject]`, where `*` matches any type.
-impl FromStr for RelationshipFilter {
-    type Err = NameError;
-
-    fn from_str(text: &str) -> Result<Self, NameError> {
-        let filter: TupleFilter = text.parse()?;
-        filter.simple().ok_or_else(|| NameError::Malformed {
-            kind: "filter",
-            value: text.to_owned(),
-            expected: "`type[:id][#relation][@subject]` with whole ids, for example `group:eng#member`",
-        })
-    }
-}
-
 impl fmt::Display for Relationship {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}#{}@{}", self.resource, self.relation, self.subject)
     }
 }
 
-impl fmt::Display for RelationshipFilter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        TupleFilter::from(self).fmt(f)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::RelationshipFilter;
 
     #[test]
     fn relationships_round_trip() {

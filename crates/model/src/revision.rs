@@ -35,7 +35,7 @@ impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Every decision has a token, and padded formatting writes one character at a time.
         let number = u128::from(TOKEN_VERSION) << 96 | u128::from(self.group.0) << 64 | u128::from(self.revision.0);
-        let digit = |nth: usize| b"0123456789abcdef"[(number >> (4 * (2 * TOKEN_BYTES - 1 - nth)) & 15) as usize];
+        let digit = |index: usize| b"0123456789abcdef"[(number >> (4 * (2 * TOKEN_BYTES - 1 - index)) & 15) as usize];
         let digits: [u8; 2 * TOKEN_BYTES] = std::array::from_fn(digit);
         f.write_str(str::from_utf8(&digits).map_err(|_| fmt::Error)?)
     }

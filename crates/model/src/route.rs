@@ -8,14 +8,16 @@ mod table;
 mod template;
 #[cfg(test)]
 mod tests;
+mod unrouted;
 
 use serde::{Deserialize, Serialize};
 
 pub use crate::name::RouteId;
 use crate::{PermissionName, limit};
 pub use request::RouteRequest;
-pub use table::{RouteMatch, RouteTable, Routed, Unrouted};
+pub use table::{RouteMatch, RouteTable, Routed};
 use template::{PathTemplate, ResourceTemplate};
+pub use unrouted::Unrouted;
 
 /// The permission of a rule whose requests need no user.
 const PUBLIC: &str = "@public";
@@ -111,7 +113,7 @@ impl Route {
             return (request.is_preflight && self.is_for_preflights()).then_some(0);
         }
         let method = request.method;
-        let names = |wanted: &str| self.spec.methods.iter().any(|own| own == wanted);
+        let names = |method_name: &str| self.spec.methods.iter().any(|own| own == method_name);
         if names(method) {
             Some(2)
         } else if method == "HEAD" && names("GET") {
@@ -145,7 +147,7 @@ impl TryFrom<RouteSpec> for Route {
             let (count, max) = (spec.methods.len(), limit::ROUTE_METHODS_MAX);
             return Err(invalid("methods", format!("there are {count}: give at most {max}")));
         }
-        let path = PathTemplate::parse(&spec.path).map_err(|problem| invalid("path", problem))?;
+        let path = PathTemplate::parse(&spec.path).map_err(|error| invalid("path", error.to_string()))?;
         let (permission, resource) = match spec.permission.as_str() {
             PREFLIGHT if spec.methods.iter().any(|method| method != "OPTIONS") => {
                 return Err(invalid(
@@ -163,7 +165,7 @@ impl TryFrom<RouteSpec> for Route {
             name => (name, Some(ResourceTemplate::parse(&spec.resource, &path))),
         };
         let permission = PermissionName::new(permission).map_err(|error| invalid("permission", error.to_string()))?;
-        let resource = resource.transpose().map_err(|problem| invalid("resource", problem))?;
+        let resource = resource.transpose().map_err(|error| invalid("resource", error.to_string()))?;
         Ok(Self { spec, id, path, permission, resource })
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use serde::{Deserialize, Serialize};
 
 pub use crate::name::JoinTokenId;
@@ -53,7 +54,7 @@ pub struct Trust {
 
 impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        HEXLOWER_PERMISSIVE.encode_write(&self.0, f)
     }
 }
 
@@ -69,14 +70,8 @@ impl FromStr for Fingerprint {
     fn from_str(text: &str) -> Result<Self, NameError> {
         let malformed =
             || NameError::Malformed { kind: "fingerprint", value: text.to_owned(), expected: "64 hexadecimal digits" };
-        if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Err(malformed());
-        }
-        let mut bytes = [0; 32];
-        for (byte, at) in bytes.iter_mut().zip((0..64).step_by(2)) {
-            *byte = u8::from_str_radix(&text[at..at + 2], 16).map_err(|_| malformed())?;
-        }
-        Ok(Self(bytes))
+        let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).map_err(|_| malformed())?;
+        bytes.try_into().map(Self).map_err(|_| malformed())
     }
 }
 

@@ -212,8 +212,8 @@ impl fmt::Display for Value {
             Self::Text(text) => print_as_json(text, f),
             Self::List(items) => {
                 f.write_str("[")?;
-                for (nth, item) in items.iter().enumerate() {
-                    f.write_str(if nth > 0 { "," } else { "" })?;
+                for (index, item) in items.iter().enumerate() {
+                    f.write_str(if index > 0 { "," } else { "" })?;
                     item.fmt(f)?;
                 }
                 f.write_str("]")
@@ -225,8 +225,8 @@ impl fmt::Display for Value {
 
 fn print_map(fields: &BTreeMap<Arc<str>, Value>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     f.write_str("{")?;
-    for (nth, (name, value)) in fields.iter().enumerate() {
-        f.write_str(if nth > 0 { "," } else { "" })?;
+    for (index, (name, value)) in fields.iter().enumerate() {
+        f.write_str(if index > 0 { "," } else { "" })?;
         print_as_json(name, f)?;
         write!(f, ":{value}")?;
     }

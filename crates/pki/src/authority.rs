@@ -62,9 +62,9 @@ pub fn found(
     now: SystemTime,
 ) -> Result<Authority, SignError> {
     let keys = KeyPair::generate()?;
-    let nth: [u8; 4] = random();
+    let suffix: [u8; 4] = random();
     let mut params = CertificateParams::default();
-    let name = format!("Portcullis authority {:08x} of {cluster}", u32::from_be_bytes(nth));
+    let name = format!("Portcullis authority {:08x} of {cluster}", u32::from_be_bytes(suffix));
     params.distinguished_name.push(DnType::CommonName, name);
     // Path length 1 lets it cross-sign its successor, which signs node certificates.
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));

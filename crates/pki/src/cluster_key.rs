@@ -8,8 +8,6 @@ use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::{SecureRandom, SystemRandom};
 use sha2::{Digest, Sha256};
 
-use crate::tls::Credentials;
-
 const KEY_BYTES: usize = 32;
 
 /// A key that every node of a cluster stores in its data directory, outside the replicated state. It is never printed.
@@ -39,7 +37,7 @@ impl ClusterKey {
 
     /// Returns the fallback key for clusters whose nodes do not authenticate each other and so have no cluster key.
     /// Anyone who knows the cluster ID can derive it, so it only obfuscates secrets on disk.
-    fn known(cluster: ClusterId) -> Self {
+    pub(crate) fn known(cluster: ClusterId) -> Self {
         Self(
             Sha256::new()
                 .chain_update(b"portcullis: the key that is none of ")
@@ -47,11 +45,6 @@ impl ClusterKey {
                 .finalize()
                 .into(),
         )
-    }
-
-    /// Returns the cluster key from a node's credentials, or the fallback key if it has none.
-    pub fn of(credentials: Option<&Credentials>, cluster: ClusterId) -> Self {
-        credentials.map_or_else(|| Self::known(cluster), |credentials| credentials.node_credentials().cluster_key)
     }
 
     /// Derives a key for one purpose with HKDF-SHA256 (RFC 5869). The result reveals nothing about this key.

@@ -2,6 +2,35 @@
 //!
 //! A node's credentials can be replaced while connections are open; each new connection uses the current ones.
 
+/// Implements the handshake signature methods that both of rustls's verifier traits require.
+macro_rules! signature_verification {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &rustls::pki_types::CertificateDer<'_>,
+            signed: &rustls::DigitallySignedStruct,
+        ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
+            let algorithms = $crate::tls::provider().signature_verification_algorithms;
+            rustls::crypto::verify_tls12_signature(message, certificate, signed, &algorithms)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &rustls::pki_types::CertificateDer<'_>,
+            signed: &rustls::DigitallySignedStruct,
+        ) -> Result<rustls::client::danger::HandshakeSignatureValid, rustls::Error> {
+            let algorithms = $crate::tls::provider().signature_verification_algorithms;
+            rustls::crypto::verify_tls13_signature(message, certificate, signed, &algorithms)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
+            $crate::tls::provider().signature_verification_algorithms.supported_schemes()
+        }
+    };
+}
+
 mod bootstrap;
 mod peers;
 mod serving;
@@ -10,6 +39,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use portcullis_model::ClusterId;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -17,7 +47,7 @@ use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 
-use crate::{NodeCredentials, authority};
+use crate::{ClusterKey, NodeCredentials, authority};
 
 pub use bootstrap::{BootstrapSecretError, BootstrapTls};
 pub use peers::{CLUSTERS_DIFFER, Members, PeerChain, PeerRefused};
@@ -30,10 +60,10 @@ const HTTP1: &[u8] = b"http/1.1";
 
 /// A node's current TLS credentials.
 #[derive(Clone)]
-pub struct Credentials(Arc<ArcSwap<Held>>, Arc<ArcSwapOption<ServingCertificate>>);
+pub struct Credentials(Arc<ArcSwap<TlsMaterial>>, Arc<ArcSwapOption<ServingCertificate>>);
 
 /// Node credentials in the form that rustls uses.
-struct Held {
+struct TlsMaterial {
     node_credentials: NodeCredentials,
     certified: Arc<CertifiedKey>,
     roots: Arc<RootCertStore>,
@@ -44,15 +74,22 @@ struct Held {
 #[error("the certificates that this node holds cannot be used: {0}")]
 pub struct CredentialsError(#[from] rustls::Error);
 
+impl ClusterKey {
+    /// Returns the cluster key from a node's credentials, or the fallback key if it has none.
+    pub fn of(credentials: Option<&Credentials>, cluster: ClusterId) -> Self {
+        credentials.map_or_else(|| Self::known(cluster), |credentials| credentials.node_credentials().cluster_key)
+    }
+}
+
 impl Credentials {
     /// Creates TLS credentials from stored node credentials.
     pub fn new(node_credentials: NodeCredentials) -> Result<Self, CredentialsError> {
-        Ok(Self(Arc::new(ArcSwap::from_pointee(Held::new(node_credentials)?)), Arc::default()))
+        Ok(Self(Arc::new(ArcSwap::from_pointee(TlsMaterial::new(node_credentials)?)), Arc::default()))
     }
 
     /// Replaces the credentials used by new connections.
     pub fn replace(&self, node_credentials: NodeCredentials) -> Result<(), CredentialsError> {
-        self.0.store(Arc::new(Held::new(node_credentials)?));
+        self.0.store(Arc::new(TlsMaterial::new(node_credentials)?));
         Ok(())
     }
 
@@ -109,12 +146,12 @@ impl Credentials {
         Ok(Arc::new(config))
     }
 
-    fn held(&self) -> Arc<Held> {
+    fn material(&self) -> Arc<TlsMaterial> {
         self.0.load_full()
     }
 }
 
-impl Held {
+impl TlsMaterial {
     fn new(node_credentials: NodeCredentials) -> Result<Self, CredentialsError> {
         let provider = provider();
         let private = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(node_credentials.reveal_private().to_vec()));

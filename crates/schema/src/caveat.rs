@@ -5,8 +5,8 @@ pub(crate) mod scan;
 use portcullis_caveat::Program;
 pub use portcullis_caveat::Type as ParameterType;
 
+use crate::location::Location;
 use crate::name::CaveatName;
-use crate::place::Location;
 
 /// A named condition over typed parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,9 +20,9 @@ pub struct Caveat {
     /// The source of the CEL expression between the braces, trimmed of whitespace.
     pub expression: String,
     /// The source location of the name.
-    pub place: Location,
+    pub location: Location,
     /// The exact source location of the expression.
-    pub expression_place: Location,
+    pub expression_location: Location,
     /// The compiled expression, or `None` if it is invalid.
     pub(crate) program: Option<Program>,
 }
@@ -35,7 +35,7 @@ pub struct Parameter {
     /// The declared type.
     pub parameter_type: ParameterType,
     /// The source location of the name.
-    pub place: Location,
+    pub location: Location,
 }
 
 /// The parameter types that take no type argument.

@@ -21,8 +21,8 @@ use crate::caveat::Caveat;
 use crate::excerpt::Diagnostics;
 use crate::graph::{Graph, TooMany};
 use crate::limit;
+use crate::location::Location;
 use crate::name::CaveatName;
-use crate::place::Location;
 use crate::problem::ProblemKind;
 use crate::schema::{Definition, Directive, Item, Member, Schema};
 use crate::syntax;
@@ -38,12 +38,12 @@ pub(crate) fn check(edition: Edition, mut file: syntax::File, found: &mut Diagno
         found.add(Location::default(), ProblemKind::TooLarge { what, max: limit::REFERENCES_MAX });
         return None;
     };
-    let world = SymbolTable::new(edition, &items, &graph, file.features);
+    let symbols = SymbolTable::new(edition, &items, &graph, file.features);
     for item in &items {
         match item {
             Item::Definition(definition) => {
-                subjects::check(&world, definition, found);
-                expressions::check(&world, definition, found);
+                subjects::check(&symbols, definition, found);
+                expressions::check(&symbols, definition, found);
             }
             Item::Caveat(caveat) => caveats::check(caveat, found),
         }
@@ -51,12 +51,12 @@ pub(crate) fn check(edition: Edition, mut file: syntax::File, found: &mut Diagno
             return None;
         }
     }
-    expressions::check_cycles(&world, found);
-    if world.features.contains("typechecking") {
-        types::check(&world, found);
+    expressions::check_cycles(&symbols, found);
+    if symbols.features.contains("typechecking") {
+        types::check(&symbols, found);
     }
     let directives = [Directive::Expiration, Directive::Grants, Directive::SelfObject, Directive::Typechecking];
-    let directives = directives.into_iter().filter(|directive| world.features.contains(directive.word())).collect();
+    let directives = directives.into_iter().filter(|directive| symbols.features.contains(directive.word())).collect();
     let schema = Schema::new(directives, items, graph);
     crate::granted::check(&schema, found);
     Some(schema)
@@ -66,13 +66,13 @@ pub(crate) fn check(edition: Edition, mut file: syntax::File, found: &mut Diagno
 fn names(file: &mut syntax::File, found: &mut Diagnostics) {
     let mut taken = BTreeSet::new();
     file.items.retain(|item| {
-        let (name, place) = match item {
-            syntax::Item::Definition(block) | syntax::Item::Partial(block) => (block.name.as_str(), block.place),
-            syntax::Item::Caveat(caveat) => (caveat.name.as_str(), caveat.place),
+        let (name, location) = match item {
+            syntax::Item::Definition(block) | syntax::Item::Partial(block) => (block.name.as_str(), block.location),
+            syntax::Item::Caveat(caveat) => (caveat.name.as_str(), caveat.location),
         };
         let free = taken.insert(name.to_owned());
         if !free {
-            found.add(place, ProblemKind::DuplicateName { name: name.to_owned() });
+            found.add(location, ProblemKind::DuplicateName { name: name.to_owned() });
         }
         free
     });

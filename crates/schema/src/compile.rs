@@ -5,8 +5,8 @@ use portcullis_caveat::Edition;
 use crate::check::check;
 use crate::excerpt::Diagnostics;
 use crate::limit;
+use crate::location::Location;
 use crate::parse::parse;
-use crate::place::Location;
 use crate::problem::{ProblemKind, Problems};
 use crate::schema::Schema;
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::place::Location;
+use crate::location::Location;
 use crate::problem::{Problem, ProblemKind, Problems};
 
 /// The maximum number of characters shown from a line.
@@ -36,8 +36,8 @@ impl<'t> Lines<'t> {
         Self { text, starts: std::iter::once(0).chain(ends).collect() }
     }
 
-    fn problem(&self, place: Location, kind: ProblemKind) -> Problem {
-        let span = place.span();
+    fn problem(&self, location: Location, kind: ProblemKind) -> Problem {
+        let span = location.span();
         let line = self.starts.partition_point(|start| *start <= span.start);
         let start = self.starts[line - 1];
         let column = self.text[start..span.start].chars().count() + 1;
@@ -84,11 +84,11 @@ impl Diagnostics {
     }
 
     /// Records a problem. Returns whether there is room for more.
-    pub(crate) fn add(&mut self, place: Location, kind: impl Into<ProblemKind>) -> bool {
+    pub(crate) fn add(&mut self, location: Location, kind: impl Into<ProblemKind>) -> bool {
         if self.is_full() {
             self.more = true;
         } else {
-            self.problems.push((place, kind.into()));
+            self.problems.push((location, kind.into()));
         }
         !self.is_full()
     }
@@ -102,9 +102,9 @@ impl Diagnostics {
         if self.problems.is_empty() {
             return Ok(());
         }
-        self.problems.sort_by_key(|(place, _)| (place.span().start, place.span().end));
+        self.problems.sort_by_key(|(location, _)| (location.span().start, location.span().end));
         let lines = Lines::of(text);
-        let problems = self.problems.into_iter().map(|(place, kind)| lines.problem(place, kind)).collect();
+        let problems = self.problems.into_iter().map(|(location, kind)| lines.problem(location, kind)).collect();
         Err(Problems { problems, more: self.more })
     }
 }

@@ -79,10 +79,11 @@ pub(crate) fn check(schema: &Schema, found: &mut Diagnostics) {
     for definition in schema.definitions() {
         for permission in definition.permissions().iter().filter(|one| one.expression.names_granted()) {
             let is_excluded = schema.takes_away(definition.name(), permission.name.as_str());
-            for ((leaf, is_subtracted), place) in permission.expression.leaves().into_iter().zip(&permission.leaves) {
+            for ((leaf, is_subtracted), location) in permission.expression.leaves().into_iter().zip(&permission.leaves)
+            {
                 if *leaf == Expression::Granted && (is_excluded || is_subtracted) {
                     found.add(
-                        *place,
+                        *location,
                         ProblemKind::GrantedExcluded { name: format!("{}#{}", definition.name(), permission.name) },
                     );
                 }

@@ -20,10 +20,10 @@ pub fn has_spicedb_layout(text: &str) -> bool {
         if token.kind == TokenKind::End {
             return true;
         }
-        let span = token.place.span();
+        let span = token.location.span();
         let word = &text[span.clone()];
         let breaks = |text: &str| text.matches(['\n', '\r']).count();
-        let commented: usize = tokens.comments.drain(..).map(|comment| breaks(&text[comment.place.span()])).sum();
+        let commented: usize = tokens.comments.drain(..).map(|comment| breaks(&text[comment.location.span()])).sum();
         let is_on_new_line = breaks(&text[previous_end..span.start]) > commented;
         let is_ended_by_line = is_on_new_line
             && matches!(previous, TokenKind::Word | TokenKind::ParenClose | TokenKind::BraceClose | TokenKind::Star);

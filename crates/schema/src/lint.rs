@@ -10,7 +10,7 @@ use std::fmt;
 use portcullis_model::{RelationName, TypeName};
 
 use crate::expression::{Arrow, Expression};
-use crate::place::Location;
+use crate::location::Location;
 use crate::schema::{Definition, Member, Permission, Schema, SubjectKind};
 
 /// A lint warning.
@@ -23,7 +23,7 @@ pub struct Warning {
     /// The name of the relation or permission.
     pub member: String,
     /// The source location.
-    pub place: Location,
+    pub location: Location,
 }
 
 /// The kinds of warning.
@@ -84,7 +84,7 @@ impl Linter<'_> {
         let name = self.definition.name().as_str();
         let own = name.rsplit('/').next().unwrap_or(name);
         if self.member.name().ends_with(own) {
-            self.warn(WarningKind::RepeatsType, self.member.place());
+            self.warn(WarningKind::RepeatsType, self.member.location());
         }
     }
 
@@ -92,14 +92,14 @@ impl Linter<'_> {
         if !permission.mixed.span().is_empty() {
             self.warn(WarningKind::MixedOperators, permission.mixed);
         }
-        for ((leaf, _), place) in permission.expression.leaves().into_iter().zip(&permission.leaves) {
+        for ((leaf, _), location) in permission.expression.leaves().into_iter().zip(&permission.leaves) {
             if let Expression::Arrow(arrow) = leaf {
-                self.arrow(arrow, *place);
+                self.arrow(arrow, *location);
             }
         }
     }
 
-    fn arrow(&mut self, arrow: &Arrow, place: Location) {
+    fn arrow(&mut self, arrow: &Arrow, location: Location) {
         let schema = self.schema;
         let mut types: BTreeSet<&TypeName> = [self.definition.name()].into();
         let mut usersets = None;
@@ -118,7 +118,7 @@ impl Linter<'_> {
             }
             if missing {
                 let (arrow, missing) = (arrow.to_string(), step.relation.clone());
-                return self.warn(WarningKind::ArrowToNowhere { arrow, missing }, place);
+                return self.warn(WarningKind::ArrowToNowhere { arrow, missing }, location);
             }
             types = next;
         }
@@ -129,18 +129,18 @@ impl Linter<'_> {
             found.iter().filter(|(name, member)| !member.is_permission() && *name != self.definition.name());
         if let Some((target_type, _)) = relations.next() {
             let target_type = (*target_type).clone();
-            self.warn(WarningKind::ArrowToRelation { arrow: arrow.to_string(), target_type }, place);
+            self.warn(WarningKind::ArrowToRelation { arrow: arrow.to_string(), target_type }, location);
         }
         if found.is_empty() {
             let (arrow, missing) = (arrow.to_string(), arrow.target.clone());
-            self.warn(WarningKind::ArrowToNowhere { arrow, missing }, place);
+            self.warn(WarningKind::ArrowToNowhere { arrow, missing }, location);
         }
         if let Some(userset) = usersets {
-            self.warn(WarningKind::ArrowOverUserset { arrow: arrow.to_string(), userset }, place);
+            self.warn(WarningKind::ArrowOverUserset { arrow: arrow.to_string(), userset }, location);
         }
     }
 
-    fn warn(&mut self, kind: WarningKind, place: Location) {
+    fn warn(&mut self, kind: WarningKind, location: Location) {
         let doc = match self.member {
             Member::Relation(relation) => relation.doc.as_deref(),
             Member::Permission(permission) => permission.doc.as_deref(),
@@ -150,7 +150,7 @@ impl Linter<'_> {
             return;
         }
         let object_type = self.definition.name().clone();
-        self.warnings.push(Warning { kind, object_type, member: self.member.name().to_owned(), place });
+        self.warnings.push(Warning { kind, object_type, member: self.member.name().to_owned(), location });
     }
 }
 

@@ -18,7 +18,7 @@ use portcullis_model::TypeName;
 
 use crate::caveat::scan;
 use crate::excerpt::Diagnostics;
-use crate::place::Location;
+use crate::location::Location;
 use crate::problem::ProblemKind;
 use crate::syntax::{Block, BlockMember, File, Item};
 use crate::token::{Token, TokenKind, Tokens};
@@ -119,7 +119,7 @@ impl<'t> Parser<'t, '_> {
 
     /// Reports and skips a token that cannot start a top-level item.
     fn stray(&mut self) {
-        self.unexpected_at(self.current.place, "`definition`, `caveat`, `partial` or `use`");
+        self.unexpected_at(self.current.location, "`definition`, `caveat`, `partial` or `use`");
         self.advance();
         self.skip_item();
     }
@@ -134,7 +134,7 @@ impl<'t> Parser<'t, '_> {
     fn skip_item(&mut self) {
         while self.current.kind != TokenKind::End && !self.item_begins() {
             if self.current.kind == TokenKind::BraceOpen {
-                let start = self.current.place.span().end;
+                let start = self.current.location.span().end;
                 let end = scan::body_end(&self.text[start..]);
                 self.tokens.jump(end.map_or_else(|| scan::next_item(self.text, start), |length| start + length + 1));
             }
@@ -172,16 +172,16 @@ impl<'t> Parser<'t, '_> {
             return Err(self.unexpected("a feature such as `expiration` or `self`"));
         };
         let name = word.to_owned();
-        let place = self.current.place;
+        let location = self.current.location;
         self.advance();
         let late = self.file.items.iter().any(|item| !matches!(item, Item::Partial(_)));
         match features(self.edition).find(|feature| *feature == name) {
-            None => drop(self.found.add(place, ProblemKind::UnknownFeature { name })),
+            None => drop(self.found.add(location, ProblemKind::UnknownFeature { name })),
             Some(feature) => {
                 if !self.file.features.insert(feature) {
-                    self.found.add(place, ProblemKind::DuplicateUse { name });
+                    self.found.add(location, ProblemKind::DuplicateUse { name });
                 } else if late {
-                    self.found.add(place, ProblemKind::LateUse { name });
+                    self.found.add(location, ProblemKind::LateUse { name });
                 }
             }
         }
@@ -190,7 +190,7 @@ impl<'t> Parser<'t, '_> {
 
     fn partial(&mut self) -> Parsed<()> {
         if !self.uses("partial") {
-            self.found.add(self.current.place, ProblemKind::NotInUse { what: "`partial`", feature: "partial" });
+            self.found.add(self.current.location, ProblemKind::NotInUse { what: "`partial`", feature: "partial" });
         }
         let block = self.block()?;
         self.file.items.extend(block.map(Item::Partial));
@@ -198,7 +198,7 @@ impl<'t> Parser<'t, '_> {
     }
 
     fn import(&mut self) {
-        self.found.add(self.current.place, ProblemKind::Import);
+        self.found.add(self.current.location, ProblemKind::Import);
         self.advance();
         if matches!(self.current.kind, TokenKind::Text) {
             self.advance();
@@ -208,7 +208,7 @@ impl<'t> Parser<'t, '_> {
     }
 
     fn decorator(&mut self) -> Parsed<()> {
-        self.found.add(self.current.place, ProblemKind::Decorator);
+        self.found.add(self.current.location, ProblemKind::Decorator);
         Err(NeedsRecovery)
     }
 
@@ -216,8 +216,8 @@ impl<'t> Parser<'t, '_> {
     fn block(&mut self) -> Parsed<Option<Block>> {
         let doc = self.doc_before();
         self.advance();
-        let (name, place) = if let Ok((name, place)) = self.path(Naming::Declared, "a name") {
-            (self.checked(place, TypeName::new(&name)), place)
+        let (name, location) = if let Ok((name, location)) = self.path(Naming::Declared, "a name") {
+            (self.checked(location, TypeName::new(&name)), location)
         } else {
             self.skip_to_brace();
             (None, self.end)
@@ -237,12 +237,12 @@ impl<'t> Parser<'t, '_> {
             TokenKind::BraceClose => self.advance(),
             TokenKind::End => {
                 let found = "the end of the text".to_owned();
-                self.found.add(open.place, ProblemKind::Unexpected { found, expected: "a `}` for this `{`" });
+                self.found.add(open.location, ProblemKind::Unexpected { found, expected: "a `}` for this `{`" });
             }
-            _ => self.unexpected_at(self.current.place, "`relation`, `permission` or `}`"),
+            _ => self.unexpected_at(self.current.location, "`relation`, `permission` or `}`"),
         }
         let (doc, members) = block;
-        Ok(name.map(|name| Block { name, place, doc, members }))
+        Ok(name.map(|name| Block { name, location, doc, members }))
     }
 
     /// Parses the next member of a block, if one starts here.
@@ -254,7 +254,7 @@ impl<'t> Parser<'t, '_> {
             (TokenKind::Ellipsis, _) => self.spread(),
             (TokenKind::At, _) => self.decorator().map(|()| None),
             _ => {
-                self.unexpected_at(self.current.place, "`relation`, `permission` or `}`");
+                self.unexpected_at(self.current.location, "`relation`, `permission` or `}`");
                 self.advance();
                 Err(NeedsRecovery)
             }
@@ -271,7 +271,7 @@ impl<'t> Parser<'t, '_> {
 
     /// Returns the current token if it is a word.
     fn word(&self) -> Option<&'t str> {
-        (self.current.kind == TokenKind::Word).then(|| &self.text[self.current.place.span()])
+        (self.current.kind == TokenKind::Word).then(|| &self.text[self.current.location.span()])
     }
 
     fn is_word(&self, word: &str) -> bool {
@@ -283,7 +283,7 @@ impl<'t> Parser<'t, '_> {
     }
 
     fn advance(&mut self) {
-        self.end = self.current.place;
+        self.end = self.current.location;
         // Stop parsing once the problem limit is reached.
         if self.found.is_full() {
             self.tokens.jump(self.text.len());
@@ -306,33 +306,33 @@ impl<'t> Parser<'t, '_> {
     /// Reports a missing token. After a line break, the error points to the end of the previous token and not to the
     /// next line.
     fn unexpected(&mut self, expected: &'static str) -> NeedsRecovery {
-        let (end, start) = (self.end.span().end, self.current.place.span().start);
+        let (end, start) = (self.end.span().end, self.current.location.span().start);
         let missing = end > 0 && self.text[end..start].contains('\n');
-        self.unexpected_at(if missing { Location::new(end, end) } else { self.current.place }, expected);
+        self.unexpected_at(if missing { Location::new(end, end) } else { self.current.location }, expected);
         NeedsRecovery
     }
 
-    fn unexpected_at(&mut self, place: Location, expected: &'static str) {
+    fn unexpected_at(&mut self, location: Location, expected: &'static str) {
         let found = match self.current.kind {
             TokenKind::End => "the end of the text".to_owned(),
-            _ => format!("`{}`", shortened(&self.text[self.current.place.span()])),
+            _ => format!("`{}`", shortened(&self.text[self.current.location.span()])),
         };
-        self.found.add(place, ProblemKind::Unexpected { found, expected });
+        self.found.add(location, ProblemKind::Unexpected { found, expected });
     }
 
     /// Parses a name.
     fn name(&mut self, naming: Naming, expected: &'static str) -> Parsed<(&'t str, Location)> {
         let Some(word) = self.word() else { return Err(self.unexpected(expected)) };
-        let place = self.current.place;
+        let location = self.current.location;
         if self.is_reserved(word) {
             // In a reference, a declaration keyword means that the name is missing and the next declaration has begun.
             if naming == Naming::Mentioned && STARTS.contains(&word) {
                 return Err(self.unexpected(expected));
             }
-            self.found.add(place, ProblemKind::ReservedWord { word: word.to_owned() });
+            self.found.add(location, ProblemKind::ReservedWord { word: word.to_owned() });
         }
         self.advance();
-        Ok((word, place))
+        Ok((word, location))
     }
 
     fn is_reserved(&self, word: &str) -> bool {
@@ -344,20 +344,20 @@ impl<'t> Parser<'t, '_> {
 
     /// Parses a name with optional prefixes: `acme/document`.
     fn path(&mut self, naming: Naming, expected: &'static str) -> Parsed<(String, Location)> {
-        let (first, mut place) = self.name(naming, expected)?;
+        let (first, mut location) = self.name(naming, expected)?;
         let mut path = first.to_owned();
         while self.accept(TokenKind::Slash) {
             let (next, end) = self.name(Naming::Mentioned, "a name after `/`")?;
             path.push('/');
             path.push_str(next);
-            place = place.to(end);
+            location = location.to(end);
         }
-        Ok((path, place))
+        Ok((path, location))
     }
 
     /// Reports the error if a name is invalid.
-    fn checked<T>(&mut self, place: Location, name: Result<T, portcullis_model::NameError>) -> Option<T> {
-        name.map_err(|error| self.found.add(place, error)).ok()
+    fn checked<T>(&mut self, location: Location, name: Result<T, portcullis_model::NameError>) -> Option<T> {
+        name.map_err(|error| self.found.add(location, error)).ok()
     }
 }
 

@@ -11,8 +11,8 @@ use crate::dependency;
 use crate::expression::Expression;
 use crate::granted;
 use crate::graph::Graph;
+use crate::location::Location;
 use crate::name::CaveatName;
-use crate::place::Location;
 use crate::shared::Shared;
 
 /// A valid schema. Cheap to clone.
@@ -62,7 +62,7 @@ pub enum Directive {
 pub struct Definition {
     name: TypeName,
     doc: Option<String>,
-    place: Location,
+    location: Location,
     relations: Vec<Relation>,
     permissions: Vec<Permission>,
     /// All members in source order.
@@ -95,7 +95,7 @@ pub struct Relation {
     /// The allowed subjects, in source order. There is at least one, and no duplicates.
     pub subjects: Vec<AllowedSubject>,
     /// The source location of the name.
-    pub place: Location,
+    pub location: Location,
 }
 
 /// A kind of subject that a relation allows.
@@ -110,7 +110,7 @@ pub struct AllowedSubject {
     /// Whether the relationship must have an expiration. If false, it must not have one.
     pub expiration: bool,
     /// The source location.
-    pub place: Location,
+    pub location: Location,
 }
 
 /// The form of an allowed subject.
@@ -137,7 +137,7 @@ pub struct Permission {
     /// The expression that it is computed from.
     pub expression: Expression,
     /// The source location of the name.
-    pub place: Location,
+    pub location: Location,
     /// The source location of each leaf of the expression, from left to right.
     pub(crate) leaves: Vec<Location>,
     /// The location where operators are mixed without parentheses, or empty if they are not.
@@ -250,9 +250,9 @@ impl Directive {
 }
 
 impl Definition {
-    pub(crate) fn new(name: TypeName, doc: Option<String>, place: Location) -> Self {
+    pub(crate) fn new(name: TypeName, doc: Option<String>, location: Location) -> Self {
         let (relations, permissions) = (Vec::new(), Vec::new());
-        Self { name, doc, place, relations, permissions, order: Vec::new(), by_name: BTreeMap::new() }
+        Self { name, doc, location, relations, permissions, order: Vec::new(), by_name: BTreeMap::new() }
     }
 
     /// Adds a relation. Returns false if its name is already taken.
@@ -293,8 +293,8 @@ impl Definition {
     }
 
     /// Returns the source location of the name.
-    pub fn place(&self) -> Location {
-        self.place
+    pub fn location(&self) -> Location {
+        self.location
     }
 
     /// Returns the relations, in source order.
@@ -351,10 +351,10 @@ impl<'a> Member<'a> {
     }
 
     /// Returns the source location of the name.
-    pub fn place(self) -> Location {
+    pub fn location(self) -> Location {
         match self {
-            Self::Relation(relation) => relation.place,
-            Self::Permission(permission) => permission.place,
+            Self::Relation(relation) => relation.location,
+            Self::Permission(permission) => permission.location,
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use portcullis_model::TypeName;
 
 use crate::caveat::Caveat;
-use crate::place::Location;
+use crate::location::Location;
 use crate::schema::{Permission, Relation};
 
 /// A parsed schema.
@@ -27,7 +27,7 @@ pub(crate) enum Item {
 #[derive(Debug)]
 pub(crate) struct Block {
     pub(crate) name: TypeName,
-    pub(crate) place: Location,
+    pub(crate) location: Location,
     pub(crate) doc: Option<String>,
     pub(crate) members: Vec<BlockMember>,
 }

@@ -1,14 +1,14 @@
 //! The lexer.
 
 use crate::excerpt::Diagnostics;
-use crate::place::Location;
+use crate::location::Location;
 use crate::problem::ProblemKind;
 
 /// A word, string or punctuation token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Token {
     pub(crate) kind: TokenKind,
-    pub(crate) place: Location,
+    pub(crate) location: Location,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(crate) enum TokenKind {
 /// The source location of a comment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Comment {
-    pub(crate) place: Location,
+    pub(crate) location: Location,
     /// Whether the token before it is on the same line.
     pub(crate) trails: bool,
 }
@@ -134,14 +134,14 @@ impl<'t> Tokens<'t> {
             self.at = self.text.len();
             return;
         };
-        self.comments.push(Comment { place: Location::new(self.at, self.at + length), trails });
+        self.comments.push(Comment { location: Location::new(self.at, self.at + length), trails });
         self.at += length;
     }
 
     fn token(&mut self, kind: TokenKind, length: usize) -> Token {
-        let place = Location::new(self.at, self.at + length);
+        let location = Location::new(self.at, self.at + length);
         self.at += length;
-        Token { kind, place }
+        Token { kind, location }
     }
 }
 

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::path::{Path, Step};
 use crate::schema::{Kind, Type};
-use crate::{Error, ErrorType, Object, document};
+use crate::{Error, ErrorType, Object, value};
 
 /// A filter on one kind of resource.
 #[derive(Clone, Debug)]
@@ -198,12 +198,14 @@ impl Operator {
                 }
             }
             (Value::Number(value), Value::Number(operand)) => value.as_f64().partial_cmp(&operand.as_f64()),
-            (Value::Bool(value), operand) => document::boolean(operand).map(|operand| value.cmp(&operand)),
+            (Value::Bool(value), operand) => value::boolean(operand).map(|operand| value.cmp(&operand)),
             _ => None,
         };
         match self {
             Self::Equal => order == Some(Ordering::Equal),
-            Self::Ordered(wanted, or_equal) => order == Some(wanted) || (or_equal && order == Some(Ordering::Equal)),
+            Self::Ordered(expected, or_equal) => {
+                order == Some(expected) || (or_equal && order == Some(Ordering::Equal))
+            }
             Self::Contains | Self::StartsWith | Self::EndsWith => false,
         }
     }

@@ -19,6 +19,7 @@ mod removals;
 mod response;
 mod schema;
 mod unknown;
+mod value;
 
 pub use document::Document;
 pub use error::{Error, ErrorType};

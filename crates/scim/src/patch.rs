@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::document::{self, Document};
+use crate::document::Document;
 use crate::filter::{self, Node};
 use crate::path::{Path, Step};
 use crate::schema::{Access, Kind};
 use crate::unknown::Unknown;
-use crate::{Error, ErrorType, Members, Object, field, members, spelling};
+use crate::value::Verb;
+use crate::{Error, ErrorType, Members, Object, field, members, spelling, value};
 
 /// The maximum number of attributes other than `members` that one request assigns.
 const EDITS_MAX: usize = 500;
@@ -23,13 +24,6 @@ pub(crate) struct Operation {
     verb: Verb,
     path: Option<String>,
     value: Value,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verb {
-    Add,
-    Replace,
-    Remove,
 }
 
 /// What an operation acts on: an attribute, or a part of those of its values that a filter selects.
@@ -131,6 +125,15 @@ impl Target {
     }
 }
 
+impl Document {
+    /// Parses the body of a POST or a PUT. Without `members`, a group's members stay as they are.
+    pub fn parse(kind: Kind, body: &[u8]) -> Result<(Self, Members), Error> {
+        let mut editor = Editor::new(Self { kind, fields: Object::new() });
+        editor.merge(Verb::Replace, &crate::parse_object(body)?)?;
+        editor.finish(ErrorType::InvalidValue)
+    }
+}
+
 impl Editor {
     pub(crate) fn new(document: Document) -> Self {
         let (members, unknown, schemas) = (Members::default(), Vec::new(), BTreeSet::new());
@@ -176,7 +179,7 @@ impl Editor {
             Some(target) if value.is_null() && target.path.is(&["members"]) => {}
             Some(target) => self.edit(verb, &target, value)?,
             None if value.is_null() => {}
-            None => self.note_unknown(name, value, document::unknown(name))?,
+            None => self.note_unknown(name, value, value::unknown(name))?,
         }
         Ok(())
     }
@@ -246,7 +249,7 @@ impl Editor {
         if self.edits > EDITS_MAX {
             return Err(syntax(&format!("the request changes more than {EDITS_MAX} attributes: split it")));
         }
-        document::check_size(value.to_string().len())?;
+        value::check_size(value.to_string().len())?;
         let mut object = &mut self.document.fields;
         for step in &target.path.0[..target.path.0.len() - 1] {
             let name = spelling(object, &step.name).to_owned();
@@ -261,14 +264,14 @@ impl Editor {
             edit_values(&mut values, verb, target, value)?;
             object.insert(name, values.into());
         } else if verb != Verb::Remove {
-            document::assign(object, step, verb, value)?;
+            value::assign(object, step, verb, value)?;
         } else if let (Some(Value::Array(values)), false) = (object.get_mut(&name), value.is_null()) {
-            values.retain(|stored| !document::is_listed(step, stored, value));
+            values.retain(|stored| !value::is_listed(step, stored, value));
         } else {
             object.remove(&name);
         }
-        let mut all = document::without_passwords(&Value::Object(std::mem::take(&mut self.document.fields)));
-        document::prune(&mut all);
+        let mut all = value::without_passwords(&Value::Object(std::mem::take(&mut self.document.fields)));
+        value::prune(&mut all);
         if let Value::Object(fields) = all {
             self.document.fields = fields;
         }
@@ -302,7 +305,7 @@ fn edit_values(values: &mut Vec<Value>, verb: Verb, target: &Target, value: &Val
     let step = target.path.last();
     let is_selected = |one: &Object| target.selector.as_ref().is_none_or(|selector| selector.matches(one));
     let mut selected: Vec<usize> =
-        (0..values.len()).filter(|nth| values[*nth].as_object().is_some_and(is_selected)).collect();
+        (0..values.len()).filter(|index| values[*index].as_object().is_some_and(is_selected)).collect();
     let value = if verb == Verb::Remove { &Value::Null } else { value };
     if selected.is_empty() && !value.is_null() {
         // Entra sets `emails[type eq "work"].value` whether or not there is such an address.
@@ -310,15 +313,15 @@ fn edit_values(values: &mut Vec<Value>, verb: Verb, target: &Target, value: &Val
         let detail = || format!("no value of `{:.100}` matches the filter: add one", step.name);
         selected.push(values.len());
         values.push(example.ok_or_else(|| ErrorType::NoTarget.with(detail()))?.into());
-        document::check_count(step, values.len())?;
+        value::check_count(step, values.len())?;
     }
-    document::check_size(selected.len() * value.to_string().len())?;
-    for nth in selected {
-        match (&target.part, &mut values[nth]) {
-            (Some(part), Value::Object(parts)) => document::assign(parts, part, verb, value)?,
-            (_, whole) => *whole = document::single(step, whole.take(), verb, value)?,
+    value::check_size(selected.len() * value.to_string().len())?;
+    for index in selected {
+        match (&target.part, &mut values[index]) {
+            (Some(part), Value::Object(parts)) => value::assign(parts, part, verb, value)?,
+            (_, whole) => *whole = value::single(step, whole.take(), verb, value)?,
         }
-        document::keep_one_primary(values, nth);
+        value::keep_one_primary(values, index);
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::path::{Path, Step};
 use crate::schema::PORTCULLIS;
-use crate::{Error, ErrorType, Kind, Object, PAGE_MAX, document, field, items, spelling};
+use crate::{Error, ErrorType, Kind, Object, PAGE_MAX, field, items, spelling, value};
 
 /// The number of resources in a page if the request does not say.
 const PAGE_DEFAULT: u64 = 100;
@@ -114,7 +114,7 @@ impl Projection {
         for path in &without {
             remove(&mut resource, &path.0);
         }
-        document::prune(&mut resource);
+        value::prune(&mut resource);
         let mut resource = if let Value::Object(resource) = resource { resource } else { Object::new() };
         resource.extend(id.map(|id| ("id".to_owned(), id)));
         resource

@@ -1,7 +1,8 @@
 //! The part of a request that ends access. It is applied even if the rest is refused, because a provider that repeats the same
 //! request would otherwise never end that access.
 
-use crate::patch::{self, Editor, Verb};
+use crate::patch::{self, Editor};
+use crate::value::Verb;
 use crate::{Document, Kind, Members};
 
 /// A deactivation, or the removal of members.

@@ -64,8 +64,8 @@ impl Resource {
         let (has_value, has_type) = (shown[0].get("value").is_some(), shown[0].get("type").is_some());
         out.pop();
         out.push_str(r#","members":["#);
-        for (nth, (kind, id)) in members.iter().enumerate() {
-            out.push_str(if nth == 0 { "{" } else { ",{" });
+        for (index, (kind, id)) in members.iter().enumerate() {
+            out.push_str(if index == 0 { "{" } else { ",{" });
             if has_value {
                 out.extend([r#""value":"#, &Value::from(id.as_str()).to_string(), if has_type { "," } else { "" }]);
             }

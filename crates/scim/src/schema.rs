@@ -86,7 +86,7 @@ impl Attribute {
 }
 
 const PRIMARY: Attribute = typed("primary", Type::Boolean);
-const PLACE: Attribute = typed("type", Type::Choice(&["work", "home", "other"]));
+const LOCATION_TYPE: Attribute = typed("type", Type::Choice(&["work", "home", "other"]));
 const EXTERNAL: Type = Type::Reference(&["external"]);
 
 const fn labelled(value: Attribute, label: Attribute) -> [Attribute; 4] {
@@ -130,7 +130,7 @@ static OF_USER: &[Attribute] = &[
     text("timezone"),
     typed("active", Type::Boolean),
     text("password").with(Access::WriteOnly),
-    many("emails", &labelled(text("value"), PLACE)),
+    many("emails", &labelled(text("value"), LOCATION_TYPE)),
     many("phoneNumbers", PLAIN),
     many("ims", PLAIN),
     many("photos", &labelled(typed("value", EXTERNAL), text("type"))),
@@ -143,7 +143,7 @@ static OF_USER: &[Attribute] = &[
             text("region"),
             text("postalCode"),
             text("country"),
-            PLACE,
+            LOCATION_TYPE,
             PRIMARY,
         ],
     ),

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::{Error, Kind, document, items};
+use crate::{Error, Kind, items, value};
 
 /// The number of letters by which a misspelt name may differ. A wrong letter counts twice.
 const DIFFERENCE_MAX: usize = 2;
@@ -20,14 +20,14 @@ impl Unknown {
     pub(crate) fn new(kind: Kind, path: &str, value: &Value, error: Error) -> Self {
         let head = path.split('[').next().unwrap_or(path);
         let mut names = head.rsplit(':').next().unwrap_or(head).split('.');
-        let (wanted, has_access_value) = match kind {
+        let (expected, has_access_value) = match kind {
             Kind::User => {
-                let is_boolean = |one: &Value| document::boolean(one.get("value").unwrap_or(one)).is_some();
+                let is_boolean = |one: &Value| value::boolean(one.get("value").unwrap_or(one)).is_some();
                 ("active", items(value).iter().any(is_boolean))
             }
             Kind::Group => ("members", head != path || value.is_array() || value.is_object()),
         };
-        Self { error, is_misspelt: names.any(|name| resembles(name, wanted)), has_access_value }
+        Self { error, is_misspelt: names.any(|name| resembles(name, expected)), has_access_value }
     }
 
     /// Returns whether it can be ignored in a request that gives `active` this value.
@@ -41,8 +41,8 @@ impl Unknown {
 }
 
 /// Compares the letters of two names, in any order.
-fn resembles(name: &str, wanted: &str) -> bool {
-    let (mut missing, mut extra): (Vec<char>, usize) = (wanted.chars().collect(), 0);
+fn resembles(name: &str, expected: &str) -> bool {
+    let (mut missing, mut extra): (Vec<char>, usize) = (expected.chars().collect(), 0);
     for letter in name.chars().filter(char::is_ascii_alphanumeric) {
         match missing.iter().position(|one| one.eq_ignore_ascii_case(&letter)) {
             Some(found) => _ = missing.swap_remove(found),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use portcullis_model::{Alert, AlertRule, Object, Subject, TenantId};
+use portcullis_model::{Alert, Subject, TenantId};
 
 use crate::event::{Activity, Denial};
 use crate::limit::{Count, Limit};
@@ -111,16 +111,6 @@ impl Detector {
         ];
         seen.into_iter().flatten().map(|alert| Raised { tenant: activity.tenant.clone(), alert }).collect()
     }
-}
-
-/// Returns an alert about a single event.
-pub(crate) fn once(rule: AlertRule, subject: &Subject, with: Option<&Object>) -> Alert {
-    Alert { rule, subject: subject.clone(), with: with.cloned(), times: 1 }
-}
-
-/// Returns an alert about a repeated event.
-pub(crate) fn often(rule: AlertRule, subject: &Subject, times: u64) -> Alert {
-    Alert { rule, subject: subject.clone(), with: None, times }
 }
 
 #[cfg(test)]

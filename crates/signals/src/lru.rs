@@ -7,41 +7,41 @@ use std::hash::Hash;
 #[derive(Debug)]
 pub(crate) struct LruMap<K, T> {
     max: usize,
-    turn: u64,
+    tick: u64,
     known: HashMap<K, (u64, T)>,
-    by_turn: BTreeMap<u64, K>,
+    by_last_use: BTreeMap<u64, K>,
 }
 
 impl<K: Clone + Eq + Hash, T: Default> LruMap<K, T> {
     pub(crate) fn new(max: usize) -> Self {
-        Self { max, turn: 0, known: HashMap::new(), by_turn: BTreeMap::new() }
+        Self { max, tick: 0, known: HashMap::new(), by_last_use: BTreeMap::new() }
     }
 
     /// Removes the keys that `is_gone` selects.
     pub(crate) fn forget(&mut self, is_gone: impl Fn(&K) -> bool) {
         self.known.retain(|key, _| !is_gone(key));
-        self.by_turn.retain(|_, key| !is_gone(key));
+        self.by_last_use.retain(|_, key| !is_gone(key));
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<T> {
-        let (turn, value) = self.known.remove(key)?;
-        self.by_turn.remove(&turn);
+        let (tick, value) = self.known.remove(key)?;
+        self.by_last_use.remove(&tick);
         Some(value)
     }
 
     /// Returns the value for a key, inserting the default if needed, and marks the key as most recently used.
     pub(crate) fn of(&mut self, who: K) -> &mut T {
-        self.turn += 1;
+        self.tick += 1;
         if let Some((before, _)) = self.known.get(&who) {
-            self.by_turn.remove(before);
+            self.by_last_use.remove(before);
         } else if self.known.len() >= self.max
-            && let Some((_, oldest)) = self.by_turn.pop_first()
+            && let Some((_, oldest)) = self.by_last_use.pop_first()
         {
             self.known.remove(&oldest);
         }
-        self.by_turn.insert(self.turn, who.clone());
+        self.by_last_use.insert(self.tick, who.clone());
         let known = self.known.entry(who).or_default();
-        known.0 = self.turn;
+        known.0 = self.tick;
         &mut known.1
     }
 }
@@ -57,7 +57,7 @@ mod tests {
             let times = recent.of(who);
             assert_eq!(*times, seen_before, "{who}");
             *times += 1;
-            assert_eq!(recent.known.len(), recent.by_turn.len());
+            assert_eq!(recent.known.len(), recent.by_last_use.len());
         }
     }
 }

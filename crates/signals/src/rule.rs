@@ -16,13 +16,23 @@ pub(crate) use mass_revocation::MassRevocation;
 pub(crate) use probing::Probing;
 pub(crate) use self_expansion::SelfExpansion;
 
-use portcullis_model::{Subject, TenantId};
+use portcullis_model::{Alert, AlertRule, Object, Subject, TenantId};
 
 /// A subject within a tenant.
 pub(crate) type Who = (TenantId, Subject);
 
 /// The number of subjects that a rule tracks.
 pub(crate) const SUBJECTS_MAX: usize = 10_000;
+
+/// Returns an alert about a single event.
+pub(crate) fn once(rule: AlertRule, subject: &Subject, with: Option<&Object>) -> Alert {
+    Alert { rule, subject: subject.clone(), with: with.cloned(), times: 1 }
+}
+
+/// Returns an alert about a repeated event.
+pub(crate) fn often(rule: AlertRule, subject: &Subject, times: u64) -> Alert {
+    Alert { rule, subject: subject.clone(), with: None, times }
+}
 
 /// Builds events for tests.
 #[cfg(test)]

@@ -44,11 +44,11 @@ pub struct Outbox<E> {
     /// Dead letters whose redelivery was requested.
     again: VecDeque<Waiting<E>>,
     /// The queue that was selected last.
-    turn: Turn,
+    last_source: Source,
     /// The end of the backoff for the first waiting event.
     paused_until: Duration,
     /// The end of the wait that the endpoint asked for, which applies to all events.
-    held_until: Duration,
+    retry_not_before: Duration,
     /// The position up to which the log has been read.
     read: EventPlace,
     notes: Progress,
@@ -59,7 +59,7 @@ pub struct Outbox<E> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Turn {
+enum Source {
     Log,
     Again,
 }
@@ -120,9 +120,9 @@ impl<E> Outbox<E> {
             attempts_max,
             waiting: VecDeque::new(),
             again: VecDeque::new(),
-            turn: Turn::Log,
+            last_source: Source::Log,
             paused_until: Duration::ZERO,
-            held_until: Duration::ZERO,
+            retry_not_before: Duration::ZERO,
             read: upto,
             notes: Progress { upto, letters: BTreeMap::new() },
             noted: upto.revision,
@@ -155,14 +155,14 @@ impl<E> Outbox<E> {
 
     /// Returns the next action.
     pub fn next(&mut self, now: Duration) -> Next<'_, E> {
-        if now < self.held_until {
-            return Next::Wait(self.held_until);
+        if now < self.retry_not_before {
+            return Next::Wait(self.retry_not_before);
         }
         let is_due = !self.waiting.is_empty() && now >= self.paused_until;
         // Alternate between the two queues so that neither starves the other.
-        let is_turn = !is_due || self.turn == Turn::Log;
-        let is_again = is_turn && !self.again.is_empty();
-        self.turn = if is_again { Turn::Again } else { Turn::Log };
+        let may_redeliver = !is_due || self.last_source == Source::Log;
+        let is_again = may_redeliver && !self.again.is_empty();
+        self.last_source = if is_again { Source::Again } else { Source::Log };
         match if is_again { self.again.front() } else { self.waiting.front() } {
             Some(event) if is_again || is_due => Next::Deliver(event),
             Some(_) => Next::Wait(self.paused_until),
@@ -174,21 +174,21 @@ impl<E> Outbox<E> {
     /// `chance` is a random number for backoff jitter, and `at` is the wall-clock time.
     pub fn settle(&mut self, result: Result<(), Failure>, now: Duration, chance: u64, at: Timestamp) -> Settled {
         if let Err(Failure { retry_after: Some(wait), .. }) = result {
-            self.held_until = now + wait.min(RETRY_AFTER_MAX);
+            self.retry_not_before = now + wait.min(RETRY_AFTER_MAX);
         }
-        let (turn, max) = (self.turn, self.attempts_max);
-        let queue = if turn == Turn::Again { &mut self.again } else { &mut self.waiting };
+        let (last_source, max) = (self.last_source, self.attempts_max);
+        let queue = if last_source == Source::Again { &mut self.again } else { &mut self.waiting };
         let Some(event) = queue.front_mut() else { return Settled::Delivered };
         event.attempts = event.attempts.saturating_add(1);
         let Waiting { place, kind, attempts, .. } = *event;
-        if result.is_err() && turn == Turn::Log && attempts < max {
+        if result.is_err() && last_source == Source::Log && attempts < max {
             self.paused_until = now + pause(attempts, chance);
             return Settled::Later;
         }
         queue.pop_front();
         self.has_settled = true;
         let settled = match result {
-            Ok(()) if turn == Turn::Log => Settled::Delivered,
+            Ok(()) if last_source == Source::Log => Settled::Delivered,
             Ok(()) => {
                 self.notes.letters.insert(place, None);
                 Settled::Delivered
@@ -199,7 +199,7 @@ impl<E> Outbox<E> {
                 Settled::GivenUp
             }
         };
-        if turn == Turn::Log {
+        if last_source == Source::Log {
             self.paused_until = Duration::ZERO;
             let ends_change = self.waiting.front().is_none_or(|next| next.place.revision > place.revision);
             self.notes.upto = if ends_change { EventPlace::end_of(place.revision) } else { place };
@@ -321,10 +321,10 @@ mod tests {
 
     #[test]
     fn retry_after_delays_every_event_for_at_most_an_hour() {
-        for (asked, waited) in [(90, 90), (u64::MAX, 3_600)] {
+        for (requested, waited) in [(90, 90), (u64::MAX, 3_600)] {
             let mut outbox = outbox(&[(7, 0)], 7);
             assert!(matches!(outbox.next(seconds(0)), Next::Deliver(_)));
-            let failure = Failure { error: "busy".to_owned(), retry_after: Some(seconds(asked)) };
+            let failure = Failure { error: "busy".to_owned(), retry_after: Some(seconds(requested)) };
             outbox.settle(Err(failure), seconds(0), 0, NOON);
             outbox.enqueue_redeliveries([event(2, 0)]);
             assert_eq!(outbox.next(seconds(waited - 1)), Next::Wait(seconds(waited)));

@@ -253,12 +253,12 @@ impl Sender {
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(address, port)]);
         }
-        let place = Arc::clone(&self.0.lookups).acquire_owned().await;
+        let permit = Arc::clone(&self.0.lookups).acquire_owned().await;
         let name = (host.to_owned(), port);
         // A system lookup continues after its delivery has timed out, so it holds its permit until it finishes.
         let found = tokio::spawn(async move {
             let found = lookup_host(name).await.map(Iterator::collect);
-            drop(place);
+            drop(permit);
             found
         });
         found.await.ok().and_then(Result::ok).ok_or(SendError::Unresolved)

@@ -65,7 +65,7 @@ fn policy(given: &v1::Entitlement) -> Result<Policy, FieldError> {
         who: fields("who", &given.who)?,
         duration: Span { least_ms, usual_ms, most_ms },
         total_ms: optional_ms("max_total", given.max_total.as_ref())?.unwrap_or(most_ms),
-        steps: given.steps.iter().enumerate().map(|(nth, given)| step(nth, given)).collect::<Result<_, _>>()?,
+        steps: given.steps.iter().enumerate().map(|(index, given)| step(index, given)).collect::<Result<_, _>>()?,
         emergency: given.emergency,
         approve_if: text(&given.approve_if),
         deny_if: text(&given.deny_if),
@@ -85,14 +85,14 @@ fn policy(given: &v1::Entitlement) -> Result<Policy, FieldError> {
     })
 }
 
-fn step(nth: usize, given: &v1::ReviewStep) -> Result<Step, FieldError> {
-    let name = format!("steps[{nth}].alternatives");
+fn step(index: usize, given: &v1::ReviewStep) -> Result<Step, FieldError> {
+    let name = format!("steps[{index}].alternatives");
     let most = limit::ENTITLEMENT_ENTRIES_MAX;
     if given.alternatives.is_empty() || given.alternatives.len() > most {
         return Err(FieldError::new(name, format!("{} given: give 1 to {most}", given.alternatives.len())));
     }
-    let alternative = |(nth, one): (usize, &v1::ReviewAlternative)| {
-        let name = format!("{name}[{nth}].reviewers");
+    let alternative = |(index, one): (usize, &v1::ReviewAlternative)| {
+        let name = format!("{name}[{index}].reviewers");
         if one.reviewers.is_empty() || one.reviewers.len() > most {
             return Err(FieldError::new(name, format!("{} given: give 1 to {most}, or a group", one.reviewers.len())));
         }

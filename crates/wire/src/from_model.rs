@@ -1,7 +1,6 @@
 //! Conversions from the model to messages.
 
-use std::fmt::Write;
-
+use data_encoding::HEXLOWER;
 use portcullis_model::{
     Actor, Alert, DeadLetter, Grant, GrantState, GroupId, Lock, Quota, Quotas, Reason, Revision, Risk, Role, Tenant,
     Timestamp, Token, TupleFilter, Webhook, WebhookProgress, Which,
@@ -26,11 +25,7 @@ pub fn shown(group: GroupId, revision: Revision, token: Revision) -> v1::Positio
 
 /// Encodes a cursor as a page token. `None` becomes an empty string.
 pub fn page_token(next: Option<&[u8]>) -> String {
-    let mut text = String::new();
-    for byte in next.unwrap_or_default() {
-        write!(text, "{byte:02x}").expect("INVARIANT: writing to a string never fails");
-    }
-    text
+    HEXLOWER.encode(next.unwrap_or_default())
 }
 
 /// Converts a timestamp to its message.

@@ -5,6 +5,7 @@ use std::error::Error;
 use std::num::NonZeroU64;
 use std::str::FromStr;
 
+use data_encoding::HEXLOWER_PERMISSIVE;
 use portcullis_model::{
     Context, GrantFilter, IdempotencyKey, NameError, Prefix, Quota, Reason, Subject, SubjectFilter, TenantId,
     Timestamp, Token, TupleFilter, Which, limit,
@@ -33,7 +34,7 @@ pub fn optional<T: FromStr<Err = NameError>>(name: &str, text: &str) -> Result<O
 
 /// Parses every item of a repeated field.
 pub fn fields<T: FromStr<Err = NameError>, C: FromIterator<T>>(name: &str, texts: &[String]) -> Result<C, FieldError> {
-    texts.iter().enumerate().map(|(nth, text)| field(&format!("{name}[{nth}]"), text)).collect()
+    texts.iter().enumerate().map(|(index, text)| field(&format!("{name}[{index}]"), text)).collect()
 }
 
 /// Parses the tenant of a request. An empty string is the default tenant.
@@ -54,8 +55,8 @@ pub fn quotas(set: Option<&v1::Quotas>, lifted: &[String]) -> Result<BTreeMap<Qu
     };
     let mut changed: BTreeMap<_, _> =
         Quota::ALL.into_iter().filter_map(|quota| Some((quota, Some(most(quota)?)))).collect();
-    for (nth, name) in lifted.iter().enumerate() {
-        let path = format!("lifted[{nth}]");
+    for (index, name) in lifted.iter().enumerate() {
+        let path = format!("lifted[{index}]");
         if changed.insert(field(&path, name)?, None).is_some() {
             return Err(FieldError::new(path, format!("`{name}` is named twice: set it, or lift it")));
         }
@@ -115,12 +116,7 @@ pub fn page(page_size: u32, page_token: &str) -> Result<(usize, Option<Vec<u8>>)
             format!("`{page_token}` is not a cursor: give the token from the previous page, unchanged"),
         )
     };
-    // `from_str_radix` would also accept a sign before a digit.
-    if !page_token.len().is_multiple_of(2) || !page_token.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return Err(malformed());
-    }
-    let bytes = (0..page_token.len()).step_by(2).map(|at| u8::from_str_radix(&page_token[at..at + 2], 16));
-    Ok((size, Some(bytes.collect::<Result<_, _>>().map_err(|_| malformed())?)))
+    Ok((size, Some(HEXLOWER_PERMISSIVE.decode(page_token.as_bytes()).map_err(|_| malformed())?)))
 }
 
 /// Parses the reason of a write.

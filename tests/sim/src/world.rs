@@ -64,7 +64,7 @@ impl Shape {
     }
 
     /// Returns a node's region. With WAN timing each node has its own; otherwise there are two, so that some writes are
-    /// acknowledged by their gateways and some by the leader.
+    /// acknowledged by their forwarders and some by the leader.
     pub fn region(&self, node: u64) -> Option<Region> {
         let region = if self.timing == Timing::WAN { node } else { node % 2 };
         format!("region-{region}").parse().ok()

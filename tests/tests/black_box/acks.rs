@@ -35,9 +35,9 @@ async fn an_additive_write_need_not_wait_for_lease_holders() -> anyhow::Result<(
     lengthen_leases(&cluster).await?;
     let (leader, followers) = (cluster.leader().await?, cluster.followers().await?);
     // Write through the leader and through a follower, while a paused holder keeps writes from becoming visible.
-    let (frozen, gateway) = (followers[0], followers[1]);
+    let (frozen, forwarder) = (followers[0], followers[1]);
     cluster.pause(frozen)?;
-    for node in [leader, gateway] {
+    for node in [leader, forwarder] {
         let client = cluster.node(node).client_within(SHORT)?;
         let document = format!("draft-{node}");
         let grant = v1::CreateGrantRequest { options: Some(by_quorum()), ..may_view("alice", &document) };
@@ -64,7 +64,7 @@ async fn an_additive_write_need_not_wait_for_lease_holders() -> anyhow::Result<(
         assert_eq!(client.check(any_age).await?.decision(), Deny);
     }
     cluster.resume(frozen)?;
-    for node in [leader, gateway] {
+    for node in [leader, forwarder] {
         wait::until_true("the grant to be visible", WAIT_TIMEOUT, async || {
             let answer = cluster.client(leader).check(views("alice", &format!("draft-{node}"))).await?;
             Ok(answer.decision() == Allow)

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use portcullis_model::{
-    Context, Contextual, Object, ObjectKey, PermissionName, RelationName, Relationship, Subject, TypeName,
+    Context, Contextual, Object, ObjectKey, PARENT, PermissionName, RelationName, Relationship, Subject, TypeName,
 };
 use portcullis_service::{Alternatives, CheckQuery, Reach, error};
 use serde_json::Value;
@@ -134,7 +134,7 @@ impl Scopes {
     }
 
     fn parents(&self) -> impl Iterator<Item = Relationship> {
-        let relation = RelationName::new("parent").expect(VALID);
+        let relation = RelationName::new(PARENT).expect(VALID);
         self.0.windows(2).map(move |pair| Relationship {
             resource: pair[1].clone(),
             relation: relation.clone(),

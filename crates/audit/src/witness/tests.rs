@@ -14,7 +14,7 @@ impl Log {
         let mut log = Self { kept: Vec::new(), size: 0 };
         for leaf in leaves {
             let leaf = tree::leaf_hash(&leaf.to_be_bytes());
-            let new = tree::append(log.size, leaf, |place| log.read(place)).unwrap();
+            let new = tree::append(log.size, leaf, |position| log.read(position)).unwrap();
             log.kept.extend(new.into_iter().map(|(_, hash)| hash));
             log.size += 1;
         }
@@ -22,12 +22,12 @@ impl Log {
     }
 
     #[expect(clippy::unnecessary_wraps, reason = "matches the signature of a hash reader")]
-    fn read(&self, place: u64) -> Result<Hash, Infallible> {
-        Ok(self.kept[usize::try_from(place).unwrap()])
+    fn read(&self, position: u64) -> Result<Hash, Infallible> {
+        Ok(self.kept[usize::try_from(position).unwrap()])
     }
 
     fn checkpoint(&self, size: u64) -> String {
-        let root = tree::root(size, |place| self.read(place)).unwrap();
+        let root = tree::root(size, |position| self.read(position)).unwrap();
         signer(1).sign(Head { size, root }).checkpoint
     }
 
@@ -35,7 +35,7 @@ impl Log {
     fn show(&self, witness: &mut Witness, size: u64) -> Result<bool, Alarm> {
         let head = witness.open("a:1", &self.checkpoint(size))?;
         let from = witness.to_prove(&head);
-        let proof = from.map(|from| tree::prove_consistency(from, size, |place| self.read(place)).unwrap());
+        let proof = from.map(|from| tree::prove_consistency(from, size, |position| self.read(position)).unwrap());
         witness.take(head, &proof.unwrap_or_default())
     }
 }

@@ -6,7 +6,7 @@ use portcullis_model::{Revision, Timestamp};
 use portcullis_storage::state::AuditMark;
 use serde::{Deserialize, Serialize};
 
-use crate::receipt::{sealed, unsealed};
+use crate::checksum::{sealed, unsealed};
 
 /// The end of an archive. It is not encrypted, because nodes cannot decrypt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,11 +48,11 @@ mod tests {
             Head { revision: Revision(17), audit: Some(AuditMark { size: 9, root: [3; 32] }), ..Head::default() };
         let bytes = head.encode();
         assert_eq!(Head::decode(&bytes), Some(head));
-        for nth in 0..bytes.len() {
+        for index in 0..bytes.len() {
             let mut flipped = bytes.clone();
-            flipped[nth] ^= 1;
-            for damaged in [&flipped[..], &bytes[..nth]] {
-                assert!(Head::decode(damaged).is_none_or(|found| found == head), "{nth}");
+            flipped[index] ^= 1;
+            for damaged in [&flipped[..], &bytes[..index]] {
+                assert!(Head::decode(damaged).is_none_or(|found| found == head), "{index}");
             }
         }
         assert_eq!(String::from_utf8_lossy(&bytes[..32]).trim(), "17");

@@ -11,13 +11,13 @@ use bytes::Bytes;
 use object_store::aws::AmazonS3;
 use object_store::azure::MicrosoftAzure;
 use object_store::gcp::GoogleCloudStorage;
-use object_store::list::{PaginatedListOptions, PaginatedListStore};
-use object_store::multipart::MultipartStore;
+use object_store::list::PaginatedListOptions;
 use object_store::path::Path;
-use object_store::{GetOptions, ListResult, ObjectMeta, ObjectStore, ObjectStoreExt};
+use object_store::{GetOptions, ListResult, ObjectMeta, ObjectStoreExt};
 
 use super::http::{self, Exchange, Refusal};
 use super::{Entry, StoreError, environment};
+use crate::store::environment::{Client, Clients};
 
 const ATTEMPTS: u32 = 6;
 /// The pause before the second attempt, which doubles with each further one.
@@ -38,18 +38,6 @@ pub(super) struct Prefix {
     /// Empty, or ends with a slash.
     path: String,
     pub(super) clients: Clients,
-}
-
-pub(super) struct Clients {
-    pub(super) main: Box<dyn Client>,
-    /// Sends `If-None-Match: *`, for which `object_store` has no option when it completes a multipart upload.
-    pub(super) conditional: Option<Box<dyn Client>>,
-}
-
-#[async_trait]
-pub(super) trait Client: ObjectStore + MultipartStore + PaginatedListStore {
-    /// Fetches credentials unless they are cached.
-    async fn authenticate(&self) -> object_store::Result<()>;
 }
 
 /// A failed attempt.

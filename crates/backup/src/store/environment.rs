@@ -11,12 +11,13 @@ use async_trait::async_trait;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::GoogleCloudStorageBuilder;
-use object_store::{ClientOptions, CredentialProvider, HeaderMap, HeaderValue, RetryConfig};
+use object_store::list::PaginatedListStore;
+use object_store::multipart::MultipartStore;
+use object_store::{ClientOptions, CredentialProvider, HeaderMap, HeaderValue, ObjectStore, RetryConfig};
 use ureq::http::Uri;
 use ureq::http::header::IF_NONE_MATCH;
 use ureq::tls::{Certificate, PemItem};
 
-use super::bucket::Clients;
 use super::http::Connector;
 
 const INSTANCE_CREDENTIALS: &str = "PORTCULLIS_BACKUP_INSTANCE_CREDENTIALS";
@@ -29,6 +30,18 @@ type Remedy = String;
 struct Profile {
     path: PathBuf,
     name: String,
+}
+
+pub(super) struct Clients {
+    pub(super) main: Box<dyn Client>,
+    /// Sends `If-None-Match: *`, for which `object_store` has no option when it completes a multipart upload.
+    pub(super) conditional: Option<Box<dyn Client>>,
+}
+
+#[async_trait]
+pub(super) trait Client: ObjectStore + MultipartStore + PaginatedListStore {
+    /// Fetches credentials unless they are cached.
+    async fn authenticate(&self) -> object_store::Result<()>;
 }
 
 pub(super) fn s3(bucket: &str) -> Result<Clients, Remedy> {

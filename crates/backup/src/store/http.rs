@@ -16,10 +16,11 @@ use object_store::client::{
 };
 use object_store::path::Path;
 use object_store::{ClientConfigKey, ClientOptions};
+use portcullis_http_client::is_loopback;
 use ureq::http::header::CONTENT_LENGTH;
 use ureq::http::request::Parts;
 use ureq::http::{Method, Request, Response, Uri};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::tls::Certificate;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
@@ -78,27 +79,20 @@ pub(super) fn has_succeeded() -> bool {
 
 impl Connector {
     pub(super) fn new(authorities: Vec<Certificate<'static>>) -> Self {
-        let tls = TlsConfig::builder().root_certs(RootCerts::Specific(authorities.into())).build();
-        let config = || {
-            ureq::Agent::config_builder()
+        let config = |roots| {
+            portcullis_http_client::config(roots, None)
                 .timeout_connect(Some(CONNECT_TIMEOUT))
                 .timeout_recv_response(Some(RESPONSE_TIMEOUT))
                 .timeout_global(Some(REQUEST_TIMEOUT))
-                .max_redirects(0)
-                .max_redirects_will_error(false)
-                .http_status_as_error(false)
-                .user_agent("portcullis")
-                .tls_config(tls.clone())
         };
-        let without_proxy = config().proxy(None).build().new_agent();
-        Self { agent: config().build().new_agent(), without_proxy, allows_http: false }
+        let without_proxy = config(authorities.clone()).proxy(None).build().new_agent();
+        Self { agent: config(authorities).build().new_agent(), without_proxy, allows_http: false }
     }
 
     fn send(&self, request: &Parts, body: &[u8]) -> Result<Response<Vec<u8>>, ureq::Error> {
         let host = request.uri.host().unwrap_or_default();
         let address = host.trim_matches(['[', ']']).parse::<IpAddr>().ok();
-        let is_loopback = host == "localhost" || address.is_some_and(|address| address.is_loopback());
-        if request.uri.scheme_str() == Some("http") && !self.allows_http && !is_loopback {
+        if request.uri.scheme_str() == Some("http") && !self.allows_http && !is_loopback(host) {
             return Err(io::Error::other("a token is sent only over https").into());
         }
         let is_metadata = host == "metadata.google.internal"
@@ -216,11 +210,11 @@ fn without_foreign_keys(listing: &str, row: &str, field: &str) -> String {
         let key = if field == "Prefix" { key.strip_suffix('/').unwrap_or(key) } else { key };
         Path::parse(key).is_ok_and(|path| path.as_ref() == key)
     };
-    let pieces = listing.split_inclusive(&end).map(|piece| match piece.split_once(&start) {
+    let parts = listing.split_inclusive(&end).map(|part| match part.split_once(&start) {
         Some((before, row)) if !element(row, field).is_none_or(is_own) => before,
-        _ => piece,
+        _ => part,
     });
-    pieces.collect()
+    parts.collect()
 }
 
 fn element<'a>(xml: &'a str, name: &str) -> Option<&'a str> {

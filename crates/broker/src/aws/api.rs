@@ -9,8 +9,8 @@ use aws_sigv4::http_request::{SignableBody, SignableRequest, SigningSettings, si
 use aws_sigv4::sign::v4;
 use xmlparser::{Token, Tokenizer};
 
-use crate::config::SecretFile;
 use crate::https::{self, Https};
+use crate::setting_file::SecretFile;
 use crate::target::Failure;
 
 const FORM: (&str, &str) = ("content-type", "application/x-www-form-urlencoded; charset=utf-8");

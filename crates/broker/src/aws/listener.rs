@@ -27,9 +27,9 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
 use super::Issuer;
-use crate::access::{self, Access, Held};
-use crate::config::read_file;
+use crate::access::{self, Access, ActiveGrant};
 use crate::https;
+use crate::setting_file::read_file;
 
 /// The path of a request is this, followed by the target's name.
 pub(super) const PATH: &str = "/v1/aws/";
@@ -197,9 +197,12 @@ async fn accesses(client: &Client, issuer: &Issuer, subject: &str) -> Result<Vec
     let mut found = Vec::new();
     loop {
         let page = client.list_grants(request.clone()).await?;
-        let held =
-            page.grants.iter().filter_map(Held::of).filter(|held| held.end.is_none_or(|end| end > access::now()));
-        found.extend(held.flat_map(|held| issuer.mapping.accesses(&held).unwrap_or_default()));
+        let active = page
+            .grants
+            .iter()
+            .filter_map(ActiveGrant::of)
+            .filter(|active| active.end.is_none_or(|end| end > access::now()));
+        found.extend(active.flat_map(|active| issuer.mapping.accesses(&active).unwrap_or_default()));
         if page.next_page_token.is_empty() {
             return Ok(found);
         }

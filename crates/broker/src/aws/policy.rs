@@ -82,12 +82,13 @@ pub(super) fn exempt(document: &Value) -> BTreeSet<Key> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::tests::{held, mapping};
+    use crate::access::tests::{active, mapping};
 
     #[test]
     fn a_holder_s_name_reaches_no_policy_and_only_the_end_of_a_valid_session_name() {
         let mapping = mapping();
-        let access = mapping.accesses(&held("g", "user:%22%2A-Zo%C3%AB@a-very-long-domain.example")).unwrap().remove(0);
+        let access =
+            mapping.accesses(&active("g", "user:%22%2A-Zo%C3%AB@a-very-long-domain.example")).unwrap().remove(0);
         assert_eq!(
             session_name(&mapping.owner, &access),
             format!("{}-{}-___Zo_@a_very_long", mapping.owner, access.key)

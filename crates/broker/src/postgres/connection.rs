@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use portcullis_http_client::is_loopback;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
@@ -14,8 +15,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{Settings, tls};
-use crate::config::SecretFile;
-use crate::https;
+use crate::setting_file::SecretFile;
 use crate::target::Failure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,7 +37,7 @@ impl Connection {
     /// Checks the settings. The first message connects.
     pub(super) fn new(settings: &Settings) -> anyhow::Result<Self> {
         let Settings { host, port, database, user, password_file, tls, ca_file, .. } = settings;
-        let is_local = host.starts_with('/') || https::is_loopback(host);
+        let is_local = host.starts_with('/') || is_loopback(host);
         let has_port = host.contains(':') && !host.starts_with('/') && host.parse::<std::net::IpAddr>().is_err();
         ensure!(!host.is_empty() && !has_port, "`{host}` is not a host: give a name or an address, and set `port`");
         let uses_tls = tls.unwrap_or(!is_local || ca_file.is_some());

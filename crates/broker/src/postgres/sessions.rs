@@ -102,11 +102,11 @@ pub(super) fn terminate(
 mod tests {
     use super::super::catalog::{Mark, Membership};
     use super::*;
-    use crate::access::tests::{held, mapping};
+    use crate::access::tests::{active, mapping};
 
     #[test]
     fn sessions_are_chosen_by_names_and_privileges_and_by_id_only_if_their_user_was_dropped() {
-        let key = mapping().accesses(&held("g", "user:ann")).unwrap().remove(0).key;
+        let key = mapping().accesses(&active("g", "user:ann")).unwrap().remove(0).key;
         let link = |role: &str, member: &str| Membership {
             role: role.to_owned(),
             member: member.to_owned(),

@@ -9,14 +9,14 @@ use crate::target::Failure;
 /// The access that is due for removal. The newest comes first, so that an urgent revocation overtakes a mass removal.
 #[derive(Default)]
 pub(super) struct Removals {
-    due: BTreeMap<Key, Place>,
+    due: BTreeMap<Key, Priority>,
     /// The last refusal, while any refused access is left.
     refusal: Option<Failure>,
     round: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Place {
+enum Priority {
     /// The round in which it became due, and its position among the grants that had ended last.
     Waiting(Reverse<u64>, usize),
     /// The round in which the target last refused it.
@@ -27,13 +27,13 @@ impl Removals {
     /// Starts a round, and returns the `stale` keys in order. `ended` holds hashes of grants, newest first.
     pub(super) fn order(&mut self, stale: impl Iterator<Item = Key>, ended: &[String]) -> Vec<Key> {
         self.round += 1;
-        let place = |key: &Key| {
+        let priority = |key: &Key| {
             let position = || ended.iter().position(|hash| hash == key.grant_hash()).unwrap_or(usize::MAX);
-            self.due.get(key).copied().unwrap_or_else(|| Place::Waiting(Reverse(self.round), position()))
+            self.due.get(key).copied().unwrap_or_else(|| Priority::Waiting(Reverse(self.round), position()))
         };
-        let mut ordered: Vec<(Place, Key)> = stale.map(|key| (place(&key), key)).collect();
+        let mut ordered: Vec<(Priority, Key)> = stale.map(|key| (priority(&key), key)).collect();
         ordered.sort_unstable();
-        self.due = ordered.iter().map(|(place, key)| (key.clone(), *place)).collect();
+        self.due = ordered.iter().map(|(priority, key)| (key.clone(), *priority)).collect();
         ordered.into_iter().map(|(_, key)| key).collect()
     }
 
@@ -42,16 +42,16 @@ impl Removals {
     }
 
     pub(super) fn note_refused(&mut self, key: Key, failure: Failure) {
-        self.due.insert(key, Place::Refused(self.round));
+        self.due.insert(key, Priority::Refused(self.round));
         self.refusal = Some(failure);
     }
 
     /// Returns whether any access has not been attempted yet.
     pub(super) fn has_waiting(&self) -> bool {
-        self.due.values().any(|place| matches!(place, Place::Waiting(..)))
+        self.due.values().any(|priority| matches!(priority, Priority::Waiting(..)))
     }
 
     pub(super) fn refusal(&self) -> Option<Failure> {
-        self.refusal.clone().filter(|_| self.due.values().any(|place| matches!(place, Place::Refused(_))))
+        self.refusal.clone().filter(|_| self.due.values().any(|priority| matches!(priority, Priority::Refused(_))))
     }
 }

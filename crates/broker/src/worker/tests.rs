@@ -5,14 +5,14 @@ use std::sync::{Mutex, MutexGuard};
 use anyhow::bail;
 
 use super::*;
-use crate::access::Held;
-use crate::access::tests::{held, mapping};
+use crate::access::ActiveGrant;
+use crate::access::tests::{active, mapping};
 use crate::target::{Results, one_by_one};
 
 const TIMING: Timing = Timing { max_silence: Duration::from_mins(1), reconcile_every: Duration::from_mins(10) };
 
 #[derive(Default)]
-struct World {
+struct Fixture {
     entries: BTreeMap<Key, (String, Entry)>,
     record: Record,
     /// The grants that are active in the cluster.
@@ -28,29 +28,29 @@ struct World {
 }
 
 #[derive(Clone, Default)]
-struct Shared(Arc<Mutex<World>>);
+struct Shared(Arc<Mutex<Fixture>>);
 
 impl Shared {
-    fn world(&self) -> MutexGuard<'_, World> {
+    fn fixture(&self) -> MutexGuard<'_, Fixture> {
         self.0.lock().unwrap()
     }
 
-    fn operate<T>(&self, operation: impl FnOnce(&mut World) -> T) -> anyhow::Result<T> {
-        let step = |world: &mut World| {
-            match &mut world.steps_left {
+    fn operate<T>(&self, operation: impl FnOnce(&mut Fixture) -> T) -> anyhow::Result<T> {
+        let step = |fixture: &mut Fixture| {
+            match &mut fixture.steps_left {
                 Some(0) => bail!("down"),
                 Some(left) => *left -= 1,
                 None => {}
             }
             Ok(())
         };
-        let mut world = self.world();
-        step(&mut world)?;
-        let result = operation(&mut world);
-        for (grant, _) in world.entries.values().filter(|_| !world.is_restored) {
-            assert!(world.record.grants.contains_key(grant), "`{grant}` gives access and is shown as removed");
+        let mut fixture = self.fixture();
+        step(&mut fixture)?;
+        let result = operation(&mut fixture);
+        for (grant, _) in fixture.entries.values().filter(|_| !fixture.is_restored) {
+            assert!(fixture.record.grants.contains_key(grant), "`{grant}` gives access and is shown as removed");
         }
-        step(&mut world).map(|()| result)
+        step(&mut fixture).map(|()| result)
     }
 
     fn worker(&self) -> Worker {
@@ -58,28 +58,30 @@ impl Shared {
     }
 
     /// Makes these the active grants, and returns them as a broker learns them.
-    fn desire(&self, grants: &[Held]) -> Desired {
-        self.world().active = grants.iter().map(|held| held.id.clone()).collect();
-        let grants = grants.iter().map(|held| (held.id.clone(), held.clone())).collect();
+    fn desire(&self, grants: &[ActiveGrant]) -> Desired {
+        self.fixture().active = grants.iter().map(|active| active.id.clone()).collect();
+        let grants = grants.iter().map(|active| (active.id.clone(), active.clone())).collect();
         Desired { grants: Some(grants), ..Desired::unknown() }
     }
 
     /// Returns the grants in the target, and the record.
     fn state(&self) -> String {
-        let world = self.world();
-        let present: BTreeSet<&String> = world.entries.values().map(|(grant, _)| grant).collect();
-        let recorded: Vec<_> = world.record.grants.iter().map(|(grant, report)| (grant, report.progress())).collect();
-        format!("{present:?} {recorded:?} {}", world.record.error.as_deref().unwrap_or("-")).replace('"', "")
+        let fixture = self.fixture();
+        let present: BTreeSet<&String> = fixture.entries.values().map(|(grant, _)| grant).collect();
+        let recorded: Vec<_> = fixture.record.grants.iter().map(|(grant, report)| (grant, report.progress())).collect();
+        format!("{present:?} {recorded:?} {}", fixture.record.error.as_deref().unwrap_or("-")).replace('"', "")
     }
 }
 
 impl Target for Shared {
     fn list(&mut self) -> Result<BTreeMap<Key, Entry>, Failure> {
-        Ok(self.operate(|world| world.entries.iter().map(|(key, (_, entry))| (key.clone(), entry.clone())).collect())?)
+        Ok(self.operate(|fixture| {
+            fixture.entries.iter().map(|(key, (_, entry))| (key.clone(), entry.clone())).collect()
+        })?)
     }
 
     fn has_changed(&mut self) -> Result<bool, Failure> {
-        Ok(self.world().is_restored)
+        Ok(self.fixture().is_restored)
     }
 
     fn add(&mut self, accesses: &[&Access]) -> Result<Results, Failure> {
@@ -94,17 +96,17 @@ impl Target for Shared {
     fn set_end(&mut self, access: &Access) -> Result<(), Failure> {
         let entry =
             (access.grant.clone(), Entry { grant: Some(access.grant.clone()), end: access.end, is_intact: true });
-        Ok(self.operate(|world| drop(world.entries.insert(access.key.clone(), entry)))?)
+        Ok(self.operate(|fixture| drop(fixture.entries.insert(access.key.clone(), entry)))?)
     }
 
     fn remove(&mut self, keys: &[Key]) -> Result<Results, Failure> {
-        Ok(self.operate(|world| {
-            let batch = keys.iter().take(world.batch_max.unwrap_or(usize::MAX));
+        Ok(self.operate(|fixture| {
+            let batch = keys.iter().take(fixture.batch_max.unwrap_or(usize::MAX));
             let remove = |key| {
-                if world.stuck.contains(key) {
+                if fixture.stuck.contains(key) {
                     return Err(Failure::Refused("stuck".to_owned()));
                 }
-                world.entries.remove(key);
+                fixture.entries.remove(key);
                 Ok(())
             };
             batch.map(remove).collect()
@@ -114,20 +116,20 @@ impl Target for Shared {
 
 impl Records for Shared {
     fn read(&self, _: Duration) -> anyhow::Result<Record> {
-        anyhow::ensure!(!self.world().is_cut_off);
-        self.operate(|world| world.record.clone())
+        anyhow::ensure!(!self.fixture().is_cut_off);
+        self.operate(|fixture| fixture.record.clone())
     }
 
     fn report(&self, error: &str, reports: &[v1::GrantReport], _: Duration) -> anyhow::Result<Vec<String>> {
-        anyhow::ensure!(!self.world().is_cut_off);
-        self.operate(|world| {
-            world.record.error = Some(error.to_owned());
+        anyhow::ensure!(!self.fixture().is_cut_off);
+        self.operate(|fixture| {
+            fixture.record.error = Some(error.to_owned());
             let mut recorded = Vec::new();
             for report in reports {
                 match report.progress() {
-                    Progress::Adding if !world.active.contains(&report.grant_id) => continue,
-                    Progress::Removed => world.record.grants.remove(&report.grant_id),
-                    _ => world.record.grants.insert(report.grant_id.clone(), report.clone()),
+                    Progress::Adding if !fixture.active.contains(&report.grant_id) => continue,
+                    Progress::Removed => fixture.record.grants.remove(&report.grant_id),
+                    _ => fixture.record.grants.insert(report.grant_id.clone(), report.clone()),
                 };
                 recorded.push(report.grant_id.clone());
             }
@@ -148,15 +150,15 @@ fn settle(worker: &mut Worker, desired: &Desired, seconds: u32) -> Duration {
 
 #[test]
 fn a_failure_or_a_crash_at_any_step_leaves_nothing_over_and_loses_nothing() {
-    let [a, b, c] = ["a", "b", "c"].map(|id| held(id, "user:ann"));
+    let [a, b, c] = ["a", "b", "c"].map(|id| active(id, "user:ann"));
     for (steps, crashes) in (0..24).flat_map(|steps| [(steps, false), (steps, true)]) {
         let shared = Shared::default();
         let mut worker = shared.worker();
-        shared.world().steps_left = Some(steps);
+        shared.fixture().steps_left = Some(steps);
         settle(&mut worker, &shared.desire(&[a.clone(), b.clone()]), 0);
         let desired = shared.desire(&[b.clone(), c.clone()]);
         settle(&mut worker, &desired, 0);
-        shared.world().steps_left = None;
+        shared.fixture().steps_left = None;
         if crashes {
             worker = shared.worker();
         }
@@ -168,14 +170,14 @@ fn a_failure_or_a_crash_at_any_step_leaves_nothing_over_and_loses_nothing() {
 #[test]
 fn without_the_cluster_grants_end_on_time_and_elevated_access_ends_after_the_silence() {
     let end = Some(Timestamp(10_000));
-    let short = Held { end, agreed_end: end, is_elevated: false, ..held("short", "user:ann") };
-    let standing = Held { is_elevated: false, ..held("standing", "user:bob") };
+    let short = ActiveGrant { end, agreed_end: end, is_elevated: false, ..active("short", "user:ann") };
+    let standing = ActiveGrant { is_elevated: false, ..active("standing", "user:bob") };
     for restarts in [false, true] {
         let shared = Shared::default();
         let (mut worker, known) =
-            (shared.worker(), shared.desire(&[short.clone(), standing.clone(), held("jit", "user:cy")]));
+            (shared.worker(), shared.desire(&[short.clone(), standing.clone(), active("jit", "user:cy")]));
         settle(&mut worker, &known, 0);
-        shared.world().is_cut_off = true;
+        shared.fixture().is_cut_off = true;
         let mut desired = known.clone();
         if restarts {
             (worker, desired.grants) = (shared.worker(), None);
@@ -185,7 +187,7 @@ fn without_the_cluster_grants_end_on_time_and_elevated_access_ends_after_the_sil
             settle(&mut worker, &desired, seconds);
             assert!(shared.state().starts_with(present), "{seconds} s: {}", shared.state());
         }
-        shared.world().is_cut_off = false;
+        shared.fixture().is_cut_off = false;
         settle(&mut worker, &known, 11);
         assert_eq!(shared.state(), "{jit, standing} [(jit, Added), (standing, Added)] ");
     }
@@ -194,8 +196,8 @@ fn without_the_cluster_grants_end_on_time_and_elevated_access_ends_after_the_sil
 #[test]
 fn a_grant_that_was_revoked_before_it_was_announced_is_never_added() {
     let shared = Shared::default();
-    let desired = shared.desire(&[held("late", "user:ann")]);
-    shared.world().active.clear();
+    let desired = shared.desire(&[active("late", "user:ann")]);
+    shared.fixture().active.clear();
     assert!(settle(&mut shared.worker(), &desired, 0) > Duration::ZERO);
     assert_eq!(shared.state(), "{} [] ");
 }
@@ -204,7 +206,7 @@ fn a_grant_that_was_revoked_before_it_was_announced_is_never_added() {
 fn a_refused_grant_raises_the_error_and_blocks_no_other() {
     let shared = Shared::default();
     let mut worker = shared.worker();
-    let grants = [held("a", "user:refused"), held("b", "group:dba#member"), held("c", "user:cy")];
+    let grants = [active("a", "user:refused"), active("b", "group:dba#member"), active("c", "user:cy")];
     assert_eq!(settle(&mut worker, &shared.desire(&grants), 0), RETRY_GRANT);
     assert_eq!(shared.state(), "{c} [(a, Failed), (b, Failed), (c, Added)] no role for USER");
     settle(&mut worker, &shared.desire(&grants[2..]), 0);
@@ -218,17 +220,17 @@ fn one_round(worker: &mut Worker, desired: &Desired) {
 
 #[test]
 fn the_newest_revocation_is_in_the_next_batch_of_a_mass_removal() {
-    let grants: Vec<Held> = (0..50).map(|n| held(&format!("g{n}"), "user:ann")).collect();
+    let grants: Vec<ActiveGrant> = (0..50).map(|n| active(&format!("g{n}"), "user:ann")).collect();
     let shared = Shared::default();
     let mut worker = shared.worker();
     settle(&mut worker, &shared.desire(&grants), 0);
-    shared.world().batch_max = Some(1);
+    shared.fixture().batch_max = Some(1);
     // The first is learnt together with the others, and the rest while those wait.
     let ended = ["g3", "g4"].map(str::to_owned).into();
     one_round(&mut worker, &Desired { ended, ..shared.desire(&grants[..3]) });
     for left in (0..=3).rev() {
-        assert!(!shared.world().record.grants.contains_key(&format!("g{left}")), "{}", shared.state());
-        assert_eq!(shared.world().entries.len(), 46 + left);
+        assert!(!shared.fixture().record.grants.contains_key(&format!("g{left}")), "{}", shared.state());
+        assert_eq!(shared.fixture().entries.len(), 46 + left);
         one_round(&mut worker, &shared.desire(&grants[..left.saturating_sub(1)]));
     }
 }
@@ -237,19 +239,19 @@ fn the_newest_revocation_is_in_the_next_batch_of_a_mass_removal() {
 fn access_that_comes_back_is_not_shown_as_removed_and_blocks_no_other_removal() {
     let shared = Shared::default();
     let mut worker = shared.worker();
-    settle(&mut worker, &shared.desire(&["a", "b", "c"].map(|id| held(id, "user:ann"))), 0);
-    let backup = shared.world().entries.clone();
+    settle(&mut worker, &shared.desire(&["a", "b", "c"].map(|id| active(id, "user:ann"))), 0);
+    let backup = shared.fixture().entries.clone();
     let nothing = shared.desire(&[]);
     settle(&mut worker, &nothing, 0);
     assert_eq!(shared.state(), "{} [] ");
     let (first, (grant, _)) = backup.first_key_value().unwrap();
-    let mut world = shared.world();
-    (world.entries, world.stuck, world.batch_max, world.is_restored) =
+    let mut fixture = shared.fixture();
+    (fixture.entries, fixture.stuck, fixture.batch_max, fixture.is_restored) =
         (backup.clone(), [first.clone()].into(), Some(1), true);
-    drop(world);
+    drop(fixture);
     settle(&mut worker, &nothing, 0);
     assert_eq!(shared.state(), format!("{{{grant}}} [({grant}, Added)] stuck"));
-    shared.world().stuck.clear();
+    shared.fixture().stuck.clear();
     settle(&mut worker, &nothing, 0);
     assert_eq!(shared.state(), "{} [] ");
 }

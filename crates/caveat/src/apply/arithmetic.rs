@@ -30,8 +30,8 @@ pub(super) fn add(one: &Value, two: &Value, meter: &mut Meter) -> Applied {
         (Value::Duration(one), Value::Duration(two)) => {
             return or_overflow(one.plus(*two).map(Value::Duration), ADD, "duration");
         }
-        (Value::Timestamp(moment), Value::Duration(span)) | (Value::Duration(span), Value::Timestamp(moment)) => {
-            return or_overflow(moment.plus(*span).map(Value::Timestamp), ADD, "timestamp");
+        (Value::Timestamp(date_time), Value::Duration(span)) | (Value::Duration(span), Value::Timestamp(date_time)) => {
+            return or_overflow(date_time.plus(*span).map(Value::Timestamp), ADD, "timestamp");
         }
         _ => return wrong_operands(ADD, &[one, two]),
     })
@@ -54,9 +54,9 @@ pub(super) fn subtract(one: &Value, two: &Value) -> Applied {
         (Value::Duration(one), Value::Duration(two)) => {
             or_overflow(one.minus(*two).map(Value::Duration), SUBTRACT, "duration")
         }
-        (Value::Timestamp(moment), Value::Duration(span)) => {
-            let moment = span.negated().and_then(|span| moment.plus(span));
-            or_overflow(moment.map(Value::Timestamp), SUBTRACT, "timestamp")
+        (Value::Timestamp(date_time), Value::Duration(span)) => {
+            let date_time = span.negated().and_then(|span| date_time.plus(span));
+            or_overflow(date_time.map(Value::Timestamp), SUBTRACT, "timestamp")
         }
         (Value::Timestamp(one), Value::Timestamp(two)) => {
             or_overflow(one.since(*two).map(Value::Duration), SUBTRACT, "duration")

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::{Applied, wrong_operands};
+use crate::date_time::DateTime;
 use crate::edition::Edition;
 use crate::error::Error;
 use crate::function::{Function, Target};
 use crate::meter::{Meter, bytes_steps};
-use crate::moment::Moment;
 use crate::span::Span;
 use crate::types::Type;
 use crate::value::Value;
@@ -40,8 +40,8 @@ pub(super) fn convert(edition: Edition, target: Target, value: &Value, meter: &m
         },
         Target::Timestamp => match value {
             Value::Timestamp(_) => Ok(value.clone()),
-            Value::Text(text) => fitting(Moment::parse(text).map(Value::Timestamp), target, value),
-            Value::Int(seconds) => fitting(Moment::from_seconds(*seconds).map(Value::Timestamp), target, value),
+            Value::Text(text) => fitting(DateTime::parse(text).map(Value::Timestamp), target, value),
+            Value::Int(seconds) => fitting(DateTime::from_seconds(*seconds).map(Value::Timestamp), target, value),
             other => wrong(target, other),
         },
     }
@@ -104,7 +104,7 @@ fn boolean(value: &Value) -> Applied {
 fn int(value: &Value) -> Applied {
     let converted = match value {
         Value::Text(text) => text.parse().ok(),
-        Value::Timestamp(moment) => Some(moment.seconds()),
+        Value::Timestamp(date_time) => Some(date_time.seconds()),
         Value::Duration(span) => Some(span.nanos()),
         other => match Number::of(other) {
             Some(number) => whole(number).and_then(|whole| i64::try_from(whole).ok()),
@@ -151,7 +151,7 @@ fn text(value: &Value, meter: &mut Meter) -> Applied {
         Value::Int(value) => Value::text(&value.to_string()),
         Value::Uint(value) => Value::text(&value.to_string()),
         Value::Double(value) => Value::text(&decimal(*value)),
-        Value::Timestamp(moment) => Value::text(&moment.to_string()),
+        Value::Timestamp(date_time) => Value::text(&date_time.to_string()),
         Value::Duration(span) => Value::text(&span.to_string()),
         Value::Address(address) => Value::text(&address.to_string()),
         Value::Bytes(bytes) => {

@@ -1,10 +1,10 @@
 //! Functions on optional values.
 
 use super::{Applied, wrong_operands};
+use crate::date_time::DateTime;
 use crate::error::Error;
 use crate::function::{Function, Optional};
 use crate::meter::Meter;
-use crate::moment::Moment;
 use crate::value::Value;
 
 pub(super) fn apply(operation: Optional, one: &Value, two: Option<&Value>, meter: &mut Meter) -> Applied {
@@ -82,7 +82,7 @@ fn is_zero(value: &Value) -> bool {
         Value::Text(text) => text.is_empty(),
         Value::Bytes(bytes) => bytes.is_empty(),
         Value::Duration(span) => span.nanos() == 0,
-        Value::Timestamp(moment) => *moment == Moment::FIRST,
+        Value::Timestamp(date_time) => *date_time == DateTime::FIRST,
         Value::List(list) => list.items().is_empty(),
         Value::Map(map) => map.entries().is_empty(),
         Value::Address(_) | Value::Optional(_) | Value::Type(_) => false,

@@ -15,8 +15,8 @@ pub(super) fn of(edition: Edition, part: Part, time: &Value, zone: Option<&Value
     };
     let wrong = || wrong_operands(Function::Part(part), &[time]);
     let number = match time {
-        Value::Timestamp(moment) => {
-            let reading = moment.read(parsed.offset_seconds(*moment));
+        Value::Timestamp(date_time) => {
+            let reading = date_time.read(parsed.offset_seconds(*date_time));
             match part {
                 Part::FullYear => reading.year,
                 Part::Month => reading.month - 1,

@@ -61,7 +61,7 @@ impl Checker<'_> {
 
     /// Infers the result of a function whose arguments fit its signature.
     pub(super) fn optional_result(&mut self, operation: Optional, kinds: &[Kind], span: &Range<usize>) -> Kind {
-        let content = |nth: usize| kinds[nth].content().unwrap_or(Kind::Any);
+        let content = |index: usize| kinds[index].content().unwrap_or(Kind::Any);
         let (own, fallback) = match operation {
             Optional::Of | Optional::OfNonZero => return Kind::optional(kinds[0].clone()),
             Optional::HasValue => return Kind::Bool,

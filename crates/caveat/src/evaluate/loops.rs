@@ -74,7 +74,7 @@ impl Evaluation<'_> {
         let (mut count, mut unknown) = (0_u64, None);
         for element in elements {
             match self.of_element(element, body, "exists_one")? {
-                Truth::Known(held) => count += u64::from(held),
+                Truth::Known(is_true) => count += u64::from(is_true),
                 Truth::Unknown(more) => unknown.get_or_insert_with(Missing::default).add(&more),
             }
         }

@@ -188,7 +188,7 @@ fn corpus() -> Vec<String> {
 }
 
 /// Syntax fragments, so that mutations often get past the lexer.
-const PIECES: [&str; 32] = [
+const FRAGMENTS: [&str; 32] = [
     "(", ")", "[", "]", "{", "}", "\"", "'", "'''", "\\", "//", ".", ",", "?", ":", "&&", "||", "!", "-", "==", " in ",
     "i", "v", "s", "l", "x", "0", "1e9", "0x", ".all(x, ", ".size()", "é",
 ];
@@ -198,12 +198,12 @@ fn changed(text: &str, other: &str, rng: &mut Rng) -> String {
     for _ in 0..=rng.below(4) {
         let at = rng.below(letters.len() + 1);
         let end = (at + rng.below(6)).min(letters.len());
-        let piece: Vec<char> = match rng.below(4) {
+        let part: Vec<char> = match rng.below(4) {
             0 => Vec::new(),
             1 => other.chars().skip(rng.below(other.len() + 1)).take(rng.below(20)).collect(),
-            _ => rng.one(&PIECES).chars().collect(),
+            _ => rng.one(&FRAGMENTS).chars().collect(),
         };
-        letters.splice(at..end, piece);
+        letters.splice(at..end, part);
     }
     letters.into_iter().collect()
 }
@@ -226,8 +226,8 @@ proptest! {
     }
 
     #[test]
-    fn arbitrary_fragments_do_not_panic(pieces in proptest::collection::vec(0..PIECES.len(), 0..40), seed: u64) {
-        let text: String = pieces.into_iter().map(|piece| PIECES[piece]).collect();
+    fn arbitrary_fragments_do_not_panic(parts in proptest::collection::vec(0..FRAGMENTS.len(), 0..40), seed: u64) {
+        let text: String = parts.into_iter().map(|part| FRAGMENTS[part]).collect();
         probe(&text, &mut Rng::new(seed));
     }
 }

@@ -98,8 +98,8 @@ fn maps_are_iterated_in_key_order() {
     let mut rng = Rng::new(1);
     for _ in 0..100 {
         let mut names: Vec<&str> = "a b c d e f g h".split(' ').collect();
-        for place in (1..names.len()).rev() {
-            names.swap(place, rng.below(place + 1));
+        for position in (1..names.len()).rev() {
+            names.swap(position, rng.below(position + 1));
         }
         let fields: Vec<String> = names.iter().map(|name| format!("\"{name}\": 1")).collect();
         let request: Context = format!("{{\"m\": {{{}}}}}", fields.join(", ")).parse().unwrap();

@@ -1,10 +1,10 @@
-//! Direct acknowledgement (R5b). The gateway, which is the node that received a write, acknowledges it as soon as every
+//! Direct acknowledgement (R5b). The forwarder, which is the node that received a write, acknowledges it as soon as every
 //! lease holder has registered the entry and a majority has it on disk, without routing those acknowledgements through
 //! the leader. This saves one network leg when the leader, holders and voters are in different regions.
 //!
-//! After appending the entry, the leader sends the gateway the entry's outcome, the sessions that must register it, and
-//! the voters. Holders and voters report their registered and durable positions to the gateways that watch them. The
-//! safety argument is in `portcullis_lease`'s `gateway.rs`. If any of these messages is lost, the write is acknowledged
+//! After appending the entry, the leader sends the forwarder the entry's outcome, the sessions that must register it, and
+//! the voters. Holders and voters report their registered and durable positions to the forwarders that watch them. The
+//! safety argument is in `portcullis_lease`'s `direct_ack.rs`. If any of these messages is lost, the write is acknowledged
 //! when the entry becomes visible.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use portcullis_fault::Point;
-use portcullis_lease::{Faults, Gateway, Listed, Position, Reading, Registered, Stored};
+use portcullis_lease::{DirectAck, Faults, Listed, Position, Reading, Registered, Stored};
 use portcullis_model::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -24,13 +24,13 @@ use crate::types::Reply;
 
 /// How long after a watch request a node keeps reporting its registered and durable positions.
 const WATCHED_FOR: Duration = Duration::from_secs(10);
-/// How often a gateway renews its watch request.
+/// How often a forwarder renews its watch request.
 const WATCH_AGAIN: Duration = Duration::from_secs(3);
 
-/// A write's ID. The gateway picks it at random so that no other incarnation reuses it.
+/// A write's ID. The forwarder picks it at random so that no other incarnation reuses it.
 pub type Ticket = [u8; 16];
 
-/// Notifies the gateway that its write is in the leader's log.
+/// Notifies the forwarder that its write is in the leader's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Direct {
     pub(crate) ticket: Ticket,
@@ -51,9 +51,9 @@ pub(crate) struct Listing {
     pub(crate) reply: Reply,
 }
 
-/// The gateway's state for the writes that it has forwarded to the leader.
+/// The forwarder's state for the writes that it has forwarded to the leader.
 #[derive(Debug, Default)]
-pub(super) struct GatewayWrites {
+pub(super) struct ForwardedWrites {
     writes: BTreeMap<Ticket, Write>,
     /// The latest registration from each holder incarnation. Cleared when no write is waiting.
     heard: BTreeMap<(u64, u64), Position>,
@@ -73,11 +73,11 @@ struct Write {
 
 #[derive(Debug)]
 struct ListedWrite {
-    gateway: Gateway,
+    direct_ack: DirectAck,
     reply: Reply,
 }
 
-impl GatewayWrites {
+impl ForwardedWrites {
     pub(super) fn new(faults: Faults) -> Self {
         Self { faults, ..Self::default() }
     }
@@ -91,7 +91,7 @@ impl GatewayWrites {
         // Keyed by incarnation, because a report from one run of a node says nothing about the reads of another.
         let heard = self.heard.entry((node, incarnation)).or_default();
         *heard = (*heard).max(entry);
-        self.gateways().for_each(|gateway| gateway.registered(registered));
+        self.direct_acks().for_each(|direct_ack| direct_ack.registered(registered));
         self.answer();
     }
 
@@ -103,7 +103,7 @@ impl GatewayWrites {
         let Stored { node, entry } = stored;
         let heard = self.stored.entry(node).or_default();
         *heard = (*heard).max(entry);
-        self.gateways().for_each(|gateway| gateway.stored(stored));
+        self.direct_acks().for_each(|direct_ack| direct_ack.stored(stored));
         self.answer();
     }
 
@@ -111,34 +111,34 @@ impl GatewayWrites {
     pub(super) fn listed(&mut self, direct: Direct) {
         let Direct { ticket, listed, reply } = direct;
         let Some(write) = self.writes.get_mut(&ticket) else { return };
-        let mut gateway = Gateway::new(listed).with_mutants(self.faults);
+        let mut direct_ack = DirectAck::new(listed).with_mutants(self.faults);
         // Reports come directly from other nodes and can overtake the listing. Without replaying them, the write would
         // wait for later reports or for the leader's reply.
         for ((node, incarnation), entry) in &self.heard {
-            gateway.registered(Registered { node: *node, incarnation: *incarnation, entry: *entry });
+            direct_ack.registered(Registered { node: *node, incarnation: *incarnation, entry: *entry });
         }
         for (node, entry) in &self.stored {
-            gateway.stored(Stored { node: *node, entry: *entry });
+            direct_ack.stored(Stored { node: *node, entry: *entry });
         }
-        write.listed = Some(ListedWrite { gateway, reply });
+        write.listed = Some(ListedWrite { direct_ack, reply });
         self.answer();
     }
 
     /// Records that the leader has reported a write as committed.
     pub(super) fn committed(&mut self, ticket: Ticket) {
         if let Some(listed) = self.writes.get_mut(&ticket).and_then(|write| write.listed.as_mut()) {
-            listed.gateway.committed(listed.gateway.entry());
+            listed.direct_ack.committed(listed.direct_ack.entry());
             self.answer();
         }
     }
 
-    fn gateways(&mut self) -> impl Iterator<Item = &mut Gateway> {
-        self.writes.values_mut().filter_map(|write| write.listed.as_mut()).map(|listed| &mut listed.gateway)
+    fn direct_acks(&mut self) -> impl Iterator<Item = &mut DirectAck> {
+        self.writes.values_mut().filter_map(|write| write.listed.as_mut()).map(|listed| &mut listed.direct_ack)
     }
 
     fn answer(&mut self) {
         let may_answer =
-            |_: &Ticket, write: &mut Write| write.listed.as_ref().is_some_and(|listed| listed.gateway.may_answer());
+            |_: &Ticket, write: &mut Write| write.listed.as_ref().is_some_and(|listed| listed.direct_ack.may_answer());
         for (_, write) in self.writes.extract_if(.., may_answer) {
             let Some(ListedWrite { reply, .. }) = write.listed else { continue };
             let acked = Acked::Everywhere { after_commit: None };
@@ -205,7 +205,7 @@ impl Leases {
         Awaited { ticket, leases: Arc::downgrade(self), answer: answered }
     }
 
-    /// Sends the gateway the listing for an appended write: its position, the voters as read after the append, and its
+    /// Sends the forwarder the listing for an appended write: its position, the voters as read after the append, and its
     /// outcome. Returns whether it was sent. A fenced leader sends none, because it does not know the leases of older
     /// epochs.
     pub(crate) fn send_listing(&self, (to, ticket): (NodeId, Ticket), listing: Listing) -> bool {
@@ -230,7 +230,7 @@ impl Leases {
         core.leader.as_ref().map(|leader| leader.live(&now)).unwrap_or_default()
     }
 
-    /// Notifies the gateway that its write is committed.
+    /// Notifies the forwarder that its write is committed.
     pub(crate) fn send_committed(&self, (to, ticket): (NodeId, Ticket)) {
         self.notify(to.0, &LeaseMessage::Committed(ticket));
     }
@@ -278,9 +278,9 @@ mod tests {
         Direct { ticket, listed, reply: Reply { revision: Revision(5), result: Ok(Outcome::Done) } }
     }
 
-    fn desk() -> (GatewayWrites, oneshot::Receiver<Proposed>) {
+    fn desk() -> (ForwardedWrites, oneshot::Receiver<Proposed>) {
         let (answer, answered) = oneshot::channel();
-        let mut desk = GatewayWrites::default();
+        let mut desk = ForwardedWrites::default();
         desk.writes.insert(TICKET, Write { answer, listed: None });
         (desk, answered)
     }

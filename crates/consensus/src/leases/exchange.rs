@@ -59,7 +59,7 @@ impl Leases {
     pub(super) fn check_clocks(&self) {
         let mut core = self.core();
         let drift = core.configuration.parameters().drift();
-        let disagreement = core.agreement.look(&self.clock.read(), drift).err();
+        let disagreement = core.agreement.observe(&self.clock.read(), drift).err();
         match (core.disagreement, disagreement) {
             (None, Some(disagreement)) => {
                 tracing::error!(%disagreement, "this node is releasing its lease and will confirm reads with the leader");

@@ -77,7 +77,7 @@ impl Leases {
         core.leader.as_ref().is_none_or(|leader| leader.is_fenced(&now))
     }
 
-    /// Returns the highest index that gateways may have acknowledged based on this leader's listings (R5b). Returns
+    /// Returns the highest index that forwarders may have acknowledged based on this leader's listings (R5b). Returns
     /// `None` if this node has no leader state for `term`.
     pub(crate) fn answerable(&self, term: u64) -> Option<u64> {
         let core = self.core();
@@ -134,7 +134,7 @@ impl Leases {
         let Some(leader) = &mut core.leader else { return };
         let declared = leader.declare(&now);
         let epoch = leader.epoch();
-        if leader.is_held_up() {
+        if leader.is_blocked() {
             core.stalled_since.get_or_insert(now);
             // No message announces that a session or the fence has expired, so `declare_late` has to poll.
             self.held_up.notify_one();
@@ -164,7 +164,7 @@ impl Leases {
         {
             return said;
         }
-        for (node, left) in leader.held_up_by(&now, leader.visible() + 1) {
+        for (node, left) in leader.blocked_by(&now, leader.visible() + 1) {
             self.counts.stalled_by(node);
             tracing::warn!(node, ?waited, lease_left = ?left, "a lease holder is blocking writes");
         }

@@ -44,9 +44,9 @@ pub(crate) enum LeaseMessage {
         /// The sender.
         node: u64,
     },
-    /// To the gateway: its write is in the log.
+    /// To the forwarder: its write is in the log.
     Direct(Box<Direct>),
-    /// To the gateway: the write with this ticket is committed.
+    /// To the forwarder: the write with this ticket is committed.
     Committed(Ticket),
     /// To watchers: the sender's durable log position.
     Stored(Stored),

@@ -1,4 +1,4 @@
-//! Direct acknowledgement of a write by its gateway (R5b).
+//! Direct acknowledgement of a write by its forwarder (R5b).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ async fn answered(cluster: &Cluster, awaited: &mut Awaited) -> Proposed {
     let answered = tokio::time::timeout(PATIENCE, awaited.answered()).await;
     answered.unwrap_or_else(|_| {
         let nodes = cluster.nodes.values().map(|node| (node.leader(), node.lease_status()));
-        panic!("the gateway could not acknowledge within {PATIENCE:?}: {:#?}", nodes.collect::<Vec<_>>())
+        panic!("the forwarder could not acknowledge within {PATIENCE:?}: {:#?}", nodes.collect::<Vec<_>>())
     })
 }
 
@@ -37,17 +37,17 @@ fn tenant(id: &str) -> Command {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_gateway_returns_the_leaders_outcome_once_every_holder_has_registered() {
+async fn the_forwarder_returns_the_leaders_outcome_once_every_holder_has_registered() {
     let cluster = Cluster::start().await;
-    let (leader, gateway) = (&cluster.nodes[&1], &cluster.nodes[&2]);
+    let (leader, forwarder) = (&cluster.nodes[&1], &cluster.nodes[&2]);
     cluster.until_everybody_holds_a_lease().await;
-    let (_, peer) = gateway.leader().unwrap();
+    let (_, peer) = forwarder.leader().unwrap();
     lengthen_leases(&cluster).await;
-    // Only the gateway receives node 3's registrations.
+    // Only the forwarder receives node 3's registrations.
     cluster.wires.cut(3, 1);
     let mut writes = Vec::new();
     for ticket in [[1; 16], [2; 16]] {
-        let awaited = gateway.await_direct(&peer, ticket).expect("they are in different regions");
+        let awaited = forwarder.await_direct(&peer, ticket).expect("they are in different regions");
         let leader = Arc::clone(leader);
         let proposed = async move {
             let envelope = envelope(tenant("a"));
@@ -75,14 +75,14 @@ async fn the_gateway_returns_the_leaders_outcome_once_every_holder_has_registere
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_gateway_never_acknowledges_based_on_lease_expiry() {
+async fn the_forwarder_never_acknowledges_based_on_lease_expiry() {
     let cluster = Cluster::start().await;
-    let (leader, gateway) = (&cluster.nodes[&1], &cluster.nodes[&2]);
+    let (leader, forwarder) = (&cluster.nodes[&1], &cluster.nodes[&2]);
     cluster.until_everybody_holds_a_lease().await;
-    let (_, peer) = gateway.leader().unwrap();
+    let (_, peer) = forwarder.leader().unwrap();
     cluster.wires.part(1, 3);
     cluster.wires.part(2, 3);
-    let mut awaited = gateway.await_direct(&peer, TICKET).unwrap();
+    let mut awaited = forwarder.await_direct(&peer, TICKET).unwrap();
     let envelope = envelope(tenant("a"));
     // The leader waits until node 3's lease has expired, then acknowledges.
     leader.propose(&envelope, Ack::Everywhere, Some((NodeId(2), TICKET))).await.unwrap().reply.result.unwrap();
@@ -90,17 +90,17 @@ async fn the_gateway_never_acknowledges_based_on_lease_expiry() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_gateway_learns_of_the_commit_from_voters_and_the_read_index_covers_it() {
+async fn the_forwarder_learns_of_the_commit_from_voters_and_the_read_index_covers_it() {
     let cluster = Cluster::start().await;
-    let (leader, gateway) = (&cluster.nodes[&1], &cluster.nodes[&2]);
+    let (leader, forwarder) = (&cluster.nodes[&1], &cluster.nodes[&2]);
     cluster.until_everybody_holds_a_lease().await;
-    let (_, peer) = gateway.leader().unwrap();
+    let (_, peer) = forwarder.leader().unwrap();
     lengthen_leases(&cluster).await;
     // The leader does not receive the followers' acknowledgements.
     let before = leader.status().last_log.unwrap();
     cluster.wires.stall(1, 2, before);
     cluster.wires.stall(1, 3, before);
-    let mut awaited = gateway.await_direct(&peer, TICKET).unwrap();
+    let mut awaited = forwarder.await_direct(&peer, TICKET).unwrap();
     let proposed = tokio::spawn({
         let leader = Arc::clone(leader);
         async move { leader.propose(&envelope(tenant("a")), Ack::Everywhere, Some((NodeId(2), TICKET))).await }

@@ -1,14 +1,14 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use portcullis_model::{Actor, Revision, Verified};
+use portcullis_model::{Actor, GrantId, Revision, TenantId, Verified};
 use tempfile::TempDir;
 
 use super::*;
 use crate::entry::{Answer, Entry, Kind, Recorded};
 use crate::verify::{End, Intact, Verifier};
-use crate::{chain, folder};
+use crate::{Access, chain, folder};
 
 const KEEP: Retention = Retention { age: Duration::from_hours(24), bytes: 1 << 30 };
 
@@ -179,11 +179,11 @@ fn the_oldest_segments_are_removed_and_the_rest_is_intact() {
         start(folder.path(), "*").stop();
     }
     let path = folder.path().join(folder::NAME);
-    let left = || folder::segments(&path).unwrap().iter().map(|place| place.nth).collect::<Vec<_>>();
+    let left = || folder::segments(&path).unwrap().iter().map(|location| location.ordinal).collect::<Vec<_>>();
     let now = SystemTime::now();
     folder::prune(&path, KEEP, now).unwrap();
     assert_eq!(left(), [1, 2, 3, 4, 5]);
-    let bytes = std::fs::metadata(path.join("0000000004.jsonl.gz")).unwrap().len() + crate::segment::SEGMENT_BYTES;
+    let bytes = std::fs::metadata(path.join("0000000004.jsonl.gz")).unwrap().len() + crate::folder::SEGMENT_BYTES;
     folder::prune(&path, Retention { bytes, ..KEEP }, now).unwrap();
     assert_eq!(left(), [4, 5]);
     assert_eq!(verify(folder.path()).from, 6);

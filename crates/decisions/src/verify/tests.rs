@@ -25,11 +25,11 @@ impl Writing {
     }
 
     fn decisions(&mut self, count: u64) {
-        for nth in 0..count {
+        for index in 0..count {
             let text = |text: &str| text.to_owned();
             self.entry(Kind::Decision(Box::new(Recorded {
                 tenant: text("default"),
-                subject: format!("user:u{nth}"),
+                subject: format!("user:u{index}"),
                 permission: text("view"),
                 resource: text("document:plan"),
                 context: None,
@@ -97,19 +97,19 @@ fn an_unmodified_log_is_intact() {
 #[test]
 fn every_flipped_byte_is_detected_and_located() {
     let (log, mut entry) = (log(), 0);
-    for (nth, segment) in log.iter().enumerate() {
+    for (index, segment) in log.iter().enumerate() {
         let mut line = 1;
         for at in 0..segment.len() {
             let mut changed = log.clone();
-            changed[nth][at] ^= 1 << (at % 8);
+            changed[index][at] ^= 1 << (at % 8);
             let named = match check(&changed, End::Sealed).unwrap_err() {
                 VerifyError::Malformed { entry, line }
                 | VerifyError::Changed { entry, line }
                 | VerifyError::Missing { entry, line, .. }
                 | VerifyError::Outside { entry, line } => (entry, line),
-                flaw => panic!("byte {at} of segment {nth}: {flaw}"),
+                flaw => panic!("byte {at} of segment {index}: {flaw}"),
             };
-            assert!(named.0 == entry || named.1 == line, "byte {at} of segment {nth}: {named:?}");
+            assert!(named.0 == entry || named.1 == line, "byte {at} of segment {index}: {named:?}");
             let is_end = u64::from(segment[at] == b'\n');
             (entry, line) = (entry + is_end, line + is_end);
         }
@@ -126,14 +126,14 @@ fn truncation_is_detected() {
         assert!(check(&cut, End::Open).is_ok(), "{bytes} bytes are left");
     }
     // Truncating an earlier segment is always detected, whether or not it was sealed.
-    for nth in 0..2 {
-        for bytes in 0..log[nth].len() {
+    for index in 0..2 {
+        for bytes in 0..log[index].len() {
             let mut cut = log.clone();
-            cut[nth].truncate(bytes);
-            if nth == 0 && bytes == 0 {
+            cut[index].truncate(bytes);
+            if index == 0 && bytes == 0 {
                 continue;
             }
-            assert!(check(&cut, End::Open).is_err(), "{bytes} bytes of segment {nth} are left");
+            assert!(check(&cut, End::Open).is_err(), "{bytes} bytes of segment {index} are left");
         }
     }
     let first = lines(&log[0]);
@@ -162,14 +162,14 @@ fn missing_repeated_reordered_or_spliced_entries_are_detected() {
     let log = log();
     let first = lines(&log[0]);
     let with =
-        |order: &[usize]| check(&[order.iter().map(|nth| first[*nth]).collect::<Vec<_>>().concat()], End::Sealed);
+        |order: &[usize]| check(&[order.iter().map(|index| first[*index]).collect::<Vec<_>>().concat()], End::Sealed);
     assert!(with(&[0, 1, 2, 3, 4]).is_ok());
     assert_eq!(describe(with(&[0, 1, 3, 4])), "entry 2 is missing: line 3 holds entry 3");
     assert_eq!(describe(with(&[0, 1, 1, 2, 3, 4])), "entry 2 is missing: line 3 holds entry 1");
     assert_eq!(describe(with(&[0, 2, 1, 3, 4])), "entry 1 is missing: line 2 holds entry 2");
     assert_eq!(describe(with(&[1, 2, 3, 4])), "entry 1, on line 1, is outside any segment");
     for order in [[0, 2, 1], [1, 0, 2], [2, 0, 1]] {
-        assert!(check(&order.map(|nth| &log[nth]), End::Open).is_err(), "{order:?}");
+        assert!(check(&order.map(|index| &log[index]), End::Open).is_err(), "{order:?}");
     }
     assert!(check(&[&log[0], &log[2]], End::Open).is_err(), "a segment is missing");
     // The same entries, from a log with a different earlier history.
@@ -244,7 +244,7 @@ fn an_entry_becomes_an_otlp_record() {
     assert!(found.is_ok());
     let requests: Vec<serde_json::Value> = requests.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(requests.len(), 12);
-    let record = |nth: usize| &requests[nth]["resourceLogs"][0]["scopeLogs"][0]["logRecords"][0];
+    let record = |index: usize| &requests[index]["resourceLogs"][0]["scopeLogs"][0]["logRecords"][0];
     let expected = serde_json::json!({
         "timeUnixNano": "1796115600000000000",
         "observedTimeUnixNano": "1796115600000000000",

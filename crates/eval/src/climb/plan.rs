@@ -9,8 +9,8 @@ use foldhash::fast::FixedState;
 use portcullis_model::Permission;
 
 use crate::budget::{Error, Meter};
+use crate::key::{RelationKey, TypeKey};
 use crate::program::{Arrow, Expr, ItemKey, Kind, Program};
-use crate::snapshot::{RelationKey, TypeKey};
 
 /// The state of the subject itself, and of the wildcard of its type.
 pub(super) const START: usize = 0;
@@ -45,8 +45,8 @@ impl<'p> Operands<'p> {
         self.1.len()
     }
 
-    pub(super) fn goal(self, nth: usize) -> Goal<'p> {
-        Goal::Operand(self.0, &self.1[nth])
+    pub(super) fn goal(self, index: usize) -> Goal<'p> {
+        Goal::Operand(self.0, &self.1[index])
     }
 }
 
@@ -115,7 +115,7 @@ impl<'p> Plan<'p> {
             match source {
                 Source::Item(item) => plan.item(state, item),
                 Source::Expr(object_type, expr) => plan.expr(state, (object_type, expr), meter, choose)?,
-                Source::Arrow(object_type, arrow, nth) => plan.arrow(state, object_type, arrow, nth),
+                Source::Arrow(object_type, arrow, index) => plan.arrow(state, object_type, arrow, index),
             }
         }
         Ok(plan)
@@ -130,9 +130,9 @@ impl<'p> Plan<'p> {
         let usersets = match goal {
             Goal::Usersets(item) => self.program().leads_to(item).iter().map(|to| self.item_state(*to)).collect(),
             Goal::Grantees => self.grantees(),
-            Goal::Arrow(item, arrow, nth) => {
+            Goal::Arrow(item, arrow, index) => {
                 for &(object_type, end) in self.program().subjects(item) {
-                    if let Some(state) = self.rest(object_type, arrow, nth + 1) {
+                    if let Some(state) = self.rest(object_type, arrow, index + 1) {
                         self.states[state].outputs.push(end);
                     }
                 }
@@ -210,29 +210,29 @@ impl<'p> Plan<'p> {
         Ok(())
     }
 
-    /// Adds the `nth` step of an arrow. One that requires all objects also requires at least one.
-    fn arrow(&mut self, state: usize, object_type: TypeKey, arrow: &'p Arrow, nth: usize) {
-        let (program, (relation, _)) = (self.program(), arrow.steps[nth]);
+    /// Adds the `index` step of an arrow. One that requires all objects also requires at least one.
+    fn arrow(&mut self, state: usize, object_type: TypeKey, arrow: &'p Arrow, index: usize) {
+        let (program, (relation, _)) = (self.program(), arrow.steps[index]);
         let Some(item) = program.item_of(object_type, relation) else { return };
         for &(subject_type, end) in program.subjects(item) {
-            if let Some(from) = self.rest(subject_type, arrow, nth + 1) {
+            if let Some(from) = self.rest(subject_type, arrow, index + 1) {
                 self.link(from, Step::Arrow { end, relation }, state);
             }
         }
     }
 
-    /// Returns the state of the objects for which an arrow may hold from its `nth` step on.
-    fn rest(&mut self, object_type: TypeKey, arrow: &'p Arrow, nth: usize) -> Option<usize> {
-        if nth == arrow.steps.len() {
+    /// Returns the state of the objects for which an arrow may hold from its `index` step on.
+    fn rest(&mut self, object_type: TypeKey, arrow: &'p Arrow, index: usize) -> Option<usize> {
+        if index == arrow.steps.len() {
             return self.program().item_of(object_type, arrow.target).map(|item| self.item_state(item));
         }
-        let key = (object_type, arrow.key(), nth);
+        let key = (object_type, arrow.key(), index);
         if let Some(state) = self.arrows.get(&key) {
             return Some(*state);
         }
         let state = self.add(Some(object_type), RelationKey::NONE);
         self.arrows.insert(key, state);
-        self.waiting.push((state, Source::Arrow(object_type, arrow, nth)));
+        self.waiting.push((state, Source::Arrow(object_type, arrow, index)));
         Some(state)
     }
 

@@ -6,12 +6,14 @@
 
 use portcullis_model::{Object, Subject};
 
-use super::{Evaluator, Groups, Order, Side};
+use super::{Evaluator, Groups, Side};
 use crate::bounds::Bounds;
 use crate::budget::{Budget, Error};
-use crate::check::EvaluationContext;
+use crate::conditions::EvaluationContext;
+use crate::key::RelationKey;
 use crate::members::Members;
-use crate::snapshot::{LockRow, NodeKey, RelationKey, Snapshot};
+use crate::order::Order;
+use crate::snapshot::{LockRow, NodeKey, Snapshot};
 use crate::value::Value;
 use crate::walk::{Scratch, Targets};
 
@@ -92,7 +94,7 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
     ) -> Result<(), Error> {
         let (snapshot, subjects) = (self.snapshot, &mut scratch.subjects);
         let own = match self.subject {
-            Subject::Object(_) => self.asked.subject,
+            Subject::Object(_) => self.checked.subject,
             Subject::Userset { object, .. } => snapshot.object(object).map(NodeKey::object),
             Subject::Wildcard(_) => None,
         };
@@ -108,8 +110,8 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
         if let Side::Plain(meter) = &mut self.side {
             // This overwrites the groups that were walked for grants.
             self.groups = Groups::Unknown;
-            if !subjects.groups((snapshot, order), self.asked, meter)? {
-                subjects.finish_groups((snapshot, order), (self.asked, Targets::Locks(NodeKey::USERSETS)), meter)?;
+            if !subjects.groups((snapshot, order), self.checked, meter)? {
+                subjects.finish_groups((snapshot, order), (self.checked, Targets::Locks(NodeKey::USERSETS)), meter)?;
             }
         }
         for row in on_usersets {

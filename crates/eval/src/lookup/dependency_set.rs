@@ -12,7 +12,8 @@ use foldhash::fast::FixedState;
 use portcullis_model::{GrantId, Object, Subject, Timestamp, TypeName};
 
 use crate::budget::{Budget, Error, Meter};
-use crate::snapshot::{NodeKey, ObjectKey, RelationKey, Snapshot};
+use crate::key::RelationKey;
+use crate::snapshot::{NodeKey, ObjectKey, Snapshot};
 
 /// The data that checks on one resource may depend on.
 #[derive(Clone, Debug, Default)]

@@ -7,11 +7,12 @@ use portcullis_model::{ObjectKey as ObjectId, Permission};
 
 use super::{IdList, SubjectCandidates, SubjectQuery, scored_subjects};
 use crate::budget::{Budget, Error, Meter};
-use crate::check::EvaluationContext;
+use crate::conditions::EvaluationContext;
 use crate::granted::grants_above;
 use crate::joined::require_listed_by_role;
+use crate::key::RelationKey;
 use crate::program::{Arrow, Expr, ItemKey, Kind, Program};
-use crate::snapshot::{Edge, NodeKey, ObjectKey, RelationKey, Snapshot};
+use crate::snapshot::{Edge, NodeKey, ObjectKey, Snapshot};
 
 /// The maximum nesting of trials. All operands of a deeper intersection are followed.
 const TRIALS_MAX: u32 = 4;
@@ -247,9 +248,9 @@ impl<'a, S: Snapshot> Descent<'a, S> {
         // An operand may lead back to this intersection.
         choices.operands.insert(key, None);
         choices.trials += 1;
-        let chosen = meter.cheapest(operands.len(), &mut |nth, meter| {
+        let chosen = meter.cheapest(operands.len(), &mut |index, meter| {
             let mut trial = Descent::new(self.snapshot, self.query, Follow::Results);
-            trial.expr(program, (object, &operands[nth]), choices, meter)?;
+            trial.expr(program, (object, &operands[index]), choices, meter)?;
             trial.all(choices, meter)?;
             Ok(!trial.has_wildcard())
         });

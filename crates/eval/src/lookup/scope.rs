@@ -8,7 +8,8 @@ use std::collections::{HashMap, HashSet};
 use foldhash::fast::FixedState;
 
 use crate::budget::{ATTEMPT_MIN, Budget, Error, GROWTH, Meter};
-use crate::snapshot::{NodeKey, ObjectKey, RelationKey, Snapshot};
+use crate::key::RelationKey;
+use crate::snapshot::{NodeKey, ObjectKey, Snapshot};
 use crate::walk::parents_of;
 
 /// Collects everything that the subject may reach.

@@ -13,7 +13,7 @@ use foldhash::fast::FixedState;
 use super::Members;
 use crate::budget::{ATTEMPT_MIN, Error, GROWTH};
 use crate::climb::{Choices, Climb, Goal};
-use crate::joined::Order;
+use crate::order::Order;
 use crate::program::{Arrow, ItemKey};
 use crate::snapshot::{Edge, NodeKey, Snapshot};
 use crate::value::Value;
@@ -124,14 +124,14 @@ impl<S: Snapshot> Members<'_, '_, S> {
         let item = self.program.item_of(snapshot.type_of(node.object), node.relation);
         let goal = item.map(|item| match list {
             List::Usersets(_) => (Key::Usersets(item), Goal::Usersets(item)),
-            List::Arrow(_, arrow, nth) => (Key::Arrow(item, arrow.key(), nth), Goal::Arrow(item, arrow, nth)),
+            List::Arrow(_, arrow, index) => (Key::Arrow(item, arrow.key(), index), Goal::Arrow(item, arrow, index)),
         });
         let mut reached: Option<Arc<[NodeKey]>> = None;
-        for (nth, edge) in list.edges(snapshot).enumerate().skip(done) {
+        for (index, edge) in list.edges(snapshot).enumerate().skip(done) {
             if let (None, Some((key, goal))) = (&reached, goal) {
                 reached = self.climb(key, goal, 2 * self.meter.visited)?;
             }
-            if let Some(reached) = reached.as_ref().filter(|reached| reached.len() <= nth) {
+            if let Some(reached) = reached.as_ref().filter(|reached| reached.len() <= index) {
                 return self.probe(node, reached, visit);
             }
             self.meter.visit()?;
@@ -158,13 +158,13 @@ impl<S: Snapshot> Members<'_, '_, S> {
 
     /// Returns whether one relationship of a list leads to the subject.
     fn through(&mut self, list: List<'_>, edge: &Edge) -> Result<Value, Error> {
-        let held = self.conditions.evaluate(self.snapshot, edge);
-        if held.is_no() {
-            return Ok(held);
+        let validity = self.conditions.evaluate(self.snapshot, edge);
+        if validity.is_no() {
+            return Ok(validity);
         }
-        Ok(held.and(match list {
+        Ok(validity.and(match list {
             List::Usersets(_) => self.is_in(edge.node)?,
-            List::Arrow(_, arrow, nth) => self.beyond(edge, arrow, nth)?,
+            List::Arrow(_, arrow, index) => self.beyond(edge, arrow, index)?,
         }))
     }
 
@@ -176,7 +176,7 @@ impl<S: Snapshot> Members<'_, '_, S> {
             Some(Attempt::Exceeded(tried)) if limit < GROWTH * *tried => return Ok(None),
             Some(Attempt::Exceeded(_)) | None => {}
         }
-        let mut climb = Climb::new(self.snapshot, self.asked, choices);
+        let mut climb = Climb::new(self.snapshot, self.checked, choices);
         let reached: Option<Arc<[NodeKey]>> = self.meter.attempt(limit, |meter| climb.to(goal, meter))?.map(Arc::from);
         attempts.insert(key, reached.clone().map_or(Attempt::Exceeded(limit), Attempt::Reached));
         Ok(reached)

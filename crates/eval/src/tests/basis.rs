@@ -5,7 +5,7 @@ use std::cell::Cell;
 use portcullis_model::{GrantState, Object, Timestamp, TypeName};
 use proptest::prelude::*;
 
-use super::fixtures::{in_time, load, runner, world};
+use super::fixtures::{fixture, in_time, load, runner};
 use super::lookups::{self, Counts, PERMISSIONS, SUBJECTS, checked, ids};
 use super::schemas::tuple;
 use crate::memory::{Fact, Memory};
@@ -30,8 +30,8 @@ fn writes_outside_the_basis_change_nothing() {
             (scope.parse().unwrap(), granted("user:u1", &scope, None))
         }),
     ];
-    let tested = runner(300).run(&(lookups::worlds(), more), |(world, (of, fact))| {
-        let before = &world.memory;
+    let tested = runner(300).run(&(lookups::fixtures(), more), |(fixture, (of, fact))| {
+        let before = &fixture.memory;
         let mut after = before.clone();
         after.put(&fact);
         for (object_type, permission) in PERMISSIONS {
@@ -84,7 +84,7 @@ fn next_end_considers_only_the_basis() {
 /// The same property for a tenant without a schema.
 #[test]
 fn a_grant_outside_changes_nothing() {
-    let tested = runner(300).run(&world(), |facts| {
+    let tested = runner(300).run(&fixture(), |facts| {
         let before = load(&facts);
         for scope in ["folder:f0", "document:d1"] {
             let mut after = before.clone();

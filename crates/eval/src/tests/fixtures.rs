@@ -92,13 +92,13 @@ fn locks() -> impl Strategy<Value = Vec<Fact>> {
     let some = prop::sample::subsequence(targets.to_vec(), 1..3);
     prop_oneof![2 => Just(Vec::new()), 1 => some].prop_map(|targets| {
         let lock =
-            |(nth, target): (usize, &str)| Fact::Lock(Box::new(lock(&format!("lock{nth}"), target, &[]).unwrap()));
+            |(index, target): (usize, &str)| Fact::Lock(Box::new(lock(&format!("lock{index}"), target, &[]).unwrap()));
         targets.into_iter().enumerate().map(lock).collect()
     })
 }
 
 /// Generates a fixture: four roles with inheritance, groups and folders with cycles, grants of every kind, and locks.
-pub(super) fn world() -> impl Strategy<Value = Vec<Fact>> {
+pub(super) fn fixture() -> impl Strategy<Value = Vec<Fact>> {
     let roles = [
         role("r0", &["document#view"]),
         role("r1", &["document#edit", "folder#view", "inherits", "r0"]),

@@ -29,9 +29,9 @@ fn tenant(schema: &str, rows: &str, size: usize) -> Memory {
         memory.put(&Fact::Schema(compile(&format!("{schema} definition user {{}}")).unwrap()));
     }
     memory.put(&Fact::Role(role("customer", &["shop#visit"]).unwrap()));
-    for (nth, row) in rows.split(',').enumerate() {
+    for (index, row) in rows.split(',').enumerate() {
         for n in 0..if row.contains('N') { size } else { 1 } {
-            let (id, row) = (format!("r{nth}-{n}"), row.replace('N', &n.to_string()));
+            let (id, row) = (format!("r{index}-{n}"), row.replace('N', &n.to_string()));
             memory.put(&match row.split_whitespace().collect::<Vec<_>>()[..] {
                 ["grant", subject, scope] => {
                     Fact::Grant(Box::new(grant([&id, subject, "customer", scope], None, GrantState::Active).unwrap()))

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-use super::fixtures::{CLOCK, budget_for, load, questions, runner, world};
+use super::fixtures::{CLOCK, budget_for, fixture, load, questions, runner};
 use super::oracle::{locks, oracle};
 use crate::memory::Fact;
 use crate::{Bounds, Query, check, explain, permissions};
@@ -25,7 +25,7 @@ fn every_order_of_pending_changes_lies_between_the_bounds() {
     let (decided, by_pending, by_time) = (Cell::new(0_u32), Cell::new(0_u32), Cell::new(0_u32));
     let count = |counter: &Cell<u32>| counter.set(counter.get() + 1);
     let some = prop::collection::vec(any::<Index>(), 1..6);
-    let tested = runner(300).run(&(world(), some), |(facts, indices)| {
+    let tested = runner(300).run(&(fixture(), some), |(facts, indices)| {
         let mut pending_at: Vec<usize> = indices.iter().map(|index| index.index(facts.len())).collect();
         pending_at.sort_unstable();
         pending_at.dedup();
@@ -44,8 +44,8 @@ fn every_order_of_pending_changes_lies_between_the_bounds() {
             let budget = budget_for(certain.len());
             let bounds = check(&memory, query, Some(CLOCK), &budget).unwrap().bounds;
             prop_assert_eq!(explain(&memory, query, Some(CLOCK), &budget).unwrap().outcome.bounds, bounds);
-            let held = permissions(&memory, subject, resource, Some(CLOCK), &budget).unwrap();
-            if let Some((_, listed)) = held.permissions.iter().find(|(listed, _)| listed == permission) {
+            let effective = permissions(&memory, subject, resource, Some(CLOCK), &budget).unwrap();
+            if let Some((_, listed)) = effective.permissions.iter().find(|(listed, _)| listed == permission) {
                 prop_assert_eq!(*listed, bounds);
             }
             let answers: Vec<Bounds> =

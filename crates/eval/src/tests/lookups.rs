@@ -62,8 +62,8 @@ const GRANTED: [&str; 5] = ["user:u0", "user:*", "group:g0#member", "group:g1#al
 fn grants() -> impl Strategy<Value = Vec<Fact>> {
     let one = (prop::sample::select(&GRANTED[..]), prop::sample::select(&["folder:0", "folder:1", "document:1"][..]));
     prop::collection::vec(one, 0..4).prop_map(|rows| {
-        let row = |(nth, (subject, scope)): (usize, (&str, &str))| {
-            let words = [&format!("g{nth}"), subject, "reader", scope];
+        let row = |(index, (subject, scope)): (usize, (&str, &str))| {
+            let words = [&format!("g{index}"), subject, "reader", scope];
             Fact::Grant(Box::new(grant(words, None, GrantState::Active).unwrap()))
         };
         let role = Fact::Role(role("reader", &["document#view", "folder#view", "folder#comment"]).unwrap());
@@ -78,39 +78,39 @@ const LOCKED: [&str; 8] =
 fn locks() -> impl Strategy<Value = Vec<(Fact, bool)>> {
     let some = prop::collection::vec((prop::sample::select(&LOCKED[..]), any::<bool>()), 1..3);
     prop_oneof![2 => Just(Vec::new()), 1 => some].prop_map(|targets| {
-        let lock = |(nth, (target, in_doubt)): (usize, (&str, bool))| {
-            (Fact::Lock(Box::new(lock(&format!("l{nth}"), target, &[]).unwrap())), in_doubt)
+        let lock = |(index, (target, in_doubt)): (usize, (&str, bool))| {
+            (Fact::Lock(Box::new(lock(&format!("l{index}"), target, &[]).unwrap())), in_doubt)
         };
         targets.into_iter().enumerate().map(lock).collect()
     })
 }
 
 /// A fixture in which some relationships have a caveat with a missing parameter, and some may be pending.
-pub(super) struct World {
+pub(super) struct Fixture {
     schema: String,
     rows: Vec<String>,
     pub(super) memory: Memory,
     is_pending: bool,
 }
 
-impl fmt::Debug for World {
+impl fmt::Debug for Fixture {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}\n{}", self.schema, self.rows.join("\n"))
     }
 }
 
 fn conditional() -> impl Strategy<Value = Tuple> {
-    let place = prop::sample::select(&["folder:0", "folder:1", "document:0", "document:1"][..]);
+    let resources = prop::sample::select(&["folder:0", "folder:1", "document:0", "document:1"][..]);
     let user = prop::sample::select(&["user:u0", "user:u1", "user:u2", "user:*"][..]);
-    let viewer = (place.clone(), user).prop_map(|(place, user)| format!("{place}#viewer@{user}[tied]"));
+    let viewer = (resources.clone(), user).prop_map(|(resource, user)| format!("{resource}#viewer@{user}[tied]"));
     // The first time has passed, and the second has not.
     let qualifiers = ["[tied]", "[expiration:1970-01-01T00:10:00Z]", "[expiration:1970-01-01T01:00:00Z]"];
-    let parent = (place, 0..2_usize, prop::sample::select(qualifiers.to_vec()))
-        .prop_map(|(place, n, qualifier)| format!("{place}#parent@folder:{n}{qualifier}"));
+    let parent = (resources, 0..2_usize, prop::sample::select(qualifiers.to_vec()))
+        .prop_map(|(resource, n, qualifier)| format!("{resource}#parent@folder:{n}{qualifier}"));
     prop_oneof![4 => viewer, 1 => parent].prop_map(|text| text.parse().unwrap())
 }
 
-pub(super) fn worlds() -> impl Strategy<Value = World> {
+pub(super) fn fixtures() -> impl Strategy<Value = Fixture> {
     let tuples = prop::collection::vec(tuple(), 15..40);
     let pending = prop_oneof![Just(Vec::new()), prop::collection::vec(any::<Index>(), 1..6)];
     let conditional = prop::collection::vec(conditional(), 0..8);
@@ -137,18 +137,18 @@ pub(super) fn worlds() -> impl Strategy<Value = World> {
             let is_pending = !pending.is_empty()
                 || tuples.values().any(may_have_ended)
                 || locks.iter().any(|(_, in_doubt)| *in_doubt);
-            for (nth, tuple) in tuples.into_values().enumerate() {
-                let is_pending = pending.contains(&nth);
+            for (position, tuple) in tuples.into_values().enumerate() {
+                let is_pending = pending.contains(&position);
                 rows.push(format!("{tuple}{}", if is_pending { " in doubt" } else { "" }));
                 let fact = Fact::Tuple(tuple);
                 if is_pending { memory.put_pending(&fact) } else { memory.put(&fact) }
             }
-            World { schema, rows, memory, is_pending }
+            Fixture { schema, rows, memory, is_pending }
         },
     )
 }
 
-impl World {
+impl Fixture {
     /// Returns whether a lookup result is acceptable given the check result. With pending writes, state cached for one
     /// candidate can make a lookup less certain about another.
     fn may_say(&self, found: &Verdict, checked: &Verdict) -> bool {
@@ -206,8 +206,8 @@ fn verdicts(ids: &[ObjectId], candidates: &[ObjectId], found: Vec<Verdict>) -> B
 #[test]
 fn resources_found_are_those_that_checks_allow() {
     let counts = Counts::default();
-    let tested = runner(300).run(&worlds(), |world| {
-        let (memory, budget) = (&world.memory, budget_for(world.rows.len()));
+    let tested = runner(300).run(&fixtures(), |fixture| {
+        let (memory, budget) = (&fixture.memory, budget_for(fixture.rows.len()));
         for (subject_type, relation) in SUBJECTS {
             let userset = |id: ObjectId| match relation {
                 None => format!("{subject_type}:{id}"),
@@ -237,7 +237,7 @@ fn resources_found_are_those_that_checks_allow() {
                         let expected = checked(memory, &subject, &permission, &resource);
                         counts.count(&expected);
                         prop_assert!(
-                            world.may_say(&found, &expected),
+                            fixture.may_say(&found, &expected),
                             "{found:?} where a check says {expected:?}: {subject} {permission} {resource}"
                         );
                     }
@@ -253,8 +253,8 @@ fn resources_found_are_those_that_checks_allow() {
 #[test]
 fn subjects_found_are_those_that_checks_allow() {
     let (counts, anyone) = (Counts::default(), Counts::default());
-    let tested = runner(300).run(&worlds(), |world| {
-        let (memory, budget) = (&world.memory, budget_for(world.rows.len()));
+    let tested = runner(300).run(&fixtures(), |fixture| {
+        let (memory, budget) = (&fixture.memory, budget_for(fixture.rows.len()));
         for (object_type, permission) in PERMISSIONS {
             let permission: PermissionName = permission.parse().unwrap();
             for id in ids(object_type) {
@@ -285,7 +285,7 @@ fn subjects_found_are_those_that_checks_allow() {
                         let expected = checked(memory, &subject, &permission, &resource);
                         counts.count(&expected);
                         prop_assert!(
-                            world.may_say(&found, &expected),
+                            fixture.may_say(&found, &expected),
                             "{found:?} where a check says {expected:?}: {subject} {permission} {resource}"
                         );
                         let has_less = others == Verdict::Yes && expected != Verdict::Yes;
@@ -305,15 +305,15 @@ fn subjects_found_are_those_that_checks_allow() {
 #[test]
 fn the_side_from_which_a_list_is_joined_changes_no_result() {
     let (differing, undecided) = (Cell::new(0_u32), Cell::new(0_u32));
-    let tested = runner(300).run(&worlds(), |world| {
+    let tested = runner(300).run(&fixtures(), |fixture| {
         for (subject, permission, resource) in &questions() {
             let query = Query { subject, permission, resource };
-            let scanned = check(&world.memory, query, NOW, &scanning()).unwrap();
+            let scanned = check(&fixture.memory, query, NOW, &scanning()).unwrap();
             undecided.set(undecided.get() + u32::from(scanned.bounds.decided().is_none()));
             for wide in [0, 1] {
-                let joined = check(&world.memory, query, NOW, &Budget { wide, ..scanning() }).unwrap();
+                let joined = check(&fixture.memory, query, NOW, &Budget { wide, ..scanning() }).unwrap();
                 prop_assert_eq!((joined.bounds, joined.locked), (scanned.bounds, scanned.locked), "{:?}", query);
-                prop_assert!(world.is_pending || joined.missing == scanned.missing, "{query:?}");
+                prop_assert!(fixture.is_pending || joined.missing == scanned.missing, "{query:?}");
                 differing.set(differing.get() + u32::from(joined.visited != scanned.visited));
             }
         }
@@ -327,9 +327,9 @@ fn the_side_from_which_a_list_is_joined_changes_no_result() {
 fn a_risk_score_in_the_request_applies_to_a_wildcard_except_for_subjects_with_a_stored_one() {
     let schema = "caveat safe(subject_risk int) { subject_risk < 50 } definition user {}
         definition document { relation reader: user:* with safe permission view = reader }";
-    let mut world = Memory::default();
-    world.put(&Fact::Schema(compile(schema).unwrap()));
-    world.put(&Fact::Tuple("document:plan#reader@user:*[safe]".parse().unwrap()));
+    let mut fixture = Memory::default();
+    fixture.put(&Fact::Schema(compile(schema).unwrap()));
+    fixture.put(&Fact::Tuple("document:plan#reader@user:*[safe]".parse().unwrap()));
     let (resource, context) = ("document:plan".parse().unwrap(), r#"{"subject_risk": 10}"#.parse().unwrap());
     let (permission, subject_type) = ("view".parse().unwrap(), "user".parse().unwrap());
     let query = SubjectQuery {
@@ -341,10 +341,13 @@ fn a_risk_score_in_the_request_applies_to_a_wildcard_except_for_subjects_with_a_
     let now = EvaluationContext { clock: None, context: Some(&context) };
     let budget = Budget::new(&in_time);
     let (subject, score) = ("user:eve".parse().unwrap(), 90_u32.try_into().unwrap());
-    world.put(&Fact::Risk(portcullis_model::Risk { subject, score, scored_at: portcullis_model::Timestamp(0) }));
-    assert_eq!(check_anyone(&world, query, NOW, &budget).unwrap(), Verdict::Conditional([SUBJECT_RISK.into()].into()));
-    assert_eq!(check_anyone(&world, query, now, &budget).unwrap(), Verdict::Yes);
-    let scored = subject_candidates(&world, query, now, &budget).unwrap().ids.to_vec();
-    assert_eq!(check_subjects(&world, query, &scored, now, &budget).unwrap(), [Verdict::No]);
-    assert_eq!(wildcard_exceptions(&world, query, now, &budget).unwrap(), scored);
+    fixture.put(&Fact::Risk(portcullis_model::Risk { subject, score, scored_at: portcullis_model::Timestamp(0) }));
+    assert_eq!(
+        check_anyone(&fixture, query, NOW, &budget).unwrap(),
+        Verdict::Conditional([SUBJECT_RISK.into()].into())
+    );
+    assert_eq!(check_anyone(&fixture, query, now, &budget).unwrap(), Verdict::Yes);
+    let scored = subject_candidates(&fixture, query, now, &budget).unwrap().ids.to_vec();
+    assert_eq!(check_subjects(&fixture, query, &scored, now, &budget).unwrap(), [Verdict::No]);
+    assert_eq!(wildcard_exceptions(&fixture, query, now, &budget).unwrap(), scored);
 }

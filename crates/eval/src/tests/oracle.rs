@@ -5,7 +5,7 @@ use std::cell::Cell;
 use portcullis_model::{Grant, GrantState, Lock, Object, PermissionName, Relationship, Role, RoleId, Subject};
 use proptest::prelude::*;
 
-use super::fixtures::{CLOCK, budget_for, load, questions, runner, world};
+use super::fixtures::{CLOCK, budget_for, fixture, load, questions, runner};
 use crate::memory::Fact;
 use crate::{Bounds, Path, Query, check, explain, permissions};
 
@@ -121,7 +121,7 @@ fn agrees_with_the_oracle() {
     let (allows, denies, undecided) = (Cell::new(0_u32), Cell::new(0_u32), Cell::new(0_u32));
     let locked = Cell::new(0_u32);
     let count = |counter: &Cell<u32>| counter.set(counter.get() + 1);
-    let tested = runner(2_000).run(&world(), |facts| {
+    let tested = runner(2_000).run(&fixture(), |facts| {
         let memory = load(&facts);
         let budget = budget_for(facts.len());
         for (subject, permission, resource) in &questions() {
@@ -140,12 +140,12 @@ fn agrees_with_the_oracle() {
             prop_assert_eq!(explained.path.is_some(), expected.lower);
             let is_true = explained.path.iter().all(|path| is_true(&facts, path, subject, permission, resource));
             prop_assert!(is_true, "{:?} does not match the facts", explained.path);
-            let held = permissions(&memory, subject, resource, Some(CLOCK), &budget).unwrap();
-            let listed = held.permissions.iter().find(|(listed, _)| listed == permission);
+            let effective = permissions(&memory, subject, resource, Some(CLOCK), &budget).unwrap();
+            let listed = effective.permissions.iter().find(|(listed, _)| listed == permission);
             // A permission that no role lists is held only if all permissions are.
             let pattern = format!("{}#{permission}", resource.object_type);
             let is_named = roles(&facts).any(|role| role.permissions.iter().any(|known| known.to_string() == pattern));
-            let unlisted = if is_named { Bounds::NO } else { held.all };
+            let unlisted = if is_named { Bounds::NO } else { effective.all };
             prop_assert_eq!(listed.map_or(unlisted, |(_, bounds)| *bounds), expected);
             let unlocked: Vec<Fact> = facts.iter().filter(|fact| !matches!(fact, Fact::Lock(_))).cloned().collect();
             if oracle(&unlocked, subject, permission, resource).upper && !expected.upper {

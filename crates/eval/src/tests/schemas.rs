@@ -139,9 +139,10 @@ pub(super) fn schema() -> impl Strategy<Value = String> {
 
 /// Schemas in which `view` has the term `granted` on documents, and often on folders too.
 pub(super) fn schema_with_grants() -> impl Strategy<Value = String> {
-    let places = ["granted + $", "(granted + $) - banned", "$ & granted", "(granted & owner->all) + $", "granted - $"];
-    let place = move || prop::sample::select(places.to_vec());
-    let parts = (prop::option::weighted(0.7, place()), place(), expression(), expression());
+    let templates =
+        ["granted + $", "(granted + $) - banned", "$ & granted", "(granted & owner->all) + $", "granted - $"];
+    let template = move || prop::sample::select(templates.to_vec());
+    let parts = (prop::option::weighted(0.7, template()), template(), expression(), expression());
     parts.prop_filter_map(
         "an exclusion depends on a grant or on itself",
         |(in_folder, in_document, folder, document)| {
@@ -181,7 +182,7 @@ pub(super) fn tuple() -> impl Strategy<Value = Tuple> {
     let user = || prop_oneof![3 => (0..3_usize).prop_map(|n| format!("user:u{n}")), 1 => Just("user:*".to_owned())];
     let team = || (0..2_usize).prop_map(|n| format!("team:t{n}"));
     let group = || (0..2_usize).prop_map(|n| format!("group:g{n}"));
-    let place = || {
+    let resource = || {
         (0..2_usize, any::<bool>())
             .prop_map(|(n, folder)| format!("{}:{n}", if folder { "folder" } else { "document" }))
     };
@@ -206,10 +207,10 @@ pub(super) fn tuple() -> impl Strategy<Value = Tuple> {
         4 => (team(), plain.clone()).prop_map(|(team, member)| format!("{team}#member@{member}")),
         4 => (group(), member).prop_map(|(group, member)| format!("{group}#member@{member}")),
         2 => (group(), user()).prop_map(|(group, user)| format!("{group}#guest@{user}")),
-        4 => (place(), someone).prop_map(|(place, someone)| format!("{place}#viewer@{someone}")),
-        2 => (place(), group()).prop_map(|(place, group)| format!("{place}#owner@{group}")),
-        3 => (place(), 0..2_usize).prop_map(|(place, n)| format!("{place}#parent@folder:{n}")),
-        1 => (place(), plain).prop_map(|(place, someone)| format!("{place}#banned@{someone}")),
+        4 => (resource(), someone).prop_map(|(resource, someone)| format!("{resource}#viewer@{someone}")),
+        2 => (resource(), group()).prop_map(|(resource, group)| format!("{resource}#owner@{group}")),
+        3 => (resource(), 0..2_usize).prop_map(|(resource, n)| format!("{resource}#parent@folder:{n}")),
+        1 => (resource(), plain).prop_map(|(resource, someone)| format!("{resource}#banned@{someone}")),
     ]
     .prop_map(|text| text.parse().unwrap())
 }
@@ -258,8 +259,8 @@ fn schemas_agree_with_the_oracle() {
     let target =
         ["group:g0#member", "group:g1#all", "team:t0#member", "folder:0#banned", "user:u0", "group:g0", "folder:0"];
     let target = prop_oneof![2 => Just(None), 1 => prop::sample::select(target.to_vec()).prop_map(Some)];
-    let worlds = (schema(), prop::collection::btree_set(tuple(), 30..60), target);
-    let tested = runner(1_500).run(&worlds, |(schema, tuples, target)| {
+    let fixtures = (schema(), prop::collection::btree_set(tuple(), 30..60), target);
+    let tested = runner(1_500).run(&fixtures, |(schema, tuples, target)| {
         let schema = compile(&schema).unwrap();
         let mut facts = vec![Fact::Schema(schema.clone())];
         facts.extend(tuples.iter().cloned().map(Fact::Tuple));
@@ -292,8 +293,8 @@ fn schemas_agree_with_the_oracle() {
 #[test]
 fn exclusion_cycles_are_errors_and_other_checks_agree_with_the_oracle() {
     let (errors, answers) = (Cell::new(0_u32), Cell::new(0_u32));
-    let worlds = (any_schema(), prop::collection::btree_set(tuple(), 30..60));
-    let tested = runner(500).run(&worlds, |(schema, tuples)| {
+    let fixtures = (any_schema(), prop::collection::btree_set(tuple(), 30..60));
+    let tested = runner(500).run(&fixtures, |(schema, tuples)| {
         let schema = compile(&schema).unwrap();
         let mut facts = vec![Fact::Schema(schema.clone())];
         facts.extend(tuples.iter().cloned().map(Fact::Tuple));
@@ -362,8 +363,8 @@ fn pending_changes_stay_between_the_bounds() {
     let (decided, undecided, changed) = (Cell::new(0_u32), Cell::new(0_u32), Cell::new(0_u32));
     let count = |counter: &Cell<u32>| counter.set(counter.get() + 1);
     let some = prop::collection::vec(any::<Index>(), 3..7);
-    let worlds = (schema(), prop::collection::btree_set(tuple(), 25..50), some);
-    let tested = runner(450).run(&worlds, |(schema, tuples, indices)| {
+    let fixtures = (schema(), prop::collection::btree_set(tuple(), 25..50), some);
+    let tested = runner(450).run(&fixtures, |(schema, tuples, indices)| {
         let schema = compile(&schema).unwrap();
         let pending_at: BTreeSet<usize> = indices.iter().map(|index| index.index(tuples.len())).collect();
         let numbered = || tuples.iter().enumerate();
@@ -441,7 +442,7 @@ fn deeply_nested_permissions_fail_with_an_error() {
         "definition user {} definition document { relation viewer: user permission p0 = viewer ".to_owned();
     schema.extend((1..3_000).map(|n| format!("permission p{n} = p{} ", n - 1)));
     schema.push('}');
-    let asked = std::thread::Builder::new().stack_size(2 * 1_024 * 1_024).spawn(move || {
+    let worker = std::thread::Builder::new().stack_size(2 * 1_024 * 1_024).spawn(move || {
         let memory =
             load(&[Fact::Schema(compile(&schema).unwrap()), Fact::Tuple("document:d#viewer@user:u".parse().unwrap())]);
         let (subject, resource) = ("user:u".parse().unwrap(), "document:d".parse().unwrap());
@@ -454,7 +455,7 @@ fn deeply_nested_permissions_fail_with_an_error() {
             checked.map(|outcome| outcome.bounds)
         })
     });
-    let [near, far] = asked.unwrap().join().unwrap();
+    let [near, far] = worker.unwrap().join().unwrap();
     assert_eq!(near, Ok(Bounds::YES));
     assert!(matches!(far, Err(Error::NestingExceeded { .. })), "{far:?}");
 }

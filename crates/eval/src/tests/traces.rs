@@ -20,14 +20,15 @@ fn count(step: &Step) -> usize {
 #[test]
 fn traces_agree_with_checks() {
     let (steps, repeated, undecided) = (Cell::new(0), Cell::new(0), Cell::new(0));
-    let worlds = (schema(), prop::collection::btree_set(tuple(), 30..60), prop::collection::vec(any::<Index>(), 0..4));
-    let tested = runner(500).run(&worlds, |(schema, tuples, pending)| {
+    let fixtures =
+        (schema(), prop::collection::btree_set(tuple(), 30..60), prop::collection::vec(any::<Index>(), 0..4));
+    let tested = runner(500).run(&fixtures, |(schema, tuples, pending)| {
         let pending: BTreeSet<usize> = pending.iter().map(|index| index.index(tuples.len())).collect();
         let facts = |tuples: &mut dyn Iterator<Item = (usize, &Tuple)>| {
             let mut memory = load(&[Fact::Schema(compile(&schema).unwrap())]);
-            for (nth, tuple) in tuples {
+            for (position, tuple) in tuples {
                 let fact = Fact::Tuple(tuple.clone());
-                if pending.contains(&nth) { memory.put_pending(&fact) } else { memory.put(&fact) }
+                if pending.contains(&position) { memory.put_pending(&fact) } else { memory.put(&fact) }
             }
             memory
         };
@@ -60,7 +61,7 @@ fn deep(permission: &'static str) -> Result<(usize, bool), Error> {
         "definition user {} definition document { relation viewer: user permission p0 = viewer ".to_owned();
     schema.extend((1..600).map(|n| format!("permission p{n} = p{} ", n - 1)));
     schema.push('}');
-    let asked = std::thread::Builder::new().stack_size(2 * 1_024 * 1_024).spawn(move || {
+    let worker = std::thread::Builder::new().stack_size(2 * 1_024 * 1_024).spawn(move || {
         let memory =
             load(&[Fact::Schema(compile(&schema).unwrap()), Fact::Tuple("document:d#viewer@user:u".parse().unwrap())]);
         let (subject, resource) = ("user:u".parse().unwrap(), "document:d".parse().unwrap());
@@ -68,7 +69,7 @@ fn deep(permission: &'static str) -> Result<(usize, bool), Error> {
         let query = Query { subject: &subject, permission: &permission, resource: &resource };
         trace(&memory, query, Some(CLOCK), &Budget::new(&in_time)).map(|traced| (count(&traced.step), traced.truncated))
     });
-    asked.unwrap().join().unwrap()
+    worker.unwrap().join().unwrap()
 }
 
 #[test]

@@ -11,9 +11,10 @@ use foldhash::fast::FixedState;
 use super::{Reached, groups_of, parents_of};
 use crate::budget::{ATTEMPT_MIN, Error, GROWTH, Meter};
 use crate::climb::{Choices, Climb, Goal};
-use crate::joined::Order;
+use crate::key::RelationKey;
 use crate::members::CheckedSubject;
-use crate::snapshot::{Edge, NodeKey, RelationKey, Snapshot};
+use crate::order::Order;
+use crate::snapshot::{Edge, NodeKey, Snapshot};
 use crate::value::Value;
 
 /// The nodes whose values the caller of a walk needs.
@@ -39,8 +40,8 @@ impl Targets<'_> {
                     nodes.push(row.subject);
                 }
             }
-            Self::GrantsOf(asked) => {
-                let grantees = Climb::new(snapshot, asked, &mut Choices::default()).to(Goal::Grantees, meter)?;
+            Self::GrantsOf(checked) => {
+                let grantees = Climb::new(snapshot, checked, &mut Choices::default()).to(Goal::Grantees, meter)?;
                 for row in grantees.into_iter().flat_map(|grantee| snapshot.grants_of(grantee)) {
                     meter.visit()?;
                     nodes.push(NodeKey::object(row.scope));
@@ -66,11 +67,11 @@ impl Reached {
     pub(crate) fn groups<S: Snapshot>(
         &mut self,
         (snapshot, order): (&S, Order),
-        asked: CheckedSubject,
+        checked: CheckedSubject,
         meter: &mut Meter<'_>,
     ) -> Result<bool, Error> {
         let groups = |node| order.apply(snapshot, groups_of(snapshot, node));
-        self.walk(asked.nodes(), meter.groups_max(), meter, groups, |edge| edge.certainty.into())
+        self.walk(checked.nodes(), meter.groups_max(), meter, groups, |edge| edge.certainty.into())
     }
 
     /// Walks at least those groups of a subject that lead to `targets`.
@@ -78,16 +79,16 @@ impl Reached {
     pub(crate) fn finish_groups<S: Snapshot>(
         &mut self,
         (snapshot, order): (&S, Order),
-        (asked, targets): (CheckedSubject, Targets<'_>),
+        (checked, targets): (CheckedSubject, Targets<'_>),
         meter: &mut Meter<'_>,
     ) -> Result<(), Error> {
         let members = |group: NodeKey| {
             let nested = snapshot.usersets_in(group);
-            let direct = asked.nodes().flat_map(move |subject| snapshot.between(group, subject));
+            let direct = checked.nodes().flat_map(move |subject| snapshot.between(group, subject));
             (group.relation == RelationKey::MEMBER).then(|| direct.chain(nested)).into_iter().flatten()
         };
         self.race(
-            &asked.nodes().collect::<Vec<_>>(),
+            &checked.nodes().collect::<Vec<_>>(),
             meter,
             &|node| Box::new(order.apply(snapshot, groups_of(snapshot, node))),
             &mut |edge| edge.certainty.into(),

@@ -86,14 +86,14 @@ pub enum RulesError {
     },
     /// The template refers to a wildcard that the pattern does not have.
     #[error(
-        "the template `{subject}` has the placeholder `{place}` but the pattern `{pattern}` has {stars} \
+        "the template `{subject}` has the placeholder `{placeholder}` but the pattern `{pattern}` has {stars} \
          wildcards: number them from 1"
     )]
-    Place {
+    Placeholder {
         /// The template.
         subject: Template,
         /// The name of the placeholder.
-        place: String,
+        placeholder: String,
         /// The pattern.
         pattern: String,
         /// The number of wildcards in the pattern.
@@ -132,7 +132,7 @@ impl Rules {
         for rule in &self.0 {
             for name in rule.kind.names(names) {
                 let Some(stars) = rule.pattern.matched(name) else { continue };
-                let star = |place: &str| stars.get(place.parse::<usize>().ok()?.checked_sub(1)?).copied();
+                let star = |placeholder: &str| stars.get(placeholder.parse::<usize>().ok()?.checked_sub(1)?).copied();
                 let unfit = |source| Unmapped::Unfit { name: Sanitized::new(name), source };
                 return Ok(Identity {
                     subject: rule.subject.fill(star).map_err(unfit)?,
@@ -208,9 +208,10 @@ impl TryFrom<Written> for Rule {
             checked.map_err(|source| RulesError::NoSpiffe { pattern: text.clone(), source })?;
         }
         let stars = pattern.stars();
-        let place = subject.places().find(|place| !(1..=stars).any(|nth| nth.to_string() == **place));
-        if let Some(place) = place.map(str::to_owned) {
-            return Err(RulesError::Place { subject, place, pattern: text, stars });
+        let placeholder =
+            subject.placeholders().find(|placeholder| !(1..=stars).any(|index| index.to_string() == **placeholder));
+        if let Some(placeholder) = placeholder.map(str::to_owned) {
+            return Err(RulesError::Placeholder { subject, placeholder, pattern: text, stars });
         }
         Ok(Self { kind, pattern, subject })
     }

@@ -38,7 +38,7 @@ pub(super) struct Cache {
 struct Shard {
     capacity: usize,
     /// INVARIANT: maps exactly the digests in `slots` to their indexes. It is never iterated.
-    places: HashMap<TokenDigest, usize, FixedState>,
+    positions: HashMap<TokenDigest, usize, FixedState>,
     slots: Vec<Slot>,
     /// The clock hand: the next slot to consider for eviction.
     hand: usize,
@@ -56,7 +56,7 @@ impl Cache {
     /// Creates a cache for `tokens` entries, rounded up to a multiple of the shard count. 0 disables it.
     pub(super) fn new(tokens: usize) -> Self {
         let capacity = tokens.div_ceil(SHARDS);
-        let shard = || Shard { capacity, places: HashMap::default(), slots: Vec::new(), hand: 0 };
+        let shard = || Shard { capacity, positions: HashMap::default(), slots: Vec::new(), hand: 0 };
         Self { shards: (0..SHARDS).map(|_| Mutex::new(shard())).collect() }
     }
 
@@ -86,33 +86,33 @@ fn locked(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
 
 impl Shard {
     fn get(&mut self, digest: &TokenDigest) -> Option<Verified> {
-        let slot = &mut self.slots[*self.places.get(digest)?];
+        let slot = &mut self.slots[*self.positions.get(digest)?];
         slot.used = true;
         Some(slot.verified.clone())
     }
 
     fn insert(&mut self, digest: TokenDigest, verified: Verified) {
         let slot = Slot { digest, verified, used: false };
-        if let Some(place) = self.places.get(&digest) {
-            self.slots[*place] = slot;
+        if let Some(position) = self.positions.get(&digest) {
+            self.slots[*position] = slot;
         } else if self.slots.len() < self.capacity {
-            self.places.insert(digest, self.slots.len());
+            self.positions.insert(digest, self.slots.len());
             self.slots.push(slot);
-        } else if let Some(place) = self.room() {
-            self.places.remove(&self.slots[place].digest);
-            self.places.insert(digest, place);
-            self.slots[place] = slot;
+        } else if let Some(position) = self.room() {
+            self.positions.remove(&self.slots[position].digest);
+            self.positions.insert(digest, position);
+            self.slots[position] = slot;
         }
     }
 
     /// Returns the slot to evict. The loop terminates because it clears `used` on every slot that it passes.
     fn room(&mut self) -> Option<usize> {
         loop {
-            let place = self.hand;
-            let slot = self.slots.get_mut(place)?;
-            self.hand = (place + 1) % self.capacity;
+            let position = self.hand;
+            let slot = self.slots.get_mut(position)?;
+            self.hand = (position + 1) % self.capacity;
             if !std::mem::take(&mut slot.used) {
-                return Some(place);
+                return Some(position);
             }
         }
     }
@@ -154,8 +154,8 @@ mod tests {
         }
         assert_eq!(cache.get(&digest(999)).unwrap().generation, 999);
         let shard = cache.shard(&digest(0));
-        assert!(shard.slots.iter().enumerate().all(|(place, slot)| shard.places[&slot.digest] == place));
-        assert_eq!((shard.slots.len(), shard.places.len()), (4, 4));
+        assert!(shard.slots.iter().enumerate().all(|(position, slot)| shard.positions[&slot.digest] == position));
+        assert_eq!((shard.slots.len(), shard.positions.len()), (4, 4));
     }
 
     #[test]

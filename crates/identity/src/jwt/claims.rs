@@ -123,7 +123,7 @@ impl<'c> Claims<'c> {
 
     fn subject(&self) -> Result<Object, Error> {
         let template = &self.issuer.subject;
-        for claim in template.places() {
+        for claim in template.placeholders() {
             // If users can enter any address, an unverified one would let them impersonate its owner.
             if claim == "email" && !self.is_email_verified() {
                 return Err(Error::EmailNotVerified);

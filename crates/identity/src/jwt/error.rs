@@ -1,5 +1,6 @@
 //! Token verification errors.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,6 @@ use portcullis_model::{ContextError, Timestamp};
 
 use super::algorithm::Algorithm;
 use super::json::JsonError;
-use super::token::{Part, TOKEN_BYTES_MAX};
 use crate::Sanitized;
 use crate::template::FillError;
 
@@ -232,6 +232,30 @@ pub enum Kind {
     Untimely,
     /// The token cannot be verified yet. It may be accepted later, so the caller is not at fault.
     Undecided,
+}
+
+/// The maximum token length in bytes.
+pub const TOKEN_BYTES_MAX: usize = 16 * 1_024;
+
+/// A part of a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// The header.
+    Header,
+    /// The claims.
+    Claims,
+    /// The signature.
+    Signature,
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Header => "header",
+            Self::Claims => "claims",
+            Self::Signature => "signature",
+        })
+    }
 }
 
 impl Error {

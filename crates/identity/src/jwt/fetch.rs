@@ -12,14 +12,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use portcullis_model::Timestamp;
-use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig};
+use ureq::tls::{Certificate, PemItem};
 
 use super::discovery::{self, DiscoveryError};
 use super::jwks::{KeySet, SET_BYTES_MAX, SetError};
 use super::key_source::{KeySource, Remote, is_plain, is_same_origin};
 use super::schedule::Schedule;
-use super::token::TOKEN_BYTES_MAX;
 use super::verifier::Trusted;
+use crate::jwt::error::TOKEN_BYTES_MAX;
 
 /// The timeout for a request, from name resolution to the last byte.
 pub const TIME_LIMIT: Duration = Duration::from_secs(5);
@@ -113,10 +113,10 @@ pub enum FetchError {
     #[error("this system has no CA certificates: install them, or set `jwks-ca-file`")]
     NoSystemAuthority,
     /// The content is not a valid key set.
-    #[error("the keys at `{place}` are invalid")]
+    #[error("the keys at `{location}` are invalid")]
     Set {
         /// The URL or file path.
-        place: String,
+        location: String,
         /// The cause.
         source: SetError,
     },
@@ -169,8 +169,8 @@ impl JwksRefresher {
             self.trusted.keys.clear();
         }
         let ticket = self.trusted.keys.last_ticket();
-        let wanted = self.trusted.keys.take_refetch() || !self.trusted.keys.is_satisfied(ticket);
-        if !self.schedule.is_due(elapsed, wanted) && !self.source.has_changed() {
+        let requested = self.trusted.keys.take_refetch() || !self.trusted.keys.is_satisfied(ticket);
+        if !self.schedule.is_due(elapsed, requested) && !self.source.has_changed() {
             return None;
         }
         let fetched = self.source.fetch(&self.trusted.issuer.issuer);
@@ -198,7 +198,7 @@ impl Source {
     }
 
     fn fetch(&mut self, issuer: &str) -> Result<(KeySet, Vec<SetError>), FetchError> {
-        let (place, bytes) = match self {
+        let (location, bytes) = match self {
             Self::Url { agent, remote } => download(agent, remote, issuer)?,
             Self::File { path, seen } => {
                 // Record the version before reading, so that a concurrent change is detected next time.
@@ -206,7 +206,7 @@ impl Source {
                 (path.display().to_string(), read(path, SET_BYTES_MAX)?)
             }
         };
-        KeySet::parse_usable(&bytes).map_err(|source| FetchError::Set { place, source })
+        KeySet::parse_usable(&bytes).map_err(|source| FetchError::Set { location, source })
     }
 }
 
@@ -267,18 +267,12 @@ pub(super) fn agent(remote: &Remote, time_limit: Duration) -> Result<ureq::Agent
         None => system_authorities()?,
     };
     let proxy = remote.proxy.as_ref().map(|url| ureq::Proxy::new(&url.0)).transpose().map_err(|_| FetchError::Proxy)?;
-    let tls = TlsConfig::builder().root_certs(RootCerts::Specific(authorities.into())).build();
-    let config = ureq::Agent::config_builder()
+    let config = portcullis_http_client::config(authorities, None)
         .https_only(!is_plain)
         .timeout_global(Some(time_limit))
-        .max_redirects(0)
-        .max_redirects_will_error(false)
-        .http_status_as_error(false)
         // `None` also disables the proxy of the environment.
         .proxy(proxy)
-        .max_idle_connections(0)
-        .user_agent("portcullis")
-        .tls_config(tls);
+        .max_idle_connections(0);
     Ok(config.build().new_agent())
 }
 
@@ -365,9 +359,9 @@ mod tests {
                 let (mut stream, _) = listener.accept().unwrap();
                 stream.write_all(started.as_bytes()).unwrap();
                 // Returns when the client disconnects.
-                let mut asked = Vec::new();
-                let _ = stream.read_to_end(&mut asked);
-                asked
+                let mut received = Vec::new();
+                let _ = stream.read_to_end(&mut received);
+                received
             });
             let remote = Remote {
                 url: url.parse().unwrap(),

@@ -257,10 +257,11 @@ impl TryFrom<Written> for Issuer {
                 return Err(IssuersError::List { issuer, list, count });
             }
         }
-        if subject.places().next().is_none() {
+        if subject.placeholders().next().is_none() {
             return Err(IssuersError::Subject { issuer, subject });
         }
-        if let Some(groups) = groups.as_ref().filter(|groups| groups.object.places().collect::<Vec<_>>() != [""]) {
+        if let Some(groups) = groups.as_ref().filter(|groups| groups.object.placeholders().collect::<Vec<_>>() != [""])
+        {
             return Err(IssuersError::Groups { issuer, object: groups.object.clone() });
         }
         let max_age = max_age.map(|text| match portcullis_model::parse::duration(&text) {
@@ -389,7 +390,7 @@ mod tests {
         let one = format!("[[issuers]]\n{}\n", lines.join("\n"));
         let refused = toml::from_str::<File>(&one.repeat(2)).unwrap_err().to_string();
         assert!(refused.contains("the issuer `https://login.example.org` is configured twice"), "{refused}");
-        let many: String = (0..65).map(|nth| one.replace("login", &format!("login{nth}"))).collect();
+        let many: String = (0..65).map(|index| one.replace("login", &format!("login{index}"))).collect();
         assert!(toml::from_str::<File>(&many).unwrap_err().to_string().contains("there are 65 issuers"));
     }
 }

@@ -112,7 +112,7 @@ pub enum KeyName {
     /// The key's `kid`.
     Id(Sanitized),
     /// The key's position in the list, starting at 1.
-    Place(usize),
+    Position(usize),
 }
 
 impl KeySet {
@@ -139,9 +139,9 @@ impl KeySet {
         if items.len() > KEYS_MAX {
             defects.push(SetError::TooMany { count: items.len() });
         }
-        for (place, item) in (1..=KEYS_MAX).zip(items) {
+        for (position, item) in (1..=KEYS_MAX).zip(items) {
             let read = match item {
-                Value::Map(members) => Reader::new(members, place).key(),
+                Value::Map(members) => Reader::new(members, position).key(),
                 Value::Null if has_gaps => Ok(None),
                 _ => Err(SetError::NoKeys),
             };
@@ -214,10 +214,10 @@ struct Reader<'j> {
 }
 
 impl<'j> Reader<'j> {
-    fn new(members: &'j Members, place: usize) -> Self {
+    fn new(members: &'j Members, position: usize) -> Self {
         let name = match members.get("kid") {
             Some(Value::Text(id)) => KeyName::Id(Sanitized::new(id)),
-            _ => KeyName::Place(place),
+            _ => KeyName::Position(position),
         };
         Self { members, name }
     }
@@ -277,12 +277,12 @@ impl<'j> Reader<'j> {
     fn point<const LENGTH: usize>(&self) -> Result<[u8; LENGTH], SetError> {
         let mut point = [4; LENGTH];
         let (x, y) = point[1..].split_at_mut(LENGTH / 2);
-        for (member, place) in [("x", x), ("y", y)] {
+        for (member, position) in [("x", x), ("y", y)] {
             let bytes = self.bytes(member)?;
-            if bytes.len() != place.len() {
+            if bytes.len() != position.len() {
                 return Err(self.wrong(member));
             }
-            place.copy_from_slice(&bytes);
+            position.copy_from_slice(&bytes);
         }
         Ok(point)
     }
@@ -320,7 +320,7 @@ impl fmt::Display for KeyName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Id(id) => write!(f, "`{id}`"),
-            Self::Place(place) => write!(f, "number {place}"),
+            Self::Position(position) => write!(f, "number {position}"),
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Where an issuer's keys come from.
 
 use core::fmt;
-use core::net::IpAddr;
 use std::path::PathBuf;
 
 use http::Uri;
@@ -98,8 +97,7 @@ pub(super) fn is_same_origin(one: &Uri, other: &Uri) -> bool {
 }
 
 fn is_loopback(url: &Uri) -> bool {
-    let host = url.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+    url.host().is_some_and(portcullis_http_client::is_loopback)
 }
 
 /// Removes the text before `@`, which may contain a password.

@@ -42,7 +42,7 @@ pub(super) struct Snapshot {
 pub struct Refetch {
     interval: Duration,
     last: Option<Timestamp>,
-    wanted: bool,
+    requested: bool,
 }
 
 impl Keys {
@@ -146,7 +146,7 @@ impl Default for Keys {
 impl Refetch {
     /// Creates a limiter with no pending request.
     pub fn new(interval: Duration) -> Self {
-        Self { interval, last: None, wanted: false }
+        Self { interval, last: None, requested: false }
     }
 
     /// Requests a fetch, and returns whether the rate limit allows it.
@@ -155,14 +155,14 @@ impl Refetch {
         // If the clock was set back, do not wait for it to catch up.
         let granted = self.last.is_none_or(|last| now < last || now >= last.plus_ms(interval));
         if granted {
-            *self = Self { last: Some(now), wanted: true, ..*self };
+            *self = Self { last: Some(now), requested: true, ..*self };
         }
         granted
     }
 
     /// Returns and clears the pending request.
     pub fn take(&mut self) -> bool {
-        std::mem::take(&mut self.wanted)
+        std::mem::take(&mut self.requested)
     }
 }
 

@@ -17,10 +17,10 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// Returns whether to fetch now. `wanted` is true if a token named an unknown key.
-    pub(super) fn is_due(&self, now: Duration, wanted: bool) -> bool {
+    /// Returns whether to fetch now. `requested` is true if a token named an unknown key.
+    pub(super) fn is_due(&self, now: Duration, requested: bool) -> bool {
         // Invented key IDs must not bypass the backoff for a failing issuer.
-        now >= self.next || (wanted && self.failures == 0)
+        now >= self.next || (requested && self.failures == 0)
     }
 
     pub(super) fn succeeded(&mut self, now: Duration) {

@@ -1,29 +1,13 @@
 //! Parses the compact serialization of RFC 7515. Nothing in the result is trusted yet.
 
-use std::fmt;
-
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use portcullis_model::Value;
 
 use super::algorithm::Algorithm;
-use super::error::Error;
+use super::error::{Error, Part, TOKEN_BYTES_MAX};
 use super::json::{self, Members};
 use crate::Sanitized;
-
-/// The maximum token length in bytes.
-pub const TOKEN_BYTES_MAX: usize = 16 * 1_024;
-
-/// A part of a token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
-    /// The header.
-    Header,
-    /// The claims.
-    Claims,
-    /// The signature.
-    Signature,
-}
 
 /// A token whose signature has not been verified.
 pub(super) struct Unverified<'t> {
@@ -98,14 +82,4 @@ fn read_header(header: &Members, types: &[&str]) -> Result<(Algorithm, Option<St
     let given = text("alg")?.ok_or(Error::Header { member: "alg" })?;
     let algorithm = Algorithm::named(given).ok_or_else(|| Error::Algorithm { given: Sanitized::new(given) })?;
     Ok((algorithm, text("kid")?.map(str::to_owned)))
-}
-
-impl fmt::Display for Part {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Header => "header",
-            Self::Claims => "claims",
-            Self::Signature => "signature",
-        })
-    }
 }

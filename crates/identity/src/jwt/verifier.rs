@@ -7,11 +7,11 @@ use sha2::{Digest, Sha256};
 
 use super::cache::{Cache, TokenDigest, Verified};
 use super::claims::{self, Claims};
-use super::error::Error;
+use super::error::{Error, TOKEN_BYTES_MAX};
 use super::issuers::{self, Issuer, Issuers};
 use super::jwks::Key;
 use super::keys::{Keys, Snapshot};
-use super::token::{TOKEN_BYTES_MAX, Unverified};
+use super::token::Unverified;
 use crate::{Identity, Sanitized};
 
 /// The default cache capacity. Each token takes about the size of its claims, usually under 1 KB.
@@ -99,14 +99,14 @@ impl Verifier {
         let claimed = claims::issuer(&unverified.claims)?;
         let find = |name: &str| self.trusted.iter().enumerate().find(|(_, trusted)| *trusted.issuer.issuer == *name);
         let found = find(claimed).or_else(|| find(issuers::alias(claimed)?));
-        let (place, trusted) = found.ok_or_else(|| Error::Issuer { given: Sanitized::new(claimed) })?;
+        let (position, trusted) = found.ok_or_else(|| Error::Issuer { given: Sanitized::new(claimed) })?;
         let generation = trusted.verify_signature(&unverified, clock)?;
         let claims = Claims::new(&trusted.issuer, &unverified.claims);
         claims.check_audience()?;
         let lifetime = claims.lifetime()?;
         lifetime.check(clock)?;
         let identity = Arc::new(claims.identity(&lifetime)?);
-        Ok(Verified { identity, lifetime, issuer: place, generation })
+        Ok(Verified { identity, lifetime, issuer: position, generation })
     }
 }
 

@@ -282,8 +282,8 @@ fn a_token_has_one_encoding() {
 fn with_unused_bit(token: &str) -> String {
     const LETTERS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let (start, last) = token.split_at(token.len() - 1);
-    let place = LETTERS.find(last).unwrap();
-    format!("{start}{}", &LETTERS[place + 1..place + 2])
+    let position = LETTERS.find(last).unwrap();
+    format!("{start}{}", &LETTERS[position + 1..position + 2])
 }
 
 /// Returns the same claims with another subject.

@@ -15,9 +15,9 @@ const WEB: &str = "spiffe://example.org/ns/shop/sa/web";
 fn params(common_names: &[&str], uris: &[&str], dns: &[&str]) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
-    for (nth, name) in common_names.iter().enumerate() {
+    for (index, name) in common_names.iter().enumerate() {
         // rcgen stores each attribute type once, so the second common name is added by its OID.
-        let kind = if nth == 0 { DnType::CommonName } else { DnType::CustomDnType(vec![2, 5, 4, 3]) };
+        let kind = if index == 0 { DnType::CommonName } else { DnType::CustomDnType(vec![2, 5, 4, 3]) };
         params.distinguished_name.push(kind, DnValue::Utf8String((*name).to_owned()));
     }
     let uris = uris.iter().map(|uri| SanType::URI((*uri).try_into().unwrap()));

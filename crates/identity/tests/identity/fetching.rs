@@ -46,18 +46,18 @@ fn answer(status: &str, headers: &str, body: &str) -> String {
 /// Serves the responses in order, with or without TLS. The thread returns the requested paths.
 fn serve(listener: TcpListener, tls: Option<Arc<ServerConfig>>, answers: Vec<String>) -> JoinHandle<Vec<String>> {
     fn exchange(mut stream: impl Read + Write, answer: &str) -> Option<String> {
-        let mut asked = Vec::new();
-        while !asked.ends_with(b"\r\n\r\n") {
+        let mut received = Vec::new();
+        while !received.ends_with(b"\r\n\r\n") {
             let mut byte = [0];
             stream.read_exact(&mut byte).ok()?;
-            asked.push(byte[0]);
+            received.push(byte[0]);
         }
         // The client may disconnect before it has read the whole response.
         let _ = stream.write_all(answer.as_bytes()).and_then(|()| stream.flush());
-        Some(String::from_utf8(asked).unwrap().split(' ').nth(1).unwrap().to_owned())
+        Some(String::from_utf8(received).unwrap().split(' ').nth(1).unwrap().to_owned())
     }
     thread::spawn(move || {
-        let asked = answers.iter().filter_map(|answer| {
+        let received = answers.iter().filter_map(|answer| {
             let (stream, _) = listener.accept().unwrap();
             match &tls {
                 None => exchange(stream, answer),
@@ -66,7 +66,7 @@ fn serve(listener: TcpListener, tls: Option<Arc<ServerConfig>>, answers: Vec<Str
                 }
             }
         });
-        asked.collect()
+        received.collect()
     })
 }
 

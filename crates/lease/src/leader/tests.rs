@@ -1,7 +1,7 @@
 //! Unit tests of the leader's rules.
 
 use super::*;
-use crate::gateway::Listed;
+use crate::direct_ack::Listed;
 use crate::parameters::Drift;
 
 fn ms(count: u64) -> Duration {
@@ -60,7 +60,7 @@ fn r3_a_session_outlasts_the_lease_by_the_drift() {
     leader.request(&at(1_000), ask(1, Position::new(1, 4))).unwrap();
     leader.committed(Position::new(2, 5));
     assert_eq!(leader.declare(&at(2_009)), None);
-    assert_eq!(leader.held_up_by(&at(2_009), 5).collect::<Vec<_>>(), [(2, ms(1))]);
+    assert_eq!(leader.blocked_by(&at(2_009), 5).collect::<Vec<_>>(), [(2, ms(1))]);
     assert_eq!(leader.declare(&at(2_010)), Some(5));
 }
 

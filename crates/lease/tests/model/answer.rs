@@ -26,7 +26,7 @@ pub(crate) struct Ready {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Stage {
-    Looking(Loads),
+    Loading(Loads),
     Waiting(Began),
 }
 
@@ -67,9 +67,9 @@ pub(crate) enum Load {
 
 impl Read {
     pub(crate) fn age(&mut self, by: &Reading) {
-        if let Stage::Looking(looks) = &mut self.stage {
-            looks.expiry = looks.expiry.map(|expiry| expiry.aged(by));
-            looks.now = looks.now.map(|now| now.aged(by));
+        if let Stage::Loading(loads) = &mut self.stage {
+            loads.expiry = loads.expiry.map(|expiry| expiry.aged(by));
+            loads.now = loads.now.map(|now| now.aged(by));
         }
     }
 }

@@ -6,8 +6,8 @@ use portcullis_lease::{AssumedBounds, Configuration, Fault, LeaseBounds, Paramet
 
 use crate::node::{Entry, EntryKind, Node};
 use crate::slice::parameters;
+use crate::state::NOW;
 use crate::step::Rules;
-use crate::world::NOW;
 
 impl Rules<'_> {
     /// Returns the configuration as of `index` in a node's log.

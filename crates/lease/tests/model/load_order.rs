@@ -9,7 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use loom::sync::atomic::AtomicU64 as Shared;
+use loom::sync::atomic::AtomicU64 as LoomU64;
 use loom::sync::{Arc, Mutex};
 use loom::thread;
 use portcullis_lease::read::{Mark, Published, begin, begin_with_mutants};
@@ -21,9 +21,9 @@ const FIRST_END: u64 = 100;
 const SECOND_END: u64 = 200;
 
 /// The state that the two threads share.
-struct World {
-    expiry: Shared,
-    registered: Shared,
+struct Shared {
+    expiry: LoomU64,
+    registered: LoomU64,
     outside: Mutex<Outside>,
 }
 
@@ -34,32 +34,32 @@ struct Outside {
 }
 
 /// One read's access to the shared state.
-struct Looks {
-    world: Arc<World>,
+struct Loads {
+    shared: Arc<Shared>,
     /// The declared index at the time of the last load.
     declared: Cell<u64>,
 }
 
-impl Looks {
+impl Loads {
     /// Reads the clocks. Every load calls this, because it happens at some point in time.
     fn time(&self) -> u64 {
-        let outside = self.world.outside.lock().expect("nobody panics");
+        let outside = self.shared.outside.lock().expect("nobody panics");
         self.declared.set(outside.declared);
         outside.now
     }
 }
 
-impl Published for Looks {
+impl Published for Loads {
     type View = Mark;
 
     fn expiry(&self) -> Option<Limit> {
         self.time();
-        Some(Limit::new(at(0), Duration::from_millis(self.world.expiry.load(Ordering::Acquire))))
+        Some(Limit::new(at(0), Duration::from_millis(self.shared.expiry.load(Ordering::Acquire))))
     }
 
     fn view(&self) -> Mark {
         self.time();
-        Mark { base: 0, visible: 0, registered: Position::new(1, self.world.registered.load(Ordering::Acquire)) }
+        Mark { base: 0, visible: 0, registered: Position::new(1, self.shared.registered.load(Ordering::Acquire)) }
     }
 
     fn now(&self) -> Reading {
@@ -74,29 +74,29 @@ fn at(millis: u64) -> Reading {
 
 /// The holder's thread: its lease expires, an entry is declared visible without it, it registers the entry, and its
 /// lease is renewed.
-fn lapse_and_renew(world: &World) {
-    world.outside.lock().expect("nobody panics").now = FIRST_END;
-    world.outside.lock().expect("nobody panics").declared = 1;
-    world.registered.store(1, Ordering::Release);
-    world.expiry.store(SECOND_END, Ordering::Release);
+fn lapse_and_renew(shared: &Shared) {
+    shared.outside.lock().expect("nobody panics").now = FIRST_END;
+    shared.outside.lock().expect("nobody panics").declared = 1;
+    shared.registered.store(1, Ordering::Release);
+    shared.expiry.store(SECOND_END, Ordering::Release);
 }
 
 /// Performs one read, in the correct load order or a mutant's, and checks the result.
-fn look(faults: Option<Faults>) {
+fn check_order(faults: Option<Faults>) {
     let outside = Mutex::new(Outside { now: 0, declared: 0 });
-    let world = Arc::new(World { expiry: Shared::new(FIRST_END), registered: Shared::new(0), outside });
+    let shared = Arc::new(Shared { expiry: LoomU64::new(FIRST_END), registered: LoomU64::new(0), outside });
     let holder = thread::spawn({
-        let world = Arc::clone(&world);
-        move || lapse_and_renew(&world)
+        let shared = Arc::clone(&shared);
+        move || lapse_and_renew(&shared)
     });
-    let looks = Looks { world, declared: Cell::new(0) };
-    looks.time();
-    let declared_before = looks.declared.get();
-    let begun = faults.map_or_else(|| begin(&looks), |faults| begin_with_mutants(&looks, faults));
+    let loads = Loads { shared, declared: Cell::new(0) };
+    loads.time();
+    let declared_before = loads.declared.get();
+    let begun = faults.map_or_else(|| begin(&loads), |faults| begin_with_mutants(&loads, faults));
     if let Ok((began, _)) = begun {
         let registered = began.registered().index;
         assert!(registered >= declared_before, "a read misses what was declared before it began");
-        assert!(registered >= looks.declared.get(), "an answer leaves although its end was declared");
+        assert!(registered >= loads.declared.get(), "an answer leaves although its end was declared");
     }
     holder.join().expect("the holder does not panic");
 }
@@ -109,7 +109,7 @@ pub(crate) fn hold() -> bool {
         let explored = catch_unwind(AssertUnwindSafe(|| {
             loom::model(move || {
                 RUNS.fetch_add(1, Ordering::Relaxed);
-                look(faults);
+                check_order(faults);
             });
         }));
         (explored.is_ok(), RUNS.load(Ordering::Relaxed))

@@ -15,9 +15,9 @@ mod reading;
 mod report;
 mod slice;
 mod slices;
+mod state;
 mod step;
 mod system;
-mod world;
 
 use std::process::ExitCode;
 

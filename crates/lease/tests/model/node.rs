@@ -39,7 +39,7 @@ pub(crate) struct Node {
     /// For each unsynced entry at the end of the log, the epoch of the leader that sent it.
     pub(crate) unsynced: Vec<u64>,
     /// The positions that the node has reported as stored.
-    pub(crate) said: BTreeSet<Position>,
+    pub(crate) reported: BTreeSet<Position>,
     /// The entries that the node has or once had on disk, received from their own leaders.
     pub(crate) accepted: BTreeSet<Position>,
     pub(crate) vote: u64,
@@ -77,7 +77,7 @@ impl Node {
         Self {
             log: Vec::new(),
             unsynced: Vec::new(),
-            said: BTreeSet::new(),
+            reported: BTreeSet::new(),
             accepted: BTreeSet::new(),
             vote: 0,
             incarnation: 1,

@@ -54,9 +54,9 @@ pub(crate) struct Slice {
     pub(crate) behind: bool,
     /// Whether applied state may be lost in a restart.
     pub(crate) forgets: bool,
-    /// Whether a gateway may acknowledge a write directly.
+    /// Whether a forwarder may acknowledge a write directly.
     pub(crate) direct: bool,
-    /// Whether the gateway counts voters' disk reports, which reach the leader later.
+    /// Whether the forwarder counts voters' disk reports, which reach the leader later.
     pub(crate) hears: bool,
     /// Whether appended entries reach the disk only in a separate step, and are lost in a crash before it.
     pub(crate) syncs: bool,

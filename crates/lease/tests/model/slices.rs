@@ -181,7 +181,7 @@ fn changes(deep: bool) -> Vec<Slice> {
     ]
 }
 
-/// Slices with direct acknowledgement by the gateway.
+/// Slices with direct acknowledgement by the forwarder.
 fn direct(deep: bool) -> Vec<Slice> {
     let direct = Slice { direct: true, ..Slice::base("") };
     let heard = Slice { hears: true, readers: &[], reads: 0, ..direct.clone() };

@@ -10,7 +10,7 @@ use crate::direct;
 use crate::message::Message;
 use crate::node::{Entry, EntryKind, Leads, Node};
 use crate::slice::{Pace, Slice};
-use crate::world::{NOW, Violation, World};
+use crate::state::{ModelState, NOW, Violation};
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Step {
@@ -89,7 +89,7 @@ pub(crate) enum Step {
         node: usize,
         key: u8,
     },
-    Look {
+    Load {
         node: usize,
     },
     Resolve {
@@ -115,101 +115,101 @@ impl Rules<'_> {
         faults(self.fault)
     }
 
-    pub(crate) fn take(&self, world: &mut World, step: Step) {
+    pub(crate) fn take(&self, state: &mut ModelState, step: Step) {
         match step {
-            Step::Tick(pace) => self.tick(world, pace),
-            Step::Elect { node, by } => self.elect(world, node, &by),
+            Step::Tick(pace) => self.tick(state, pace),
+            Step::Elect { node, by } => self.elect(state, node, &by),
             Step::Write { leader, key } => {
-                world.writes += 1;
-                self.append(world, leader, EntryKind::Key(key));
+                state.writes += 1;
+                self.append(state, leader, EntryKind::Key(key));
             }
             Step::Change { leader } => {
-                world.changes += 1;
-                self.append(world, leader, self.slice.changes[world.changes - 1]);
+                state.changes += 1;
+                self.append(state, leader, self.slice.changes[state.changes - 1]);
             }
-            Step::Configure { leader } => self.configure(world.node(leader)),
+            Step::Configure { leader } => self.configure(state.node(leader)),
             Step::Settle { leader } => {
-                let settled = self.settled(&world.nodes[leader]);
-                self.append(world, leader, settled);
+                let settled = self.settled(&state.nodes[leader]);
+                self.append(state, leader, settled);
             }
-            Step::Replicate { leader, to } => self.replicate(world, leader, to),
-            Step::Snapshot { leader, to } => snapshot(world, leader, to),
+            Step::Replicate { leader, to } => self.replicate(state, leader, to),
+            Step::Snapshot { leader, to } => snapshot(state, leader, to),
             Step::Purge { node } => {
-                let node = world.node(node);
+                let node = state.node(node);
                 let is_early = self.fault == Some(Fault::PurgeAboveVisible);
                 node.purged = if is_early { node.applied } else { node.holder.visible().min(node.applied) };
             }
-            Step::Restart { node, forgets } => self.restart(world, node, forgets),
-            Step::BeginRound { leader, voter } => self.begin_round(world, leader, voter),
+            Step::Restart { node, forgets } => self.restart(state, node, forgets),
+            Step::BeginRound { leader, voter } => self.begin_round(state, leader, voter),
             Step::Request { from, leader } => {
-                let request = world.node(from).holder.request(NOW);
-                world.wire.insert(Message::Request { leader, request });
+                let request = state.node(from).holder.request(NOW);
+                state.wire.insert(Message::Request { leader, request });
             }
             Step::Release { from, leader } => {
-                world.releases += 1;
-                let release = world.node(from).holder.release();
-                world.wire.insert(Message::Release { leader, release });
+                state.releases += 1;
+                let release = state.node(from).holder.release();
+                state.wire.insert(Message::Release { leader, release });
             }
-            Step::List { leader, index } => self.list(world, leader, index),
-            Step::Sync { node } => self.sync(world, node),
-            Step::Visible { leader, to } => visible(world, leader, to),
-            Step::DroppedOlder { from, leader } => dropped_older(world, from, leader),
+            Step::List { leader, index } => self.list(state, leader, index),
+            Step::Sync { node } => self.sync(state, node),
+            Step::Visible { leader, to } => visible(state, leader, to),
+            Step::DroppedOlder { from, leader } => dropped_older(state, from, leader),
             Step::Arrive(message) => {
-                world.wire.remove(&message);
-                self.arrive(world, message);
+                state.wire.remove(&message);
+                self.arrive(state, message);
             }
             Step::Read { node, key } => {
-                world.reads += 1;
-                self.read(world, node, key);
+                state.reads += 1;
+                self.read(state, node, key);
             }
-            Step::Look { node } => self.look(world, node),
-            Step::Resolve { node } => self.resolve(world, node),
+            Step::Load { node } => self.load(state, node),
+            Step::Resolve { node } => self.resolve(state, node),
         }
         if self.slice.drops {
-            self.drop_at_once(world);
+            self.drop_at_once(state);
         }
-        declare(world);
-        direct::answer(world);
-        if world.nodes.iter().enumerate().any(|(id, node)| {
+        declare(state);
+        direct::answer(state);
+        if state.nodes.iter().enumerate().any(|(id, node)| {
             let leased = node.holder.expiry().is_some_and(|expiry| expiry.holds(&NOW));
-            leased && !world.has_acknowledged(id, world.acknowledged())
+            leased && !state.has_acknowledged(id, state.acknowledged())
         }) {
-            world.found(Violation::LeasedWithout);
+            state.found(Violation::LeasedWithout);
         }
     }
 
     /// Nodes that never hold leases lose nothing by reporting immediately that they have dropped older ones.
-    fn drop_at_once(&self, world: &mut World) {
+    fn drop_at_once(&self, state: &mut ModelState) {
         let others = |id: &usize| !self.slice.holders.contains(id);
         for leader in 0..self.slice.voters {
-            let fenced = world.nodes[leader].leads.as_ref().filter(|leads| leads.rules.is_fenced(&NOW));
+            let fenced = state.nodes[leader].leads.as_ref().filter(|leads| leads.rules.is_fenced(&NOW));
             let Some(epoch) = fenced.map(|leads| leads.epoch) else { continue };
             for from in
-                (0..self.slice.nodes()).filter(others).filter(|id| world.nodes[*id].vote >= epoch).collect::<Vec<_>>()
+                (0..self.slice.nodes()).filter(others).filter(|id| state.nodes[*id].vote >= epoch).collect::<Vec<_>>()
             {
-                dropped_older(world, from, leader);
+                dropped_older(state, from, leader);
             }
         }
     }
 
-    fn tick(&self, world: &mut World, pace: Pace) {
-        for id in 0..world.nodes.len() {
-            world.node(id).age(self.slice, &NOW, &self.slice.step_of(id, pace));
+    fn tick(&self, state: &mut ModelState, pace: Pace) {
+        for id in 0..state.nodes.len() {
+            state.node(id).age(self.slice, &NOW, &self.slice.step_of(id, pace));
         }
-        if let Some(took) = &mut world.took {
+        if let Some(took) = &mut state.took {
             took.age(&self.slice.step_of(0, pace));
         }
     }
 
-    fn elect(&self, world: &mut World, node: usize, by: &BTreeSet<usize>) {
-        let epoch = world.nodes.iter().map(|node| node.vote).max().unwrap_or(0) + 1;
+    fn elect(&self, state: &mut ModelState, node: usize, by: &BTreeSet<usize>) {
+        let epoch = state.nodes.iter().map(|node| node.vote).max().unwrap_or(0) + 1;
         let mut promises = Vec::new();
         for voter in by {
-            let voter = world.node(*voter);
+            let voter = state.node(*voter);
             promises.push(Promise { received: NOW, silent: voter.voter.silent(&NOW) });
             vote(voter, epoch);
         }
-        let leads = world.node(node);
+        let leads = state.node(node);
         let (terms, holding) = (self.fenced_terms(leads), self.holding(leads));
         let fence = if self.slice.promises {
             Fence::promised(&promises, terms, holding).expect("some voted")
@@ -229,25 +229,25 @@ impl Rules<'_> {
         leads.voter.led();
         let rules = rules.with_mutants(self.faults());
         leads.leads = Some(Leads { epoch, rules, rounds: 0, matched, grants_less, settles, short: BTreeSet::new() });
-        self.append(world, node, EntryKind::Nothing);
+        self.append(state, node, EntryKind::Nothing);
     }
 
-    fn append(&self, world: &mut World, leader: usize, what: EntryKind) {
-        let node = world.node(leader);
+    fn append(&self, state: &mut ModelState, leader: usize, what: EntryKind) {
+        let node = state.node(leader);
         let epoch = node.leads.as_ref().expect("leads").epoch;
         node.append(NOW, Entry { epoch, what });
-        self.taken(world, leader, epoch);
-        let node = world.node(leader);
+        self.taken(state, leader, epoch);
+        let node = state.node(leader);
         let stored = node.log.len() - node.unsynced.len();
         node.leads.as_mut().expect("leads").matched[leader] = stored as u64;
-        self.commit(world, leader);
+        self.commit(state, leader);
     }
 
     /// Replicates a single entry, so that each follower can be at a different index.
-    fn replicate(&self, world: &mut World, leader: usize, to: usize) {
-        let (epoch, log) = (world.nodes[leader].leads.as_ref().expect("leads").epoch, world.nodes[leader].log.clone());
-        let committed_before = world.nodes[leader].applied;
-        let follower = world.node(to);
+    fn replicate(&self, state: &mut ModelState, leader: usize, to: usize) {
+        let (epoch, log) = (state.nodes[leader].leads.as_ref().expect("leads").epoch, state.nodes[leader].log.clone());
+        let committed_before = state.nodes[leader].applied;
+        let follower = state.node(to);
         vote(follower, epoch);
         follower.voter.answered(NOW);
         let same = follower.log.iter().zip(&log).take_while(|(own, theirs)| own == theirs).count();
@@ -261,31 +261,31 @@ impl Rules<'_> {
             }
             follower.append(NOW, *next);
             matched += 1;
-            self.taken(world, to, epoch);
+            self.taken(state, to, epoch);
         }
-        // When the gateway receives disk reports, the leader learns of them only with its next append.
+        // When the forwarder receives disk reports, the leader learns of them only with its next append.
         if self.slice.hears {
             matched = stored;
         }
-        world.node(leader).leads.as_mut().expect("leads").matched[to] = matched;
-        self.commit(world, leader);
+        state.node(leader).leads.as_mut().expect("leads").matched[to] = matched;
+        self.commit(state, leader);
         // The registration is sent during the append. Immediate delivery is the worst case, since it lets the leader
         // declare.
-        register(world, to, leader);
+        register(state, to, leader);
         if self.applies(to) {
             // A reader learns of the commit immediately, so that it can serve the most. A voter learns later, so that
             // it can be elected first.
             let is_reader = self.slice.readers.contains(&to);
-            let committed = if is_reader { world.nodes[leader].applied } else { committed_before };
-            let follower = world.node(to);
+            let committed = if is_reader { state.nodes[leader].applied } else { committed_before };
+            let follower = state.node(to);
             follower.applied = follower.applied.max(committed.min(matched));
             self.configure(follower);
             follower.publish();
         }
     }
 
-    pub(crate) fn commit(&self, world: &mut World, leader: usize) {
-        let node = world.node(leader);
+    pub(crate) fn commit(&self, state: &mut ModelState, leader: usize) {
+        let node = state.node(leader);
         let leads = node.leads.as_ref().expect("leads");
         let voters = self.voters(node);
         let by_majority = |index: &u64| {
@@ -305,12 +305,12 @@ impl Rules<'_> {
         node.leads.as_mut().expect("leads").rules.committed(entry);
         node.publish();
         let log = node.log[..majority as usize].to_vec();
-        world.commits(&log);
+        state.commits(&log);
     }
 
-    fn restart(&self, world: &mut World, node: usize, forgets: bool) {
-        world.restarts += 1;
-        let stopped = world.node(node);
+    fn restart(&self, state: &mut ModelState, node: usize, forgets: bool) {
+        state.restarts += 1;
+        let stopped = state.node(node);
         if forgets {
             stopped.configured = 0;
         }
@@ -327,13 +327,13 @@ impl Rules<'_> {
         let led = stopped.leads.take();
         stopped.read = None;
         if let Some(led) = led.filter(|_| self.fault == Some(Fault::LeadsAgain)) {
-            self.leads_again(world, node, led);
+            self.leads_again(state, node, led);
         }
     }
 
     /// A mutant: a restarted leader resumes its epoch with no record of the leases that it granted.
-    fn leads_again(&self, world: &mut World, id: usize, led: Leads) {
-        let node = world.node(id);
+    fn leads_again(&self, state: &mut ModelState, id: usize, led: Leads) {
+        let node = state.node(id);
         let configuration = self.configuration(node, node.configured);
         let fence = Fence::new(&NOW, configuration.terms(), BTreeSet::new());
         let roster = configuration.roster().of(self.slice.node_ids());
@@ -341,53 +341,53 @@ impl Rules<'_> {
         node.leads = Some(Leads { rules: rules.with_mutants(self.faults()), ..led });
     }
 
-    fn begin_round(&self, world: &mut World, leader: usize, voter: usize) {
-        let acknowledged = world.acknowledged();
-        let node = world.node(leader);
+    fn begin_round(&self, state: &mut ModelState, leader: usize, voter: usize) {
+        let acknowledged = state.acknowledged();
+        let node = state.node(leader);
         let known = node.position(node.applied);
         let leads = node.leads.as_mut().expect("leads");
         leads.rounds += 1;
         let round = leads.rules.begin_round(NOW, vec![self.slice.voter_ids()]);
         let epoch = leads.epoch;
-        // The read index is the higher of the known commit index and the last index listed for a gateway.
+        // The read index is the higher of the known commit index and the last index listed for a forwarder.
         if known.epoch.0 == epoch && known.index.max(leads.rules.answerable()) < acknowledged {
             leads.short.insert(round);
         }
-        confirmed(world, leader, round, leader);
-        let asked = world.node(voter);
-        if voter != leader && asked.vote == epoch {
-            asked.voter.answered(NOW);
-            world.wire.insert(Message::Confirmed { leader, epoch, round, voter });
+        confirmed(state, leader, round, leader);
+        let recipient = state.node(voter);
+        if voter != leader && recipient.vote == epoch {
+            recipient.voter.answered(NOW);
+            state.wire.insert(Message::Confirmed { leader, epoch, round, voter });
         }
     }
 
-    fn arrive(&self, world: &mut World, message: Message) {
+    fn arrive(&self, state: &mut ModelState, message: Message) {
         match message {
             Message::Confirmed { leader, epoch, round, voter } => {
-                if world.nodes[leader].leads.as_ref().is_some_and(|leads| leads.epoch == epoch) {
-                    confirmed(world, leader, round, voter);
+                if state.nodes[leader].leads.as_ref().is_some_and(|leads| leads.epoch == epoch) {
+                    confirmed(state, leader, round, voter);
                 }
             }
             Message::Request { leader, request } => {
-                let node = &world.nodes[leader];
+                let node = &state.nodes[leader];
                 let rostered = self.configuration(node, node.configured).roster().of(self.slice.node_ids());
-                if let Some(leads) = &mut world.node(leader).leads
+                if let Some(leads) = &mut state.node(leader).leads
                     && let Ok(grant) = leads.rules.request(&NOW, request)
                 {
                     if !rostered.contains(&request.node) {
-                        world.found(Violation::Unrostered);
+                        state.found(Violation::Unrostered);
                     }
-                    world.wire.insert(Message::Grant { to: request.node as usize, grant });
+                    state.wire.insert(Message::Grant { to: request.node as usize, grant });
                 }
             }
             Message::Grant { to, grant } => {
-                let node = world.node(to);
+                let node = state.node(to);
                 // A refusal changes nothing.
                 let _ = node.holder.granted(&NOW, grant);
                 node.publish();
             }
             Message::Release { leader, release } => {
-                if let Some(leads) = &mut world.node(leader).leads {
+                if let Some(leads) = &mut state.node(leader).leads {
                     leads.rules.released(release);
                 }
             }
@@ -396,10 +396,10 @@ impl Rules<'_> {
 }
 
 /// Records a reply to a round.
-fn confirmed(world: &mut World, leader: usize, round: u64, voter: usize) {
-    let leads = world.node(leader).leads.as_mut().expect("leads");
+fn confirmed(state: &mut ModelState, leader: usize, round: u64, voter: usize) {
+    let leads = state.node(leader).leads.as_mut().expect("leads");
     if leads.rules.confirmed(&NOW, round, voter as u64) && leads.short.contains(&round) {
-        world.found(Violation::ShortOfTold);
+        state.found(Violation::ShortOfTold);
     }
 }
 
@@ -413,12 +413,12 @@ fn vote(node: &mut Node, epoch: u64) {
     }
 }
 
-fn snapshot(world: &mut World, leader: usize, to: usize) {
-    let from = &world.nodes[leader];
+fn snapshot(state: &mut ModelState, leader: usize, to: usize) {
+    let from = &state.nodes[leader];
     let epoch = from.leads.as_ref().expect("leads").epoch;
     let last = from.holder.mark().base;
     let (log, position) = (from.log[..last as usize].to_vec(), from.position(last));
-    let follower = world.node(to);
+    let follower = state.node(to);
     vote(follower, epoch);
     follower.voter.answered(NOW);
     follower.log = log;
@@ -426,45 +426,45 @@ fn snapshot(world: &mut World, leader: usize, to: usize) {
     follower.applied = last;
     follower.configured = last;
     follower.holder.installed(position);
-    world.node(leader).leads.as_mut().expect("leads").matched[to] = last;
+    state.node(leader).leads.as_mut().expect("leads").matched[to] = last;
 }
 
-fn register(world: &mut World, from: usize, leader: usize) {
-    let registered = world.nodes[from].holder.registration();
-    if let Some(leads) = &mut world.node(leader).leads {
+fn register(state: &mut ModelState, from: usize, leader: usize) {
+    let registered = state.nodes[from].holder.registration();
+    if let Some(leads) = &mut state.node(leader).leads {
         leads.rules.registered(registered.node, registered.incarnation, registered.entry);
     }
 }
 
-fn visible(world: &mut World, leader: usize, to: usize) {
-    let visible = world.nodes[leader].leads.as_ref().map_or(0, |leads| leads.rules.visible());
-    world.node(to).holder.declared(visible);
-    world.node(to).publish();
+fn visible(state: &mut ModelState, leader: usize, to: usize) {
+    let visible = state.nodes[leader].leads.as_ref().map_or(0, |leads| leads.rules.visible());
+    state.node(to).holder.declared(visible);
+    state.node(to).publish();
 }
 
-fn dropped_older(world: &mut World, from: usize, leader: usize) {
-    let Some(epoch) = world.nodes[leader].leads.as_ref().map(|leads| leads.epoch) else { return };
-    if world.node(from).holder.drop_older(Epoch(epoch))
-        && let Some(leads) = &mut world.node(leader).leads
+fn dropped_older(state: &mut ModelState, from: usize, leader: usize) {
+    let Some(epoch) = state.nodes[leader].leads.as_ref().map(|leads| leads.epoch) else { return };
+    if state.node(from).holder.drop_older(Epoch(epoch))
+        && let Some(leads) = &mut state.node(leader).leads
     {
         leads.rules.dropped_older(from as u64);
     }
 }
 
 /// Leaders declare entries visible as soon as they may, since the earlier they do, the more every read must reflect.
-fn declare(world: &mut World) {
-    for id in 0..world.nodes.len() {
-        if world.nodes[id].leads.is_none() {
+fn declare(state: &mut ModelState) {
+    for id in 0..state.nodes.len() {
+        if state.nodes[id].leads.is_none() {
             continue;
         }
-        let node = world.node(id);
+        let node = state.node(id);
         let Some(leads) = &mut node.leads else { continue };
         let Some(declared) = leads.rules.declare(&NOW) else { continue };
         node.holder.declared(declared);
         node.publish();
-        world.declared = world.declared.max(declared);
-        if declared > world.committed.len() as u64 {
-            world.found(Violation::DeclaredUncommitted);
+        state.declared = state.declared.max(declared);
+        if declared > state.committed.len() as u64 {
+            state.found(Violation::DeclaredUncommitted);
         }
     }
 }

@@ -12,8 +12,8 @@ use crate::answer::{Load, Stage, order};
 use crate::message::Message;
 use crate::node::{EntryKind, Node};
 use crate::slice::{Pace, Slice};
+use crate::state::{ModelState, NOW};
 use crate::step::{Rules, Step, faults};
-use crate::world::{NOW, World};
 
 pub(crate) struct System {
     pub(crate) slice: Slice,
@@ -50,36 +50,36 @@ impl System {
         Rules { slice: &self.slice, fault: self.fault, order: &self.order }
     }
 
-    fn elections(&self, world: &World, steps: &mut Vec<Step>) {
-        let highest = world.nodes.iter().map(|node| node.vote).max().unwrap_or(0);
+    fn elections(&self, state: &ModelState, steps: &mut Vec<Step>) {
+        let highest = state.nodes.iter().map(|node| node.vote).max().unwrap_or(0);
         if highest >= self.slice.epochs {
             return;
         }
         for id in self.slice.candidates.iter().copied() {
-            if world.nodes[id].leads.is_none() {
-                steps.extend(self.majorities(world, id).into_iter().map(|by| Step::Elect { node: id, by }));
+            if state.nodes[id].leads.is_none() {
+                steps.extend(self.majorities(state, id).into_iter().map(|by| Step::Elect { node: id, by }));
             }
         }
     }
 
-    fn leading(&self, world: &World, id: usize, steps: &mut Vec<Step>) {
-        let node = &world.nodes[id];
+    fn leading(&self, state: &ModelState, id: usize, steps: &mut Vec<Step>) {
+        let node = &state.nodes[id];
         let Some(leads) = &node.leads else { return };
-        if world.writes < self.slice.writes {
+        if state.writes < self.slice.writes {
             steps.extend((0..self.slice.keys).map(|key| Step::Write { leader: id, key }));
         }
-        self.configuring(world, id, steps);
-        if self.slice.direct && !world.has_listed {
+        self.configuring(state, id, steps);
+        if self.slice.direct && !state.has_listed {
             let last = node.log.len() as u64;
             let first = if self.slice.changes.is_empty() { last } else { 1 };
             let own = (first..=last).filter(|index| node.position(*index).epoch.0 == leads.epoch);
             steps.extend(own.chain([last + 1]).map(|index| Step::List { leader: id, index }));
         }
         if leads.rounds < self.slice.rounds {
-            let voters = (0..self.slice.voters).filter(|voter| world.nodes[*voter].vote == leads.epoch);
+            let voters = (0..self.slice.voters).filter(|voter| state.nodes[*voter].vote == leads.epoch);
             steps.extend(voters.map(|voter| Step::BeginRound { leader: id, voter }));
         }
-        for (to, other) in world.nodes.iter().enumerate().filter(|(to, _)| *to != id) {
+        for (to, other) in state.nodes.iter().enumerate().filter(|(to, _)| *to != id) {
             let lags = self.rules().applies(to) && other.applied < node.applied;
             let behind = leads.matched[to] < node.log.len() as u64 || lags;
             if other.vote <= leads.epoch && behind {
@@ -96,18 +96,18 @@ impl System {
             steps.extend(self.slice.holders.iter().map(|from| Step::DroppedOlder { from: *from, leader: id }));
         }
         for holder in self.slice.holders {
-            if world.nodes[*holder].holder.requests() < self.slice.requests {
+            if state.nodes[*holder].holder.requests() < self.slice.requests {
                 steps.push(Step::Request { from: *holder, leader: id });
             }
-            if world.releases < self.slice.releases {
+            if state.releases < self.slice.releases {
                 steps.push(Step::Release { from: *holder, leader: id });
             }
         }
     }
 
-    fn configuring(&self, world: &World, id: usize, steps: &mut Vec<Step>) {
-        let node = &world.nodes[id];
-        if world.changes < self.slice.changes.len() && self.may_change_voters(world, node) {
+    fn configuring(&self, state: &ModelState, id: usize, steps: &mut Vec<Step>) {
+        let node = &state.nodes[id];
+        if state.changes < self.slice.changes.len() && self.may_change_voters(state, node) {
             steps.push(Step::Change { leader: id });
         }
         if node.configured < node.applied && !self.slice.changes.is_empty() {
@@ -119,24 +119,24 @@ impl System {
     }
 
     /// Whether the next change may be proposed. A voter change requires the previous one to be committed.
-    fn may_change_voters(&self, world: &World, node: &Node) -> bool {
+    fn may_change_voters(&self, state: &ModelState, node: &Node) -> bool {
         let is_of_voters = |what: &EntryKind| matches!(what, EntryKind::Voters(_));
-        if !is_of_voters(&self.slice.changes[world.changes]) {
+        if !is_of_voters(&self.slice.changes[state.changes]) {
             return true;
         }
         let entry = (1..).zip(&node.log).filter(|(_, entry)| is_of_voters(&entry.what)).last();
-        let before = world.changes.checked_sub(1).map(|before| self.slice.changes[before]);
+        let before = state.changes.checked_sub(1).map(|before| self.slice.changes[before]);
         entry.map(|(_, entry)| entry.what) == before && entry.is_none_or(|(index, _)| index <= node.applied)
     }
 
     /// Returns the minimal majorities that could elect a node.
-    fn majorities(&self, world: &World, id: usize) -> Vec<BTreeSet<usize>> {
-        let node = &world.nodes[id];
+    fn majorities(&self, state: &ModelState, id: usize) -> Vec<BTreeSet<usize>> {
+        let node = &state.nodes[id];
         let voters = self.rules().voters(node);
         let is_majority = |by: &BTreeSet<usize>| is_majority(&voters, &by.iter().map(|id| *id as u64).collect());
-        let may_follow = |other: &usize| world.nodes[*other].last() <= node.last() && *other != id;
-        let sets = (0..1_usize << world.nodes.len()).map(|bits| {
-            let others = (0..world.nodes.len()).filter(may_follow).filter(|other| bits >> other & 1 == 1);
+        let may_follow = |other: &usize| state.nodes[*other].last() <= node.last() && *other != id;
+        let sets = (0..1_usize << state.nodes.len()).map(|bits| {
+            let others = (0..state.nodes.len()).filter(may_follow).filter(|other| bits >> other & 1 == 1);
             others.chain([id]).collect::<BTreeSet<usize>>()
         });
         let all: BTreeSet<_> = sets.filter(is_majority).collect();
@@ -144,15 +144,15 @@ impl System {
         all.iter().filter(|by| is_least(by)).cloned().collect()
     }
 
-    fn reads(&self, world: &World, steps: &mut Vec<Step>) {
+    fn reads(&self, state: &ModelState, steps: &mut Vec<Step>) {
         for id in self.slice.readers {
-            let node = &world.nodes[*id];
+            let node = &state.nodes[*id];
             match node.read.as_ref().map(|read| &read.stage) {
                 // Without a lease, the read would be refused.
-                None if world.reads < self.slice.reads && node.holder.expiry().is_some() => {
+                None if state.reads < self.slice.reads && node.holder.expiry().is_some() => {
                     steps.extend((0..self.slice.keys).map(|key| Step::Read { node: *id, key }));
                 }
-                Some(Stage::Looking(_)) => steps.push(Step::Look { node: *id }),
+                Some(Stage::Loading(_)) => steps.push(Step::Load { node: *id }),
                 Some(Stage::Waiting(began)) if began.may_ignore_pending_of(&node.holder.mark()) => {
                     steps.push(Step::Resolve { node: *id });
                 }
@@ -163,46 +163,46 @@ impl System {
 
     /// Runs forward without faults: time passes, all entries are replicated, and the newest leader continues or one is
     /// elected.
-    fn settles(&self, world: &World) -> bool {
+    fn settles(&self, state: &ModelState) -> bool {
         let rules = self.rules();
-        let mut world = world.clone();
-        world.wire.clear();
+        let mut state = state.clone();
+        state.wire.clear();
         for _ in 0..SETTLE_STEPS {
-            rules.take(&mut world, Step::Tick(Pace::Even));
-            let newest = |world: &World| {
+            rules.take(&mut state, Step::Tick(Pace::Even));
+            let newest = |state: &ModelState| {
                 let leading =
-                    world.nodes.iter().enumerate().filter_map(|(id, node)| Some((node.leads.as_ref()?.epoch, id)));
+                    state.nodes.iter().enumerate().filter_map(|(id, node)| Some((node.leads.as_ref()?.epoch, id)));
                 leading.max()
             };
-            let highest = world.nodes.iter().map(|node| node.vote).max();
-            if newest(&world).is_none_or(|(epoch, _)| Some(epoch) < highest) {
+            let highest = state.nodes.iter().map(|node| node.vote).max();
+            if newest(&state).is_none_or(|(epoch, _)| Some(epoch) < highest) {
                 let may_lead =
-                    |id: &usize| rules.voters(&world.nodes[*id]).iter().any(|set| set.contains(&(*id as u64)));
+                    |id: &usize| rules.voters(&state.nodes[*id]).iter().any(|set| set.contains(&(*id as u64)));
                 let voters: BTreeSet<usize> = (0..self.slice.nodes()).filter(may_lead).collect();
-                let longest = voters.iter().max_by_key(|id| world.nodes[**id].last()).expect("has voters");
-                rules.take(&mut world, Step::Elect { node: *longest, by: voters });
+                let longest = voters.iter().max_by_key(|id| state.nodes[**id].last()).expect("has voters");
+                rules.take(&mut state, Step::Elect { node: *longest, by: voters });
             }
-            let (_, leader) = newest(&world).expect("elected");
+            let (_, leader) = newest(&state).expect("elected");
             if self.slice.syncs {
-                (0..self.slice.nodes()).for_each(|node| rules.take(&mut world, Step::Sync { node }));
+                (0..self.slice.nodes()).for_each(|node| rules.take(&mut state, Step::Sync { node }));
             }
             for to in (0..self.slice.nodes()).filter(|to| *to != leader) {
-                rules.take(&mut world, Step::Replicate { leader, to });
+                rules.take(&mut state, Step::Replicate { leader, to });
             }
         }
-        world.violation.is_none() && world.declared == world.committed.len() as u64
+        state.violation.is_none() && state.declared == state.committed.len() as u64
     }
 }
 
 impl Model for System {
-    type State = World;
+    type State = ModelState;
     type Action = Step;
 
-    fn init_states(&self) -> Vec<World> {
-        let mut world = World::new(&self.slice);
+    fn init_states(&self) -> Vec<ModelState> {
+        let mut state = ModelState::new(&self.slice);
         let faults = faults(self.fault);
-        for id in 0..world.nodes.len() {
-            let node = world.node(id);
+        for id in 0..state.nodes.len() {
+            let node = state.node(id);
             node.holder = node.holder.clone().with_mutants(faults);
             node.voter = node.voter.with_mutants(faults);
             // As if the node had followed a leader long ago.
@@ -210,25 +210,25 @@ impl Model for System {
         }
         // By symmetry, this covers the first election of any node, as long as nothing else distinguishes the nodes.
         let by = if self.slice.voters == 1 { BTreeSet::from([0]) } else { BTreeSet::from([0, 1]) };
-        self.rules().take(&mut world, Step::Elect { node: 0, by });
-        vec![world]
+        self.rules().take(&mut state, Step::Elect { node: 0, by });
+        vec![state]
     }
 
-    fn actions(&self, world: &World, steps: &mut Vec<Step>) {
-        if world.violation.is_some() {
+    fn actions(&self, state: &ModelState, steps: &mut Vec<Step>) {
+        if state.violation.is_some() {
             return;
         }
         steps.push(Step::Tick(Pace::Even));
         steps.extend(self.slice.paces.iter().map(|pace| Step::Tick(*pace)));
-        self.elections(world, steps);
-        for id in 0..world.nodes.len() {
-            self.leading(world, id, steps);
-            if !world.nodes[id].unsynced.is_empty() {
+        self.elections(state, steps);
+        for id in 0..state.nodes.len() {
+            self.leading(state, id, steps);
+            if !state.nodes[id].unsynced.is_empty() {
                 steps.push(Step::Sync { node: id });
             }
-            if world.restarts < self.slice.restarts && self.slice.restarting.contains(&id) {
+            if state.restarts < self.slice.restarts && self.slice.restarting.contains(&id) {
                 steps.push(Step::Restart { node: id, forgets: false });
-                if self.slice.forgets && world.nodes[id].configured > 0 {
+                if self.slice.forgets && state.nodes[id].configured > 0 {
                     steps.push(Step::Restart { node: id, forgets: true });
                 }
                 if self.slice.purges {
@@ -236,27 +236,27 @@ impl Model for System {
                 }
             }
         }
-        steps.extend(world.wire.iter().map(|message: &Message| Step::Arrive(*message)));
-        self.reads(world, steps);
+        steps.extend(state.wire.iter().map(|message: &Message| Step::Arrive(*message)));
+        self.reads(state, steps);
     }
 
-    fn next_state(&self, world: &World, step: Step) -> Option<World> {
-        let mut next = world.clone();
+    fn next_state(&self, state: &ModelState, step: Step) -> Option<ModelState> {
+        let mut next = state.clone();
         let resolves = matches!(step, Step::Resolve { .. });
         self.rules().take(&mut next, step);
         next.forget_lost_messages();
-        if next == *world {
+        if next == *state {
             return None;
         }
-        if next.declared > world.declared {
+        if next.declared > state.declared {
             self.reached.declares.fetch_add(1, Ordering::Relaxed);
         }
-        if next.answered > world.answered && next.answered > next.declared {
+        if next.answered > state.answered && next.answered > next.declared {
             self.reached.direct.fetch_add(1, Ordering::Relaxed);
             let is_known = next.nodes.iter().any(|node| node.applied >= next.answered);
             self.reached.ahead.fetch_add(u64::from(!is_known), Ordering::Relaxed);
         }
-        if world.reading() && !next.reading() {
+        if state.reading() && !next.reading() {
             self.reached.answers.fetch_add(1, Ordering::Relaxed);
             self.reached.waits.fetch_add(u64::from(resolves), Ordering::Relaxed);
         }
@@ -265,15 +265,15 @@ impl Model for System {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("holds", |_, world: &World| world.violation.is_none()),
-            Property::always("settles", |system: &Self, world: &World| {
+            Property::always("holds", |_, state: &ModelState| state.violation.is_none()),
+            Property::always("settles", |system: &Self, state: &ModelState| {
                 let mut hasher = DefaultHasher::new();
-                world.hash(&mut hasher);
-                if world.violation.is_some() || !hasher.finish().is_multiple_of(SETTLE_EVERY) {
+                state.hash(&mut hasher);
+                if state.violation.is_some() || !hasher.finish().is_multiple_of(SETTLE_EVERY) {
                     return true;
                 }
                 system.reached.settled.fetch_add(1, Ordering::Relaxed);
-                system.settles(world)
+                system.settles(state)
             }),
         ]
     }

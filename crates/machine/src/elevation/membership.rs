@@ -5,15 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use portcullis_model::{Clock, Object, Relationship, Subject, SubjectFilter, TenantId, Tuple, TupleFilter, limit};
+use portcullis_model::{
+    Clock, Object, PARENT, Relationship, Subject, SubjectFilter, TenantId, Tuple, TupleFilter, limit,
+};
 
 use super::Refusal;
 use crate::command::Stop;
 use crate::membership::{Bound, Graph};
 use crate::{Read, State};
 
-/// The relation from an object to its parent.
-const PARENT: &str = "parent";
 /// The group membership relation in a tenant without a schema.
 const MEMBER: &str = "member";
 

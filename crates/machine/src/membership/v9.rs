@@ -5,10 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_model::{Lock, LockId, Object, Relationship, Subject, SubjectFilter, TenantId, TupleFilter, limit};
+use portcullis_model::{
+    Lock, LockId, Object, PARENT, Relationship, Subject, SubjectFilter, TenantId, TupleFilter, limit,
+};
 
 use crate::command::{Context, Stop};
-use crate::relationships::schemaless::{MEMBER, PARENT};
+use crate::relationships::schemaless::MEMBER;
 use crate::{Effect, Read, State, elevation};
 
 /// Returns a lock that covers the subject through a group which the effects take it out of.

@@ -1,13 +1,11 @@
 //! Relations in a tenant without a schema: only `member`, for groups, and `parent`, for scopes.
 
-use portcullis_model::{Subject, Tuple, TupleFilter};
+use portcullis_model::{PARENT, Subject, Tuple, TupleFilter};
 
 use crate::Refusal;
 
 /// The group membership relation.
 pub(crate) const MEMBER: &str = "member";
-/// The relation from an object to its parent.
-pub(crate) const PARENT: &str = "parent";
 
 /// Refuses a subject that could never have a member.
 pub(crate) fn check_subject(subject: &Subject) -> Result<(), Refusal> {

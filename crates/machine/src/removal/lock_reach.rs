@@ -2,11 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{Lock, Object, Relationship, Subject, TenantId, TupleFilter, TypeName};
+use portcullis_model::{Lock, Object, PARENT, Relationship, Subject, TenantId, TupleFilter, TypeName};
 
 use crate::{Read, State};
-
-const PARENT: &str = "parent";
 
 /// The relationships that were added to a tenant after the restore point, by resource.
 #[derive(Clone, Default)]

@@ -212,8 +212,8 @@ impl<'a> Scanner<'a> {
         digits.parse().ok().filter(|_| length >= digits_min)
     }
 
-    fn take_while(&mut self, is_wanted: fn(&char) -> bool) -> &'a str {
-        let (taken, rest) = self.0.split_at(self.0.find(|next: char| !is_wanted(&next)).unwrap_or(self.0.len()));
+    fn take_while(&mut self, accepts: fn(&char) -> bool) -> &'a str {
+        let (taken, rest) = self.0.split_at(self.0.find(|next: char| !accepts(&next)).unwrap_or(self.0.len()));
         self.0 = rest;
         taken
     }

@@ -33,33 +33,57 @@ pub(super) struct ResourceTemplate {
     /// The ID's text before the first variable.
     start: String,
     /// The position in the path of each variable, and the text after it.
-    pieces: Vec<(usize, String)>,
+    variables: Vec<(usize, String)>,
+}
+
+/// The reason why a template is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum TemplateError {
+    #[error("`{text}` does not start with `/`: give a path such as `/documents/{{id}}`")]
+    Relative { text: String },
+    #[error(
+        "`{text}` has the invalid segment `{segment}`: give `{{*name}}` for the rest of the path, or at most \
+         one `{{name}}` among unescaped letters, digits, spaces and `- . _ ~ : @ ! $ & ' ( ) + , =`"
+    )]
+    InvalidSegment { text: String, segment: String },
+    #[error("`{text}` continues after `{{*…}}`: make that the last segment")]
+    SegmentAfterRest { text: String },
+    #[error("`{text}` has two variables named `{name}`: rename one")]
+    DuplicateVariable { text: String, name: String },
+    #[error("`{text:.80}…` has {count} segments: the maximum is {PARTS_MAX}")]
+    TooManySegments { text: String, count: usize },
+    #[error("`{text}` is not a resource template: give one such as `document:{{id}}`")]
+    MalformedResource { text: String },
+    #[error("`{text}` uses the variable `{name}`, which the path lacks: add it to the path, or correct it")]
+    UnknownVariable { text: String, name: String },
+    #[error("`{text}` could give two paths the same ID: put `/` between its variables")]
+    Ambiguous { text: String },
+    #[error("`{text:.80}…` is {length} bytes long: the maximum is {max}")]
+    TooLong { text: String, length: usize, max: usize },
+    #[error(transparent)]
+    Name(#[from] NameError),
 }
 
 impl PathTemplate {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, TemplateError> {
         check_length(text)?;
         let Some(rest) = text.strip_prefix('/') else {
-            return Err(format!("`{text}` does not start with `/`: give a path such as `/documents/{{id}}`"));
+            return Err(TemplateError::Relative { text: text.to_owned() });
         };
         let mut template = Self(Vec::new());
         for segment in rest.split_terminator('/') {
-            let part = Part::parse(segment).ok_or_else(|| {
-                format!(
-                    "`{text}` has the invalid segment `{segment}`: give `{{*name}}` for the rest of the path, or at most \
-                     one `{{name}}` among unescaped letters, digits, spaces and `- . _ ~ : @ ! $ & ' ( ) + , =`"
-                )
-            })?;
+            let part = Part::parse(segment)
+                .ok_or_else(|| TemplateError::InvalidSegment { text: text.to_owned(), segment: segment.to_owned() })?;
             if matches!(template.0.last(), Some(Part::Rest(_))) {
-                return Err(format!("`{text}` continues after `{{*…}}`: make that the last segment"));
+                return Err(TemplateError::SegmentAfterRest { text: text.to_owned() });
             }
             if let Some(name) = part.name().filter(|name| template.position(name).is_some()) {
-                return Err(format!("`{text}` has two variables named `{name}`: rename one"));
+                return Err(TemplateError::DuplicateVariable { text: text.to_owned(), name: name.to_owned() });
             }
             template.0.push(part);
         }
         if template.0.len() > PARTS_MAX {
-            return Err(format!("`{text:.80}…` has {} segments: the maximum is {PARTS_MAX}", template.0.len()));
+            return Err(TemplateError::TooManySegments { text: text.to_owned(), count: template.0.len() });
         }
         Ok(template)
     }
@@ -148,35 +172,35 @@ fn is_text(text: &str) -> bool {
 }
 
 impl ResourceTemplate {
-    pub(super) fn parse(text: &str, path: &PathTemplate) -> Result<Self, String> {
+    pub(super) fn parse(text: &str, path: &PathTemplate) -> Result<Self, TemplateError> {
         check_length(text)?;
-        let malformed = || format!("`{text}` is not a resource template: give one such as `document:{{id}}`");
+        let malformed = || TemplateError::MalformedResource { text: text.to_owned() };
         let (object_type, id) = text.split_once(':').filter(|(_, id)| !id.is_empty()).ok_or_else(malformed)?;
-        let object_type = TypeName::new(object_type).map_err(|error| error.to_string())?;
+        let object_type = TypeName::new(object_type)?;
         let mut parts = id.split('{');
         let start = parts.next().unwrap_or_default().to_owned();
-        let mut pieces: Vec<(usize, String)> = Vec::new();
+        let mut variables: Vec<(usize, String)> = Vec::new();
         for part in parts {
             let (name, after) = part.split_once('}').ok_or_else(malformed)?;
-            let position = path.position(name).ok_or_else(|| {
-                format!("`{text}` uses the variable `{name}`, which the path lacks: add it to the path, or correct it")
-            })?;
+            let position = path
+                .position(name)
+                .ok_or_else(|| TemplateError::UnknownVariable { text: text.to_owned(), name: name.to_owned() })?;
             // Only one variable can contain a slash, so slashes keep different values apart.
-            if pieces.last().is_some_and(|(_, between)| !between.contains('/')) {
-                return Err(format!("`{text}` could give two paths the same ID: put `/` between its variables"));
+            if variables.last().is_some_and(|(_, between)| !between.contains('/')) {
+                return Err(TemplateError::Ambiguous { text: text.to_owned() });
             }
-            pieces.push((position, after.to_owned()));
+            variables.push((position, after.to_owned()));
         }
-        for literal in pieces.iter().map(|(_, after)| after).chain([&start]).filter(|literal| !literal.is_empty()) {
-            ObjectKey::new(literal).map_err(|error| error.to_string())?;
+        for literal in variables.iter().map(|(_, after)| after).chain([&start]).filter(|literal| !literal.is_empty()) {
+            ObjectKey::new(literal)?;
         }
-        Ok(Self { object_type, start, pieces })
+        Ok(Self { object_type, start, variables })
     }
 
     /// Returns the resource of a path that `path` matches. Fails if its ID is empty or too long.
     pub(super) fn fill(&self, path: &PathTemplate, segments: &[Segment<'_>]) -> Result<Object, NameError> {
         let mut id = self.start.clone();
-        for (position, after) in &self.pieces {
+        for (position, after) in &self.variables {
             id.push_str(&escape_id(&path.value(*position, segments)));
             id.push_str(after);
         }
@@ -184,7 +208,7 @@ impl ResourceTemplate {
     }
 }
 
-fn check_length(text: &str) -> Result<(), String> {
+fn check_length(text: &str) -> Result<(), TemplateError> {
     let (length, max) = (text.len(), limit::ROUTE_TEMPLATE_BYTES_MAX);
-    if length > max { Err(format!("`{text:.80}…` is {length} bytes long: the maximum is {max}")) } else { Ok(()) }
+    if length > max { Err(TemplateError::TooLong { text: text.to_owned(), length, max }) } else { Ok(()) }
 }

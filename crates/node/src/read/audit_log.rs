@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_audit::{Hash, Head, Leaf, Opening, standing, tree};
+use portcullis_audit::{Hash, Head, Leaf, Opening, commitments, tree};
 use portcullis_machine::erasure::Erasure;
 use portcullis_model::{Object, Revision, SigningKeys, Timestamp, WitnessedHead};
 use portcullis_storage::state::{LatestReader, StoreError};
@@ -129,7 +129,7 @@ impl AuditLog {
     pub fn openings(&self, from: u64, leaves: &[String]) -> Result<Vec<Opening<'static>>, AuditLogError> {
         let (mut seen, mut openings) = (BTreeSet::new(), Vec::new());
         for (leaf, text) in (from..).zip(leaves) {
-            for (_, stands) in standing(text) {
+            for (_, stands) in commitments(text) {
                 if seen.insert(stands) {
                     openings.extend(self.rows.opening(leaf, stands)?);
                 }

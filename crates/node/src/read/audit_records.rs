@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use portcullis_audit::{Leaf, standing};
+use portcullis_audit::{Leaf, commitments};
 use portcullis_model::{Revision, Subject, TenantId};
 use portcullis_storage::state::{AuditRecord, Evidence, StoreError};
 
@@ -142,7 +142,7 @@ impl AuditLog {
 
     fn opened(&self, leaf: &Leaf, stored: &[u8]) -> Result<Leaf, AuditLogError> {
         let mut openings = Vec::new();
-        for (_, commitment) in standing(&String::from_utf8_lossy(stored)) {
+        for (_, commitment) in commitments(&String::from_utf8_lossy(stored)) {
             openings.extend(self.rows.opening(leaf.index, commitment)?);
         }
         let openings = &openings;

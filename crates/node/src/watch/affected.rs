@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use portcullis_eval::Snapshot;
 use portcullis_machine::{Effect, Item};
-use portcullis_model::{Object, RelationName, Relationship, Subject, SubjectFilter, TenantId, TupleFilter, Which};
+use portcullis_model::{PARENT, Object, RelationName, Relationship, Subject, SubjectFilter, TenantId, TupleFilter, Which};
 use portcullis_schema::{Definition, Expression, Member, Schema};
 use portcullis_storage::resident::TenantIndex;
 use tokio::time::Instant;
@@ -18,8 +18,6 @@ use crate::read::view::Freshness;
 
 /// The most objects to find for one batch of changes. Beyond it, every check counts as affected.
 const RESOURCES_MAX: usize = 1_000;
-/// The relation through which grants and locks reach the objects below their scope.
-const PARENT: &str = "parent";
 
 /// The checks that changes may affect.
 #[derive(Default)]

@@ -4,16 +4,14 @@ use std::fmt;
 use std::sync::Arc;
 
 use portcullis_model::NodeId;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor};
-use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
-    ServerConfig, SignatureScheme,
+    CertificateError, ClientConfig, DistinguishedName, Error, OtherError, RootCertStore, ServerConfig, SignatureScheme,
 };
 
 use super::{Credentials, CredentialsError, H2, provider};
@@ -65,14 +63,14 @@ impl PeerChain {
 
     /// Fails if the chain leads to no CA that is trusted now. The result is cached until the credentials change.
     pub fn verify(&mut self) -> Result<(), Error> {
-        let held = self.credentials.0.load();
-        if self.verified.as_ref().is_some_and(|roots| Arc::ptr_eq(roots, &held.roots)) {
+        let material = self.credentials.0.load();
+        if self.verified.as_ref().is_some_and(|roots| Arc::ptr_eq(roots, &material.roots)) {
             return Ok(());
         }
         let (leaf, intermediates) = self.chain.split_first().ok_or(Error::NoCertificatesPresented)?;
         let (leaf, algorithms) = (ParsedCertificate::try_from(leaf)?, provider().signature_verification_algorithms.all);
-        verify_server_cert_signed_by_trust_anchor(&leaf, &held.roots, intermediates, self.presented, algorithms)?;
-        self.verified = Some(Arc::clone(&held.roots));
+        verify_server_cert_signed_by_trust_anchor(&leaf, &material.roots, intermediates, self.presented, algorithms)?;
+        self.verified = Some(Arc::clone(&material.roots));
         Ok(())
     }
 }
@@ -108,7 +106,7 @@ impl Credentials {
     /// Returns the node that a certificate names, if it belongs to this cluster.
     fn node_of(&self, certificate: &CertificateDer<'_>) -> Result<NodeId, PeerRefused> {
         let name = NodeName::of_certificate(certificate)?;
-        if name.cluster != self.held().node_credentials.name.cluster {
+        if name.cluster != self.material().node_credentials.name.cluster {
             return Err(PeerRefused::OtherCluster(name.to_string()));
         }
         Ok(name.node)
@@ -117,7 +115,7 @@ impl Credentials {
 
 impl ResolvesClientCert for Credentials {
     fn resolve(&self, _hints: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.held().certified))
+        Some(Arc::clone(&self.material().certified))
     }
 
     fn has_certs(&self) -> bool {
@@ -142,7 +140,7 @@ impl ClientCertVerifier for PeerClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let roots = Arc::clone(&self.credentials.held().roots);
+        let roots = Arc::clone(&self.credentials.material().roots);
         let chain = WebPkiClientVerifier::builder_with_provider(roots, provider()).build();
         let chain = chain.map_err(|error| Error::General(error.to_string()))?;
         let verified = chain.verify_client_cert(end_entity, intermediates, now)?;
@@ -150,27 +148,7 @@ impl ClientCertVerifier for PeerClientVerifier {
         if (self.members)(node) { Ok(verified) } else { Err(PeerRefused::NotMember(node).into()) }
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signed, &provider().signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signed, &provider().signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        provider().signature_verification_algorithms.supported_schemes()
-    }
+    signature_verification!();
 }
 
 impl fmt::Debug for PeerClientVerifier {
@@ -196,14 +174,14 @@ impl ServerCertVerifier for PeerServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let certificate = ParsedCertificate::try_from(end_entity)?;
-        let (held, provider) = (self.credentials.held(), provider());
+        let (material, provider) = (self.credentials.material(), provider());
         let algorithms = provider.signature_verification_algorithms.all;
         let found = self.credentials.node_of(end_entity);
         // Another cluster has its own authority, so its name is unverified. It only selects the error.
         if let Err(other @ PeerRefused::OtherCluster(_)) = found {
             return Err(other.into());
         }
-        verify_server_cert_signed_by_trust_anchor(&certificate, &held.roots, intermediates, now, algorithms)?;
+        verify_server_cert_signed_by_trust_anchor(&certificate, &material.roots, intermediates, now, algorithms)?;
         let found = found?;
         if found == self.expected {
             Ok(ServerCertVerified::assertion())
@@ -212,25 +190,5 @@ impl ServerCertVerifier for PeerServerVerifier {
         }
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signed, &provider().signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signed, &provider().signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        provider().signature_verification_algorithms.supported_schemes()
-    }
+    signature_verification!();
 }

@@ -69,7 +69,7 @@ impl ResolvesServerCert for Resolver {
             hello.alpn().is_some_and(|mut offered| offered.any(|name| name == portcullis_model::NODE_CERTIFICATE_ALPN));
         Some(match self.0.serving_certificate().filter(|_| !pins_authority) {
             Some(serving) => serving.certified,
-            None => Arc::clone(&self.0.held().certified),
+            None => Arc::clone(&self.0.material().certified),
         })
     }
 }

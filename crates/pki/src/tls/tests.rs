@@ -139,7 +139,7 @@ fn a_peer_without_a_certificate_is_refused() {
     let credentials = Credentials::new(cluster.first.clone()).unwrap();
     let server = credentials.accept_peers(everyone()).unwrap();
     let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().unwrap();
-    let mut client = builder.with_root_certificates(credentials.held().roots.clone()).with_no_client_auth();
+    let mut client = builder.with_root_certificates(credentials.material().roots.clone()).with_no_client_auth();
     client.alpn_protocols = vec![H2.to_vec()];
     let client = Arc::new(client);
     assert_refused(handshake(&client, &server), "sent no certificates");
@@ -152,7 +152,7 @@ fn versions_before_tls_1_3_are_refused() {
     let cluster = Cluster::new(CLUSTER);
     let credentials = Credentials::new(cluster.first).unwrap();
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS12]);
-    let client = builder.unwrap().with_root_certificates(credentials.held().roots.clone()).with_no_client_auth();
+    let client = builder.unwrap().with_root_certificates(credentials.material().roots.clone()).with_no_client_auth();
     let client = Arc::new(client);
     for server in [credentials.accept_peers(everyone()), credentials.accept_clients(&[]), credentials.accept_http(&[])]
     {

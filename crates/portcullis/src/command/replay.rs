@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_client::{Client, Error, Kind as ErrorKind, Options, v1};
-use portcullis_decisions::replay::{Compared, Moment, Replayed};
+use portcullis_decisions::replay::{Compared, ReplayPoint, Replayed};
 use portcullis_decisions::{Answer, Kind, Recorded, Verifier};
 use portcullis_model::{Contextual, GroupId, Revision, Token};
 use portcullis_wire::{timestamp, wire_timestamp};
@@ -154,7 +154,7 @@ impl Replay {
     /// Replays decisions that were made at the same revision and time.
     async fn ask(
         &self,
-        moment: Moment,
+        moment: ReplayPoint,
         made: Vec<LoggedDecision>,
     ) -> anyhow::Result<Vec<(LoggedDecision, ReplayResult)>> {
         let items: Vec<v1::CheckItem> = made.iter().map(|made| question(&made.recorded)).collect();
@@ -196,7 +196,11 @@ impl Replay {
     }
 
     /// Evaluates checks at a point in history. Returns `None` if the cluster has not reached that revision.
-    async fn answers(&self, moment: &Moment, items: &[v1::CheckItem]) -> Result<Option<v1::BatchCheckResponse>, Error> {
+    async fn answers(
+        &self,
+        moment: &ReplayPoint,
+        items: &[v1::CheckItem],
+    ) -> Result<Option<v1::BatchCheckResponse>, Error> {
         if moment.revision > self.reached.get() {
             // A linearizable read reflects every revision at which any node has made a decision.
             let fresh = self.call(moment, &[], Mode::Linearizable(true)).await?;
@@ -222,7 +226,7 @@ impl Replay {
 
     async fn call(
         &self,
-        moment: &Moment,
+        moment: &ReplayPoint,
         items: &[v1::CheckItem],
         mode: Mode,
     ) -> Result<v1::BatchCheckResponse, Error> {
@@ -246,11 +250,11 @@ impl Replay {
 }
 
 /// Groups decisions with the same revision and time into batches that fit in one call.
-fn batches(mut held: Vec<LoggedDecision>) -> Vec<(Moment, Vec<LoggedDecision>)> {
-    held.sort_by_cached_key(|made| made.recorded.moment());
-    let (mut batches, mut bytes): (Vec<(Moment, Vec<LoggedDecision>)>, usize) = (Vec::new(), 0);
+fn batches(mut held: Vec<LoggedDecision>) -> Vec<(ReplayPoint, Vec<LoggedDecision>)> {
+    held.sort_by_cached_key(|made| made.recorded.replay_point());
+    let (mut batches, mut bytes): (Vec<(ReplayPoint, Vec<LoggedDecision>)>, usize) = (Vec::new(), 0);
     for made in held {
-        let (moment, size) = (made.recorded.moment(), question(&made.recorded).context.len());
+        let (moment, size) = (made.recorded.replay_point(), question(&made.recorded).context.len());
         bytes += size;
         match batches.last_mut() {
             Some((of, batch)) if *of == moment && batch.len() < QUESTIONS_MAX && bytes <= CONTEXT_BYTES_MAX => {

@@ -143,7 +143,7 @@ pub(crate) fn run_locally(output: Output, command: Command) -> anyhow::Result<()
         Command::Lint { file } => {
             let source = Source::read(&file)?;
             for warning in lint(&compiled(&file, &source)?) {
-                let (line, column) = warning.place.line_and_column(&source.text);
+                let (line, column) = warning.location.line_and_column(&source.text);
                 let (file, line) = source.origin(line);
                 match output {
                     Output::Json => output::line(json!({

@@ -2,7 +2,7 @@
 
 /// A lexical fragment of CEL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Piece {
+enum Fragment {
     /// A name, a number, a string literal, a comment, or whitespace.
     Opaque,
     Sign(char),
@@ -11,12 +11,12 @@ enum Piece {
 /// Returns the offset of the `}` that closes the body, or `None` if there is none.
 pub(crate) fn body_end(text: &str) -> Option<usize> {
     let mut open = 0_usize;
-    for (at, piece) in (Pieces { text, at: 0 }) {
-        match piece {
-            Piece::Sign('{') => open += 1,
-            Piece::Sign('}') if open == 0 => return Some(at),
-            Piece::Sign('}') => open -= 1,
-            Piece::Opaque | Piece::Sign(_) => {}
+    for (at, fragment) in (Fragments { text, at: 0 }) {
+        match fragment {
+            Fragment::Sign('{') => open += 1,
+            Fragment::Sign('}') if open == 0 => return Some(at),
+            Fragment::Sign('}') => open -= 1,
+            Fragment::Opaque | Fragment::Sign(_) => {}
         }
     }
     None
@@ -29,37 +29,37 @@ pub(crate) fn next_item(text: &str, from: usize) -> usize {
     begins.min().map_or(text.len(), |at| from + at)
 }
 
-struct Pieces<'t> {
+struct Fragments<'t> {
     text: &'t str,
     at: usize,
 }
 
-impl Iterator for Pieces<'_> {
+impl Iterator for Fragments<'_> {
     /// The start offset and the fragment.
-    type Item = (usize, Piece);
+    type Item = (usize, Fragment);
 
     fn next(&mut self) -> Option<Self::Item> {
         let start = self.at;
         let rest = &self.text[start..];
         let first = rest.chars().next()?;
-        let (length, piece) = if is_letter(first) {
+        let (length, fragment) = if is_letter(first) {
             let word = rest.find(|letter| !is_letter(letter)).unwrap_or(rest.len());
             let raw = matches!(&rest[..word], "r" | "R" | "rb" | "rB" | "Rb" | "RB" | "br" | "bR" | "Br" | "BR");
             match rest[word..].chars().next() {
-                Some('"' | '\'') if raw => (word + quoted(&rest[word..], true), Piece::Opaque),
-                _ => (word, Piece::Opaque),
+                Some('"' | '\'') if raw => (word + quoted(&rest[word..], true), Fragment::Opaque),
+                _ => (word, Fragment::Opaque),
             }
         } else if matches!(first, '"' | '\'') {
-            (quoted(rest, false), Piece::Opaque)
+            (quoted(rest, false), Fragment::Opaque)
         } else if rest.starts_with("//") {
-            (rest.find('\n').unwrap_or(rest.len()), Piece::Opaque)
+            (rest.find('\n').unwrap_or(rest.len()), Fragment::Opaque)
         } else if first.is_whitespace() {
-            (first.len_utf8(), Piece::Opaque)
+            (first.len_utf8(), Fragment::Opaque)
         } else {
-            (first.len_utf8(), Piece::Sign(first))
+            (first.len_utf8(), Fragment::Sign(first))
         };
         self.at += length;
-        Some((start, piece))
+        Some((start, fragment))
     }
 }
 

@@ -14,9 +14,9 @@ pub(super) fn check(caveat: &Caveat, found: &mut Diagnostics) {
         let (name, caveat_name) = (parameter.name.clone(), caveat.name.to_string());
         let is_mentioned = |program: &Program| program.referenced().any(|referenced| **referenced == *parameter.name);
         if !seen.insert(parameter.name.as_str()) {
-            found.add(parameter.place, ProblemKind::DuplicateParameter { caveat: caveat_name, name });
+            found.add(parameter.location, ProblemKind::DuplicateParameter { caveat: caveat_name, name });
         } else if !caveat.program.as_ref().is_none_or(is_mentioned) {
-            found.add(parameter.place, ProblemKind::UnusedParameter { caveat: caveat_name, name });
+            found.add(parameter.location, ProblemKind::UnusedParameter { caveat: caveat_name, name });
         }
     }
 }

@@ -7,7 +7,7 @@ use portcullis_model::TypeName;
 use super::{cycles, similar};
 use crate::excerpt::Diagnostics;
 use crate::limit;
-use crate::place::Location;
+use crate::location::Location;
 use crate::problem::ProblemKind;
 use crate::schema::{Definition, Item};
 use crate::syntax::{self, Block, BlockMember};
@@ -28,7 +28,7 @@ pub(super) fn expand(items: Vec<syntax::Item>, found: &mut Diagnostics) -> Optio
         match item {
             syntax::Item::Definition(block) => {
                 let members = expansion.members(&block, found)?;
-                let mut definition = Definition::new(block.name, block.doc, block.place);
+                let mut definition = Definition::new(block.name, block.doc, block.location);
                 for member in members {
                     // INVARIANT: duplicate names were removed when the members were collected.
                     let free = match member {
@@ -66,7 +66,7 @@ impl Expansion {
         let walk = cycles::walk(partials.len(), spreads, limit::PROBLEMS_MAX);
         for cycle_nodes in &walk.circles {
             let cycle = cycles::named(cycle_nodes, |partial| partials[partial].name.to_string());
-            found.add(partials[cycle_nodes[0]].place, ProblemKind::CyclicPartial { cycle });
+            found.add(partials[cycle_nodes[0]].location, ProblemKind::CyclicPartial { cycle });
         }
         let members = vec![Vec::new(); partials.len()];
         let mut expansion = Self { names, members, left: limit::MENTIONS_MAX };
@@ -81,26 +81,26 @@ impl Expansion {
         let mut members = Vec::new();
         let mut taken = BTreeSet::new();
         for member in &block.members {
-            let (several, place) = if let BlockMember::Spread(name, place) = member {
+            let (several, location) = if let BlockMember::Spread(name, location) = member {
                 let Some(partial) = self.names.get(name) else {
-                    found.add(*place, self.unknown(name));
+                    found.add(*location, self.unknown(name));
                     continue;
                 };
-                (self.members[*partial].as_slice(), Some(*place))
+                (self.members[*partial].as_slice(), Some(*location))
             } else {
                 (std::slice::from_ref(member), None)
             };
             for member in several {
-                let Some((name, own_place, mentions)) = named(member) else { continue };
+                let Some((name, own_location, mentions)) = named(member) else { continue };
                 if !taken.insert(name.to_owned()) {
                     let object_type = block.name.to_string();
                     let kind = ProblemKind::DuplicateMember { object_type, name: name.to_owned() };
-                    found.add(place.unwrap_or(own_place), kind);
+                    found.add(location.unwrap_or(own_location), kind);
                     continue;
                 }
                 let Some(left) = self.left.checked_sub(mentions) else {
                     let (what, max) = ("names after partials are expanded", limit::MENTIONS_MAX);
-                    found.add(place.unwrap_or(own_place), ProblemKind::TooLarge { what, max });
+                    found.add(location.unwrap_or(own_location), ProblemKind::TooLarge { what, max });
                     return None;
                 };
                 self.left = left;
@@ -118,7 +118,7 @@ impl Expansion {
 
 fn spread(member: &BlockMember) -> Option<(&TypeName, Location)> {
     match member {
-        BlockMember::Spread(name, place) => Some((name, *place)),
+        BlockMember::Spread(name, location) => Some((name, *location)),
         BlockMember::Relation(_) | BlockMember::Permission(_) => None,
     }
 }
@@ -126,9 +126,11 @@ fn spread(member: &BlockMember) -> Option<(&TypeName, Location)> {
 /// Returns the name of a member, its location, and the number of names that it mentions, including its own.
 fn named(member: &BlockMember) -> Option<(&str, Location, usize)> {
     match member {
-        BlockMember::Relation(relation) => Some((relation.name.as_str(), relation.place, 1 + relation.subjects.len())),
+        BlockMember::Relation(relation) => {
+            Some((relation.name.as_str(), relation.location, 1 + relation.subjects.len()))
+        }
         BlockMember::Permission(permission) => {
-            Some((permission.name.as_str(), permission.place, 1 + permission.types.len() + permission.leaves.len()))
+            Some((permission.name.as_str(), permission.location, 1 + permission.types.len() + permission.leaves.len()))
         }
         BlockMember::Spread(..) => None,
     }

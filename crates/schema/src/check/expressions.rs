@@ -10,16 +10,16 @@ use crate::excerpt::Diagnostics;
 use crate::expression::{Arrow, Expression};
 use crate::graph::EdgeKind;
 use crate::limit;
-use crate::place::Location;
+use crate::location::Location;
 use crate::problem::ProblemKind;
 use crate::schema::{Definition, Member, Relation};
 
-pub(super) fn check(world: &SymbolTable<'_>, definition: &Definition, found: &mut Diagnostics) {
+pub(super) fn check(symbols: &SymbolTable<'_>, definition: &Definition, found: &mut Diagnostics) {
     for permission in definition.permissions() {
-        for ((leaf, _), place) in permission.expression.leaves().into_iter().zip(&permission.leaves) {
+        for ((leaf, _), location) in permission.expression.leaves().into_iter().zip(&permission.leaves) {
             match leaf {
-                Expression::Computed(name) => computed(world, definition, name.as_str(), *place, found),
-                Expression::Arrow(arrow) => follow(world, definition, arrow, *place, found),
+                Expression::Computed(name) => computed(symbols, definition, name.as_str(), *location, found),
+                Expression::Arrow(arrow) => follow(symbols, definition, arrow, *location, found),
                 // Operators are not leaves.
                 Expression::Nil
                 | Expression::SelfObject
@@ -32,38 +32,50 @@ pub(super) fn check(world: &SymbolTable<'_>, definition: &Definition, found: &mu
     }
 }
 
-fn computed(world: &SymbolTable<'_>, definition: &Definition, name: &str, place: Location, found: &mut Diagnostics) {
+fn computed(
+    symbols: &SymbolTable<'_>,
+    definition: &Definition,
+    name: &str,
+    location: Location,
+    found: &mut Diagnostics,
+) {
     if definition.member(name).is_some() {
         return;
     }
-    let kind = if name == "self" && !world.features.contains("self") {
+    let kind = if name == "self" && !symbols.features.contains("self") {
         ProblemKind::NotInUse { what: "`self`", feature: "self" }
-    } else if name == "granted" && world.edition >= Edition::V9 && !world.features.contains("grants") {
+    } else if name == "granted" && symbols.edition >= Edition::V9 && !symbols.features.contains("grants") {
         ProblemKind::NotInUse { what: "`granted`", feature: "grants" }
     } else {
         unknown_member(definition, name)
     };
-    found.add(place, kind);
+    found.add(location, kind);
 }
 
 /// Checks that each step of an arrow is a relation without wildcards on every type that has it. A missing first step is
 /// an error, since it has only one type to be on; a missing later step is left to `lint`.
-fn follow(world: &SymbolTable<'_>, definition: &Definition, arrow: &Arrow, place: Location, found: &mut Diagnostics) {
+fn follow(
+    symbols: &SymbolTable<'_>,
+    definition: &Definition,
+    arrow: &Arrow,
+    location: Location,
+    found: &mut Diagnostics,
+) {
     let mut types: BTreeSet<&TypeName> = [definition.name()].into();
     for (index, step) in arrow.steps.iter().enumerate() {
         let name = step.relation.as_str();
         let mut next = BTreeSet::new();
         for object_type in types {
-            let Some(other) = world.definitions.get(object_type) else { continue };
+            let Some(other) = symbols.definitions.get(object_type) else { continue };
             match other.member(name) {
                 None if index > 0 => {}
-                None => drop(found.add(place, unknown_member(other, name))),
+                None => drop(found.add(location, unknown_member(other, name))),
                 Some(Member::Permission(_)) => {
                     let (object_type, name) = (object_type.to_string(), name.to_owned());
-                    found.add(place, ProblemKind::ArrowOverPermission { object_type, name });
+                    found.add(location, ProblemKind::ArrowOverPermission { object_type, name });
                 }
                 Some(Member::Relation(relation)) => {
-                    no_wildcard(world, other, relation, place, found);
+                    no_wildcard(symbols, other, relation, location, found);
                     next.extend(relation.subjects.iter().map(|subject| &subject.object_type));
                 }
             }
@@ -74,27 +86,27 @@ fn follow(world: &SymbolTable<'_>, definition: &Definition, arrow: &Arrow, place
 }
 
 fn no_wildcard(
-    world: &SymbolTable<'_>,
+    symbols: &SymbolTable<'_>,
     definition: &Definition,
     relation: &Relation,
-    place: Location,
+    location: Location,
     found: &mut Diagnostics,
 ) {
-    if let Some((wildcard, via)) = world.wildcard(definition.name(), relation.name.as_str()) {
+    if let Some((wildcard, via)) = symbols.wildcard(definition.name(), relation.name.as_str()) {
         let relation = relation.name.to_string();
-        found.add(place, ProblemKind::ArrowOverWildcard { relation, wildcard, via });
+        found.add(location, ProblemKind::ArrowOverWildcard { relation, wildcard, via });
     }
 }
 
 /// Checks that no permission is computed from itself on the same object.
-pub(super) fn check_cycles(world: &SymbolTable<'_>, found: &mut Diagnostics) {
-    let nodes = &world.graph.nodes;
+pub(super) fn check_cycles(symbols: &SymbolTable<'_>, found: &mut Diagnostics) {
+    let nodes = &symbols.graph.nodes;
     let computed = |id: usize| nodes[id].edges.iter().filter(|edge| edge.way == EdgeKind::Computed).map(|edge| edge.to);
     for cycle_nodes in cycles::walk(nodes.len(), computed, limit::PROBLEMS_MAX).circles {
         let first = &nodes[cycle_nodes[0]];
-        let member = world.definitions.get(&first.object_type).and_then(|found| found.member(first.name.as_str()));
-        let place = member.map_or_else(Location::default, Member::place);
+        let member = symbols.definitions.get(&first.object_type).and_then(|found| found.member(first.name.as_str()));
+        let location = member.map_or_else(Location::default, Member::location);
         let cycle = cycles::named(&cycle_nodes, |id| nodes[id].name.to_string());
-        found.add(place, ProblemKind::CyclicPermission { cycle });
+        found.add(location, ProblemKind::CyclicPermission { cycle });
     }
 }

@@ -8,29 +8,29 @@ use crate::graph::{EdgeKind, Graph};
 use crate::problem::ProblemKind;
 use crate::schema::{AllowedSubject, Definition, SubjectKind};
 
-pub(super) fn check(world: &SymbolTable<'_>, definition: &Definition, found: &mut Diagnostics) {
+pub(super) fn check(symbols: &SymbolTable<'_>, definition: &Definition, found: &mut Diagnostics) {
     for relation in definition.relations() {
         let mut seen = BTreeSet::new();
         for subject in &relation.subjects {
             let key = (&subject.object_type, &subject.kind, &subject.caveat, subject.expiration);
             if !seen.insert(key) {
                 let (relation, subject_text) = (relation.name.to_string(), subject.to_string());
-                found.add(subject.place, ProblemKind::DuplicateSubject { relation, subject: subject_text });
+                found.add(subject.location, ProblemKind::DuplicateSubject { relation, subject: subject_text });
             }
-            subject_type(world, definition, subject, found);
-            condition(world, subject, found);
+            subject_type(symbols, definition, subject, found);
+            condition(symbols, subject, found);
         }
     }
 }
 
-fn subject_type(world: &SymbolTable<'_>, definition: &Definition, subject: &AllowedSubject, found: &mut Diagnostics) {
-    let Some(other) = world.definitions.get(&subject.object_type) else {
-        found.add(subject.place, world.unknown_type(&subject.object_type));
+fn subject_type(symbols: &SymbolTable<'_>, definition: &Definition, subject: &AllowedSubject, found: &mut Diagnostics) {
+    let Some(other) = symbols.definitions.get(&subject.object_type) else {
+        found.add(subject.location, symbols.unknown_type(&subject.object_type));
         return;
     };
     let SubjectKind::Userset(name) = &subject.kind else { return };
     if other.member(name.as_str()).is_none() {
-        found.add(subject.place, unknown_member(other, name.as_str()));
+        found.add(subject.location, unknown_member(other, name.as_str()));
         return;
     }
     // As in SpiceDB, a definition may refer to its own usersets that have wildcards: `relation member: user:* |
@@ -38,25 +38,25 @@ fn subject_type(world: &SymbolTable<'_>, definition: &Definition, subject: &Allo
     if other.name() == definition.name() {
         return;
     }
-    if let Some((wildcard, via)) = world.wildcard(other.name(), name.as_str()) {
+    if let Some((wildcard, via)) = symbols.wildcard(other.name(), name.as_str()) {
         let userset = format!("{}#{name}", other.name());
-        found.add(subject.place, ProblemKind::UsersetOfWildcard { userset, wildcard, via });
+        found.add(subject.location, ProblemKind::UsersetOfWildcard { userset, wildcard, via });
     }
 }
 
-fn condition(world: &SymbolTable<'_>, subject: &AllowedSubject, found: &mut Diagnostics) {
+fn condition(symbols: &SymbolTable<'_>, subject: &AllowedSubject, found: &mut Diagnostics) {
     let Some(caveat) = &subject.caveat else { return };
-    if world.caveats.contains_key(caveat) {
+    if symbols.caveats.contains_key(caveat) {
         return;
     }
     let kind = if caveat.as_str() == "expiration" {
         // Without the `use`, this parses as a caveat name, but the author means the feature.
         ProblemKind::NotInUse { what: "`with expiration`", feature: "expiration" }
     } else {
-        let similar = similar::to(caveat.as_str(), world.caveats.keys().map(|name| name.as_str()));
+        let similar = similar::to(caveat.as_str(), symbols.caveats.keys().map(|name| name.as_str()));
         ProblemKind::UnknownCaveat { name: caveat.to_string(), similar }
     };
-    found.add(subject.place, kind);
+    found.add(subject.location, kind);
 }
 
 /// Returns, for each relation, the source of its wildcard: itself, or a relation that it reaches through usersets.

@@ -5,8 +5,8 @@ use portcullis_caveat::Program;
 
 use crate::caveat::{Caveat, Parameter, ParameterType, SIMPLE, scan};
 use crate::limit;
+use crate::location::Location;
 use crate::name::CaveatName;
-use crate::place::Location;
 use crate::problem::ProblemKind;
 use crate::syntax::Item;
 use crate::token::TokenKind;
@@ -15,12 +15,12 @@ impl Parser<'_, '_> {
     pub(super) fn caveat(&mut self) -> Parsed<()> {
         let mut doc = self.doc_before();
         self.advance();
-        let (text, place) = self.path(Naming::Declared, "the name of a caveat")?;
-        let name = self.checked(place, CaveatName::new(&text));
+        let (text, location) = self.path(Naming::Declared, "the name of a caveat")?;
+        let name = self.checked(location, CaveatName::new(&text));
         let problems_before = self.found.count();
         let parameters = if let Ok(parameters) = self.parameters() {
             if parameters.is_empty() {
-                self.found.add(place, ProblemKind::NoParameters { name: text.clone() });
+                self.found.add(location, ProblemKind::NoParameters { name: text.clone() });
             }
             parameters
         } else {
@@ -28,23 +28,23 @@ impl Parser<'_, '_> {
             Vec::new()
         };
         let are_valid = self.found.count() == problems_before;
-        let (expression, expression_place) = self.body(&text)?;
+        let (expression, expression_location) = self.body(&text)?;
         self.block_begins(&mut doc);
         if expression.is_empty() {
-            self.found.add(place, ProblemKind::EmptyCaveat { name: text });
+            self.found.add(location, ProblemKind::EmptyCaveat { name: text });
         }
         if let Some(name) = name {
             // Skip compilation if a parameter failed to parse, because references to it would be reported as further
             // errors.
-            let program = if are_valid { self.compiled(&parameters, &expression, expression_place) } else { None };
-            let caveat = Caveat { name, doc, parameters, expression, place, expression_place, program };
+            let program = if are_valid { self.compiled(&parameters, &expression, expression_location) } else { None };
+            let caveat = Caveat { name, doc, parameters, expression, location, expression_location, program };
             self.file.items.push(Item::Caveat(caveat));
         }
         Ok(())
     }
 
     /// Compiles the expression and reports its problems.
-    fn compiled(&mut self, parameters: &[Parameter], expression: &str, place: Location) -> Option<Program> {
+    fn compiled(&mut self, parameters: &[Parameter], expression: &str, location: Location) -> Option<Program> {
         if expression.is_empty() {
             return None;
         }
@@ -53,10 +53,10 @@ impl Parser<'_, '_> {
         match portcullis_caveat::compile_in(self.edition, &parameters, expression) {
             Ok(program) => Some(program),
             Err(problems) => {
-                let start = place.span().start;
+                let start = location.span().start;
                 for problem in problems {
-                    let place = Location::new(start + problem.span.start, start + problem.span.end);
-                    self.found.add(place, ProblemKind::Caveat(problem.kind));
+                    let location = Location::new(start + problem.span.start, start + problem.span.end);
+                    self.found.add(location, ProblemKind::Caveat(problem.kind));
                 }
                 None
             }
@@ -68,7 +68,7 @@ impl Parser<'_, '_> {
         if self.current.kind != TokenKind::BraceOpen {
             return Err(self.unexpected("`{` and an expression"));
         }
-        let open = self.current.place;
+        let open = self.current.location;
         let start = open.span().end;
         // Tokens are lexed on demand, so nothing after the brace has been read yet.
         let Some(end) = scan::body_end(&self.text[start..]).map(|length| start + length) else {
@@ -95,16 +95,16 @@ impl Parser<'_, '_> {
         }
         loop {
             let Some(word) = self.word() else { return Err(self.unexpected("the name of a parameter")) };
-            let (name, place) = (word.to_owned(), self.current.place);
+            let (name, location) = (word.to_owned(), self.current.location);
             self.advance();
             let valid = is_parameter(&name);
             if !valid {
                 let kind = ProblemKind::BadParameterName { name: name.clone(), max: limit::PARAMETER_BYTES_MAX };
-                self.found.add(place, kind);
+                self.found.add(location, kind);
             }
             let parameter_type = self.parameter_type(1)?;
             if valid {
-                parameters.push(Parameter { name, parameter_type, place });
+                parameters.push(Parameter { name, parameter_type, location });
             }
             if !self.accept(TokenKind::Comma) {
                 self.expect(TokenKind::ParenClose, "`,` or `)`")?;
@@ -114,9 +114,9 @@ impl Parser<'_, '_> {
     }
 
     fn parameter_type(&mut self, level: usize) -> Parsed<ParameterType> {
-        let place = self.current.place;
+        let location = self.current.location;
         if level > limit::PARAMETER_NESTING_MAX {
-            self.found.add(place, ProblemKind::ParameterTooDeep { max: limit::PARAMETER_NESTING_MAX });
+            self.found.add(location, ProblemKind::ParameterTooDeep { max: limit::PARAMETER_NESTING_MAX });
             return Err(NeedsRecovery);
         }
         let Some(word) = self.word() else { return Err(self.unexpected("the type of the parameter")) };
@@ -140,13 +140,13 @@ impl Parser<'_, '_> {
                     (Some((_, kind)), None) => return Ok(kind),
                     (Some(_), Some(_)) => "no type argument: remove the `<…>`",
                     (None, _) => {
-                        self.found.add(place, ProblemKind::UnknownParameterType { name });
+                        self.found.add(location, ProblemKind::UnknownParameterType { name });
                         return Ok(ParameterType::Any);
                     }
                 }
             }
         };
-        self.found.add(place, ProblemKind::ParameterTypeArguments { name, expected });
+        self.found.add(location, ProblemKind::ParameterTypeArguments { name, expected });
         Ok(ParameterType::Any)
     }
 }

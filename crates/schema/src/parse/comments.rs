@@ -68,7 +68,7 @@ impl Parser<'_, '_> {
     fn before_end(&mut self) -> Vec<Comment> {
         let end = self.end.span().end;
         let comments = &mut self.tokens.comments;
-        let count = comments.iter().take_while(|comment| comment.place.span().start < end || comment.trails).count();
+        let count = comments.iter().take_while(|comment| comment.location.span().start < end || comment.trails).count();
         comments.drain(..count).collect()
     }
 
@@ -81,7 +81,7 @@ impl Parser<'_, '_> {
 
     fn append(&self, doc: &mut Option<String>, comments: &[Comment]) {
         for comment in comments {
-            let text = &self.text[comment.place.span()];
+            let text = &self.text[comment.location.span()];
             let doc = doc.get_or_insert_default();
             for (index, line) in lines(text).enumerate() {
                 if index > 0 || !doc.is_empty() {

@@ -5,7 +5,7 @@ use portcullis_model::RelationName;
 use super::{Naming, NeedsRecovery, Parsed, Parser};
 use crate::expression::{Arrow, Expression, Mode, Step};
 use crate::limit;
-use crate::place::Location;
+use crate::location::Location;
 use crate::problem::ProblemKind;
 use crate::token::TokenKind;
 
@@ -42,22 +42,22 @@ impl Parser<'_, '_> {
         let mut closed = self.current.kind == TokenKind::ParenOpen;
         let mut base = self.row(ChainOperator::Intersection)?;
         while self.current.kind == TokenKind::Minus {
-            let place = self.current.place;
-            self.meet(&base, closed, place);
+            let location = self.current.location;
+            self.meet(&base, closed, location);
             self.advance();
             closed = self.current.kind == TokenKind::ParenOpen;
             let taken = self.row(ChainOperator::Intersection)?;
-            self.meet(&taken, closed, place);
+            self.meet(&taken, closed, location);
             closed = true;
             let levels = base.1.max(taken.1) + 1;
-            base = self.limited(Deep(Expression::Exclusion(Box::new(base.0), Box::new(taken.0)), levels), place)?;
+            base = self.limited(Deep(Expression::Exclusion(Box::new(base.0), Box::new(taken.0)), levels), location)?;
         }
         Ok(base)
     }
 
     /// Parses a chain of `&`, or of `+`, which has the highest precedence.
     fn row(&mut self, row: ChainOperator) -> Parsed<Deep> {
-        let start = self.current.place;
+        let start = self.current.location;
         let mut closed = self.current.kind == TokenKind::ParenOpen;
         let sign = match row {
             ChainOperator::Union => TokenKind::Plus,
@@ -96,9 +96,9 @@ impl Parser<'_, '_> {
 
     /// Records an operator nested in another without parentheses. An operand that merely starts with a parenthesis is
     /// not flagged.
-    fn meet(&mut self, operand: &Deep, closed: bool, place: Location) {
+    fn meet(&mut self, operand: &Deep, closed: bool, location: Location) {
         if operand.is_operator() && !closed && self.mixed.span().is_empty() {
-            self.mixed = place;
+            self.mixed = location;
         }
     }
 
@@ -109,22 +109,22 @@ impl Parser<'_, '_> {
         }
     }
 
-    fn limited(&mut self, deep: Deep, place: Location) -> Parsed<Deep> {
-        if deep.1 > limit::NESTING_MAX { Err(self.too_deep(place)) } else { Ok(deep) }
+    fn limited(&mut self, deep: Deep, location: Location) -> Parsed<Deep> {
+        if deep.1 > limit::NESTING_MAX { Err(self.too_deep(location)) } else { Ok(deep) }
     }
 
-    fn too_deep(&mut self, place: Location) -> NeedsRecovery {
-        self.found.add(place, ProblemKind::NestedTooDeep { max: limit::NESTING_MAX });
+    fn too_deep(&mut self, location: Location) -> NeedsRecovery {
+        self.found.add(location, ProblemKind::NestedTooDeep { max: limit::NESTING_MAX });
         NeedsRecovery
     }
 
     /// Parses a name, an arrow, `nil`, `self`, `granted`, or a parenthesised expression.
     fn base(&mut self) -> Parsed<Deep> {
-        let place = self.current.place;
+        let location = self.current.location;
         if self.accept(TokenKind::ParenOpen) {
             self.depth += 1;
             if self.depth > limit::NESTING_MAX {
-                return Err(self.too_deep(place));
+                return Err(self.too_deep(location));
             }
             let inner = self.exclusion()?;
             self.depth -= 1;
@@ -147,14 +147,14 @@ impl Parser<'_, '_> {
     }
 
     fn leaf(&mut self, expression: Expression) -> Deep {
-        self.leaves.push(self.current.place);
+        self.leaves.push(self.current.location);
         self.advance();
         Deep(expression, 1)
     }
 
     /// Parses `a`, `a->b`, `a.any(b)`, `a.all(b)`, and chains of these.
     fn arrow(&mut self) -> Parsed<Deep> {
-        let start = self.current.place;
+        let start = self.current.location;
         let mut target = self.relation_name("a relation or permission, `nil` or `(`")?;
         let mut steps = Vec::new();
         loop {
@@ -192,7 +192,7 @@ impl Parser<'_, '_> {
     }
 
     fn relation_name(&mut self, expected: &'static str) -> Parsed<RelationName> {
-        let (text, place) = self.name(Naming::Mentioned, expected)?;
-        self.checked(place, RelationName::new(text)).ok_or(NeedsRecovery)
+        let (text, location) = self.name(Naming::Mentioned, expected)?;
+        self.checked(location, RelationName::new(text)).ok_or(NeedsRecovery)
     }
 }

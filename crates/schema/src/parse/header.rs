@@ -21,7 +21,7 @@ pub fn headers(text: &str) -> Vec<(Header<'_>, Range<usize>)> {
     let (mut previous, mut item, mut depth, mut has_items) = (0..0, "", 0_usize, false);
     loop {
         let token = tokens.next(&mut ignored);
-        let span = token.place.span();
+        let span = token.location.span();
         let (before, current) = (&text[previous.clone()], &text[span.clone()]);
         match token.kind {
             TokenKind::End => return found,

@@ -4,8 +4,8 @@ use portcullis_model::{PermissionName, RelationName, TypeName};
 
 use super::{Naming, NeedsRecovery, Parsed, Parser};
 use crate::expression::Expression;
+use crate::location::Location;
 use crate::name::CaveatName;
-use crate::place::Location;
 use crate::problem::ProblemKind;
 use crate::schema::{AllowedSubject, Permission, Relation, SubjectKind};
 use crate::syntax::BlockMember;
@@ -23,18 +23,18 @@ impl Parser<'_, '_> {
     pub(super) fn relation(&mut self) -> Parsed<Option<BlockMember>> {
         let doc = self.doc_before();
         self.advance();
-        let (text, place) = self.name(Naming::Declared, "the name of a relation")?;
-        let name = self.checked(place, RelationName::new(text));
+        let (text, location) = self.name(Naming::Declared, "the name of a relation")?;
+        let name = self.checked(location, RelationName::new(text));
         self.expect(TokenKind::Colon, "`:` and the types of subjects")?;
         if self.member_begins() {
-            self.found.add(place, ProblemKind::EmptyRelation { name: text.to_owned() });
+            self.found.add(location, ProblemKind::EmptyRelation { name: text.to_owned() });
         }
         let mut subjects = Vec::new();
         // Keep the partly parsed relation, so that references to it are not reported as undefined.
         if !self.member_begins() && self.subjects(&mut subjects).is_err() {
             self.skip();
         }
-        Ok(name.map(|name| BlockMember::Relation(Relation { name, doc, subjects, place })))
+        Ok(name.map(|name| BlockMember::Relation(Relation { name, doc, subjects, location })))
     }
 
     fn subjects(&mut self, subjects: &mut Vec<AllowedSubject>) -> Parsed<()> {
@@ -56,8 +56,8 @@ impl Parser<'_, '_> {
 
     /// Parses `type`, `type#relation` or `type:*` and its `with` clause. Returns `None` if a name is invalid.
     fn subject(&mut self) -> Parsed<Option<AllowedSubject>> {
-        let (text, place) = self.path(Naming::Mentioned, "the type of a subject")?;
-        let object_type = self.checked(place, TypeName::new(&text));
+        let (text, location) = self.path(Naming::Mentioned, "the type of a subject")?;
+        let object_type = self.checked(location, TypeName::new(&text));
         let kind = match self.current.kind {
             TokenKind::Colon => {
                 self.advance();
@@ -69,17 +69,17 @@ impl Parser<'_, '_> {
                 if self.accept(TokenKind::Ellipsis) {
                     Some(SubjectKind::Direct)
                 } else {
-                    let (text, place) = self.name(Naming::Mentioned, "the name of a relation or permission")?;
-                    self.checked(place, RelationName::new(text)).map(SubjectKind::Userset)
+                    let (text, location) = self.name(Naming::Mentioned, "the name of a relation or permission")?;
+                    self.checked(location, RelationName::new(text)).map(SubjectKind::Userset)
                 }
             }
             _ => Some(SubjectKind::Direct),
         };
         let conditions = self.conditions()?;
-        let place = place.to(self.end);
+        let location = location.to(self.end);
         Ok(object_type.zip(kind).zip(conditions).map(|((object_type, kind), conditions)| {
             let Conditions { caveat, expiration } = conditions;
-            AllowedSubject { object_type, kind, caveat, expiration, place }
+            AllowedSubject { object_type, kind, caveat, expiration, location }
         }))
     }
 
@@ -96,8 +96,8 @@ impl Parser<'_, '_> {
             }
             return Ok(Some(Conditions { caveat: None, expiration: true }));
         }
-        let (text, place) = self.path(Naming::Mentioned, "a caveat or `expiration`")?;
-        let caveat = self.checked(place, CaveatName::new(&text));
+        let (text, location) = self.path(Naming::Mentioned, "a caveat or `expiration`")?;
+        let caveat = self.checked(location, CaveatName::new(&text));
         let mut expiration = false;
         if self.is_word("and") {
             self.advance();
@@ -106,7 +106,7 @@ impl Parser<'_, '_> {
             }
             if !self.uses("expiration") {
                 let kind = ProblemKind::NotInUse { what: "`with expiration`", feature: "expiration" };
-                self.found.add(self.current.place, kind);
+                self.found.add(self.current.location, kind);
             }
             self.advance();
             expiration = true;
@@ -119,14 +119,14 @@ impl Parser<'_, '_> {
     pub(super) fn permission(&mut self) -> Parsed<Option<BlockMember>> {
         let doc = self.doc_before();
         self.advance();
-        let (text, place) = self.name(Naming::Declared, "the name of a permission")?;
-        let name = self.checked(place, PermissionName::new(text));
+        let (text, location) = self.name(Naming::Declared, "the name of a permission")?;
+        let name = self.checked(location, PermissionName::new(text));
         let types = if self.accept(TokenKind::Colon) { self.types()? } else { Vec::new() };
         self.expect(TokenKind::Equals, "`=` and an expression")?;
         self.mixed = Location::default();
         let (expression, leaves) = if self.member_begins() {
-            self.found.add(place, ProblemKind::EmptyPermission { name: text.to_owned() });
-            (Expression::Nil, vec![place])
+            self.found.add(location, ProblemKind::EmptyPermission { name: text.to_owned() });
+            (Expression::Nil, vec![location])
         } else {
             self.leaves.clear();
             self.depth = 0;
@@ -135,18 +135,19 @@ impl Parser<'_, '_> {
             } else {
                 // Keep the permission, so that references to it are not reported as undefined.
                 self.skip();
-                (Expression::Nil, vec![place])
+                (Expression::Nil, vec![location])
             }
         };
         let mixed = self.mixed;
-        Ok(name.map(|name| BlockMember::Permission(Permission { name, doc, types, expression, place, leaves, mixed })))
+        Ok(name
+            .map(|name| BlockMember::Permission(Permission { name, doc, types, expression, location, leaves, mixed })))
     }
 
     fn types(&mut self) -> Parsed<Vec<TypeName>> {
         let mut types = Vec::new();
         loop {
-            let (text, place) = self.path(Naming::Mentioned, "the type of a subject")?;
-            types.extend(self.checked(place, TypeName::new(&text)));
+            let (text, location) = self.path(Naming::Mentioned, "the type of a subject")?;
+            types.extend(self.checked(location, TypeName::new(&text)));
             if !self.accept(TokenKind::Pipe) {
                 return Ok(types);
             }
@@ -155,13 +156,13 @@ impl Parser<'_, '_> {
 
     /// Parses `...name`.
     pub(super) fn spread(&mut self) -> Parsed<Option<BlockMember>> {
-        let start = self.current.place;
+        let start = self.current.location;
         self.advance();
         if !self.uses("partial") {
             self.found.add(start, ProblemKind::NotInUse { what: "`...`", feature: "partial" });
         }
-        let (text, place) = self.path(Naming::Mentioned, "the name of a partial")?;
-        let name = self.checked(place, TypeName::new(&text)).ok_or(NeedsRecovery)?;
-        Ok(Some(BlockMember::Spread(name, start.to(place))))
+        let (text, location) = self.path(Naming::Mentioned, "the name of a partial")?;
+        let name = self.checked(location, TypeName::new(&text)).ok_or(NeedsRecovery)?;
+        Ok(Some(BlockMember::Spread(name, start.to(location))))
     }
 }

@@ -91,9 +91,9 @@ impl Stage {
         match words.as_slice() {
             ["print"] => print(schema),
             ["lint"] => {
-                let place = |place: crate::Location| place.line_and_column(&self.text);
+                let location = |location: crate::Location| location.line_and_column(&self.text);
                 listed(lint(schema).iter().map(|warning| {
-                    let (line, column) = place(warning.place);
+                    let (line, column) = location(warning.location);
                     format!("{line}:{column} {warning}")
                 }))
             }

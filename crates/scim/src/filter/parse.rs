@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{Node, Operator};
 use crate::path::{Path, Step};
 use crate::schema::{Access, Kind, Type};
-use crate::{Error, ErrorType, document};
+use crate::{Error, ErrorType, value};
 
 /// The maximum length of a filter, in bytes.
 const BYTES_MAX: usize = 8 * 1_024;
@@ -145,17 +145,17 @@ impl<'a> Parser<'a> {
         &rest[..end]
     }
 
-    fn keyword(&mut self, wanted: &str) -> bool {
+    fn keyword(&mut self, expected: &str) -> bool {
         let before = self.rest;
-        let is_next = self.word().eq_ignore_ascii_case(wanted);
+        let is_next = self.word().eq_ignore_ascii_case(expected);
         if !is_next {
             self.rest = before;
         }
         is_next
     }
 
-    fn symbol(&mut self, wanted: char) -> bool {
-        let after = self.rest.trim_start().strip_prefix(wanted);
+    fn symbol(&mut self, expected: char) -> bool {
+        let after = self.rest.trim_start().strip_prefix(expected);
         self.rest = after.unwrap_or(self.rest);
         after.is_some()
     }
@@ -172,7 +172,7 @@ impl<'a> Parser<'a> {
 fn suitable(step: &Step, operator: Operator, operand: Value) -> Option<Value> {
     let Some(attribute) = step.attribute else { return Some(operand) };
     match (attribute.of, operator) {
-        (Type::Boolean, Operator::Equal) => document::boolean(&operand).map(Value::Bool),
+        (Type::Boolean, Operator::Equal) => value::boolean(&operand).map(Value::Bool),
         (Type::Time, Operator::Equal | Operator::Ordered(..)) => {
             operand.as_str()?.parse::<Timestamp>().is_ok().then_some(operand)
         }

@@ -26,9 +26,11 @@ pub(super) fn object_type(settings: &ScimSettings, kind: Kind) -> Result<TypeNam
 /// Returns the object that the template gives a new user or group.
 pub(super) fn object(settings: &ScimSettings, kind: Kind, id: &str, document: &Document) -> Result<Object, Error> {
     let template = template(settings, kind)?;
-    template.fill(|place| value(id, document, place)).map_err(|problem| {
+    template.fill(|placeholder| value(id, document, placeholder)).map_err(|problem| {
         let problem = match problem {
-            FillError::Missing { place } | FillError::Empty { place } => format!("`{place}` is missing: send it"),
+            FillError::Missing { placeholder } | FillError::Empty { placeholder } => {
+                format!("`{placeholder}` is missing: send it")
+            }
             other => other.to_string(),
         };
         ErrorType::InvalidValue.with(format!("the {kind} cannot be named `{template}`, because {problem}")).into()
@@ -38,9 +40,13 @@ pub(super) fn object(settings: &ScimSettings, kind: Kind, id: &str, document: &D
 /// Returns the name that the template gives a user today, and the one for its attributes in lower case.
 pub(super) fn user_names(settings: &ScimSettings, id: &Label, document: &Document) -> BTreeSet<Object> {
     let Ok(template) = template(settings, Kind::User) else { return BTreeSet::new() };
-    let given = |place: &str| value(id.as_str(), document, place);
-    let lowered: Vec<_> = template.places().filter_map(|place| Some((place, given(place)?.to_lowercase()))).collect();
-    let lower = |place: &str| lowered.iter().find(|(name, _)| *name == place).map(|(_, value)| value.as_str());
+    let given = |placeholder: &str| value(id.as_str(), document, placeholder);
+    let lowered: Vec<_> = template
+        .placeholders()
+        .filter_map(|placeholder| Some((placeholder, given(placeholder)?.to_lowercase())))
+        .collect();
+    let lower =
+        |placeholder: &str| lowered.iter().find(|(name, _)| *name == placeholder).map(|(_, value)| value.as_str());
     [template.fill(given), template.fill(lower)].into_iter().flatten().collect()
 }
 
@@ -51,8 +57,8 @@ pub(super) fn lower_case(object: &Object) -> Option<Object> {
     Some(Object { object_type: object.object_type.clone(), key: ObjectKey::new(&escape_id(&lower)).ok()? })
 }
 
-fn value<'a>(id: &'a str, document: &'a Document, place: &str) -> Option<&'a str> {
-    match place {
+fn value<'a>(id: &'a str, document: &'a Document, placeholder: &str) -> Option<&'a str> {
+    match placeholder {
         "id" => Some(id),
         "email" => document.email(),
         name => document.text(name),
@@ -77,7 +83,9 @@ pub(crate) fn parse(text: &str, places: &[&str]) -> Result<Template, String> {
         return Err(format!("the template is longer than {} bytes: shorten it", limit::ID_BYTES_MAX));
     }
     let template = text.parse::<Template>().map_err(|problem| problem.to_string())?;
-    if template.places().next().is_none() || template.places().any(|place| !places.contains(&place)) {
+    if template.placeholders().next().is_none()
+        || template.placeholders().any(|placeholder| !places.contains(&placeholder))
+    {
         return Err(format!(
             "the template `{text}` needs a placeholder, and may have only {{{}}}",
             places.join("}, {")

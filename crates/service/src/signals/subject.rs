@@ -39,7 +39,7 @@ impl Mapping {
 
     /// Returns whether the names contain the issuer, so that subjects of different issuers cannot be confused.
     pub(super) fn includes_issuer(&self) -> bool {
-        matches!(self, Self::Template(template) if template.places().any(|place| place == "iss"))
+        matches!(self, Self::Template(template) if template.placeholders().any(|place| place == "iss"))
     }
 
     /// Returns the subjects. A template gives one, but any number of provisioned users may share an address or an external ID.

@@ -1,7 +1,7 @@
 use portcullis_model::{Alert, AlertRule};
 
-use crate::detector::once;
 use crate::event::{Activity, ActivityKind, grant};
+use crate::rule::once;
 
 /// Detects emergency access. Every use raises an alert, because each must be reviewed.
 #[derive(Debug)]

@@ -2,9 +2,9 @@ use std::time::Duration;
 
 use portcullis_model::{Alert, AlertRule, Subject, Timestamp};
 
-use crate::detector::once;
 use crate::event::Activity;
 use crate::lru::LruMap;
+use crate::rule::once;
 
 /// The number of subjects whose last activity is tracked. Each takes only a timestamp.
 const SUBJECTS_MAX: usize = 100_000;

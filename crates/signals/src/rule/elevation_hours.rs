@@ -1,7 +1,7 @@
 use portcullis_model::{Alert, AlertRule, Schedule};
 
-use crate::detector::once;
 use crate::event::{Activity, ActivityKind, grant};
+use crate::rule::once;
 
 /// Detects elevated access that starts outside working hours.
 #[derive(Debug)]

@@ -1,7 +1,6 @@
 use portcullis_model::{Alert, AlertRule};
 
-use super::{SUBJECTS_MAX, Who};
-use crate::detector::often;
+use super::{SUBJECTS_MAX, Who, often};
 use crate::event::{Activity, ActivityKind};
 use crate::limit::{Count, Limit};
 use crate::lru::LruMap;

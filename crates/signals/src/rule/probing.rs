@@ -2,8 +2,7 @@ use std::collections::VecDeque;
 
 use portcullis_model::{Alert, AlertRule, Object, Timestamp};
 
-use super::{SUBJECTS_MAX, Who};
-use crate::detector::often;
+use super::{SUBJECTS_MAX, Who, often};
 use crate::event::Denial;
 use crate::limit::Limit;
 use crate::lru::LruMap;

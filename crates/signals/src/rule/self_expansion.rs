@@ -1,7 +1,7 @@
 use portcullis_model::{Alert, AlertRule};
 
-use crate::detector::once;
 use crate::event::{Activity, ActivityKind};
+use crate::rule::once;
 
 /// Detects a subject expanding its own access: through a grant, a permission added to one of its roles, or a group that
 /// has grants. Access obtained through a request is excluded.

@@ -164,9 +164,9 @@ impl Incoming {
             batch.put(key, value);
             last = Some(key);
         }
-        self.points.fail(Point::SnapshotReceiveBeforePiece)?;
+        self.points.fail(Point::SnapshotReceiveBeforeChunk)?;
         self.db.write(batch)?;
-        self.points.fail(Point::SnapshotReceivePiece)?;
+        self.points.fail(Point::SnapshotReceiveChunk)?;
         self.last_key = last.cloned();
         Ok(())
     }

@@ -22,13 +22,13 @@ fn secret() -> Secrets {
 
 /// Reads a request, writes the response, and returns the request.
 async fn serve(mut stream: impl AsyncRead + AsyncWrite + Unpin, answer: &str) -> String {
-    let mut asked = Vec::new();
-    while !asked.ends_with(b"{\"a\":1}") {
-        assert!(stream.read_buf(&mut asked).await.unwrap() > 0, "the request ends early");
+    let mut received = Vec::new();
+    while !received.ends_with(b"{\"a\":1}") {
+        assert!(stream.read_buf(&mut received).await.unwrap() > 0, "the request ends early");
     }
     stream.write_all(answer.as_bytes()).await.unwrap();
     stream.flush().await.unwrap();
-    String::from_utf8(asked).unwrap()
+    String::from_utf8(received).unwrap()
 }
 
 /// Starts a loopback endpoint that serves one request, and returns its URL.
@@ -40,21 +40,21 @@ async fn endpoint(answer: &'static str) -> (WebhookUrl, JoinHandle<String>) {
 
 #[tokio::test]
 async fn a_text_is_published_unchanged() {
-    let (url, asked) = endpoint(TAKEN).await;
+    let (url, received) = endpoint(TAKEN).await;
     sender(&["127.0.0.0/8"]).publish(&url, "{\"a\":1}".to_owned()).await.unwrap();
-    let asked = asked.await.unwrap();
-    assert!(asked.starts_with("POST /hook?a=b HTTP/1.1\r\n"), "{asked}");
-    assert!(asked.contains("\r\ncontent-type: text/plain; charset=utf-8\r\n"), "{asked}");
-    assert!(!asked.contains("webhook-"), "{asked}");
+    let received = received.await.unwrap();
+    assert!(received.starts_with("POST /hook?a=b HTTP/1.1\r\n"), "{received}");
+    assert!(received.contains("\r\ncontent-type: text/plain; charset=utf-8\r\n"), "{received}");
+    assert!(!received.contains("webhook-"), "{received}");
 }
 
 #[tokio::test]
 async fn an_event_is_sent_whole_and_signed() {
-    let (url, asked) = endpoint(TAKEN).await;
+    let (url, received) = endpoint(TAKEN).await;
     sender(&["127.0.0.0/8"]).send(&url, message(), &secret()).await.unwrap();
-    let asked = asked.await.unwrap();
+    let received = received.await.unwrap();
     let signature = secret().sign("c-7-0", 1_800_000_000, b"{\"a\":1}");
-    assert!(asked.starts_with("POST /hook?a=b HTTP/1.1\r\n"), "{asked}");
+    assert!(received.starts_with("POST /hook?a=b HTTP/1.1\r\n"), "{received}");
     for line in [
         "content-type: application/cloudevents+json",
         "content-length: 7",
@@ -62,7 +62,7 @@ async fn an_event_is_sent_whole_and_signed() {
         "webhook-timestamp: 1800000000",
         &format!("webhook-signature: {signature}"),
     ] {
-        assert!(asked.contains(&format!("\r\n{line}\r\n")), "`{line}` is not in {asked}");
+        assert!(received.contains(&format!("\r\n{line}\r\n")), "`{line}` is not in {received}");
     }
 }
 
@@ -74,19 +74,19 @@ async fn only_2xx_succeeds_and_no_redirect_is_followed() {
         ("HTTP/1.1 410 Gone\r\n\r\n", Some(410)),
         ("HTTP/1.1 503 Service Unavailable\r\n\r\n", Some(503)),
     ] {
-        let (url, asked) = endpoint(answer).await;
+        let (url, received) = endpoint(answer).await;
         let status = match sender(&["127.0.0.0/8"]).send(&url, message(), &secret()).await {
             Ok(_) => None,
             Err(SendError::Status(reply)) => Some(reply.status.as_u16()),
             Err(other) => panic!("{other:?}"),
         };
         assert_eq!(status, expected);
-        asked.await.unwrap();
+        received.await.unwrap();
     }
-    let (url, asked) = endpoint("this is no HTTP\r\n\r\n").await;
+    let (url, received) = endpoint("this is no HTTP\r\n\r\n").await;
     let refused = sender(&["127.0.0.0/8"]).send(&url, message(), &secret()).await.unwrap_err();
     assert!(matches!(refused, SendError::Ended(_)), "{refused:?}");
-    asked.await.unwrap();
+    received.await.unwrap();
 }
 
 #[tokio::test]
@@ -166,10 +166,10 @@ async fn the_server_certificate_is_verified() {
 
 #[tokio::test]
 async fn a_url_with_a_query_needs_no_path() {
-    let (url, asked) = endpoint(TAKEN).await;
+    let (url, received) = endpoint(TAKEN).await;
     let url = url.as_str().replace("/hook", "").parse().unwrap();
     sender(&["127.0.0.0/8"]).send(&url, message(), &secret()).await.unwrap();
-    assert!(asked.await.unwrap().starts_with("POST /?a=b HTTP/1.1\r\n"));
+    assert!(received.await.unwrap().starts_with("POST /?a=b HTTP/1.1\r\n"));
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use portcullis_model::{Context, GroupId, Object, Revision, Subject, Token, Tuple, Value};
 use prost_types::value::Kind;
-use prost_types::{ListValue, Struct, Value as Said};
+use prost_types::{ListValue, Struct, Value as ProtoValue};
 
 use super::v1;
 use crate::from_model::wire_timestamp;
@@ -62,10 +62,10 @@ pub fn struct_of(context: &Context) -> Struct {
 
 /// Converts named values to a protobuf `Struct`, without the size limit of a context.
 pub fn struct_of_fields(fields: &BTreeMap<Arc<str>, Value>) -> Struct {
-    Struct { fields: fields.iter().map(|(name, value)| (name.to_string(), said(value))).collect() }
+    Struct { fields: fields.iter().map(|(name, value)| (name.to_string(), proto_value(value))).collect() }
 }
 
-fn said(value: &Value) -> Said {
+fn proto_value(value: &Value) -> ProtoValue {
     let kind = match value {
         Value::Null => Kind::NullValue(0),
         Value::Bool(value) => Kind::BoolValue(*value),
@@ -78,12 +78,12 @@ fn said(value: &Value) -> Said {
         Value::Uint(value) => Kind::NumberValue(*value as f64),
         Value::Double(value) => Kind::NumberValue(value.get()),
         Value::Text(value) => Kind::StringValue(value.to_string()),
-        Value::List(values) => Kind::ListValue(ListValue { values: values.iter().map(said).collect() }),
+        Value::List(values) => Kind::ListValue(ListValue { values: values.iter().map(proto_value).collect() }),
         Value::Map(values) => Kind::StructValue(Struct {
-            fields: values.iter().map(|(name, value)| (name.to_string(), said(value))).collect(),
+            fields: values.iter().map(|(name, value)| (name.to_string(), proto_value(value))).collect(),
         }),
     };
-    Said { kind: Some(kind) }
+    ProtoValue { kind: Some(kind) }
 }
 
 /// Lists the missing caveat parameters of a conditional result. Returns `None` if there are none.

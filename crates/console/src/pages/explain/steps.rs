@@ -2,6 +2,7 @@
 //!
 //! The API gives the steps as sentences, in which names never contain spaces. A sentence of an unknown form becomes a note.
 
+use portcullis_model::PARENT;
 use portcullis_wire::v1::{self, Decision};
 
 /// A vertex of the graph, and the edge that leads to it.
@@ -50,9 +51,8 @@ pub(super) fn tree(item: &v1::CheckItem, decision: Decision, steps: &[String]) -
             holder.children = members(&steps);
         }
         let parents = texts().filter_map(|text| pair(text, " is the parent of "));
-        root.children.push(
-            parents.fold(found, |below, (parent, _)| Vertex { children: vec![below], ..vertex("parent", parent) }),
-        );
+        root.children
+            .push(parents.fold(found, |below, (parent, _)| Vertex { children: vec![below], ..vertex(PARENT, parent) }));
     }
     root.children.splice(0..0, texts().filter_map(blocker));
     root.effect = match decision {

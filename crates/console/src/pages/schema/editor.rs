@@ -24,7 +24,7 @@ pub(super) fn findings(text: &str, compiled: &Result<Schema, Problems>) -> Vec<F
         Ok(schema) => lint(schema)
             .iter()
             .take(WARNINGS_MAX)
-            .map(|one| finding(false, one.place.span(), one.place.line_and_column(text).0, one.to_string()))
+            .map(|one| finding(false, one.location.span(), one.location.line_and_column(text).0, one.to_string()))
             .collect(),
         Err(problems) => {
             problems.iter().map(|one| finding(true, one.span.clone(), one.line, one.kind.to_string())).collect()

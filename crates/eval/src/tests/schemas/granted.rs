@@ -15,9 +15,9 @@ fn grants() -> impl Strategy<Value = Vec<Fact>> {
     let scopes = ["folder:0", "folder:1", "document:0", "document:1"];
     let one = (prop::sample::select(subjects.to_vec()), prop::sample::select(scopes.to_vec()));
     prop::collection::vec(one, 1..6).prop_map(|rows| {
-        let row = |(nth, (subject, scope)): (usize, (&str, &str))| {
+        let row = |(index, (subject, scope)): (usize, (&str, &str))| {
             Fact::Grant(Box::new(
-                grant([&format!("g{nth}"), subject, "reader", scope], None, GrantState::Active).unwrap(),
+                grant([&format!("g{index}"), subject, "reader", scope], None, GrantState::Active).unwrap(),
             ))
         };
         rows.into_iter().enumerate().map(row).collect()
@@ -28,8 +28,8 @@ fn grants() -> impl Strategy<Value = Vec<Fact>> {
 #[test]
 fn granted_agrees_with_the_oracle() {
     let counts = Counts::default();
-    let worlds = (schema_with_grants(), prop::collection::btree_set(tuple(), 20..40), grants());
-    let tested = runner(300).run(&worlds, |(schema, tuples, grants)| {
+    let fixtures = (schema_with_grants(), prop::collection::btree_set(tuple(), 20..40), grants());
+    let tested = runner(300).run(&fixtures, |(schema, tuples, grants)| {
         let schema = compile(&schema).unwrap();
         let mut facts =
             vec![Fact::Schema(schema.clone()), Fact::Role(role("reader", &["document#view", "folder#view"]).unwrap())];
@@ -56,8 +56,8 @@ fn granted_agrees_with_the_oracle() {
                 trace(&memory, query, Some(CLOCK), &budget).unwrap().outcome,
             ];
             prop_assert_eq!(outcomes.map(|outcome| outcome.bounds.decided()), [Some(expected); 3], "{:?}", query);
-            let held = permissions(&memory, subject, resource, Some(CLOCK), &budget).unwrap().permissions;
-            prop_assert_eq!(held.iter().any(|(name, _)| name == permission), expected);
+            let effective = permissions(&memory, subject, resource, Some(CLOCK), &budget).unwrap().permissions;
+            prop_assert_eq!(effective.iter().any(|(name, _)| name == permission), expected);
             prop_assert!(expected || !without, "a grant removed access");
             let bounds = check(&pending, query, Some(CLOCK), &budget).unwrap().bounds;
             prop_assert_eq!((bounds.lower, bounds.upper), (without, expected), "{:?}", query);

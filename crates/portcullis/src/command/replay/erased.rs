@@ -111,6 +111,6 @@ impl Replay {
             *text = relationship.to_string();
         }
         let renamed = LoggedDecision { number: made.number, time: made.time.clone(), recorded };
-        Ok(self.ask(renamed.recorded.moment(), vec![renamed]).await?.pop().map(|(_, came)| came))
+        Ok(self.ask(renamed.recorded.replay_point(), vec![renamed]).await?.pop().map(|(_, came)| came))
     }
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use portcullis_lease::Reading;
 
-use crate::direct::GatewayState;
+use crate::direct::DirectAckState;
 use crate::message::Message;
 use crate::node::{Entry, EntryKind, Node};
 use crate::slice::Slice;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct World {
+pub(crate) struct ModelState {
     /// Shared with other states, and copied on write.
     pub(crate) nodes: Vec<Arc<Node>>,
     pub(crate) wire: BTreeSet<Message>,
@@ -23,7 +23,7 @@ pub(crate) struct World {
     /// The index of the directly acknowledged write, whether or not it is declared visible.
     pub(crate) answered: u64,
     /// The write that awaits direct acknowledgement, and whether any has been listed.
-    pub(crate) took: Option<GatewayState>,
+    pub(crate) took: Option<DirectAckState>,
     pub(crate) has_listed: bool,
     pub(crate) writes: usize,
     /// The number of configuration changes proposed.
@@ -64,7 +64,7 @@ pub(crate) enum Violation {
 pub(crate) const NOW: Reading =
     Reading { boot: Duration::from_secs(4), raw: Duration::from_secs(4), monotonic: Duration::from_secs(4) };
 
-impl World {
+impl ModelState {
     pub(crate) fn new(slice: &Slice) -> Self {
         Self {
             nodes: (0..slice.nodes()).map(|id| Arc::new(Node::new(id))).collect(),

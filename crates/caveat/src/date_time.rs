@@ -6,7 +6,7 @@ use crate::span::Span;
 
 /// A timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Moment {
+pub(crate) struct DateTime {
     /// Seconds since 1970-01-01 UTC.
     seconds: i64,
     nanos: u32,
@@ -41,7 +41,7 @@ const SECONDS_MIN: i64 = -62_135_596_800;
 /// 9999-12-31T23:59:59Z.
 const SECONDS_MAX: i64 = 253_402_300_799;
 
-impl Moment {
+impl DateTime {
     /// The start of year 1.
     pub(crate) const FIRST: Self = Self { seconds: SECONDS_MIN, nanos: 0 };
 
@@ -116,7 +116,7 @@ impl Moment {
     }
 }
 
-impl std::fmt::Display for Moment {
+impl std::fmt::Display for DateTime {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Reading { year, month, day, hour, minute, second, nanos, .. } = self.read(0);
         write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}")?;
@@ -190,9 +190,9 @@ mod tests {
     #[test]
     fn timestamps_round_trip() {
         for text in ["0001-01-01T00:00:00Z", "1969-12-31T23:59:59.5Z", "2024-02-29T12:00:00Z", "9999-12-31T23:59:59Z"] {
-            assert_eq!(Moment::parse(text).unwrap().to_string(), text);
+            assert_eq!(DateTime::parse(text).unwrap().to_string(), text);
         }
-        let zoned = Moment::parse("2026-12-01T01:00:00.123456789123+02:30").unwrap();
+        let zoned = DateTime::parse("2026-12-01T01:00:00.123456789123+02:30").unwrap();
         assert_eq!(zoned.to_string(), "2026-11-30T22:30:00.123456789Z");
         for bad in [
             "",
@@ -211,16 +211,16 @@ mod tests {
             "é026-12-01T09:00:00Z",
             "2026-12-0éT09:00:00Z",
         ] {
-            assert_eq!(Moment::parse(bad), None, "{bad}");
+            assert_eq!(DateTime::parse(bad), None, "{bad}");
         }
     }
 
     #[test]
     fn consecutive_days_have_consecutive_dates() {
-        let mut before = Moment::from_seconds(SECONDS_MIN).unwrap().read(0);
+        let mut before = DateTime::from_seconds(SECONDS_MIN).unwrap().read(0);
         assert_eq!((before.day_of_year, before.day_of_week), (0, 1));
         for seconds in (SECONDS_MIN + DAY_SECONDS..=SECONDS_MAX).step_by(usize::try_from(DAY_SECONDS).unwrap()) {
-            let day = Moment::from_seconds(seconds).unwrap().read(0);
+            let day = DateTime::from_seconds(seconds).unwrap().read(0);
             assert_eq!(days(day.year, day.month, day.day) * DAY_SECONDS, seconds);
             assert_eq!(day.day_of_week, (before.day_of_week + 1) % 7);
             let new_year = day.day_of_year == 0;
@@ -234,13 +234,14 @@ mod tests {
     #[test]
     fn timestamp_and_duration_arithmetic() {
         let (early, late) =
-            (Moment::parse("1969-12-31T23:59:59.75Z").unwrap(), Moment::parse("1970-01-01T00:00:01.5Z").unwrap());
+            (DateTime::parse("1969-12-31T23:59:59.75Z").unwrap(), DateTime::parse("1970-01-01T00:00:01.5Z").unwrap());
         let span = late.since(early).unwrap();
         assert_eq!(span, Span::parse("1.75s").unwrap());
         assert_eq!(early.plus(span), Some(late));
         assert_eq!(late.plus(span.negated().unwrap()), Some(early));
-        assert_eq!(Moment::parse("9999-12-31T23:59:59Z").unwrap().plus(Span::parse("1s").unwrap()), None);
-        let (first, last) = (Moment::from_seconds(SECONDS_MIN).unwrap(), Moment::from_seconds(SECONDS_MAX).unwrap());
+        assert_eq!(DateTime::parse("9999-12-31T23:59:59Z").unwrap().plus(Span::parse("1s").unwrap()), None);
+        let (first, last) =
+            (DateTime::from_seconds(SECONDS_MIN).unwrap(), DateTime::from_seconds(SECONDS_MAX).unwrap());
         assert_eq!(last.since(first), None);
     }
 

@@ -1,13 +1,13 @@
-//! Direct acknowledgement (R5b): when the gateway, which is the node that received a write, may acknowledge it without
+//! Direct acknowledgement (R5b): when the forwarder, which is the node that received a write, may acknowledge it without
 //! waiting to hear that the entry is visible, or to hear from the leader that it is committed.
 //!
 //! **Which holders could miss the entry.** Any holder that could still serve a read without the entry either had a live
 //! session at the leader after the append, or has been granted a lease since. A lease of the second kind is unusable
-//! until its holder has the entry. So the gateway waits for the sessions that the leader lists. It never stops waiting
+//! until its holder has the entry. So the forwarder waits for the sessions that the leader lists. It never stops waiting
 //! for one because its lease should have expired: the holder may have renewed the lease, which keeps the old barrier.
-//! If the gateway cannot get the acknowledgements, it waits until the entry is visible.
+//! If the forwarder cannot get the acknowledgements, it waits until the entry is visible.
 //!
-//! **Whether the entry is committed.** Voters report what they have on disk ([`Stored`]), and the gateway counts as the
+//! **Whether the entry is committed.** Voters report what they have on disk ([`Stored`]), and the forwarder counts as the
 //! leader would. An entry of epoch e is committed once a majority of the voters (of both sets, in a joint membership)
 //! has received it or a later entry of e from the leader of e and written it to disk. This holds whether or not that
 //! leader knows it or is still the leader, because it depends only on the order of those voters' actions: each
@@ -41,7 +41,7 @@ use crate::holder::Registered;
 use crate::log::{Epoch, Position};
 use crate::round::is_majority;
 
-/// The listing that the leader sends to the gateway after it has appended an entry.
+/// The listing that the leader sends to the forwarder after it has appended an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Listed {
     /// The entry.
@@ -66,14 +66,15 @@ impl Stored {
     /// are on its disk. Returns `None` if `last` is from an older epoch, or if the node's vote named no leader at the
     /// time.
     pub fn new(node: u64, leader: Option<Epoch>, last: Position, faults: Faults) -> Option<Self> {
+        // An entry relayed by a later leader can still be overwritten although a majority stores it (Raft, figure 8).
         let is_own = leader == Some(last.epoch) || leader.is_some() && faults.has(Fault::StoredFromAnybody);
         (is_own && last.index > 0).then_some(Self { node, entry: last })
     }
 }
 
-/// The gateway's state for one write.
+/// The forwarder's state for one write.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Gateway {
+pub struct DirectAck {
     entry: Position,
     /// The listed sessions that have not acknowledged the entry.
     lacking: BTreeSet<(u64, u64)>,
@@ -84,7 +85,7 @@ pub struct Gateway {
     faults: Faults,
 }
 
-impl Gateway {
+impl DirectAck {
     /// Starts from the leader's listing. The caller must replay any reports that arrived before it.
     pub fn new(listed: Listed) -> Self {
         let Listed { entry, sessions, voters } = listed;
@@ -115,6 +116,7 @@ impl Gateway {
         if !is_of_epoch || entry.index < self.entry.index {
             return;
         }
+        // Learners are recorded too; `is_majority` ignores them.
         self.stored_by.insert(node);
         let by_all = |voters: &BTreeSet<u64>| self.stored_by.len() * 2 > voters.len();
         self.is_committed |= if self.faults.has(Fault::LearnersCount) {
@@ -132,6 +134,8 @@ impl Gateway {
 
     /// Returns whether the write may be acknowledged, because no read that begins from now on can miss the entry.
     pub fn may_answer(&self) -> bool {
+        // The commit makes the write survive a change of leader, and the registrations make every holder's reads see
+        // it.
         self.is_committed && self.lacking.is_empty()
     }
 
@@ -150,14 +154,14 @@ impl Gateway {
 mod tests {
     use super::*;
 
-    /// A gateway for entry 2.5, which incarnation 7 of nodes 1 and 3 must acknowledge.
-    fn gateway() -> Gateway {
-        gateway_of(&[(1, 7), (3, 7)], &[&[1, 2, 3]])
+    /// A forwarder for entry 2.5, which incarnation 7 of nodes 1 and 3 must acknowledge.
+    fn direct_ack() -> DirectAck {
+        direct_ack_of(&[(1, 7), (3, 7)], &[&[1, 2, 3]])
     }
 
-    fn gateway_of(sessions: &[(u64, u64)], voters: &[&[u64]]) -> Gateway {
+    fn direct_ack_of(sessions: &[(u64, u64)], voters: &[&[u64]]) -> DirectAck {
         let voters = voters.iter().map(|set| set.iter().copied().collect()).collect();
-        Gateway::new(Listed { entry: Position::new(2, 5), sessions: sessions.iter().copied().collect(), voters })
+        DirectAck::new(Listed { entry: Position::new(2, 5), sessions: sessions.iter().copied().collect(), voters })
     }
 
     fn stored(node: u64, entry: Position) -> Stored {
@@ -170,69 +174,69 @@ mod tests {
 
     #[test]
     fn r5b_a_write_is_acknowledged_once_committed_and_registered_by_all_listed() {
-        let mut gateway = gateway();
-        gateway.registered(registered(1, 7, Position::new(2, 5)));
-        gateway.committed(Position::new(2, 6));
-        assert!(!gateway.may_answer());
-        assert_eq!(gateway.lacking().collect::<Vec<_>>(), [(3, 7)]);
-        gateway.registered(registered(3, 7, Position::new(2, 9)));
-        assert!(gateway.may_answer());
+        let mut direct_ack = direct_ack();
+        direct_ack.registered(registered(1, 7, Position::new(2, 5)));
+        direct_ack.committed(Position::new(2, 6));
+        assert!(!direct_ack.may_answer());
+        assert_eq!(direct_ack.lacking().collect::<Vec<_>>(), [(3, 7)]);
+        direct_ack.registered(registered(3, 7, Position::new(2, 9)));
+        assert!(direct_ack.may_answer());
     }
 
     #[test]
     fn r5b_an_uncommitted_write_is_not_acknowledged() {
-        let mut gateway = gateway_of(&[], &[&[1, 2, 3]]);
-        assert!(!gateway.may_answer());
-        gateway.committed(Position::new(2, 4));
-        assert!(!gateway.may_answer());
-        gateway.committed(Position::new(3, 5));
-        assert!(!gateway.may_answer(), "another leader's entry may lie there");
-        gateway.committed(Position::new(2, 5));
-        assert!(gateway.may_answer());
+        let mut direct_ack = direct_ack_of(&[], &[&[1, 2, 3]]);
+        assert!(!direct_ack.may_answer());
+        direct_ack.committed(Position::new(2, 4));
+        assert!(!direct_ack.may_answer());
+        direct_ack.committed(Position::new(3, 5));
+        assert!(!direct_ack.may_answer(), "another leader's entry may lie there");
+        direct_ack.committed(Position::new(2, 5));
+        assert!(direct_ack.may_answer());
     }
 
     #[test]
     fn r5b_registrations_are_compared_by_epoch_and_index() {
-        let mut gateway = gateway();
-        gateway.committed(Position::new(2, 5));
-        gateway.registered(registered(1, 7, Position::new(1, 9)));
-        gateway.registered(registered(3, 7, Position::new(2, 4)));
-        assert_eq!(gateway.lacking().count(), 2);
-        gateway.registered(registered(1, 7, Position::new(3, 6)));
-        assert_eq!(gateway.lacking().count(), 1);
+        let mut direct_ack = direct_ack();
+        direct_ack.committed(Position::new(2, 5));
+        direct_ack.registered(registered(1, 7, Position::new(1, 9)));
+        direct_ack.registered(registered(3, 7, Position::new(2, 4)));
+        assert_eq!(direct_ack.lacking().count(), 2);
+        direct_ack.registered(registered(1, 7, Position::new(3, 6)));
+        assert_eq!(direct_ack.lacking().count(), 1);
     }
 
     #[test]
     fn r5b_a_registration_by_another_incarnation_is_ignored() {
-        let mut gateway = gateway();
-        gateway.registered(registered(1, 8, Position::new(2, 5)));
-        assert_eq!(gateway.lacking().count(), 2);
+        let mut direct_ack = direct_ack();
+        direct_ack.registered(registered(1, 8, Position::new(2, 5)));
+        assert_eq!(direct_ack.lacking().count(), 2);
     }
 
     #[test]
     fn r5b_a_majority_that_has_the_entry_from_its_leader_commits_it() {
-        let mut gateway = gateway_of(&[], &[&[1, 2, 3]]);
-        gateway.stored(stored(1, Position::new(2, 5)));
-        gateway.stored(stored(1, Position::new(2, 6)));
-        assert!(!gateway.may_answer(), "one voter counts once");
-        gateway.stored(stored(2, Position::new(2, 4)));
-        gateway.stored(stored(2, Position::new(3, 5)));
-        gateway.stored(stored(3, Position::new(1, 9)));
-        assert!(!gateway.may_answer(), "an earlier entry, and entries of other leaders, prove nothing");
-        gateway.stored(stored(4, Position::new(2, 5)));
-        assert!(!gateway.may_answer(), "node 4 does not vote");
-        gateway.stored(stored(3, Position::new(2, 7)));
-        assert!(gateway.may_answer());
+        let mut direct_ack = direct_ack_of(&[], &[&[1, 2, 3]]);
+        direct_ack.stored(stored(1, Position::new(2, 5)));
+        direct_ack.stored(stored(1, Position::new(2, 6)));
+        assert!(!direct_ack.may_answer(), "one voter counts once");
+        direct_ack.stored(stored(2, Position::new(2, 4)));
+        direct_ack.stored(stored(2, Position::new(3, 5)));
+        direct_ack.stored(stored(3, Position::new(1, 9)));
+        assert!(!direct_ack.may_answer(), "an earlier entry, and entries of other leaders, prove nothing");
+        direct_ack.stored(stored(4, Position::new(2, 5)));
+        assert!(!direct_ack.may_answer(), "node 4 does not vote");
+        direct_ack.stored(stored(3, Position::new(2, 7)));
+        assert!(direct_ack.may_answer());
     }
 
     #[test]
     fn r5b_a_joint_membership_needs_a_majority_of_both_sets() {
-        let mut gateway = gateway_of(&[], &[&[1, 2, 3], &[3, 4, 5]]);
-        (1..=3).for_each(|node| gateway.stored(stored(node, Position::new(2, 5))));
-        assert!(!gateway.may_answer());
-        gateway.stored(stored(5, Position::new(2, 5)));
-        assert!(gateway.may_answer());
-        let mut nobody = gateway_of(&[], &[]);
+        let mut direct_ack = direct_ack_of(&[], &[&[1, 2, 3], &[3, 4, 5]]);
+        (1..=3).for_each(|node| direct_ack.stored(stored(node, Position::new(2, 5))));
+        assert!(!direct_ack.may_answer());
+        direct_ack.stored(stored(5, Position::new(2, 5)));
+        assert!(direct_ack.may_answer());
+        let mut nobody = direct_ack_of(&[], &[]);
         nobody.stored(stored(1, Position::new(2, 5)));
         assert!(!nobody.may_answer());
     }
