@@ -51,7 +51,15 @@ const USES: &[(&str, &[&str])] = &[
     ("portcullis-client", &["portcullis-wire", "portcullis-model"]),
     ("portcullis-broker", &["portcullis-client", "portcullis-input", "portcullis-http-client"]),
     ("portcullis-checker", &["portcullis-client"]),
-    ("portcullis", &["portcullis-server", "portcullis-client", "portcullis-broker", "portcullis-checker"]),
+    ("portcullis-cli", &["portcullis-client", "portcullis-input", "portcullis-backup"]),
+    (
+        "portcullis-settings",
+        &["portcullis-node", "portcullis-identity", "portcullis-pki", "portcullis-signals", "portcullis-backup"],
+    ),
+    ("portcullis-bootstrap", &["portcullis-settings", "portcullis-server"]),
+    ("portcullis-dev", &["portcullis-cli", "portcullis-settings"]),
+    ("portcullis-benchmark", &["portcullis-dev", "portcullis-server"]),
+    ("portcullis", &["portcullis-bootstrap", "portcullis-benchmark", "portcullis-broker", "portcullis-checker"]),
     ("portcullis-example", &["portcullis-client"]),
     ("xtask", &[]),
     // Black-box tests use only the client. The simulation runs the node in its own process.

@@ -4,19 +4,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use portcullis_cli::Global;
+use portcullis_cli::values::{self, duration};
+use portcullis_dev::demo;
 use portcullis_model::{
     Label, Object, PermissionPattern, RoleId, Subject, Timestamp, Tuple, TupleError, TupleFilter, TypeName,
 };
 
-use crate::bench;
 use crate::command::{
     access_review, audit, cluster, deactivation, entitlement, external, grants, held, key, lock, offboard,
     relationship, report, request, risk, role, route, schema, scim, sod, tenant, transmitter, webhook, who,
 };
-use crate::demo;
-use crate::dev;
-use crate::settings;
-pub(crate) use crate::values::duration;
 
 /// A strongly consistent, distributed authorization store.
 #[derive(Debug, Parser)]
@@ -26,78 +24,6 @@ pub(crate) struct Cli {
     pub global: Global,
     #[command(subcommand)]
     pub command: Command,
-}
-
-/// Options shared by all client commands.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct Global {
-    /// Node addresses, nearest first.
-    #[arg(
-        long,
-        global = true,
-        env = "PORTCULLIS_ENDPOINT",
-        value_name = "HOST:PORT,...",
-        value_delimiter = ',',
-        default_value = "127.0.0.1:8620"
-    )]
-    pub endpoint: Vec<String>,
-    /// Tenant to operate on. If it is not given, the API key's default tenant takes the place of `default`.
-    #[arg(long, global = true, env = "PORTCULLIS_TENANT", value_name = "TENANT", default_value = "default")]
-    pub tenant: String,
-    /// Whether the tenant was given on the command line.
-    #[arg(skip)]
-    pub has_tenant_flag: bool,
-    /// Output format.
-    #[arg(long, short, global = true, value_name = "FORMAT", default_value = "table")]
-    pub output: Output,
-    /// Timeout for the command. If it is not given, a revocation or other removal is repeated for up to 20s.
-    #[arg(long, global = true, value_name = "DURATION", default_value = "5s", value_parser = duration)]
-    pub timeout: Duration,
-    /// Whether the timeout was given on the command line.
-    #[arg(skip)]
-    pub has_timeout_flag: bool,
-    /// CA certificates (PEM) for verifying nodes, such as `tls/ca.crt` in a node's data folder. Enables TLS.
-    #[arg(long, global = true, value_name = "FILE", env = "PORTCULLIS_CA_FILE")]
-    pub ca_file: Option<PathBuf>,
-    /// Name to verify in the nodes' certificates instead of the endpoint's host, as behind a load balancer or a forwarded
-    /// port.
-    #[arg(long, global = true, value_name = "NAME", env = "PORTCULLIS_TLS_SERVER_NAME")]
-    pub tls_server_name: Option<String>,
-    /// File containing the API key. Alternatively, set `PORTCULLIS_API_KEY` to the key itself.
-    #[arg(long, global = true, value_name = "FILE", env = "PORTCULLIS_API_KEY_FILE")]
-    pub api_key_file: Option<PathBuf>,
-    /// Client certificate (PEM).
-    #[arg(
-        long,
-        global = true,
-        value_name = "FILE",
-        env = "PORTCULLIS_CERTIFICATE_FILE",
-        requires = "certificate_key_file"
-    )]
-    pub certificate_file: Option<PathBuf>,
-    /// Private key of the client certificate (PEM).
-    #[arg(
-        long,
-        global = true,
-        value_name = "FILE",
-        env = "PORTCULLIS_CERTIFICATE_KEY_FILE",
-        requires = "certificate_file"
-    )]
-    pub certificate_key_file: Option<PathBuf>,
-    /// Subject to act on behalf of or, on a listener without authentication, to run as.
-    #[arg(long = "as", global = true, value_name = "SUBJECT", env = "PORTCULLIS_AS")]
-    pub run_as: Option<Subject>,
-}
-
-/// How results are printed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Output {
-    /// Human-readable text.
-    Table,
-    /// One JSON document, or one per line for lists.
-    Json,
-    /// Comma-separated values for lists; other results are printed as with `table`.
-    Csv,
 }
 
 /// Options shared by all write commands.
@@ -110,7 +36,7 @@ pub(crate) struct Write {
     #[arg(long, value_name = "KEY")]
     pub idempotency_key: Option<String>,
     /// Metadata delivered to watchers with the change: a JSON object, or `@FILE`.
-    #[arg(long, value_name = "JSON", value_parser = crate::values::json)]
+    #[arg(long, value_name = "JSON", value_parser = values::json)]
     pub metadata: Option<String>,
     /// Acknowledgement level to wait for.
     #[arg(long, value_name = "WHEN", default_value = "everywhere")]
@@ -133,9 +59,9 @@ pub(crate) enum Command {
     /// Show revocations on a temporary cluster: they take effect on every node, even while nodes fail.
     Demo(demo::Flags),
     /// Run a local cluster for development; Ctrl-C stops it.
-    Dev(dev::Flags),
+    Dev(portcullis_dev::Flags),
     /// Run a node.
-    Serve(settings::Flags),
+    Serve(portcullis_settings::Flags),
     /// Manage the cluster.
     #[command(subcommand)]
     Cluster(cluster::Command),
@@ -249,7 +175,7 @@ pub(crate) enum Command {
         files: Vec<PathBuf>,
     },
     /// Benchmark a running cluster against a baseline measured in the same run.
-    Bench(bench::Flags),
+    Bench(portcullis_benchmark::Flags),
     /// Test revocations on a running cluster while you inject faults. Exit status: 0 no stale answer, 1 a stale answer, 2 too
     /// little was observed.
     Verify(crate::command::verify::Flags),
@@ -257,7 +183,7 @@ pub(crate) enum Command {
     #[command(hide = true)]
     EmptyService,
     /// Print the effective settings of `serve` and the source of each; fails on values that `serve` refuses.
-    Config(settings::Flags),
+    Config(portcullis_settings::Flags),
     /// Print a shell completion script: `portcullis completion bash > /etc/bash_completion.d/portcullis`.
     Completion {
         /// Shell to generate the script for.
@@ -306,10 +232,10 @@ pub(crate) struct Grant {
     )]
     pub duration: Option<Duration>,
     /// Expiry time.
-    #[arg(long, value_name = "TIME", value_parser = crate::values::time)]
+    #[arg(long, value_name = "TIME", value_parser = values::time)]
     pub until: Option<Timestamp>,
     /// Start time.
-    #[arg(long, value_name = "TIME", value_parser = crate::values::time)]
+    #[arg(long, value_name = "TIME", value_parser = values::time)]
     pub from: Option<Timestamp>,
     /// Id of the grant; generated by default.
     #[arg(long, value_name = "ID")]
@@ -365,7 +291,7 @@ pub(crate) struct Check {
     /// Resource, such as `document:plan`.
     pub resource: Object,
     /// Caveat context, such as `{"ip": "10.0.0.1"}`, or `@FILE`.
-    #[arg(long, value_name = "JSON", value_parser = crate::values::json)]
+    #[arg(long, value_name = "JSON", value_parser = values::json)]
     pub context: Option<String>,
     /// Relationship that holds for this call only, such as `group:eng#member@user:alice`; repeatable.
     #[arg(long, value_name = "RELATIONSHIP")]
@@ -461,7 +387,7 @@ pub(crate) enum Lookup {
         /// Resource, such as `document:plan`.
         resource: Object,
         /// Caveat context, such as `{"ip": "10.0.0.1"}`, or `@FILE`.
-        #[arg(long, value_name = "JSON", value_parser = crate::values::json)]
+        #[arg(long, value_name = "JSON", value_parser = values::json)]
         context: Option<String>,
         /// Relationship that holds for this call only, such as `group:eng#member@user:alice`; repeatable.
         #[arg(long, value_name = "RELATIONSHIP")]
@@ -475,13 +401,13 @@ pub(crate) enum Lookup {
 #[derive(Args, Debug)]
 pub(crate) struct LookupOptions {
     /// Caveat context, such as `{"ip": "10.0.0.1"}`, or `@FILE`.
-    #[arg(long, value_name = "JSON", value_parser = crate::values::json)]
+    #[arg(long, value_name = "JSON", value_parser = values::json)]
     pub context: Option<String>,
     /// Relationship that holds for this call only, such as `group:eng#member@user:alice`; repeatable.
     #[arg(long, value_name = "RELATIONSHIP")]
     pub with: Vec<String>,
     /// Maximum number of results; the cursor for the next page is printed to standard error.
-    #[arg(long, value_name = "N", value_parser = crate::values::positive)]
+    #[arg(long, value_name = "N", value_parser = values::positive)]
     pub limit: Option<std::num::NonZeroU32>,
     /// Fail if the schema lacks a type or the subject's relation.
     #[arg(long)]

@@ -4,8 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use portcullis_server::{Callers, Trusted};
-
-use crate::settings::Settings;
+use portcullis_settings::Settings;
 
 pub(crate) const GATEWAY_USERS: &str = "gateway-users-file";
 

@@ -57,18 +57,17 @@ pub(crate) mod webhook;
 pub(crate) mod who;
 mod witness;
 
-use std::path::Path;
 use std::process::ExitCode;
-use std::sync::OnceLock;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
-use portcullis_client::{Certificate, Client, Credential, Options, Trust, v1};
+use anyhow::anyhow;
+use portcullis_cli::values::{self, now};
+use portcullis_cli::{Global, connect};
+use portcullis_client::{Client, v1};
 use portcullis_model::{GroupId, Revision, Token};
 use portcullis_wire::wire_timestamp;
 
-use crate::args::{Ack, AsOf, Command, Consistency, Global, Mode, Write};
-use crate::values::{self, now};
+use crate::args::{Ack, AsOf, Command, Consistency, Mode, Write};
 
 /// Runs a client command.
 pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<ExitCode> {
@@ -97,14 +96,14 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         Command::Validate { files } => return validate::run(output, &files, now()),
         command => command,
     };
-    let client = client(&global.endpoint, global)?;
+    let client = connect::client(&global.endpoint, global)?;
     verify_endpoints(&client).await?;
     let client = match command {
         // An uninitialised node would answer these itself, and `init` would create a second cluster there.
         Command::Cluster(cluster::Command::Init { .. } | cluster::Command::Status)
             if !client.unverified_endpoints().is_empty() =>
         {
-            self::client(&client.verified_endpoints().into_iter().map(str::to_owned).collect::<Vec<_>>(), global)?
+            connect::client(&client.verified_endpoints().into_iter().map(str::to_owned).collect::<Vec<_>>(), global)?
         }
         _ => client,
     };
@@ -183,58 +182,6 @@ async fn verify_endpoints(client: &Client) -> anyhow::Result<()> {
         );
     }
     Ok(())
-}
-
-/// Creates a client for the given endpoints.
-pub(crate) fn client(endpoints: &[String], global: &Global) -> anyhow::Result<Client> {
-    client_with(options(endpoints, global)?, global)
-}
-
-fn client_with(options: Options, global: &Global) -> anyhow::Result<Client> {
-    let client = match global.tls_server_name.as_deref().filter(|name| !name.is_empty()) {
-        Some(name) => Client::with_server_name(options, name).context("--tls-server-name")?,
-        None => Client::new(options)?,
-    };
-    Ok(if global.has_timeout_flag { client.with_removal_timeout(global.timeout) } else { client })
-}
-
-fn options(endpoints: &[String], global: &Global) -> anyhow::Result<Options> {
-    let mut options = Options::new(endpoints.iter().cloned());
-    options.tenant.clone_from(&global.tenant);
-    options.run_as.clone_from(&global.run_as);
-    options.timeout = global.timeout;
-    options.trust = read(global.ca_file.as_deref(), "--ca-file")?.map(Trust::Authorities);
-    options.credential = credential(global)?;
-    let chain = read(global.certificate_file.as_deref(), "--certificate-file")?;
-    let private_key = read(global.certificate_key_file.as_deref(), "--certificate-key-file")?;
-    options.certificate = chain.zip(private_key).map(|(chain, private_key)| Certificate { chain, private_key });
-    Ok(options)
-}
-
-/// Returns the command's credential. A key file takes precedence over the environment.
-fn credential(global: &Global) -> anyhow::Result<Option<Credential>> {
-    Ok(credential_text(global)?.map(Credential::new))
-}
-
-fn credential_text(global: &Global) -> anyhow::Result<Option<String>> {
-    let named = read(global.api_key_file.as_deref(), "--api-key-file")?;
-    let given = named.or_else(|| std::env::var("PORTCULLIS_API_KEY").ok());
-    Ok(given.map(|text| text.trim().to_owned()).filter(|text| !text.is_empty()))
-}
-
-fn read(path: Option<&Path>, flag: &'static str) -> anyhow::Result<Option<String>> {
-    // A command may create several clients, but standard input can be read only once.
-    static STDIN: OnceLock<(&str, String)> = OnceLock::new();
-    let Some(path) = path else { return Ok(None) };
-    if let Some((_, text)) = STDIN.get().filter(|(read_for, _)| *read_for == flag) {
-        return Ok(Some(text.clone()));
-    }
-    let text = portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX);
-    let text = text.with_context(|| format!("{flag}: cannot read `{}`", path.display()))?;
-    if portcullis_input::is_stdin(path) {
-        STDIN.get_or_init(|| (flag, text.clone()));
-    }
-    Ok(Some(text))
 }
 
 /// Converts the write flags to wire format.

@@ -6,8 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use portcullis_decisions::{Access, Log, Options, Policy, Retention, folder};
 use portcullis_node::{Config, Node, Origin};
-
-use crate::settings::Settings;
+use portcullis_settings::Settings;
 
 const MIB: u64 = 1_024 * 1_024;
 const DAY_S: u64 = 24 * 60 * 60;

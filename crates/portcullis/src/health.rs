@@ -1,15 +1,12 @@
 //! `portcullis health`: the health check of a container.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::process::ExitCode;
 
 use anyhow::ensure;
 use clap::Args;
+use portcullis_cli::{Global, Output, output};
 use portcullis_server::probe;
-
-use crate::args::{Global, Output};
-use crate::output;
-use crate::settings::{self, Settings};
+use portcullis_settings::{Settings, reachable};
 
 /// `portcullis health`.
 #[derive(Args, Debug)]
@@ -24,7 +21,7 @@ pub(crate) struct Flags {
 pub(crate) fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
     let address = match flags.address {
         Some(address) => address,
-        None => reachable(Settings::read(settings::Flags::default())?.http_listen.value).to_string(),
+        None => reachable(Settings::read(portcullis_settings::Flags::default())?.http_listen.value).to_string(),
     };
     ensure!(
         address.rsplit_once(':').is_some_and(|(host, port)| !host.contains('/') && port.parse::<u16>().is_ok()),
@@ -39,13 +36,4 @@ pub(crate) fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
         (Output::Table | Output::Csv, Some(reason)) => output::line(format_args!("{address} is not ready: {reason}")),
     }
     Ok(if reason.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-/// Returns the address at which this machine reaches one of its own listeners.
-pub(crate) fn reachable(listener: SocketAddr) -> SocketAddr {
-    match listener.ip() {
-        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => (Ipv4Addr::LOCALHOST, listener.port()).into(),
-        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => (Ipv6Addr::LOCALHOST, listener.port()).into(),
-        IpAddr::V4(_) | IpAddr::V6(_) => listener,
-    }
 }

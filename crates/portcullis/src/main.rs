@@ -1,37 +1,31 @@
 //! `portcullis`: a node, a local cluster for development, and every client command.
 
 mod args;
-mod bench;
 mod callers;
 mod command;
+mod config;
 mod decisions;
-mod demo;
-mod dev;
-mod durable_file;
 mod failpoints;
-mod hardening;
 mod health;
 mod help;
 mod logging;
 mod mutants;
 mod node_credentials;
-mod output;
-mod secret;
 mod serve;
-mod settings;
-mod standing;
 mod unused_flags;
-mod values;
 mod version;
 
 use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::FromArgMatches;
+use portcullis_cli::{Global, output};
+use portcullis_dev::demo;
 use portcullis_node::Node;
+use portcullis_settings::secret;
 use tokio::runtime::Runtime;
 
-use crate::args::{Cli, Command, Global};
+use crate::args::{Cli, Command};
 
 /// A node allocates and frees many small values on many threads, which is slow with the system allocator.
 #[global_allocator]
@@ -117,9 +111,9 @@ async fn do_command(global: Global, command: Command) -> anyhow::Result<ExitCode
     match command {
         Command::Serve(_) => unreachable!("INVARIANT: `serve` has its own runtimes"),
         Command::Demo(flags) => demo::run(&flags).await,
-        Command::Dev(flags) => dev::run(&global, &flags).await,
+        Command::Dev(flags) => portcullis_dev::run(&global, &flags).await,
         Command::Health(flags) => health::run(&global, flags),
-        Command::Config(flags) => settings::print(flags, global.output),
+        Command::Config(flags) => config::print(flags, global.output),
         Command::Completion { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut help::command(), "portcullis", &mut script);
@@ -136,13 +130,13 @@ async fn do_command(global: Global, command: Command) -> anyhow::Result<ExitCode
             version::print(global.output)?;
             Ok(ExitCode::SUCCESS)
         }
-        Command::Bench(flags) => bench::run(&global, flags).await,
+        Command::Bench(flags) => portcullis_benchmark::run(&global, flags).await,
         Command::Verify(flags) => Box::pin(command::verify::run(&global, &flags)).await,
         Command::Exec(flags) => Ok(Box::pin(command::exec::run(&global, *flags)).await),
         Command::ExecGuard => command::exec::guard().map(|()| ExitCode::SUCCESS),
         Command::Broker(flags) => command::broker::run(&global, flags).await,
         Command::AwsCredentials(flags) => command::broker::aws_credentials(&global, &flags),
-        Command::EmptyService => bench::serve_nothing().await,
+        Command::EmptyService => portcullis_benchmark::serve_nothing().await,
         command => command::run(&global, command).await,
     }
 }

@@ -11,8 +11,7 @@ use portcullis_model::{Authority, ClusterId, Fingerprint};
 use portcullis_node::Config;
 use portcullis_pki::{ClusterKey, JoinSecret, NodeCredentials, NodeName, PendingKey};
 use portcullis_server::renew;
-
-use crate::settings::Settings;
+use portcullis_settings::Settings;
 
 /// Timeout of one join attempt.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);

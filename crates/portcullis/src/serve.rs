@@ -1,28 +1,24 @@
 //! `portcullis serve`: one node.
 
-mod address;
-mod advertise;
 pub(crate) mod backups;
-mod bootstrap;
-pub(crate) mod console_url;
+mod console_url;
 mod fatal;
 mod folder;
 pub(crate) mod join_key;
-mod lineage;
-pub(crate) mod memory;
 mod observability;
-mod problem;
 mod reload;
 mod serving_certificate;
 pub(crate) mod tls_migration;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use portcullis_bootstrap::address::{self, Addresses};
+use portcullis_bootstrap::{Bootstrap, advertise, lineage};
+use portcullis_cli::{hardening, output};
 use portcullis_client::{Client, Options, Trust, v1};
 use portcullis_consensus::{Peer, Timing};
 use portcullis_model::{ClusterId, NodeId};
@@ -30,16 +26,13 @@ use portcullis_node::{ClockSync, Config, Dependencies, Node};
 use portcullis_pki::NodeCredentials;
 use portcullis_pki::tls::Credentials;
 use portcullis_server::{GrpcTransport, Listeners, Serving, Signals, Webhooks, check_insecure, renew};
+use portcullis_settings::{Flags, Settings, memory};
 use portcullis_webhook::{Allowed, Range};
 use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::settings::{self, Flags, Settings};
-use crate::{callers, decisions, failpoints, hardening, logging, mutants, node_credentials, output};
-use address::Addresses;
-use bootstrap::Bootstrap;
+use crate::{callers, decisions, failpoints, logging, mutants, node_credentials};
 
-const MIB: u64 = 1_024 * 1_024;
 /// Timeout of one join attempt.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before querying a node again that belongs to no cluster yet.
@@ -75,7 +68,7 @@ async fn serve(
     // that time.
     let metrics = install_recorder()?;
     let listeners = open_listeners(&settings).await?;
-    let bootstrap = Bootstrap::start(&settings, &listeners).await?;
+    let bootstrap = start_bootstrap(&settings, &listeners).await?;
     let config = config(&settings, &listeners, bootstrap.as_ref(), &memory)?;
     let recorded = decisions::options(&settings, &config)?;
     let monitoring = observability::start(&settings, &config, clients)?;
@@ -274,7 +267,7 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     }
     advertise::hosts(settings)?;
     address::hints(settings)?;
-    bootstrap::check(settings)?;
+    portcullis_bootstrap::check(settings)?;
     lineage::chosen(settings)?;
     serving_certificate::read(settings)?;
     logging::check_level(&settings.log_level.value)?;
@@ -290,8 +283,18 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn data_dir(settings: &Settings) -> anyhow::Result<PathBuf> {
-    settings.data_dir.value.clone().ok_or_else(|| anyhow!("there is no data folder: set one with `--data-dir DIR`"))
+/// Waits until the data folder belongs to a cluster. Returns `None` without `bootstrap-expect`.
+async fn start_bootstrap(settings: &Settings, listeners: &Listeners) -> anyhow::Result<Option<Bootstrap>> {
+    let Some(expected) = settings.bootstrap_expect.value else { return Ok(None) };
+    // The first process of a container ignores signals that it does not handle.
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    tokio::select! {
+        started = Box::pin(Bootstrap::start(settings, listeners, expected)) => return started.map(Some),
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+    logging::flush();
+    std::process::exit(0)
 }
 
 fn config(
@@ -308,20 +311,20 @@ fn config(
     };
     Ok(Config {
         id,
-        data_dir: data_dir(settings)?,
+        data_dir: settings.require_data_dir()?,
         region,
         peer,
         client,
         max_clock_error_ms: settings.max_clock_error_ms.value,
         clock_sync: match settings.clock_sync.value {
-            settings::ClockSync::Ignore => ClockSync::Ignore,
-            settings::ClockSync::Warn => ClockSync::Warn,
-            settings::ClockSync::Require => ClockSync::Require,
+            portcullis_settings::ClockSync::Ignore => ClockSync::Ignore,
+            portcullis_settings::ClockSync::Warn => ClockSync::Warn,
+            portcullis_settings::ClockSync::Require => ClockSync::Require,
         },
         history_retention: Duration::from_secs(settings.history_retention_s.value),
         is_history_retention_set: !settings.history_retention_s.is_default(),
         active_version_max: settings.active_version_max.value,
-        disk_reserve_bytes: settings.disk_reserve_mib.value.saturating_mul(MIB),
+        disk_reserve_bytes: settings.disk_reserve_mib.value.saturating_mul(memory::MIB),
         memory_budget_bytes: memory.budget_bytes,
         watchers_max: settings.watchers_max.value,
         watcher_patience: Duration::from_secs(settings.watcher_patience_s.value),

@@ -1,10 +1,8 @@
 //! `portcullis version`.
 
+use portcullis_cli::{Output, output};
 use portcullis_machine::VERSION_SUPPORTED;
 use serde::Serialize;
-
-use crate::args::Output;
-use crate::output;
 
 /// Every build can replay the commands of all earlier cluster versions.
 const CLUSTER_VERSION_MIN: u32 = 1;

@@ -2,15 +2,15 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
+use portcullis_cli::values::{Deadline, deadline};
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{AccessReviewId, GrantId, Object, RoleId, Subject};
 use portcullis_wire::wire_timestamp;
 
 use super::grants::{self, time, wire_duration};
 use super::write_options;
-use crate::args::{AsOf, Output, Write};
-use crate::output;
-use crate::values::{Deadline, deadline};
+use crate::args::{AsOf, Write};
 
 /// `portcullis access-review`.
 #[derive(Debug, Subcommand)]

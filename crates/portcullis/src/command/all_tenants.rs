@@ -30,7 +30,7 @@ impl Tenants {
     pub(super) fn failed(&mut self, tenant: String, error: Error) {
         if error.reason() != "TENANT_NOT_FOUND" {
             let problem = format!("{:#}", anyhow::Error::new(error));
-            eprintln!("error: tenant `{tenant}`: {}", crate::output::block(&problem));
+            eprintln!("error: tenant `{tenant}`: {}", portcullis_cli::output::block(&problem));
             self.failed.push(tenant);
         }
     }

@@ -9,12 +9,12 @@ use std::path::PathBuf;
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
 use portcullis_audit::{Hash, Head, PublicKey, tree};
+use portcullis_cli::{Global, Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::Object;
 
 use super::{decisions, witness, write_options};
-use crate::args::{Global, Output, Write};
-use crate::output;
+use crate::args::Write;
 pub(super) use verify::{Finding, NOT_INTACT};
 pub(crate) use verify::{Verify, verify};
 

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Subcommand;
+use portcullis_cli::{Output, connect, output};
 use portcullis_client::{Client, v1};
 
 use super::write_options;
-use crate::args::{Output, Write};
-use crate::output;
+use crate::args::Write;
 
 /// `portcullis cluster authority`.
 #[derive(Debug, Subcommand)]
@@ -45,7 +45,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             });
         }
         Command::Rotate { authority_file: Some(path), write } => {
-            let pem = super::read(Some(&path), "--authority-file")?.unwrap_or_default();
+            let pem = connect::read(Some(&path), "--authority-file")?.unwrap_or_default();
             // The private key must not travel in clear to a cluster that has no use for it.
             let trusted = client.list_authorities(v1::ListAuthoritiesRequest {}).await?.authorities;
             ensure!(!trusted.is_empty(), "the cluster does not use TLS: see `cluster prepare-tls`");

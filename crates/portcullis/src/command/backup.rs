@@ -1,6 +1,6 @@
 //! `portcullis backup`.
 
-pub(crate) mod create;
+mod create;
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -10,9 +10,10 @@ use std::process::ExitCode;
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
-use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
+use indicatif::HumanBytes;
 use portcullis_audit::tree::hex;
 use portcullis_backup::{Identities, Store, catalog};
+use portcullis_cli::{Global, Output, connect, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::NodeId;
 use serde_json::{Value, json};
@@ -20,8 +21,6 @@ use serde_json::{Value, json};
 use super::new_cluster;
 use super::point_in_time::{ArchiveFlags, ReplayFlags};
 use super::restore::Staged;
-use crate::args::{Global, Output};
-use crate::output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -67,7 +66,7 @@ pub(crate) struct IdentityFlag {
 impl IdentityFlag {
     /// Reads the identity file, if one is given.
     pub(crate) fn read(&self) -> anyhow::Result<Identities> {
-        let Some(text) = super::read(self.identity_file.as_deref(), "--identity-file")? else {
+        let Some(text) = connect::read(self.identity_file.as_deref(), "--identity-file")? else {
             return Ok(Identities::default());
         };
         Identities::parse(&text).context("--identity-file")
@@ -94,7 +93,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
 }
 
 async fn connect(global: &Global) -> anyhow::Result<Client> {
-    let client = super::client(&global.endpoint, global)?;
+    let client = connect::client(&global.endpoint, global)?;
     super::verify_endpoints(&client).await?;
     Ok(client)
 }
@@ -206,10 +205,4 @@ fn list(output: Output, location: &str) -> anyhow::Result<()> {
         vec![created, backup.revision.to_string(), size, backup.cluster_id.clone(), backup.location.clone()]
     });
     Ok(())
-}
-
-/// Returns a bar that is shown only on a terminal, and cleared when it is dropped.
-pub(crate) fn progress_bar(rows_estimate: u64) -> ProgressBar {
-    let style = ProgressStyle::with_template("{bar:30} {human_pos} of about {human_len} rows, {elapsed} {msg}");
-    ProgressBar::new(rows_estimate).with_style(style.expect("INVARIANT: the template is valid"))
 }

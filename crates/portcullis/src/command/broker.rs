@@ -6,12 +6,12 @@ use std::process::ExitCode;
 use anyhow::{Context, ensure};
 use clap::Args;
 use portcullis_broker::{AwsCredentialsRequest, Broker, Config};
+use portcullis_cli::{Global, connect, hardening, output};
 use portcullis_client::Options;
 use portcullis_model::TenantId;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::args::Global;
-use crate::{hardening, logging, output};
+use crate::logging;
 
 /// `portcullis broker`.
 #[derive(Args, Debug)]
@@ -50,9 +50,9 @@ pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
     let tenant: TenantId = if global.tenant.is_empty() { TenantId::default_tenant() } else { global.tenant.parse()? };
     let broker = Config::read(&flags.config).and_then(|config| Broker::new(&config, tenant.as_str()));
     let broker = broker.with_context(|| format!("--config `{}`", flags.config.display()))?;
-    let options = Options { tenant: tenant.to_string(), ..super::options(&global.endpoint, global)? };
+    let options = Options { tenant: tenant.to_string(), ..connect::options(&global.endpoint, global)? };
     let anonymous = Options { credential: None, certificate: None, run_as: None, ..options.clone() };
-    let (client, anonymous) = (super::client_with(options, global)?, super::client_with(anonymous, global)?);
+    let (client, anonymous) = (connect::client_with(options, global)?, connect::client_with(anonymous, global)?);
     if flags.dry_run {
         output::line("the configuration is valid");
         return Ok(ExitCode::SUCCESS);
@@ -78,7 +78,7 @@ pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
 
 /// Prints AWS credentials for `credential_process`.
 pub(crate) fn aws_credentials(global: &Global, flags: &AwsCredentials) -> anyhow::Result<ExitCode> {
-    let (credential, run_as) = (super::credential_text(global)?, global.run_as.as_ref().map(ToString::to_string));
+    let (credential, run_as) = (connect::credential_text(global)?, global.run_as.as_ref().map(ToString::to_string));
     ensure!(
         credential.is_some() || global.certificate_file.is_none(),
         "the broker cannot verify a client certificate: give an API key or a token with `--api-key-file`"

@@ -2,11 +2,10 @@
 //!
 //! The write has succeeded by then. A caller who may not read the schema or the roles gets no warning.
 
+use portcullis_cli::output;
 use portcullis_client::{Client, v1};
 use portcullis_model::PermissionPattern;
 use portcullis_schema::{Schema, compile};
-
-use crate::output;
 
 /// The maximum number of warnings about one role.
 const WARNINGS_MAX: usize = 20;

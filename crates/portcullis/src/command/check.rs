@@ -4,11 +4,11 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, Error, v1};
 
 use super::{consistency, revision};
-use crate::args::{Check, Output};
-use crate::output;
+use crate::args::Check;
 
 /// Runs one check. The exit status reports the decision.
 pub(crate) async fn run(client: &Client, output: Output, check: Check) -> anyhow::Result<ExitCode> {

@@ -1,13 +1,12 @@
 //! `portcullis cluster`.
 
 use clap::Subcommand;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::Object;
 use portcullis_wire::json::to_json;
 
 use super::{authority, force_new, join_token, leader_preference, lease_config, prepare_tls, recover, reset_time};
-use crate::args::Output;
-use crate::output;
 
 /// `portcullis cluster`.
 #[derive(Debug, Subcommand)]

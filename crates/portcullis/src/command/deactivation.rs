@@ -1,14 +1,14 @@
 //! `portcullis deactivation`.
 
 use clap::Subcommand;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::Object;
 
 use super::all_tenants::{self, Tenants};
 use super::grants::time;
 use super::write_options;
-use crate::args::{AsOf, Output, Write};
-use crate::output;
+use crate::args::{AsOf, Write};
 
 /// `portcullis deactivation`.
 #[derive(Debug, Subcommand)]

@@ -8,13 +8,12 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
 use clap::{Subcommand, ValueEnum};
+use portcullis_cli::{Output, output};
 use portcullis_decisions::folder::{self, SegmentPath};
 use portcullis_decisions::{End, Export, Intact, Verifier, VerifyError};
 
 use super::audit::Finding;
 use super::now;
-use crate::args::Output;
-use crate::output;
 
 /// `portcullis audit decisions`.
 #[derive(Debug, Subcommand)]

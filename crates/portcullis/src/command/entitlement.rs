@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use portcullis_cli::values::duration;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{EntitlementId, Object, RoleId, Schedule, Step, Subject};
 use portcullis_wire::{FieldMask, wire_step};
 
 use super::grants::wire_duration;
 use super::write_options;
-use crate::args::{AsOf, Output, Write, duration};
-use crate::output;
+use crate::args::{AsOf, Write};
 
 /// `portcullis entitlement`.
 #[derive(Debug, Subcommand)]

@@ -12,6 +12,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::Args;
 use nix::sys::signal::Signal;
+use portcullis_cli::values::duration;
+use portcullis_cli::{Global, connect};
 use portcullis_client::v1;
 use portcullis_model::{EntitlementId, Label, Object, RequestId};
 use tokio::signal::unix::{self, SignalKind};
@@ -20,7 +22,6 @@ use self::grant::Holder;
 use self::group::Group;
 pub(crate) use self::group::guard;
 use super::grants::wire_duration;
-use crate::args::{Global, duration};
 
 /// The exit statuses that `env`, `timeout` and `docker run` use too.
 const NO_GRANT: u8 = 125;
@@ -88,7 +89,7 @@ async fn request_and_run(global: &Global, flags: &Flags) -> anyhow::Result<u8> {
         "--keep-alive is {:?}: give at least {KEEP_ALIVE_MIN:?}",
         flags.keep_alive
     );
-    let client = super::client(&global.endpoint, global)?;
+    let client = connect::client(&global.endpoint, global)?;
     super::verify_endpoints(&client).await?;
     let mut signals = Signals::new()?;
     let request = v1::CreateAccessRequestWithKeepAliveRequest {

@@ -1,15 +1,15 @@
 //! `portcullis external`: external subjects and their contract end dates.
 
 use clap::Subcommand;
+use portcullis_cli::values::{Deadline, deadline, now};
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Object, Timestamp};
 use portcullis_wire::wire_timestamp;
 
 use super::grants::time;
 use super::write_options;
-use crate::args::{AsOf, Output, Write};
-use crate::output;
-use crate::values::{Deadline, deadline, now};
+use crate::args::{AsOf, Write};
 
 /// `portcullis external`.
 #[derive(Debug, Subcommand)]

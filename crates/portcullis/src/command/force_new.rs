@@ -8,6 +8,7 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use portcullis_backup::archive::Archive;
 use portcullis_backup::{Identities, Receipt, Store, catalog, source};
+use portcullis_cli::{Output, output};
 use portcullis_model::NodeId;
 use portcullis_node::{Contents, Rebuild};
 use portcullis_pki::NodeCredentials;
@@ -16,8 +17,6 @@ use serde_json::json;
 
 use super::backup::IdentityFlag;
 use super::new_cluster::{self, NewCluster};
-use crate::args::Output;
-use crate::output;
 use crate::serve::backups::last_location;
 
 /// What the operator types to confirm.

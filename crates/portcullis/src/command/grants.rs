@@ -6,14 +6,14 @@ mod sheet;
 use std::time::Duration;
 
 use clap::Subcommand;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Label, Object, RoleId, Subject};
 use portcullis_wire::{timestamp, wire_timestamp};
 
 use super::target::{self, Revoked};
 use super::{revision, write_options};
-use crate::args::{AsOf, Grant, Output, Revoke};
-use crate::output;
+use crate::args::{AsOf, Grant, Revoke};
 
 /// The default of `--target-timeout`.
 const TARGET_TIMEOUT: Duration = Duration::from_mins(1);

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use clap::Args;
+use portcullis_cli::values::duration;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::GrantId;
 
 use super::grants::{state, time, wire_duration};
 use super::write_options;
-use crate::args::{Output, Write, duration};
-use crate::output;
+use crate::args::Write;
 
 /// A grant id and write options.
 #[derive(Args, Debug)]

@@ -1,10 +1,8 @@
 //! `portcullis id`.
 
 use clap::Subcommand;
+use portcullis_cli::{Output, output};
 use portcullis_model::ObjectKey;
-
-use crate::args::Output;
-use crate::output;
 
 /// `portcullis id`.
 #[derive(Debug, Subcommand)]

@@ -10,12 +10,12 @@ use std::sync::{Arc, OnceLock};
 use anyhow::{Context, bail};
 use futures::{TryStreamExt, stream};
 use indicatif::ProgressBar;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_model::limit;
 
 use super::{revision, write_options};
-use crate::args::{Output, Write};
-use crate::output;
+use crate::args::Write;
 use parse::Format;
 use spool::Spool;
 

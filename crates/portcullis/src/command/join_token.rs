@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use portcullis_cli::values::duration;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_wire::Duration as WireDuration;
 
 use super::write_options;
-use crate::args::{Output, Write, duration};
-use crate::output;
+use crate::args::Write;
 
 /// `portcullis cluster join-token`.
 #[derive(Debug, Subcommand)]

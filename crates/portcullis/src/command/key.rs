@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use portcullis_cli::values::{self, duration};
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{KeyId, Object, RoleId, TenantId, Timestamp};
 use portcullis_wire::{Duration as WireDuration, wire_timestamp};
@@ -10,8 +12,7 @@ use v1::create_api_key_request::Until;
 
 use super::grants::time;
 use super::write_options;
-use crate::args::{Output, Write, duration};
-use crate::output;
+use crate::args::Write;
 
 /// `portcullis key`.
 #[derive(Debug, Subcommand)]
@@ -59,7 +60,7 @@ pub(crate) struct Create {
     #[arg(long = "for", value_name = "DURATION", value_parser = duration, conflicts_with = "until")]
     duration: Option<Duration>,
     /// Expiry time.
-    #[arg(long, value_name = "TIME", value_parser = crate::values::time)]
+    #[arg(long, value_name = "TIME", value_parser = values::time)]
     until: Option<Timestamp>,
     #[command(flatten)]
     write: Write,
@@ -151,7 +152,7 @@ pub(crate) enum NotBefore {
         /// Subject of the certificates and tokens.
         subject: Object,
         /// Earliest accepted issue time; by default the current time.
-        #[arg(value_parser = crate::values::time)]
+        #[arg(value_parser = values::time)]
         time: Option<Timestamp>,
         #[command(flatten)]
         write: Write,

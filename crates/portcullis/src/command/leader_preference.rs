@@ -1,12 +1,12 @@
 //! `portcullis cluster leader-preference`.
 
 use clap::Subcommand;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::Region;
 
 use super::write_options;
-use crate::args::{Output, Write};
-use crate::output;
+use crate::args::Write;
 
 /// `portcullis cluster leader-preference`.
 #[derive(Debug, Subcommand)]

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
+use portcullis_cli::values::duration;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 
 use super::write_options;
-use crate::args::{Output, Write, duration};
-use crate::output;
+use crate::args::Write;
 
 /// `portcullis cluster lease-config`.
 #[derive(Debug, Subcommand)]

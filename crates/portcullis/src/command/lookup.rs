@@ -3,12 +3,12 @@
 use std::num::NonZeroU32;
 
 use futures::TryStreamExt;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, Error, Kind, Messages, v1};
 use portcullis_model::Object;
 
 use super::consistency;
-use crate::args::{Lookup, LookupOptions, Output};
-use crate::output;
+use crate::args::{Lookup, LookupOptions};
 
 /// Runs a lookup and prints results as they arrive.
 pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyhow::Result<()> {

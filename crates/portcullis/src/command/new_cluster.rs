@@ -5,6 +5,9 @@ use std::process::ExitCode;
 use std::time::SystemTime;
 
 use anyhow::{Context, bail};
+use portcullis_bootstrap::standing::Standing;
+use portcullis_cli::values::now;
+use portcullis_cli::{hardening, output};
 use portcullis_machine::since;
 use portcullis_model::{Authority, ClusterId, NodeId, Reason, Revision, limit};
 use portcullis_node::{Contents, Rebuild};
@@ -12,10 +15,6 @@ use portcullis_pki::{ClusterKey, NodeName, PendingKey, authority};
 use portcullis_storage::state::{ReadLimits, Reader};
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
-
-use crate::standing::Standing;
-use crate::values::now;
-use crate::{hardening, output};
 
 /// A staged state that has taken a new identity.
 pub(super) struct NewCluster {

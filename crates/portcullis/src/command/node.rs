@@ -5,11 +5,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, anyhow};
 use clap::{Args, Subcommand};
+use portcullis_cli::{Output, output};
 use portcullis_server::monitoring::local::{self, Query};
 use serde_json::{Map, Value};
-
-use crate::args::Output;
-use crate::output;
 
 /// `portcullis node`.
 #[derive(Debug, Subcommand)]

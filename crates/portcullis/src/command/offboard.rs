@@ -4,14 +4,14 @@ use std::collections::HashSet;
 
 use anyhow::Context;
 use clap::Args;
+use portcullis_cli::{Global, output};
 use portcullis_client::v1::OffboardedKind;
 use portcullis_client::{Client, Error, v1};
 use portcullis_model::Object;
 
 use super::all_tenants::{self, SYSTEM, Tenants};
 use super::write_options;
-use crate::args::{Global, Write};
-use crate::output;
+use crate::args::Write;
 
 /// `portcullis offboard`.
 #[derive(Args, Debug)]

@@ -8,13 +8,11 @@ use clap::Args;
 use portcullis_backup::archive::{Archive, Chain, Later, Listed, Reapplied, ReplayError, Target};
 use portcullis_backup::source::{self, Source};
 use portcullis_backup::{Identities, Manifest, ReadError, Receipt, Store, catalog};
+use portcullis_cli::{Output, output, values};
 use portcullis_model::Revision;
 use portcullis_node::{Contents, Rebuild};
 use portcullis_storage::state::Continuity;
 use serde_json::{Value, json};
-
-use crate::args::Output;
-use crate::{output, values};
 
 /// Where the archive is, and whether it must be whole.
 #[derive(Args, Debug, Default)]

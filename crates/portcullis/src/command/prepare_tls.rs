@@ -6,12 +6,10 @@ use std::time::SystemTime;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use portcullis_cli::{Output, connect, output};
 use portcullis_client::{Client, v1};
 use portcullis_machine::since;
 use portcullis_pki::Migration;
-
-use crate::args::Output;
-use crate::output;
 
 /// `portcullis cluster prepare-tls`.
 #[derive(Args, Debug)]
@@ -25,7 +23,7 @@ pub(crate) struct PrepareTls {
 
 /// Writes the file and prints the CA certificate. The cluster does not change.
 pub(crate) async fn run(client: &Client, output: Output, flags: &PrepareTls) -> anyhow::Result<()> {
-    let own = super::read(flags.authority_file.as_deref(), "--authority-file")?;
+    let own = connect::read(flags.authority_file.as_deref(), "--authority-file")?;
     let authorities = client.list_authorities(v1::ListAuthoritiesRequest {}).await?.authorities;
     ensure!(authorities.is_empty(), "the cluster already uses TLS: to replace its CA, run `cluster authority rotate`");
     let status = client.status(v1::StatusRequest {}).await?;

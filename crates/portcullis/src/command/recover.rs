@@ -4,11 +4,10 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use portcullis_cli::output;
 use portcullis_identity::api_key::{ApiKey, RANDOM_BYTES};
 use portcullis_model::Object;
 use portcullis_node::Recovery;
-
-use crate::output;
 
 /// `portcullis cluster recover`.
 #[derive(Args, Debug)]

@@ -4,14 +4,14 @@ use std::num::NonZeroU32;
 
 use clap::Subcommand;
 use futures::TryStreamExt;
+use portcullis_cli::{Output, output, values};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Tuple, TupleFilter};
 use portcullis_wire::wire_tuple_filter;
 use v1::relationship_update::Operation;
 
 use super::{import, revision, write_options};
-use crate::args::{self, AsOf, Output, Write};
-use crate::{output, values};
+use crate::args::{self, AsOf, Write};
 
 /// `portcullis relationship`.
 #[derive(Debug, Subcommand)]

@@ -10,6 +10,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
+use portcullis_cli::{Global, Output, connect, output};
 use portcullis_client::{Client, Error, Kind as ErrorKind, Options, v1};
 use portcullis_decisions::replay::{Compared, ReplayPoint, Replayed};
 use portcullis_decisions::{Answer, Kind, Recorded, Verifier};
@@ -20,8 +21,6 @@ use v1::consistency::Mode;
 
 use super::audit::Finding;
 use super::decisions::{segments_of, unreadable};
-use crate::args::{Global, Output};
-use crate::output;
 
 /// Maximum decisions buffered at a time.
 const HELD_MAX: usize = 2_000;
@@ -81,8 +80,9 @@ struct Replay {
 /// Runs the command.
 pub(super) async fn run(global: &Global, path: &Path) -> anyhow::Result<ExitCode> {
     // A historical decision does not become stale, however long the call takes.
-    let options = Options { max_decision_age: global.timeout, ..super::options(&global.endpoint, global)? };
-    let replay = Replay { client: super::client_with(options, global)?, output: global.output, reached: Cell::new(0) };
+    let options = Options { max_decision_age: global.timeout, ..connect::options(&global.endpoint, global)? };
+    let replay =
+        Replay { client: connect::client_with(options, global)?, output: global.output, reached: Cell::new(0) };
     let (mut verifier, mut tally) = (Verifier::default(), Tally::default());
     let mut flaw = None;
     let end = super::decisions::end_of(path);

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures::TryStreamExt;
+use portcullis_cli::values::duration;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, Error, Messages, v1};
 use portcullis_model::{Object, Subject};
 use v1::report_access_request::About;
@@ -11,8 +13,7 @@ use v1::report_access_request::About;
 use super::grants::{self, state, time};
 use super::lookup::with_missing;
 use super::who::{name, path};
-use crate::args::{AsOf, Output, duration};
-use crate::output;
+use crate::args::AsOf;
 
 /// `portcullis report`.
 #[derive(Debug, Subcommand)]

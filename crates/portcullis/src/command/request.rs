@@ -4,14 +4,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use portcullis_cli::values::{self, duration};
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{EntitlementId, Label, Object, RequestId, Timestamp};
 use portcullis_wire::wire_timestamp;
 
 use super::grants::{report_usable, time, wire_duration};
 use super::{watch, write_options};
-use crate::args::{AsOf, ChangeKind, Output, Watch, Write, duration};
-use crate::output;
+use crate::args::{AsOf, ChangeKind, Watch, Write};
 
 /// `portcullis request`.
 #[derive(Debug, Subcommand)]
@@ -76,7 +77,7 @@ pub(crate) struct Create {
     #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
     duration: Option<Duration>,
     /// Start time.
-    #[arg(long, value_name = "TIME", value_parser = crate::values::time)]
+    #[arg(long, value_name = "TIME", value_parser = values::time)]
     from: Option<Timestamp>,
     /// Ticket reference.
     #[arg(long)]

@@ -1,12 +1,12 @@
 //! `portcullis cluster reset-time`.
 
 use clap::Args;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 
 use super::grants::time;
 use super::write_options;
-use crate::args::{Output, Write};
-use crate::output;
+use crate::args::Write;
 
 /// `portcullis cluster reset-time`.
 #[derive(Debug, Args)]

@@ -7,17 +7,17 @@ use anyhow::Context;
 use clap::Args;
 use portcullis_backup::source::Source;
 use portcullis_backup::{BackupReader, Identities};
+use portcullis_cli::backup::progress_bar;
+use portcullis_cli::{Output, output};
 use portcullis_machine::Command;
 use portcullis_machine::command::DeleteWebhook;
 use portcullis_model::{NodeId, Reason};
 use portcullis_node::{Contents, Rebuild};
 use portcullis_pki::ClusterKey;
 
-use super::backup::{IdentityFlag, progress_bar};
+use super::backup::IdentityFlag;
 use super::new_cluster::{self, NewCluster};
 use super::point_in_time::{Replay, ReplayFlags};
-use crate::args::Output;
-use crate::output;
 
 /// The number of chunks, of about 1 MiB each, that are read ahead of the thread that writes the state.
 const CHUNKS_AHEAD: usize = 8;

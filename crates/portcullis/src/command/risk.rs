@@ -1,13 +1,13 @@
 //! `portcullis risk`.
 
 use clap::Subcommand;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Object, limit};
 
 use super::grants::time;
 use super::write_options;
-use crate::args::{AsOf, Output, Write};
-use crate::output;
+use crate::args::{AsOf, Write};
 
 /// `portcullis risk`.
 #[derive(Debug, Subcommand)]

@@ -1,14 +1,14 @@
 //! `portcullis role`.
 
 use clap::{Args, Subcommand, ValueEnum};
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{PermissionPattern, RoleId};
 use portcullis_wire::FieldMask;
 
 use super::bypass::warn_about_role;
 use super::write_options;
-use crate::args::{AsOf, Output, RoleContents, Write};
-use crate::output;
+use crate::args::{AsOf, RoleContents, Write};
 
 /// `portcullis role`.
 #[derive(Debug, Subcommand)]

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Object, Route, RouteId, RouteMatch, RouteRequest, RouteSpec, RouteTable, Routed};
 use portcullis_schema::Schema;
@@ -13,8 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::write_options;
-use crate::args::{AsOf, Output, Write};
-use crate::output;
+use crate::args::{AsOf, Write};
 
 const STANDARD_METHODS: [&str; 10] =
     ["CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "QUERY", "TRACE"];

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
 use clap::Subcommand;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_schema::limit::TEXT_BYTES_MAX;
 use portcullis_schema::{Header, Schema, compile, diff, headers, lint, print};
@@ -11,8 +12,7 @@ use serde_json::json;
 
 use super::schema_file::Source;
 use super::{revision, validation_file, write_options};
-use crate::args::{AsOf, Output, Write};
-use crate::output;
+use crate::args::{AsOf, Write};
 
 /// `portcullis schema`.
 #[derive(Debug, Subcommand)]

@@ -1,11 +1,11 @@
 //! `portcullis scim`.
 
 use clap::Subcommand;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 
 use super::write_options;
-use crate::args::{Output, Write};
-use crate::output;
+use crate::args::Write;
 
 /// `portcullis scim`.
 #[derive(Debug, Subcommand)]

@@ -8,14 +8,14 @@ use std::process::{Command, ExitCode, Stdio};
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use portcullis_audit::tree;
+use portcullis_cli::{Output, output};
 use portcullis_model::Revision;
 use portcullis_node::{UnappliedEntry, probe_log};
 use portcullis_storage::state::describe_command;
 use serde_json::json;
 
 use super::new_cluster;
-use crate::args::Output;
-use crate::{mutants, output};
+use crate::mutants;
 
 /// `portcullis cluster skip-entry`.
 #[derive(Args, Debug)]

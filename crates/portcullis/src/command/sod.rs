@@ -1,12 +1,12 @@
 //! `portcullis sod`: separation of duty.
 
 use clap::{Args, Subcommand};
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{RoleId, SeparationId};
 
 use super::write_options;
-use crate::args::{AsOf, Output, Write};
-use crate::output;
+use crate::args::{AsOf, Write};
 
 /// `portcullis sod`.
 #[derive(Debug, Subcommand)]

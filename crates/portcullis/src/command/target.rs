@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use clap::Subcommand;
+use portcullis_cli::{Output, output};
 use portcullis_client::v1::grant_target::State;
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_model::Label;
 
 use super::write_options;
-use crate::args::{Output, Write};
-use crate::output;
+use crate::args::Write;
 
 /// The pause between looks at the targets. It grows by a tenth of the time waited, up to the maximum.
 const POLL_MIN: Duration = Duration::from_millis(20);

@@ -7,12 +7,12 @@ mod import;
 use std::array;
 
 use clap::{Args, Subcommand};
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Quota as Name, TenantId};
 
 use super::write_options;
-use crate::args::{Output, Write};
-use crate::output;
+use crate::args::Write;
 
 const MIB: u64 = 1_024 * 1_024;
 

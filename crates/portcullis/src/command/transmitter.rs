@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 
 use super::write_options;
-use crate::args::{Output, Write};
-use crate::output;
+use crate::args::Write;
 
 /// `portcullis transmitter`.
 #[derive(Debug, Subcommand)]

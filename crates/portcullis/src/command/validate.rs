@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, anyhow, bail};
+use portcullis_cli::{Output, output};
 use portcullis_eval::memory::{Fact, Memory};
 use portcullis_eval::{Budget, EvaluationContext, Query, check};
 use portcullis_machine::command::check_tuple;
@@ -16,8 +17,6 @@ use portcullis_schema::Schema;
 
 use super::schema_file::Source;
 use super::validation_file::{self, ValidationFile};
-use crate::args::Output;
-use crate::output;
 use expansion::Expander;
 
 /// Validates files, and prints each difference from their expectations.

@@ -18,12 +18,11 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use clap::{Args, ValueEnum};
 use futures::future::join_all;
+use portcullis_cli::{Global, Output, connect, output, values};
 use portcullis_client::{Client, Error, Kind, Options, v1};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::args::{Global, Output};
-use crate::{output, values};
 use summary::Summary;
 use workload::{Endpoint, History};
 
@@ -69,7 +68,7 @@ pub(crate) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<ExitCo
         probe(path).with_context(|| unwritable(path))?;
     }
     let tenant = format!("verify-{:012x}", rand::random::<u64>() >> 16);
-    let cluster = super::client(&global.endpoint, global)?.for_tenant(&tenant);
+    let cluster = connect::client(&global.endpoint, global)?.for_tenant(&tenant);
     cluster.verify_endpoints().await?;
     // A write that fails for a wrong port or a missing CA would leave it unknown whether the tenant exists.
     cluster.list_tenants(v1::ListTenantsRequest::default()).await.map_err(|error| setup_error(&tenant, &error))?;
@@ -143,10 +142,10 @@ async fn endpoints(global: &Global, tenant: &str) -> anyhow::Result<Vec<Endpoint
             }
         }
         for address in nodes.into_iter().filter(|address| seen.insert(address.clone())) {
-            let options = super::options(std::slice::from_ref(&address), &global)?;
+            let options = connect::options(std::slice::from_ref(&address), &global)?;
             let options = Options { tenant: tenant.to_owned(), max_decision_age: Duration::MAX, ..options };
             // A revocation that times out is repeated by the workload, possibly through another endpoint.
-            let client = super::client_with(options, &global)?.with_removal_timeout(global.timeout);
+            let client = connect::client_with(options, &global)?.with_removal_timeout(global.timeout);
             endpoints.push(Endpoint { address, client });
         }
     }

@@ -1,13 +1,13 @@
 //! `portcullis watch`.
 
 use anyhow::Context;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_wire::wire_tuple_filter;
 use v1::change::Change;
 
 use super::{revision, token};
-use crate::args::{ChangeKind, Output, Watch};
-use crate::output;
+use crate::args::{ChangeKind, Watch};
 
 /// Prints changes as they arrive, until an error occurs or the command is interrupted.
 pub(crate) async fn run(client: &Client, output: Output, watch: Watch) -> anyhow::Result<()> {

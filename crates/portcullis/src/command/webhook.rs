@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand, ValueEnum};
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{EventKind, WebhookId, WebhookUrl};
 
 use super::write_options;
-use crate::args::{Output, Write};
-use crate::output;
+use crate::args::Write;
 
 /// `portcullis webhook`.
 #[derive(Debug, Subcommand)]

@@ -2,13 +2,13 @@
 
 use clap::Args;
 use futures::TryStreamExt;
+use portcullis_cli::{Output, output, values};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Object, PermissionName};
 
 use super::grants::time;
 use super::lookup::subject;
-use crate::args::{AsOf, Output};
-use crate::output;
+use crate::args::AsOf;
 
 /// `portcullis who`.
 #[derive(Args, Debug)]
@@ -26,7 +26,7 @@ pub(crate) struct Who {
     #[arg(long = "type", value_name = "TYPE")]
     subject_type: Option<String>,
     /// Caveat context, such as `{"ip": "10.0.0.1"}`, or `@FILE`.
-    #[arg(long, value_name = "JSON", value_parser = crate::values::json)]
+    #[arg(long, value_name = "JSON", value_parser = values::json)]
     context: Option<String>,
 }
 

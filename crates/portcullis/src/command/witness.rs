@@ -14,6 +14,8 @@ use clap::Args;
 use futures::future::join_all;
 use portcullis_audit::witness::{Alarm, LivenessTracker, Notice, ReportedHead, Witness};
 use portcullis_audit::{Hash, PublicKey};
+use portcullis_cli::values::duration;
+use portcullis_cli::{Global, Output, connect, output};
 use portcullis_client::{Client, Error, Kind, v1};
 use portcullis_webhook::Allowed;
 use portcullis_webhook::send::Sender;
@@ -26,8 +28,6 @@ use publish::{Publisher, Refused};
 
 use super::audit::{NOT_INTACT, path};
 use super::now;
-use crate::args::{Global, Output, duration};
-use crate::output;
 
 /// `portcullis audit witness`.
 #[derive(Args, Debug)]
@@ -117,7 +117,7 @@ impl Watching {
             witness.take(last, &[])?;
         }
         let node = |address: &String| {
-            let client = super::client(std::slice::from_ref(address), global)?;
+            let client = connect::client(std::slice::from_ref(address), global)?;
             anyhow::Ok(Node { address: address.clone(), client })
         };
         // The operator chooses the addresses, so none is forbidden.

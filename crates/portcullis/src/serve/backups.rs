@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use portcullis_backup::{Recipients, Store};
+use portcullis_bootstrap::durable_file;
 use portcullis_server::{BackupSchedule, Backups};
-
-use crate::durable_file;
-use crate::settings::Settings;
+use portcullis_settings::Settings;
 
 /// The longest interval, which is a year.
 const EVERY_S_MAX: u64 = 366 * 24 * 60 * 60;

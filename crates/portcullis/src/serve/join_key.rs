@@ -8,9 +8,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::Context;
+use portcullis_bootstrap::durable_file;
 use portcullis_node::Node;
-
-use crate::durable_file;
 
 const FOLDER: &str = "log";
 const FILE: &str = "JOIN";

@@ -6,9 +6,8 @@ use anyhow::{Context, ensure};
 use portcullis_node::Config;
 use portcullis_server::monitoring::{Monitoring, TokenFile};
 use portcullis_server::traces::{self, Collector};
+use portcullis_settings::Settings;
 use tokio::runtime::Handle;
-
-use crate::settings::Settings;
 
 /// The share of calls that start a trace, unless `trace-sample-ratio` is set.
 const SAMPLE_RATIO: f64 = 0.01;

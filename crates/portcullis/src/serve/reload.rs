@@ -8,12 +8,12 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, ensure};
 use portcullis_pki::tls::{Credentials, ServingCertificate};
 use portcullis_server::{Running, Serving};
+use portcullis_settings::secret::Secret;
+use portcullis_settings::{Flags, Settings};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
 use super::serving_certificate;
-use crate::secret::Secret;
-use crate::settings::{Flags, Settings};
 use crate::{callers, logging};
 
 /// How often the files of the operator's certificate are read.

@@ -4,8 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 use portcullis_pki::tls::ServingCertificate;
-
-use crate::settings::Settings;
+use portcullis_settings::Settings;
 
 /// Returns the certificate of `tls-cert-file` and `tls-key-file`, or `None` if they are not set.
 pub(super) fn read(settings: &Settings) -> anyhow::Result<Option<ServingCertificate>> {

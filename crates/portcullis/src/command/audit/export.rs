@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Error, ensure};
 use clap::Args;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
+use portcullis_cli::output;
 use portcullis_client::{Client, v1};
 use portcullis_service::audit_export::{self, Io, Messages, Pending};
 use tempfile::NamedTempFile;
-
-use crate::output;
 
 /// `portcullis audit export`.
 #[derive(Args, Debug)]

@@ -8,6 +8,7 @@ use clap::Args;
 use futures::{StreamExt, TryStreamExt};
 use portcullis_audit::Leaf;
 use portcullis_audit::csv::{LEAF_HEADER, leaf_cells};
+use portcullis_cli::{Global, Output, connect, output, values};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Subject, Timestamp};
 use portcullis_service::audit_export::join_parts;
@@ -16,9 +17,7 @@ use serde_json::Value;
 use v1::audit_record::Verification;
 use v1::read_records_request::From;
 
-use crate::args::{Global, Output};
-use crate::command::{self, grants, token};
-use crate::{output, values};
+use crate::command::{grants, token};
 
 /// Number of entries that `tail` prints by default.
 const TAIL: u32 = 10;
@@ -114,7 +113,7 @@ pub(super) async fn refused(client: &Client, global: &Global, flags: Refused) ->
     };
     let (mut calls, mut nodes, mut failed) = (Vec::new(), BTreeSet::new(), Vec::new());
     for endpoint in &global.endpoint {
-        let node = command::client(std::slice::from_ref(endpoint), global)?;
+        let node = connect::client(std::slice::from_ref(endpoint), global)?;
         let listed = async { node.list_refused_calls(request.clone()).await?.try_collect::<Vec<_>>().await };
         match listed.await {
             Ok(messages) if messages.first().is_some_and(|first| nodes.insert(first.node)) => {

@@ -8,12 +8,11 @@ use clap::Args;
 use portcullis_audit::export::{Contents, Verified, VerifyError, verify_with_records};
 use portcullis_audit::record::Counts;
 use portcullis_audit::{Head, PublicKey};
+use portcullis_cli::{Output, output};
 use portcullis_storage::state::AuditRecord;
 use serde_json::json;
 
-use crate::args::Output;
 use crate::command::witness;
-use crate::output;
 
 /// The exit status of `verify` when it detects tampering.
 pub(in crate::command) const NOT_INTACT: u8 = 1;

@@ -1,26 +1,11 @@
 //! `portcullis backup create`.
 
-use std::io::Write;
-use std::time::Duration;
-
-use anyhow::{Context, anyhow, bail};
+use anyhow::bail;
 use clap::Args;
-use futures::StreamExt;
 use indicatif::{HumanBytes, HumanCount};
-use portcullis_backup::{Recipients, Store, StoreError, catalog};
-use portcullis_client::{Client, Messages, v1};
-use portcullis_model::{Revision, Timestamp};
+use portcullis_cli::{Output, backup, output};
+use portcullis_client::Client;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::task::block_in_place;
-use tokio::time::Instant;
-
-use crate::args::Output;
-use crate::output;
-
-/// How long a node may send nothing.
-const SILENCE_MAX: Duration = Duration::from_mins(1);
-/// The time between progress lines when there is no terminal.
-const REPORT_EVERY: Duration = Duration::from_secs(5);
 
 #[derive(Args, Debug)]
 pub(crate) struct Flags {
@@ -40,7 +25,7 @@ pub(super) async fn run(client: &Client, output: Output, flags: Flags) -> anyhow
         biased;
         _ = interrupt.recv() => bail!("interrupted: no backup was written"),
         _ = terminate.recv() => bail!("terminated: no backup was written"),
-        done = create(client, flags) => done?,
+        done = backup::create(client, flags.destination, flags.recipient) => done?,
     };
     if !done.encrypted {
         eprintln!("warning: the backup is not encrypted, and holds all data and webhook secrets: see `--recipient`");
@@ -57,61 +42,4 @@ pub(super) async fn run(client: &Client, output: Output, flags: Flags) -> anyhow
         )
     });
     Ok(())
-}
-
-/// Stores a backup, and returns the last message with the file's location.
-pub(crate) async fn create(client: &Client, flags: Flags) -> anyhow::Result<v1::CreateBackupResponse> {
-    let Flags { destination, recipient } = flags;
-    // Checked here too, so that a secret key that is given by mistake is not sent.
-    Recipients::parse(&recipient).context("--recipient")?;
-    // Credentials that may only write cannot list.
-    let is_prefix = || block_in_place(|| catalog::is_prefix_in_use(&destination)).unwrap_or(false);
-    let (store, name) = if catalog::is_container(&destination) || is_prefix() {
-        (Store::open(&destination)?, None)
-    } else {
-        let (store, name) = Store::of_object(&destination)?;
-        // Credentials that may only write cannot look. `finish` refuses an existing name in any case.
-        if block_in_place(|| store.exists(&name)).unwrap_or(false) {
-            return Err(StoreError::Exists(destination).into());
-        }
-        (store, Some(name))
-    };
-    let mut parts = client.create_backup(v1::CreateBackupRequest { recipients: recipient }).await?;
-    let first = next(&mut parts).await?;
-    let name = match name {
-        Some(name) => name,
-        None => generated_name(first.backup.as_ref()).context("the node did not describe the backup")?,
-    };
-    let mut upload = store.create(&name)?;
-    let (bar, mut reported) = (super::progress_bar(first.rows_estimate), Instant::now());
-    let (mut part, mut bytes) = (first, 0);
-    while !part.complete {
-        part = next(&mut parts).await.context("the backup was interrupted, and no file was written")?;
-        block_in_place(|| upload.write_all(&part.data))?;
-        // Lets a signal take effect even if the next message is already there.
-        tokio::task::yield_now().await;
-        bytes += part.data.len() as u64;
-        bar.set_position(part.rows);
-        bar.set_message(HumanBytes(bytes).to_string());
-        if bar.is_hidden() && reported.elapsed() >= REPORT_EVERY {
-            reported = Instant::now();
-            eprintln!("{} of about {} rows, {}", part.rows, bar.length().unwrap_or_default(), HumanBytes(bytes));
-        }
-    }
-    let backup = part.backup.as_mut().filter(|backup| backup.size_bytes == bytes);
-    backup.context("the node sent a different size than it reported: no file was written")?.location =
-        store.locate(&name);
-    block_in_place(|| upload.finish())?;
-    Ok(part)
-}
-
-async fn next(parts: &mut Messages<v1::CreateBackupResponse>) -> anyhow::Result<v1::CreateBackupResponse> {
-    let part = tokio::time::timeout(SILENCE_MAX, parts.next()).await;
-    Ok(part.map_err(|_| anyhow!("the node has sent nothing for a minute"))?.context("the stream ended early")??)
-}
-
-fn generated_name(backup: Option<&v1::Backup>) -> Option<String> {
-    let backup = backup?;
-    let created_at = Timestamp(backup.created_at?.seconds.checked_mul(1_000)?);
-    Some(catalog::name(backup.cluster_id.parse().ok()?, created_at, Revision(backup.revision)))
 }

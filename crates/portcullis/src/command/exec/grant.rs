@@ -6,6 +6,8 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
+use portcullis_cli::Global;
+use portcullis_cli::connect::credential;
 use portcullis_client::v1::access_request::State as RequestState;
 use portcullis_client::v1::grant_target::State as TargetState;
 use portcullis_client::{Client, Error, Kind, v1};
@@ -13,8 +15,7 @@ use portcullis_model::Timestamp;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::group::say;
-use crate::args::Global;
-use crate::command::{credential, grants, request, target};
+use crate::command::{grants, request, target};
 
 /// The interval between reads of the request, the grant and its targets.
 const POLL: Duration = Duration::from_millis(200);

@@ -157,5 +157,5 @@ fn give_terminal(group: Option<rustix::process::Pid>) {
 
 /// Prints to standard error. Unlike `eprintln!`, it does not panic if that is closed, so the grant is still given back.
 pub(super) fn say(text: &str) {
-    let _ = writeln!(io::stderr(), "{}", crate::output::inline(text));
+    let _ = writeln!(io::stderr(), "{}", portcullis_cli::output::inline(text));
 }

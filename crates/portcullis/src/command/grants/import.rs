@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
+use portcullis_cli::values::{self, Deadline};
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::parse::{self, DateOrder, TimeDefaults};
 use portcullis_model::{Timestamp, TypeName};
@@ -15,10 +17,8 @@ use v1::grant::State;
 
 use super::sheet::{self, Row};
 use super::{filter, time, wire_duration};
-use crate::args::{Output, Write};
+use crate::args::Write;
 use crate::command::write_options;
-use crate::output;
-use crate::values::{self, Deadline};
 
 /// The size limit of a list, which is read whole: about 200,000 rows.
 const FILE_BYTES_MAX: usize = 16 * 1_024 * 1_024;

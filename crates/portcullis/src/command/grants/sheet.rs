@@ -1,10 +1,9 @@
 //! Parses an access list that a spreadsheet saved as CSV.
 
 use anyhow::{Context, anyhow, bail, ensure};
+use portcullis_cli::values::{self, Deadline};
 use portcullis_model::parse::{self, TimeDefaults};
 use portcullis_model::{GrantId, Label, Object, Reason, RoleId, Subject, Timestamp, TypeName, Window, limit};
-
-use crate::values::{self, Deadline};
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// Number of lines within which the header must be.

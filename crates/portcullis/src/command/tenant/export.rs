@@ -8,13 +8,12 @@ use std::time::SystemTime;
 use anyhow::{Context as _, ensure};
 use futures::TryStreamExt;
 use portcullis_audit::tree::hex;
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::TenantId;
 use serde_json::json;
 
 use super::file::{Header, Summary};
-use crate::args::Output;
-use crate::output;
 
 /// What belongs to a tenant, or refers to it, and stays in its cluster.
 const LEFT_OUT: [&str; 5] = [

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use indicatif::ProgressBar;
+use portcullis_cli::Output;
 use portcullis_client::{Client, v1};
 use portcullis_input::Decoder;
 use portcullis_machine::import::{RecordKind, WEIGHT_MAX};
@@ -14,7 +15,6 @@ use serde_json::json;
 
 use super::export::print;
 use super::file::{Header, Reader, Summary};
-use crate::args::Output;
 
 /// The size of the records in a request, which only a single record exceeds.
 const REQUEST_BYTES: usize = 256 * 1_024;

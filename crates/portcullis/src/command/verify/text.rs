@@ -1,8 +1,8 @@
 //! The tables and lines of a result, which the terminal and the report share.
 
+use portcullis_cli::{Output, output};
+
 use super::summary::{Calls, Summary, time};
-use crate::args::Output;
-use crate::output;
 
 /// A header and its rows.
 pub(super) type Table = (&'static [&'static str], Vec<Vec<String>>);

@@ -6,13 +6,14 @@ use anyhow::Context as _;
 use clap::Args;
 use portcullis_audit::witness::{Alarm, ReportedHead};
 use portcullis_audit::{PublicKey, tree};
+use portcullis_cli::Global;
+use portcullis_cli::connect::read;
 use portcullis_client::{Client, Credential, Error, Kind, Options, Trust, v1};
 use portcullis_model::{NameError, WebhookUrl};
 use portcullis_webhook::send::Sender;
 
 use super::folder::Kept;
-use crate::args::Global;
-use crate::command::{grants, read};
+use crate::command::grants;
 
 /// The URL prefix of a cluster.
 const CLUSTER: &str = "portcullis://";

@@ -8,13 +8,12 @@ use std::str::FromStr;
 use anyhow::{Context as _, bail, ensure};
 use portcullis_audit::witness::{ReportedHead, Witness};
 use portcullis_audit::{Leaf, tree};
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::ClusterId;
 use serde_json::json;
 
 use super::{Watching, folder, path};
-use crate::args::Output;
-use crate::output;
 
 /// The name of the command in a restore's leaf.
 const COMMAND: &str = "RestoreCluster";

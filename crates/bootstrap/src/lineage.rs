@@ -1,0 +1,143 @@
+//! Asks a node's peers which clusters they belong to, and keeps the node from serving beside another of its lineage.
+
+use std::convert::Infallible;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::anyhow;
+use portcullis_model::ClusterId;
+use portcullis_node::{Node, Withheld};
+use portcullis_settings::Settings;
+use tokio::time::{Instant, sleep};
+
+use crate::Bootstrap;
+use crate::standing::{Report, Situation, Standing};
+
+const ASK_EVERY: Duration = Duration::from_secs(2);
+/// The pause while the node does not serve yet.
+const ASK_AGAIN: Duration = Duration::from_millis(300);
+/// How long a restored node waits for silent peers, which may be its predecessor's nodes starting beside it.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// How long a cluster that begins to serve waits for the nodes of others to notice that.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// The state of the task that maintains a node's standing.
+pub struct Guard<'a> {
+    node: &'a Node,
+    data_dir: &'a Path,
+    bootstrap: Option<&'a Bootstrap>,
+    cluster: String,
+    is_chosen: bool,
+    standing: Standing,
+}
+
+/// Parses `keep-cluster`.
+pub fn chosen(settings: &Settings) -> anyhow::Result<Option<ClusterId>> {
+    let parse = |text: &String| {
+        text.parse()
+            .map_err(|_| anyhow!("keep-cluster: `{text}` is not a cluster id: copy it from the alarm `CLUSTER_SPLIT`"))
+    };
+    settings.keep_cluster.value.as_ref().map(parse).transpose()
+}
+
+impl<'a> Guard<'a> {
+    /// Must be called before the node serves. Without peers to ask, it decides at once.
+    pub fn new(
+        node: &'a Node,
+        data_dir: &'a Path,
+        settings: &Settings,
+        bootstrap: Option<&'a Bootstrap>,
+    ) -> anyhow::Result<Self> {
+        let (cluster, chosen) = (bootstrap.map(|bootstrap| bootstrap.cluster).or(node.cluster()), chosen(settings)?);
+        let is_chosen = chosen.is_some() && chosen == cluster;
+        if let Some(chosen) = chosen.filter(|_| !is_chosen) {
+            tracing::warn!(%chosen, "`keep-cluster` has no effect on this node, which does not belong to that cluster");
+        }
+        let (cluster, standing) = (cluster.map(|id| id.to_string()).unwrap_or_default(), Standing::read(data_dir)?);
+        let mut guard = Self { node, data_dir, bootstrap, cluster, is_chosen, standing };
+        node.withhold(Some(Withheld::Asking));
+        if bootstrap.is_none() {
+            let alone = Situation {
+                cluster: &guard.cluster,
+                predecessors: &[],
+                is_chosen,
+                members: &[],
+                expected: 1,
+                is_complete: false,
+            };
+            guard.enter(guard.standing.after(&alone))?;
+            guard.act();
+        }
+        Ok(guard)
+    }
+
+    /// Returns only if the standing cannot be stored, and the node must stop.
+    pub async fn maintain(mut self) -> anyhow::Result<Infallible> {
+        let Some(bootstrap) = self.bootstrap else { return std::future::pending().await };
+        let (began, mut noticed_by) = (Instant::now(), Instant::now());
+        loop {
+            // Of two nodes that start at once, at least one sees the other, because each reports before it asks.
+            let predecessors = self.report(bootstrap);
+            let (members, is_complete) = bootstrap.members().await;
+            let (cluster, is_chosen, expected) = (self.cluster.clone(), self.is_chosen, bootstrap.expected());
+            let situation = Situation {
+                cluster: &cluster,
+                predecessors: &predecessors,
+                is_chosen,
+                members: &members,
+                expected,
+                is_complete,
+            };
+            let next = self.standing.after(&situation);
+            let begins = next == Standing::Serving && self.standing != next;
+            if begins && !is_complete && !is_chosen && began.elapsed() < SILENCE_MAX {
+                sleep(ASK_AGAIN).await;
+                continue;
+            }
+            if begins {
+                noticed_by = Instant::now() + NOTICE_TIMEOUT;
+                self.node.withhold(Some(Withheld::Asking));
+            }
+            self.enter(next)?;
+            self.report(bootstrap);
+            let waits = situation.is_undecided() || (situation.is_contested() && Instant::now() < noticed_by);
+            if waits && self.standing == Standing::Serving && self.node.withheld().is_some() {
+                sleep(ASK_AGAIN).await;
+                continue;
+            }
+            self.act();
+            sleep(ASK_EVERY).await;
+        }
+    }
+
+    /// Tells the peers the node's standing, and returns its cluster's predecessors.
+    fn report(&self, bootstrap: &Bootstrap) -> Vec<String> {
+        let predecessors: Vec<String> = self.node.predecessors().iter().map(ToString::to_string).collect();
+        let voters =
+            self.node.group_status().voters.last().map(std::collections::BTreeSet::len).filter(|count| *count > 0);
+        bootstrap.report(Report {
+            standing: Some(self.standing.clone()),
+            predecessors: predecessors.clone(),
+            voters,
+            is_chosen: self.is_chosen,
+        });
+        predecessors
+    }
+
+    fn enter(&mut self, standing: Standing) -> anyhow::Result<()> {
+        if standing != self.standing {
+            standing.write(self.data_dir)?;
+            self.standing = standing;
+        }
+        Ok(())
+    }
+
+    /// Makes the node serve or refuse, according to its standing.
+    fn act(&self) {
+        let refusal = self.standing.refusal(&self.cluster).map(Withheld::Split);
+        if let Some(alarm) = refusal.as_ref().filter(|_| self.node.withheld() != refusal) {
+            tracing::error!(%alarm, "this node refuses checks and writes");
+        }
+        self.node.withhold(refusal);
+    }
+}

@@ -1,0 +1,35 @@
+//! `portcullis config`.
+
+use std::process::ExitCode;
+
+use portcullis_cli::{Output, output};
+use portcullis_settings::{Flags, Settings};
+use serde_json::Value;
+
+/// Prints the effective settings.
+pub(crate) fn print(flags: Flags, output: Output) -> anyhow::Result<ExitCode> {
+    let settings = Settings::read(flags)?;
+    match output {
+        Output::Json => output::line(serde_json::to_string(&settings)?),
+        Output::Table | Output::Csv => {
+            let settings = serde_json::to_value(&settings)?;
+            for name in Settings::FIELDS.iter().map(|field| field.replace('_', "-")) {
+                let (value, source) = (text(&settings[&name]["value"]), text(&settings[&name]["source"]));
+                output::line(format_args!("{name:<20} {value:<24} {source}"));
+            }
+        }
+    }
+    // After printing, so that the source of a refused value is visible.
+    crate::serve::check(&settings)?;
+    crate::callers::check(&settings)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn text(value: &Value) -> String {
+    match value {
+        Value::Null => "-".to_owned(),
+        Value::String(text) => text.clone(),
+        Value::Array(items) => items.iter().map(text).collect::<Vec<_>>().join(","),
+        Value::Bool(_) | Value::Number(_) | Value::Object(_) => value.to_string(),
+    }
+}
