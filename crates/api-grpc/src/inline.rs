@@ -1,5 +1,18 @@
 //! The single checks of every API, as [inline methods](InlineMethod). The generated services still answer the same methods
 //! for callers in this process.
+//!
+//! An inline call skips axum, tonic and their layers, and usually begins on its connection's task.
+//!
+//! - INVARIANT: it calls the same function as the generated service. Authentication, authorization, quotas and the decision
+//!   log belong to the service layer, so neither route can skip them.
+//! - INVARIANT: its result stays [`Guarded`]. [`encoded`] only maps the value, and the transport revalidates it before sending.
+//! - INVARIANT: it never blocks or computes for long in one poll, which would stall the connection's other streams. The
+//!   transport checks its time budget only between calls; the node bounds the tuples that a check visits on this thread.
+//! - INVARIANT: it does not rely on the waker of its first poll, which may do nothing. A pending call moves to its own task
+//!   and is polled again there.
+//! - INVARIANT: `serves` declines a call that needs a skipped layer, such as one that requests SpiceDB's version header. The
+//!   transport applies the cluster check, the deadline, the size limits, decompression and the call metrics itself
+//!   (`transport/src/serving/inline.rs`). A new layer of the general route must be added there too.
 
 use futures::future::BoxFuture;
 use portcullis_service::{Guarded, Request, Service};

@@ -9,7 +9,6 @@
 mod authzen;
 mod body;
 mod browser;
-mod check;
 mod codec;
 mod failure;
 mod forward_auth;
@@ -134,9 +133,6 @@ impl Api {
         }
         route.prepare(&mut request)?;
         match route.target {
-            Target::Method(method, Style::Connect) if check::is_candidate(method, &request) => {
-                check::call(self, method, request).await
-            }
             Target::Method(method, style) => {
                 Box::pin(transcode::call((&self.grpc, &self.budget), method, style, request)).await
             }
