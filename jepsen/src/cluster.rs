@@ -21,7 +21,6 @@ pub mod shim;
 pub mod switch;
 pub mod tripwires;
 mod upgrade;
-pub mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -31,6 +30,7 @@ use anyhow::{Context, bail};
 use futures::future::join_all;
 use nix::sys::signal::Signal;
 use portcullis_client::{Client, Kind, Options, v1};
+use portcullis_tests::wait;
 
 use identities::{AuthMode, Identities};
 use network::Network;
@@ -41,6 +41,8 @@ use crate::history::{Alarm, StateHash};
 
 /// The timeout for anything that the cluster should do on its own.
 pub const PATIENCE: Duration = Duration::from_mins(1);
+/// The pause between two attempts of an operation.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The timeout for one poll of a node.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -207,7 +209,7 @@ impl Cluster {
         let client = self.client(id, LOOK_TIMEOUT)?;
         Ok(async move {
             while client.list_tenants(v1::ListTenantsRequest::default()).await.is_err() {
-                tokio::time::sleep(wait::PAUSE).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
         })
     }

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use portcullis_tests::wait;
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, wait};
+use crate::cluster::Cluster;
 use crate::history::{FaultEnd, FaultStart, IneffectiveFault, Record, Retired};
 use crate::nemesis::{Effect, Progress, ResolvedFault};
 use crate::observer::Observer;

@@ -7,15 +7,15 @@ use anyhow::bail;
 /// The interval between polls.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Polls until `look` returns a value. Fails after `timeout`.
+/// Polls until `poll` returns a value. Fails after `timeout`.
 pub async fn until<T>(
     what: &str,
     timeout: Duration,
-    mut look: impl AsyncFnMut() -> anyhow::Result<Option<T>>,
+    mut poll: impl AsyncFnMut() -> anyhow::Result<Option<T>>,
 ) -> anyhow::Result<T> {
     let started = Instant::now();
     loop {
-        if let Some(seen) = look().await? {
+        if let Some(seen) = poll().await? {
             return Ok(seen);
         }
         if started.elapsed() >= timeout {
@@ -25,11 +25,11 @@ pub async fn until<T>(
     }
 }
 
-/// Polls until `look` returns true. Fails after `timeout`.
+/// Polls until `poll` returns true. Fails after `timeout`.
 pub async fn until_true(
     what: &str,
     timeout: Duration,
-    mut look: impl AsyncFnMut() -> anyhow::Result<bool>,
+    mut poll: impl AsyncFnMut() -> anyhow::Result<bool>,
 ) -> anyhow::Result<()> {
-    until(what, timeout, async || Ok(look().await?.then_some(()))).await
+    until(what, timeout, async || Ok(poll().await?.then_some(()))).await
 }

@@ -67,8 +67,8 @@ const USES: &[(&str, &[&str])] = &[
     ("portcullis-bench", &["portcullis-client"]),
     ("portcullis-sim", &["portcullis-server"]),
     ("portcullis-differential", &["portcullis-eval", "portcullis-machine"]),
-    // The harness needs the names of the faults that it injects into nodes.
-    ("portcullis-jepsen", &["portcullis-checker", "portcullis-fault"]),
+    // The harness needs the names of the faults that it injects into nodes, and polls as the black-box tests do.
+    ("portcullis-jepsen", &["portcullis-checker", "portcullis-fault", "portcullis-tests"]),
     // The crates that parse external input.
     (
         "portcullis-fuzz",

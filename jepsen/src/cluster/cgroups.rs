@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 
 use super::leftovers::{Mark, VARIABLE};
+use crate::cluster::RETRY_PAUSE;
 
 /// The kernel's mount table.
 const MOUNTS: &str = "/proc/mounts";
@@ -133,7 +134,7 @@ impl Cgroups {
         let began = Instant::now();
         while groups.throttled(0)? == 0 {
             ensure!(began.elapsed() < PROBE_PATIENCE, "a busy process with a low CPU quota was never throttled");
-            std::thread::sleep(super::wait::PAUSE);
+            std::thread::sleep(RETRY_PAUSE);
         }
         busy.0.kill()?;
         busy.0.wait()?;
@@ -221,7 +222,7 @@ fn remove(group: &Path) -> std::io::Result<()> {
     let began = Instant::now();
     loop {
         match fs::remove_dir(group) {
-            Err(_) if began.elapsed() < REMOVE_PATIENCE => std::thread::sleep(super::wait::PAUSE),
+            Err(_) if began.elapsed() < REMOVE_PATIENCE => std::thread::sleep(RETRY_PAUSE),
             ended => return ended,
         }
     }

@@ -19,6 +19,7 @@ use nix::sys::statvfs::statvfs;
 
 use super::leftovers::Mark;
 use super::shell;
+use crate::cluster::RETRY_PAUSE;
 
 pub(super) use probe::{try_disks, try_hangs, try_power, try_slow};
 
@@ -254,7 +255,7 @@ fn unmount(mount: &Path, with_all_in_it: bool) -> anyhow::Result<()> {
         match shell::run_words(&words) {
             Ok(_) => return Ok(()),
             Err(error) if began.elapsed() >= UNMOUNT_PATIENCE => return Err(error),
-            Err(_) => std::thread::sleep(super::wait::PAUSE),
+            Err(_) => std::thread::sleep(RETRY_PAUSE),
         }
     }
 }

@@ -10,9 +10,10 @@ use std::process::Stdio;
 
 use anyhow::ensure;
 use portcullis_client::{Credential, Options, Trust, v1};
+use portcullis_tests::wait;
 
 use super::node::program;
-use super::{Cluster, LOOK_TIMEOUT, PATIENCE, wait};
+use super::{Cluster, LOOK_TIMEOUT, PATIENCE};
 
 /// The administrator of an authenticated cluster.
 const ADMIN: &str = "user:root";

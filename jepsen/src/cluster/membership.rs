@@ -4,8 +4,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use portcullis_client::{Client, v1};
+use portcullis_tests::wait;
 
-use super::{Cluster, wait};
+use super::Cluster;
 use crate::history::Alarm;
 
 /// The timeout for one membership call.

@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use portcullis_client::v1;
+use portcullis_tests::wait;
 
-use super::{Cluster, PATIENCE, wait};
+use super::{Cluster, PATIENCE};
 
 impl Cluster {
     /// Uses this binary for all future starts. Running nodes are not affected.

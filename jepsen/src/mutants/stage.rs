@@ -4,12 +4,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use portcullis_client::{Client, v1};
+use portcullis_tests::wait;
 
 use crate::cluster::Cluster;
 use crate::cluster::identities::AuthMode;
 use crate::cluster::network::Network;
 use crate::cluster::rig::Rig;
-use crate::cluster::wait;
 
 /// The timeout for anything that the cluster should do on its own.
 const PATIENCE: Duration = Duration::from_secs(30);

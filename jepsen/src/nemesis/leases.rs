@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use portcullis_client::{Client, v1};
+use portcullis_tests::wait;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
 use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault};
 use crate::cluster::membership::CHANGE_PATIENCE;
-use crate::cluster::wait;
 use crate::injector::FaultContext;
 use crate::schedule::{Chooser, Target};
 

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use portcullis_client::{Client, v1};
+use portcullis_tests::wait;
 use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::{Effect, Facility, Fault, Injection, Kind, ResolvedFault};
+use crate::cluster::RETRY_PAUSE;
 use crate::cluster::membership::{CHANGE_PATIENCE, let_go, promote};
-use crate::cluster::wait;
 use crate::injector::FaultContext;
 use crate::schedule::{Chooser, Target};
 
@@ -127,7 +128,7 @@ async fn hand_over(client: &Client, change: Change, done: &AtomicBool, ended: &A
                 Change::Transfer | Change::Vote | Change::Lead => return Ok(()),
             }
         }
-        tokio::time::sleep(wait::PAUSE).await;
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 
 use super::{Kind, revocation};
 use crate::checker::{self, Checker, Findings};
-use crate::cluster::{Cluster, PATIENCE, wait};
+use crate::cluster::{Cluster, PATIENCE, RETRY_PAUSE};
 use crate::history::{self, EventOutcome, History};
 use crate::messages::revision;
 use crate::traffic::{FINAL_TIMEOUT, SharedState};
@@ -186,7 +186,7 @@ impl Tool {
             if tokio::time::Instant::now() > deadline {
                 child.kill()?;
             }
-            tokio::time::sleep(wait::PAUSE).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
         let output = child.wait_with_output()?;
         let said = String::from_utf8_lossy(&output.stderr);

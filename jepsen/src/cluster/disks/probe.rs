@@ -11,7 +11,7 @@ use anyhow::{Context, ensure};
 use super::{Disks, path};
 use crate::cluster::cgroups::{Cgroups, Controller};
 use crate::cluster::leftovers::{Mark, VARIABLE};
-use crate::cluster::shell;
+use crate::cluster::{RETRY_PAUSE, shell};
 
 /// The capacity of the probe disk.
 const SIZE_BYTES: u64 = 32 << 20;
@@ -126,7 +126,7 @@ fn ends(child: &mut Child, patience: Duration) -> anyhow::Result<bool> {
         if child.try_wait()?.is_some() {
             return Ok(true);
         }
-        std::thread::sleep(crate::cluster::wait::PAUSE);
+        std::thread::sleep(RETRY_PAUSE);
     }
     Ok(false)
 }
