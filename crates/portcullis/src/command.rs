@@ -29,6 +29,7 @@ mod lookup;
 mod new_cluster;
 pub(crate) mod node;
 pub(crate) mod offboard;
+mod pages;
 mod point_in_time;
 mod prepare_tls;
 mod recover;

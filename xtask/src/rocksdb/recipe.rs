@@ -1,7 +1,6 @@
 //! The build inputs of `librocksdb.a`, and the cache key derived from them.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
@@ -61,11 +60,7 @@ impl Recipe {
     /// The name of the recipe's folder in the cache.
     pub(crate) fn key(&self) -> String {
         let digest = Sha256::digest(self.words().as_bytes());
-        let mut key = digest.iter().fold(String::new(), |mut hex, byte| {
-            // INVARIANT: writing to a String succeeds.
-            write!(hex, "{byte:02x}").expect("a String grows");
-            hex
-        });
+        let mut key = format!("{digest:x}");
         key.truncate(KEY_HEX_DIGITS);
         key
     }

@@ -9,6 +9,7 @@ use portcullis_model::{AccessReviewId, GrantId, Object, RoleId, Subject};
 use portcullis_wire::wire_timestamp;
 
 use super::grants::{self, time, wire_duration};
+use super::pages::all_pages;
 use super::write_options;
 use crate::args::{AsOf, Write};
 
@@ -184,21 +185,13 @@ async fn list(
         State::Completed => v1::access_review::State::Completed,
         State::Cancelled => v1::access_review::State::Cancelled,
     });
-    let mut request = v1::ListAccessReviewsRequest {
+    let request = v1::ListAccessReviewsRequest {
         to_review,
         state: state.into(),
         consistency: super::as_of(as_of)?,
         ..v1::ListAccessReviewsRequest::default()
     };
-    let mut reviews = Vec::new();
-    loop {
-        let page = client.list_access_reviews(request.clone()).await?;
-        reviews.extend(page.reviews);
-        if page.next_page_token.is_empty() {
-            break;
-        }
-        request.page_token = page.next_page_token;
-    }
+    let reviews = all_pages!(client.list_access_reviews(request).reviews)?;
     let columns = ["id", "about", "due", "state", "grants", "certified", "revoked"];
     output::many(output, &reviews, &columns, |review| {
         let [grants, certified, revoked] = [review.grants, review.certified, review.revoked].map(|n| n.to_string());

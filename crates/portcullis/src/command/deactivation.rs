@@ -7,6 +7,7 @@ use portcullis_model::Object;
 
 use super::all_tenants::{self, Tenants};
 use super::grants::time;
+use super::pages::all_pages;
 use super::write_options;
 use crate::args::{AsOf, Write};
 
@@ -56,16 +57,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
         Command::List { as_of } => {
             let consistency = super::as_of(&as_of)?;
-            let mut request = v1::ListDeactivationsRequest { tenant, consistency, ..Default::default() };
-            let mut all = Vec::new();
-            loop {
-                let page = client.list_deactivations(request.clone()).await?;
-                all.extend(page.deactivations);
-                if page.next_page_token.is_empty() {
-                    break;
-                }
-                request.page_token = page.next_page_token;
-            }
+            let request = v1::ListDeactivationsRequest { tenant, consistency, ..Default::default() };
+            let all = all_pages!(client.list_deactivations(request).deactivations)?;
             output::many(output, &all, &["subject", "since", "by", "reason"], |one| fields(one).into());
         }
         Command::Get { subject, as_of } => {

@@ -10,6 +10,7 @@ use portcullis_model::{EntitlementId, Object, RoleId, Schedule, Step, Subject};
 use portcullis_wire::{FieldMask, wire_step};
 
 use super::grants::wire_duration;
+use super::pages::all_pages;
 use super::write_options;
 use crate::args::{AsOf, Write};
 
@@ -220,21 +221,13 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             print(output, &answer.entitlement.unwrap_or_default());
         }
         Command::List { who, as_of } => {
-            let mut request = v1::ListEntitlementsRequest {
+            let request = v1::ListEntitlementsRequest {
                 tenant,
                 who: who.map(|who| who.to_string()).unwrap_or_default(),
                 consistency: super::as_of(&as_of)?,
                 ..v1::ListEntitlementsRequest::default()
             };
-            let mut entitlements = Vec::new();
-            loop {
-                let page = client.list_entitlements(request.clone()).await?;
-                entitlements.extend(page.entitlements);
-                if page.next_page_token.is_empty() {
-                    break;
-                }
-                request.page_token = page.next_page_token;
-            }
+            let entitlements = all_pages!(client.list_entitlements(request).entitlements)?;
             output::many(output, &entitlements, &["id", "role", "scope", "who", "at most", "approval"], |one| {
                 let max = one.max_duration.as_ref().map_or("-".to_owned(), super::duration_text);
                 let (id, role, scope) = (one.id.clone(), one.role.clone(), one.scope.clone());

@@ -8,6 +8,7 @@ use portcullis_model::{Object, Timestamp};
 use portcullis_wire::wire_timestamp;
 
 use super::grants::time;
+use super::pages::all_pages;
 use super::write_options;
 use crate::args::{AsOf, Write};
 
@@ -91,17 +92,9 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
         Command::List { as_of } => {
             let consistency = super::as_of(&as_of)?;
-            let mut request =
+            let request =
                 v1::ListExternalSubjectsRequest { tenant, consistency, ..v1::ListExternalSubjectsRequest::default() };
-            let mut all = Vec::new();
-            loop {
-                let page = client.list_external_subjects(request.clone()).await?;
-                all.extend(page.external_subjects);
-                if page.next_page_token.is_empty() {
-                    break;
-                }
-                request.page_token = page.next_page_token;
-            }
+            let all = all_pages!(client.list_external_subjects(request).external_subjects)?;
             output::many(output, &all, &["subject", "sponsor", "until", "reason"], |one| {
                 vec![one.subject.clone(), one.sponsor.clone(), until(one), one.reason.clone()]
             });

@@ -11,6 +11,7 @@ use portcullis_client::{Client, v1};
 use portcullis_model::{Label, Object, RoleId, Subject};
 use portcullis_wire::{timestamp, wire_timestamp};
 
+use super::pages::all_pages;
 use super::target::{self, Revoked};
 use super::{revision, write_options};
 use crate::args::{AsOf, Grant, Revoke};
@@ -63,7 +64,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     let tenant = String::new();
     match command {
         Command::List { subject, role, scope, session, tag, active, standing, as_of } => {
-            let mut request = v1::ListGrantsRequest {
+            let request = v1::ListGrantsRequest {
                 tenant,
                 filter: Some(labelled(filter(subject.as_ref(), role.as_ref(), scope.as_ref()), session, tag)),
                 active_only: active,
@@ -71,15 +72,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 consistency: super::as_of(&as_of)?,
                 ..v1::ListGrantsRequest::default()
             };
-            let mut grants = Vec::new();
-            loop {
-                let page = client.list_grants(request.clone()).await?;
-                grants.extend(page.grants);
-                if page.next_page_token.is_empty() {
-                    break;
-                }
-                request.page_token = page.next_page_token;
-            }
+            let grants = all_pages!(client.list_grants(request).grants)?;
             if standing {
                 report(output, &grants);
                 return Ok(());

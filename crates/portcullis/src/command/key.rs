@@ -11,6 +11,7 @@ use portcullis_wire::{Duration as WireDuration, wire_timestamp};
 use v1::create_api_key_request::Until;
 
 use super::grants::time;
+use super::pages::all_pages;
 use super::write_options;
 use crate::args::Write;
 
@@ -116,16 +117,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 }
 
 async fn list(client: &Client, subject: String) -> anyhow::Result<Vec<v1::ApiKey>> {
-    let (mut keys, mut page_token) = (Vec::new(), String::new());
-    loop {
-        let request = v1::ListApiKeysRequest { subject: subject.clone(), page_token, ..Default::default() };
-        let page = client.list_api_keys(request).await?;
-        keys.extend(page.api_keys);
-        if page.next_page_token.is_empty() {
-            return Ok(keys);
-        }
-        page_token = page.next_page_token;
-    }
+    let request = v1::ListApiKeysRequest { subject, ..Default::default() };
+    Ok(all_pages!(client.list_api_keys(request).api_keys)?)
 }
 
 fn row(key: &v1::ApiKey) -> Vec<String> {

@@ -12,6 +12,7 @@ use portcullis_wire::wire_timestamp;
 
 use super::all_tenants::{self, Tenants};
 use super::grants::{time, wire_duration};
+use super::pages::all_pages;
 use super::write_options;
 use crate::args::{AsOf, Write};
 
@@ -90,16 +91,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
         Command::List { as_of } => {
             let consistency = super::as_of(&as_of)?;
-            let mut request = v1::ListLocksRequest { tenant, consistency, ..v1::ListLocksRequest::default() };
-            let mut locks = Vec::new();
-            loop {
-                let page = client.list_locks(request.clone()).await?;
-                locks.extend(page.locks);
-                if page.next_page_token.is_empty() {
-                    break;
-                }
-                request.page_token = page.next_page_token;
-            }
+            let request = v1::ListLocksRequest { tenant, consistency, ..v1::ListLocksRequest::default() };
+            let locks = all_pages!(client.list_locks(request).locks)?;
             output::many(output, &locks, &["id", "target", "end", "by", "reason"], |lock| {
                 let end = lock.end.as_ref().map_or("-".to_owned(), time);
                 vec![lock.id.clone(), lock.target.clone(), end, by(lock), lock.reason.clone()]

@@ -11,6 +11,7 @@ use portcullis_model::{EntitlementId, Label, Object, RequestId, Timestamp};
 use portcullis_wire::wire_timestamp;
 
 use super::grants::{report_usable, time, wire_duration};
+use super::pages::all_pages;
 use super::{watch, write_options};
 use crate::args::{AsOf, ChangeKind, Watch, Write};
 
@@ -149,7 +150,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     match command {
         Command::Create(request) => return create(client, output, *request).await,
         Command::List { mine, to_review, state, entitlement, as_of } => {
-            let mut request = v1::ListAccessRequestsRequest {
+            let request = v1::ListAccessRequestsRequest {
                 tenant,
                 entitlement: entitlement.map(|id| id.to_string()).unwrap_or_default(),
                 mine,
@@ -158,15 +159,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 consistency: super::as_of(&as_of)?,
                 ..v1::ListAccessRequestsRequest::default()
             };
-            let mut requests = Vec::new();
-            loop {
-                let page = client.list_access_requests(request.clone()).await?;
-                requests.extend(page.requests);
-                if page.next_page_token.is_empty() {
-                    break;
-                }
-                request.page_token = page.next_page_token;
-            }
+            let requests = all_pages!(client.list_access_requests(request).requests)?;
             list(output, &requests, to_review);
         }
         Command::Get { id, as_of } => {

@@ -6,6 +6,7 @@ use portcullis_client::{Client, v1};
 use portcullis_model::{Object, limit};
 
 use super::grants::time;
+use super::pages::all_pages;
 use super::write_options;
 use crate::args::{AsOf, Write};
 
@@ -64,16 +65,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
         Command::List { as_of } => {
             let consistency = super::as_of(&as_of)?;
-            let mut request = v1::ListRiskScoresRequest { tenant, consistency, ..v1::ListRiskScoresRequest::default() };
-            let mut scores = Vec::new();
-            loop {
-                let page = client.list_risk_scores(request.clone()).await?;
-                scores.extend(page.risk_scores);
-                if page.next_page_token.is_empty() {
-                    break;
-                }
-                request.page_token = page.next_page_token;
-            }
+            let request = v1::ListRiskScoresRequest { tenant, consistency, ..v1::ListRiskScoresRequest::default() };
+            let scores = all_pages!(client.list_risk_scores(request).risk_scores)?;
             output::many(output, &scores, &["subject", "score", "since"], |risk| {
                 let since = risk.scored_at.as_ref().map_or("-".to_owned(), time);
                 vec![risk.subject.clone(), risk.score.to_string(), since]

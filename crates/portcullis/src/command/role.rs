@@ -7,6 +7,7 @@ use portcullis_model::{PermissionPattern, RoleId};
 use portcullis_wire::FieldMask;
 
 use super::bypass::warn_about_role;
+use super::pages::all_pages;
 use super::write_options;
 use crate::args::{AsOf, RoleContents, Write};
 
@@ -122,16 +123,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
         Command::List { as_of } => {
             let consistency = super::as_of(&as_of)?;
-            let mut request = v1::ListRolesRequest { tenant, consistency, ..v1::ListRolesRequest::default() };
-            let mut roles = Vec::new();
-            loop {
-                let page = client.list_roles(request.clone()).await?;
-                roles.extend(page.roles);
-                if page.next_page_token.is_empty() {
-                    break;
-                }
-                request.page_token = page.next_page_token;
-            }
+            let request = v1::ListRolesRequest { tenant, consistency, ..v1::ListRolesRequest::default() };
+            let roles = all_pages!(client.list_roles(request).roles)?;
             // Programs read the CSV form, so it keeps its released wording.
             let [column, by_request, by_grant] = match output {
                 Output::Csv => ["to be had", "by asking only", "by any grant"],

@@ -11,6 +11,7 @@ use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Quota as Name, TenantId};
 
+use super::pages::all_pages;
 use super::write_options;
 use crate::args::Write;
 
@@ -94,16 +95,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             output::one(output, &tenant, |tenant| format!("tenant {} created", tenant.id));
         }
         Command::List => {
-            let mut request = v1::ListTenantsRequest::default();
-            let mut tenants = Vec::new();
-            loop {
-                let page = client.list_tenants(request.clone()).await?;
-                tenants.extend(page.tenants);
-                if page.next_page_token.is_empty() {
-                    break;
-                }
-                request.page_token = page.next_page_token;
-            }
+            let request = v1::ListTenantsRequest::default();
+            let tenants = all_pages!(client.list_tenants(request).tenants)?;
             let header = ["id", "created", "grants", "relationships", "storage", "writes", "checks", "watchers"];
             output::many(output, &tenants, &header, |tenant| {
                 let measures = measures(tenant).map(|(_, measure)| measure);

@@ -8,6 +8,7 @@ use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{EventKind, WebhookId, WebhookUrl};
 
+use super::pages::all_pages;
 use super::write_options;
 use crate::args::Write;
 
@@ -225,16 +226,8 @@ fn read_secret(path: &Path) -> anyhow::Result<String> {
 }
 
 async fn dead_letters(client: &Client, id: &WebhookId) -> anyhow::Result<Vec<v1::DeadLetter>> {
-    let (mut letters, mut page_token) = (Vec::new(), String::new());
-    loop {
-        let request = v1::ListDeadLettersRequest { id: id.to_string(), page_token, ..Default::default() };
-        let page = client.list_dead_letters(request).await?;
-        letters.extend(page.dead_letters);
-        if page.next_page_token.is_empty() {
-            return Ok(letters);
-        }
-        page_token = page.next_page_token;
-    }
+    let request = v1::ListDeadLettersRequest { id: id.to_string(), ..Default::default() };
+    Ok(all_pages!(client.list_dead_letters(request).dead_letters)?)
 }
 
 /// Programs read the CSV form, so it keeps its released wording.
