@@ -56,6 +56,11 @@ pub struct Addresses<'a> {
     problem: Problem,
 }
 
+/// Another process runs as this node.
+struct AlreadyRunning {
+    address: String,
+}
+
 /// Parses `peer-hints`.
 pub fn hints(settings: &Settings) -> anyhow::Result<Vec<(NodeId, String)>> {
     let hint = |text: &String| {
@@ -104,7 +109,7 @@ impl<'a> Addresses<'a> {
     /// Returns only if another process runs as this node, with the reason to stop.
     pub async fn maintain(mut self) -> String {
         loop {
-            if let Err(address) = self.look().await {
+            if let Err(AlreadyRunning { address }) = self.look().await {
                 return format!(
                     "node {} is already running at its registered address `{address}`, so `{}` is a copy of its data \
                      folder: to add a node, join an empty folder under a new id",
@@ -117,7 +122,7 @@ impl<'a> Addresses<'a> {
     }
 
     /// Fails with the address of another process that runs as this node.
-    async fn look(&mut self) -> Result<(), String> {
+    async fn look(&mut self) -> Result<(), AlreadyRunning> {
         let (members, own) = (self.node.members().await, self.own.advertised.peer.clone());
         let Some(registered) = members.get(&self.node.id()) else {
             if self.recorded.is_none() {
@@ -132,7 +137,7 @@ impl<'a> Addresses<'a> {
         if self.verified.as_ref() != Some(&registered.peer) {
             match self.node.probe_own_address(&registered.peer).await {
                 Occupant::ThisProcess => self.verified = Some(registered.peer.clone()),
-                Occupant::OtherProcess if !is_alone => return Err(registered.peer.clone()),
+                Occupant::OtherProcess if !is_alone => return Err(AlreadyRunning { address: registered.peer.clone() }),
                 Occupant::OtherProcess | Occupant::Nobody => {}
             }
         }
@@ -148,7 +153,7 @@ impl<'a> Addresses<'a> {
     }
 
     /// Returns whether the other members call this node where it runs.
-    async fn is_accepted(&mut self, registered: &str, has_moved: bool) -> Result<bool, String> {
+    async fn is_accepted(&mut self, registered: &str, has_moved: bool) -> Result<bool, AlreadyRunning> {
         let (id, is_confirmed) = (self.node.id(), self.settings.confirm_move.value);
         let address = if has_moved { self.own.advertised.peer.clone() } else { registered.to_owned() };
         if !has_moved && self.accepted.as_ref() == Some(&address) && self.node.is_in_contact() {
@@ -188,14 +193,14 @@ impl<'a> Addresses<'a> {
         Ok(true)
     }
 
-    async fn announce(&mut self, address: &str, is_agreed: bool, is_thorough: bool) -> Result<Replies, String> {
+    async fn announce(&mut self, address: &str, is_agreed: bool, is_thorough: bool) -> Result<Replies, AlreadyRunning> {
         let mut hints = [self.hints.as_slice(), &self.learned].concat();
         if let Some(bootstrap) = self.bootstrap.filter(|_| is_thorough) {
             hints.extend(bootstrap.peer_addresses().await);
         }
         let replies = self.node.announce((address, is_agreed), &hints, is_thorough).await;
         self.learned = replies.routes();
-        replies.occupied().map(str::to_owned).map_or(Ok(replies), Err)
+        replies.occupied().map(str::to_owned).map_or(Ok(replies), |address| Err(AlreadyRunning { address }))
     }
 
     /// Asks the leader to register what has changed in this node's settings.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use futures::future::join_all;
 use portcullis_model::NodeId;
 use portcullis_pki::tls::BootstrapTls;
@@ -33,7 +34,7 @@ pub(super) struct Survey {
     names: Vec<(String, Vec<Reply>)>,
 }
 
-type Reply = (SocketAddr, Result<Status, String>);
+type Reply = (SocketAddr, anyhow::Result<Status>);
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Plan {
@@ -101,7 +102,7 @@ impl Survey {
             members.sort_unstable();
             return Plan::Join(members.into_iter().map(|(_, address)| address).collect());
         }
-        self.all_empty(me).map_or_else(Plan::Wait, Plan::Found)
+        self.all_empty(me).map_or_else(|reason| Plan::Wait(reason.to_string()), Plan::Found)
     }
 
     pub(super) fn members(&self) -> impl Iterator<Item = (SocketAddr, Member)> {
@@ -126,7 +127,7 @@ impl Survey {
         self.answers().filter_map(member).collect()
     }
 
-    fn all_empty(&self, me: u128) -> Result<BTreeSet<u128>, String> {
+    fn all_empty(&self, me: u128) -> anyhow::Result<BTreeSet<u128>> {
         let expected = self.expected as usize;
         let nodes: BTreeSet<u128> = self.answers().map(|(_, status)| status.process).collect();
         let addresses: BTreeSet<SocketAddr> = self.replies().map(|(address, _)| *address).collect();
@@ -134,18 +135,14 @@ impl Survey {
         let v4 = addresses.iter().filter(|address| matches!(address.ip(), IpAddr::V4(_))).count();
         let listed = nodes.len().max(v4).max(addresses.len() - v4);
         if listed > expected {
-            return Err(format!(
+            bail!(
                 "`bootstrap-peers` leads to {listed} nodes, but `bootstrap-expect` is {expected}: they must be equal to create \
                  a cluster"
-            ));
+            );
         }
         let has_silent_name = self.names.iter().any(|(_, replies)| replies.iter().all(|(_, reply)| reply.is_err()));
         if nodes.len() < expected || has_silent_name {
-            return Err(format!(
-                "{} of {expected} nodes answer, and a new cluster needs all{}",
-                nodes.len(),
-                self.failures()
-            ));
+            bail!("{} of {expected} nodes answer, and a new cluster needs all{}", nodes.len(), self.failures());
         }
         for (address, status) in
             self.answers().filter(|(_, status)| status.process != me || status.stage != Stage::Busy)
@@ -153,20 +150,18 @@ impl Survey {
             match status.stage {
                 Stage::Empty { expected, may_found: true } if expected == self.expected => {}
                 Stage::Empty { may_found: false, .. } => {
-                    return Err(format!(
-                        "all nodes are empty, and `{address}` has `bootstrap-join-only`: restore a backup"
-                    ));
+                    bail!("all nodes are empty, and `{address}` has `bootstrap-join-only`: restore a backup");
                 }
                 Stage::Empty { expected, .. } => {
-                    return Err(format!("`{address}` has `bootstrap-expect` {expected}: use one value on all nodes"));
+                    bail!("`{address}` has `bootstrap-expect` {expected}: use one value on all nodes");
                 }
-                Stage::Busy | Stage::Member { .. } => return Err("another node is creating or joining one".to_owned()),
+                Stage::Busy | Stage::Member { .. } => bail!("another node is creating or joining one"),
             }
         }
         match nodes.first() {
             Some(first) if *first == me => Ok(nodes),
-            _ if nodes.contains(&me) => Err("another node is creating or joining one".to_owned()),
-            _ => Err("this node is not among `bootstrap-peers`, so it can only join".to_owned()),
+            _ if nodes.contains(&me) => Err(anyhow!("another node is creating or joining one")),
+            _ => Err(anyhow!("this node is not among `bootstrap-peers`, so it can only join")),
         }
     }
 
@@ -204,7 +199,7 @@ mod tests {
                 "j" => Ok(Stage::Empty { expected: 3, may_found: false }),
                 "b" => Ok(Stage::Busy),
                 "m" | "n" => Ok(member(&word[..1])),
-                _ => Err("down".to_owned()),
+                _ => Err(anyhow!("down")),
             };
             let status = stage.map(|stage| Status { process: word[1..2].parse().unwrap(), stage, report: None });
             (SocketAddr::new(ip.parse().unwrap(), port), status)

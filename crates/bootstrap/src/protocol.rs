@@ -78,11 +78,11 @@ pub(super) struct Responder {
 }
 
 /// Asks a node for its status.
-pub(super) async fn status(address: SocketAddr, secured: &BootstrapTls) -> Result<Status, String> {
+pub(super) async fn status(address: SocketAddr, secured: &BootstrapTls) -> anyhow::Result<Status> {
     match call(address, secured, &Request::Status, STATUS_TIMEOUT).await {
         Ok(Reply::Status(status)) => Ok(status),
-        Ok(Reply::Admitted(_) | Reply::Refused(_)) => Err("unexpected reply".to_owned()),
-        Err(error) => Err(error.to_string()),
+        Ok(Reply::Admitted(_) | Reply::Refused(_)) => Err(anyhow!("unexpected reply")),
+        Err(error) => Err(anyhow!("{error}")),
     }
 }
 
@@ -93,7 +93,7 @@ pub(super) async fn apply(
     attempt: [u8; 32],
     key: &PendingKey,
     peer: &Peer,
-) -> Result<Admitted, String> {
+) -> anyhow::Result<Admitted> {
     let (certificate_request, peer) = (key.request.clone(), peer.clone());
     let request = Request::Join { attempt, certificate_request, peer, command_version: VERSION_SUPPORTED };
     let mut failure = String::new();
@@ -105,7 +105,7 @@ pub(super) async fn apply(
             Err(error) => format!("`{address}`: {error}"),
         };
     }
-    Err(failure)
+    Err(anyhow!(failure))
 }
 
 async fn call(

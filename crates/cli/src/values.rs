@@ -4,6 +4,7 @@ use std::num::NonZeroU32;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use anyhow::{anyhow, bail};
 use portcullis_input::SMALL_BYTES_MAX;
 use portcullis_model::{Timestamp, parse};
 
@@ -17,22 +18,22 @@ pub fn now() -> Timestamp {
 }
 
 /// Parses a count that must not be 0, which the API would take for "no limit".
-pub fn positive(text: &str) -> Result<NonZeroU32, String> {
-    text.parse().map_err(|_| format!("give a whole number from 1 to {}", u32::MAX))
+pub fn positive(text: &str) -> anyhow::Result<NonZeroU32> {
+    text.parse().map_err(|_| anyhow!("give a whole number from 1 to {}", u32::MAX))
 }
 
 /// Parses a duration such as `90s`, `2h` or `PT30M`.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    let duration = parse::duration(text).map_err(|error| error.to_string())?;
+pub fn duration(text: &str) -> anyhow::Result<Duration> {
+    let duration = parse::duration(text).map_err(|error| anyhow!("{error}"))?;
     if duration < Duration::from_millis(1) {
-        return Err(format!("`{text}` is too short: the minimum is `1ms`"));
+        bail!("`{text}` is too short: the minimum is `1ms`");
     }
     Ok(duration)
 }
 
 /// Parses an absolute time, `now`, `7d ago` or `in 2h`.
-pub fn time(text: &str) -> Result<Timestamp, String> {
-    parse::relative_time(text, now()).map_err(|error| error.to_string())
+pub fn time(text: &str) -> anyhow::Result<Timestamp> {
+    parse::relative_time(text, now()).map_err(|error| anyhow!("{error}"))
 }
 
 /// A deadline.
@@ -45,9 +46,9 @@ pub enum Deadline {
 }
 
 /// Parses a duration or a time.
-pub fn deadline(text: &str) -> Result<Deadline, String> {
+pub fn deadline(text: &str) -> anyhow::Result<Deadline> {
     duration(text).map(Deadline::After).or_else(|as_duration| {
-        let neither = |as_time| format!("`{text}` is neither a time nor a duration: {as_time}; {as_duration}");
+        let neither = |as_time| anyhow!("`{text}` is neither a time nor a duration: {as_time}; {as_duration}");
         time(text).map(Deadline::At).map_err(neither)
     })
 }
@@ -61,12 +62,12 @@ pub fn warn_of_unix_time(number: u64, what: &str) {
 }
 
 /// Returns JSON as given, or for `@FILE` the contents of that file.
-pub fn json(text: &str) -> Result<String, String> {
+pub fn json(text: &str) -> anyhow::Result<String> {
     let Some(path) = text.strip_prefix('@') else { return Ok(text.to_owned()) };
     match portcullis_input::read(Path::new(path), SMALL_BYTES_MAX) {
-        Ok(json) if json.trim().is_empty() => Err(format!("`{path}` is empty: write a JSON object in it")),
+        Ok(json) if json.trim().is_empty() => Err(anyhow!("`{path}` is empty: write a JSON object in it")),
         Ok(json) => Ok(json),
-        Err(error) => Err(format!("cannot read `{path}`: {error}")),
+        Err(error) => Err(anyhow!("cannot read `{path}`: {error}")),
     }
 }
 
@@ -76,9 +77,9 @@ mod tests {
 
     #[test]
     fn a_deadline_is_a_duration_or_a_time() {
-        assert_eq!(deadline("P1D"), Ok(Deadline::After(Duration::from_hours(24))));
-        assert_eq!(deadline("1970-01-02"), Ok(Deadline::At(Timestamp(86_400_000))));
-        assert!(deadline("30M").unwrap_err().contains("`m` for minutes"));
-        assert!(deadline("01/02/2027").unwrap_err().contains("order of day and month"));
+        assert_eq!(deadline("P1D").unwrap(), Deadline::After(Duration::from_hours(24)));
+        assert_eq!(deadline("1970-01-02").unwrap(), Deadline::At(Timestamp(86_400_000)));
+        assert!(deadline("30M").unwrap_err().to_string().contains("`m` for minutes"));
+        assert!(deadline("01/02/2027").unwrap_err().to_string().contains("order of day and month"));
     }
 }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::{anyhow, bail};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use portcullis_cli::Global;
 use portcullis_cli::values::{self, duration};
@@ -467,21 +468,18 @@ pub(crate) struct RoleContents {
 }
 
 /// Parses a relationship, including its caveat and expiry.
-pub(crate) fn tuple(text: &str) -> Result<Tuple, String> {
+pub(crate) fn tuple(text: &str) -> anyhow::Result<Tuple> {
     text.parse().map_err(|error: TupleError| match std::error::Error::source(&error) {
-        Some(source) => format!("{error}: {source}"),
-        None => error.to_string(),
+        Some(source) => anyhow!("{error}: {source}"),
+        None => anyhow!("{error}"),
     })
 }
 
 /// Parses a filter over relationships, `type[:id][#relation][@subject]`.
-pub(crate) fn filter(text: &str) -> Result<TupleFilter, String> {
+pub(crate) fn filter(text: &str) -> anyhow::Result<TupleFilter> {
     // Dots are legal in an id, so reading them as a prefix could delete more than was meant.
     if text.split(['#', '@']).any(|part| part.ends_with("...")) {
-        return Err(
-            "`...` is ambiguous: write `doc:plan*` for a prefix, `#*` for any relation, or `@user:**` for any user"
-                .to_owned(),
-        );
+        bail!("`...` is ambiguous: write `doc:plan*` for a prefix, `#*` for any relation, or `@user:**` for any user");
     }
-    text.parse().map_err(|error: portcullis_model::NameError| error.to_string())
+    text.parse().map_err(|error: portcullis_model::NameError| anyhow!("{error}"))
 }

@@ -227,7 +227,7 @@ fn as_of(given: &AsOf) -> anyhow::Result<Option<v1::Consistency>> {
     Ok(Some(v1::Consistency { mode: Some(mode) }))
 }
 
-fn not_a_moment(given: &str, cause: &str) -> anyhow::Error {
+fn not_a_moment(given: &str, cause: &anyhow::Error) -> anyhow::Error {
     anyhow!(
         "`{given}` is not a point in history: use a revision, a consistency token from an earlier response, \
          or a time; {cause}"

@@ -235,10 +235,10 @@ pub enum ClockSync {
 }
 
 impl FromStr for ClockSync {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    fn from_str(text: &str) -> Result<Self, String> {
-        ValueEnum::from_str(text, false)
+    fn from_str(text: &str) -> anyhow::Result<Self> {
+        ValueEnum::from_str(text, false).map_err(anyhow::Error::msg)
     }
 }
 

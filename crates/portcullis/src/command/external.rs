@@ -63,7 +63,7 @@ pub(crate) enum Command {
 }
 
 /// Parses the end of a contract. A duration counts from the current time, by the local clock.
-fn end(text: &str) -> Result<Timestamp, String> {
+fn end(text: &str) -> anyhow::Result<Timestamp> {
     Ok(match deadline(text)? {
         Deadline::At(time) => time,
         Deadline::After(duration) => now().plus_ms(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)),

@@ -68,11 +68,11 @@ fn wire(duration: Duration) -> anyhow::Result<portcullis_wire::Duration> {
 }
 
 /// Parses `all` or a list of node ids.
-fn roster(text: &str) -> Result<v1::LeaseRoster, String> {
+fn roster(text: &str) -> anyhow::Result<v1::LeaseRoster> {
     if text == "all" {
         return Ok(v1::LeaseRoster { all: true, nodes: Vec::new() });
     }
-    let id = |id: &str| id.parse().map_err(|_| format!("`{id}` is not a node id: use `all`, or ids such as `1,2,3`"));
+    let id = |id: &str| id.parse().map_err(|_| anyhow!("`{id}` is not a node id: use `all`, or ids such as `1,2,3`"));
     Ok(v1::LeaseRoster { all: false, nodes: text.split(',').map(id).collect::<Result<_, _>>()? })
 }
 

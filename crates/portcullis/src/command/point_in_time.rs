@@ -67,21 +67,21 @@ pub(super) struct Replay {
 const SHOWN_MAX: usize = 5;
 
 impl FromStr for Choice {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> anyhow::Result<Self> {
         match text {
             "all" => Ok(Self::All),
             "none" => Ok(Self::These(BTreeSet::new())),
             _ => {
                 let revisions: Result<_, _> = text.split(',').map(|one| one.trim().parse().map(Revision)).collect();
-                revisions.map(Self::These).map_err(|_| "give `all`, `none`, or revisions such as `17,23`".to_owned())
+                revisions.map(Self::These).map_err(|_| anyhow!("give `all`, `none`, or revisions such as `17,23`"))
             }
         }
     }
 }
 
-fn target(text: &str) -> Result<Target, String> {
+fn target(text: &str) -> anyhow::Result<Target> {
     text.parse().map(|revision| Target::Revision(Revision(revision))).or_else(|_| values::time(text).map(Target::Time))
 }
 

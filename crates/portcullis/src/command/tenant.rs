@@ -6,6 +6,7 @@ mod import;
 
 use std::array;
 
+use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
@@ -148,11 +149,11 @@ impl Quota {
 }
 
 /// Parses a limit.
-fn parse_limit(text: &str) -> Result<Limit, String> {
+fn parse_limit(text: &str) -> anyhow::Result<Limit> {
     match text.parse() {
         Ok(max) => Ok(Limit::Of(max)),
         Err(_) if text == "none" => Ok(Limit::None),
-        Err(_) => Err(format!("`{text}` is not a limit: use a number or `none`")),
+        Err(_) => Err(anyhow!("`{text}` is not a limit: use a number or `none`")),
     }
 }
 

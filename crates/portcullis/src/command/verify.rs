@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, bail};
 use clap::{Args, ValueEnum};
 use futures::future::join_all;
 use portcullis_cli::{Global, Output, connect, output, values};
@@ -106,10 +106,10 @@ pub(crate) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<ExitCo
     Ok(ExitCode::from(summary.verdict.exit_status()))
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+fn duration(text: &str) -> anyhow::Result<Duration> {
     let duration = values::duration(text)?;
     if duration > DURATION_MAX {
-        return Err(format!("`{text}` is too long: give at most `1h`, and repeat the command for a longer test"));
+        bail!("`{text}` is too long: give at most `1h`, and repeat the command for a longer test");
     }
     Ok(duration)
 }

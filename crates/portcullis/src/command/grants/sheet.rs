@@ -169,7 +169,7 @@ fn row(line: usize, columns: &[Column], cells: &[&str], options: &Options) -> an
     let subject = subject(required(Column::Subject, "subject")?, options)?;
     let (start, end) = (read_time(Column::Start)?, read_time(Column::End)?);
     Window::new(start, end)?;
-    let duration = cell(Column::Duration).map(values::duration).transpose().map_err(|problem| anyhow!(problem))?;
+    let duration = cell(Column::Duration).map(values::duration).transpose()?;
     ensure!(end.is_none() || duration.is_none(), "there is both an end and a duration: keep one");
     let tags = cell(Column::Tags).unwrap_or_default().split([',', ';', ' ', '\n']).filter(|tag| !tag.is_empty());
     let tags: Vec<Label> = tags.map(str::parse).collect::<Result<_, _>>()?;

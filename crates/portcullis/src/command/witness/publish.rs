@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use anyhow::{anyhow, bail};
 use clap::Args;
 use portcullis_audit::witness::{Alarm, ReportedHead};
 use portcullis_audit::{PublicKey, tree};
@@ -182,15 +183,13 @@ impl Publisher {
     }
 }
 
-fn target(text: &str) -> Result<Target, String> {
+fn target(text: &str) -> anyhow::Result<Target> {
     let Some(nodes) = text.strip_prefix(CLUSTER) else {
-        return text.parse().map(Target::Url).map_err(|problem: NameError| problem.to_string());
+        return text.parse().map(Target::Url).map_err(|problem: NameError| anyhow!("{problem}"));
     };
     let nodes: Vec<String> = nodes.trim_end_matches('/').split(',').map(str::to_owned).collect();
     if nodes.iter().any(String::is_empty) {
-        return Err(format!(
-            "`{text}` names no node: use `{CLUSTER}HOST:PORT`, or several addresses separated by commas"
-        ));
+        bail!("`{text}` names no node: use `{CLUSTER}HOST:PORT`, or several addresses separated by commas");
     }
     Ok(Target::Cluster(nodes))
 }
