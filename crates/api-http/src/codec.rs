@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 use crate::failure::{Failure, Style};
-use crate::{JSON, body, route};
+use crate::tenant::two_tenants;
+use crate::{JSON, body};
 
 const PROTO: &str = "application/proto";
 const ENVELOPED_JSON: &str = "application/connect+json";
@@ -74,7 +75,7 @@ impl Codec {
             let named = message.get_field_by_name("tenant");
             let named = named.as_ref().and_then(|named| named.as_str()).unwrap_or_default().as_bytes();
             if !tenant.is_empty() && !named.is_empty() && named != tenant {
-                return Err(route::two_tenants(tenant, named));
+                return Err(two_tenants(tenant, named));
             }
             envelop(&mut framed, 0, &message.encode_to_vec());
             count += 1;

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
 
+use crate::metadata::copy_metadata;
 use crate::methods::AUTHZED;
 
 /// The conventions of a route for errors and for JSON.
@@ -59,7 +60,7 @@ impl Failure {
     pub(crate) fn respond_with(&self, body: &Value) -> Response {
         let mut response = crate::json(body.to_string());
         *response.status_mut() = self.http;
-        crate::transcode::copy_metadata(self.status.metadata().as_ref(), response.headers_mut());
+        copy_metadata(self.status.metadata().as_ref(), response.headers_mut());
         if self.http == StatusCode::TOO_MANY_REQUESTS
             && let Some(delay) = self.status.get_details_retry_info().and_then(|info| info.retry_delay)
         {

@@ -13,8 +13,9 @@ use portcullis_service::{Error, TENANT_HEADER, error};
 use portcullis_transport::MeasuredCall;
 use serde_json::Value;
 
+use crate::Api;
 use crate::failure::Failure;
-use crate::{Api, route};
+use crate::tenant::{split_tenant, two_tenants};
 
 const SCIM: &str = "/scim/v2";
 const SIGNALS: &str = "/ssf/";
@@ -41,7 +42,7 @@ pub(crate) fn serves(path: &str) -> bool {
 
 pub(crate) async fn call(api: &Api, host: &Authority, request: Request) -> Response {
     let (head, body) = request.into_parts();
-    let is_scim = route::split_tenant(head.uri.path()).1.starts_with(SCIM);
+    let is_scim = split_tenant(head.uri.path()).1.starts_with(SCIM);
     let measured = MeasuredCall::begin(if is_scim { SCIM } else { "/ssf/push" }, &head.headers);
     let mut answer = Box::pin(async {
         if is_scim { scim::call(api, host, head, body).await } else { signals::call(api, head, body).await }
@@ -53,9 +54,9 @@ pub(crate) async fn call(api: &Api, host: &Authority, request: Request) -> Respo
 
 /// Returns the tenant in the path, or an empty string.
 fn tenant(head: &Parts) -> Result<String, Failure> {
-    let Some(tenant) = route::split_tenant(head.uri.path()).0 else { return Ok(String::new()) };
+    let Some(tenant) = split_tenant(head.uri.path()).0 else { return Ok(String::new()) };
     match head.headers.get_all(TENANT_HEADER).iter().find(|other| *other != tenant) {
-        Some(other) => Err(route::two_tenants(tenant.as_bytes(), other.as_bytes())),
+        Some(other) => Err(two_tenants(tenant.as_bytes(), other.as_bytes())),
         None => Ok(tenant.to_owned()),
     }
 }
@@ -69,7 +70,7 @@ fn method_not_allowed(head: &Parts, allowed: &'static str) -> Response {
     let message = format!("this route does not accept {}: use {allowed}", head.method);
     let failure = Failure::new(error::Code::InvalidArgument, "METHOD_NOT_ALLOWED", message);
     let rejection = failure.with_http(StatusCode::METHOD_NOT_ALLOWED).into();
-    let is_scim = route::split_tenant(head.uri.path()).1.starts_with(SCIM);
+    let is_scim = split_tenant(head.uri.path()).1.starts_with(SCIM);
     let mut response = if is_scim { scim::rejected(rejection) } else { signals::rejected(rejection) };
     response.headers_mut().insert(axum::http::header::ALLOW, axum::http::HeaderValue::from_static(allowed));
     response

@@ -12,7 +12,8 @@ use portcullis_service::{Answer, Decision, DelegatedCheck, error};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
-use crate::{Api, JSON, body, route};
+use crate::tenant::split_tenant;
+use crate::{Api, JSON, body};
 use review::Review;
 
 /// The path under which calls are counted.
@@ -47,7 +48,7 @@ pub(crate) fn convert_timeout(request: &mut Request) -> Result<(), Failure> {
 pub(crate) async fn call(api: &Api, request: Request) -> Result<Response, Failure> {
     let (mut head, body) = request.into_parts();
     body::content_type(&head.headers, &[JSON])?;
-    let (cluster, is_strict) = cluster_in(route::split_tenant(head.uri.path()).1).unwrap_or_default();
+    let (cluster, is_strict) = cluster_in(split_tenant(head.uri.path()).1).unwrap_or_default();
     let cluster = cluster.to_owned();
     let (body, _charge) = api.budget.read(&head.headers, body).await?;
     let Review { version, checks } =

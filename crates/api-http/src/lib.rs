@@ -14,9 +14,11 @@ mod failure;
 mod forward_auth;
 mod idp;
 mod kubernetes;
+mod metadata;
 mod methods;
 mod openapi;
 mod route;
+mod tenant;
 mod transcode;
 
 use std::pin::pin;

@@ -8,6 +8,7 @@ use prost_reflect::MethodDescriptor;
 
 use crate::authzen::Endpoint;
 use crate::failure::{Failure, Style};
+use crate::tenant::{split_tenant, two_tenants};
 use crate::{forward_auth, kubernetes, methods};
 
 const DISCOVERY: &str = "/.well-known/authzen-configuration";
@@ -113,17 +114,4 @@ impl Target {
             Self::AuthzenDiscovery | Self::ForwardAuth(_) | Self::OpenApi => http::Method::GET,
         }
     }
-}
-
-/// Returns the error for a request that names two tenants.
-pub(crate) fn two_tenants(one: &[u8], other: &[u8]) -> Failure {
-    let (one, other) = (String::from_utf8_lossy(one), String::from_utf8_lossy(other));
-    let problem = format!("the request names both `{one:.70}` and `{other:.70}`: name one tenant");
-    error::invalid("tenant", &problem).into()
-}
-
-pub(crate) fn split_tenant(path: &str) -> (Option<&str>, &str) {
-    let Some(rest) = path.strip_prefix("/t/") else { return (None, path) };
-    let (tenant, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    (Some(tenant), path)
 }

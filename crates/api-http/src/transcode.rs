@@ -24,6 +24,7 @@ use tower::ServiceExt;
 use crate::body::Budget;
 use crate::codec::Codec;
 use crate::failure::{Failure, Style};
+use crate::metadata::copy_metadata;
 use crate::methods;
 
 const CONNECT_TIMEOUT: &str = "connect-timeout-ms";
@@ -48,15 +49,6 @@ pub(crate) async fn call(
         }
         other => other,
     }
-}
-
-/// Copies the metadata of a gRPC response that means something over HTTP.
-pub(crate) fn copy_metadata(from: &HeaderMap, to: &mut HeaderMap) {
-    let is_kept = |name: &str| {
-        name.starts_with("portcullis-") || name.starts_with("io.spicedb.") || name == "grpc-retry-pushback-ms"
-    };
-    let kept = from.iter().filter(|(name, _)| is_kept(name.as_str()));
-    to.extend(kept.map(|(name, value)| (name.clone(), value.clone())));
 }
 
 /// Converts Connect's timeout header to gRPC's, which the service layer reads.

@@ -1,8 +1,6 @@
 //! Benchmarks the evaluator and a local replica of a dataset, in-process and without a network.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -225,21 +223,4 @@ fn resident_bytes() -> anyhow::Result<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS in /proc/self/status")?;
     let kib: u64 = line.trim().trim_end_matches("kB").trim().parse()?;
     Ok(kib * 1_024)
-}
-
-/// Returns the total size of the SST files in a folder, counting hard links once.
-pub(super) fn table_bytes(folder: &Path) -> anyhow::Result<u64> {
-    let (mut folders, mut tables) = (vec![folder.to_owned()], std::collections::BTreeMap::new());
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder)? {
-            let entry = entry?;
-            let metadata = entry.metadata()?;
-            if metadata.is_dir() {
-                folders.push(entry.path());
-            } else if entry.path().extension().is_some_and(|extension| extension == "sst") {
-                tables.insert(metadata.ino(), metadata.len());
-            }
-        }
-    }
-    Ok(tables.values().sum())
 }

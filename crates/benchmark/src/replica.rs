@@ -1,5 +1,8 @@
 //! A local replica of a dataset, built by applying the commands that a cluster would receive and then reopened.
 
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -10,7 +13,6 @@ use portcullis_storage::log::LogId;
 use portcullis_storage::state::{Options, Store};
 use tempfile::TempDir;
 
-use super::evaluate::table_bytes;
 use super::world::{self, Dataset};
 
 /// Updates per command, and commands per storage batch.
@@ -100,4 +102,21 @@ impl ReplicaBuilder {
             Err(refusal) => bail!("a command was refused: {refusal:?}"),
         }
     }
+}
+
+/// Returns the total size of the SST files in a folder, counting hard links once.
+pub(super) fn table_bytes(folder: &Path) -> anyhow::Result<u64> {
+    let (mut folders, mut tables) = (vec![folder.to_owned()], std::collections::BTreeMap::new());
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(folder)? {
+            let entry = entry?;
+            let metadata = entry.metadata()?;
+            if metadata.is_dir() {
+                folders.push(entry.path());
+            } else if entry.path().extension().is_some_and(|extension| extension == "sst") {
+                tables.insert(metadata.ino(), metadata.len());
+            }
+        }
+    }
+    Ok(tables.values().sum())
 }

@@ -16,7 +16,7 @@ const FRAGMENT: &str = "portcullis-fragment";
 
 pub(crate) fn signed_in(cx: &Context, error: &Error) -> Response {
     let is_unknown = cx.visit.is_post() && cx.unavailable.is_none() && is_unknown(error);
-    let shown = if is_unknown { unknown() } else { ui::problem(error) };
+    let shown = if is_unknown { ui::unknown_outcome() } else { ui::problem(error) };
     let (status, title) = describe(error);
     if cx.visit.is_scripted() {
         // The cluster remembers a refusal under its key, so a corrected form needs a new one.
@@ -60,16 +60,6 @@ pub(crate) fn fragment(status: StatusCode, content: Markup, next_key: &str) -> R
     let mut response = layout::respond(status, content);
     response.headers_mut().insert(FRAGMENT, HeaderValue::try_from(next_key).expect("INVARIANT: a key is printable"));
     response
-}
-
-/// Returns the notice for a write that may or may not have been applied.
-pub(crate) fn unknown() -> Markup {
-    html! {
-        div.notice.warn role="alert" {
-            strong { "The outcome is unknown." }
-            " The change may or may not have been made. Send the form again unchanged to find out; it takes effect at most once."
-        }
-    }
 }
 
 fn is_unknown(error: &Error) -> bool {

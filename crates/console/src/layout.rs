@@ -7,7 +7,7 @@ use maud::{DOCTYPE, Markup, html};
 
 use crate::ui::{self, Tone};
 use crate::visit::Visit;
-use crate::{Context, HOME, Page, assets, failure, sign_in};
+use crate::{Context, HOME, Page, SIGN_OUT, assets};
 
 /// Each section's label, path, icon, and the rights of which any one shows it.
 const SECTIONS: [(&str, &str, &str, &[&str]); 7] = [
@@ -42,7 +42,7 @@ pub(crate) fn signed_in(cx: &Context, page: &Page) -> Response {
             div.account {
                 span #user title=(cx.subject) { (cx.subject) }
                 @let label = if cx.service.requires_credentials() { "Sign out" } else { "Switch user" };
-                (ui::form(cx, sign_in::SIGN_OUT, &html! { button.small { (label) } }))
+                (ui::form(cx, SIGN_OUT, &html! { button.small { (label) } }))
             }
         }
     };
@@ -76,7 +76,7 @@ fn document(visit: Option<&Visit>, page: &Page, (class, header): (&str, &Markup)
                 (header)
                 (main(page, message))
                 div #connection role="status" {}
-                template #unknown { (failure::unknown()) }
+                template #unknown { (ui::unknown_outcome()) }
             }
         }
     };

@@ -39,6 +39,7 @@ use pages::Route;
 use reply::{Outcome, Page, Reply};
 
 const HOME: &str = "/ui/";
+const SIGN_OUT: &str = "/ui/sign-out";
 /// The maximum number of concurrent requests to identity providers.
 const SIGN_INS_MAX: usize = 16;
 

@@ -13,9 +13,8 @@ use crate::params::{self, Params};
 use crate::session::Session;
 use crate::ui::{self, Tone};
 use crate::visit::Visit;
-use crate::{HOME, Page, cookies, failure, layout};
+use crate::{HOME, Page, SIGN_OUT, cookies, failure, layout};
 
-pub(crate) const SIGN_OUT: &str = "/ui/sign-out";
 const SIGN_IN: &str = "/ui/sign-in";
 
 /// A request that needs no verified session.

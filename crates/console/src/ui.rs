@@ -111,3 +111,13 @@ pub(crate) fn prose(text: &str) -> Markup {
     }
     html! { @for (nth, part) in text.split('`').enumerate() { @if nth % 2 == 1 { code { (part) } } @else { (part) } } }
 }
+
+/// Returns the notice for a write that may or may not have been applied.
+pub(crate) fn unknown_outcome() -> Markup {
+    html! {
+        div.notice.warn role="alert" {
+            strong { "The outcome is unknown." }
+            " The change may or may not have been made. Send the form again unchanged to find out; it takes effect at most once."
+        }
+    }
+}

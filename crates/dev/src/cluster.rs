@@ -14,13 +14,13 @@ use nix::unistd::Pid;
 use portcullis_client::{Client, Kind, Options, v1};
 use portcullis_settings::memory;
 use portcullis_settings::secret::Secret;
-use serde::Serialize;
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::network::{Network, RELAY_HOST};
+use super::node::{NodeInfo, index};
 use super::regions::Region;
 use super::secured::{ADMIN, Secured};
 use super::{control, ports};
@@ -60,19 +60,6 @@ pub(crate) struct Cluster {
     network: Option<Arc<Network>>,
     /// The relays and control sockets of the network, which stop when this is dropped.
     tasks: JoinSet<()>,
-}
-
-/// The addresses and files of a node. The ready file of `dev` contains these fields.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct NodeInfo {
-    pub id: u64,
-    pub client: String,
-    pub peer: String,
-    pub http: String,
-    pub pid: Option<u32>,
-    pub data_dir: PathBuf,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub region: Option<String>,
 }
 
 struct Node {
@@ -410,11 +397,6 @@ pub(crate) fn remove_settings(command: &mut Command) {
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"PORTCULLIS_")) {
         command.env_remove(name);
     }
-}
-
-/// Returns the position of a node in a list that is ordered by id.
-pub(super) fn index(id: u64) -> usize {
-    usize::try_from(id - 1).expect("INVARIANT: a local cluster has few nodes")
 }
 
 /// Returns whether a node responds, even if only to demand a credential.

@@ -17,6 +17,7 @@ macro_rules! say {
 
 mod checkers;
 mod dataset;
+mod latencies;
 mod read_paths;
 mod revocations;
 mod summary;

@@ -6,6 +6,7 @@ mod cluster;
 pub mod control;
 pub mod demo;
 mod network;
+mod node;
 mod ports;
 mod regions;
 mod sample;
@@ -26,8 +27,9 @@ use portcullis_settings::secret::Secret;
 use serde::Serialize;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use cluster::{Cluster, NodeInfo, Plan};
+use cluster::{Cluster, Plan};
 use control::Request;
+use node::NodeInfo;
 use regions::Region;
 
 const NODES_DEFAULT: u16 = 3;

@@ -70,7 +70,7 @@ impl Network {
     }
 
     pub(crate) fn region_of(&self, node: u64) -> Region {
-        self.regions[super::cluster::index(node)]
+        self.regions[super::node::index(node)]
     }
 
     /// Cuts the links between these nodes and all others, replacing any earlier partition.

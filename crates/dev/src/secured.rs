@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use portcullis_client::{Client, Credential, Options, Trust, v1};
 
-use super::cluster::NodeInfo;
+use super::node::NodeInfo;
 
 /// The administrator of a local cluster.
 pub(super) const ADMIN: &str = "user:admin";

@@ -1,4 +1,4 @@
-//! The client commands, one file per resource.
+//! The command line and the client commands, one file per resource.
 
 pub(crate) mod access_review;
 mod all_tenants;
@@ -19,6 +19,7 @@ mod force_new;
 pub(crate) mod grants;
 pub(crate) mod held;
 pub(crate) mod id;
+mod identity_file;
 mod import;
 mod join_token;
 pub(crate) mod key;
@@ -58,17 +59,190 @@ pub(crate) mod webhook;
 pub(crate) mod who;
 mod witness;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::anyhow;
+use clap::{Parser, Subcommand};
 use portcullis_cli::values::{self, now};
 use portcullis_cli::{Global, connect};
 use portcullis_client::{Client, v1};
+use portcullis_dev::demo;
 use portcullis_model::{GroupId, Revision, Token};
 use portcullis_wire::wire_timestamp;
 
-use crate::args::{Ack, AsOf, Command, Consistency, Mode, Write};
+use crate::args::{Ack, AsOf, Check, Consistency, Grant, Lookup, Mode, Revoke, Watch, Write};
+
+/// A strongly consistent, distributed authorization store.
+#[derive(Debug, Parser)]
+#[command(name = "portcullis", version, propagate_version = true, max_term_width = 100)]
+pub(crate) struct Cli {
+    #[command(flatten, next_help_heading = "Global options")]
+    pub global: Global,
+    #[command(subcommand)]
+    pub command: Command,
+}
+
+/// The top-level commands.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Show revocations on a temporary cluster: they take effect on every node, even while nodes fail.
+    Demo(demo::Flags),
+    /// Run a local cluster for development; Ctrl-C stops it.
+    Dev(portcullis_dev::Flags),
+    /// Run a node.
+    Serve(portcullis_settings::Flags),
+    /// Manage the cluster.
+    #[command(subcommand)]
+    Cluster(cluster::Command),
+    /// Inspect a node on this machine; needs no credential and no majority.
+    #[command(subcommand)]
+    Node(node::Command),
+    /// Check whether a node is ready; needs no credential. Exit status: 0 ready, 1 not ready or unreachable, 2 error.
+    Health(crate::health::Flags),
+    /// Manage tenants.
+    #[command(subcommand)]
+    Tenant(tenant::Command),
+    /// Manage roles.
+    #[command(subcommand)]
+    Role(role::Command),
+    /// Grant a role to a subject on an object and its descendants; prints the grant's id.
+    Grant(Grant),
+    /// List, show and import grants.
+    #[command(subcommand)]
+    Grants(grants::Command),
+    /// Manage entitlements: who may request a role, for how long, and who must approve.
+    #[command(subcommand)]
+    Entitlement(entitlement::Command),
+    /// Manage separation-of-duty rules: they limit the roles that a subject may hold together.
+    #[command(subcommand)]
+    Sod(sod::Command),
+    /// Manage external subjects, their sponsors and their contract end dates.
+    #[command(subcommand)]
+    External(external::Command),
+    /// Request a role under an entitlement, and manage access requests.
+    #[command(subcommand)]
+    Request(request::Command),
+    /// Approve or deny an access request.
+    #[command(subcommand)]
+    Review(request::Review),
+    /// Extend a requested grant, measured from the current time.
+    Renew(held::Renew),
+    /// Send a keepalive for a grant that you hold.
+    Keepalive(held::Held),
+    /// Relinquish a grant that you hold.
+    Relinquish(held::Held),
+    /// Consume one use of a grant; the grant ends after its last use.
+    Consume(held::Held),
+    /// Run a command under a requested role: wait for approval, keep the grant alive, then relinquish it. Exit status: the
+    /// command's, or 125 if the grant was not obtained or was lost.
+    Exec(Box<exec::Flags>),
+    /// Stop the command of an `exec` that has died.
+    #[command(hide = true)]
+    ExecGuard,
+    /// Mirror grants to Postgres, Kubernetes and AWS; Ctrl-C stops it and leaves the access in place.
+    Broker(broker::Flags),
+    /// Inspect the outside systems to which brokers mirror grants.
+    #[command(subcommand)]
+    Target(target::Command),
+    /// Print AWS credentials for a grant that you hold: use it as `credential_process`.
+    AwsCredentials(broker::AwsCredentials),
+    /// Manage periodic reviews of whether grants are still needed.
+    #[command(subcommand)]
+    AccessReview(access_review::Command),
+    /// Revoke grants by id or by filter; returns once no node can still allow the access.
+    Revoke(Revoke),
+    /// Manage locks on subjects and objects; a lock overrides all grants and relationships until it expires or is
+    /// removed.
+    #[command(subcommand)]
+    Lock(lock::Command),
+    /// End all access of a subject that leaves: deactivate it, and end its grants, relationships, requests, approvals and
+    /// rights. A cluster administrator also ends its API keys and tokens. Prints what it ended, and is safe to repeat.
+    Offboard(offboard::Offboard),
+    /// Manage deactivated subjects; a deactivation denies all access by its subject until it is removed.
+    #[command(subcommand)]
+    Deactivation(deactivation::Command),
+    /// Let an identity provider manage users and groups through SCIM.
+    #[command(subcommand)]
+    Scim(scim::Command),
+    /// Manage Shared Signals transmitters, whose security events end access.
+    #[command(subcommand)]
+    Transmitter(transmitter::Command),
+    /// Manage subjects' risk scores, which conditions read as `subject_risk`.
+    #[command(subcommand)]
+    Risk(risk::Command),
+    /// Manage route rules, which map the requests at a gateway to permissions.
+    #[command(subcommand)]
+    Route(route::Command),
+    /// Manage the schema: object types, relations and permissions.
+    #[command(subcommand)]
+    Schema(schema::Command),
+    /// Manage relationships between subjects and objects.
+    #[command(subcommand)]
+    Relationship(relationship::Command),
+    /// Check whether a subject has a permission on an object. Exit status: 0 allow, 1 deny, 2 error, 3 conditional.
+    Check(Check),
+    /// Look up permitted resources, subjects or permissions.
+    #[command(subcommand)]
+    Lookup(Lookup),
+    /// Show who had a permission, when, and by which path.
+    Who(who::Who),
+    /// Report on standing, requested, unused and orphaned access.
+    #[command(subcommand)]
+    Report(report::Command),
+    /// Stream committed changes: relationships, grants, roles, locks and the schema; Ctrl-C stops it.
+    Watch(Watch),
+    /// Query, export and verify the audit log.
+    #[command(subcommand)]
+    Audit(audit::Command),
+    /// Manage webhooks, which deliver change events to HTTP endpoints.
+    #[command(subcommand)]
+    Webhook(webhook::Command),
+    /// Run validation files without a server: schema, relationships, assertions and expected relations.
+    Validate {
+        /// Validation files in SpiceDB's format, or schema files; `-` is standard input.
+        #[arg(required = true)]
+        files: Vec<PathBuf>,
+    },
+    /// Benchmark a running cluster against a baseline measured in the same run.
+    Bench(portcullis_benchmark::Flags),
+    /// Test revocations on a running cluster while you inject faults. Exit status: 0 no stale answer, 1 a stale answer, 2 too
+    /// little was observed.
+    Verify(verify::Flags),
+    /// Serve a no-op service, which `bench` uses as its baseline.
+    #[command(hide = true)]
+    EmptyService,
+    /// Print the effective settings of `serve` and the source of each; fails on values that `serve` refuses.
+    Config(portcullis_settings::Flags),
+    /// Print a shell completion script: `portcullis completion bash > /etc/bash_completion.d/portcullis`.
+    Completion {
+        /// Shell to generate the script for.
+        shell: clap_complete::Shell,
+    },
+    /// Write a man page for every command.
+    Man {
+        /// Output folder, such as `~/.local/share/man/man1`; created if necessary.
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
+    },
+    /// Print the version, the commit and the supported cluster versions.
+    Version,
+    /// Manage API keys.
+    #[command(subcommand)]
+    Key(key::Command),
+    /// Invalidate a caller's certificates and tokens issued before a given time.
+    #[command(subcommand)]
+    NotBefore(key::NotBefore),
+    /// Print the caller's identity: its subject, authentication method and permissions on the tenant.
+    Whoami,
+    /// Convert between names, such as an identity provider's, and object ids.
+    #[command(subcommand)]
+    Id(id::Command),
+    /// Create, verify and restore backups.
+    #[command(subcommand)]
+    Backup(backup::Command),
+}
 
 /// Runs a client command.
 pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<ExitCode> {

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use clap::{Command, CommandFactory};
 
-use crate::args::Cli;
+use crate::command::Cli;
 
 /// Every visible command, by task.
 const GROUPS: &[(&str, &[&str])] = &[

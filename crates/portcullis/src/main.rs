@@ -25,7 +25,7 @@ use portcullis_node::Node;
 use portcullis_settings::secret;
 use tokio::runtime::Runtime;
 
-use crate::args::{Cli, Command};
+use crate::command::{Cli, Command};
 
 /// A node allocates and frees many small values on many threads, which is slow with the system allocator.
 #[global_allocator]

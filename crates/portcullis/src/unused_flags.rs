@@ -99,7 +99,7 @@ fn with_all_tenants(matches: &ArgMatches) -> Option<&ArgMatches> {
 mod tests {
     use clap::CommandFactory;
 
-    use crate::args::Cli;
+    use crate::command::Cli;
 
     fn refusal(line: &str) -> Option<String> {
         let matches = Cli::command().try_get_matches_from(line.split(' ')).unwrap();

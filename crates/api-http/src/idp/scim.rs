@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 
 use super::{Rejection, SCIM};
 use crate::failure::Failure;
-use crate::{Api, JSON, body, route};
+use crate::tenant::split_tenant;
+use crate::{Api, JSON, body};
 
 const SCIM_JSON: &str = "application/scim+json";
 
@@ -28,7 +29,7 @@ enum Route {
 }
 
 pub(super) async fn call(api: &Api, host: &Authority, head: Parts, body: Body) -> Result<Response, Rejection> {
-    let (whole, path) = (head.uri.path(), &route::split_tenant(head.uri.path()).1[SCIM.len()..]);
+    let (whole, path) = (head.uri.path(), &split_tenant(head.uri.path()).1[SCIM.len()..]);
     let base = format!("{}://{host}{}", scheme(&head), &whole[..whole.len() - path.len()]);
     let route = Route::of(&head.method, path, &base)?;
     let (mut query, is_search) = (Query::default(), matches!(route, Route::Search(_)));

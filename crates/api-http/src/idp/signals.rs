@@ -9,7 +9,8 @@ use portcullis_service::{SignalRequest, error};
 use serde_json::json;
 
 use super::{Rejection, SIGNALS};
-use crate::{Api, body, route};
+use crate::tenant::split_tenant;
+use crate::{Api, body};
 
 pub(super) async fn call(api: &Api, head: Parts, body: Body) -> Result<Response, Rejection> {
     if head.method != Method::POST {
@@ -23,7 +24,7 @@ pub(super) async fn call(api: &Api, head: Parts, body: Body) -> Result<Response,
     let (body, _charge) = api.budget.read(&head.headers, body).await?;
     let message = SignalRequest {
         tenant: super::tenant(&head)?,
-        transmitter: route::split_tenant(head.uri.path()).1[SIGNALS.len()..].to_owned(),
+        transmitter: split_tenant(head.uri.path()).1[SIGNALS.len()..].to_owned(),
         token: String::from_utf8_lossy(body.trim_ascii()).into_owned(),
     };
     api.service.receive_signal(super::request(head, message)?).await?;

@@ -4,7 +4,8 @@
 use portcullis_model::escape_id;
 use portcullis_service::{Contact, Reach};
 
-use super::review::ALL;
+/// The type whose permissions apply to every resource, like `*` in a Kubernetes role.
+pub(super) const ALL: &str = "k8s/all";
 
 const NAMESPACES: &str = "k8s/core/namespaces";
 /// Two API groups serve the same events.

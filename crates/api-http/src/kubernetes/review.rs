@@ -10,13 +10,11 @@ use portcullis_model::{
 use portcullis_service::{Alternatives, CheckQuery, Reach, error};
 use serde_json::Value;
 
-use super::reach::ResourceRequest;
+use super::reach::{ALL, ResourceRequest};
 use crate::body;
 use crate::failure::Failure;
 
 const VERSIONS: [&str; 2] = ["authorization.k8s.io/v1", "authorization.k8s.io/v1beta1"];
-/// The type whose permissions apply to every resource, like `*` in a Kubernetes role.
-pub(super) const ALL: &str = "k8s/all";
 /// The types whose subresource `proxy` takes a scheme and a port in the name.
 const PROXIED: [&str; 3] = ["k8s/core/nodes", "k8s/core/pods", "k8s/core/services"];
 /// The permission for a verb that cannot be one. Only a role with every permission of a type is expected to have it.

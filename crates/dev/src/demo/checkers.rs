@@ -9,7 +9,7 @@ use portcullis_client::{Client, v1};
 use tokio::task::JoinSet;
 
 use super::dataset::{self, Dataset, GrantState};
-use super::summary::Latencies;
+use super::latencies::Latencies;
 use crate::cluster::Cluster;
 
 const CHECKERS_PER_NODE: usize = 2;

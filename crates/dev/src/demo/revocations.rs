@@ -10,7 +10,7 @@ use portcullis_client::{Client, Kind, v1};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::dataset::{self, Dataset, GrantState};
-use super::summary::Latencies;
+use super::latencies::Latencies;
 use crate::cluster::Cluster;
 
 /// The pace of revocations, which lets checkers observe the time between two of them.

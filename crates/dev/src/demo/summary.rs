@@ -3,13 +3,10 @@
 use std::fmt::Display;
 use std::time::Duration;
 
-use hdrhistogram::Histogram;
-
 use super::checkers::Checked;
+use super::latencies::ms;
 use super::read_paths::ReadPath;
 use super::revocations::Revoked;
-
-const LATENCY_US_MAX: u64 = 60_000_000;
 
 /// How long other systems may allow access after a revocation.
 const OTHER_SYSTEMS: &[(&str, &str)] = &[
@@ -19,29 +16,6 @@ const OTHER_SYSTEMS: &[(&str, &str)] = &[
     ("SpiceDB", "by default may answer from a cache of up to 5 s; wrong answers were measured for up to 5.03 s"),
     ("OpenFGA", "with its caches on, each may be 10 s old"),
 ];
-
-/// A histogram of durations.
-pub(super) struct Latencies(Histogram<u64>);
-
-impl Default for Latencies {
-    fn default() -> Self {
-        Self(Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("INVARIANT: the bounds are valid"))
-    }
-}
-
-impl Latencies {
-    pub(super) fn record(&mut self, latency: Duration) {
-        self.0.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX));
-    }
-
-    pub(super) fn add(&mut self, other: &Self) {
-        self.0.add(&other.0).expect("INVARIANT: both have the same bounds");
-    }
-
-    fn p50_and_p99(&self) -> String {
-        [0.5, 0.99].map(|quantile| ms(Duration::from_micros(self.0.value_at_quantile(quantile)))).join(", ")
-    }
-}
 
 /// Prints the results, and returns whether every decision was correct.
 pub(super) fn print(revoked: &Revoked, checked: &Checked, read_paths: &[ReadPath]) -> bool {
@@ -87,11 +61,6 @@ fn all_correct(revoked: &Revoked, checked: &Checked) -> bool {
 
 fn row(name: &str, value: impl Display) {
     say!("{name:<50}{value}");
-}
-
-fn ms(duration: Duration) -> String {
-    let us = duration.as_micros();
-    format!("{}.{} ms", us / 1_000, us % 1_000 / 100)
 }
 
 #[cfg(test)]

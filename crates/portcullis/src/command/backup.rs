@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, bail};
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use indicatif::HumanBytes;
 use portcullis_audit::tree::hex;
 use portcullis_backup::{Identities, Store, catalog};
@@ -18,6 +18,7 @@ use portcullis_client::{Client, v1};
 use portcullis_model::NodeId;
 use serde_json::{Value, json};
 
+use super::identity_file::IdentityFlag;
 use super::new_cluster;
 use super::point_in_time::{ArchiveFlags, ReplayFlags};
 use super::restore::Staged;
@@ -54,23 +55,6 @@ pub(crate) enum Command {
         #[arg(value_name = "FOLDER|s3://…")]
         location: String,
     },
-}
-
-#[derive(Args, Debug)]
-pub(crate) struct IdentityFlag {
-    /// The age identity file that decrypts the backup, as `backup keygen` or `age-keygen` writes it.
-    #[arg(long, value_name = "FILE", env = "PORTCULLIS_BACKUP_IDENTITY_FILE")]
-    identity_file: Option<PathBuf>,
-}
-
-impl IdentityFlag {
-    /// Reads the identity file, if one is given.
-    pub(crate) fn read(&self) -> anyhow::Result<Identities> {
-        let Some(text) = connect::read(self.identity_file.as_deref(), "--identity-file")? else {
-            return Ok(Identities::default());
-        };
-        Identities::parse(&text).context("--identity-file")
-    }
 }
 
 pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<ExitCode> {

@@ -15,7 +15,7 @@ use portcullis_pki::NodeCredentials;
 use portcullis_storage::state::Continuity;
 use serde_json::json;
 
-use super::backup::IdentityFlag;
+use super::identity_file::IdentityFlag;
 use super::new_cluster::{self, NewCluster};
 use crate::serve::backups::last_location;
 

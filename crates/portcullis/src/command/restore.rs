@@ -15,7 +15,7 @@ use portcullis_model::{NodeId, Reason};
 use portcullis_node::{Contents, Rebuild};
 use portcullis_pki::ClusterKey;
 
-use super::backup::IdentityFlag;
+use super::identity_file::IdentityFlag;
 use super::new_cluster::{self, NewCluster};
 use super::point_in_time::{Replay, ReplayFlags};
 

@@ -2,7 +2,6 @@
 //!
 //! INVARIANT: a reload reads and checks every file before it changes anything.
 
-use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, ensure};
@@ -13,7 +12,7 @@ use portcullis_settings::{Flags, Settings};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
-use super::serving_certificate;
+use super::serving_certificate::{self, check_rereadable};
 use crate::{callers, logging};
 
 /// How often the files of the operator's certificate are read.
@@ -121,13 +120,6 @@ impl Reloader {
             }
         }
     }
-}
-
-/// Refuses a pipe. A second read would block, or return nothing, which is a valid configuration.
-pub(super) fn check_rereadable(path: &Path) -> anyhow::Result<()> {
-    let is_pipe = portcullis_input::is_stdin(path) || std::fs::metadata(path).is_ok_and(|file| !file.is_file());
-    ensure!(!is_pipe, "`{}` cannot be read again: give a regular file", path.display());
-    Ok(())
 }
 
 /// Returns the certificate that the settings name. An expired one does not replace another.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use portcullis_pki::tls::ServingCertificate;
 use portcullis_settings::Settings;
 
@@ -21,7 +21,14 @@ pub(super) fn read(settings: &Settings) -> anyhow::Result<Option<ServingCertific
 }
 
 fn text(path: &Path) -> anyhow::Result<String> {
-    super::reload::check_rereadable(path)?;
+    check_rereadable(path)?;
     portcullis_input::read_file(path, portcullis_input::SMALL_BYTES_MAX)
         .with_context(|| format!("cannot read `{}`", path.display()))
+}
+
+/// Refuses a pipe. A second read would block, or return nothing, which is a valid configuration.
+pub(super) fn check_rereadable(path: &Path) -> anyhow::Result<()> {
+    let is_pipe = portcullis_input::is_stdin(path) || std::fs::metadata(path).is_ok_and(|file| !file.is_file());
+    ensure!(!is_pipe, "`{}` cannot be read again: give a regular file", path.display());
+    Ok(())
 }
