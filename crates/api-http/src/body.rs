@@ -93,9 +93,9 @@ impl Budget {
             return work();
         }
         // The work continues if the caller disconnects, so it must own its turn.
-        let turn = Arc::clone(&self.parsers).acquire_owned().await;
+        let permit = Arc::clone(&self.parsers).acquire_owned().await;
         blocking(move || {
-            let _turn = turn;
+            let _permit = permit;
             work()
         })
         .await
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_abandoned_conversion_keeps_its_turn() {
+    async fn an_abandoned_conversion_keeps_its_permit() {
         let (budget, (finish, finished)) = (Budget::default(), std::sync::mpsc::channel::<()>());
         assert!(budget.convert(usize::MAX, move || finished.recv()).now_or_never().is_none());
         assert_eq!(budget.parsers.available_permits(), 1);
@@ -255,13 +255,13 @@ mod tests {
     async fn large_bodies_share_a_budget_that_small_ones_do_not_need() {
         let (budget, headers) = (Budget::default(), HeaderMap::new());
         let read = |bytes: usize| budget.read(&headers, Body::from(vec![0; bytes]));
-        let mut held = Vec::new();
+        let mut charges = Vec::new();
         for _ in 0..BUDGET_BYTES / limit::MESSAGE_BYTES_MAX {
-            held.push(read(limit::MESSAGE_BYTES_MAX).await.unwrap().1);
+            charges.push(read(limit::MESSAGE_BYTES_MAX).await.unwrap().1);
         }
         assert_eq!(read(SMALL_BYTES_MAX + 1).await.unwrap_err().http, StatusCode::TOO_MANY_REQUESTS);
         assert!(read(SMALL_BYTES_MAX).await.is_ok());
-        held.clear();
+        charges.clear();
         assert!(read(SMALL_BYTES_MAX + 1).await.is_ok());
         assert_eq!(read(limit::MESSAGE_BYTES_MAX + 1).await.unwrap_err().http, StatusCode::PAYLOAD_TOO_LARGE);
     }

@@ -54,11 +54,12 @@ pub(crate) async fn call(api: &Api, request: Request) -> Result<Response, Failur
     let Review { version, checks } =
         api.budget.convert(body.len(), move || Review::parse(&cluster, is_strict, &body)).await?;
     let main = &checks.main;
-    let asked = format!("`{}` on `{}` for `{}`", main.permission, main.resource, main.subject);
+    let description = format!("`{}` on `{}` for `{}`", main.permission, main.resource, main.subject);
     let message = DelegatedCheck { tenant: String::new(), checks };
     let request = portcullis_service::Request { headers: head.headers, connection: head.extensions.remove(), message };
     let respond = |answer: Answer| {
-        let review = json!({"apiVersion": version, "kind": "SubjectAccessReview", "status": status(&answer, &asked)});
+        let review =
+            json!({"apiVersion": version, "kind": "SubjectAccessReview", "status": status(&answer, &description)});
         crate::json(review.to_string())
     };
     Ok(api.service.check_delegated(request).await?.map(respond).into_response())
@@ -72,16 +73,16 @@ pub(crate) fn failed(failure: &Failure) -> Response {
 }
 
 /// Without `denied`, a review that is not allowed means "no opinion", and the next authorizer decides.
-fn status(answer: &Answer, asked: &str) -> Value {
+fn status(answer: &Answer, description: &str) -> Value {
     match (&answer.decision, &answer.grant) {
         _ if answer.locked => {
-            let reason = format!("Portcullis: a lock or a deactivation denies {asked}");
+            let reason = format!("Portcullis: a lock or a deactivation denies {description}");
             json!({"allowed": false, "denied": true, "reason": reason})
         }
         (Decision::Allow, Some(grant)) => json!({"allowed": true, "reason": format!("Portcullis: grant `{grant}`")}),
         (Decision::Allow, None) => json!({"allowed": true, "reason": "Portcullis: allowed by the schema"}),
         (Decision::Deny | Decision::Conditional(_), _) => {
-            json!({"allowed": false, "reason": format!("Portcullis: nothing allows {asked}")})
+            json!({"allowed": false, "reason": format!("Portcullis: nothing allows {description}")})
         }
     }
 }

@@ -13,8 +13,8 @@ use serde::Serialize;
 use tokio::process::Command;
 use tokio::task::block_in_place;
 
+use super::dataset::{Dataset, load};
 use super::drive::{Load, Measured};
-use super::world::{Dataset, load};
 use super::{Flags, WARM_UP, calls, clients, loaded, process};
 
 /// Checks or writes per second, unless `--rate` is given.
@@ -42,17 +42,17 @@ struct Report {
 /// Runs the benchmark against the first endpoint, which both answers the checks and makes the backups.
 #[expect(clippy::cast_precision_loss, reason = "counts of relationships are far below 2^53")]
 pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<()> {
-    let (node, world) = (&global.endpoint[..1], Dataset::new(flags.world, flags.size));
+    let (node, dataset) = (&global.endpoint[..1], Dataset::new(flags.dataset, flags.size));
     resident_kib(&node[0])?;
-    let clients = loaded(&world, &clients(node, global)?).await?;
+    let clients = loaded(&dataset, &clients(node, global)?).await?;
     let folder = tempfile::tempdir().context("cannot create a temporary folder")?;
     let (file, (identity, recipient)) = (folder.path().join("backup"), portcullis_backup::generate_identity());
     std::fs::write(folder.path().join("identity"), identity)?;
     let rate = Some(flags.rate.unwrap_or(RATE));
     let load = Load { concurrency: flags.concurrency, rate, warm_up: WARM_UP, period: flags.period };
 
-    let checks_alone = load.drive(&clients, node, calls::checks(&world)).await;
-    let (before, checks) = (resident_kib(&node[0])?, calls::checks(&world));
+    let checks_alone = load.drive(&clients, node, calls::checks(&dataset)).await;
+    let (before, checks) = (resident_kib(&node[0])?, calls::checks(&dataset));
     // A separate connection keeps the backup's bytes from delaying the responses to checks.
     let (client, period) = (clients[0].with_new_connections(), WARM_UP + flags.period);
     let mut peak = before;
@@ -67,7 +67,7 @@ pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<()> {
     let restored_in = restore(folder.path()).await?;
     let archive_lag_ms_max = match archive(&client).await? {
         Some(archive) => {
-            let writes = load.drive(&clients, node, calls::writes(&world));
+            let writes = load.drive(&clients, node, calls::writes(&dataset));
             Some(tokio::join!(writes, longest_lag(&client, &archive, period)).1?.as_millis())
         }
         None => None,

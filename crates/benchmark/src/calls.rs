@@ -6,8 +6,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use futures::TryStreamExt;
 use portcullis_client::{Client, v1};
 
+use super::dataset::{self, Dataset};
 use super::drive::Call;
-use super::world::{self, Dataset};
 
 /// Relationships per bulk-load call.
 pub(super) const LOADED: u32 = 1_000;
@@ -15,26 +15,26 @@ pub(super) const LOADED: u32 = 1_000;
 const MIXED: u64 = 20;
 
 /// One check per call.
-pub(super) fn checks(world: &Dataset) -> Call {
-    let questions = Arc::new(world.questions());
-    Arc::new(move |client: Client, nth: u64| {
-        let question = questions[place(nth, questions.len())].clone();
+pub(super) fn checks(dataset: &Dataset) -> Call {
+    let questions = Arc::new(dataset.questions());
+    Arc::new(move |client: Client, index: u64| {
+        let question = questions[position(index, questions.len())].clone();
         let request = v1::CheckRequest { item: Some(question), ..v1::CheckRequest::default() };
         Box::pin(async move { client.check(request).await.is_ok() })
     })
 }
 
 /// One check per call, each on a new connection.
-pub(super) fn first_checks(world: &Dataset) -> Call {
-    let check = checks(world);
-    Arc::new(move |client: Client, nth: u64| check(client.with_new_connections(), nth))
+pub(super) fn first_checks(dataset: &Dataset) -> Call {
+    let check = checks(dataset);
+    Arc::new(move |client: Client, index: u64| check(client.with_new_connections(), index))
 }
 
 /// One batch of checks per call.
-pub(super) fn batches(world: &Dataset, batch: u32) -> Call {
-    let questions = Arc::new(world.questions());
-    Arc::new(move |client: Client, nth: u64| {
-        let first = place(nth.wrapping_mul(u64::from(batch)), questions.len());
+pub(super) fn batches(dataset: &Dataset, batch: u32) -> Call {
+    let questions = Arc::new(dataset.questions());
+    Arc::new(move |client: Client, index: u64| {
+        let first = position(index.wrapping_mul(u64::from(batch)), questions.len());
         let items = questions.iter().cycle().skip(first).take(batch as usize).cloned().collect();
         let request = v1::BatchCheckRequest { items, ..v1::BatchCheckRequest::default() };
         Box::pin(async move { client.batch_check(request).await.is_ok() })
@@ -42,13 +42,13 @@ pub(super) fn batches(world: &Dataset, batch: u32) -> Call {
 }
 
 /// Lookups of the documents that a user may view.
-pub(super) fn lookups(world: &Dataset) -> Call {
-    let questions = Arc::new(world.questions());
-    Arc::new(move |client: Client, nth: u64| {
-        let asked = &questions[place(nth, questions.len())];
+pub(super) fn lookups(dataset: &Dataset) -> Call {
+    let questions = Arc::new(dataset.questions());
+    Arc::new(move |client: Client, index: u64| {
+        let selected = &questions[position(index, questions.len())];
         let request = v1::LookupResourcesRequest {
-            subject: asked.subject.clone(),
-            permission: asked.permission.clone(),
+            subject: selected.subject.clone(),
+            permission: selected.permission.clone(),
             resource_type: "document".to_owned(),
             ..v1::LookupResourcesRequest::default()
         };
@@ -59,18 +59,18 @@ pub(super) fn lookups(world: &Dataset) -> Call {
     })
 }
 
-fn place(nth: u64, all: usize) -> usize {
-    usize::try_from(nth % all as u64).expect("INVARIANT: less than the number of questions")
+fn position(index: u64, all: usize) -> usize {
+    usize::try_from(index % all as u64).expect("INVARIANT: less than the number of questions")
 }
 
 /// One relationship write per call, or one grant if the dataset has no schema.
-pub(super) fn writes(world: &Dataset) -> Call {
-    let (has_schema, run) = (world.has_schema(), run());
-    Arc::new(move |client: Client, nth: u64| {
-        let (user, document) = (format!("user:w{}", nth % 1_000), format!("document:w{run}-{nth}"));
+pub(super) fn writes(dataset: &Dataset) -> Call {
+    let (has_schema, run) = (dataset.has_schema(), run());
+    Arc::new(move |client: Client, index: u64| {
+        let (user, document) = (format!("user:w{}", index % 1_000), format!("document:w{run}-{index}"));
         Box::pin(async move {
             if has_schema {
-                let updates = vec![world::touch(format!("{document}#viewer@{user}"))];
+                let updates = vec![dataset::touch(format!("{document}#viewer@{user}"))];
                 let request = v1::WriteRelationshipsRequest { updates, ..v1::WriteRelationshipsRequest::default() };
                 return client.write_relationships(request).await.is_ok();
             }
@@ -86,17 +86,17 @@ pub(super) fn writes(world: &Dataset) -> Call {
 }
 
 /// Checks mixed with occasional writes.
-pub(super) fn mixed(world: &Dataset) -> Call {
-    let (check, write) = (checks(world), writes(world));
-    Arc::new(move |client, nth| if nth % MIXED == MIXED - 1 { write(client, nth) } else { check(client, nth) })
+pub(super) fn mixed(dataset: &Dataset) -> Call {
+    let (check, write) = (checks(dataset), writes(dataset));
+    Arc::new(move |client, index| if index % MIXED == MIXED - 1 { write(client, index) } else { check(client, index) })
 }
 
 /// A thousand new relationships per call.
 pub(super) fn loads() -> Call {
     let run = run();
-    Arc::new(move |client: Client, nth: u64| {
-        let relationship = |at: u32| format!("document:l{run}-{nth}-{at}#parent@folder:l{run}-{nth}-{}", at / 100);
-        let updates = (0..LOADED).map(|at| world::touch(relationship(at))).collect();
+    Arc::new(move |client: Client, index: u64| {
+        let relationship = |at: u32| format!("document:l{run}-{index}-{at}#parent@folder:l{run}-{index}-{}", at / 100);
+        let updates = (0..LOADED).map(|at| dataset::touch(relationship(at))).collect();
         let request = v1::WriteRelationshipsRequest { updates, ..v1::WriteRelationshipsRequest::default() };
         Box::pin(async move { client.write_relationships(request).await.is_ok() })
     })

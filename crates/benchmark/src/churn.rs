@@ -11,8 +11,8 @@ use portcullis_cli::{Global, Output, output};
 use portcullis_client::Client;
 use serde::Serialize;
 
+use super::dataset::{Dataset, Shape};
 use super::drive::{Call, Load, Measured};
-use super::world::{Dataset, Shape};
 use super::{Flags, WARM_UP, calls, clients, loaded, process};
 
 /// Grants per second, unless `--rate` is given.
@@ -59,16 +59,16 @@ pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<()> {
 
 fn grants() -> Call {
     let run = calls::run();
-    Arc::new(move |client: Client, nth: u64| {
-        let (user, document) = (format!("user:c{run}-{nth}"), format!("document:c{run}-{nth}"));
+    Arc::new(move |client: Client, index: u64| {
+        let (user, document) = (format!("user:c{run}-{index}"), format!("document:c{run}-{index}"));
         Box::pin(async move { client.grant(&user, "viewer", &document, Some(LIFETIME)).await.is_ok() })
     })
 }
 
 async fn peaks(processes: &[u32], period: Duration) -> anyhow::Result<Vec<u32>> {
     let (mut peaks, started) = (vec![0; processes.len()], tokio::time::Instant::now());
-    for nth in 1..=SAMPLES {
-        tokio::time::sleep_until(started + period / SAMPLES * nth).await;
+    for index in 1..=SAMPLES {
+        tokio::time::sleep_until(started + period / SAMPLES * index).await;
         for (peak, id) in peaks.iter_mut().zip(processes) {
             let kib =
                 process::resident_kib_of(*id).with_context(|| format!("the node with process id {id} has ended"))?;

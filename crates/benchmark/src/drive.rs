@@ -44,14 +44,14 @@ pub(super) struct Measured {
 impl Load {
     /// Sends calls, spread over the clients, and measures those after the warm-up.
     pub(super) async fn drive(&self, clients: &[Client], endpoints: &[String], call: Call) -> Measured {
-        let (nth, started) = (Arc::new(AtomicU64::new(0)), Instant::now());
+        let (index, started) = (Arc::new(AtomicU64::new(0)), Instant::now());
         let counted = started + self.warm_up..started + self.warm_up + self.period;
         let callers: Vec<_> = (0..self.concurrency)
             .map(|caller| {
                 let caller = Caller {
                     client: clients[caller % clients.len()].clone(),
                     call: Arc::clone(&call),
-                    nth: Arc::clone(&nth),
+                    index: Arc::clone(&index),
                     counted: counted.clone(),
                     started,
                     rate: self.rate,
@@ -60,9 +60,9 @@ impl Load {
             })
             .collect();
         tokio::time::sleep_until(counted.start.into()).await;
-        let (before, processor_before) = (nth.load(Ordering::Relaxed), process::cpu_time(endpoints));
+        let (before, processor_before) = (index.load(Ordering::Relaxed), process::cpu_time(endpoints));
         tokio::time::sleep_until(counted.end.into()).await;
-        let (after, processor_after) = (nth.load(Ordering::Relaxed), process::cpu_time(endpoints));
+        let (after, processor_after) = (index.load(Ordering::Relaxed), process::cpu_time(endpoints));
         let mut tally = Tally::default();
         for caller in callers {
             tally.add(&caller.await.expect("INVARIANT: a caller does not panic"));
@@ -112,7 +112,7 @@ impl Tally {
 struct Caller {
     client: Client,
     call: Call,
-    nth: Arc<AtomicU64>,
+    index: Arc<AtomicU64>,
     counted: std::ops::Range<Instant>,
     started: Instant,
     rate: Option<u32>,
@@ -122,12 +122,12 @@ impl Caller {
     async fn run(self) -> Tally {
         let mut tally = Tally::default();
         loop {
-            let nth = self.nth.fetch_add(1, Ordering::Relaxed);
+            let index = self.index.fetch_add(1, Ordering::Relaxed);
             let begun = match self.rate {
                 // Latency is measured from the scheduled start, to avoid coordinated omission.
                 Some(rate) => {
                     let due =
-                        self.started + Duration::from_secs(1) * u32::try_from(nth).unwrap_or(u32::MAX) / rate.max(1);
+                        self.started + Duration::from_secs(1) * u32::try_from(index).unwrap_or(u32::MAX) / rate.max(1);
                     tokio::time::sleep_until(due.into()).await;
                     due
                 }
@@ -136,7 +136,7 @@ impl Caller {
             if begun >= self.counted.end {
                 return tally;
             }
-            let succeeded = (self.call)(self.client.clone(), nth).await;
+            let succeeded = (self.call)(self.client.clone(), index).await;
             let ended = Instant::now();
             if begun >= self.counted.start && ended < self.counted.end {
                 if succeeded {

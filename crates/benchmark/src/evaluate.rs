@@ -12,8 +12,8 @@ use portcullis_storage::resident::Resident;
 use portcullis_storage::state::Stored;
 use serde::Serialize;
 
+use super::dataset::{self, Dataset, Parts};
 use super::replica::{self, BuiltReplica};
-use super::world::{self, Dataset, Parts};
 
 /// Bytes overwritten between checks, so that each finds the CPU caches as cold as on a server.
 const OTHER_WORK_BYTES: usize = 2 * 1_024 * 1_024;
@@ -25,7 +25,8 @@ const LATENCY_NS_MAX: u64 = 1_000_000_000;
 #[serde(rename_all = "camelCase")]
 pub(super) struct Evaluated {
     /// The object counts of the dataset.
-    pub(super) world: Parts,
+    #[serde(rename = "world")]
+    pub(super) dataset: Parts,
     pub(super) relationships: u64,
     /// Checks per second on one dedicated thread.
     pub(super) rate: f64,
@@ -35,7 +36,8 @@ pub(super) struct Evaluated {
     pub(super) p999_ns: u64,
     /// Mean and median latency of back-to-back checks.
     pub(super) mean_ns: f64,
-    pub(super) in_turn_p50_ns: u64,
+    #[serde(rename = "inTurnP50Ns")]
+    pub(super) sequential_p50_ns: u64,
     /// Mean tuples visited per check.
     pub(super) visited: f64,
     pub(super) bytes_per_relationship_memory: f64,
@@ -73,36 +75,36 @@ type Check<'a> = &'a mut dyn FnMut(&ParsedCheck) -> anyhow::Result<u64>;
 
 /// Measures for about `period`.
 #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^53")]
-pub(super) fn run(world: &Dataset, period: Duration) -> anyhow::Result<Evaluated> {
-    if !world.has_schema() {
+pub(super) fn run(dataset: &Dataset, period: Duration) -> anyhow::Result<Evaluated> {
+    if !dataset.has_schema() {
         bail!("--world: `evaluate` needs a dataset with a schema");
     }
     let tenant = TenantId::default_tenant();
     let before = resident_bytes()?;
-    let (resident, loading) = load(world, &tenant)?;
+    let (resident, loading) = load(dataset, &tenant)?;
     let bytes = resident_bytes()?.saturating_sub(before);
     let index = resident.tenant(&tenant).context("the tenant is missing from the index")?;
     let (relationships, estimate) = (index.relationships(), resident.bytes_estimate());
-    let asked = asked(world)?;
+    let parsed_checks = parsed_checks(dataset)?;
     let mut scratch = Scratch::default();
     let mut check = |one: &ParsedCheck| decide(&mut scratch, &**index, one);
-    let (rate, visited) = in_turn(&mut check, &asked, period / 2)?;
-    let latencies = one_by_one(&mut check, &asked, period / 2, OTHER_WORK_BYTES)?;
-    let in_turn = one_by_one(&mut check, &asked, period / 4, 0)?;
+    let (rate, visited) = run_sequentially(&mut check, &parsed_checks, period / 2)?;
+    let latencies = one_by_one(&mut check, &parsed_checks, period / 2, OTHER_WORK_BYTES)?;
+    let run_sequentially = one_by_one(&mut check, &parsed_checks, period / 4, 0)?;
     drop(resident);
-    let copied = replica::make(world, &tenant)?;
-    let disk = from_disk(&copied, &tenant, &asked, period)?;
+    let copied = replica::make(dataset, &tenant)?;
+    let disk = from_disk(&copied, &tenant, &parsed_checks, period)?;
     let count = relationships as f64;
     let at = |quantile| latencies.value_at_quantile(quantile);
     Ok(Evaluated {
-        world: world.parts(),
+        dataset: dataset.parts(),
         relationships,
         rate,
         p50_ns: at(0.5),
         p99_ns: at(0.99),
         p999_ns: at(0.999),
         mean_ns: 1e9 / rate,
-        in_turn_p50_ns: in_turn.value_at_quantile(0.5),
+        sequential_p50_ns: run_sequentially.value_at_quantile(0.5),
         visited,
         bytes_per_relationship_memory: bytes as f64 / count,
         bytes_per_relationship_estimate: estimate as f64 / count,
@@ -117,7 +119,7 @@ pub(super) fn run(world: &Dataset, period: Duration) -> anyhow::Result<Evaluated
 fn from_disk(
     copied: &BuiltReplica,
     tenant: &TenantId,
-    asked: &[ParsedCheck],
+    parsed_checks: &[ParsedCheck],
     period: Duration,
 ) -> anyhow::Result<FromDisk> {
     let store = copied.open_spilled()?;
@@ -129,19 +131,19 @@ fn from_disk(
         let visited = decide(&mut scratch, &reading, one)?;
         reading.failure().map_or(Ok(visited), |error| Err(error.into()))
     };
-    let (rate, _) = in_turn(&mut check, asked, period / 2)?;
-    let latencies = one_by_one(&mut check, asked, period / 2, OTHER_WORK_BYTES)?;
+    let (rate, _) = run_sequentially(&mut check, parsed_checks, period / 2)?;
+    let latencies = one_by_one(&mut check, parsed_checks, period / 2, OTHER_WORK_BYTES)?;
     Ok(FromDisk { rate, p50_ns: latencies.value_at_quantile(0.5), p99_ns: latencies.value_at_quantile(0.99) })
 }
 
 /// Loads a dataset into memory. Also returns the time taken, excluding generation and parsing.
-fn load(world: &Dataset, tenant: &TenantId) -> anyhow::Result<(Resident, Duration)> {
-    let schema = portcullis_schema::compile(world::SCHEMA).expect("INVARIANT: the benchmark schema is valid");
+fn load(dataset: &Dataset, tenant: &TenantId) -> anyhow::Result<(Resident, Duration)> {
+    let schema = portcullis_schema::compile(dataset::SCHEMA).expect("INVARIANT: the benchmark schema is valid");
     let mut resident = Resident::default();
     resident.put_tenant(tenant);
     resident.put_schema(tenant, &schema);
     let (mut took, mut tuples) = (Duration::ZERO, Vec::new());
-    let mut all = world.relationships().peekable();
+    let mut all = dataset.relationships().peekable();
     while all.peek().is_some() {
         tuples.clear();
         for text in all.by_ref().take(1_000) {
@@ -156,21 +158,21 @@ fn load(world: &Dataset, tenant: &TenantId) -> anyhow::Result<(Resident, Duratio
     Ok((resident, took))
 }
 
-fn asked(world: &Dataset) -> anyhow::Result<Vec<ParsedCheck>> {
-    let asked = world.asks().map(|ask| {
+fn parsed_checks(dataset: &Dataset) -> anyhow::Result<Vec<ParsedCheck>> {
+    let parsed_checks = dataset.asks().map(|ask| {
         let expected = if ask.allowed { Bounds::YES } else { Bounds::NO };
         Ok(ParsedCheck { subject: ask.subject.parse()?, resource: ask.resource.parse()?, expected })
     });
-    asked.collect()
+    parsed_checks.collect()
 }
 
 /// Runs checks back to back. Returns checks per second and the mean number of tuples visited.
 #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^53")]
-fn in_turn(check: Check<'_>, asked: &[ParsedCheck], period: Duration) -> anyhow::Result<(f64, f64)> {
+fn run_sequentially(check: Check<'_>, parsed_checks: &[ParsedCheck], period: Duration) -> anyhow::Result<(f64, f64)> {
     let (mut count, mut visited) = (0_u64, 0);
     let begun = Instant::now();
     while begun.elapsed() < period {
-        for one in asked {
+        for one in parsed_checks {
             visited += check(one)?;
             count += 1;
         }
@@ -181,14 +183,14 @@ fn in_turn(check: Check<'_>, asked: &[ParsedCheck], period: Duration) -> anyhow:
 /// Times each check separately, after overwriting `other_bytes` of memory.
 fn one_by_one(
     check: Check<'_>,
-    asked: &[ParsedCheck],
+    parsed_checks: &[ParsedCheck],
     period: Duration,
     other_bytes: usize,
 ) -> anyhow::Result<Histogram<u64>> {
     let mut latencies = Histogram::new_with_max(LATENCY_NS_MAX, 3).context("three digits are possible")?;
     let mut other = vec![1_u64; other_bytes / size_of::<u64>()];
     let started = Instant::now();
-    for one in asked.iter().cycle() {
+    for one in parsed_checks.iter().cycle() {
         for word in &mut other {
             *word = std::hint::black_box(word.wrapping_mul(3));
         }
@@ -202,12 +204,12 @@ fn one_by_one(
     Ok(latencies)
 }
 
-fn decide(scratch: &mut Scratch, index: &impl Snapshot, asked: &ParsedCheck) -> anyhow::Result<u64> {
+fn decide(scratch: &mut Scratch, index: &impl Snapshot, parsed_checks: &ParsedCheck) -> anyhow::Result<u64> {
     thread_local! {
         static VIEW: PermissionName = "view".parse().expect("INVARIANT: it is a name");
     }
     VIEW.with(|permission| {
-        let ParsedCheck { subject, resource, expected } = asked;
+        let ParsedCheck { subject, resource, expected } = parsed_checks;
         let query = Query { subject, permission, resource };
         let outcome = check_with(scratch, index, query, None, &Budget::new(&|| false))?;
         if outcome.bounds != *expected {

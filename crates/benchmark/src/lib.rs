@@ -9,6 +9,7 @@
 mod backup;
 mod calls;
 mod churn;
+mod dataset;
 mod drive;
 mod elevation;
 mod evaluate;
@@ -18,7 +19,6 @@ mod process;
 mod reference;
 mod replica;
 mod revoke;
-mod world;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -30,8 +30,8 @@ use portcullis_cli::{Global, Output, connect, output};
 use portcullis_client::{Client, Options};
 use serde::Serialize;
 
+use dataset::{Dataset, Parts};
 use drive::{Load, Measured};
-use world::{Dataset, Parts};
 
 pub use reference::serve_nothing;
 
@@ -48,8 +48,8 @@ pub struct Flags {
     /// Benchmark to run.
     what: Benchmark,
     /// Dataset to run against; loaded into a dedicated tenant if it does not exist.
-    #[arg(long, default_value = "docs")]
-    world: world::Shape,
+    #[arg(id = "world", long = "world", value_name = "WORLD", default_value = "docs")]
+    dataset: dataset::Shape,
     /// Approximate number of relationships in the dataset, including grants.
     #[arg(long, value_name = "N", default_value_t = 153_000)]
     size: u32,
@@ -121,7 +121,8 @@ struct Report {
     #[serde(flatten)]
     measured: Measured,
     /// The object counts of the dataset.
-    world: Parts,
+    #[serde(rename = "world")]
+    dataset: Parts,
     /// Checks or relationships per call. Rates count these items; the other figures are per call.
     per_call: u32,
     reference: Measured,
@@ -140,7 +141,7 @@ pub async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
         Benchmark::Neighbour => print::beside(global.output, &neighbour::run(global, &flags).await?)?,
         Benchmark::Elevation => print::elevated(global.output, &elevation::run(global, &flags).await?)?,
         Benchmark::Evaluate => {
-            print::evaluated(global.output, &evaluate::run(&Dataset::new(flags.world, flags.size), flags.period)?)?;
+            print::evaluated(global.output, &evaluate::run(&Dataset::new(flags.dataset, flags.size), flags.period)?)?;
         }
         Benchmark::Check | Benchmark::Write | Benchmark::Mixed | Benchmark::Load | Benchmark::Lookup => {
             compare(global, flags).await?;
@@ -151,18 +152,18 @@ pub async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
 
 /// Measures one kind of call against its reference.
 async fn compare(global: &Global, flags: Flags) -> anyhow::Result<()> {
-    let world = Dataset::new(flags.world, flags.size);
+    let dataset = Dataset::new(flags.dataset, flags.size);
     let clients = clients(&global.endpoint, global)?;
-    let clients = loaded(&world, &clients).await?;
+    let clients = loaded(&dataset, &clients).await?;
     let load = Load { concurrency: flags.concurrency, rate: flags.rate, warm_up: WARM_UP, period: flags.period };
     let (call, per_call) = match flags.what {
-        Benchmark::Check if flags.batch > 1 => (calls::batches(&world, flags.batch), flags.batch),
-        Benchmark::Check if flags.new_connections => (calls::first_checks(&world), 1),
-        Benchmark::Check => (calls::checks(&world), 1),
-        Benchmark::Write => (calls::writes(&world), 1),
-        Benchmark::Mixed => (calls::mixed(&world), 1),
+        Benchmark::Check if flags.batch > 1 => (calls::batches(&dataset, flags.batch), flags.batch),
+        Benchmark::Check if flags.new_connections => (calls::first_checks(&dataset), 1),
+        Benchmark::Check => (calls::checks(&dataset), 1),
+        Benchmark::Write => (calls::writes(&dataset), 1),
+        Benchmark::Mixed => (calls::mixed(&dataset), 1),
         Benchmark::Load => (calls::loads(), calls::LOADED),
-        Benchmark::Lookup => (calls::lookups(&world), 1),
+        Benchmark::Lookup => (calls::lookups(&dataset), 1),
         Benchmark::Evaluate
         | Benchmark::Neighbour
         | Benchmark::Elevation
@@ -176,7 +177,7 @@ async fn compare(global: &Global, flags: Flags) -> anyhow::Result<()> {
     let mut measured = load.drive(&clients, &global.endpoint, call).await;
     let (reference, ratio_to_reference) = match flags.what {
         Benchmark::Write if !flags.reference.is_empty() => {
-            let reference = beside(&flags, global, &world, &load).await?;
+            let reference = beside(&flags, global, &dataset, &load).await?;
             let ratio = measured.rate / reference.rate;
             (reference, ratio)
         }
@@ -195,21 +196,21 @@ async fn compare(global: &Global, flags: Flags) -> anyhow::Result<()> {
             (reference, ratio)
         }
         Benchmark::Check | Benchmark::Mixed | Benchmark::Lookup => {
-            let reference = beside(&flags, global, &world, &load).await?;
+            let reference = beside(&flags, global, &dataset, &load).await?;
             measured.rate *= f64::from(per_call);
             let ratio = measured.rate / reference.rate;
             (reference, ratio)
         }
     };
-    let report = Report { measured, world: world.parts(), per_call, reference, ratio_to_reference };
+    let report = Report { measured, dataset: dataset.parts(), per_call, reference, ratio_to_reference };
     print::report(global.output, &report)
 }
 
 async fn print_dataset(global: &Global, flags: &Flags) -> anyhow::Result<()> {
-    let world = Dataset::new(flags.world, flags.size);
-    let tenant = world.load(&connect::client(&global.endpoint, global)?).await.context("cannot load the dataset")?;
+    let dataset = Dataset::new(flags.dataset, flags.size);
+    let tenant = dataset.load(&connect::client(&global.endpoint, global)?).await.context("cannot load the dataset")?;
     if global.output == Output::Json {
-        output::line(serde_json::json!({"tenant": tenant, "checks": world.asks().collect::<Vec<_>>()}));
+        output::line(serde_json::json!({"tenant": tenant, "checks": dataset.asks().collect::<Vec<_>>()}));
     } else {
         output::line(format_args!("the dataset is in the tenant `{tenant}`"));
     }
@@ -223,35 +224,35 @@ fn check_flags(flags: &Flags) -> anyhow::Result<()> {
     if flags.concurrency == 0 || flags.concurrency > CONCURRENCY_MAX {
         bail!("--concurrency: `{}` is out of range: use 1 to {CONCURRENCY_MAX}", flags.concurrency);
     }
-    if flags.size == 0 || flags.size > world::SIZE_MAX {
-        bail!("--size: `{}` is out of range: use 1 to {}", flags.size, world::SIZE_MAX);
+    if flags.size == 0 || flags.size > dataset::SIZE_MAX {
+        bail!("--size: `{}` is out of range: use 1 to {}", flags.size, dataset::SIZE_MAX);
     }
     Ok(())
 }
 
 /// Runs the same load against the reference cluster, or checks against the no-op service if there is none.
-async fn beside(flags: &Flags, global: &Global, world: &Dataset, load: &Load) -> anyhow::Result<Measured> {
+async fn beside(flags: &Flags, global: &Global, dataset: &Dataset, load: &Load) -> anyhow::Result<Measured> {
     let plain =
         |endpoints: &[String]| (0..CONNECTIONS).map(|_| plain(endpoints, global)).collect::<anyhow::Result<Vec<_>>>();
     if !flags.reference.is_empty() {
-        let clients = loaded(world, &plain(&flags.reference)?).await?;
+        let clients = loaded(dataset, &plain(&flags.reference)?).await?;
         let calls = if flags.what == Benchmark::Write {
-            calls::writes(world)
+            calls::writes(dataset)
         } else if flags.new_connections {
-            calls::first_checks(world)
+            calls::first_checks(dataset)
         } else {
-            calls::checks(world)
+            calls::checks(dataset)
         };
         return Ok(load.drive(&clients, &flags.reference, calls).await);
     }
     let service = reference::Service::start().await?;
     let endpoints = std::slice::from_ref(&service.address);
-    Ok(load.drive(&plain(endpoints)?, endpoints, calls::checks(world)).await)
+    Ok(load.drive(&plain(endpoints)?, endpoints, calls::checks(dataset)).await)
 }
 
 /// Loads the dataset, and returns the clients scoped to its tenant.
-async fn loaded(world: &Dataset, clients: &[Client]) -> anyhow::Result<Vec<Client>> {
-    let tenant = world.load(&clients[0]).await.context("cannot load the dataset")?;
+async fn loaded(dataset: &Dataset, clients: &[Client]) -> anyhow::Result<Vec<Client>> {
+    let tenant = dataset.load(&clients[0]).await.context("cannot load the dataset")?;
     Ok(clients.iter().map(|client| client.for_tenant(&tenant)).collect())
 }
 

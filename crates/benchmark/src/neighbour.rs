@@ -17,8 +17,8 @@ use portcullis_client::{Client, v1};
 use serde::Serialize;
 use tokio::process::{Child, Command};
 
+use super::dataset::{Dataset, Shape};
 use super::drive::{Load, Measured};
-use super::world::{Dataset, Shape};
 use super::{Flags, calls, clients, plain};
 
 /// The kinds of flood, and the `bench` arguments that produce them.
@@ -77,8 +77,8 @@ struct Target {
 /// Measures the tenant during each kind of flood.
 pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<Vec<FloodResult>> {
     let callers = clients(&global.endpoint, global)?;
-    let world = Dataset::new(flags.world, flags.size);
-    let tenant = world.load(&callers[0]).await.context("cannot load the dataset")?;
+    let dataset = Dataset::new(flags.dataset, flags.size);
+    let tenant = dataset.load(&callers[0]).await.context("cannot load the dataset")?;
     let callers: Vec<Client> = callers.iter().map(|client| client.for_tenant(&tenant)).collect();
     let here = Target::new(&global.endpoint, proof(global), |node| connect::client(node, global)).await?;
     let elsewhere = match &flags.reference[..] {
@@ -87,12 +87,14 @@ pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<Vec<Fl
     };
     let mut all = Vec::new();
     for (name, flood) in FLOODS {
-        let quiet = steady(&world, &callers, global, flags).await;
+        let quiet = steady(&dataset, &callers, global, flags).await;
         let apart = match &elsewhere {
-            Some(target) => Some(target.flooded(name, flood, flags, steady(&world, &callers, global, flags)).await?.1),
+            Some(target) => {
+                Some(target.flooded(name, flood, flags, steady(&dataset, &callers, global, flags)).await?.1)
+            }
             None => None,
         };
-        let flooded = here.flooded(name, flood, flags, steady(&world, &callers, global, flags)).await?;
+        let flooded = here.flooded(name, flood, flags, steady(&dataset, &callers, global, flags)).await?;
         let (flood_rate, (checks, writes)) = flooded;
         let (checks_apart, writes_apart) = apart.unzip();
         let checks = Impact::new(quiet.0, checks_apart, checks);
@@ -130,13 +132,13 @@ impl Target {
         flags: &Flags,
         measured: impl Future<Output = T>,
     ) -> anyhow::Result<(f64, T)> {
-        let begun = self.asked().await?;
+        let begun = self.call_count().await?;
         let child = self.flood(flood)?;
         tokio::time::sleep(RISING).await;
-        let before = self.asked().await?;
+        let before = self.call_count().await?;
         anyhow::ensure!(before > begun, "the flood of {name} produced no load");
         let measured = measured.await;
-        let flood_rate = rate(self.asked().await? - before, flags.period + super::WARM_UP);
+        let flood_rate = rate(self.call_count().await? - before, flags.period + super::WARM_UP);
         drop(child);
         // Lets the flood's in-flight calls drain before the next measurement.
         tokio::time::sleep(RISING).await;
@@ -154,7 +156,7 @@ impl Target {
     }
 
     /// Returns the flooding tenant's total checks and writes across the nodes.
-    async fn asked(&self) -> anyhow::Result<u64> {
+    async fn call_count(&self) -> anyhow::Result<u64> {
         let mut sum = 0;
         for node in &self.nodes {
             let request = v1::GetTenantRequest { id: self.tenant.clone(), ..v1::GetTenantRequest::default() };
@@ -182,14 +184,14 @@ fn proof(global: &Global) -> Vec<String> {
 }
 
 /// Sends checks and writes at a steady rate.
-async fn steady(world: &Dataset, callers: &[Client], global: &Global, flags: &Flags) -> (Measured, Measured) {
+async fn steady(dataset: &Dataset, callers: &[Client], global: &Global, flags: &Flags) -> (Measured, Measured) {
     let rate = flags.rate.unwrap_or(RATE);
     let (concurrency, warm_up, period) = (flags.concurrency, super::WARM_UP, flags.period);
     let load = |rate| Load { concurrency, rate: Some(rate), warm_up, period };
     let (checks, writes) = (load(rate), load((rate / CHECKS_TO_WRITES).max(1)));
     tokio::join!(
-        checks.drive(callers, &global.endpoint, calls::checks(world)),
-        writes.drive(callers, &global.endpoint, calls::writes(world)),
+        checks.drive(callers, &global.endpoint, calls::checks(dataset)),
+        writes.drive(callers, &global.endpoint, calls::writes(dataset)),
     )
 }
 

@@ -3,11 +3,11 @@
 use portcullis_cli::{Output, output};
 
 use super::Report;
+use super::dataset::Parts;
 use super::drive::Measured;
 use super::elevation::{Elevated, Listed, Took};
 use super::evaluate::Evaluated;
 use super::neighbour::{FloodResult, Impact};
-use super::world::Parts;
 
 pub(super) fn report(output: Output, report: &Report) -> anyhow::Result<()> {
     match output {
@@ -19,7 +19,7 @@ pub(super) fn report(output: Output, report: &Report) -> anyhow::Result<()> {
             table.add_row(row("reference", &report.reference));
             output::line(table.trim_fmt());
             output::line(format_args!("ratio to the reference: {:.3}", report.ratio_to_reference));
-            output::line(made_of(&report.world));
+            output::line(made_of(&report.dataset));
             if report.per_call > 1 {
                 output::line(format_args!(
                     "each call carried {} items; the rate counts items, and the other figures are per call",
@@ -40,7 +40,7 @@ pub(super) fn evaluated(output: Output, evaluated: &Evaluated) -> anyhow::Result
                 ("relationships", evaluated.relationships.to_string()),
                 ("checks per second of one thread", format!("{:.0}", evaluated.rate)),
                 ("one check after another, mean ns", format!("{:.0}", evaluated.mean_ns)),
-                ("one check after another, p50 ns", evaluated.in_turn_p50_ns.to_string()),
+                ("one check after another, p50 ns", evaluated.sequential_p50_ns.to_string()),
                 ("among other work, p50 ns", evaluated.p50_ns.to_string()),
                 ("among other work, p99 ns", evaluated.p99_ns.to_string()),
                 ("among other work, p99.9 ns", evaluated.p999_ns.to_string()),
@@ -58,7 +58,7 @@ pub(super) fn evaluated(output: Output, evaluated: &Evaluated) -> anyhow::Result
                 table.add_row([name.to_owned(), value]);
             }
             output::line(table.trim_fmt());
-            output::line(made_of(&evaluated.world));
+            output::line(made_of(&evaluated.dataset));
         }
     }
     Ok(())
@@ -129,8 +129,8 @@ pub(super) fn elevated(output: Output, elevated: &Elevated) -> anyhow::Result<()
     Ok(())
 }
 
-fn made_of(world: &Parts) -> String {
-    let parts: Vec<String> = world.iter().map(|(name, count)| format!("{count} {name}")).collect();
+fn made_of(dataset: &Parts) -> String {
+    let parts: Vec<String> = dataset.iter().map(|(name, count)| format!("{count} {name}")).collect();
     format!("world: {}", parts.join(", "))
 }
 

@@ -37,11 +37,11 @@ pub(super) fn resident_kib_of(process: u32) -> Option<u32> {
 
 /// Returns the id of the local process that listens on a port.
 fn listener(port: u16) -> Option<u32> {
-    let wanted = format!(":{port:04X}");
+    let port_suffix = format!(":{port:04X}");
     let sockets = fs::read_to_string("/proc/net/tcp").ok()?;
     let inode = sockets.lines().skip(1).find_map(|line| {
         let fields: Vec<&str> = line.split_whitespace().collect();
-        let is_it = fields.get(1)?.ends_with(&wanted) && *fields.get(3)? == LISTENING;
+        let is_it = fields.get(1)?.ends_with(&port_suffix) && *fields.get(3)? == LISTENING;
         is_it.then(|| fields.get(9).map(|inode| format!("socket:[{inode}]")))?
     })?;
     let processes = fs::read_dir("/proc").ok()?.flatten();

@@ -13,7 +13,7 @@ use portcullis_storage::log::LogId;
 use portcullis_storage::state::{Options, Store};
 use tempfile::TempDir;
 
-use super::world::{self, Dataset};
+use super::dataset::{self, Dataset};
 
 /// Updates per command, and commands per storage batch.
 const UPDATES: usize = 1_000;
@@ -43,13 +43,13 @@ struct ReplicaBuilder {
 }
 
 /// Builds the replica in a temporary folder and reopens it.
-pub(super) fn make(world: &Dataset, tenant: &TenantId) -> anyhow::Result<BuiltReplica> {
+pub(super) fn make(dataset: &Dataset, tenant: &TenantId) -> anyhow::Result<BuiltReplica> {
     let folder = tempfile::tempdir()?;
     let options = Options::new(GroupId::FIRST);
     let mut copy =
         ReplicaBuilder { store: Store::open(folder.path(), &options, &mut |_| {})?, next: 1, applying: Duration::ZERO };
     copy.begin(tenant)?;
-    let mut all = world.relationships().peekable();
+    let mut all = dataset.relationships().peekable();
     while all.peek().is_some() {
         let updates = all.by_ref().take(UPDATES).map(|text| Ok(Update::Touch(text.parse()?)));
         let updates = updates.collect::<anyhow::Result<_>>()?;
@@ -72,7 +72,7 @@ impl ReplicaBuilder {
         let initialise = Initialise { cluster: ClusterId([9; 16]), node: NodeId(1) };
         self.apply(&system, Command::Initialise(initialise))?;
         self.apply(&system, Command::RaiseVersion(RaiseVersion { version: VERSION_SUPPORTED }))?;
-        self.apply(tenant, Command::WriteSchema(WriteSchema { text: world::SCHEMA.to_owned() }))?;
+        self.apply(tenant, Command::WriteSchema(WriteSchema { text: dataset::SCHEMA.to_owned() }))?;
         self.applying = Duration::ZERO;
         Ok(())
     }

@@ -20,7 +20,7 @@ use super::advertise::Host;
 use super::problem::Problem;
 use crate::Bootstrap;
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const RECONCILE_EVERY: Duration = Duration::from_millis(500);
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The file in the data folder that holds a [`Record`].
 const FILE: &str = "advertised.json";
@@ -109,7 +109,7 @@ impl<'a> Addresses<'a> {
     /// Returns only if another process runs as this node, with the reason to stop.
     pub async fn maintain(mut self) -> String {
         loop {
-            if let Err(AlreadyRunning { address }) = self.look().await {
+            if let Err(AlreadyRunning { address }) = self.reconcile().await {
                 return format!(
                     "node {} is already running at its registered address `{address}`, so `{}` is a copy of its data \
                      folder: to add a node, join an empty folder under a new id",
@@ -117,12 +117,12 @@ impl<'a> Addresses<'a> {
                     self.data_dir.display()
                 );
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(RECONCILE_EVERY).await;
         }
     }
 
     /// Fails with the address of another process that runs as this node.
-    async fn look(&mut self) -> Result<(), AlreadyRunning> {
+    async fn reconcile(&mut self) -> Result<(), AlreadyRunning> {
         let (members, own) = (self.node.members().await, self.own.advertised.peer.clone());
         let Some(registered) = members.get(&self.node.id()) else {
             if self.recorded.is_none() {
@@ -210,15 +210,19 @@ impl<'a> Addresses<'a> {
             self.settings.advertise_client.value.is_some() || self.settings.advertise_peer.value.is_some();
         let unrecorded = if is_explicit { registered } else { own };
         let before = self.recorded.as_ref().map_or(unrecorded, |record| &record.advertised);
-        let wanted = Peer {
+        let desired = Peer {
             peer: if has_moved || own.peer != before.peer { own } else { registered }.peer.clone(),
             client: if has_moved || own.client != before.client { own } else { registered }.client.clone(),
             region: if own.region == before.region { registered } else { own }.region.clone(),
         };
-        if wanted != *registered {
-            match self.update(registered, &wanted).await {
+        if desired != *registered {
+            match self.update(registered, &desired).await {
                 Ok(true) => {
-                    tracing::info!(peer = wanted.peer, client = wanted.client, "registered this node's new addresses");
+                    tracing::info!(
+                        peer = desired.peer,
+                        client = desired.client,
+                        "registered this node's new addresses"
+                    );
                 }
                 Ok(false) => return,
                 Err(error) => {
@@ -235,13 +239,13 @@ impl<'a> Addresses<'a> {
     }
 
     /// Returns false, and changes nothing, if `registered` turns out to be outdated.
-    async fn update(&self, registered: &Peer, wanted: &Peer) -> anyhow::Result<bool> {
+    async fn update(&self, registered: &Peer, desired: &Peer) -> anyhow::Result<bool> {
         let (id, deadline) = (self.node.id(), Instant::now() + UPDATE_TIMEOUT);
         self.node.prove_fresh(deadline).await?;
         if self.node.members().await.get(&id) != Some(registered) {
             return Ok(false);
         }
-        self.node.update_node(id, wanted.clone(), deadline).await?;
+        self.node.update_node(id, desired.clone(), deadline).await?;
         Ok(true)
     }
 

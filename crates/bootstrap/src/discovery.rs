@@ -13,7 +13,7 @@ use super::RETRY_EVERY;
 use super::protocol::{self, Stage, Status};
 use crate::advertise::Host;
 use crate::problem::Problem;
-use crate::standing::Member;
+use crate::serving_state::Member;
 
 /// The most addresses of one name that are called, and so the largest expected size.
 pub(super) const ADDRESSES_MAX: usize = 32;

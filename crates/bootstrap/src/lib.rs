@@ -14,7 +14,7 @@ pub mod lineage;
 mod options;
 mod problem;
 mod protocol;
-pub mod standing;
+pub mod serving_state;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ use founding::Founding;
 pub use options::check;
 use problem::Problem;
 use protocol::{Responder, Stage};
-use standing::{Member, Report};
+use serving_state::{Member, Report};
 
 const RETRY_EVERY: Duration = Duration::from_millis(300);
 const PROMOTION_EVERY: Duration = Duration::from_millis(500);

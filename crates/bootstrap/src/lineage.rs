@@ -11,7 +11,7 @@ use portcullis_settings::Settings;
 use tokio::time::{Instant, sleep};
 
 use crate::Bootstrap;
-use crate::standing::{Report, Situation, Standing};
+use crate::serving_state::{Report, ServingState, Situation};
 
 const ASK_EVERY: Duration = Duration::from_secs(2);
 /// The pause while the node does not serve yet.
@@ -21,14 +21,14 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// How long a cluster that begins to serve waits for the nodes of others to notice that.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The state of the task that maintains a node's standing.
+/// The state of the task that maintains a node's serving state.
 pub struct Guard<'a> {
     node: &'a Node,
     data_dir: &'a Path,
     bootstrap: Option<&'a Bootstrap>,
     cluster: String,
     is_chosen: bool,
-    standing: Standing,
+    serving_state: ServingState,
 }
 
 /// Parses `keep-cluster`.
@@ -53,8 +53,9 @@ impl<'a> Guard<'a> {
         if let Some(chosen) = chosen.filter(|_| !is_chosen) {
             tracing::warn!(%chosen, "`keep-cluster` has no effect on this node, which does not belong to that cluster");
         }
-        let (cluster, standing) = (cluster.map(|id| id.to_string()).unwrap_or_default(), Standing::read(data_dir)?);
-        let mut guard = Self { node, data_dir, bootstrap, cluster, is_chosen, standing };
+        let (cluster, serving_state) =
+            (cluster.map(|id| id.to_string()).unwrap_or_default(), ServingState::read(data_dir)?);
+        let mut guard = Self { node, data_dir, bootstrap, cluster, is_chosen, serving_state };
         node.withhold(Some(Withheld::Asking));
         if bootstrap.is_none() {
             let alone = Situation {
@@ -65,13 +66,13 @@ impl<'a> Guard<'a> {
                 expected: 1,
                 is_complete: false,
             };
-            guard.enter(guard.standing.after(&alone))?;
+            guard.enter(guard.serving_state.after(&alone))?;
             guard.act();
         }
         Ok(guard)
     }
 
-    /// Returns only if the standing cannot be stored, and the node must stop.
+    /// Returns only if the serving state cannot be stored, and the node must stop.
     pub async fn maintain(mut self) -> anyhow::Result<Infallible> {
         let Some(bootstrap) = self.bootstrap else { return std::future::pending().await };
         let (began, mut noticed_by) = (Instant::now(), Instant::now());
@@ -88,8 +89,8 @@ impl<'a> Guard<'a> {
                 expected,
                 is_complete,
             };
-            let next = self.standing.after(&situation);
-            let begins = next == Standing::Serving && self.standing != next;
+            let next = self.serving_state.after(&situation);
+            let begins = next == ServingState::Serving && self.serving_state != next;
             if begins && !is_complete && !is_chosen && began.elapsed() < SILENCE_MAX {
                 sleep(ASK_AGAIN).await;
                 continue;
@@ -101,7 +102,7 @@ impl<'a> Guard<'a> {
             self.enter(next)?;
             self.report(bootstrap);
             let waits = situation.is_undecided() || (situation.is_contested() && Instant::now() < noticed_by);
-            if waits && self.standing == Standing::Serving && self.node.withheld().is_some() {
+            if waits && self.serving_state == ServingState::Serving && self.node.withheld().is_some() {
                 sleep(ASK_AGAIN).await;
                 continue;
             }
@@ -110,13 +111,13 @@ impl<'a> Guard<'a> {
         }
     }
 
-    /// Tells the peers the node's standing, and returns its cluster's predecessors.
+    /// Tells the peers the node's serving state, and returns its cluster's predecessors.
     fn report(&self, bootstrap: &Bootstrap) -> Vec<String> {
         let predecessors: Vec<String> = self.node.predecessors().iter().map(ToString::to_string).collect();
         let voters =
             self.node.group_status().voters.last().map(std::collections::BTreeSet::len).filter(|count| *count > 0);
         bootstrap.report(Report {
-            standing: Some(self.standing.clone()),
+            serving_state: Some(self.serving_state.clone()),
             predecessors: predecessors.clone(),
             voters,
             is_chosen: self.is_chosen,
@@ -124,17 +125,17 @@ impl<'a> Guard<'a> {
         predecessors
     }
 
-    fn enter(&mut self, standing: Standing) -> anyhow::Result<()> {
-        if standing != self.standing {
-            standing.write(self.data_dir)?;
-            self.standing = standing;
+    fn enter(&mut self, serving_state: ServingState) -> anyhow::Result<()> {
+        if serving_state != self.serving_state {
+            serving_state.write(self.data_dir)?;
+            self.serving_state = serving_state;
         }
         Ok(())
     }
 
-    /// Makes the node serve or refuse, according to its standing.
+    /// Makes the node serve or refuse, according to its serving state.
     fn act(&self) {
-        let refusal = self.standing.refusal(&self.cluster).map(Withheld::Split);
+        let refusal = self.serving_state.refusal(&self.cluster).map(Withheld::Split);
         if let Some(alarm) = refusal.as_ref().filter(|_| self.node.withheld() != refusal) {
             tracing::error!(%alarm, "this node refuses checks and writes");
         }

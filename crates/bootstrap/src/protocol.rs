@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 
-use crate::standing::Report;
+use crate::serving_state::Report;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Long enough for the lease of a lost voter to end, which holds up writes.

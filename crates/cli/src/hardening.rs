@@ -80,10 +80,10 @@ pub fn check_writable(folder: &Path) -> anyhow::Result<()> {
     if open(path, OFlag::O_TMPFILE | OFlag::O_WRONLY, Mode::empty()).err() != Some(Errno::EACCES) {
         return Ok(());
     }
-    let (me, wanted, path) = (geteuid(), folder.display(), path.display());
+    let (me, requested, path) = (geteuid(), folder.display(), path.display());
     bail!(
-        "permission denied: user {me} (group {}) cannot write to the data folder `{wanted}`, because `{path}` belongs to \
-         user {} (group {}) and has mode {:o}: as root, run `install -d -m 700 -o {me} {wanted}`; for a bind mount, \
+        "permission denied: user {me} (group {}) cannot write to the data folder `{requested}`, because `{path}` belongs to \
+         user {} (group {}) and has mode {:o}: as root, run `install -d -m 700 -o {me} {requested}`; for a bind mount, \
          `chown {me}` the folder on the host; in Kubernetes, set `fsGroup`",
         getegid(),
         found.uid(),

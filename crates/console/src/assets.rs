@@ -41,8 +41,8 @@ pub(crate) fn url(name: &str) -> String {
 }
 
 pub(crate) fn find(uri: &Uri) -> Option<Response> {
-    let wanted = uri.path().strip_prefix(PREFIX)?;
-    let (_, media_type, content) = ASSETS.iter().find(|(name, ..)| *name == wanted)?;
+    let requested = uri.path().strip_prefix(PREFIX)?;
+    let (_, media_type, content) = ASSETS.iter().find(|(name, ..)| *name == requested)?;
     // During a rolling upgrade, a page of one version may ask a node of another.
     let cache = if uri.query() == Some(VERSION.as_str()) { "max-age=31536000, immutable" } else { "no-store" };
     Some(([(CONTENT_TYPE, *media_type), (CACHE_CONTROL, cache)], *content).into_response())

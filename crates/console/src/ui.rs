@@ -109,7 +109,7 @@ pub(crate) fn prose(text: &str) -> Markup {
     if !text.ends_with(['.', '?', '…']) {
         text.push('.');
     }
-    html! { @for (nth, part) in text.split('`').enumerate() { @if nth % 2 == 1 { code { (part) } } @else { (part) } } }
+    html! { @for (index, part) in text.split('`').enumerate() { @if index % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
 /// Returns the notice for a write that may or may not have been applied.

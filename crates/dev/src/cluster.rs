@@ -215,9 +215,9 @@ impl Cluster {
         let file = self.folder.join(REGIONS_FILE);
         let regions: Vec<String> =
             self.network().into_iter().flat_map(Network::regions).map(Region::to_string).collect();
-        let (wanted, recorded) = (regions.join(","), std::fs::read_to_string(&file).unwrap_or_default());
-        let only_adds_nodes = !recorded.is_empty() && wanted.starts_with(&recorded);
-        if wanted == recorded {
+        let (requested, recorded) = (regions.join(","), std::fs::read_to_string(&file).unwrap_or_default());
+        let only_adds_nodes = !recorded.is_empty() && requested.starts_with(&recorded);
+        if requested == recorded {
             return Ok(());
         }
         if self.folder.join("node-1/log").exists() && !only_adds_nodes {
@@ -229,7 +229,7 @@ impl Cluster {
             );
         }
         std::fs::create_dir_all(&self.folder)
-            .and_then(|()| std::fs::write(&file, wanted))
+            .and_then(|()| std::fs::write(&file, requested))
             .with_context(|| format!("cannot write `{}`", file.display()))
     }
 

@@ -26,15 +26,15 @@ pub(super) fn for_folder(folder: &Path, base: u16, nodes: u16) -> anyhow::Result
         recorded =
             read().with_context(|| format!("cannot read `{}`: delete it and give --base-port", file.display()))?;
     }
-    for (wanted, recorded) in ports.iter_mut().zip(&recorded) {
-        if base != 0 && wanted != recorded {
+    for (requested, recorded) in ports.iter_mut().zip(&recorded) {
+        if base != 0 && requested != recorded {
             bail!(
                 "--base-port: the cluster in `{}` was created on other ports than {base} and up: give 0 to use those, or \
                  another --data-dir",
                 folder.display()
             );
         }
-        *wanted = *recorded;
+        *requested = *recorded;
     }
     if ports.len() > recorded.len() {
         let text = serde_json::to_string(&ports)?;
@@ -48,8 +48,8 @@ pub(super) fn for_folder(folder: &Path, base: u16, nodes: u16) -> anyhow::Result
 /// Returns the client, peer and HTTP port of each node. A base of 0 chooses free ports.
 fn assign(base: u16, nodes: u16) -> anyhow::Result<Vec<[u16; 3]>> {
     if base == 0 {
-        let mut held = Vec::new();
-        return (0..nodes).map(|_| Ok([free(&mut held)?, free(&mut held)?, free(&mut held)?])).collect();
+        let mut reserved = Vec::new();
+        return (0..nodes).map(|_| Ok([free(&mut reserved)?, free(&mut reserved)?, free(&mut reserved)?])).collect();
     }
     let consecutive = |index: u16| {
         let http = base.checked_add(index * NODE_STRIDE + 2)?;
@@ -59,12 +59,12 @@ fn assign(base: u16, nodes: u16) -> anyhow::Result<Vec<[u16; 3]>> {
     ports.with_context(|| format!("--base-port: `{base}` leaves no room for all nodes: give a lower port"))
 }
 
-/// Finds a free port, and adds its listener to `held` so that it is not chosen twice.
-fn free(held: &mut Vec<TcpListener>) -> anyhow::Result<u16> {
+/// Finds a free port, and adds its listener to `reserved` so that it is not chosen twice.
+fn free(reserved: &mut Vec<TcpListener>) -> anyhow::Result<u16> {
     for _ in 0..ATTEMPTS_MAX {
         let port = rand::random_range(FREE_PORT_MIN..EPHEMERAL_PORT_MIN);
         if let Ok(listener) = TcpListener::bind((Ipv4Addr::LOCALHOST, port)) {
-            held.push(listener);
+            reserved.push(listener);
             return Ok(port);
         }
     }

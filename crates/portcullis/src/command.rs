@@ -17,7 +17,6 @@ pub(crate) mod exec;
 pub(crate) mod external;
 mod force_new;
 pub(crate) mod grants;
-pub(crate) mod held;
 pub(crate) mod id;
 mod identity_file;
 mod import;
@@ -30,6 +29,7 @@ mod lookup;
 mod new_cluster;
 pub(crate) mod node;
 pub(crate) mod offboard;
+pub(crate) mod own_grant;
 mod pages;
 mod point_in_time;
 mod prepare_tls;
@@ -128,13 +128,13 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Review(request::Review),
     /// Extend a requested grant, measured from the current time.
-    Renew(held::Renew),
+    Renew(own_grant::Renew),
     /// Send a keepalive for a grant that you hold.
-    Keepalive(held::Held),
+    Keepalive(own_grant::OwnGrant),
     /// Relinquish a grant that you hold.
-    Relinquish(held::Held),
+    Relinquish(own_grant::OwnGrant),
     /// Consume one use of a grant; the grant ends after its last use.
-    Consume(held::Held),
+    Consume(own_grant::OwnGrant),
     /// Run a command under a requested role: wait for approval, keep the grant alive, then relinquish it. Exit status: the
     /// command's, or 125 if the grant was not obtained or was lost.
     Exec(Box<exec::Flags>),
@@ -299,10 +299,10 @@ async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::
         Command::Sod(command) => sod::run(&client, output, command).await?,
         Command::Request(command) => return request::run(&client, output, command).await,
         Command::Review(review) => request::review(&client, output, review).await?,
-        Command::Renew(renew) => held::renew(&client, output, renew).await?,
-        Command::Keepalive(held) => held::keep_alive(&client, output, held).await?,
-        Command::Relinquish(held) => held::relinquish(&client, output, held).await?,
-        Command::Consume(held) => held::consume(&client, output, held).await?,
+        Command::Renew(renew) => own_grant::renew(&client, output, renew).await?,
+        Command::Keepalive(grant) => own_grant::keep_alive(&client, output, grant).await?,
+        Command::Relinquish(grant) => own_grant::relinquish(&client, output, grant).await?,
+        Command::Consume(grant) => own_grant::consume(&client, output, grant).await?,
         Command::AccessReview(command) => access_review::run(&client, output, command).await?,
         Command::Lock(command) => lock::run(&client, output, command).await?,
         Command::Offboard(command) => offboard::run(&client, global, command).await?,
@@ -396,12 +396,14 @@ fn as_of(given: &AsOf) -> anyhow::Result<Option<v1::Consistency>> {
     let Some(at) = given.at.as_ref().filter(|at| !at.eq_ignore_ascii_case("now")) else { return Ok(None) };
     let mode = match token(at) {
         Ok(token) => Wire::AtExact(token.to_string()),
-        Err(_) => Wire::AtExactTime(wire_timestamp(values::time(at).map_err(|cause| not_a_moment(at, &cause))?)),
+        Err(_) => {
+            Wire::AtExactTime(wire_timestamp(values::time(at).map_err(|cause| invalid_history_point(at, &cause))?))
+        }
     };
     Ok(Some(v1::Consistency { mode: Some(mode) }))
 }
 
-fn not_a_moment(given: &str, cause: &anyhow::Error) -> anyhow::Error {
+fn invalid_history_point(given: &str, cause: &anyhow::Error) -> anyhow::Error {
     anyhow!(
         "`{given}` is not a point in history: use a revision, a consistency token from an earlier response, \
          or a time; {cause}"

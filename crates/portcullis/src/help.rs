@@ -101,8 +101,8 @@ mod tests {
         for example in EXAMPLES {
             // Every second part is quoted.
             let parts = example.split('\'').enumerate();
-            let words =
-                parts.flat_map(|(nth, part)| if nth % 2 == 0 { part.split_whitespace().collect() } else { vec![part] });
+            let words = parts
+                .flat_map(|(index, part)| if index % 2 == 0 { part.split_whitespace().collect() } else { vec![part] });
             let parsed = command().try_get_matches_from(std::iter::once("portcullis").chain(words));
             assert!(parsed.is_ok(), "{example}: {}", parsed.unwrap_err());
         }

@@ -49,10 +49,10 @@ fn main() -> ExitCode {
     let (mut cli, matches) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => {
-            let asked_for = !error.use_stderr();
+            let is_help_or_version = !error.use_stderr();
             // Nothing is left to report to if the terminal is gone.
             let _ = error.print();
-            return if asked_for { ExitCode::SUCCESS } else { ExitCode::from(output::FAILED) };
+            return if is_help_or_version { ExitCode::SUCCESS } else { ExitCode::from(output::FAILED) };
         }
     };
     // The node chooses the tenant of a call that names none, because an API key may have its own default.

@@ -88,8 +88,8 @@ fn databases(limit_bytes: u64) -> Databases {
 
 /// Returns the memory budget in bytes. The default shrinks to fit the limit; an operator's value stands.
 fn budget_bytes(budget_mib: &Setting<u64>, limit: Option<u64>) -> u64 {
-    let wanted = budget_mib.value.saturating_mul(MIB);
-    let Some(limit) = limit.filter(|limit| fitting_bytes(*limit) < wanted) else { return wanted };
+    let requested_bytes = budget_mib.value.saturating_mul(MIB);
+    let Some(limit) = limit.filter(|limit| fitting_bytes(*limit) < requested_bytes) else { return requested_bytes };
     let (limit_mib, fitting_mib) = (limit / MIB, fitting_bytes(limit) / MIB);
     if budget_mib.is_default() {
         tracing::info!(limit_mib, budget_mib = fitting_mib, "the memory budget follows the cgroup's memory limit");
@@ -101,7 +101,7 @@ fn budget_bytes(budget_mib: &Setting<u64>, limit: Option<u64>) -> u64 {
         "`memory-budget-mib` leaves little of the cgroup's memory limit, so the kernel may kill the node: remove the \
          setting, or raise the limit"
     );
-    wanted
+    requested_bytes
 }
 
 /// At most half of the limit, because the index has several versions while it changes.
@@ -130,7 +130,7 @@ fn limit_bytes(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
 /// Returns the mount point and the folder of this process's group, if a line of `mountinfo` shows that group's memory
 /// controller.
 fn locate(mount: &str, groups: &str) -> Option<(PathBuf, PathBuf)> {
-    let (place, source) = mount.split_once(" - ")?;
+    let (mount_fields, source) = mount.split_once(" - ")?;
     let controller = match source.split(' ').collect::<Vec<_>>()[..] {
         ["cgroup2", ..] => "",
         ["cgroup", _, options] if options.split(',').any(|option| option == "memory") => "memory",
@@ -140,7 +140,7 @@ fn locate(mount: &str, groups: &str) -> Option<(PathBuf, PathBuf)> {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
         controllers.split(',').any(|name| name == controller).then_some(group)
     })?;
-    let mut paths = place.split(' ').skip(3).map(|path| path.replace(r"\040", " ").replace(r"\134", r"\"));
+    let mut paths = mount_fields.split(' ').skip(3).map(|path| path.replace(r"\040", " ").replace(r"\134", r"\"));
     let (root, mount_point) = (paths.next()?, PathBuf::from(paths.next()?));
     let own = mount_point.join(Path::new(group).strip_prefix(root).ok()?);
     Some((mount_point, own))

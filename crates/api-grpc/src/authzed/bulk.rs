@@ -51,7 +51,7 @@ fn so_far(status: &Status, num_loaded: u64) -> Status {
 }
 
 fn creations(given: &[v1::Relationship]) -> Result<Vec<Update>, FieldError> {
-    let create = |(nth, given)| Ok(Update::create(wire::tuple(&format!("relationships[{nth}]"), Some(given))?));
+    let create = |(index, given)| Ok(Update::create(wire::tuple(&format!("relationships[{index}]"), Some(given))?));
     given.iter().enumerate().map(create).collect()
 }
 
@@ -67,8 +67,8 @@ pub(super) async fn export(
     let from = read::from(LIST, &tenant, &filter, message.consistency.as_ref(), message.optional_cursor.as_ref())?;
     // In this method the limit applies to each message, not to the whole export.
     let max = usize::try_from(message.optional_limit).unwrap_or(usize::MAX);
-    let piece = if max == 0 { EXPORTED } else { max.min(limit::PAGE_MAX) };
-    let reading = Reading::begin(&call, LIST, tenant, filter, from, usize::MAX, piece).await?;
+    let page_size = if max == 0 { EXPORTED } else { max.min(limit::PAGE_MAX) };
+    let reading = Reading::begin(&call, LIST, tenant, filter, from, usize::MAX, page_size).await?;
     Ok(reading.pages(|cursors, tuples| v1::ExportBulkRelationshipsResponse {
         after_result_cursor: tuples.last().map(|last| wire::cursor(cursors.after(last))),
         relationships: tuples.iter().map(wire::relationship).collect(),

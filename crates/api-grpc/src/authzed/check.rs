@@ -48,7 +48,7 @@ pub(super) async fn many(
     tenant: TenantId,
 ) -> Result<Guarded<v1::CheckBulkPermissionsResponse>, Error> {
     let items = &call.message.items;
-    let parse = |(nth, item)| self::item(item).map_err(|error| error.within(&format!("items[{nth}]")));
+    let parse = |(index, item)| self::item(item).map_err(|error| error.within(&format!("items[{index}]")));
     let questions: Vec<CheckQuery> = field(items.iter().enumerate().map(parse).collect())?;
     let freshness = freshness(call.message.consistency.as_ref())?;
     let query = (tenant, questions, freshness);

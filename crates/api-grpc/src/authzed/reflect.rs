@@ -15,11 +15,11 @@ pub(super) fn definitions(schema: &Schema, filters: &[v1::ReflectionSchemaFilter
 
 /// Returns the caveats that match any filter, or all of them if there are no filters.
 pub(super) fn caveats(schema: &Schema, filters: &[v1::ReflectionSchemaFilter]) -> Vec<v1::ReflectionCaveat> {
-    let is_wanted = |one: &&Caveat| {
+    let is_selected = |one: &&Caveat| {
         filters.is_empty()
             || filters.iter().any(|filter| is_begun(one.name.as_str(), &filter.optional_caveat_name_filter))
     };
-    schema.caveats().filter(is_wanted).map(caveat).collect()
+    schema.caveats().filter(is_selected).map(caveat).collect()
 }
 
 /// Returns whether `filter` is a non-empty prefix of `name`.
@@ -41,11 +41,11 @@ fn selected(one: &Definition, filters: &[v1::ReflectionSchemaFilter]) -> Option<
     }
     let mut reflected = definition(one);
     if !of_definitions.is_empty() && of_definitions.iter().all(|filter| narrows(filter)) {
-        let is_wanted = |name: &str, of: fn(&v1::ReflectionSchemaFilter) -> &String| {
+        let is_selected = |name: &str, of: fn(&v1::ReflectionSchemaFilter) -> &String| {
             of_definitions.iter().any(|filter| is_begun(name, of(filter)))
         };
-        reflected.relations.retain(|one| is_wanted(&one.name, |filter| &filter.optional_relation_name_filter));
-        reflected.permissions.retain(|one| is_wanted(&one.name, |filter| &filter.optional_permission_name_filter));
+        reflected.relations.retain(|one| is_selected(&one.name, |filter| &filter.optional_relation_name_filter));
+        reflected.permissions.retain(|one| is_selected(&one.name, |filter| &filter.optional_permission_name_filter));
     }
     Some(reflected)
 }

@@ -76,10 +76,10 @@ async fn reflect_schema(
 ) -> Result<v1::ReflectSchemaResponse, Error> {
     let (schema, read_at) = compiled(&call, call.message.consistency.as_ref(), &tenant).await?;
     let filters = &call.message.optional_filters;
-    if let Some(nth) =
+    if let Some(index) =
         filters.iter().position(|one| reflect::narrows(one) && one.optional_definition_name_filter.is_empty())
     {
-        let field = format!("optional_filters[{nth}].optional_definition_name_filter");
+        let field = format!("optional_filters[{index}].optional_definition_name_filter");
         return Err(native::invalid(&field, "a value is required to filter by relation or permission"));
     }
     Ok(v1::ReflectSchemaResponse {
@@ -99,8 +99,9 @@ async fn computable_permissions(
     let object_type = object_type.map_err(native::field)?;
     error::check_member(Some(&schema), &object_type, &message.relation_name)?;
     let dependents = schema.dependents(&object_type, &message.relation_name).unwrap_or_default();
-    let wanted = message.optional_definition_name_filter.as_str();
-    let permissions = dependents.iter().filter(|one| one.is_permission && one.object_type.as_str().starts_with(wanted));
+    let name_filter = message.optional_definition_name_filter.as_str();
+    let permissions =
+        dependents.iter().filter(|one| one.is_permission && one.object_type.as_str().starts_with(name_filter));
     let permissions = permissions.map(reflect::reference).collect();
     Ok(v1::ComputablePermissionsResponse { permissions, read_at })
 }

@@ -35,8 +35,8 @@ async fn watch(
     tenant: TenantId,
 ) -> Result<Stream<v1::WatchResponse>, Error> {
     let message = &call.message;
-    let kind = |(nth, given): (usize, &i32)| {
-        let field = format!("optional_update_kinds[{nth}]");
+    let kind = |(index, given): (usize, &i32)| {
+        let field = format!("optional_update_kinds[{index}]");
         WatchKind::try_from(*given)
             .map_err(|_| native::invalid(&field, &format!("unknown value `{given}`: see `WatchKind`")))
     };
@@ -45,8 +45,8 @@ async fn watch(
     let since = message.optional_start_cursor.as_ref().filter(|since| !since.token.is_empty());
     let since = since.map(|since| portcullis_wire::field::<Token>("optional_start_cursor", &since.token)).transpose();
     let since = since.map_err(native::field)?;
-    let wanted = wanted(message, &kinds).map_err(native::field)?;
-    let watched = Watched { tenant, wanted, checkpoint_every: Duration::from_millis(limit::CHECKPOINT_MS) };
+    let watch_filter = watch_filter(message, &kinds).map_err(native::field)?;
+    let watched = Watched { tenant, watch_filter, checkpoint_every: Duration::from_millis(limit::CHECKPOINT_MS) };
     let with_checkpoints = kinds.contains(&WatchKind::IncludeCheckpoints);
     let messages = service.stream_changes(&call, watched, since, move |group, event| {
         (with_checkpoints || matches!(event, WatchEvent::Commit(_))).then(|| Ok(responses(group, event)))
@@ -54,13 +54,13 @@ async fn watch(
     Ok(messages.await?.map_ok(|parts| stream::iter(parts).map(Ok::<_, Error>)).try_flatten().boxed())
 }
 
-fn wanted(message: &v1::WatchRequest, kinds: &BTreeSet<WatchKind>) -> Result<WatchFilter, FieldError> {
+fn watch_filter(message: &v1::WatchRequest, kinds: &BTreeSet<WatchKind>) -> Result<WatchFilter, FieldError> {
     // SpiceDB sends relationship updates whichever kinds are requested, and `zed` relies on that.
     let mut changes = BTreeSet::from([ChangeKind::Relationship]);
     if kinds.contains(&WatchKind::IncludeSchemaUpdates) {
         changes.insert(ChangeKind::Schema);
     }
-    let filter = |(nth, given)| wire::filter(&format!("optional_relationship_filters[{nth}]"), Some(given));
+    let filter = |(index, given)| wire::filter(&format!("optional_relationship_filters[{index}]"), Some(given));
     Ok(WatchFilter {
         kinds: changes,
         types: portcullis_wire::fields("optional_object_types", &message.optional_object_types)?,

@@ -26,7 +26,7 @@ pub(super) async fn relationships(
         let message = format!("{count} updates exceed the limit of {}: split the request", limit::UPDATES_MAX);
         return Err(too_many("TOO_MANY_UPDATES_IN_REQUEST", message, ("update_count", count)));
     }
-    let parse = |(nth, given)| update(given).map_err(|error| error.within(&format!("updates[{nth}]")));
+    let parse = |(index, given)| update(given).map_err(|error| error.within(&format!("updates[{index}]")));
     let updates: Result<Vec<Update>, FieldError> = message.updates.iter().enumerate().map(parse).collect();
     let updates = updates.map_err(native::field)?;
     let mut named = BTreeSet::new();
@@ -109,7 +109,7 @@ fn preconditions(given: &[v1::Precondition]) -> Result<Vec<Precondition>, Error>
         return Err(too_many("TOO_MANY_PRECONDITIONS_IN_REQUEST", message, ("precondition_count", given.len())));
     }
     let parse =
-        |(nth, given)| precondition(given).map_err(|error| error.within(&format!("optional_preconditions[{nth}]")));
+        |(index, given)| precondition(given).map_err(|error| error.within(&format!("optional_preconditions[{index}]")));
     let parsed: Result<_, FieldError> = given.iter().enumerate().map(parse).collect();
     parsed.map_err(native::field)
 }

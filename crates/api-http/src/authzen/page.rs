@@ -23,11 +23,11 @@ pub(super) struct Page {
 impl Page {
     /// Returns the page that a query asks for. `fields` are the values that select the results.
     pub(super) fn of(query: &Query, fields: &[String]) -> Result<Self, Failure> {
-        let asked = query.page().map_err(Problem::into_failure)?;
-        let limit = asked.limit.filter(|limit| *limit > 0);
+        let requested = query.page().map_err(Problem::into_failure)?;
+        let limit = requested.limit.filter(|limit| *limit > 0);
         let limit = limit.map(|limit| u32::try_from(limit).unwrap_or(SIZE_MAX).min(SIZE_MAX));
         let search = Sha256::new_with_prefix(fields.join("\0"));
-        let token = asked.token.as_deref().or(asked.next_token.as_str()).unwrap_or_default();
+        let token = requested.token.as_deref().or(requested.next_token.as_str()).unwrap_or_default();
         if token.is_empty() {
             return Ok(Self { size: limit.unwrap_or(SIZE_MAX), after: String::new(), search });
         }

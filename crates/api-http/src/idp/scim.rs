@@ -84,7 +84,7 @@ impl Route {
             let message = format!("there is no route `/{path:.200}`: see `/ResourceTypes` and `/Schemas`");
             Failure::new(Code::NotFound, "ROUTE_NOT_FOUND", message)
         };
-        let only = |wanted: &'static str, route| if method == wanted { route } else { Self::Only(wanted) };
+        let only = |expected: &'static str, route| if method == expected { route } else { Self::Only(expected) };
         let described = |all: Vec<Value>| {
             if let Some(id) = id {
                 return all.iter().find(|one| one["id"] == id).map(Value::to_string).ok_or_else(missing);

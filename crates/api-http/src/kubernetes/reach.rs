@@ -52,11 +52,11 @@ pub(super) struct ResourceRequest {
 impl Reach for ResourceRequest {
     fn contact(&self, object: &str) -> Option<Contact> {
         let (kind, id) = object.split_once(':').filter(|(kind, _)| kind.starts_with("k8s/"))?;
-        let place = id.strip_prefix(&self.cluster)?.strip_prefix('/')?;
+        let location = id.strip_prefix(&self.cluster)?.strip_prefix('/')?;
         let (kind, (namespace, name)) = match kind {
             "k8s/cluster" | "k8s/url" => return None,
-            "k8s/namespace" => (ALL, (place, "")),
-            _ => (kind, place.split_once('/')?),
+            "k8s/namespace" => (ALL, (location, "")),
+            _ => (kind, location.split_once('/')?),
         };
         let is_own_name = |name: &str| escape_id(self.proxied.as_ref().unwrap_or(&self.name)) == name;
         let is_of_namespace = self.kind.as_deref() == Some(NAMESPACES);
@@ -71,17 +71,17 @@ impl Reach for ResourceRequest {
             return None;
         }
         // Without a name, the lock is on a collection. Without a namespace too, it is on that of the whole cluster.
-        let is_in_place =
+        let is_in_scope =
             is_inside || (namespace.is_empty() && (name.is_empty() || own_namespace.is_empty() || is_of_namespace));
         let is_named = name.is_empty() || is_own_name(name);
-        if is_in_place && is_named {
+        if is_in_scope && is_named {
             return Some(Contact::Direct);
         }
         let spans_namespaces =
             own_namespace.is_empty() && (kind != ALL || !self.kind.as_deref().is_some_and(is_cluster_scoped));
         match self.verb.as_str() {
-            "deletecollection" if is_in_place => Some(Contact::Direct),
-            "list" | "watch" if (is_in_place || spans_namespaces) && (is_named || self.name.is_empty()) => {
+            "deletecollection" if is_in_scope => Some(Contact::Direct),
+            "list" | "watch" if (is_in_scope || spans_namespaces) && (is_named || self.name.is_empty()) => {
                 Some(Contact::Listed)
             }
             _ => None,

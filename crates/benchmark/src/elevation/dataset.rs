@@ -6,7 +6,7 @@ use indicatif::ProgressBar;
 use portcullis_client::{Client, v1};
 use portcullis_wire::wire_duration;
 
-use crate::world::{load, touch};
+use crate::dataset::{load, touch};
 
 /// The scope, entitlement and role of auto-approved requests.
 pub(super) const SHARED: &str = "document:shared";
@@ -69,36 +69,36 @@ impl RequestDataset {
         });
         let made = stream::iter(made).buffer_unordered(WRITES).try_collect::<()>();
         made.await.context("cannot create an entitlement")?;
-        let asked = (0..self.requests).map(|nth| async move {
+        let creations = (0..self.requests).map(|index| async move {
             let request = v1::CreateAccessRequestRequest {
-                id: format!("r{nth}"),
-                entitlement: format!("e{}", self.asked_for(nth)),
+                id: format!("r{index}"),
+                entitlement: format!("e{}", self.entitlement_of(index)),
                 ..v1::CreateAccessRequestRequest::default()
             };
-            client.on_behalf_of(&self.requester(nth).parse()?)?.create_access_request(request).await?;
+            client.on_behalf_of(&self.requester(index).parse()?)?.create_access_request(request).await?;
             progress.inc(1);
             anyhow::Ok(())
         });
-        let asked = stream::iter(asked).buffer_unordered(WRITES).try_collect::<()>();
-        asked.await.context("cannot create an access request")?;
+        let creations = stream::iter(creations).buffer_unordered(WRITES).try_collect::<()>();
+        creations.await.context("cannot create an access request")?;
         progress.finish_and_clear();
         Ok(())
     }
 
     /// Returns the requester of the nth request, who also makes others.
-    pub(super) fn requester(self, nth: u32) -> String {
-        format!("user:t{}", self.asked_for(nth) / OF_TEAM)
+    pub(super) fn requester(self, index: u32) -> String {
+        format!("user:t{}", self.entitlement_of(index) / OF_TEAM)
     }
 
     /// Returns the reviewer of the nth request, who also reviews others.
-    pub(super) fn reviewer(self, nth: u32) -> String {
-        format!("user:b{}", board(self.asked_for(nth)))
+    pub(super) fn reviewer(self, index: u32) -> String {
+        format!("user:b{}", board(self.entitlement_of(index)))
     }
 
     /// Returns the entitlement of the nth request.
-    fn asked_for(self, nth: u32) -> u32 {
-        let place = u64::from(nth) * u64::from(self.entitlements) / u64::from(self.requests);
-        u32::try_from(place).expect("INVARIANT: less than the number of entitlements")
+    fn entitlement_of(self, index: u32) -> u32 {
+        let position = u64::from(index) * u64::from(self.entitlements) / u64::from(self.requests);
+        u32::try_from(position).expect("INVARIANT: less than the number of entitlements")
     }
 }
 
@@ -108,14 +108,14 @@ fn board(entitlement: u32) -> u32 {
 }
 
 /// Returns an entitlement that one team may request and one board must approve.
-fn entitlement(nth: u32) -> v1::Entitlement {
-    let reviewers = vec![format!("group:board{}#member", board(nth))];
+fn entitlement(index: u32) -> v1::Entitlement {
+    let reviewers = vec![format!("group:board{}#member", board(index))];
     let alternatives = vec![v1::ReviewAlternative { approvals: 1, denials: 1, reviewers }];
     v1::Entitlement {
-        id: format!("e{nth}"),
+        id: format!("e{index}"),
         role: ROLE.to_owned(),
-        scope: format!("document:e{nth}"),
-        who: vec![format!("group:team{}#member", nth / OF_TEAM)],
+        scope: format!("document:e{index}"),
+        who: vec![format!("group:team{}#member", index / OF_TEAM)],
         steps: vec![v1::ReviewStep { alternatives }],
         request_ttl: Some(wire_duration(WAIT_MS)),
         ..v1::Entitlement::default()
@@ -143,14 +143,14 @@ mod tests {
     fn requests_are_spread_over_all_entitlements() {
         for (entitlements, requests) in [(100_000, 10_000), (1, 1), (7, 1_000), (1_000, 7), (u32::MAX, u32::MAX)] {
             let office = RequestDataset { entitlements, requests };
-            for nth in [0, requests / 2, requests - 1] {
-                let entitlement = entitlement(office.asked_for(nth));
-                let team = office.requester(nth).replace("user:t", "group:team");
+            for index in [0, requests / 2, requests - 1] {
+                let entitlement = entitlement(office.entitlement_of(index));
+                let team = office.requester(index).replace("user:t", "group:team");
                 assert_eq!(entitlement.who, [format!("{team}#member")]);
-                let board = office.reviewer(nth).replace("user:b", "group:board");
+                let board = office.reviewer(index).replace("user:b", "group:board");
                 assert_eq!(entitlement.steps[0].alternatives[0].reviewers, [format!("{board}#member")]);
             }
-            assert!(u64::from(office.asked_for(requests - 1)) * 2 >= u64::from(entitlements - 1));
+            assert!(u64::from(office.entitlement_of(requests - 1)) * 2 >= u64::from(entitlements - 1));
         }
     }
 }

@@ -16,22 +16,22 @@ pub(super) fn all(office: RequestDataset) -> [(&'static str, Call); 4] {
     let mine = v1::ListAccessRequestsRequest { mine: true, state: pending, ..v1::ListAccessRequestsRequest::default() };
     let waiting = v1::ListAccessRequestsRequest { to_review: true, ..v1::ListAccessRequestsRequest::default() };
     [
-        ("my open requests", requests(mine, move |nth| office.requester(nth_of(nth, office)))),
-        ("requests that wait for me", requests(waiting, move |nth| office.reviewer(nth_of(nth, office)))),
+        ("my open requests", requests(mine, move |index| office.requester(request_index(index, office)))),
+        ("requests that wait for me", requests(waiting, move |index| office.reviewer(request_index(index, office)))),
         ("entitlements, a page after the other", pages()),
         ("what I may ask for", askable(office)),
     ]
 }
 
 /// Picks a request that is not adjacent to the previous one.
-fn nth_of(nth: u64, office: RequestDataset) -> u32 {
-    let place = nth.wrapping_mul(STEP) % u64::from(office.requests);
-    u32::try_from(place).expect("INVARIANT: less than the number of requests")
+fn request_index(index: u64, office: RequestDataset) -> u32 {
+    let position = index.wrapping_mul(STEP) % u64::from(office.requests);
+    u32::try_from(position).expect("INVARIANT: less than the number of requests")
 }
 
 fn requests(request: v1::ListAccessRequestsRequest, who: impl Fn(u64) -> String + Send + Sync + 'static) -> Call {
-    Arc::new(move |client: Client, nth: u64| {
-        let (who, request) = (who(nth), request.clone());
+    Arc::new(move |client: Client, index: u64| {
+        let (who, request) = (who(index), request.clone());
         Box::pin(async move {
             let Some(client) = acting(&client, &who) else { return false };
             client.list_access_requests(request).await.is_ok_and(|page| !page.requests.is_empty())
@@ -44,23 +44,23 @@ fn pages() -> Call {
     Arc::new(move |client: Client, _| {
         let next = Arc::clone(&next);
         Box::pin(async move {
-            let page_token = held(&next).clone();
+            let page_token = locked(&next).clone();
             let request = v1::ListEntitlementsRequest { page_token, ..v1::ListEntitlementsRequest::default() };
             let Ok(page) = client.list_entitlements(request).await else { return false };
             // The last page has an empty token, which restarts at the first page.
-            *held(&next) = page.next_page_token;
+            *locked(&next) = page.next_page_token;
             !page.entitlements.is_empty()
         })
     })
 }
 
-fn held(page_token: &Mutex<String>) -> MutexGuard<'_, String> {
+fn locked(page_token: &Mutex<String>) -> MutexGuard<'_, String> {
     page_token.lock().expect("INVARIANT: nothing panics while holding the cursor")
 }
 
 fn askable(office: RequestDataset) -> Call {
-    Arc::new(move |client: Client, nth: u64| {
-        let who = office.requester(nth_of(nth, office));
+    Arc::new(move |client: Client, index: u64| {
+        let who = office.requester(request_index(index, office));
         Box::pin(async move {
             let Some(client) = acting(&client, &who) else { return false };
             let request = v1::ListEntitlementsRequest { who, ..v1::ListEntitlementsRequest::default() };

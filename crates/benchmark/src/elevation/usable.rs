@@ -38,21 +38,21 @@ pub(crate) struct Took {
 #[expect(clippy::cast_precision_loss, reason = "latencies in microseconds are far below 2^53")]
 pub(super) async fn compare(client: &Client, period: Duration) -> anyhow::Result<Compared> {
     let (run, begun) = (calls::run(), Instant::now());
-    let (mut plain, mut asked) = (drive::latencies(), drive::latencies());
-    for nth in 0_u64.. {
+    let (mut plain, mut by_request) = (drive::latencies(), drive::latencies());
+    for index in 0_u64.. {
         let elapsed = begun.elapsed();
         if elapsed >= WARM_UP + period {
             break;
         }
-        let granted = granted(client, &format!("user:g{run}-{nth}")).await?;
-        let requested = requested(client, &format!("user:r{run}-{nth}")).await?;
+        let granted = granted(client, &format!("user:g{run}-{index}")).await?;
+        let requested = requested(client, &format!("user:r{run}-{index}")).await?;
         if elapsed >= WARM_UP {
-            for (latencies, took) in [(&mut plain, granted), (&mut asked, requested)] {
+            for (latencies, took) in [(&mut plain, granted), (&mut by_request, requested)] {
                 latencies.saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
             }
         }
     }
-    let (grant, request) = (Took::of(&plain), Took::of(&asked));
+    let (grant, request) = (Took::of(&plain), Took::of(&by_request));
     let request_to_grant = request.p50_us as f64 / grant.p50_us.max(1) as f64;
     Ok(Compared { grant, request, request_to_grant })
 }

@@ -44,18 +44,18 @@ pub(super) async fn measure(global: &Global, tenant: &str) -> anyhow::Result<Vec
         all.push(Margins::of_nothing(endpoint));
     }
     let run = calls::run();
-    for nth in 0..WINDOWS {
-        let who = format!("user:w{run}-{nth}");
+    for index in 0..WINDOWS {
+        let who = format!("user:w{run}-{index}");
         let acting = clients[0].on_behalf_of(&who.parse()?)?;
-        let asked = Instant::now();
-        let until = asked + Duration::from_millis(WINDOW_MS) + BEYOND;
-        let looks = join_all(clients.iter().map(|client| look(client, &who, until)));
-        let (granted, seen) = tokio::join!(ask(&acting, WINDOW_MS), looks);
+        let sent_at = Instant::now();
+        let until = sent_at + Duration::from_millis(WINDOW_MS) + BEYOND;
+        let polls = join_all(clients.iter().map(|client| poll(client, &who, until)));
+        let (granted, seen) = tokio::join!(ask(&acting, WINDOW_MS), polls);
         granted?;
         for (margins, seen) in all.iter_mut().zip(seen) {
             let (first, last) =
                 seen.with_context(|| format!("`{}` never allowed the granted access", margins.endpoint))?;
-            margins.widen(first - asked, last - asked);
+            margins.widen(first - sent_at, last - sent_at);
         }
     }
     Ok(all)
@@ -76,7 +76,7 @@ impl Margins {
 }
 
 /// Polls one endpoint, and returns the times of its first and last allow.
-async fn look(client: &Client, who: &str, until: Instant) -> Option<(Instant, Instant)> {
+async fn poll(client: &Client, who: &str, until: Instant) -> Option<(Instant, Instant)> {
     let mut seen = None;
     while Instant::now() < until {
         // An error is treated as a denial.

@@ -10,7 +10,7 @@ use portcullis_wire::v1::consistency::Mode;
 use portcullis_wire::v1::{self, Decision};
 use portcullis_wire::wire_timestamp;
 
-use super::parameters::moment;
+use super::parameters::timestamp;
 use crate::ui::{self, Tone};
 use crate::{Context, Outcome, Page, Reply, Route};
 
@@ -49,7 +49,7 @@ async fn show(cx: &Context) -> Outcome {
 }
 
 async fn explain(cx: &Context, item: v1::CheckItem) -> Result<Guarded<v1::ExplainResponse>, Error> {
-    let consistency = moment(cx, "at")?.map(at);
+    let consistency = timestamp(cx, "at")?.map(at);
     cx.service
         .explain(cx.request(v1::ExplainRequest { tenant: cx.tenant.clone(), item: Some(item), consistency }))
         .await

@@ -1,6 +1,6 @@
 //! My access: what the user holds, is waiting for and may request.
 
-mod held;
+mod current;
 mod request;
 
 use maud::{Markup, html};
@@ -11,7 +11,7 @@ use super::approvals::card;
 use crate::ui::{self, Tone};
 use crate::{Context, HOME, Outcome, Page, Route};
 
-pub(super) use held::{controls, status};
+pub(super) use current::{controls, status};
 
 const HISTORY: &str = "/ui/requests";
 
@@ -20,17 +20,17 @@ pub(super) const ROUTES: &[Route] = &[
     Route::get(HISTORY, |cx| Box::pin(history(cx))),
     Route::get(request::PATH, |cx| Box::pin(request::show(cx))),
     Route::post(request::PATH, |cx| Box::pin(request::create(cx))),
-    Route::post(held::RENEW, |cx| Box::pin(held::renew(cx))),
-    Route::post(held::RELINQUISH, |cx| Box::pin(held::relinquish(cx))),
+    Route::post(current::RENEW, |cx| Box::pin(current::renew(cx))),
+    Route::post(current::RELINQUISH, |cx| Box::pin(current::relinquish(cx))),
 ];
 
 async fn overview(cx: &Context) -> Outcome {
-    let (held, inherited) = (held::direct(cx).await?, held::through_groups(cx).await?);
+    let (current, inherited) = (current::direct(cx).await?, current::through_groups(cx).await?);
     let pending = requests(cx, v1::access_request::State::Pending, "pending").await?;
     let offered = request::eligible(cx, ui::PAGE_SIZE, cx.param("offers")).await?;
     let body = html! {
-        div #held.stack data-live {
-            (held)
+        div #current.stack data-live {
+            (current)
             @if let Some(pending) = pending { (ui::card("Waiting for approval", &pending)) }
             (inherited)
         }

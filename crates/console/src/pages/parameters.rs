@@ -19,7 +19,7 @@ pub(super) fn offset(cx: &Context) -> Result<usize, Error> {
 }
 
 /// Parses an absolute or relative time. Returns `None` for the present.
-pub(super) fn moment(cx: &Context, name: &str) -> Result<Option<Timestamp>, Error> {
+pub(super) fn timestamp(cx: &Context, name: &str) -> Result<Option<Timestamp>, Error> {
     let text = cx.param(name);
     if text.is_empty() || text.eq_ignore_ascii_case("now") {
         return Ok(None);

@@ -130,8 +130,8 @@ pub(crate) enum State {
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     let tenant = String::new();
     match command {
-        Command::Create(asked) => {
-            let answer = client.create_access_review(create(*asked)?).await?;
+        Command::Create(flags) => {
+            let answer = client.create_access_review(create(*flags)?).await?;
             output::one(output, &answer.review.unwrap_or_default(), |review| review.id.clone());
         }
         Command::List { to_review, state, as_of } => list(client, output, (to_review, state), &as_of).await?,
@@ -152,25 +152,25 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     Ok(())
 }
 
-fn create(asked: Create) -> anyhow::Result<v1::CreateAccessReviewRequest> {
+fn create(flags: Create) -> anyhow::Result<v1::CreateAccessReviewRequest> {
     use v1::create_access_review_request::Until;
-    let GrantSelector { role, scope, subject, all } = asked.about;
-    let unanswered = match asked.unanswered {
+    let GrantSelector { role, scope, subject, all } = flags.about;
+    let unanswered = match flags.unanswered {
         Fate::Keep => v1::Fate::Keep,
         Fate::Revoke => v1::Fate::Revoke,
     };
     Ok(v1::CreateAccessReviewRequest {
         tenant: String::new(),
-        id: asked.id.map(|id| id.to_string()).unwrap_or_default(),
+        id: flags.id.map(|id| id.to_string()).unwrap_or_default(),
         filter: Some(grants::filter(subject.as_ref(), role.as_ref(), scope.as_ref())),
         all,
-        reviewers: asked.reviewers.iter().map(ToString::to_string).collect(),
-        until: Some(match asked.due {
+        reviewers: flags.reviewers.iter().map(ToString::to_string).collect(),
+        until: Some(match flags.due {
             Deadline::At(due) => Until::Due(wire_timestamp(due)),
             Deadline::After(duration) => Until::Duration(wire_duration(duration)?),
         }),
         unanswered: unanswered.into(),
-        options: Some(write_options(asked.write)),
+        options: Some(write_options(flags.write)),
     })
 }
 

@@ -120,7 +120,7 @@ async fn get(client: &Client, output: Output, id: String, as_of: &AsOf) -> anyho
 pub(super) fn report(output: Output, grants: &[v1::Grant]) {
     let columns = ["id", "role", "subject", "scope", "since", "by", "end", "state"];
     output::many(output, grants, &columns, |grant| {
-        let at = |moment: Option<&portcullis_wire::Timestamp>| moment.map_or("-".to_owned(), time);
+        let at = |given: Option<&portcullis_wire::Timestamp>| given.map_or("-".to_owned(), time);
         let by = grant.granted_by.as_ref().map(|actor| actor.caller.clone()).unwrap_or_default();
         vec![
             grant.id.clone(),

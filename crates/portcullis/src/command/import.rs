@@ -63,8 +63,8 @@ pub(crate) async fn run(client: &Client, output: Output, import: Import) -> anyh
     if let Some(error) = failure {
         let is_of_line = last.position.is_some() && error.kind() != Kind::Unavailable;
         let line = spool.relationships().nth(usize::try_from(last.written)?).filter(|_| is_of_line).transpose()?;
-        let place = line.map(|(number, tuple)| format!("{}: ", format.place(number, &tuple))).unwrap_or_default();
-        bail!("`{file}`; nothing was written: {place}{error}");
+        let location = line.map(|(number, tuple)| format!("{}: ", format.location(number, &tuple))).unwrap_or_default();
+        bail!("`{file}`; nothing was written: {location}{error}");
     }
     if import.dry_run {
         output::one(output, &last, |last| format!("{} read, all valid; nothing was written", last.written));

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::SystemTime;
 
 use anyhow::{Context, bail};
-use portcullis_bootstrap::standing::Standing;
+use portcullis_bootstrap::serving_state::ServingState;
 use portcullis_cli::values::now;
 use portcullis_cli::{hardening, output};
 use portcullis_machine::since;
@@ -89,7 +89,7 @@ impl NewCluster {
             let certificate = authority::issue(signer, key, name, &[], &applicant.request, SystemTime::now())?;
             applicant.admitted(name, certificate, &authorities, key.clone()).write(&rebuild.staged_dir())?;
         }
-        Standing::Restored.write(&rebuild.staged_dir())?;
+        ServingState::Restored.write(&rebuild.staged_dir())?;
         Ok(rebuild.commit()?)
     }
 

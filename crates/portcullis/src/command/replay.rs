@@ -23,7 +23,7 @@ use super::audit::Finding;
 use super::decisions::{segments_of, unreadable};
 
 /// Maximum decisions buffered at a time.
-const HELD_MAX: usize = 2_000;
+const BUFFERED_MAX: usize = 2_000;
 /// Maximum checks per call.
 const QUESTIONS_MAX: usize = 500;
 /// Maximum total context size per call, in bytes. A node accepts messages of up to 4 MiB.
@@ -112,29 +112,29 @@ impl Replay {
         lines: impl BufRead,
         tally: &mut Tally,
     ) -> anyhow::Result<Option<portcullis_decisions::VerifyError>> {
-        let mut held = Vec::new();
+        let mut buffered = Vec::new();
         for entry in verifier.entries(lines) {
             let entry = match entry {
                 Ok(entry) => entry,
                 Err(flaw) => {
-                    self.ask_all(held, tally).await?;
+                    self.ask_all(buffered, tally).await?;
                     return Ok(Some(flaw));
                 }
             };
             let Kind::Decision(recorded) = entry.kind else { continue };
-            held.push(LoggedDecision { number: entry.number, time: entry.time, recorded: *recorded });
-            if held.len() == HELD_MAX {
-                self.ask_all(std::mem::take(&mut held), tally).await?;
+            buffered.push(LoggedDecision { number: entry.number, time: entry.time, recorded: *recorded });
+            if buffered.len() == BUFFERED_MAX {
+                self.ask_all(std::mem::take(&mut buffered), tally).await?;
             }
         }
-        self.ask_all(held, tally).await?;
+        self.ask_all(buffered, tally).await?;
         Ok(None)
     }
 
     /// Replays decisions, batched by revision and time, and prints the differences in log order.
-    async fn ask_all(&self, held: Vec<LoggedDecision>, tally: &mut Tally) -> anyhow::Result<()> {
-        let asked = stream::iter(batches(held)).map(|(moment, made)| self.ask(moment, made));
-        let came: Vec<Vec<(LoggedDecision, ReplayResult)>> = asked.buffer_unordered(CALLS_MAX).try_collect().await?;
+    async fn ask_all(&self, buffered: Vec<LoggedDecision>, tally: &mut Tally) -> anyhow::Result<()> {
+        let replays = stream::iter(batches(buffered)).map(|(moment, made)| self.ask(moment, made));
+        let came: Vec<Vec<(LoggedDecision, ReplayResult)>> = replays.buffer_unordered(CALLS_MAX).try_collect().await?;
         let mut came: Vec<_> = came.into_iter().flatten().collect();
         came.sort_by_key(|(made, _)| made.number);
         self.mark_erased(&mut came).await?;
@@ -250,10 +250,10 @@ impl Replay {
 }
 
 /// Groups decisions with the same revision and time into batches that fit in one call.
-fn batches(mut held: Vec<LoggedDecision>) -> Vec<(ReplayPoint, Vec<LoggedDecision>)> {
-    held.sort_by_cached_key(|made| made.recorded.replay_point());
+fn batches(mut buffered: Vec<LoggedDecision>) -> Vec<(ReplayPoint, Vec<LoggedDecision>)> {
+    buffered.sort_by_cached_key(|made| made.recorded.replay_point());
     let (mut batches, mut bytes): (Vec<(ReplayPoint, Vec<LoggedDecision>)>, usize) = (Vec::new(), 0);
-    for made in held {
+    for made in buffered {
         let (moment, size) = (made.recorded.replay_point(), question(&made.recorded).context.len());
         bytes += size;
         match batches.last_mut() {

@@ -113,7 +113,7 @@ async fn access(client: &Client, output: Output, Access { subject, resource, as_
 fn elevated(output: Output, grants: &[v1::Grant]) {
     let columns = ["id", "role", "subject", "scope", "entitlement", "since", "end", "state", "reason"];
     output::many(output, grants, &columns, |grant| {
-        let at = |moment: Option<&portcullis_wire::Timestamp>| moment.map_or("-".to_owned(), time);
+        let at = |timestamp: Option<&portcullis_wire::Timestamp>| timestamp.map_or("-".to_owned(), time);
         vec![
             grant.id.clone(),
             grant.role.clone(),

@@ -215,29 +215,31 @@ pub(crate) async fn review(client: &Client, output: Output, review: Review) -> a
     Ok(())
 }
 
-async fn create(client: &Client, output: Output, asked: Create) -> anyhow::Result<ExitCode> {
+async fn create(client: &Client, output: Output, arguments: Create) -> anyhow::Result<ExitCode> {
     let request = v1::CreateAccessRequestRequest {
         tenant: String::new(),
-        id: asked.id.map(|id| id.to_string()).unwrap_or_default(),
-        entitlement: asked.entitlement.to_string(),
-        scope: asked.scope.map(|scope| scope.to_string()).unwrap_or_default(),
-        duration: asked.duration.map(wire_duration).transpose()?,
-        start: asked.from.map(wire_timestamp),
-        ticket: asked.ticket.unwrap_or_default(),
-        beneficiary: asked.beneficiary.map(|who| who.to_string()).unwrap_or_default(),
-        session: asked.session.map(|session| session.to_string()).unwrap_or_default(),
-        validate_only: asked.dry_run,
-        options: Some(write_options(asked.write)),
+        id: arguments.id.map(|id| id.to_string()).unwrap_or_default(),
+        entitlement: arguments.entitlement.to_string(),
+        scope: arguments.scope.map(|scope| scope.to_string()).unwrap_or_default(),
+        duration: arguments.duration.map(wire_duration).transpose()?,
+        start: arguments.from.map(wire_timestamp),
+        ticket: arguments.ticket.unwrap_or_default(),
+        beneficiary: arguments.beneficiary.map(|who| who.to_string()).unwrap_or_default(),
+        session: arguments.session.map(|session| session.to_string()).unwrap_or_default(),
+        validate_only: arguments.dry_run,
+        options: Some(write_options(arguments.write)),
     };
-    let asked_for = request.duration;
+    let requested_duration = request.duration;
     let answer = client.create_access_request(request).await?;
-    if !asked.dry_run {
-        output::one(output, &answer.request.unwrap_or_default(), |request| match (&request.duration, &asked_for) {
-            // The external subject's contract ends sooner.
-            (Some(given), Some(asked)) if given != asked => {
-                format!("{} {}, for {} only", request.id, state_text(request), super::duration_text(given))
+    if !arguments.dry_run {
+        output::one(output, &answer.request.unwrap_or_default(), |request| {
+            match (&request.duration, &requested_duration) {
+                // The external subject's contract ends sooner.
+                (Some(given), Some(arguments)) if given != arguments => {
+                    format!("{} {}, for {} only", request.id, state_text(request), super::duration_text(given))
+                }
+                _ => format!("{} {}", request.id, state_text(request)),
             }
-            _ => format!("{} {}", request.id, state_text(request)),
         });
         report_usable(answer.usable_for);
         return Ok(ExitCode::SUCCESS);

@@ -212,10 +212,10 @@ fn exposures(routes: &[Route], deleted: &[String]) -> Vec<String> {
 
 /// Returns a request target that a path template matches.
 fn example_of(template: &str) -> String {
-    let mut pieces = template.split('{');
-    let start = pieces.next().unwrap_or_default().to_owned();
+    let mut segments = template.split('{');
+    let start = segments.next().unwrap_or_default().to_owned();
     let path =
-        pieces.fold(start, |path, piece| path + "example" + piece.split_once('}').map_or("", |(_, after)| after));
+        segments.fold(start, |path, part| path + "example" + part.split_once('}').map_or("", |(_, after)| after));
     let escaped =
         |byte: u8| if byte.is_ascii_graphic() { char::from(byte).to_string() } else { format!("%{byte:02X}") };
     path.bytes().map(escaped).collect()

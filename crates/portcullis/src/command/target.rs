@@ -146,7 +146,7 @@ impl Revoked {
             Self::Filter(v1::GrantFilter { subject, role, scope, session, tag }) => {
                 let pairs =
                     [(subject, &grant.subject), (role, &grant.role), (scope, &grant.scope), (session, &grant.session)];
-                pairs.iter().all(|(wanted, found)| wanted.is_empty() || wanted == found)
+                pairs.iter().all(|(expected, found)| expected.is_empty() || expected == found)
                     && (tag.is_empty() || grant.tags.contains(tag))
             }
         }
@@ -156,13 +156,13 @@ impl Revoked {
 async fn grants(
     client: &Client,
     target: &str,
-    is_wanted: impl Fn(&v1::TargetGrant) -> bool,
+    is_selected: impl Fn(&v1::TargetGrant) -> bool,
 ) -> Result<Vec<v1::TargetGrant>, Error> {
     let mut request = v1::ListTargetGrantsRequest { id: target.to_owned(), ..v1::ListTargetGrantsRequest::default() };
     let mut found = Vec::new();
     loop {
         let page = client.list_target_grants(request.clone()).await?;
-        found.extend(page.grants.into_iter().filter(&is_wanted));
+        found.extend(page.grants.into_iter().filter(&is_selected));
         if page.next_page_token.is_empty() {
             return Ok(found);
         }

@@ -167,12 +167,12 @@ impl Dataset {
         };
         let context: Option<Context> =
             context.map(str::parse).transpose().with_context(|| format!("assertion `{assertion}`"))?;
-        let asked: Tuple = question.trim().parse().with_context(|| format!("assertion `{assertion}`"))?;
+        let parsed: Tuple = question.trim().parse().with_context(|| format!("assertion `{assertion}`"))?;
         if question.contains('[') {
             bail!("assertion `{assertion}` has a caveat or an expiration: remove it, and give a context after `with`");
         }
-        let permission = PermissionName::new(asked.relationship.relation.as_str())?;
-        let (subject, resource) = (&asked.relationship.subject, &asked.relationship.resource);
+        let permission = PermissionName::new(parsed.relationship.relation.as_str())?;
+        let (subject, resource) = (&parsed.relationship.subject, &parsed.relationship.resource);
         let verdict = self.check(subject, &permission, resource, context.as_ref());
         let verdict = verdict.with_context(|| format!("assertion `{assertion}`"))?;
         Ok((verdict != expected).then(|| format!("- {expected:?} {assertion}\n  + {verdict:?}")))

@@ -45,7 +45,7 @@ pub(super) fn read(path: &Path) -> anyhow::Result<String> {
 
 /// Tells a validation file from a schema, by its extension or else by its first line that is not a YAML comment.
 pub(super) fn is_one(path: &Path, text: &str) -> bool {
-    let has = |wanted: &str| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(wanted));
+    let has = |expected: &str| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case(expected));
     let first = text.lines().map(str::trim).find(|line| !line.is_empty() && !line.starts_with('#'));
     let word = first.and_then(|line| line.split_whitespace().next()).unwrap_or_default();
     let is_key = word.ends_with(':') && !word.starts_with('/');

@@ -38,7 +38,7 @@ pub(crate) async fn run(client: &Client, output: Output, who: Who) -> anyhow::Re
         [first, _] if first.eq_ignore_ascii_case("now") => {
             anyhow::bail!("--between: only the second bound can be `now`")
         }
-        [first, last] => (moment(first)?, moment(last)?),
+        [first, last] => (history_point(first)?, history_point(last)?),
         _ => (None, super::as_of(&who.as_of)?),
     };
     let is_span = first.is_some();
@@ -54,8 +54,8 @@ pub(crate) async fn run(client: &Client, output: Output, who: Who) -> anyhow::Re
     let found = subjects(client, request).await?;
     if is_span {
         output::many(output, &found, &["subject", "from", "until", "by"], |one| {
-            let at = |moment: Option<&v1::Moment>| {
-                moment.and_then(|moment| moment.time.as_ref()).map_or_else(|| "-".to_owned(), time)
+            let at = |history_point: Option<&v1::Moment>| {
+                history_point.and_then(|history_point| history_point.time.as_ref()).map_or_else(|| "-".to_owned(), time)
             };
             vec![name(one), at(one.since.as_ref()), at(one.until.as_ref()), path(one)]
         });
@@ -65,7 +65,7 @@ pub(crate) async fn run(client: &Client, output: Output, who: Who) -> anyhow::Re
     Ok(())
 }
 
-fn moment(given: &str) -> anyhow::Result<Option<v1::Consistency>> {
+fn history_point(given: &str) -> anyhow::Result<Option<v1::Consistency>> {
     super::as_of(&AsOf { at: Some(given.to_owned()) })
 }
 

@@ -94,11 +94,11 @@ pub(super) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
         }
         watching.folder.clear_alarm()?;
     }
-    let mut looks = tokio::time::interval(flags.every);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = tokio::time::interval(flags.every);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        looks.tick().await;
-        let (is_whole, cry) = watching.look().await?;
+        ticks.tick().await;
+        let (is_whole, cry) = watching.poll().await?;
         match cry {
             Some(StopReason::Log(alarm, shown, elsewhere)) => return watching.cry(&alarm, shown, elsewhere),
             Some(StopReason::Silent(problem)) => return Ok(print_alarm(global.output, &problem, None)),
@@ -136,18 +136,18 @@ impl Watching {
 
     /// Polls all nodes, then stores and publishes new heads. Returns whether any node responded and every target
     /// accepted the head.
-    async fn look(&mut self) -> anyhow::Result<(bool, Option<StopReason>)> {
-        let asked = self.nodes.iter().map(|node| node.client.get_tree_head(v1::GetTreeHeadRequest::default()));
-        let (answers, mut text, mut has_answered) = (join_all(asked).await, Vec::new(), false);
-        for (nth, answer) in answers.into_iter().enumerate() {
-            let node = self.nodes[nth].address.clone();
+    async fn poll(&mut self) -> anyhow::Result<(bool, Option<StopReason>)> {
+        let requests = self.nodes.iter().map(|node| node.client.get_tree_head(v1::GetTreeHeadRequest::default()));
+        let (answers, mut text, mut has_answered) = (join_all(requests).await, Vec::new(), false);
+        for (index, answer) in answers.into_iter().enumerate() {
+            let node = self.nodes[index].address.clone();
             let cry = match answer {
                 Err(error) => self.note(&node, Some(&error.to_string())),
                 Ok(answer) => {
                     let checkpoint = answer.head.unwrap_or_default().checkpoint;
                     let opened = self.witness.open(&node, &checkpoint);
                     opened
-                        .map(|head| text.push((nth, head)))
+                        .map(|head| text.push((index, head)))
                         .err()
                         .map(|alarm| StopReason::Log(alarm, checkpoint, None))
                 }
@@ -158,9 +158,9 @@ impl Watching {
         }
         // The nodes were polled concurrently, so each head must extend the next smaller one.
         text.sort_by_key(|(_, text)| text.head.size);
-        for (nth, head) in text {
+        for (index, head) in text {
             let node = head.node.clone();
-            let cry = match self.prove(nth, &head).await {
+            let cry = match self.prove(index, &head).await {
                 Err(error) => self.note(&node, Some(&error.to_string())),
                 Ok(proof) => {
                     has_answered = true;
@@ -188,10 +188,10 @@ impl Watching {
 
     /// Requests a consistency proof from the last head. A refusal or a malformed response becomes an empty proof, which
     /// is then verified like any other.
-    async fn prove(&self, nth: usize, head: &ReportedHead) -> Result<Vec<Hash>, Error> {
+    async fn prove(&self, index: usize, head: &ReportedHead) -> Result<Vec<Hash>, Error> {
         let Some(from) = self.witness.to_prove(head) else { return Ok(Vec::new()) };
         let request = v1::ProveConsistencyRequest { from, to: Some(head.head.size), consistency: None };
-        match self.nodes[nth].client.prove_consistency(request).await {
+        match self.nodes[index].client.prove_consistency(request).await {
             Ok(proof) => Ok(path(&proof.path).unwrap_or_default()),
             Err(error) if error.kind() == Kind::Invalid => Ok(Vec::new()),
             Err(error) => Err(error),
@@ -217,13 +217,13 @@ impl Watching {
         let shown_by = self.nodes.iter().find(|node| node.address == last.node).or(self.nodes.first());
         let Some(Node { client, .. }) = shown_by else { return (true, None) };
         let waiting: Vec<usize> =
-            (0..self.keepers.len()).filter(|nth| self.keepers[*nth].taken != Some(last.head.size)).collect();
-        let sent = waiting.iter().map(|nth| self.keepers[*nth].keep(&last, &self.keys, client));
+            (0..self.keepers.len()).filter(|index| self.keepers[*index].taken != Some(last.head.size)).collect();
+        let sent = waiting.iter().map(|index| self.keepers[*index].keep(&last, &self.keys, client));
         let (sent, mut is_whole) = (join_all(sent).await, true);
-        for (nth, sent) in waiting.into_iter().zip(sent) {
+        for (index, sent) in waiting.into_iter().zip(sent) {
             let problem = match sent {
                 Ok(()) => {
-                    self.keepers[nth].taken = Some(last.head.size);
+                    self.keepers[index].taken = Some(last.head.size);
                     None
                 }
                 Err(Refused::Yet(problem)) => Some(problem),
@@ -232,7 +232,7 @@ impl Watching {
                 }
             };
             is_whole &= problem.is_none();
-            let name = self.keepers[nth].name.clone();
+            let name = self.keepers[index].name.clone();
             if let Some(cry) = self.note(&name, problem.as_deref()) {
                 return (false, Some(cry));
             }

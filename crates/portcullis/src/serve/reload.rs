@@ -16,7 +16,7 @@ use super::serving_certificate::{self, check_rereadable};
 use crate::{callers, logging};
 
 /// How often the files of the operator's certificate are read.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_EVERY: Duration = Duration::from_secs(2);
 
 /// The state of reloading.
 pub(super) struct Reloader {
@@ -48,7 +48,7 @@ impl Reloader {
         loop {
             let is_signalled = tokio::select! {
                 _ = self.hangup.recv() => true,
-                () = tokio::time::sleep(LOOK_EVERY), if self.settings.tls_cert_file.value.is_some() => false,
+                () = tokio::time::sleep(POLL_EVERY), if self.settings.tls_cert_file.value.is_some() => false,
             };
             if !is_signalled {
                 self.refresh_certificate(serving);
@@ -65,18 +65,18 @@ impl Reloader {
 
     fn reload(&mut self, running: &Running, serving: &Serving) -> anyhow::Result<()> {
         self.flags.config_file().as_deref().map(check_rereadable).transpose().context("config")?;
-        let wanted = Settings::read(self.flags.clone())?;
-        super::check(&wanted)?;
+        let desired = Settings::read(self.flags.clone())?;
+        super::check(&desired)?;
         let next = Settings {
-            log_level: wanted.log_level.clone(),
-            callers_file: wanted.callers_file.clone(),
-            tls_name: wanted.tls_name.clone(),
-            tls_cert_file: wanted.tls_cert_file.clone(),
-            tls_key_file: wanted.tls_key_file.clone(),
+            log_level: desired.log_level.clone(),
+            callers_file: desired.callers_file.clone(),
+            tls_name: desired.tls_name.clone(),
+            tls_cert_file: desired.tls_cert_file.clone(),
+            tls_key_file: desired.tls_key_file.clone(),
             ..self.settings.clone()
         };
         super::check(&next)?;
-        let need_restart = differences(&next, &wanted)?;
+        let need_restart = differences(&next, &desired)?;
         let certificate = replacement(&next, serving)?;
         next.callers_file.value.as_deref().map(check_rereadable).transpose().context("callers-file")?;
         next.gateway_users_file.value.as_deref().map(check_rereadable).transpose().context(callers::GATEWAY_USERS)?;

@@ -147,11 +147,11 @@ async fn preview(cx: &Context, new: &v1::Role) -> Outcome {
     if changes.iter().all(|(_, change)| change.0.is_empty()) {
         return Err(unchanged());
     }
-    let held = grants::read(cx, v1::GrantFilter { role: new.id.clone(), ..Default::default() }, "page").await?;
+    let role_grants = grants::read(cx, v1::GrantFilter { role: new.id.clone(), ..Default::default() }, "page").await?;
     let affected = html! {
         p { "The change applies to every grant of this role, and of the roles that inherit it." }
-        @if !held.grants.is_empty() { (grants::table(cx, "Affected grants", &held.grants, false)) }
-        @if !held.next_page_token.is_empty() { p { a href=(cx.url(GRANTS, &[("role", &new.id)])) { "All grants of this role" } } }
+        @if !role_grants.grants.is_empty() { (grants::table(cx, "Affected grants", &role_grants.grants, false)) }
+        @if !role_grants.next_page_token.is_empty() { p { a href=(cx.url(GRANTS, &[("role", &new.id)])) { "All grants of this role" } } }
     };
     let fields = html! {
         @for name in ["id", "revision", "permissions", "inherits", "elevated"] { (ui::hidden(name, cx.param(name))) }

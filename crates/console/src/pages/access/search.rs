@@ -44,8 +44,8 @@ pub(super) async fn show(cx: &Context, name: &str) -> Outcome {
 /// Lists the grants and relationships that name the subject. Each list is paged on its own.
 pub(super) async fn sections(cx: &Context, subject: &Subject, has_actions: bool) -> Result<Markup, Error> {
     let (name, none) = (subject.to_string(), v1::RelationshipFilter::default());
-    let held = v1::GrantFilter { subject: name.clone(), ..Default::default() };
-    let mut cards = vec![grant_card(cx, "Grants that it holds", held, has_actions).await?];
+    let by_subject = v1::GrantFilter { subject: name.clone(), ..Default::default() };
+    let mut cards = vec![grant_card(cx, "Grants that it holds", by_subject, has_actions).await?];
     let (as_subject, as_resource) = match subject {
         Subject::Object(object) => {
             let on = v1::GrantFilter { scope: name, ..Default::default() };

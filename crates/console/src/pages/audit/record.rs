@@ -60,8 +60,8 @@ pub(super) async fn show(cx: &Context) -> Outcome {
         div.stack {
             @if !caveat.is_empty() { (ui::notice(Tone::Info, &html! { (caveat) })) }
             (ui::card("Summary", &facts))
-            @for (nth, one) in changes.iter().enumerate().skip(skip).take(end - skip) {
-                (change(nth, one, json["beforeRecorded"] == true))
+            @for (ordinal, one) in changes.iter().enumerate().skip(skip).take(end - skip) {
+                (change(ordinal, one, json["beforeRecorded"] == true))
             }
             (ui::pager(cx, "skip", &next))
             @if !json["request"].is_null() {
@@ -72,7 +72,7 @@ pub(super) async fn show(cx: &Context) -> Outcome {
     Ok(Page::new(format!("Record {index}"), body).back("Audit", cx.url(RECORDS, &[("all", cx.param("all"))])).into())
 }
 
-fn change(nth: usize, change: &Value, has_before: bool) -> Markup {
+fn change(ordinal: usize, change: &Value, has_before: bool) -> Markup {
     let (before, after) = (&change["before"], &change["after"]);
     let names: BTreeSet<&str> =
         [before, after].into_iter().filter_map(Value::as_object).flatten().map(|(name, _)| &**name).collect();
@@ -91,7 +91,7 @@ fn change(nth: usize, change: &Value, has_before: bool) -> Markup {
             }
         }
     };
-    let title = format!("Change {}: {}", nth + 1, text(&change["kind"]));
+    let title = format!("Change {}: {}", ordinal + 1, text(&change["kind"]));
     let body = html! {
         @if let Some(removed) = change.get("removed") { p { "Removed " (ui::id(&text(removed))) } }
         @if !fields.is_empty() { (ui::table(&title, &["Field", "Before", "After"], &rows)) }

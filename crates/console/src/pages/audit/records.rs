@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::download::{self, DEADLINE, unguarded};
 use super::{ALERTS, failed, page, tenant, tenant_field};
-use crate::pages::parameters::{moment, number};
+use crate::pages::parameters::{number, timestamp};
 use crate::ui::{self, Tone};
 use crate::{Context, Outcome};
 
@@ -88,7 +88,7 @@ async fn index_at(cx: &Context, filter: &v1::ReadRecordsRequest, time: Timestamp
 
 async fn search(cx: &Context, is_alerts: bool) -> Result<Found, Error> {
     let (filter, size) = (filter(cx).await?, ui::PAGE_SIZE as usize);
-    let (since, until) = (moment(cx, "since")?, moment(cx, "until")?.unwrap_or(Timestamp::MAX));
+    let (since, until) = (timestamp(cx, "since")?, timestamp(cx, "until")?.unwrap_or(Timestamp::MAX));
     if since.is_some_and(|since| since > until) {
         return Err(error::invalid("until", "the end is before the start: swap them"));
     }
@@ -200,8 +200,9 @@ pub(super) fn actor(leaf: &Leaf) -> Markup {
 
 /// Downloads every match, oldest first.
 pub(super) async fn csv(cx: &Context) -> Outcome {
-    let from = moment(cx, "since")?.map(|since| From::Time(wire_timestamp(since)));
-    let message = v1::ReadRecordsRequest { from, until: moment(cx, "until")?.map(wire_timestamp), ..filter(cx).await? };
+    let from = timestamp(cx, "since")?.map(|since| From::Time(wire_timestamp(since)));
+    let message =
+        v1::ReadRecordsRequest { from, until: timestamp(cx, "until")?.map(wire_timestamp), ..filter(cx).await? };
     let rows = read(cx, message).await?.map(|part| {
         let rows = part?.records.into_iter().map(|record| leaf(&record.leaf).map(|leaf| leaf_cells(&leaf).to_vec()));
         Ok::<_, Error>(unguarded(rows.collect::<Result<Vec<_>, _>>()?))

@@ -9,7 +9,7 @@ use portcullis_wire::{self as wire, v1, wire_timestamp};
 
 use super::{CHECK, WHO, at, beside_form, page};
 use crate::pages::access::name_link;
-use crate::pages::parameters::{moment, now, offset};
+use crate::pages::parameters::{now, offset, timestamp};
 use crate::ui::{self, Tone};
 use crate::{Context, Outcome};
 
@@ -47,9 +47,9 @@ pub(super) async fn show(cx: &Context) -> Outcome {
 }
 
 async fn result(cx: &Context) -> Result<Markup, Error> {
-    let (last, skip, size) = (moment(cx, "until")?, offset(cx)?, ui::PAGE_SIZE as usize);
+    let (last, skip, size) = (timestamp(cx, "until")?, offset(cx)?, ui::PAGE_SIZE as usize);
     let until = last.unwrap_or_else(|| now(cx));
-    let mut period = Period { from: moment(cx, "from")?.unwrap_or(until.minus_ms(DEFAULT_PERIOD_MS)), until };
+    let mut period = Period { from: timestamp(cx, "from")?.unwrap_or(until.minus_ms(DEFAULT_PERIOD_MS)), until };
     let message = |from| v1::LookupPastSubjectsRequest {
         tenant: cx.tenant.clone(),
         permission: cx.param("permission").to_owned(),
@@ -126,8 +126,8 @@ fn draw(cx: &Context, found: &[v1::PastSubject], period: Period) -> Markup {
     }
 }
 
-fn time(moment: Option<&v1::Moment>) -> Option<Timestamp> {
-    wire::timestamp("time", moment?.time.as_ref()?).ok()
+fn time(timestamp: Option<&v1::Moment>) -> Option<Timestamp> {
+    wire::timestamp("time", timestamp?.time.as_ref()?).ok()
 }
 
 fn bar(one: &v1::PastSubject, Period { from, until }: Period) -> Markup {
@@ -142,8 +142,8 @@ fn bar(one: &v1::PastSubject, Period { from, until }: Period) -> Markup {
 fn describe(cx: &Context, one: &v1::PastSubject, period: Period) -> Markup {
     let (since, until) = (time(one.since.as_ref()), time(one.until.as_ref()));
     let (at, subject) = (since.unwrap_or(period.from).to_string(), one.subject.clone().unwrap_or_default());
-    let asked = ["permission", "resource", "context"].map(|name| (name, cx.param(name)));
-    let explain = cx.url(CHECK, &[&asked[..], &[("subject", name(one)), ("at", &*at)][..]].concat());
+    let check_params = ["permission", "resource", "context"].map(|name| (name, cx.param(name)));
+    let explain = cx.url(CHECK, &[&check_params[..], &[("subject", name(one)), ("at", &*at)][..]].concat());
     html! {
         p {
             "From " @if let Some(since) = since { (ui::time(Some(&wire_timestamp(since)))) } @else { "before the period" }

@@ -94,11 +94,11 @@ async fn find(cx: &Context, id: &str) -> Result<v1::Entitlement, Error> {
 fn terms(entitlement: &v1::Entitlement) -> Markup {
     let approval = html! {
         ul.plain {
-            @for (nth, step) in entitlement.steps.iter().enumerate() {
+            @for (index, step) in entitlement.steps.iter().enumerate() {
                 li {
-                    @if nth > 0 { "Then " }
-                    @for (nth, rule) in step.alternatives.iter().enumerate() {
-                        @if nth > 0 { " or " }
+                    @if index > 0 { "Then " }
+                    @for (index, rule) in step.alternatives.iter().enumerate() {
+                        @if index > 0 { " or " }
                         (rule.approvals) " of " (ui::ids(&rule.reviewers))
                     }
                 }

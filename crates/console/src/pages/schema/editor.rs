@@ -59,8 +59,8 @@ pub(super) fn source(text: &str) -> Markup {
 
 fn lines(text: &str, findings: &[Finding]) -> Markup {
     let mut start = 0;
-    let lines = text.split('\n').enumerate().map(|(nth, line)| {
-        let finding = findings.iter().find(|finding| finding.line == nth + 1);
+    let lines = text.split('\n').enumerate().map(|(index, line)| {
+        let finding = findings.iter().find(|finding| finding.line == index + 1);
         let within = |offset: usize| line.floor_char_boundary(offset.saturating_sub(start));
         let span = finding.map_or(0..0, |finding| within(finding.span.start)..within(finding.span.end));
         start += line.len() + 1;

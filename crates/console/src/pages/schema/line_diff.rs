@@ -16,19 +16,19 @@ enum Edit {
 
 pub(super) fn draw(old: &str, new: &str) -> Markup {
     let edits = compare(&old.lines().collect::<Vec<_>>(), &new.lines().collect::<Vec<_>>());
-    let is_shown = |nth: usize| {
-        edits[nth.saturating_sub(CONTEXT)..edits.len().min(nth + CONTEXT + 1)]
+    let is_shown = |index: usize| {
+        edits[index.saturating_sub(CONTEXT)..edits.len().min(index + CONTEXT + 1)]
             .iter()
             .any(|(edit, _)| *edit != Edit::Kept)
     };
     html! {
         div.diff {
-            @for (nth, (edit, line)) in edits.iter().enumerate() {
+            @for (index, (edit, line)) in edits.iter().enumerate() {
                 @match edit {
                     Edit::Removed => del { span.sr-only { "Removed: " } (line) },
                     Edit::Added => ins { span.sr-only { "Added: " } (line) },
-                    Edit::Kept if is_shown(nth) => div { (line) },
-                    Edit::Kept => { @if nth == 0 || is_shown(nth - 1) { div.muted { "⋯" } } },
+                    Edit::Kept if is_shown(index) => div { (line) },
+                    Edit::Kept => { @if index == 0 || is_shown(index - 1) { div.muted { "⋯" } } },
                 }
             }
         }

@@ -69,7 +69,7 @@ pub(super) async fn tail(client: &Client, global: &Global, tail: Tail) -> anyhow
     let is_search = since.is_some() || until.is_some() || actor.is_some() || subject.is_some() || command.is_some();
     let mut request = v1::ReadRecordsRequest {
         tenant: tenant(client, global).await?,
-        from: since.as_deref().map(moment).transpose()?,
+        from: since.as_deref().map(parse_start).transpose()?,
         until: until.map(wire_timestamp),
         actor: actor.map(|actor| actor.to_string()).unwrap_or_default(),
         subject: subject.map(|subject| subject.to_string()).unwrap_or_default(),
@@ -166,7 +166,7 @@ async fn tenant(client: &Client, global: &Global) -> anyhow::Result<String> {
 }
 
 /// Parses the starting point of `tail`.
-fn moment(since: &str) -> anyhow::Result<From> {
+fn parse_start(since: &str) -> anyhow::Result<From> {
     if let Ok(index) = since.parse::<u64>() {
         values::warn_of_unix_time(index, "a leaf index");
         return Ok(From::Index(index));

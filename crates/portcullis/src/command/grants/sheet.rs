@@ -163,9 +163,9 @@ fn row(line: usize, columns: &[Column], cells: &[&str], options: &Options) -> an
             "`{stray}` is in a column without a header: name the column, or quote a cell that contains the separator"
         );
     }
-    let cell = |wanted: Column| filled().find(|(index, _)| columns[*index] == wanted).map(|(_, cell)| cell);
-    let required = |wanted: Column, name: &str| cell(wanted).ok_or_else(|| anyhow!("the {name} is empty"));
-    let read_time = |wanted: Column| cell(wanted).map(|text| time(text, options.times)).transpose();
+    let cell = |target: Column| filled().find(|(index, _)| columns[*index] == target).map(|(_, cell)| cell);
+    let required = |target: Column, name: &str| cell(target).ok_or_else(|| anyhow!("the {name} is empty"));
+    let read_time = |target: Column| cell(target).map(|text| time(text, options.times)).transpose();
     let subject = subject(required(Column::Subject, "subject")?, options)?;
     let (start, end) = (read_time(Column::Start)?, read_time(Column::End)?);
     Window::new(start, end)?;

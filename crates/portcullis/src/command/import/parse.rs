@@ -17,7 +17,7 @@ pub(super) enum Format {
 
 impl Format {
     /// Names a line for an error.
-    pub(super) fn place(self, number: u64, line: &str) -> String {
+    pub(super) fn location(self, number: u64, line: &str) -> String {
         let shown =
             line.char_indices().nth(SHOWN_CHARS_MAX).map_or(line.to_owned(), |(end, _)| format!("{}…", &line[..end]));
         match self {
@@ -42,11 +42,11 @@ pub(super) fn read(text: impl BufRead, mut each: impl FnMut(u64, Tuple) -> io::R
             let file = ValidationFile::parse(&rest(number, &whole, lines)?)?;
             let format = Format::ValidationFile { has_schema: file.has_schema() };
             for (number, line) in file.relationships() {
-                each(number, tuple(line).with_context(|| format.place(number, line))?)?;
+                each(number, tuple(line).with_context(|| format.location(number, line))?)?;
             }
             return Ok(format);
         }
-        each(number, tuple(line).with_context(|| Format::Lines.place(number, line))?)?;
+        each(number, tuple(line).with_context(|| Format::Lines.location(number, line))?)?;
     }
     Ok(Format::Lines)
 }

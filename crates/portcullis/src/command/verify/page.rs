@@ -83,20 +83,20 @@ pub(super) fn render(history: &History, summary: &Summary) -> Markup {
 fn lane(history: &History, intervals: &[Interval]) -> Markup {
     html! {
         div.lane {
-            @for (interval, nth) in intervals.iter().zip(0_u64..) {
+            @for (interval, ordinal) in intervals.iter().zip(0_u64..) {
                 @let Interval { ok, failed, stale, .. } = *interval;
                 @let class = match (stale, ok) { (1.., _) => "stale", (0, 1..) => "ok", (0, 0) => "none" };
-                @let from = time(nth * interval_us(history));
+                @let from = time(ordinal * interval_us(history));
                 i class=(class) title={ "from " (from) ": " (ok) " answered, " (failed) " failed, " (stale) " stale" } {}
             }
         }
     }
 }
 
-fn intervals(history: &History, is_wanted: impl Fn(&Operation) -> bool, stale_at_us: &[u64]) -> Vec<Interval> {
+fn intervals(history: &History, is_selected: impl Fn(&Operation) -> bool, stale_at_us: &[u64]) -> Vec<Interval> {
     let index = |at_us: u64| usize::try_from(at_us / interval_us(history)).expect("INVARIANT: there are few intervals");
     let mut intervals = vec![Interval::default(); index(history.duration_us) + 1];
-    for call in history.operations.iter().filter(|call| is_wanted(call)) {
+    for call in history.operations.iter().filter(|call| is_selected(call)) {
         let interval = &mut intervals[index(call.completed_us)];
         if call.answer().is_some() {
             interval.ok += 1;

@@ -134,9 +134,9 @@ impl Verdict {
 
 impl Calls {
     fn of(history: &History, action: Action, node: Option<u64>) -> Self {
-        let is_wanted = |call: &&Operation| call.action == action && node.is_none_or(|node| call.node == node);
+        let is_selected = |call: &&Operation| call.action == action && node.is_none_or(|node| call.node == node);
         let (ok, failed): (Vec<&Operation>, Vec<&Operation>) =
-            history.operations.iter().filter(is_wanted).partition(|call| call.answer().is_some());
+            history.operations.iter().filter(is_selected).partition(|call| call.answer().is_some());
         let mut times_us: Vec<u64> = ok.iter().map(|call| call.completed_us).chain([0, history.duration_us]).collect();
         let mut latencies_us: Vec<u64> = ok.iter().map(|call| call.completed_us - call.invoked_us).collect();
         times_us.sort_unstable();

@@ -104,33 +104,33 @@ impl Dataset {
 
     pub(super) fn relationships(&self) -> Box<dyn Iterator<Item = String> + Send + '_> {
         match &self.kind {
-            Kind::Docs(world) => Box::new(world.relationships()),
-            Kind::Flat(world) => Box::new(world.relationships()),
-            Kind::Deep(world) => Box::new(world.relationships()),
-            Kind::Wide(world) => Box::new(world.relationships()),
-            Kind::Grants(world) => Box::new(world.relationships()),
+            Kind::Docs(dataset) => Box::new(dataset.relationships()),
+            Kind::Flat(dataset) => Box::new(dataset.relationships()),
+            Kind::Deep(dataset) => Box::new(dataset.relationships()),
+            Kind::Wide(dataset) => Box::new(dataset.relationships()),
+            Kind::Grants(dataset) => Box::new(dataset.relationships()),
         }
     }
 
     /// Counts the objects of each kind.
     pub(super) fn parts(&self) -> Parts {
         match &self.kind {
-            Kind::Docs(world) => world.parts(),
-            Kind::Flat(world) => world.parts(),
-            Kind::Deep(world) => world.parts(),
-            Kind::Wide(world) => world.parts(),
-            Kind::Grants(world) => world.parts(),
+            Kind::Docs(dataset) => dataset.parts(),
+            Kind::Flat(dataset) => dataset.parts(),
+            Kind::Deep(dataset) => dataset.parts(),
+            Kind::Wide(dataset) => dataset.parts(),
+            Kind::Grants(dataset) => dataset.parts(),
         }
     }
 
     /// Returns check requests, half of which are allowed.
     pub(super) fn asks(&self) -> impl Iterator<Item = ExpectedCheck> {
-        (0..QUESTIONS).map(|nth| match &self.kind {
-            Kind::Docs(world) => world.question(nth),
-            Kind::Flat(world) => world.question(nth),
-            Kind::Deep(world) => world.question(nth),
-            Kind::Wide(world) => world.question(nth),
-            Kind::Grants(world) => world.question(nth),
+        (0..QUESTIONS).map(|index| match &self.kind {
+            Kind::Docs(dataset) => dataset.question(index),
+            Kind::Flat(dataset) => dataset.question(index),
+            Kind::Deep(dataset) => dataset.question(index),
+            Kind::Wide(dataset) => dataset.question(index),
+            Kind::Grants(dataset) => dataset.question(index),
         })
     }
 

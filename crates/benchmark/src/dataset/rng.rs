@@ -15,7 +15,7 @@ impl SeededRng {
     }
 
     /// Returns the nth number of a seed's sequence without generating the earlier ones.
-    pub(super) fn nth(seed: u64, nth: u32, max: u32) -> u32 {
-        Self(seed << 40 | u64::from(nth)).below(max)
+    pub(super) fn nth(seed: u64, index: u32, max: u32) -> u32 {
+        Self(seed << 40 | u64::from(index)).below(max)
     }
 }

@@ -23,7 +23,7 @@ const GROUP_OF_FOLDER: u64 = 2;
 const FOLDER_OF: u64 = 3;
 const VIEWER_OF: u64 = 4;
 const BANNED_OF: u64 = 5;
-const PLACES: u64 = 6;
+const MEMBER_ORDER: u64 = 6;
 const QUESTIONS: u64 = 7;
 
 /// The dataset.
@@ -44,14 +44,14 @@ impl Docs {
             |of: u32| u32::try_from(u64::from(of) * u64::from(size) / u64::from(SIZE)).unwrap_or(u32::MAX).max(2);
         let groups = part(GROUPS);
         let mut members: Vec<u32> = (0..groups * MEMBERS).collect();
-        let mut rng = SeededRng(PLACES);
+        let mut rng = SeededRng(MEMBER_ORDER);
         for last in (1..members.len()).rev() {
             let max = u32::try_from(last + 1).expect("INVARIANT: users are counted in 32 bits");
             members.swap(last, rng.below(max) as usize);
         }
         let mut group_of = vec![0; members.len()];
-        for (place, user) in (0..).zip(&members) {
-            group_of[*user as usize] = place / MEMBERS;
+        for (position, user) in (0..).zip(&members) {
+            group_of[*user as usize] = position / MEMBERS;
         }
         Self { groups, folders: part(FOLDERS), documents: part(DOCUMENTS), members, group_of }
     }
@@ -61,8 +61,8 @@ impl Docs {
     }
 
     pub(super) fn relationships(&self) -> impl Iterator<Item = String> {
-        let members = (0..).zip(&self.members).map(|(place, user)| {
-            let group = place / MEMBERS;
+        let members = (0..).zip(&self.members).map(|(position, user)| {
+            let group = position / MEMBERS;
             format!("group:g{group}#member@user:u{user}")
         });
         let nested = (0..self.groups).filter_map(|group| {
@@ -76,10 +76,10 @@ impl Docs {
         });
         let documents = (0..self.documents).flat_map(|document| {
             let (folder, viewer) = (self.folder_of(document), self.viewer(document));
-            let place = format!("document:d{document}#parent@folder:f{folder}");
+            let position = format!("document:d{document}#parent@folder:f{folder}");
             let viewer = format!("document:d{document}#viewer@user:u{viewer}");
             let banned = self.banned(document).map(|user| format!("document:d{document}#banned@user:u{user}"));
-            [place, viewer].into_iter().chain(banned)
+            [position, viewer].into_iter().chain(banned)
         });
         members.chain(nested).chain(above).chain(shared).chain(documents)
     }
@@ -95,12 +95,12 @@ impl Docs {
     }
 
     /// Returns the nth check. Every second one is allowed, mostly through a group on an ancestor folder.
-    pub(super) fn question(&self, nth: u32) -> ExpectedCheck {
-        let mut rng = SeededRng(QUESTIONS << 40 | u64::from(nth) << 8);
-        let allowed = nth.is_multiple_of(2);
+    pub(super) fn question(&self, index: u32) -> ExpectedCheck {
+        let mut rng = SeededRng(QUESTIONS << 40 | u64::from(index) << 8);
+        let allowed = index.is_multiple_of(2);
         loop {
             let document = rng.below(self.documents);
-            let user = match (allowed, nth / 2 % OWN) {
+            let user = match (allowed, index / 2 % OWN) {
                 (true, 0) => self.viewer(document),
                 (true, _) => self.member_above(document, &mut rng),
                 (false, _) => rng.below(self.users()),
@@ -128,9 +128,9 @@ impl Docs {
         if self.banned(document) == Some(user) {
             return false;
         }
-        let is_in = |wanted: u32| {
+        let is_in = |target: u32| {
             let first = Some(self.group_of[user as usize]);
-            std::iter::successors(first, |group| outer(*group)).any(|group| group == wanted)
+            std::iter::successors(first, |group| outer(*group)).any(|group| group == target)
         };
         self.viewer(document) == user || self.shared_above(document).any(is_in)
     }

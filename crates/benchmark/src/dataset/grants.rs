@@ -38,13 +38,13 @@ impl Grants {
 
     pub(super) fn relationships(self) -> impl Iterator<Item = String> {
         let members = (0..self.groups()).flat_map(move |group| {
-            let member = move |nth| format!("group:g{group}#member@user:u{}", self.member(group, nth));
+            let member = move |index| format!("group:g{group}#member@user:u{}", self.member(group, index));
             let nested = (group % 10 != 0).then(|| format!("group:g{}#member@group:g{group}#member", group / 2));
             (0..MEMBERS).map(member).chain(nested)
         });
         let above = (1..self.folders()).map(|folder| format!("folder:f{folder}#parent@folder:f{}", (folder - 1) / 3));
-        let place = move |document| format!("document:d{document}#parent@folder:f{}", self.folder_of(document));
-        members.chain(above).chain((0..self.documents).map(place))
+        let parent_link = move |document| format!("document:d{document}#parent@folder:f{}", self.folder_of(document));
+        members.chain(above).chain((0..self.documents).map(parent_link))
     }
 
     /// Returns the subject and scope of each grant.
@@ -68,15 +68,15 @@ impl Grants {
     }
 
     /// Returns the nth check. Half are allowed by construction, and many of the others through the root folder.
-    pub(super) fn question(self, nth: u32) -> ExpectedCheck {
+    pub(super) fn question(self, index: u32) -> ExpectedCheck {
         // A stride coprime with most sizes spreads the checks over the whole dataset.
-        let document = nth.wrapping_mul(7_919) % self.documents;
-        let user = match nth % 10 {
-            0..4 => self.member(self.shared_with(self.shared_above(document)), nth % MEMBERS),
+        let document = index.wrapping_mul(7_919) % self.documents;
+        let user = match index % 10 {
+            0..4 => self.member(self.shared_with(self.shared_above(document)), index % MEMBERS),
             4 => self.viewer(document),
-            _ => nth.wrapping_mul(104_729) % self.users(),
+            _ => index.wrapping_mul(104_729) % self.users(),
         };
-        let allowed = nth % 10 < 5 || self.is_allowed(user, document);
+        let allowed = index % 10 < 5 || self.is_allowed(user, document);
         ExpectedCheck { subject: format!("user:u{user}"), resource: format!("document:d{document}"), allowed }
     }
 
@@ -96,8 +96,8 @@ impl Grants {
         document.wrapping_mul(31) % self.users()
     }
 
-    fn member(self, group: u32, nth: u32) -> u32 {
-        (group * MEMBERS + nth).wrapping_mul(MEMBER_STRIDE) % self.users()
+    fn member(self, group: u32, index: u32) -> u32 {
+        (group * MEMBERS + index).wrapping_mul(MEMBER_STRIDE) % self.users()
     }
 
     fn folder_of(self, document: u32) -> u32 {

@@ -62,7 +62,7 @@ impl Dataset {
 
     pub(super) fn grants(&self) -> impl Iterator<Item = (String, String)> + Send {
         let grants = match &self.kind {
-            super::Kind::Grants(world) => Some(world.grants()),
+            super::Kind::Grants(dataset) => Some(dataset.grants()),
             super::Kind::Docs(_) | super::Kind::Flat(_) | super::Kind::Deep(_) | super::Kind::Wide(_) => None,
         };
         grants.into_iter().flatten()

@@ -35,9 +35,9 @@ impl Flat {
         Parts::from([("users", self.users()), ("documents", self.documents)])
     }
 
-    pub(super) fn question(self, nth: u32) -> ExpectedCheck {
+    pub(super) fn question(self, index: u32) -> ExpectedCheck {
         // A stride coprime with most sizes spreads the checks over the whole dataset.
-        let (document, allowed) = (nth.wrapping_mul(7_919) % self.documents, nth.is_multiple_of(2));
+        let (document, allowed) = (index.wrapping_mul(7_919) % self.documents, index.is_multiple_of(2));
         let viewer = self.viewer(document);
         let user = if allowed { viewer } else { (viewer + 1) % self.users() };
         ExpectedCheck { subject: format!("user:u{user}"), resource: format!("document:d{document}"), allowed }
@@ -68,8 +68,8 @@ impl Deep {
         Parts::from([("users", self.chains), ("folders", self.chains * LEVELS), ("documents", self.chains)])
     }
 
-    pub(super) fn question(self, nth: u32) -> ExpectedCheck {
-        let (chain, allowed) = (nth.wrapping_mul(7_919) % self.chains, nth.is_multiple_of(2));
+    pub(super) fn question(self, index: u32) -> ExpectedCheck {
+        let (chain, allowed) = (index.wrapping_mul(7_919) % self.chains, index.is_multiple_of(2));
         let user = if allowed { chain } else { (chain + 1) % self.chains };
         ExpectedCheck { subject: format!("user:u{user}"), resource: format!("document:d{chain}"), allowed }
     }
@@ -103,10 +103,10 @@ impl Wide {
         Parts::from([("users", users), ("groups", self.documents * (GROUPS + 1)), ("documents", self.documents)])
     }
 
-    pub(super) fn question(self, nth: u32) -> ExpectedCheck {
-        let (document, allowed) = (nth / 2 % self.documents, nth.is_multiple_of(2));
+    pub(super) fn question(self, index: u32) -> ExpectedCheck {
+        let (document, allowed) = (index / 2 % self.documents, index.is_multiple_of(2));
         let user = if allowed {
-            format!("user:u{document}-{}", nth.wrapping_mul(7_919) % MEMBERS)
+            format!("user:u{document}-{}", index.wrapping_mul(7_919) % MEMBERS)
         } else {
             format!("user:v{document}-{GROUPS}")
         };

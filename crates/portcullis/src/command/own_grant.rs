@@ -14,7 +14,7 @@ use crate::args::Write;
 
 /// A grant id and write options.
 #[derive(Args, Debug)]
-pub(crate) struct Held {
+pub(crate) struct OwnGrant {
     /// Grant id.
     grant: GrantId,
     #[command(flatten)]
@@ -25,15 +25,15 @@ pub(crate) struct Held {
 #[derive(Args, Debug)]
 pub(crate) struct Renew {
     #[command(flatten)]
-    held: Held,
+    own_grant: OwnGrant,
     /// New duration, measured from now; by default the longest allowed.
     #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
     duration: Option<Duration>,
 }
 
 /// Extends a grant.
-pub(crate) async fn renew(client: &Client, output: Output, Renew { held, duration }: Renew) -> anyhow::Result<()> {
-    let (tenant, id, options) = parts(held);
+pub(crate) async fn renew(client: &Client, output: Output, Renew { own_grant, duration }: Renew) -> anyhow::Result<()> {
+    let (tenant, id, options) = parts(own_grant);
     let duration = duration.map(wire_duration).transpose()?;
     let answer = client.renew_grant(v1::RenewGrantRequest { tenant, id, options, duration }).await?;
     match &answer.request {
@@ -50,28 +50,28 @@ pub(crate) async fn renew(client: &Client, output: Output, Renew { held, duratio
 }
 
 /// Sends a keepalive for a grant.
-pub(crate) async fn keep_alive(client: &Client, output: Output, held: Held) -> anyhow::Result<()> {
-    let (tenant, id, options) = parts(held);
+pub(crate) async fn keep_alive(client: &Client, output: Output, own_grant: OwnGrant) -> anyhow::Result<()> {
+    let (tenant, id, options) = parts(own_grant);
     print(output, client.keep_grant_alive(v1::KeepGrantAliveRequest { tenant, id, options }).await?.grant);
     Ok(())
 }
 
 /// Relinquishes a grant.
-pub(crate) async fn relinquish(client: &Client, output: Output, held: Held) -> anyhow::Result<()> {
-    let (tenant, id, options) = parts(held);
+pub(crate) async fn relinquish(client: &Client, output: Output, own_grant: OwnGrant) -> anyhow::Result<()> {
+    let (tenant, id, options) = parts(own_grant);
     print(output, client.relinquish_grant(v1::RelinquishGrantRequest { tenant, id, options }).await?.grant);
     Ok(())
 }
 
 /// Consumes one use of a grant.
-pub(crate) async fn consume(client: &Client, output: Output, held: Held) -> anyhow::Result<()> {
-    let (tenant, id, options) = parts(held);
+pub(crate) async fn consume(client: &Client, output: Output, own_grant: OwnGrant) -> anyhow::Result<()> {
+    let (tenant, id, options) = parts(own_grant);
     print(output, client.consume_grant(v1::ConsumeGrantRequest { tenant, id, options }).await?.grant);
     Ok(())
 }
 
-fn parts(held: Held) -> (String, String, Option<v1::WriteOptions>) {
-    (String::new(), held.grant.to_string(), Some(write_options(held.write)))
+fn parts(own_grant: OwnGrant) -> (String, String, Option<v1::WriteOptions>) {
+    (String::new(), own_grant.grant.to_string(), Some(write_options(own_grant.write)))
 }
 
 fn print(output: Output, grant: Option<v1::Grant>) {

@@ -12,15 +12,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::durable_file;
 
-/// A node's standing. It is kept beside the log, so that it ends with the node's membership.
+/// A node's serving state. It is kept beside the log, so that it ends with the node's membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Standing {
+pub enum ServingState {
     /// The cluster serves.
     Serving,
     /// The cluster was restored, and has not served yet.
     Restored,
     /// The cluster has met a rival, and waits for an operator's choice.
-    Held {
+    #[serde(rename = "Held")]
+    Suspended {
         /// The id of the other cluster.
         rival: String,
         /// Whether this cluster served before they met.
@@ -37,7 +38,8 @@ pub enum Standing {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Report {
     /// `None` while the node loads its state.
-    pub standing: Option<Standing>,
+    #[serde(rename = "standing")]
+    pub serving_state: Option<ServingState>,
     /// The ids of the clusters whose state its cluster took over.
     pub predecessors: Vec<String>,
     /// The number of its cluster's voters, if it knows that.
@@ -65,8 +67,8 @@ pub(crate) struct Situation<'a> {
     pub is_complete: bool,
 }
 
-impl Standing {
-    /// Reads the standing in a data folder.
+impl ServingState {
+    /// Reads the serving state in a data folder.
     pub fn read(data_dir: &Path) -> anyhow::Result<Self> {
         let path = path(data_dir);
         let read = match std::fs::read(&path) {
@@ -88,7 +90,7 @@ impl Standing {
     pub(crate) fn refusal(&self, cluster: &str) -> Option<String> {
         match self {
             Self::Serving | Self::Restored => None,
-            Self::Held { rival, .. } => Some(format!(
+            Self::Suspended { rival, .. } => Some(format!(
                 "this node belongs to the restored cluster {cluster}, and has found another cluster, {rival}, among its peers: \
                  to keep this one, restart with `--keep-cluster {cluster}`, which the other must not have, and repeat the other's \
                  revocations; to keep the other, empty this node's data folder"
@@ -100,7 +102,7 @@ impl Standing {
         }
     }
 
-    /// Returns the standing after a survey of the peers.
+    /// Returns the serving state after a survey of the peers.
     pub(crate) fn after(&self, situation: &Situation<'_>) -> Self {
         if matches!(self, Self::Superseded { .. }) {
             return self.clone();
@@ -110,10 +112,10 @@ impl Standing {
         }
         let has_served = self.has_served();
         match situation.others().find(|other| situation.is_rival(other, has_served)) {
-            Some(other) => Self::Held { rival: other.cluster.clone(), has_served },
+            Some(other) => Self::Suspended { rival: other.cluster.clone(), has_served },
             None if situation.is_chosen => Self::Serving,
             // A rival that is silent may only be cut off. Emptying its data folders is a choice.
-            None if matches!(self, Self::Held { .. })
+            None if matches!(self, Self::Suspended { .. })
                 && (!situation.is_complete || situation.others().next().is_some()) =>
             {
                 self.clone()
@@ -126,14 +128,14 @@ impl Standing {
         match self {
             Self::Serving | Self::Superseded { .. } => true,
             Self::Restored => false,
-            Self::Held { has_served, .. } => *has_served,
+            Self::Suspended { has_served, .. } => *has_served,
         }
     }
 }
 
 impl Member {
-    fn standing(&self) -> Option<&Standing> {
-        self.report.as_ref()?.standing.as_ref()
+    fn serving_state(&self) -> Option<&ServingState> {
+        self.report.as_ref()?.serving_state.as_ref()
     }
 
     fn predecessors(&self) -> &[String] {
@@ -141,22 +143,22 @@ impl Member {
     }
 
     pub(crate) fn is_superseded(&self) -> bool {
-        matches!(self.standing(), Some(Standing::Superseded { .. }))
+        matches!(self.serving_state(), Some(ServingState::Superseded { .. }))
     }
 }
 
 impl Situation<'_> {
     /// Whether a node of another cluster may be about to supersede this one, or may have done so before its restart.
     pub(crate) fn is_undecided(&self) -> bool {
-        self.others().any(|other| match other.standing() {
+        self.others().any(|other| match other.serving_state() {
             None => other.report.is_some(),
-            Some(standing) => *standing == Standing::Restored && self.is_successor(other),
+            Some(serving_state) => *serving_state == ServingState::Restored && self.is_successor(other),
         })
     }
 
     /// Whether a node of another cluster still serves, and will stop when it next asks its peers.
     pub(crate) fn is_contested(&self) -> bool {
-        self.others().any(|other| other.standing() == Some(&Standing::Serving))
+        self.others().any(|other| other.serving_state() == Some(&ServingState::Serving))
     }
 
     /// Returns the nodes of other clusters that may still serve.
@@ -170,9 +172,9 @@ impl Situation<'_> {
 
     /// Returns the cluster that has taken this one's place, according to a member.
     fn superseding(&self, member: &Member) -> Option<String> {
-        match member.standing()? {
-            Standing::Superseded { by } if member.cluster == self.cluster => Some(by.clone()),
-            standing => (standing.has_served() && self.is_successor(member)).then(|| member.cluster.clone()),
+        match member.serving_state()? {
+            ServingState::Superseded { by } if member.cluster == self.cluster => Some(by.clone()),
+            serving_state => (serving_state.has_served() && self.is_successor(member)).then(|| member.cluster.clone()),
         }
     }
 
@@ -188,7 +190,7 @@ impl Situation<'_> {
             return !has_served && nodes().map(|member| member.node).collect::<BTreeSet<_>>().len() > voters / 2;
         }
         let is_sibling = other.predecessors().iter().any(|earlier| self.predecessors.contains(earlier));
-        !has_served || (is_sibling && other.standing().is_some_and(Standing::has_served))
+        !has_served || (is_sibling && other.serving_state().is_some_and(ServingState::has_served))
     }
 }
 
@@ -200,20 +202,20 @@ fn path(data_dir: &Path) -> PathBuf {
 mod tests {
     use super::*;
 
-    /// A word is a cluster and a standing. `b` and `c` were restored from `a`, and `x` is unrelated. `e` is an empty node, and `-`
+    /// A word is a cluster and a serving state. `b` and `c` were restored from `a`, and `x` is unrelated. `e` is an empty node, and `-`
     /// is silent.
     fn after(own: &str, peers: &str) -> char {
         let predecessors = |word: &str| Vec::from_iter(word.starts_with(['b', 'c']).then(|| "a".to_owned()));
-        let standing = |word: &str| match &word[1..2] {
-            "S" => Some(Standing::Serving),
-            "R" => Some(Standing::Restored),
-            "H" | "h" => Some(Standing::Held { rival: "a".to_owned(), has_served: &word[1..2] == "H" }),
-            "X" => Some(Standing::Superseded { by: "b".to_owned() }),
+        let serving_state = |word: &str| match &word[1..2] {
+            "S" => Some(ServingState::Serving),
+            "R" => Some(ServingState::Restored),
+            "H" | "h" => Some(ServingState::Suspended { rival: "a".to_owned(), has_served: &word[1..2] == "H" }),
+            "X" => Some(ServingState::Superseded { by: "b".to_owned() }),
             _ => None,
         };
         let member = |(word, node): (&str, u64)| {
             let report = Report {
-                standing: standing(word),
+                serving_state: serving_state(word),
                 predecessors: predecessors(word),
                 voters: None,
                 is_chosen: word.ends_with('!'),
@@ -229,11 +231,11 @@ mod tests {
             expected: 3,
             is_complete: !peers.contains('-'),
         };
-        match standing(own).unwrap().after(&situation) {
-            Standing::Serving => 'S',
-            Standing::Restored => 'R',
-            Standing::Held { .. } => 'H',
-            Standing::Superseded { .. } => 'X',
+        match serving_state(own).unwrap().after(&situation) {
+            ServingState::Serving => 'S',
+            ServingState::Restored => 'R',
+            ServingState::Suspended { .. } => 'H',
+            ServingState::Superseded { .. } => 'X',
         }
     }
 
