@@ -90,7 +90,7 @@ pub(super) fn run(dataset: &Dataset, period: Duration) -> anyhow::Result<Evaluat
     let mut check = |one: &ParsedCheck| decide(&mut scratch, &**index, one);
     let (rate, visited) = run_sequentially(&mut check, &parsed_checks, period / 2)?;
     let latencies = one_by_one(&mut check, &parsed_checks, period / 2, OTHER_WORK_BYTES)?;
-    let run_sequentially = one_by_one(&mut check, &parsed_checks, period / 4, 0)?;
+    let sequential = one_by_one(&mut check, &parsed_checks, period / 4, 0)?;
     drop(resident);
     let copied = replica::make(dataset, &tenant)?;
     let disk = from_disk(&copied, &tenant, &parsed_checks, period)?;
@@ -104,7 +104,7 @@ pub(super) fn run(dataset: &Dataset, period: Duration) -> anyhow::Result<Evaluat
         p99_ns: at(0.99),
         p999_ns: at(0.999),
         mean_ns: 1e9 / rate,
-        sequential_p50_ns: run_sequentially.value_at_quantile(0.5),
+        sequential_p50_ns: sequential.value_at_quantile(0.5),
         visited,
         bytes_per_relationship_memory: bytes as f64 / count,
         bytes_per_relationship_estimate: estimate as f64 / count,
@@ -204,12 +204,12 @@ fn one_by_one(
     Ok(latencies)
 }
 
-fn decide(scratch: &mut Scratch, index: &impl Snapshot, parsed_checks: &ParsedCheck) -> anyhow::Result<u64> {
+fn decide(scratch: &mut Scratch, index: &impl Snapshot, parsed: &ParsedCheck) -> anyhow::Result<u64> {
     thread_local! {
         static VIEW: PermissionName = "view".parse().expect("INVARIANT: it is a name");
     }
     VIEW.with(|permission| {
-        let ParsedCheck { subject, resource, expected } = parsed_checks;
+        let ParsedCheck { subject, resource, expected } = parsed;
         let query = Query { subject, permission, resource };
         let outcome = check_with(scratch, index, query, None, &Budget::new(&|| false))?;
         if outcome.bounds != *expected {

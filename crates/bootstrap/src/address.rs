@@ -16,9 +16,9 @@ use portcullis_settings::Settings;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::advertise::Host;
-use super::problem::Problem;
 use crate::Bootstrap;
+use crate::advertise::Host;
+use crate::problem::Problem;
 
 const RECONCILE_EVERY: Duration = Duration::from_millis(500);
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -9,10 +9,10 @@ use futures::future::join_all;
 use portcullis_model::NodeId;
 use portcullis_pki::tls::BootstrapTls;
 
-use super::RETRY_EVERY;
-use super::protocol::{self, Stage, Status};
+use crate::RETRY_EVERY;
 use crate::advertise::Host;
 use crate::problem::Problem;
+use crate::protocol::{self, Stage, Status};
 use crate::serving_state::Member;
 
 /// The most addresses of one name that are called, and so the largest expected size.

@@ -18,8 +18,8 @@ use portcullis_server::renew;
 use portcullis_settings::Settings;
 use tokio::time::Instant;
 
-use super::{RETRY_EVERY, options};
 use crate::problem::Problem;
+use crate::{RETRY_EVERY, options};
 
 /// The file in the data folder that names the incomplete cluster.
 const MARKER: &str = "FOUNDING";

@@ -8,8 +8,8 @@ use portcullis_model::Object;
 use portcullis_pki::tls::BootstrapTls;
 use portcullis_settings::Settings;
 
-use super::discovery::{ADDRESSES_MAX, Discovery};
 use crate::advertise::{self, Host};
+use crate::discovery::{ADDRESSES_MAX, Discovery};
 
 const PORT: u16 = 8623;
 const ADMIN: &str = "user:root";

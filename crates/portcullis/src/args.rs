@@ -9,8 +9,6 @@ use portcullis_model::{
     Label, Object, PermissionPattern, RoleId, Subject, Timestamp, Tuple, TupleError, TupleFilter, TypeName,
 };
 
-use crate::command::{relationship, role};
-
 /// Options shared by all write commands.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct Write {

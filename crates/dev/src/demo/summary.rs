@@ -1,7 +1,6 @@
 //! The table of results.
 
 use std::fmt::Display;
-use std::time::Duration;
 
 use super::checkers::Checked;
 use super::latencies::ms;
