@@ -81,7 +81,7 @@ impl<'a> Addresses<'a> {
         transport: &'a GrpcTransport,
         bootstrap: Option<&'a Bootstrap>,
     ) -> anyhow::Result<Self> {
-        let members = node.members().await;
+        let members = node.admin().members().await;
         if members.len() < 2 || !members.contains_key(&config.id) {
             transport.set_muted(false);
         }
@@ -123,11 +123,11 @@ impl<'a> Addresses<'a> {
 
     /// Fails with the address of another process that runs as this node.
     async fn reconcile(&mut self) -> Result<(), AlreadyRunning> {
-        let (members, own) = (self.node.members().await, self.own.advertised.peer.clone());
+        let (members, own) = (self.node.admin().members().await, self.own.advertised.peer.clone());
         let Some(registered) = members.get(&self.node.id()) else {
             if self.recorded.is_none() {
                 self.record();
-            } else if self.node.cluster().is_some() && !self.node.is_in_contact() {
+            } else if self.node.cluster().is_some() && !self.node.admin().is_in_contact() {
                 // It may have moved between its admission and its first entry. It has no vote or lease to protect yet.
                 self.announce(&own, true, true).await?;
             }
@@ -135,7 +135,7 @@ impl<'a> Addresses<'a> {
         };
         let is_alone = members.len() == 1;
         if self.verified.as_ref() != Some(&registered.peer) {
-            match self.node.probe_own_address(&registered.peer).await {
+            match self.node.admin().probe_own_address(&registered.peer).await {
                 Occupant::ThisProcess => self.verified = Some(registered.peer.clone()),
                 Occupant::OtherProcess if !is_alone => return Err(AlreadyRunning { address: registered.peer.clone() }),
                 Occupant::OtherProcess | Occupant::Nobody => {}
@@ -156,7 +156,7 @@ impl<'a> Addresses<'a> {
     async fn is_accepted(&mut self, registered: &str, has_moved: bool) -> Result<bool, AlreadyRunning> {
         let (id, is_confirmed) = (self.node.id(), self.settings.confirm_move.value);
         let address = if has_moved { self.own.advertised.peer.clone() } else { registered.to_owned() };
-        if !has_moved && self.accepted.as_ref() == Some(&address) && self.node.is_in_contact() {
+        if !has_moved && self.accepted.as_ref() == Some(&address) && self.node.admin().is_in_contact() {
             return Ok(true);
         }
         let moved = format!("node {id} is registered at `{registered}` but runs at `{address}`");
@@ -198,7 +198,7 @@ impl<'a> Addresses<'a> {
         if let Some(bootstrap) = self.bootstrap.filter(|_| is_thorough) {
             hints.extend(bootstrap.peer_addresses().await);
         }
-        let replies = self.node.announce((address, is_agreed), &hints, is_thorough).await;
+        let replies = self.node.admin().announce((address, is_agreed), &hints, is_thorough).await;
         self.learned = replies.routes();
         replies.occupied().map(str::to_owned).map_or(Ok(replies), |address| Err(AlreadyRunning { address }))
     }
@@ -242,10 +242,10 @@ impl<'a> Addresses<'a> {
     async fn update(&self, registered: &Peer, desired: &Peer) -> anyhow::Result<bool> {
         let (id, deadline) = (self.node.id(), Instant::now() + UPDATE_TIMEOUT);
         self.node.prove_fresh(deadline).await?;
-        if self.node.members().await.get(&id) != Some(registered) {
+        if self.node.admin().members().await.get(&id) != Some(registered) {
             return Ok(false);
         }
-        self.node.update_node(id, desired.clone(), deadline).await?;
+        self.node.admin().update_node(id, desired.clone(), deadline).await?;
         Ok(true)
     }
 

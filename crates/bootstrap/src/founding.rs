@@ -98,11 +98,11 @@ impl Founding {
     async fn initialise(&self, node: &Node, credentials: &NodeCredentials) -> anyhow::Result<()> {
         let deadline = Instant::now() + STEP_TIMEOUT;
         let founded = credentials.founding.clone().map(|authority| (credentials.name.cluster, authority));
-        match Box::pin(node.initialise(founded, Some(self.first.admin.clone()), deadline)).await {
+        match Box::pin(node.admin().initialise(founded, Some(self.first.admin.clone()), deadline)).await {
             Ok(_) | Err(AdministerError::Initialised) => {}
             Err(error) => return Err(error.into()),
         }
-        Box::pin(node.configure_wide_area_leases(deadline)).await?;
-        Ok(node.register_first_key(&self.first, deadline).await?)
+        Box::pin(node.admin().configure_wide_area_leases(deadline)).await?;
+        Ok(node.admin().register_first_key(&self.first, deadline).await?)
     }
 }

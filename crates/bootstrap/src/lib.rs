@@ -123,9 +123,9 @@ impl Bootstrap {
         self.responder.admit_through(node, credentials);
         let mut problem = Problem::default();
         while !node.group_status().voters.last().is_some_and(|voters| voters.contains(&self.id)) {
-            if node.registered().is_some() {
+            if node.admin().registered().is_some() {
                 let deadline = Instant::now() + PROMOTION_TIMEOUT;
-                match node.request_promotion(self.discovery.expected, self.replace_after, deadline).await {
+                match node.admin().request_promotion(self.discovery.expected, self.replace_after, deadline).await {
                     Ok(()) => tracing::info!("this node is a voter"),
                     Err(error) => problem.report(format!("this node is not a voter yet: {error}")),
                 }

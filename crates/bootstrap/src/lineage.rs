@@ -56,7 +56,7 @@ impl<'a> Guard<'a> {
         let (cluster, serving_state) =
             (cluster.map(|id| id.to_string()).unwrap_or_default(), ServingState::read(data_dir)?);
         let mut guard = Self { node, data_dir, bootstrap, cluster, is_chosen, serving_state };
-        node.withhold(Some(Withheld::Asking));
+        node.process().withhold(Some(Withheld::Asking));
         if bootstrap.is_none() {
             let alone = Situation {
                 cluster: &guard.cluster,
@@ -97,12 +97,12 @@ impl<'a> Guard<'a> {
             }
             if begins {
                 noticed_by = Instant::now() + NOTICE_TIMEOUT;
-                self.node.withhold(Some(Withheld::Asking));
+                self.node.process().withhold(Some(Withheld::Asking));
             }
             self.enter(next)?;
             self.report(bootstrap);
             let waits = situation.is_undecided() || (situation.is_contested() && Instant::now() < noticed_by);
-            if waits && self.serving_state == ServingState::Serving && self.node.withheld().is_some() {
+            if waits && self.serving_state == ServingState::Serving && self.node.process().withheld().is_some() {
                 sleep(ASK_AGAIN).await;
                 continue;
             }
@@ -113,7 +113,7 @@ impl<'a> Guard<'a> {
 
     /// Tells the peers the node's serving state, and returns its cluster's predecessors.
     fn report(&self, bootstrap: &Bootstrap) -> Vec<String> {
-        let predecessors: Vec<String> = self.node.predecessors().iter().map(ToString::to_string).collect();
+        let predecessors: Vec<String> = self.node.history().predecessors().iter().map(ToString::to_string).collect();
         let voters =
             self.node.group_status().voters.last().map(std::collections::BTreeSet::len).filter(|count| *count > 0);
         bootstrap.report(Report {
@@ -136,9 +136,9 @@ impl<'a> Guard<'a> {
     /// Makes the node serve or refuse, according to its serving state.
     fn act(&self) {
         let refusal = self.serving_state.refusal(&self.cluster).map(Withheld::Split);
-        if let Some(alarm) = refusal.as_ref().filter(|_| self.node.withheld() != refusal) {
+        if let Some(alarm) = refusal.as_ref().filter(|_| self.node.process().withheld() != refusal) {
             tracing::error!(%alarm, "this node refuses checks and writes");
         }
-        self.node.withhold(refusal);
+        self.node.process().withhold(refusal);
     }
 }

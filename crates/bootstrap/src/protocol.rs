@@ -187,15 +187,16 @@ impl Responder {
         let deadline = Instant::now() + ADMIT_TIMEOUT;
         let Some((node, credentials)) = self.member.get() else { bail!("the node is starting") };
         let node = node.upgrade().context("the node is stopping")?;
-        node.withheld().map_or(Ok(()), Err)?;
+        node.process().withheld().map_or(Ok(()), Err)?;
         let _exclusive = self.admission.lock().await;
-        let trust = node.trust(deadline).await?;
+        let trust = node.admin().trust(deadline).await?;
         let signer = trust.authorities.last().context("the cluster has no certificate authority")?;
         let now = node.confirmed_time().ok_or_else(|| anyhow!("the voters have not confirmed the time"))?;
         let hosts = renew::hosts([peer.peer.as_str(), &peer.client]);
         let applicant = Applicant { attempt, key: authority::applicant(&certificate_request)?, peer, command_version };
         let own = credentials.node_credentials();
-        let name = NodeName { cluster: own.name.cluster, node: node.admit_applicant(applicant, deadline).await? };
+        let name =
+            NodeName { cluster: own.name.cluster, node: node.admin().admit_applicant(applicant, deadline).await? };
         tracing::info!(node = name.node.0, "admitted a node that knows the bootstrap secret");
         let public = |authority: &Authority| (authority.certificate.clone(), authority.cross_certificate.clone());
         Ok(Reply::Admitted(Admitted {

@@ -1,5 +1,6 @@
 //! Background tasks of a node.
 
+pub(crate) mod alerts;
 pub(crate) mod certificate_alarms;
 pub(crate) mod compare;
 pub(crate) mod erasure;
@@ -11,7 +12,6 @@ pub(crate) mod replication;
 pub(crate) mod retention;
 pub(crate) mod scheduler;
 pub(crate) mod settle;
-pub(crate) mod signals;
 pub(crate) mod supervise;
 mod target_alarms;
 pub(crate) mod upgrade;

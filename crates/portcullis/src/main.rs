@@ -21,7 +21,7 @@ use anyhow::Context;
 use clap::FromArgMatches;
 use portcullis_cli::{Global, output};
 use portcullis_dev::demo;
-use portcullis_node::Node;
+use portcullis_node::{Node, Process};
 use portcullis_settings::secret;
 use tokio::runtime::Runtime;
 
@@ -98,7 +98,7 @@ fn runtime(name: &str) -> anyhow::Result<Runtime> {
 /// Creates the runtime for long evaluations, whose threads have the lowest priority under CPU contention.
 fn long_runtime() -> anyhow::Result<Runtime> {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    runtime.enable_all().thread_name("long").worker_threads(Node::worker_threads());
+    runtime.enable_all().thread_name("long").worker_threads(Process::worker_threads());
     // On Linux, priority is per thread. If it cannot be set, long evaluations take more CPU time from short ones.
     let niceness = rustix::process::getpriority_process(None).unwrap_or_default() + LONG_NICENESS;
     runtime.on_thread_start(move || {

@@ -25,7 +25,7 @@ use portcullis_model::{ClusterId, NodeId};
 use portcullis_node::{ClockSync, Config, Dependencies, Node};
 use portcullis_pki::NodeCredentials;
 use portcullis_pki::tls::Credentials;
-use portcullis_server::{GrpcTransport, Listeners, Serving, Signals, Webhooks, check_insecure, renew};
+use portcullis_server::{Detection, GrpcTransport, Listeners, Serving, Webhooks, check_insecure, renew};
 use portcullis_settings::{Flags, Settings, memory};
 use portcullis_webhook::{Allowed, Range};
 use tokio::runtime::Handle;
@@ -100,7 +100,7 @@ async fn serve(
         source_connections: settings.source_connections.value,
         change_retention: settings.change_retention_s.value.map(Duration::from_secs),
         decisions: decisions.clone(),
-        signals: Signals::new(settings.signals.value.clone()),
+        signals: Detection::new(settings.signals.value.clone()),
         monitoring,
     };
     let running = listeners.serve(&node, metrics, clients, &serving)?;
@@ -129,7 +129,7 @@ async fn serve(
     };
     tracing::info!("stopping");
     running.announce_stop();
-    node.drain(DRAIN_TIMEOUT).await;
+    node.admin().drain(DRAIN_TIMEOUT).await;
     running.stop().await;
     node.stop().await;
     decisions.stop();
@@ -153,7 +153,7 @@ fn start_tls(
 ) -> anyhow::Result<()> {
     let node_credentials = credentials.node_credentials();
     if node_credentials.founding.is_none() {
-        node.adopt(node_credentials.name.cluster).map_err(|why| anyhow!(why))?;
+        node.process().adopt(node_credentials.name.cluster).map_err(|why| anyhow!(why))?;
     }
     if settings.tls_migration_file.value.is_some() {
         portcullis_server::tls_migration::start(node, credentials.clone());
@@ -355,7 +355,7 @@ fn prepare_join(
             config.data_dir.display()
         );
     }
-    node.expect_join();
+    node.admin().expect_join();
     Ok(())
 }
 
@@ -373,7 +373,7 @@ async fn join(
     let client = Client::new(Options { timeout: JOIN_TIMEOUT, trust, ..Options::new(endpoints.iter().cloned()) })?;
     if let Some(node_credentials) = node_credentials {
         // With TLS a status query needs a caller's credential, so only the addresses can be compared.
-        let members = node.members().await;
+        let members = node.admin().members().await;
         if !members.is_empty() && !members.values().any(|member| endpoints.contains(&member.client)) {
             tracing::warn!(
                 cluster = %node_credentials.name.cluster,
@@ -399,7 +399,7 @@ async fn join(
         match client.join(request.clone()).await {
             Ok(answer) => {
                 let cluster: ClusterId = answer.cluster_id.parse().context("the cluster's answer")?;
-                node.adopt(cluster).map_err(|why| anyhow!(why))?;
+                node.process().adopt(cluster).map_err(|why| anyhow!(why))?;
                 join_key::delete(&config.data_dir)?;
                 tracing::info!(%cluster, "joined");
                 return std::future::pending().await;

@@ -6,6 +6,7 @@
 mod archive;
 mod backup_schedule;
 mod console;
+mod detection;
 mod health;
 mod http;
 mod listen;
@@ -16,16 +17,15 @@ mod pruning;
 mod ready;
 pub mod renew;
 mod replication;
-mod signals;
 mod tenant_metrics;
 pub mod tls_migration;
 pub mod traces;
 mod webhook_delivery;
 
+pub use detection::Detection;
 pub use listen::{ListenError, Listeners, Running, Serving, check_insecure};
 pub use meter::{set_dropped_log_lines, set_reload_successful};
 pub use portcullis_service::{
     BackupSchedule, Backups, Callers, RECORD_BYTES_MAX, Trusted, TrustedError, Webhooks, parse_record,
 };
 pub use portcullis_transport::{Connection, Dial, GrpcTransport, bootstrap, empty, serve_peers};
-pub use signals::Signals;

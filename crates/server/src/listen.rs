@@ -20,9 +20,9 @@ use tokio::task::JoinHandle;
 use tonic::service::Routes;
 use tonic_health::pb::health_server::HealthServer;
 
+use crate::detection::Detection;
 use crate::health::Health;
 use crate::monitoring::{Monitoring, local};
-use crate::signals::Signals;
 use crate::{http, ready, webhook_delivery};
 
 /// Grace period for in-flight calls at shutdown. Clients retry aborted calls on another node.
@@ -130,7 +130,7 @@ pub struct Serving {
     /// The decision log.
     pub decisions: Log,
     /// The detection rules that raise alerts.
-    pub signals: Signals,
+    pub signals: Detection,
     /// Access to health and metrics that needs no majority.
     pub monitoring: Monitoring,
 }

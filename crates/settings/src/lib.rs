@@ -12,8 +12,8 @@ use std::str::FromStr;
 
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, ValueEnum};
+use portcullis_detection::Rules;
 use portcullis_model::{Region, limit};
-use portcullis_signals::Rules;
 use serde::{Deserialize, Serialize};
 
 use crate::secret::Secret;

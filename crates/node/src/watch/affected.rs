@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 
 use portcullis_eval::Snapshot;
 use portcullis_machine::{Effect, Item};
-use portcullis_model::{PARENT, Object, RelationName, Relationship, Subject, SubjectFilter, TenantId, TupleFilter, Which};
+use portcullis_model::{
+    Object, PARENT, RelationName, Relationship, Subject, SubjectFilter, TenantId, TupleFilter, Which,
+};
 use portcullis_schema::{Definition, Expression, Member, Schema};
 use portcullis_storage::resident::TenantIndex;
 use tokio::time::Instant;

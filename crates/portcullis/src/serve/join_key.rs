@@ -19,7 +19,7 @@ pub(super) fn load_or_create(node: &Node, data_dir: &Path) -> anyhow::Result<Str
     let path = data_dir.join(FOLDER).join(FILE);
     let key = match fs::read_to_string(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            let key = node.new_key().to_string();
+            let key = node.process().new_key().to_string();
             durable_file::replace(&path, key.as_bytes()).map(|()| key)
         }
         read => read,

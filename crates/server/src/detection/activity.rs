@@ -1,9 +1,9 @@
 //! Converts the effects of a change to activity events for the detection rules. No other module does this.
 
+use portcullis_detection::{Activity, ActivityKind};
 use portcullis_machine::elevation::Put;
 use portcullis_machine::{Change, Effect};
 use portcullis_model::{GrantState, Object, Subject, Verified};
-use portcullis_signals::{Activity, ActivityKind};
 
 /// Returns the activity events of a change. Changes that the cluster makes itself have none.
 pub(super) fn activities(change: &Change, expansion: Option<Object>) -> Vec<Activity> {

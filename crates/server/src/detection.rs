@@ -9,20 +9,20 @@ mod scan;
 
 use std::sync::Arc;
 
+use portcullis_detection::Rules;
 use portcullis_node::Node;
 use portcullis_service::Denials;
-use portcullis_signals::Rules;
 
 /// A node's detection rules and queued denials. The default has no rules and no overhead.
 #[derive(Clone, Default)]
-pub struct Signals(Option<Arc<Shared>>);
+pub struct Detection(Option<Arc<Shared>>);
 
 struct Shared {
     rules: Rules,
     denials: Arc<Denials>,
 }
 
-impl Signals {
+impl Detection {
     /// Creates a detector that applies `rules` once the node is serving.
     pub fn new(rules: Rules) -> Self {
         let denials = Arc::new(Denials::new(rules.denials_max()));

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use portcullis_detection::{Denial, Detector, Raised};
 use portcullis_machine::{Change, Effect};
 use portcullis_model::{Alert, AlertRule, Revision, Subject, TenantId, Timestamp};
 use portcullis_node::{Erased, ErasureSubscription, Node, ViewError, WriteError};
-use portcullis_signals::{Denial, Detector, Raised};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Shared;
