@@ -54,7 +54,6 @@ pub struct Verified {
 /// What an export has besides its leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contents {
-    /// Its records, if it has any.
     pub records: Option<Counts>,
     /// The number of distinct names that its leaves commit to and that it does not reveal.
     pub omitted_names: usize,

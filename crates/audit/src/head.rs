@@ -26,7 +26,6 @@ const KEY_BYTES: usize = 32;
 pub struct Head {
     /// The number of leaves.
     pub size: u64,
-    /// The root hash.
     pub root: Hash,
 }
 
@@ -74,7 +73,6 @@ pub enum HeadError {
     /// The head was signed by another key.
     #[error("the head is not signed by key {0:08x}: use the key that was active at the time, see `audit keys`")]
     OtherKey(u32),
-    /// The signature does not match the head.
     #[error("the signature does not match the head: one of them was changed")]
     Forged,
 }

@@ -19,7 +19,6 @@ pub struct Leaf {
     pub time: String,
     /// The affected tenant.
     pub tenant: String,
-    /// The caller.
     pub caller: String,
     /// The subject that the caller acted for, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]

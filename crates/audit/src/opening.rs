@@ -39,7 +39,6 @@ pub struct Opening<'a> {
     /// The salt, in hexadecimal.
     #[serde(borrow)]
     pub salt: Cow<'a, str>,
-    /// The value.
     #[serde(borrow, rename = "for")]
     pub value: Cow<'a, str>,
 }

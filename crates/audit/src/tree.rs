@@ -16,7 +16,6 @@ pub fn hex(hash: &[u8]) -> String {
     HEXLOWER.encode(hash)
 }
 
-/// Returns the hash of a leaf.
 pub fn leaf_hash(leaf: &[u8]) -> Hash {
     tlog::record_hash(leaf).0
 }

@@ -7,24 +7,18 @@ use crate::head::HeadError;
 /// The reason an export failed verification.
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
-    /// The export cannot be read.
     #[error("the export cannot be read")]
     Unreadable(#[from] io::Error),
-    /// A line is malformed.
     #[error("line {0} is not a valid export line: it was modified or truncated")]
     Malformed(u64),
-    /// A leaf does not match its hash.
     #[error("leaf {index}, on line {line}, was changed: it does not match its hash")]
     Changed {
-        /// The leaf index.
         index: u64,
         /// The line number, starting at 1.
         line: u64,
     },
-    /// A record does not match its leaf.
     #[error("the record of leaf {index}, on line {line}, was changed: it does not match the leaf")]
     RecordChanged {
-        /// The leaf index.
         index: u64,
         /// The line number, starting at 1.
         line: u64,
@@ -34,17 +28,13 @@ pub enum VerifyError {
         "the record of leaf {index}, on line {line}, matches the leaf but has an unknown format: use a newer version"
     )]
     Unsupported {
-        /// The leaf index.
         index: u64,
         /// The line number, starting at 1.
         line: u64,
     },
     /// A record is absent, or is omitted as erased although no erasure follows it.
     #[error("the record of leaf {index} was removed")]
-    RecordMissing {
-        /// The leaf index.
-        index: u64,
-    },
+    RecordMissing { index: u64 },
     /// A name or reason does not match its commitment.
     #[error(
         "line {line} says that `{stands}` is `{value}`, which was changed: the value does not match the \
@@ -79,12 +69,7 @@ pub enum VerifyError {
     Head(#[from] HeadError),
     /// The head belongs to a larger or smaller tree.
     #[error("the head covers {size} leaves but the export ends after {read}: leaves were removed or added")]
-    WrongSize {
-        /// The tree size in the head.
-        size: u64,
-        /// The tree size at the end of the export.
-        read: u64,
-    },
+    WrongSize { size: u64, read: u64 },
     /// A leaf was modified together with its hash.
     #[error("leaves {from} to {to} do not match the signed root: one of them was changed together with its hash")]
     WrongRoot {
@@ -98,10 +83,7 @@ pub enum VerifyError {
         "the first {size} leaves do not match the earlier head: the log was rolled back and rewritten, or is \
          a different log"
     )]
-    Forked {
-        /// The tree size in the earlier head.
-        size: u64,
-    },
+    Forked { size: u64 },
     /// The earlier head lies outside the exported range.
     #[error(
         "the earlier head covers {size} leaves but the export holds {from} to {to}: export a range \

@@ -16,7 +16,6 @@ use crate::tree::{self, Hash};
 /// A head reported by a node, with a verified signature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReportedHead {
-    /// The node.
     pub node: String,
     /// The signed checkpoint.
     pub checkpoint: String,
@@ -53,7 +52,6 @@ pub enum Alarm {
     /// A head has no valid signature.
     #[error("{node} reports a head without a valid signature: {why}")]
     Unsigned {
-        /// The node.
         node: String,
         /// The reason the head is invalid.
         why: HeadError,
@@ -61,7 +59,6 @@ pub enum Alarm {
     /// The log has shrunk.
     #[error("{node} reports {size} leaves but {before} reported {kept} earlier: the log was rolled back")]
     RolledBack {
-        /// The node.
         node: String,
         /// The tree size that the node reports.
         size: u64,
@@ -76,11 +73,9 @@ pub enum Alarm {
          was rewritten or forked"
     )]
     Forked {
-        /// The node.
         node: String,
         /// The tree size that the node reports.
         size: u64,
-        /// The node that reported the stored head.
         before: String,
         /// The tree size in the stored head.
         kept: u64,

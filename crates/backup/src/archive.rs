@@ -132,7 +132,6 @@ impl Archive {
         unneeded.into_iter().try_for_each(|range| self.store.delete(&self.name(range)))
     }
 
-    /// Lists the clusters that have an archive in a store.
     pub(crate) fn clusters(store: &Store) -> Result<Vec<ClusterId>, StoreError> {
         Ok(store.folders("archive/")?.iter().filter_map(|name| name.parse().ok()).collect())
     }

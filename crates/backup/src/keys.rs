@@ -36,7 +36,6 @@ pub enum KeyError {
     /// There are too many recipients.
     #[error("{0} recipients were given, and the limit is {RECIPIENTS_MAX}")]
     TooMany(usize),
-    /// A line of an identity file is not an identity.
     #[error("line {0} is not an age identity: give the file that `portcullis backup keygen` or `age-keygen` wrote")]
     Identity(usize),
     /// An identity file has only comments.

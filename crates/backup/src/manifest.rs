@@ -29,7 +29,6 @@ pub struct Manifest {
     pub node: u64,
     /// That node's release.
     pub release: String,
-    /// The state hash.
     pub state_hash: [u8; 32],
     /// The number of leaves in the audit log.
     pub audit_size: u64,

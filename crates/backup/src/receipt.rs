@@ -20,7 +20,6 @@ const RECEIPT_BYTES_MAX: u64 = 1_024 * 1_024;
 /// The newest scheduled backup of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The clusters whose state it took over, oldest first.
     pub predecessors: Vec<ClusterId>,
@@ -138,7 +137,6 @@ impl Receipt {
         }
     }
 
-    /// Lists the clusters that have a receipt in a store.
     pub(crate) fn clusters(store: &Store) -> Result<Vec<ClusterId>, StoreError> {
         let parse = |name: &str| name.strip_prefix(FOLDER)?.strip_suffix(".receipt")?.parse().ok();
         Ok(store.list(FOLDER)?.iter().filter_map(|entry| parse(&entry.name)).collect())

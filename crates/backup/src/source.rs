@@ -33,9 +33,7 @@ pub enum Error {
     /// A backup that tells which cluster is the last cannot be read.
     #[error("cannot tell which cluster is the newest, because `{location}` cannot be read")]
     Unreadable {
-        /// The backup.
         location: String,
-        /// The cause.
         #[source]
         source: ReadError,
     },
@@ -48,7 +46,6 @@ pub enum Error {
     BackupLost {
         /// The store.
         location: String,
-        /// The cluster.
         cluster: ClusterId,
     },
     /// A cluster went on beside the one that was restored from it.
@@ -61,7 +58,6 @@ pub enum Error {
         location: String,
         /// The earlier cluster.
         predecessor: ClusterId,
-        /// The restored cluster.
         successor: ClusterId,
         /// The time of the earlier cluster's last change or backup.
         at: Timestamp,

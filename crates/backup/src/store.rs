@@ -26,7 +26,6 @@ enum Backend {
 /// A file in a store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
-    /// Its name.
     pub name: String,
     /// Its size.
     pub bytes: u64,
@@ -63,7 +62,6 @@ pub enum StoreError {
     /// The name is taken.
     #[error("`{0}` already exists: choose another name, or delete it first")]
     Exists(String),
-    /// The store has no backup.
     #[error("`{0}` has no backup: check the location, or give the path of a file")]
     NoBackup(String),
     /// The newest backup is ambiguous.
@@ -128,7 +126,6 @@ impl Store {
         Ok((store, name.to_owned()))
     }
 
-    /// Returns the path of the store if it is a folder.
     pub fn folder(&self) -> Option<&Path> {
         match &self.0 {
             Backend::Folder(root) => Some(root),

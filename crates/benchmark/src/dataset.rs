@@ -67,7 +67,6 @@ pub(super) struct ExpectedCheck {
 /// The number of objects of each kind in a dataset.
 pub(super) type Parts = std::collections::BTreeMap<&'static str, u32>;
 
-/// A dataset.
 #[derive(Clone, Debug)]
 pub(super) struct Dataset {
     shape: Shape,
@@ -146,7 +145,6 @@ impl Dataset {
     }
 }
 
-/// Returns an update that creates a relationship.
 pub(super) fn touch(relationship: String) -> v1::RelationshipUpdate {
     v1::RelationshipUpdate { operation: v1::relationship_update::Operation::Touch.into(), relationship }
 }

@@ -37,7 +37,6 @@ const FLOODING: (Shape, u32) = (Shape::Docs, 152_999);
 /// The ramp-up time of a flood.
 const RISING: Duration = Duration::from_secs(2);
 
-/// The results of one flood.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct FloodResult {

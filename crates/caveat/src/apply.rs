@@ -222,7 +222,6 @@ fn texts(edition: Edition, function: Function, text: &str, part: &str, meter: &m
     })
 }
 
-/// Returns whether `pattern` matches `text`.
 pub(crate) fn is_match(text: &str, pattern: &Pattern, meter: &mut Meter) -> Result<bool, Box<Error>> {
     meter.charge(match_steps(pattern.states(), text.len() as u64))?;
     Ok(pattern.is_in(text))

@@ -242,7 +242,6 @@ fn field_kind(kind: &Kind) -> Option<Kind> {
     }
 }
 
-/// Returns the value of a constant node.
 fn constant(node: &Node) -> Option<&Value> {
     match node {
         Node::Constant(value) => Some(value),

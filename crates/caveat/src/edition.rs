@@ -18,7 +18,6 @@ impl Edition {
     /// Everything that this build supports.
     pub const LATEST: Self = Self(u32::MAX);
 
-    /// Returns the edition of a cluster version.
     pub const fn of(cluster_version: u32) -> Self {
         if cluster_version < Self::V8.0 { Self::V8 } else { Self(cluster_version) }
     }

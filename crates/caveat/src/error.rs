@@ -12,18 +12,11 @@ use crate::{phrases_v8, wording_v8};
 pub enum Error {
     /// The context contains a name that is not a parameter of the caveat.
     #[error("unknown parameter `{name}`: {}", remedy(.similar.as_deref()))]
-    UnknownParameter {
-        /// The unknown name.
-        name: Arc<str>,
-        /// A parameter with a similar name.
-        similar: Option<Arc<str>>,
-    },
+    UnknownParameter { name: Arc<str>, similar: Option<Arc<str>> },
     /// A context value does not match the type of its parameter.
     #[error("parameter `{parameter}` has type {expected}, but the value is `{given}`: provide {form}")]
     WrongType {
-        /// The parameter.
         parameter: Arc<str>,
-        /// The type of the parameter.
         expected: Type,
         /// The value, or the mismatched part of it, truncated.
         given: String,
@@ -36,23 +29,15 @@ pub enum Error {
         /// The key, truncated.
         key: String,
     },
-    /// A list index is out of range.
     #[error("index {index} is out of range for a list of size {length}: check `size` first")]
-    NoSuchElement {
-        /// The index.
-        index: String,
-        /// The length of the list.
-        length: usize,
-    },
+    NoSuchElement { index: String, length: usize },
     /// A result overflows its type.
     #[error("the result of `{operation}` overflows {result}: use smaller operands")]
     Overflow {
         /// The operator or function.
         operation: &'static str,
-        /// The type of the result.
         result: &'static str,
     },
-    /// A division by zero.
     #[error("division by zero in `{operation}`: check the divisor first")]
     DivisionByZero {
         /// The operator.
@@ -106,26 +91,15 @@ pub enum Error {
     },
     /// A string would be longer than `limit::TEXT_BYTES_MAX`.
     #[error("a string would be {length} bytes long, and the maximum is {max}: use shorter strings")]
-    TextTooLong {
-        /// Its length in bytes.
-        length: usize,
-        /// The limit in bytes.
-        max: usize,
-    },
+    TextTooLong { length: usize, max: usize },
     /// A value is nested more deeply than `limit::VALUE_NESTING_MAX`.
     #[error("a value is nested more than {max} levels deep: flatten it")]
-    TooDeep {
-        /// The limit in levels.
-        max: u32,
-    },
+    TooDeep { max: u32 },
     /// The evaluation exceeded `limit::STEPS_MAX`.
     #[error(
         "the caveat takes more than {max} steps with this context: send a smaller context, or simplify the expression"
     )]
-    CostExceeded {
-        /// The limit in steps.
-        max: u64,
-    },
+    CostExceeded { max: u64 },
     /// An operand of `<`, `<=`, `>` or `>=` is NaN.
     #[error("`{operation}` cannot order NaN: provide a number")]
     Unordered {
@@ -142,27 +116,16 @@ pub enum Error {
 pub enum PatternProblem {
     /// The pattern is longer than `limit::PATTERN_BYTES_MAX`.
     #[error("it is {length} bytes long, and the maximum is {max}: shorten it")]
-    TooLong {
-        /// Its length in bytes.
-        length: usize,
-        /// The limit in bytes.
-        max: usize,
-    },
+    TooLong { length: usize, max: usize },
     /// The pattern is not valid RE2 syntax.
     #[error("use RE2 syntax, close every group and class, and escape literal punctuation with `\\`")]
     Syntax,
     /// The expression has more than `limit::PATTERNS_MAX` patterns.
     #[error("the expression has more than {max} patterns: combine some with `|`")]
-    TooMany {
-        /// The limit.
-        max: usize,
-    },
+    TooMany { max: usize },
     /// The compiled automaton exceeds `limit::PATTERN_MEMORY_BYTES_MAX` or `limit::GIVEN_PATTERN_MEMORY_BYTES_MAX`.
     #[error("it needs more than the remaining {max} bytes of memory: use smaller repetition counts")]
-    TooLarge {
-        /// The limit in bytes.
-        max: usize,
-    },
+    TooLarge { max: usize },
     /// Compiling the patterns exceeds `limit::PATTERN_WORK_MAX`.
     #[error(
         "compiling the patterns needs more than {} units of work: use fewer Unicode classes, or do not ignore case in large ones",

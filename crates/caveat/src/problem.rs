@@ -10,7 +10,6 @@ use crate::{phrases_v8, wording_v8};
 /// A compile error in an expression. Correct the expression and compile it again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// The kind of problem.
     pub kind: ProblemKind,
     /// The byte range in the expression. May be empty.
     pub span: Range<usize>,
@@ -21,41 +20,22 @@ pub struct Problem {
 pub enum ProblemKind {
     /// The expression is longer than `limit::EXPRESSION_BYTES_MAX` and was not parsed.
     #[error("the expression is {length} bytes long: the maximum is {max}")]
-    TooLong {
-        /// Its length in bytes.
-        length: usize,
-        /// The limit in bytes.
-        max: usize,
-    },
+    TooLong { length: usize, max: usize },
     /// There are more parameters than `limit::PARAMETERS_MAX`.
     #[error("the caveat has {count} parameters, and the maximum is {max}: move some into a map")]
-    TooManyParameters {
-        /// The number of parameters.
-        count: usize,
-        /// The limit.
-        max: usize,
-    },
+    TooManyParameters { count: usize, max: usize },
     /// The expression is deeper than `limit::NESTING_MAX`.
     #[error("the expression is nested more than {max} levels deep: simplify it, or split the caveat")]
-    NestedTooDeep {
-        /// The limit in levels.
-        max: usize,
-    },
+    NestedTooDeep { max: usize },
     /// A character that is not valid in the language.
     #[error("unexpected character `{}`: remove it", .found.escape_debug())]
-    UnexpectedCharacter {
-        /// The character.
-        found: char,
-    },
+    UnexpectedCharacter { found: char },
     /// A string literal has no closing quote.
     #[error("unterminated string: add the closing quote")]
     UnterminatedText,
     /// An invalid escape sequence.
     #[error("`{escape}` is not a valid escape: write `\\\\` for a backslash, or use a raw string `r\"…\"`")]
-    BadEscape {
-        /// The escape sequence.
-        escape: String,
-    },
+    BadEscape { escape: String },
     /// A number is malformed or out of range.
     #[error("`{text}` is not a valid 64-bit number: correct it")]
     BadNumber {
@@ -72,10 +52,7 @@ pub enum ProblemKind {
     },
     /// A CEL reserved word is used as a name.
     #[error("`{word}` is a reserved word: choose another name")]
-    ReservedWord {
-        /// The word.
-        word: String,
-    },
+    ReservedWord { word: String },
     /// Optional values in an edition that lacks them.
     #[error("optional fields and elements need cluster version 9: write `has(m.f) ? m.f : other`")]
     Optional,
@@ -85,27 +62,16 @@ pub enum ProblemKind {
 
     /// A name that is neither a parameter nor the variable of a macro.
     #[error("unknown parameter `{name}`: {}", remedy(.similar.as_deref(), "declare it"))]
-    UnknownName {
-        /// The name.
-        name: String,
-        /// A similar name.
-        similar: Option<String>,
-    },
+    UnknownName { name: String, similar: Option<String> },
     /// A function that does not exist.
     #[error("unknown function `{name}`: {}", remedy(.similar.as_deref(), "remove the call"))]
-    UnknownFunction {
-        /// Its name.
-        name: String,
-        /// A function with a similar name.
-        similar: Option<String>,
-    },
+    UnknownFunction { name: String, similar: Option<String> },
     /// A call to `now`, which could give different results on different nodes.
     #[error("caveats cannot read the clock: declare a timestamp parameter, and pass the time in the request")]
     Clock,
     /// No overload of the function accepts the arguments.
     #[error("`{name}` has no overload {given}: {}", forms(.accepted))]
     WrongArguments {
-        /// The function.
         name: String,
         /// The call, with the types of its arguments.
         given: String,
@@ -115,7 +81,6 @@ pub enum ProblemKind {
     /// A macro is used with the wrong syntax.
     #[error("`{name}` must be written as `{form}`")]
     MacroForm {
-        /// The macro.
         name: &'static str,
         /// The correct syntax.
         form: &'static str,
@@ -123,7 +88,6 @@ pub enum ProblemKind {
     /// A macro iterates over a value that is not a list or map.
     #[error("`{name}` cannot iterate over {found}: call it on a list or a map")]
     NotIterable {
-        /// The macro.
         name: &'static str,
         /// The type of the value.
         found: String,
@@ -131,9 +95,7 @@ pub enum ProblemKind {
     /// The operator does not accept the types of its operands.
     #[error("`{operator}` is not defined for {given}: {remedy}")]
     WrongOperands {
-        /// The operator.
         operator: &'static str,
-        /// The types of the operands.
         given: String,
         /// The suggested fix.
         remedy: &'static str,
@@ -148,26 +110,13 @@ pub enum ProblemKind {
     },
     /// The branches of a conditional have different types.
     #[error("both branches of `? :` must have the same type, not {first} and {second}: convert one of them")]
-    Branches {
-        /// The type of the first branch.
-        first: String,
-        /// The type of the second branch.
-        second: String,
-    },
+    Branches { first: String, second: String },
     /// A field is selected from a type that has no fields.
     #[error("{found} has no field `{field}`: only maps have fields; to call a function, add `()`")]
-    NoFields {
-        /// The type.
-        found: String,
-        /// The field.
-        field: String,
-    },
+    NoFields { found: String, field: String },
     /// A map key has an unsupported type.
     #[error("{found} cannot be a map key: use bool, int, uint or string")]
-    BadKey {
-        /// Its type.
-        found: String,
-    },
+    BadKey { found: String },
     /// A constant subexpression always fails.
     #[error("this always fails: {error}")]
     Constant {
@@ -176,16 +125,12 @@ pub enum ProblemKind {
     },
     /// A `matches` pattern is invalid.
     #[error("invalid pattern: {problem}")]
-    Pattern {
-        /// The problem with the pattern.
-        problem: PatternProblem,
-    },
+    Pattern { problem: PatternProblem },
     /// The expression may take more than `limit::STEPS_MAX`, even with a small context.
     #[error("the expression may take {steps} steps, and the maximum is {max}: nest fewer macros, or shorten its lists")]
     TooCostly {
         /// The step bound for a small context.
         steps: u64,
-        /// The limit in steps.
         max: u64,
     },
 }

@@ -9,7 +9,6 @@ pub enum Type {
     Any,
     /// True or false.
     Bool,
-    /// A string.
     String,
     /// A signed 64-bit integer.
     Int,
@@ -17,7 +16,6 @@ pub enum Type {
     Uint,
     /// A 64-bit floating-point number.
     Double,
-    /// Bytes.
     Bytes,
     /// A length of time.
     Duration,

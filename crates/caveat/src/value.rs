@@ -84,7 +84,6 @@ impl Value {
         Ok(Self::Optional(Arc::new(List { items: content.into_iter().collect(), depth })))
     }
 
-    /// Creates a string value.
     pub(crate) fn text(text: &str) -> Self {
         Self::Text(text.into())
     }

@@ -58,7 +58,6 @@ pub enum Answer {
 /// A client's call on a grant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// The client.
     pub client: u32,
     /// The node that was called.
     pub node: u64,
@@ -72,13 +71,11 @@ pub struct Operation {
     pub invoked_us: u64,
     /// When the client received the outcome or gave up.
     pub completed_us: u64,
-    /// The outcome.
     #[serde(flatten)]
     pub outcome: Outcome,
 }
 
 impl Action {
-    /// Returns whether this is a write.
     pub fn is_write(self) -> bool {
         match self {
             Self::Grant | Self::Revoke => true,

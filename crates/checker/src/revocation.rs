@@ -19,7 +19,6 @@ pub enum WrongAllow<'a> {
     },
     /// It was invoked after the revocation had returned.
     AfterRevoke {
-        /// The revocation.
         revoke: &'a Operation,
         /// The allowed check.
         allow: &'a Operation,
@@ -28,7 +27,6 @@ pub enum WrongAllow<'a> {
     AfterDeny {
         /// The denied check.
         deny: &'a Operation,
-        /// The allowed check.
         allow: &'a Operation,
     },
 }

@@ -8,7 +8,6 @@ use portcullis_client::{Certificate, Client, Credential, Options, Trust};
 
 use crate::global::Global;
 
-/// Creates a client for the given endpoints.
 pub fn client(endpoints: &[String], global: &Global) -> anyhow::Result<Client> {
     client_with(options(endpoints, global)?, global)
 }

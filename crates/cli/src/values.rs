@@ -36,7 +36,6 @@ pub fn time(text: &str) -> anyhow::Result<Timestamp> {
     parse::relative_time(text, now()).map_err(|error| anyhow!("{error}"))
 }
 
-/// A deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deadline {
     /// An absolute time.

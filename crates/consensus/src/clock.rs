@@ -67,7 +67,6 @@ impl Clock for WallAsElapsed {
     }
 }
 
-/// The system clocks.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 

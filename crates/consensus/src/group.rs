@@ -65,7 +65,6 @@ const UNREACHABLE_PAUSE: Duration = Duration::from_millis(50);
 /// The settings of a group.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// This node.
     pub me: NodeId,
     /// Heartbeat and election timing.
     pub timing: Timing,
@@ -75,7 +74,6 @@ pub struct Options {
 
 /// The components of a group.
 pub struct Parts {
-    /// The log.
     pub log: Log,
     /// How long this process has held the log's lock. It counts towards the election hold-off.
     pub locked_for: Duration,
@@ -83,7 +81,6 @@ pub struct Parts {
     pub store: Store,
     /// The transport to other nodes.
     pub transport: Arc<dyn Transport>,
-    /// The clocks.
     pub clock: Arc<dyn Clock>,
     /// The seed for random election timeouts.
     pub seed: u64,
@@ -99,10 +96,8 @@ pub enum StartError {
     /// The timing settings are inconsistent.
     #[error("invalid timing settings: {0}")]
     Timing(String),
-    /// The stored membership cannot be read.
     #[error("the stored membership cannot be read")]
     Stored(#[from] convert::ConvertError),
-    /// The log or the state cannot be read.
     #[error("the stored log or state cannot be read: {0}")]
     Unreadable(String),
     /// openraft failed to start.
@@ -528,7 +523,6 @@ pub enum CallError {
     /// No reply arrived.
     #[error(transparent)]
     Transport(#[from] TransportError),
-    /// The reply is invalid.
     #[error("invalid reply: {0}")]
     Confused(String),
 }
@@ -548,7 +542,6 @@ pub enum AnswerError {
     /// A snapshot part was rejected. Resending it may help.
     #[error("a snapshot part was rejected: {0}")]
     Snapshot(String),
-    /// This node is stopping.
     #[error("the node is stopping")]
     Stopped,
 }

@@ -202,7 +202,6 @@ pub(crate) fn leased(id: log::LogId) -> portcullis_lease::Position {
     portcullis_lease::Position::new(id.term, id.index)
 }
 
-/// Returns an entry's command, if it has one.
 fn command(entry: &Entry) -> Option<Bytes> {
     match &entry.payload {
         EntryPayload::Normal(proposal) => Some(proposal.command.clone()),

@@ -17,25 +17,19 @@ pub enum MembershipError {
         /// The leader, if known.
         leader: Option<(NodeId, Peer)>,
     },
-    /// The group is already initialised.
     #[error("the group already has members")]
     Initialised,
-    /// The node is not a member.
     #[error("node {0} is not a member: see `cluster status`")]
     NotMember(NodeId),
-    /// The node is already a member.
     #[error("node {0} is a member already")]
     Member(NodeId),
     /// The last voter cannot be removed.
     #[error("node {0} is the only voter: promote another node first")]
     OnlyVoter(NodeId),
-    /// Another change is in progress.
     #[error("another membership change is in progress: try again when it is done")]
     InProgress,
-    /// The outcome of the change is unknown.
     #[error("the leader changed during the operation: see `cluster status` for the outcome")]
     Unknown,
-    /// This node is stopping.
     #[error("the node is stopping")]
     Stopped,
 }

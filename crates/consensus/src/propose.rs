@@ -80,7 +80,6 @@ pub enum ProposeError {
     /// The command may or may not be applied. A retry is safe with an idempotency key.
     #[error("the outcome is unknown: the leader changed while the write was in progress")]
     Unknown,
-    /// This node is stopping.
     #[error("the node is stopping")]
     Stopped,
 }

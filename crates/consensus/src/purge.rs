@@ -23,7 +23,6 @@ pub enum PurgeError {
     /// The log's files cannot be rewritten.
     #[error("the log's tables cannot be rewritten: {0}")]
     Disk(String),
-    /// This node is stopping.
     #[error("the node is stopping")]
     Stopped,
 }

@@ -22,7 +22,6 @@ const WAITING_MAX: usize = 65_536;
 /// An error from obtaining a read index. Retrying is safe and may help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// No leader is known.
     #[error("no leader is known: the cluster has lost its majority or an election is in progress")]
     NoLeader,
     /// This node has neither been initialised nor joined a cluster.
@@ -31,7 +30,6 @@ pub enum ReadError {
          init` to create a cluster"
     )]
     NoCluster,
-    /// This node is not the leader.
     #[error("the contacted node is not the leader")]
     NotLeader,
     /// The leader has not yet committed an entry in its own term.
@@ -54,7 +52,6 @@ pub enum ReadError {
     NotReached {
         /// The awaited index.
         index: u64,
-        /// The visible index.
         shown: u64,
     },
     /// This node has been out of contact for longer than a lease.
@@ -66,7 +63,6 @@ pub enum ReadError {
     /// Too many reads are already waiting.
     #[error("{WAITING_MAX} reads are already waiting on this node")]
     Overloaded,
-    /// This node is stopping.
     #[error("the node is stopping")]
     Stopped,
     /// The caller's deadline expired.

@@ -12,9 +12,7 @@ use crate::group::Group;
 /// The leader's log and its followers at one moment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replication {
-    /// The leader.
     pub leader: NodeId,
-    /// Its term.
     pub term: u64,
     /// The last index of its log.
     pub last_log: u64,
@@ -27,9 +25,7 @@ pub struct Replication {
 /// One follower or learner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerProgress {
-    /// Its id.
     pub id: NodeId,
-    /// Whether it votes.
     pub votes: bool,
     /// The shortest recent round trip of a heartbeat; `None` before the first reply in this term.
     pub round_trip: Option<Duration>,

@@ -16,7 +16,6 @@ use crate::types::{Peer, Raft};
 /// A node's role in the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeRole {
-    /// The leader.
     Leader,
     /// A voter that is not the leader.
     Follower,
@@ -27,13 +26,11 @@ pub enum NodeRole {
 /// The group as this node sees it. Not linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// This node.
     pub me: NodeId,
     /// Whether this node believes that it is the leader.
     pub leads: bool,
     /// Whether this node has applied an entry of the current term, and hence everything that earlier leaders committed.
     pub has_applied_term: bool,
-    /// The term.
     pub term: u64,
     /// The leader, if known.
     pub leader: Option<NodeId>,
@@ -52,11 +49,9 @@ pub struct Status {
 /// One member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// Its id.
     pub id: NodeId,
     /// Its addresses and region.
     pub peer: Peer,
-    /// Its role.
     pub role: NodeRole,
     /// On the leader: the last entry that the member is known to have.
     pub matched: Option<u64>,

@@ -9,12 +9,10 @@ use portcullis_model::NodeId;
 /// the call.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
-    /// The node cannot be reached.
     #[error("node {to} at `{address}` cannot be reached: {why}")]
     Unreachable {
         /// The target node.
         to: NodeId,
-        /// Its address.
         address: String,
         /// The network error.
         why: String,

@@ -53,7 +53,6 @@ fn depth(json: &[u8]) -> usize {
 pub enum Kind {
     /// The start of a segment.
     Begin {
-        /// The node.
         node: u64,
         /// The hash of the previous entry, in base64.
         previous: String,
@@ -62,11 +61,9 @@ pub enum Kind {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         missing_since: Option<String>,
     },
-    /// A decision.
     Decision(Box<Recorded>),
     /// Decisions were dropped here, because the queue was full or a disk write failed.
     Dropped {
-        /// The number of dropped decisions.
         count: u64,
     },
     /// The end of a segment.
@@ -77,7 +74,6 @@ pub enum Kind {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Recorded {
-    /// The tenant.
     pub tenant: String,
     /// The subject of the check.
     pub subject: String,
@@ -91,7 +87,6 @@ pub struct Recorded {
     /// The contextual relationships.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub relationships: Vec<String>,
-    /// The decision.
     pub decision: Answer,
     /// The missing parameters on which a conditional decision depends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -113,7 +108,6 @@ pub struct Recorded {
     /// Whether access was denied only because a pending write affected the result and the caller chose not to wait.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_doubt: bool,
-    /// The caller.
     pub caller: String,
     /// The subject that a trusted service acted for, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -76,7 +76,6 @@ impl SegmentPath {
         Some(self.packed()).filter(|path| path.exists()).unwrap_or_else(|| self.plain())
     }
 
-    /// Opens the segment for reading.
     pub fn open(&self) -> io::Result<Box<dyn BufRead>> {
         match open(&self.plain()) {
             // The segment has been sealed, possibly just now.

@@ -40,7 +40,6 @@ pub enum PolicyError {
      `document#*`"
     )]
     Permission {
-        /// The rule.
         rule: String,
         /// The parse error.
         source: NameError,

@@ -12,7 +12,6 @@ use crate::entry::{Access, Answer, Recorded};
 /// A decision, borrowed from the check that made it.
 #[derive(Clone, Copy, Debug)]
 pub struct Decided<'a> {
-    /// The tenant.
     pub tenant: &'a TenantId,
     /// The subject of the check.
     pub subject: &'a Subject,

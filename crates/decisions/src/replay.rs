@@ -12,9 +12,7 @@ use crate::entry::{Answer, Recorded};
 /// The point at which a decision is replayed. Decisions with the same point are replayed in one batch.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReplayPoint {
-    /// The tenant.
     pub tenant: String,
-    /// The revision.
     pub revision: u64,
     /// The evaluation time, if the check was about the past.
     pub as_of: Option<String>,
@@ -25,7 +23,6 @@ pub struct ReplayPoint {
 /// The result of a replayed check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replayed {
-    /// The decision.
     pub decision: Answer,
     /// The missing parameters on which a conditional decision depends.
     pub missing: Vec<String>,

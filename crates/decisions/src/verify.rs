@@ -75,7 +75,6 @@ pub enum VerifyError {
         /// The I/O error.
         source: io::Error,
     },
-    /// A line is malformed.
     #[error("line {line}, which should hold entry {entry}, is not a decision log line: it was modified or truncated")]
     Malformed {
         /// The expected entry number.
@@ -101,7 +100,6 @@ pub enum VerifyError {
         /// The line number.
         line: u64,
     },
-    /// An entry does not match its hash.
     #[error("entry {entry}, on line {line}, was changed or belongs to another log: it does not match its hash")]
     Changed {
         /// The entry number.
@@ -271,7 +269,6 @@ pub(crate) enum Line {
     None,
 }
 
-/// Reads the next line of a segment.
 pub(crate) fn next_line(segment: &mut impl BufRead, line: &mut Vec<u8>) -> io::Result<Line> {
     line.clear();
     if Read::take(segment, LINE_BYTES_MAX).read_until(b'\n', line)? == 0 {

@@ -34,7 +34,6 @@ pub struct Detector {
 pub struct Raised {
     /// The affected tenant.
     pub tenant: TenantId,
-    /// The alert.
     pub alert: Alert,
 }
 

@@ -7,7 +7,6 @@ use portcullis_model::{GrantId, Object, Subject, TenantId, Timestamp};
 pub struct Denial {
     /// The time of the check.
     pub at: Timestamp,
-    /// The tenant.
     pub tenant: TenantId,
     /// The subject that was denied.
     pub subject: Subject,
@@ -20,7 +19,6 @@ pub struct Denial {
 pub struct Activity {
     /// The time of the change.
     pub at: Timestamp,
-    /// The tenant.
     pub tenant: TenantId,
     /// The subject that a service acted for, or else the caller.
     pub by: Subject,
@@ -35,13 +33,11 @@ pub enum ActivityKind {
     Revoked(u64),
     /// An access request resulted in a grant.
     Elevated {
-        /// The resulting grant.
         grant: GrantId,
         /// The grant's holder.
         whose: Subject,
         /// The start of the access.
         from: Timestamp,
-        /// Whether it is emergency access.
         is_emergency: bool,
     },
     /// The subject expanded its own access through this grant, role or group.

@@ -19,19 +19,16 @@ impl Bounds {
     /// Possibly true.
     pub const MAYBE: Self = Self { lower: false, upper: true };
 
-    /// Returns `self || other`.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         Self { lower: self.lower || other.lower, upper: self.upper || other.upper }
     }
 
-    /// Returns `self && other`.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self { lower: self.lower && other.lower, upper: self.upper && other.upper }
     }
 
-    /// Returns `self && !other`.
     #[must_use]
     pub fn without(self, other: Self) -> Self {
         self.and(Self { lower: !other.upper, upper: !other.lower })

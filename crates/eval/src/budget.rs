@@ -76,16 +76,11 @@ pub enum Error {
     },
     /// A relationship refers to a caveat that is not in the schema.
     #[error("a relationship carries the caveat `{caveat}`, which the schema does not have: write a schema that has it")]
-    CaveatMissing {
-        /// The name of the caveat.
-        caveat: CaveatName,
-    },
+    CaveatMissing { caveat: CaveatName },
     /// A caveat cannot be evaluated with the given context.
     #[error("the caveat `{caveat}` cannot be evaluated")]
     Caveat {
-        /// The name of the caveat.
         caveat: CaveatName,
-        /// The cause.
         #[source]
         source: Arc<portcullis_caveat::Error>,
     },

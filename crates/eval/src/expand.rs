@@ -24,7 +24,6 @@ const NODES_MAX: u64 = 250_000;
 /// The expansion of a relation, a permission or a subexpression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expanded {
-    /// The object.
     pub object: Arc<str>,
     /// The relation or permission.
     pub relation: Arc<str>,
@@ -74,7 +73,6 @@ struct Expansion<'a, 'b, S> {
     nodes: u64,
 }
 
-/// An object and its name.
 type Named = (ObjectKey, Arc<str>);
 
 impl<S: Snapshot> Expansion<'_, '_, S> {

@@ -44,7 +44,6 @@ pub struct Explanation {
 pub struct Path {
     /// The membership chain from the subject, or the wildcard of its type, to the subject of the grant.
     pub subjects: Vec<Arc<str>>,
-    /// The grant.
     pub grant: GrantId,
     /// The inheritance chain from the role of the grant to the role that lists the permission.
     pub roles: Vec<RoleId>,

@@ -40,7 +40,6 @@ pub struct ResourceQuery<'a> {
     pub subject: &'a Subject,
     /// The permission to check.
     pub permission: &'a PermissionName,
-    /// The type of the resources.
     pub object_type: &'a TypeName,
     /// Limits the results to this object and its descendants.
     pub within: Option<&'a Object>,
@@ -53,7 +52,6 @@ pub struct SubjectQuery<'a> {
     pub permission: &'a PermissionName,
     /// The resource being accessed.
     pub resource: &'a Object,
-    /// The type of the subjects.
     pub subject_type: &'a TypeName,
     /// The relation, to look up usersets such as `group:eng#member`.
     pub subject_relation: Option<&'a RelationName>,

@@ -22,15 +22,12 @@ use crate::snapshot::{
 /// One item of tenant data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fact {
-    /// A role.
     Role(Role),
     /// A grant. It is ignored unless it is active.
     Grant(Box<Grant>),
     /// A relationship.
     Tuple(Tuple),
-    /// A schema.
     Schema(Schema),
-    /// A lock.
     Lock(Box<Lock>),
     /// A deactivated subject.
     Deactivation(Object),

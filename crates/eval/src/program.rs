@@ -10,7 +10,6 @@ use crate::key::{RelationKey, TypeKey};
 
 /// Interns names as numeric keys. A name keeps its key as long as any snapshot refers to it.
 pub trait Keys {
-    /// Returns the key of a type.
     fn type_key(&mut self, name: &TypeName) -> TypeKey;
     /// Returns the key of a relation or permission.
     fn relation_key(&mut self, name: &str) -> RelationKey;

@@ -68,10 +68,8 @@ pub enum PlayError {
     Unknown {
         /// The line number, starting at 1.
         line: usize,
-        /// The line.
         text: String,
     },
-    /// A line has an invalid argument.
     #[error("line {line} has an invalid argument")]
     Word {
         /// The line number, starting at 1.
@@ -90,7 +88,6 @@ pub enum ArgumentError {
     /// A relationship.
     #[error(transparent)]
     Tuple(#[from] TupleError),
-    /// A context.
     #[error(transparent)]
     Context(#[from] ContextError),
     /// A schema. The problems are given as text, since there may be many.

@@ -93,9 +93,7 @@ pub struct GrantRow {
     pub subject: NodeKey,
     /// The object that the role is granted on.
     pub scope: ObjectKey,
-    /// The grant.
     pub handle: GrantHandle,
-    /// The role.
     pub role: RoleKey,
     /// The expiry time, if any.
     pub end: Option<Timestamp>,
@@ -109,7 +107,6 @@ pub struct GrantRow {
 pub struct LockRow {
     /// The locked object or userset.
     pub target: NodeKey,
-    /// The lock.
     pub handle: LockHandle,
     /// [`Bounds::YES`], or [`Bounds::MAYBE`] while a pending write may add or remove the lock.
     pub certainty: Bounds,
@@ -191,7 +188,6 @@ pub trait Snapshot {
     fn granted_usersets(&self) -> Vec<(TypeKey, RelationKey)>;
     /// Returns whether the tenant may have any locks or deactivations.
     fn has_locks(&self) -> bool;
-    /// Returns whether a subject is deactivated.
     fn deactivated(&self, subject: &Object) -> Bounds;
     /// Returns the subjects that may be deactivated, in arbitrary order and possibly repeated. Used only by lookups.
     fn deactivations(&self) -> impl Iterator<Item = &Object>;
@@ -223,7 +219,6 @@ pub trait Snapshot {
     fn relation_name(&self, relation: RelationKey) -> Arc<str>;
     /// Returns the name of a node. Used only by explanations.
     fn name(&self, node: NodeKey) -> Arc<str>;
-    /// Returns the ID of a grant.
     fn grant_id(&self, grant: GrantHandle) -> GrantId;
     /// Returns the full lock, or `None` if its creation is still pending. Used only by explanations.
     fn lock(&self, lock: LockHandle) -> Option<Arc<Lock>>;

@@ -44,11 +44,9 @@ pub struct Traced {
 /// One subproblem in a trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The object.
     pub object: Arc<str>,
     /// The relation or permission, or the role of a grant on the object.
     pub name: Arc<str>,
-    /// The kind of step.
     pub kind: StepKind,
     /// The result.
     pub answer: StepAnswer,
@@ -65,7 +63,6 @@ pub struct Step {
 /// The kind of a trace step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StepKind {
-    /// A relation.
     Relation,
     /// A permission of the schema, or one that only roles list.
     Permission,
@@ -79,9 +76,7 @@ pub enum StepKind {
 /// The result of a trace step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StepAnswer {
-    /// No.
     No,
-    /// Yes.
     Yes,
     /// The result depends on these missing parameters.
     Conditional(BTreeSet<Arc<str>>),
@@ -92,7 +87,6 @@ pub enum StepAnswer {
 /// A caveat that was evaluated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CaveatStep {
-    /// The name of the caveat.
     pub name: CaveatName,
     /// The expression, if the schema has the caveat.
     pub expression: Option<String>,

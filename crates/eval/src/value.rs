@@ -66,7 +66,6 @@ impl Value {
         Self::of(lower, upper, [self, other])
     }
 
-    /// Returns `self && !other`.
     #[inline]
     pub(crate) fn without(self, other: Self) -> Self {
         let (lower, upper) = (other.upper.negated(), other.lower.negated());

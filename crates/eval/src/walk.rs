@@ -206,7 +206,6 @@ pub(crate) fn groups_of<S: Snapshot>(snapshot: &S, subject: NodeKey) -> impl Ite
     snapshot.usersets_of(subject, RelationKey::MEMBER)
 }
 
-/// Returns the parents of an object.
 pub(crate) fn parents_of<S: Snapshot>(snapshot: &S, object: NodeKey) -> impl Iterator<Item = Edge> {
     let userset = NodeKey { relation: RelationKey::PARENT, object: object.object };
     let parents = snapshot.subjects_of(userset).map(move |edge| {

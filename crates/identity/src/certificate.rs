@@ -50,12 +50,7 @@ pub enum CertificateError {
     AlternativeNames,
     /// The certificate has more than one URI name, which is ambiguous.
     #[error("the certificate has {count} URIs among its names, `{first}` and others: issue it with one")]
-    Uris {
-        /// The number of URIs.
-        count: usize,
-        /// The first URI.
-        first: Sanitized,
-    },
+    Uris { count: usize, first: Sanitized },
     /// The URI has the SPIFFE scheme but is not a valid SPIFFE ID.
     #[error("the certificate has a malformed SPIFFE id: issue it with a valid one")]
     Spiffe(#[source] SpiffeError),
@@ -64,24 +59,15 @@ pub enum CertificateError {
         "the certificate of `{id}` can sign other certificates, which a workload certificate must not: present a \
      leaf"
     )]
-    Authority {
-        /// The SPIFFE ID.
-        id: SpiffeId,
-    },
+    Authority { id: SpiffeId },
     /// The subject has more than one common name.
     #[error("the subject of the certificate has {count} common names: issue it with one")]
-    CommonNames {
-        /// The number of common names.
-        count: usize,
-    },
+    CommonNames { count: usize },
     /// A name is empty or contains unprintable characters.
     #[error(
         "the certificate has the name `{name}`, which is empty or has unprintable characters: issue it with another"
     )]
-    Name {
-        /// The name.
-        name: Sanitized,
-    },
+    Name { name: Sanitized },
 }
 
 impl Names {

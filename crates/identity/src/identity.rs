@@ -31,16 +31,12 @@ pub enum Method {
         /// The name that was mapped to the subject, as it appears in the certificate.
         name: String,
     },
-    /// An API key.
     ApiKey {
         /// The key's public ID.
         id: KeyId,
     },
     /// A signed token.
-    Jwt {
-        /// The token's issuer.
-        issuer: Arc<str>,
-    },
+    Jwt { issuer: Arc<str> },
 }
 
 impl Identity {

@@ -24,35 +24,20 @@ pub struct SpiffeId {
 pub enum SpiffeError {
     /// The scheme is wrong.
     #[error("`{uri}` is not a SPIFFE id: it must begin with `spiffe://`")]
-    Scheme {
-        /// The URI.
-        uri: Sanitized,
-    },
-    /// The ID is too long.
+    Scheme { uri: Sanitized },
     #[error("the SPIFFE id `{uri}` is {length} bytes long: the maximum is 2048, and 255 for the trust domain")]
-    TooLong {
-        /// The URI.
-        uri: Sanitized,
-        /// The length in bytes.
-        length: usize,
-    },
+    TooLong { uri: Sanitized, length: usize },
     /// The trust domain is empty or contains invalid characters.
     #[error(
         "the SPIFFE id `{uri}` has no valid trust domain: give lower-case letters, digits and `. - _`, and no port or user"
     )]
-    TrustDomain {
-        /// The URI.
-        uri: Sanitized,
-    },
+    TrustDomain { uri: Sanitized },
     /// The path is missing, so the ID names a trust domain and not a workload; or a segment is empty, is `.` or `..`,
     /// or contains invalid characters.
     #[error(
         "the SPIFFE id `{uri}` has no valid path: give segments of letters, digits and `. - _` that are not `.` or `..`"
     )]
-    Path {
-        /// The URI.
-        uri: Sanitized,
-    },
+    Path { uri: Sanitized },
 }
 
 impl SpiffeId {

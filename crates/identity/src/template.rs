@@ -32,39 +32,25 @@ pub enum Malformed {
     #[error(
         "the template `{template}` does not begin with a type: give `type:` and then names in braces, as in `user:{{sub}}`"
     )]
-    NoType {
-        /// The whole template.
-        template: String,
-    },
+    NoType { template: String },
     /// The type name is invalid.
     #[error("the template `{template}` has no valid type")]
     Type {
-        /// The whole template.
         template: String,
         /// The reason the type is invalid.
         source: NameError,
     },
-    /// A brace is unmatched.
     #[error("the template `{template}` has an unmatched brace: write placeholders as `{{name}}`")]
-    Brace {
-        /// The whole template.
-        template: String,
-    },
+    Brace { template: String },
     /// Two placeholders are adjacent, so the boundary between their values would be ambiguous.
     #[error(
         "the template `{template}` has two adjacent placeholders: put a character between them, as in \
      `{{a}}/{{b}}`"
     )]
-    Adjacent {
-        /// The whole template.
-        template: String,
-    },
+    Adjacent { template: String },
     /// Nothing follows the type.
     #[error("the template `{template}` has no id: give one after `:`, as in `user:{{sub}}`")]
-    NoKey {
-        /// The whole template.
-        template: String,
-    },
+    NoKey { template: String },
 }
 
 /// The reason values cannot be mapped to an object.
@@ -72,16 +58,10 @@ pub enum Malformed {
 pub enum FillError {
     /// A value is missing.
     #[error("`{placeholder}` is missing: configure the issuer to add it, or map another name")]
-    Missing {
-        /// The name of the value.
-        placeholder: String,
-    },
+    Missing { placeholder: String },
     /// A value is empty.
     #[error("`{placeholder}` is empty: configure the issuer to set it, or map another name")]
-    Empty {
-        /// The name of the value.
-        placeholder: String,
-    },
+    Empty { placeholder: String },
     /// A value contains the separator that follows it, so other values could map to the same object.
     #[error(
         "`{placeholder}` is `{value}`, which contains the separator `{separator}`: use a template with another \
@@ -90,7 +70,6 @@ pub enum FillError {
     Separator {
         /// The name of the value.
         placeholder: String,
-        /// The value.
         value: Sanitized,
         /// The separator after the placeholder.
         separator: String,

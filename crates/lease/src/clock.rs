@@ -88,7 +88,6 @@ pub struct Wait {
 }
 
 impl Wait {
-    /// Creates a wait of `length` from `event`.
     pub fn new(event: &Reading, length: Duration) -> Self {
         Self { monotonic: event.monotonic + length, raw: event.raw + length }
     }
@@ -98,7 +97,6 @@ impl Wait {
         Self::new(event, length.saturating_sub(credit))
     }
 
-    /// Returns whether the wait is over.
     pub fn is_over(&self, now: &Reading) -> bool {
         now.monotonic >= self.monotonic && now.raw >= self.raw
     }

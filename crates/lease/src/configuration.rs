@@ -98,7 +98,6 @@ impl Configuration {
         self.parameters
     }
 
-    /// Returns the roster.
     pub fn roster(&self) -> &Roster {
         &self.roster
     }

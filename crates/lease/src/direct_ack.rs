@@ -44,7 +44,6 @@ use crate::round::is_majority;
 /// The listing that the leader sends to the forwarder after it has appended an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Listed {
-    /// The entry.
     pub entry: Position,
     /// The sessions that were live at that time, as pairs of node and incarnation.
     pub sessions: BTreeSet<(u64, u64)>,

@@ -9,7 +9,6 @@ use crate::log::{Epoch, Position};
 /// A holder's request for a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Request {
-    /// The requesting node.
     pub node: u64,
     /// The incarnation of its process.
     pub incarnation: u64,
@@ -44,7 +43,6 @@ pub enum Refusal {
     /// No majority has confirmed the leader within the last lease length.
     #[error("the leader has not been confirmed by a majority within the lease length")]
     Unconfirmed,
-    /// The node is not on the roster.
     #[error("node {node} is not on the lease roster")]
     NotRostered {
         /// The requesting node.
@@ -76,18 +74,12 @@ pub enum Refusal {
     },
     /// The request is no newer than one already granted, or a release has voided it.
     #[error("request {number} of node {node} is no newer than one that was answered")]
-    Stale {
-        /// The requesting node.
-        node: u64,
-        /// The request's number.
-        number: u64,
-    },
+    Stale { node: u64, number: u64 },
 }
 
 /// A holder's release of its lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Release {
-    /// The releasing node.
     pub node: u64,
     /// The incarnation of its process.
     pub incarnation: u64,

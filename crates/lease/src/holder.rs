@@ -60,25 +60,16 @@ pub enum Refused {
     /// The grant is for a request from another incarnation.
     #[error("a grant for incarnation {granted}, and this is {own}")]
     Incarnation {
-        /// The grant's incarnation.
         granted: u64,
         /// This process's incarnation.
         own: u64,
     },
     /// The grant is for a request that was never sent, was already answered, or was voided by a release.
     #[error("a grant for request {number}, which is not under way")]
-    NotRequested {
-        /// The request number in the grant.
-        number: u64,
-    },
+    NotRequested { number: u64 },
     /// The persisted vote is of a newer epoch.
     #[error("a grant of epoch {}, and this node has voted in epoch {}", .granted.0, .vote.0)]
-    Epoch {
-        /// The grant's epoch.
-        granted: Epoch,
-        /// The epoch of the persisted vote.
-        vote: Epoch,
-    },
+    Epoch { granted: Epoch, vote: Epoch },
     /// The grant arrived too late, or a clock went backwards.
     #[error("a grant that had expired on arrival")]
     RunOut,

@@ -73,7 +73,6 @@ impl Leader {
         }
     }
 
-    /// Returns the leader's epoch.
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }

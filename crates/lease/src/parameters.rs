@@ -120,36 +120,19 @@ impl TryFrom<Unchecked> for Parameters {
 pub enum ParametersError {
     /// The lease is too short to survive one lost renewal.
     #[error("lease length {length:?} is shorter than twice the renewal interval {renewal:?}; give at least {:?}", *.renewal * 2)]
-    Length {
-        /// The given lease length.
-        length: Duration,
-        /// The given renewal interval.
-        renewal: Duration,
-    },
+    Length { length: Duration, renewal: Duration },
     /// The lease is so long that losing a node would block writes for an unacceptable time.
     #[error("lease length {length:?} is longer than {:?}", Parameters::LENGTH_MAX)]
-    LengthMax {
-        /// The given lease length.
-        length: Duration,
-    },
+    LengthMax { length: Duration },
     /// The renewal interval is too short. An interval of zero would renew in a busy loop.
     #[error("renewal interval {renewal:?} is below {:?}", Parameters::INTERVAL_MIN)]
-    Renewal {
-        /// The given renewal interval.
-        renewal: Duration,
-    },
+    Renewal { renewal: Duration },
     /// The lag is too short, since no holder acknowledges instantly.
     #[error("lag {lag:?} is below {:?}", Parameters::INTERVAL_MIN)]
-    Lag {
-        /// The given lag.
-        lag: Duration,
-    },
+    Lag { lag: Duration },
     /// The drift is out of range.
     #[error("clock drift of {ppm} parts per million is outside {} to {}", Drift::MIN_PPM, Drift::MAX_PPM)]
-    Drift {
-        /// The given drift, in parts per million.
-        ppm: u32,
-    },
+    Drift { ppm: u32 },
 }
 
 impl Parameters {

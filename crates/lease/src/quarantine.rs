@@ -159,7 +159,6 @@ impl Quarantine {
         Self { faults, ..self }
     }
 
-    /// Returns a node's record as of `now`.
     fn record(&mut self, node: u64, now: &Reading) -> &mut Record {
         self.forget(now);
         self.nodes.entry(node).or_default()

@@ -33,10 +33,7 @@ pub enum Fault {
         "the log holds a command of version {version}, and this build knows versions up to {VERSION_SUPPORTED}: \
          upgrade this node's binary"
     )]
-    VersionUnsupported {
-        /// The version of the command.
-        version: u32,
-    },
+    VersionUnsupported { version: u32 },
 }
 
 /// Applies the command at `revision` to `state`. The result is the same on every node.

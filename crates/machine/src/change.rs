@@ -23,7 +23,6 @@ pub struct Change {
     pub salt: [u8; 16],
     /// The metadata that the caller attached for watchers.
     pub metadata: Option<Context>,
-    /// The command.
     pub command: Command,
     /// The result. From cluster version 9, a refusal is stored without diagnostic text.
     pub result: Result<Outcome, Refusal>,

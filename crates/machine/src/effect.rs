@@ -20,69 +20,44 @@ pub enum Effect {
     Cluster(ClusterId),
     /// Sets the active cluster version.
     ActiveVersion(u32),
-    /// Admits a node.
     AdmitNode(NodeId),
-    /// Retires a node id.
     RetireNode(NodeId),
-    /// Creates a tenant.
     PutTenant(Tenant),
     /// Deletes a tenant and all its data except change records.
     DropTenant(TenantId),
-    /// Creates or replaces a role.
     PutRole {
-        /// The tenant.
         tenant: TenantId,
-        /// The whole role.
         role: Role,
     },
-    /// Deletes a role.
     DeleteRole {
-        /// The tenant.
         tenant: TenantId,
-        /// The role.
         role: RoleId,
     },
     /// Creates or updates a grant. Ended grants are kept as history.
     PutGrant {
-        /// The tenant.
         tenant: TenantId,
-        /// The whole grant.
         grant: Box<Grant>,
     },
-    /// Writes a relationship.
     PutRelationship {
-        /// The tenant.
         tenant: TenantId,
-        /// The relationship.
         relationship: Relationship,
     },
-    /// Deletes a relationship.
     DeleteRelationship {
-        /// The tenant.
         tenant: TenantId,
-        /// The relationship.
         relationship: Relationship,
     },
     /// Stores the command's outcome under its idempotency key.
     Remember {
-        /// The tenant.
         tenant: TenantId,
-        /// The caller.
         caller: Subject,
-        /// The idempotency key.
         key: IdempotencyKey,
-        /// The idempotency record.
         idempotency_record: Box<IdempotencyRecord>,
     },
     /// Evicts an expired or excess idempotency record.
     Forget {
-        /// The tenant.
         tenant: TenantId,
-        /// The caller.
         caller: Subject,
-        /// The idempotency key.
         key: IdempotencyKey,
-        /// The revision of the record.
         revision: Revision,
     },
     /// Sets the lease configuration.
@@ -91,16 +66,12 @@ pub enum Effect {
     HistoryFloor(Revision),
     /// Writes a relationship with a caveat or expiration.
     PutTuple {
-        /// The tenant.
         tenant: TenantId,
-        /// The tuple.
         tuple: Box<Tuple>,
     },
     /// Creates or replaces a tenant's schema.
     PutSchema {
-        /// The tenant.
         tenant: TenantId,
-        /// The schema.
         schema: Box<StoredSchema>,
     },
     /// Sets the trusted certificate authorities and the join tokens.
@@ -109,55 +80,39 @@ pub enum Effect {
     RightsReduced(Revision),
     /// Sets a tenant's quotas.
     PutQuotas {
-        /// The tenant.
         tenant: TenantId,
         /// All of the tenant's quotas.
         quotas: Quotas,
     },
     /// Invalidates a caller's credentials issued before a given time.
     PutNotBefore {
-        /// The subject.
         subject: Object,
-        /// The time.
         time: Timestamp,
     },
     /// Changes elevation state, such as an entitlement, a request or a grant's constraints.
     Elevation {
-        /// The tenant.
         tenant: TenantId,
-        /// The change.
         put: Put,
     },
-    /// Creates a lock.
     PutLock {
-        /// The tenant.
         tenant: TenantId,
-        /// The whole lock.
         lock: Box<Lock>,
     },
-    /// Deletes a lock.
     DeleteLock {
-        /// The tenant.
         tenant: TenantId,
-        /// The lock.
         id: LockId,
-        /// The lock's target.
         target: LockTarget,
     },
     /// Changes a webhook or its delivery progress.
     Webhook {
-        /// The tenant.
         tenant: TenantId,
-        /// The webhook.
         id: WebhookId,
-        /// The change.
         effect: WebhookEffect,
     },
     /// Sets the keys that sign audit log heads.
     SigningKeys(Box<SigningKeys>),
     /// Replaces a subject with a pseudonym in stored history.
     EraseSubject {
-        /// The subject.
         subject: Object,
         /// The keys of the rows to rewrite.
         rows: Vec<Vec<u8>>,
@@ -166,25 +121,19 @@ pub enum Effect {
     },
     /// Records an alert. It is stored only in the change record and does not change the state.
     Alert {
-        /// The tenant.
         tenant: TenantId,
-        /// The alert.
         alert: Box<Alert>,
     },
     /// Stores the latest witnessed head of another log.
     WitnessHead(Box<WitnessedHead>),
     /// Sets a subject's risk score.
     PutRisk {
-        /// The tenant.
         tenant: TenantId,
-        /// The subject and its score.
         risk: Box<Risk>,
     },
     /// Clears a subject's risk score.
     DeleteRisk {
-        /// The tenant.
         tenant: TenantId,
-        /// The subject.
         subject: Object,
     },
     /// Records that access in a tenant may have been reduced at this revision, which invalidates earlier
@@ -194,23 +143,17 @@ pub enum Effect {
     LeaderPreference(Vec<Region>),
     /// Deactivates a subject.
     PutDeactivation {
-        /// The tenant.
         tenant: TenantId,
-        /// The deactivation.
         deactivation: Box<Deactivation>,
     },
     /// Lifts a subject's deactivation.
     DeleteDeactivation {
-        /// The tenant.
         tenant: TenantId,
-        /// The subject.
         subject: Object,
     },
     /// Records the progress of a tenant's import.
     Import {
-        /// The tenant.
         tenant: TenantId,
-        /// The progress.
         progress: Box<crate::import::Progress>,
     },
     /// Deletes the change records up to a revision.
@@ -222,34 +165,26 @@ pub enum Effect {
     },
     /// Creates or replaces a route rule.
     PutRoute {
-        /// The tenant.
         tenant: TenantId,
-        /// The whole rule.
         route: Box<Route>,
     },
     /// Deletes a route rule.
     DeleteRoute {
-        /// The tenant.
         tenant: TenantId,
-        /// The rule.
         id: RouteId,
     },
     /// Changes a record about an identity provider. No check reads these.
     Idp {
-        /// The tenant.
         tenant: TenantId,
-        /// The change.
         put: crate::idp::Put,
     },
     /// Sets the history retention of leaders that have no setting of their own.
     HistoryRetention {
-        /// The retention.
         seconds: u64,
     },
 }
 
 impl Effect {
-    /// Returns the effect that writes a tuple.
     pub fn put(tenant: TenantId, tuple: Tuple) -> Self {
         if tuple.qualifier.is_none() {
             Self::PutRelationship { tenant, relationship: tuple.relationship }
@@ -258,7 +193,6 @@ impl Effect {
         }
     }
 
-    /// Returns an effect on a webhook.
     pub fn webhook(tenant: &TenantId, id: &WebhookId, effect: WebhookEffect) -> Self {
         Self::Webhook { tenant: tenant.clone(), id: id.clone(), effect }
     }
@@ -267,7 +201,6 @@ impl Effect {
 /// A change to a webhook.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WebhookEffect {
-    /// Creates or replaces the webhook.
     Put(Box<Webhook>),
     /// Deletes the webhook, its progress and its dead letters.
     Delete,
@@ -280,9 +213,7 @@ pub enum WebhookEffect {
     /// Records that the events of the grants created in a range of revisions may have been discarded. The first range of a
     /// webhook begins at 0 and covers what was discarded before it. Each later one is a single revision.
     Discarded {
-        /// The first revision.
         first: Revision,
-        /// The last revision.
         last: Revision,
     },
 }
@@ -305,6 +236,5 @@ pub struct IdempotencyRecord {
     pub revision: Revision,
     /// The leader's timestamp.
     pub at: Timestamp,
-    /// The result.
     pub result: Result<Outcome, Refusal>,
 }

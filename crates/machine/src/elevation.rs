@@ -163,11 +163,8 @@ commands! {
 /// A change to elevation state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Put {
-    /// Creates or replaces an entitlement.
     Entitlement(Box<Entitlement>),
-    /// Deletes an entitlement.
     NoEntitlement(EntitlementId),
-    /// Creates or updates a request.
     Request(Box<AccessRequest>),
     /// Sets a grant's constraints.
     Terms(Box<Terms>),
@@ -183,7 +180,6 @@ pub enum Put {
     External(Box<External>),
     /// Unregisters an external subject.
     NoExternal(Object),
-    /// Creates or updates an access review.
     AccessReview(Box<AccessReview>),
     /// Adds a grant to an access review, or records the decision on it.
     ReviewedGrant(Box<ReviewedGrant>),
@@ -193,9 +189,7 @@ pub enum Put {
     NotStrict(EntitlementId),
     /// Sets the additional state of a request under a strict entitlement.
     StrictRequest(Box<StrictRequest>),
-    /// Creates or updates a target.
     Target(Box<Target>),
-    /// Deletes a target.
     NoTarget(Label),
     /// Sets the progress of a grant in a target.
     Mirror(Box<Mirror>),
@@ -211,11 +205,8 @@ pub enum Put {
 /// added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sight {
-    /// The subject.
     pub subject: Subject,
-    /// The role.
     pub role: RoleId,
-    /// The scope.
     pub scope: Object,
 }
 
@@ -224,9 +215,7 @@ pub struct Sight {
 pub enum Group {
     /// The entitlement that they were made under.
     Entitlement(EntitlementId),
-    /// Their session.
     Session(Label),
-    /// One of their tags.
     Tag(Label),
 }
 

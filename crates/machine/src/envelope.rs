@@ -166,7 +166,6 @@ pub struct Envelope {
     pub salt: [u8; 16],
     /// The caller's metadata for watchers. It changes no decision.
     pub metadata: Option<Context>,
-    /// The command.
     pub command: Command,
 }
 

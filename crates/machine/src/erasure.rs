@@ -28,7 +28,6 @@ const ERASED_KEY: &str = "erased";
 /// A subject to erase, and its pseudonym.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Erasure {
-    /// The subject.
     subject: Object,
     /// The pseudonym.
     stand_in: Object,

@@ -71,14 +71,10 @@ pub enum Put {
     ScimResource(Box<Entry>),
     /// Deletes a user or a group.
     NoScimResource {
-        /// Its kind.
         kind: Kind,
-        /// Its ID.
         id: Label,
     },
-    /// Creates or replaces a transmitter.
     Transmitter(Box<Transmitter>),
-    /// Deletes a transmitter.
     NoTransmitter(Label),
     /// Records that an event has been applied.
     Signal(Received),
@@ -86,7 +82,6 @@ pub enum Put {
     NoSignal(Received),
     /// Records an alias, or gives it to another user.
     ScimAlias(Alias),
-    /// Deletes an alias.
     NoScimAlias(Alias),
     /// Records the owner of the deactivation that was just written. The row goes when that is replaced or lifted.
     DeactivationOwner(Ownership),

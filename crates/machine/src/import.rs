@@ -40,7 +40,6 @@ pub struct Progress {
     pub content: Content,
     /// The number of records imported so far.
     pub imported: u64,
-    /// The kind of the last record.
     pub last_kind: Option<RecordKind>,
     /// The number of reviewed grants whose access review has not been imported yet.
     pub awaiting_review: u64,

@@ -60,7 +60,6 @@ impl Truth {
 
 /// The reads of a [`Graph`], from the current state or from an earlier one.
 pub trait GraphSource {
-    /// The schema of a tenant, if it has one.
     fn schema_of(&self, tenant: &TenantId) -> Read<Option<Schema>>;
     /// A relationship's caveat and expiration, if the relationship is stored.
     fn qualifier_of(&self, tenant: &TenantId, relationship: &Relationship) -> Read<Option<Qualifier>>;
@@ -117,7 +116,6 @@ impl<'a, S: GraphSource> Graph<'a, S> {
         self
     }
 
-    /// Returns whether `who` is `target`, or a member of it.
     pub fn is_member(&self, who: &Object, target: &Subject, bound: Bound) -> Read<bool> {
         self.is_among(who, [target], bound)
     }

@@ -23,9 +23,7 @@ const REACHED_MAX: usize = 10_000;
 /// A fact about a tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observed {
-    /// The tenant.
     pub tenant: TenantId,
-    /// The fact.
     pub fact: Fact,
 }
 
@@ -34,13 +32,11 @@ pub struct Observed {
 pub enum Fact {
     /// The revision at which a grant was last changed, or `None` if it does not exist.
     Grant(GrantId, Option<Revision>),
-    /// The SCIM settings.
     ScimSettings(Option<ScimSettings>),
     /// A subject's risk score.
     Risk(Object, Option<RiskScore>),
     /// A lock on this target would suspend no administrator of the tenant.
     NoAdministrator(Subject),
-    /// No lock has this ID.
     NoLock(LockId),
     /// A provisioned user is active, and no caller has deactivated any of these names itself.
     ActiveUser(Label, BTreeSet<Object>),

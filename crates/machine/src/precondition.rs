@@ -9,9 +9,7 @@ use crate::{Command, NotSuspended, Observed, Refusal, State};
 /// A condition on the state. A command whose conditions do not all hold is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Precondition {
-    /// The target exists.
     Exists(Target),
-    /// The target does not exist.
     Missing(Target),
     /// The target was last changed at this revision.
     At(Target, Revision),
@@ -32,7 +30,6 @@ pub enum Precondition {
 /// The target of a precondition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
-    /// A role.
     Role(RoleId),
     /// A grant, live or not.
     Grant(GrantId),
@@ -45,13 +42,10 @@ pub enum Target {
 /// What a precondition expected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expected {
-    /// That it exists.
     Exists,
-    /// That it does not.
     Missing,
     /// That it was last changed at a revision.
     At {
-        /// The revision that was expected.
         expected: Revision,
         /// The revision at which it was last changed, if it exists.
         actual: Option<Revision>,

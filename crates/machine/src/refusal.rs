@@ -17,37 +17,23 @@ pub use kind::RefusalKind;
 /// unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// The tenant does not exist.
     #[error("tenant `{0}` does not exist: create it with `tenant create {0}`, or select another with `--tenant`")]
     TenantMissing(TenantId),
-    /// The tenant exists already.
     #[error("tenant `{0}` already exists")]
     TenantExists(TenantId),
     /// The tenant is needed by the cluster itself.
     #[error("tenant `{0}` is built in and cannot be deleted")]
     TenantBuiltIn(TenantId),
-    /// The role does not exist.
     #[error("role `{0}` does not exist: create it first, or see `role list`")]
     RoleMissing(RoleId),
-    /// The role exists already.
     #[error("role `{0}` already exists: update it, or choose another id")]
     RoleExists(RoleId),
     /// Grants of the role are live.
     #[error("role `{role}` is in use by grant `{grant}`: revoke its grants first")]
-    RoleGranted {
-        /// The role.
-        role: RoleId,
-        /// One of its live grants.
-        grant: GrantId,
-    },
+    RoleGranted { role: RoleId, grant: GrantId },
     /// Another role inherits it.
     #[error("role `{role}` is inherited by role `{heir}`: update that role first")]
-    RoleInherited {
-        /// The role.
-        role: RoleId,
-        /// One of the roles that inherit it.
-        heir: RoleId,
-    },
+    RoleInherited { role: RoleId, heir: RoleId },
     /// The role would inherit itself.
     #[error("role inheritance would form a cycle: {}: remove one of these links", arrows(.0))]
     InheritanceCycle(
@@ -57,43 +43,31 @@ pub enum Refusal {
     /// The chain of inherited roles is too long.
     #[error("role `{role}` would inherit through more than {max} roles: flatten the hierarchy")]
     InheritanceTooDeep {
-        /// The role.
         role: RoleId,
         /// The limit.
         max: u32,
     },
-    /// The grant does not exist.
     #[error("grant `{0}` does not exist: see `grants list`")]
     GrantMissing(GrantId),
-    /// The grant exists already.
     #[error("grant `{0}` already exists: choose another id, or omit it to generate one")]
     GrantExists(GrantId),
     /// The grant would end before it begins.
     #[error("the grant would end at {end}, which is not after its start at {start}: use a later end")]
-    EndsBeforeStart {
-        /// The start.
-        start: Timestamp,
-        /// The end.
-        end: Timestamp,
-    },
+    EndsBeforeStart { start: Timestamp, end: Timestamp },
     /// The grant would have ended already.
     #[error("the grant would end at {end}, which is not after the cluster's time {now}: use a later end")]
     EndsInThePast {
-        /// The end.
         end: Timestamp,
         /// The leader's time.
         now: Timestamp,
     },
-    /// The userset can have no members.
     #[error("subject `{0}` can have no members without a schema: use its `member` relation")]
     UsersetNeedsSchema(Subject),
-    /// The relation requires a schema.
     #[error("relation `{0}` requires a schema: without one, use `member` for groups and `parent` for scopes")]
     RelationNeedsSchema(RelationName),
     /// A parent must be a single object.
     #[error("invalid relationship `{0}`: a parent must be an object, not a userset or a wildcard")]
     ParentNotObject(Box<Relationship>),
-    /// The relationship exists already.
     #[error("relationship `{0}` already exists: use `touch` to create or replace it")]
     RelationshipExists(Box<Relationship>),
     /// A precondition does not hold.
@@ -111,7 +85,6 @@ pub enum Refusal {
         what: String,
         /// The number given.
         given: u64,
-        /// The limit.
         max: u64,
     },
     /// A filter matches too many items for one call.
@@ -126,18 +99,14 @@ pub enum Refusal {
     /// The leader's copy of the grant differs from the stored one.
     #[error("grant `{0}` does not match the command: the command is out of date")]
     GrantDiffers(GrantId),
-    /// The cluster is already initialised.
     #[error("the cluster is already initialised")]
     AlreadyInitialised,
-    /// The cluster is not initialised.
     #[error("the cluster is not initialised: run `cluster init` on one node")]
     NotInitialised,
-    /// The version is not above the active one.
     #[error("version {asked} is not above the active version {active}")]
     VersionNotAbove {
         /// The requested version.
         asked: u32,
-        /// The active version.
         active: u32,
     },
     /// A node has this id already.
@@ -146,19 +115,15 @@ pub enum Refusal {
          {0}` and start it with an unused id"
     )]
     NodeAdmitted(NodeId),
-    /// The node id is retired.
     #[error("node id {0} was used before and is retired: give the node a new id")]
     NodeRetired(NodeId),
     /// The lease parameters are invalid.
     #[error("{0}")]
     LeaseParameters(ParametersError),
-    /// The roster is empty.
     #[error("the roster is empty: list the nodes that may hold leases, or use `all`")]
     RosterEmpty,
-    /// No node joined with this id.
     #[error("node {0} cannot be on the roster: no node has joined with this id; see `cluster status`")]
     RosterNodeUnknown(NodeId),
-    /// The node was removed.
     #[error("node {0} cannot be on the roster because it was removed: omit it")]
     RosterNodeRetired(NodeId),
     /// The lease configuration changed while the leader was waiting.
@@ -183,12 +148,10 @@ pub enum Refusal {
     HistoryFloorOutOfRange {
         /// The requested start.
         asked: Revision,
-        /// The current start.
         floor: Revision,
         /// The command's revision.
         revision: Revision,
     },
-    /// The schema is invalid.
     #[error("invalid schema: {0}")]
     SchemaInvalid(
         /// All problems, with their positions.
@@ -211,23 +174,13 @@ pub enum Refusal {
     TypeUnknown(TypeName),
     /// The type has no such relation.
     #[error("the schema has no relation `{relation}` in `{object_type}`: correct the name, or add the relation")]
-    RelationUnknown {
-        /// The type.
-        object_type: TypeName,
-        /// The relation.
-        relation: RelationName,
-    },
+    RelationUnknown { object_type: TypeName, relation: RelationName },
     /// Relationships cannot be written to a permission.
     #[error(
         "`{object_type}#{permission}` is a permission, not a relation: use a relation that it is computed \
          from"
     )]
-    NotARelation {
-        /// The type.
-        object_type: TypeName,
-        /// The permission.
-        permission: RelationName,
-    },
+    NotARelation { object_type: TypeName, permission: RelationName },
     /// The relation does not allow this subject, caveat or expiration.
     #[error("the schema does not allow `{tuple}`: the relation allows {allowed}")]
     SubjectNotAllowed {
@@ -241,12 +194,10 @@ pub enum Refusal {
     CaveatContext {
         /// The rejected relationship.
         relationship: Box<Relationship>,
-        /// The caveat.
         caveat: CaveatName,
         /// The diagnostic.
         problem: String,
     },
-    /// Caveats and expirations require a schema.
     #[error("`{0}` has a caveat or an expiration, which requires a schema: write one, or omit them")]
     QualifierNeedsSchema(Box<Tuple>),
     /// A write with early acknowledgement may remove access.
@@ -254,16 +205,9 @@ pub enum Refusal {
         "a permission uses `{object_type}#{relation}` in an exclusion or `.all`, so adding a relationship to \
          it can remove access: omit `ack = quorum`"
     )]
-    MayTakeAway {
-        /// The type.
-        object_type: TypeName,
-        /// The relation.
-        relation: RelationName,
-    },
-    /// The certificate authority is already trusted.
+    MayTakeAway { object_type: TypeName, relation: RelationName },
     #[error("the certificate authority with fingerprint {0} is already trusted: create a new one")]
     AuthorityExists(Fingerprint),
-    /// The certificate authority is not trusted.
     #[error("no trusted certificate authority has fingerprint {0}: see `cluster authority list`")]
     AuthorityMissing(Fingerprint),
     /// The certificate authority is the current signer.
@@ -277,10 +221,7 @@ pub enum Refusal {
         "the previous certificate authority is still trusted: drop it with `cluster authority drop {oldest}` \
      first"
     )]
-    AuthoritiesFull {
-        /// The oldest trusted authority.
-        oldest: Fingerprint,
-    },
+    AuthoritiesFull { oldest: Fingerprint },
     /// The id is taken.
     #[error("join token `{0}` already exists: choose another id, or omit it to generate one")]
     JoinTokenExists(JoinTokenId),
@@ -290,29 +231,17 @@ pub enum Refusal {
      create`"
     )]
     JoinTokenMissing(JoinTokenId),
-    /// The token has expired.
     #[error("join token `{id}` expired at {expires}: create another with `cluster join-token create`")]
-    JoinTokenExpired {
-        /// The token.
-        id: JoinTokenId,
-        /// The expiry time.
-        expires: Timestamp,
-    },
+    JoinTokenExpired { id: JoinTokenId, expires: Timestamp },
     /// The token was already used.
     #[error(
         "join token `{id}` is single-use and was used by node {node}: create another with `cluster join-token \
          create`"
     )]
-    JoinTokenUsed {
-        /// The token.
-        id: JoinTokenId,
-        /// The node that used it.
-        node: NodeId,
-    },
+    JoinTokenUsed { id: JoinTokenId, node: NodeId },
     /// The token's expiry is in the past or too far in the future.
     #[error("join token expiry {expires} is out of range: use a time after {now} and no later than {latest}")]
     JoinTokenExpiry {
-        /// The expiry time.
         expires: Timestamp,
         /// The leader's time.
         now: Timestamp,
@@ -324,10 +253,7 @@ pub enum Refusal {
         "the limit of {max} join tokens is reached: revoke some with `cluster join-token revoke`, or wait \
          until they expire"
     )]
-    JoinTokensFull {
-        /// The limit.
-        max: u64,
-    },
+    JoinTokensFull { max: u64 },
     /// The cluster authenticates nodes, and this node has no join token.
     #[error(
         "node {0} needs a join token: create one with `cluster join-token create`, and start the node with \
@@ -346,7 +272,6 @@ pub enum Refusal {
          first"
     )]
     LastAdministrator,
-    /// The role is built in.
     #[error("role `{0}` of tenant `system` is built in and cannot be changed: create another role")]
     RoleBuiltIn(RoleId),
     /// `system` cannot have a schema, because rights come only from grants.
@@ -355,7 +280,6 @@ pub enum Refusal {
      tenant"
     )]
     SchemaOfSystem,
-    /// `system` cannot have quotas, because the cluster depends on it.
     #[error("tenant `system` cannot have quotas, because the cluster depends on it: set quotas on other tenants")]
     QuotaOfSystem,
     /// A future not-before time would reject newly issued credentials.
@@ -364,7 +288,6 @@ pub enum Refusal {
          earlier time, or omit it"
     )]
     NotBeforeAhead {
-        /// The time.
         time: Timestamp,
         /// The leader's time.
         now: Timestamp,
@@ -383,14 +306,10 @@ pub enum Refusal {
         "the tenant has reached its limit of {max} locks: remove some with `lock remove`, or lock a group \
          instead of its members"
     )]
-    LocksFull {
-        /// The limit.
-        max: u64,
-    },
+    LocksFull { max: u64 },
     /// The lock would have ended already.
     #[error("the lock would end at {end}, which is not after the cluster's time {now}: use a later end")]
     LockEndsInThePast {
-        /// The end.
         end: Timestamp,
         /// The leader's time.
         now: Timestamp,
@@ -409,12 +328,7 @@ pub enum Refusal {
         "lock `{id}` targets `{target}`, which the schema does not define: remove the lock first, or keep the \
          relation"
     )]
-    SchemaLocked {
-        /// The lock.
-        id: LockId,
-        /// The lock's target.
-        target: LockTarget,
-    },
+    SchemaLocked { id: LockId, target: LockTarget },
     /// The id is taken.
     #[error("webhook `{0}` already exists: choose another id, or delete it first")]
     WebhookExists(WebhookId),
@@ -423,24 +337,16 @@ pub enum Refusal {
     WebhookMissing(WebhookId),
     /// The tenant has the maximum number of webhooks.
     #[error("the tenant has reached its limit of {max} webhooks: delete one first")]
-    WebhooksFull {
-        /// The limit.
-        max: u64,
-    },
-    /// The webhook has no dead letter for this revision.
+    WebhooksFull { max: u64 },
     #[error("webhook `{webhook}` has no dead letter for revision {revision}: see `webhook dead-letters {webhook}`")]
     DeadLetterMissing {
-        /// The webhook.
         webhook: WebhookId,
         /// The change.
         revision: Revision,
     },
     /// The list of signing keys is full. Earlier keys are never removed from it.
     #[error("the limit of {max} audit signing keys is reached: keep using the current key")]
-    SigningKeysFull {
-        /// The limit.
-        max: u64,
-    },
+    SigningKeysFull { max: u64 },
     /// The head of another audit log was rejected.
     #[error(transparent)]
     Witnessed(witnessed::Refusal),
@@ -452,7 +358,6 @@ pub enum Refusal {
     OwnRestriction {
         /// The caller, or the subject that it acts for.
         who: Object,
-        /// The restriction.
         restriction: Restriction,
     },
     /// No administrator of the cluster could authenticate any more.
@@ -483,7 +388,6 @@ pub enum Refusal {
     RouteConflict {
         /// The rule that is written.
         id: RouteId,
-        /// The other rule.
         other: RouteId,
     },
     /// The tenant would have too many route rules.
@@ -495,7 +399,6 @@ pub enum Refusal {
     /// A command about an identity provider was refused.
     #[error(transparent)]
     Idp(crate::idp::Refusal),
-    /// The command has a defect.
     #[error("the command was refused because of a defect in Portcullis, and changed nothing: {0}; report the command")]
     InvariantBroken(crate::Invariant),
     /// An operator skipped the command, because it stopped every node.

@@ -58,7 +58,6 @@ fn additions_reduce_access<S: State>(state: &S, tenant: &TenantId, effects: &[Ef
     Ok(false)
 }
 
-/// Returns the relationships that the effects add to a tenant.
 pub(crate) fn added<'a>(tenant: &TenantId, effects: &'a [Effect]) -> impl Iterator<Item = &'a Relationship> {
     effects.iter().filter_map(Effect::written).filter(move |(of, _)| *of == tenant).map(|(_, added)| added)
 }

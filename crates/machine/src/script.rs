@@ -116,7 +116,6 @@ pub enum PlayError {
     Unknown {
         /// The line number, from 1.
         line: usize,
-        /// The line.
         text: String,
     },
     /// A line contains an invalid word.
@@ -132,7 +131,6 @@ pub enum PlayError {
     Unreadable {
         /// The line number, from 1.
         line: usize,
-        /// The read error.
         source: Unreadable,
     },
 }

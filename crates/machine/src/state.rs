@@ -25,7 +25,6 @@ pub struct Unreadable(#[source] pub Box<dyn std::error::Error + Send + Sync>);
 pub struct IdempotencyRecordKey {
     /// The command's tenant.
     pub tenant: TenantId,
-    /// The caller.
     pub caller: Subject,
     /// The key that the caller chose.
     pub key: IdempotencyKey,
@@ -66,9 +65,7 @@ pub trait State: crate::idp::Records {
     fn history_floor(&self) -> Read<Revision>;
     /// Whether a node was admitted with this id.
     fn is_admitted(&self, node: NodeId) -> Read<bool>;
-    /// Whether a node id is retired.
     fn is_retired(&self, node: NodeId) -> Read<bool>;
-    /// A tenant.
     fn tenant(&self, tenant: &TenantId) -> Read<Option<Tenant>>;
     /// Whether a tenant exists.
     fn has_tenant(&self, tenant: &TenantId) -> Read<bool> {
@@ -78,9 +75,7 @@ pub trait State: crate::idp::Records {
     fn has_contents(&self, tenant: &TenantId) -> Read<bool>;
     /// The progress of a tenant's import, if it was imported.
     fn import(&self, tenant: &TenantId) -> Read<Option<crate::import::Progress>>;
-    /// A tenant's quotas.
     fn quotas(&self, tenant: &TenantId) -> Read<Quotas>;
-    /// A role.
     fn role(&self, tenant: &TenantId, role: &RoleId) -> Read<Option<Role>>;
     /// Whether a role exists.
     fn has_role(&self, tenant: &TenantId, role: &RoleId) -> Read<bool> {
@@ -96,7 +91,6 @@ pub trait State: crate::idp::Records {
     fn grant(&self, tenant: &TenantId, grant: &GrantId) -> Read<Option<Grant>>;
     /// Up to `max` live grants that match, in the order of their ids.
     fn live_grants(&self, tenant: &TenantId, filter: &GrantFilter, max: usize) -> Read<Vec<Grant>>;
-    /// A lock.
     fn lock(&self, tenant: &TenantId, lock: &LockId) -> Read<Option<Lock>>;
     /// The locks of a tenant, in the order of their ids. There are few.
     fn locks(&self, tenant: &TenantId) -> Read<Vec<Lock>>;
@@ -115,7 +109,6 @@ pub trait State: crate::idp::Records {
     fn risk(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Risk>>;
     /// The route rules of a tenant, in the order of their ids.
     fn routes(&self, tenant: &TenantId) -> Read<Vec<Route>>;
-    /// The schema of a tenant, if it has one.
     fn schema(&self, tenant: &TenantId) -> Read<Option<Schema>>;
     /// A relationship's caveat and expiration, if the relationship is stored.
     fn qualifier(&self, tenant: &TenantId, relationship: &Relationship) -> Read<Option<Qualifier>>;
@@ -147,13 +140,11 @@ pub trait State: crate::idp::Records {
         let tuples = self.tuples_where(tenant, filter, max, &|_| true)?;
         Ok(tuples.into_iter().map(|tuple| tuple.relationship).collect())
     }
-    /// An entitlement.
     fn entitlement(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Option<Entitlement>>;
     /// The entitlements with this scope, in the order of their ids. It reads all of the tenant's.
     fn entitlements_on(&self, tenant: &TenantId, scope: &Object) -> Read<Vec<EntitlementId>>;
     /// Up to `max` pending requests for this scope, in the order of their ids. It reads all open ones.
     fn pending_requests_on(&self, tenant: &TenantId, scope: &Object, max: usize) -> Read<Vec<AccessRequest>>;
-    /// Whether an entitlement is strict.
     fn is_strict(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<bool>;
     /// Whether a tenant has a strict entitlement. Every deletion of a relationship asks, so this must be cheap.
     fn has_strict_entitlements(&self, tenant: &TenantId) -> Read<bool>;
@@ -202,7 +193,6 @@ pub trait State: crate::idp::Records {
     ) -> Read<Option<ReviewedGrant>>;
     /// The grants in an access review, in the order of their ids.
     fn reviewed_grants(&self, tenant: &TenantId, review: &AccessReviewId) -> Read<Vec<ReviewedGrant>>;
-    /// A webhook.
     fn webhook(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Option<Webhook>>;
     /// The webhooks of a tenant, in the order of their ids.
     fn webhooks(&self, tenant: &TenantId) -> Read<Vec<Webhook>>;
@@ -212,9 +202,7 @@ pub trait State: crate::idp::Records {
     fn dead_letters(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Vec<DeadLetter>>;
     /// Whether a webhook has any [discarded range](crate::WebhookEffect::Discarded).
     fn has_discarded_range(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<bool>;
-    /// The idempotency record for a key.
     fn idempotency_record(&self, key: &IdempotencyRecordKey) -> Read<Option<IdempotencyRecord>>;
-    /// The number of idempotency records in a tenant.
     fn idempotency_record_count(&self, tenant: &TenantId) -> Read<u64>;
     /// Up to `max` idempotency records of a tenant, oldest first.
     fn oldest_idempotency_records(

@@ -10,19 +10,13 @@ pub enum Refusal {
     /// The log conflicts with the witnessed head.
     #[error("`{log}` shows a different head of {size} leaves than the witnessed one: the log was rewritten or forked")]
     Forked {
-        /// The log.
         log: String,
         /// The size at which two heads differ.
         size: u64,
     },
     /// The consistency proof does not start at the stored head.
     #[error("the last head of `{log}` that was witnessed has {size} leaves: prove that the log has only grown since")]
-    Moved {
-        /// The log.
-        log: String,
-        /// The size of the stored head.
-        size: u64,
-    },
+    Moved { log: String, size: u64 },
     /// The key that signed the stored head was not provided.
     #[error(
         "the last head of `{0}` that was witnessed is signed by a key that is not given: if the key was rotated, also give the earlier keys"

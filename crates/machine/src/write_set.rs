@@ -23,7 +23,6 @@ pub struct WriteSet {
 /// An item, or a set of items, that a command may change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Touch {
-    /// A whole tenant.
     Tenant(TenantId),
     /// A role: every check that reads it.
     Role(TenantId, RoleId),
@@ -31,20 +30,14 @@ pub enum Touch {
     Grant(TenantId, GrantId),
     /// A grant with all the fields that checks read.
     WholeGrant {
-        /// The tenant.
         tenant: TenantId,
-        /// Its id.
         id: GrantId,
-        /// Its subject.
         subject: Subject,
-        /// Its role.
         role: RoleId,
-        /// Its scope.
         scope: Object,
     },
     /// Every grant that matches.
     Grants(TenantId, GrantFilter),
-    /// A relationship.
     Relationship(TenantId, Relationship),
     /// Every relationship that matches.
     Relationships(TenantId, TupleFilter),
@@ -54,11 +47,8 @@ pub enum Touch {
     Lock(TenantId, LockId),
     /// A lock with all the fields that checks read.
     WholeLock {
-        /// The tenant.
         tenant: TenantId,
-        /// Its id.
         id: LockId,
-        /// The lock's target.
         target: LockTarget,
     },
     /// A subject's risk score: every condition that reads it.
@@ -76,7 +66,6 @@ pub enum Touch {
 pub enum StrictHolders<'a> {
     /// No holder.
     None,
-    /// One holder.
     One(&'a Object),
     /// Any holder in the tenant.
     All,

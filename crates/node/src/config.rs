@@ -14,7 +14,6 @@ pub struct Config {
     pub id: NodeId,
     /// The folder for all its persistent data.
     pub data_dir: PathBuf,
-    /// Its region.
     pub region: Option<Region>,
     /// Where other nodes reach it, `host:port`.
     pub peer: String,

@@ -44,7 +44,6 @@ pub struct Node {
     pub(crate) last_fresh: watch::Sender<Reading>,
     pub(crate) health: Health,
     pub(crate) time: Time,
-    /// The historical view cache.
     pub(crate) remade: HistoricalViewCache,
     /// The lookups that may get another page.
     pub(crate) lookups: LookupCache,
@@ -120,7 +119,6 @@ impl Node {
         self.this.upgrade().expect("INVARIANT: a node exists only inside its `Arc`")
     }
 
-    /// Its id.
     pub fn id(&self) -> NodeId {
         self.process.config.id
     }
@@ -135,7 +133,6 @@ impl Node {
         self.process.identity.cluster()
     }
 
-    /// Returns whether a node id is retired.
     pub fn is_retired(&self, node: NodeId) -> portcullis_machine::Read<bool> {
         self.reader.is_retired(node)
     }

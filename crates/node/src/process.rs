@@ -57,7 +57,6 @@ pub struct Process {
 pub struct Dependencies {
     /// The transport to other nodes.
     pub transport: Arc<dyn Transport>,
-    /// The clocks.
     pub clock: Arc<dyn Clock>,
     /// Randomness.
     pub entropy: Arc<dyn Entropy>,

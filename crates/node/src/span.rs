@@ -50,7 +50,6 @@ pub enum Kind {
 pub enum Value {
     /// A fixed text, which cannot hold a caller's data.
     Text(&'static str),
-    /// A number.
     Number(u64),
 }
 
@@ -61,13 +60,10 @@ pub struct Record {
     pub context: Context,
     /// Its parent's id, unless it is the root.
     pub parent: Option<[u8; 8]>,
-    /// Its name.
     pub name: &'static str,
-    /// Its kind.
     pub kind: Kind,
     /// When it was opened.
     pub start: SystemTime,
-    /// Its attributes.
     pub attributes: Vec<(&'static str, Value)>,
     /// Why the operation failed, if it did.
     pub error: Option<&'static str>,

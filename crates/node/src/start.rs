@@ -66,9 +66,7 @@ pub enum StartError {
     /// The data folder cannot be created.
     #[error("the data folder `{}` cannot be used", path.display())]
     Folder {
-        /// The folder.
         path: PathBuf,
-        /// The cause.
         #[source]
         source: std::io::Error,
     },
@@ -79,7 +77,6 @@ pub enum StartError {
         path: PathBuf,
         /// RocksDB's message.
         cause: String,
-        /// The remedy.
         remedy: &'static str,
     },
     /// The log cannot be opened.
@@ -95,7 +92,6 @@ pub enum StartError {
         path.display()
     )]
     StateLost {
-        /// The folder of the state.
         path: PathBuf,
         /// The last entry that it includes.
         applied: u64,
@@ -110,7 +106,6 @@ pub enum StartError {
         path.display()
     )]
     LogLost {
-        /// The folder of the log.
         path: PathBuf,
         /// The last entry that the state includes.
         applied: u64,

@@ -45,15 +45,12 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The parameters of a watch.
 #[derive(Clone, Debug)]
 pub struct Watched {
-    /// The watched tenant.
     pub tenant: TenantId,
-    /// The watch filter.
     pub wanted: WatchFilter,
     /// The interval between checkpoints.
     pub checkpoint_every: Duration,
 }
 
-/// A watch event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WatchEvent {
     /// The changes of one command.
@@ -65,7 +62,6 @@ pub enum WatchEvent {
 /// The changes of one command, delivered together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Commit {
-    /// Its revision.
     pub revision: Revision,
     /// Its time, by the leader's clock.
     pub at: Timestamp,
@@ -104,7 +100,6 @@ pub enum WatchError {
          and watch from there"
     )]
     TenantRecreated {
-        /// The name.
         tenant: TenantId,
         /// When the present tenant was created.
         created: Revision,
@@ -115,12 +110,8 @@ pub enum WatchError {
         /// The time since it was last known to be up to date.
         age: Duration,
     },
-    /// This node has too many watchers.
     #[error("this node has reached its limit of {max} watchers: watch on another node")]
-    TooMany {
-        /// The limit.
-        max: usize,
-    },
+    TooMany { max: usize },
     /// The tenant has exhausted its watcher quota.
     #[error(transparent)]
     OverQuota(#[from] OverQuota),

@@ -34,7 +34,6 @@ pub enum JoinSecretError {
     /// The prefix is missing.
     #[error("this is not a join token: join tokens begin with `{PREFIX}`; create one with `cluster join-token create`")]
     Malformed,
-    /// The token is truncated or mistyped.
     #[error("the join token is truncated or mistyped: its checksum is wrong")]
     Checksum,
 }

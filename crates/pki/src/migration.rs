@@ -13,7 +13,6 @@ use crate::{ClusterKey, NodeCredentials, NodeCredentialsError, NodeName, Pending
 /// A new cluster key and the first CA of an existing cluster.
 #[derive(Debug)]
 pub struct Migration {
-    /// The cluster.
     pub cluster: ClusterId,
     /// The key that encrypts the cluster's secrets from now on.
     pub cluster_key: ClusterKey,

@@ -27,7 +27,6 @@ const AUTHORITIES_FILE: &str = "ca.crt";
 /// A certificate is renewed when its remaining validity falls to this duration.
 const RENEW_WITHIN: Duration = Duration::from_secs(NODE_VALID.as_secs() / 2);
 
-/// A node's credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeCredentials {
     /// The node's identity.
@@ -61,18 +60,13 @@ pub enum NodeCredentialsError {
     /// The file cannot be read or written.
     #[error("`{}` cannot be used", path.display())]
     File {
-        /// The file.
         path: PathBuf,
-        /// The cause.
         #[source]
         source: std::io::Error,
     },
     /// The file's content is invalid.
     #[error("`{}` is damaged: restore it, or wipe the node's data folder and let it join under a new id", path.display())]
-    Damaged {
-        /// The file.
-        path: PathBuf,
-    },
+    Damaged { path: PathBuf },
     /// A certificate could not be issued.
     #[error(transparent)]
     Sign(#[from] SignError),

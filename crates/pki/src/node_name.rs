@@ -16,9 +16,7 @@ const PATH: &str = "/node/";
 /// Source: the SPIFFE ID standard. The trust domain is the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct NodeName {
-    /// The cluster.
     pub cluster: ClusterId,
-    /// The node.
     pub node: NodeId,
 }
 
@@ -28,7 +26,6 @@ pub enum NodeNameError {
     /// The certificate cannot be parsed.
     #[error("the certificate cannot be read")]
     Certificate,
-    /// A node certificate must have exactly one URI.
     #[error("the certificate has {0} URIs: a node certificate must have exactly one")]
     Uris(usize),
     /// The URI is not a node name.

@@ -42,7 +42,6 @@ pub(crate) fn policy(settings: &Settings) -> anyhow::Result<Option<Policy>> {
     Ok(Some(rules.parse().context("decision-log")?))
 }
 
-/// Starts the log of a node.
 pub(crate) fn start(options: Option<Options>, node: &Arc<Node>) -> anyhow::Result<Log> {
     let Some(options) = options else { return Ok(Log::default()) };
     let (node, clock) = (Arc::downgrade(node), Arc::downgrade(node));

@@ -16,7 +16,6 @@ pub struct Reference {
     pub object_type: TypeName,
     /// The name of the relation or permission.
     pub name: RelationName,
-    /// Whether it is a permission.
     pub is_permission: bool,
 }
 

@@ -44,7 +44,6 @@ pub enum ChangeKind {
     PermissionAdded(TypeName, PermissionName),
     /// A permission was removed.
     PermissionRemoved(TypeName, PermissionName),
-    /// The expression of a permission changed.
     PermissionExpressionChanged(TypeName, PermissionName),
     /// The declared types of a permission changed.
     PermissionTypesChanged(TypeName, PermissionName),
@@ -54,7 +53,6 @@ pub enum ChangeKind {
     CaveatAdded(CaveatName),
     /// A caveat was removed.
     CaveatRemoved(CaveatName),
-    /// The expression of a caveat changed.
     CaveatExpressionChanged(CaveatName),
     /// The comments of a caveat changed.
     CaveatDocChanged(CaveatName),
@@ -62,15 +60,11 @@ pub enum ChangeKind {
     ParameterAdded(CaveatName, String),
     /// A parameter was removed from a caveat.
     ParameterRemoved(CaveatName, String),
-    /// The type of a parameter changed.
     ParameterTypeChanged {
-        /// The caveat.
         caveat: CaveatName,
-        /// The parameter.
         parameter: String,
         /// The old type.
         from: ParameterType,
-        /// The new type.
         to: ParameterType,
     },
 }

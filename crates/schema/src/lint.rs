@@ -16,7 +16,6 @@ use crate::schema::{Definition, Member, Permission, Schema, SubjectKind};
 /// A lint warning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
-    /// The kind of warning.
     pub kind: WarningKind,
     /// The definition.
     pub object_type: TypeName,
@@ -26,7 +25,6 @@ pub struct Warning {
     pub location: Location,
 }
 
-/// The kinds of warning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WarningKind {
     /// The name of a member ends with the name of its definition.
@@ -45,14 +43,12 @@ pub enum WarningKind {
     ArrowToNowhere {
         /// The arrow, as printed.
         arrow: String,
-        /// The missing name.
         missing: RelationName,
     },
     /// An arrow follows a relation that allows usersets. It uses only their objects and ignores their relations.
     ArrowOverUserset {
         /// The arrow, as printed.
         arrow: String,
-        /// The userset.
         userset: String,
     },
 }

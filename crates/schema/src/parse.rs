@@ -320,7 +320,6 @@ impl<'t> Parser<'t, '_> {
         self.found.add(location, ProblemKind::Unexpected { found, expected });
     }
 
-    /// Parses a name.
     fn name(&mut self, naming: Naming, expected: &'static str) -> Parsed<(&'t str, Location)> {
         let Some(word) = self.word() else { return Err(self.unexpected(expected)) };
         let location = self.current.location;

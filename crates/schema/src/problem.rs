@@ -12,7 +12,6 @@ use crate::{limit, phrases_v8, wording_v8};
 /// A compile error. Correct the schema and compile it again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// The kind of problem.
     pub kind: ProblemKind,
     /// The byte range in the source. May be empty.
     pub span: Range<usize>,
@@ -38,18 +37,10 @@ pub struct Problems {
 pub enum ProblemKind {
     /// The text is longer than `limit::TEXT_BYTES_MAX` and was not parsed.
     #[error("the schema is {length} bytes long: the maximum is {max}")]
-    TextTooLong {
-        /// Its length in bytes.
-        length: usize,
-        /// The limit in bytes.
-        max: usize,
-    },
+    TextTooLong { length: usize, max: usize },
     /// A character that is not valid in the language.
     #[error("unexpected character `{}`: remove it", .found.escape_debug())]
-    UnexpectedCharacter {
-        /// The character.
-        found: char,
-    },
+    UnexpectedCharacter { found: char },
     /// A `/*` has no closing `*/`.
     #[error("unterminated comment: close it with `*/`")]
     UnterminatedComment,
@@ -63,36 +54,25 @@ pub enum ProblemKind {
     },
     /// A reserved word is used as a name.
     #[error("`{word}` is a reserved word: choose another name")]
-    ReservedWord {
-        /// The word.
-        word: String,
-    },
+    ReservedWord { word: String },
     /// A name is malformed or too long.
     #[error(transparent)]
     BadName(#[from] NameError),
     /// An expression is deeper than `limit::NESTING_MAX`.
     #[error("this expression is nested more than {max} levels deep: move parts of it into separate permissions")]
-    NestedTooDeep {
-        /// The limit in levels.
-        max: usize,
-    },
+    NestedTooDeep { max: usize },
     /// An arrow is longer than `limit::ARROWS_MAX`.
     #[error("more than {max} chained arrows: move part of the chain into a permission of an intermediate type")]
-    TooManyArrows {
-        /// The limit in arrows.
-        max: usize,
-    },
+    TooManyArrows { max: usize },
     /// The schema exceeds `limit::MENTIONS_MAX` after partials are expanded, or has more than `limit::REFERENCES_MAX`
     /// references.
     #[error("the schema has more than {max} {what}: use fewer partials and arrows, or split it")]
     TooLarge {
         /// The quantity that exceeds its limit.
         what: &'static str,
-        /// The limit.
         max: usize,
     },
 
-    /// A `use` of an unknown feature.
     #[error("`use {name}` is unknown: the features are {}", crate::parse::features(Edition::LATEST).collect::<Vec<_>>().join(", "))]
     UnknownFeature {
         /// The word after `use`.
@@ -104,7 +84,6 @@ pub enum ProblemKind {
         /// The word after `use`.
         name: String,
     },
-    /// A duplicate `use`.
     #[error("duplicate `use {name}`: remove this one")]
     DuplicateUse {
         /// The word after `use`.
@@ -125,98 +104,48 @@ pub enum ProblemKind {
     #[error("`@` decorators are not supported: remove it")]
     Decorator,
 
-    /// A type that is not defined.
     #[error("type `{name}` is not defined: {}", remedy(.similar.as_deref(), "define it"))]
-    UnknownType {
-        /// Its name.
-        name: String,
-        /// A type with a similar name.
-        similar: Option<String>,
-    },
+    UnknownType { name: String, similar: Option<String> },
     /// A relation or permission that a definition does not have.
     #[error("`{object_type}` has no relation or permission `{name}`: {}", remedy(.similar.as_deref(), "add it"))]
-    UnknownMember {
-        /// The definition.
-        object_type: String,
-        /// The name.
-        name: String,
-        /// A member with a similar name.
-        similar: Option<String>,
-    },
-    /// A caveat that is not defined.
+    UnknownMember { object_type: String, name: String, similar: Option<String> },
     #[error("caveat `{name}` is not defined: {}", remedy(.similar.as_deref(), "define it"))]
-    UnknownCaveat {
-        /// Its name.
-        name: String,
-        /// A caveat with a similar name.
-        similar: Option<String>,
-    },
-    /// A partial that is not defined.
+    UnknownCaveat { name: String, similar: Option<String> },
     #[error("partial `{name}` is not defined: {}", remedy(.similar.as_deref(), "define it"))]
-    UnknownPartial {
-        /// Its name.
-        name: String,
-        /// A partial with a similar name.
-        similar: Option<String>,
-    },
+    UnknownPartial { name: String, similar: Option<String> },
     /// Two definitions, partials or caveats have the same name.
     #[error("`{name}` is the name of another definition, partial or caveat: rename one of them")]
-    DuplicateName {
-        /// The name.
-        name: String,
-    },
+    DuplicateName { name: String },
     /// Two relations or permissions in a definition or partial have the same name.
     #[error("`{object_type}` has another relation or permission `{name}`: rename one of them")]
-    DuplicateMember {
-        /// The definition or partial.
-        object_type: String,
-        /// The name.
-        name: String,
-    },
+    DuplicateMember { object_type: String, name: String },
     /// A relation lists the same allowed subject twice.
     #[error("`{relation}` already allows `{subject}`: remove this one")]
     DuplicateSubject {
-        /// The relation.
         relation: String,
         /// The subject as written.
         subject: String,
     },
     /// Two parameters have the same name.
     #[error("caveat `{caveat}` has another parameter `{name}`: rename one of them")]
-    DuplicateParameter {
-        /// The caveat.
-        caveat: String,
-        /// The name.
-        name: String,
-    },
+    DuplicateParameter { caveat: String, name: String },
 
-    /// A relation has no allowed subjects.
     #[error("relation `{name}` allows no subjects: name a type after `:`, as in `relation {name}: user`")]
-    EmptyRelation {
-        /// The relation.
-        name: String,
-    },
+    EmptyRelation { name: String },
     /// A permission without an expression.
     #[error("permission `{name}` has no expression: write one after `=`, or `nil` for no subjects")]
-    EmptyPermission {
-        /// The permission.
-        name: String,
-    },
+    EmptyPermission { name: String },
     /// An arrow follows a permission instead of a relation.
     #[error("`{name}` is a permission of `{object_type}`, and an arrow can follow only relations: use a relation")]
     ArrowOverPermission {
         /// The definition.
         object_type: String,
-        /// The permission.
         name: String,
     },
-    /// An arrow follows a relation that allows a wildcard.
     #[error("`{relation}` allows `{wildcard}:*`{}, and an arrow cannot follow all objects of a type: \
              keep wildcards in a separate relation", by(.via.as_ref()))]
     ArrowOverWildcard {
-        /// The relation that is followed.
         relation: String,
-        /// The type of the wildcard.
         wildcard: String,
         /// The relation that the wildcard comes from, if it is allowed indirectly.
         via: Option<String>,
@@ -225,9 +154,7 @@ pub enum ProblemKind {
     #[error("`{userset}` allows `{wildcard}:*`{}, and a userset cannot contain all objects of a type: \
              keep wildcards in a separate relation, or allow `{wildcard}:*` here", by(.via.as_ref()))]
     UsersetOfWildcard {
-        /// The userset.
         userset: String,
-        /// The type of the wildcard.
         wildcard: String,
         /// The relation that the wildcard comes from, if it is allowed indirectly.
         via: Option<String>,
@@ -246,12 +173,7 @@ pub enum ProblemKind {
     },
     /// A permission may hold for types that it does not declare.
     #[error("`{name}` may hold for {}, which it does not declare: declare it, or change the expression", list(.types))]
-    UndeclaredTypes {
-        /// The permission.
-        name: String,
-        /// The types.
-        types: Vec<String>,
-    },
+    UndeclaredTypes { name: String, types: Vec<String> },
     /// Checking the declared types would take too long.
     #[error("checking the declared types takes more than {max} steps: declare fewer, or remove `use typechecking`")]
     TypesTooLarge {
@@ -261,54 +183,29 @@ pub enum ProblemKind {
 
     /// A caveat without parameters.
     #[error("caveat `{name}` has no parameters, so its result is constant: add a parameter and use it")]
-    NoParameters {
-        /// The caveat.
-        name: String,
-    },
-    /// A caveat does not use one of its parameters.
+    NoParameters { name: String },
     #[error("caveat `{caveat}` does not use its parameter `{name}`: use it, or remove it")]
-    UnusedParameter {
-        /// The caveat.
-        caveat: String,
-        /// The parameter.
-        name: String,
-    },
-    /// An unknown parameter type.
+    UnusedParameter { caveat: String, name: String },
     #[error("`{name}` is not a parameter type: the types are {}, list<type> and map<type>", simple_types())]
-    UnknownParameterType {
-        /// The name of the type.
-        name: String,
-    },
+    UnknownParameterType { name: String },
     /// A list or map has no type argument, or another type has one.
     #[error("`{name}` takes {expected}")]
     ParameterTypeArguments {
-        /// The type.
         name: String,
         /// A description of the expected type argument.
         expected: &'static str,
     },
     /// The type of a parameter is deeper than `limit::PARAMETER_NESTING_MAX`.
     #[error("the type of a parameter is nested more than {max} levels deep: use `any` for the inner levels")]
-    ParameterTooDeep {
-        /// The limit in levels.
-        max: usize,
-    },
+    ParameterTooDeep { max: usize },
     /// A parameter name is malformed or longer than `limit::PARAMETER_BYTES_MAX`.
     #[error(
         "`{name}` is not a valid parameter name: use at most {max} letters, digits and `_`, and do not start with a digit"
     )]
-    BadParameterName {
-        /// The name.
-        name: String,
-        /// The limit in bytes.
-        max: usize,
-    },
+    BadParameterName { name: String, max: usize },
     /// A caveat without an expression.
     #[error("caveat `{name}` has no expression: write a condition between the braces")]
-    EmptyCaveat {
-        /// The caveat.
-        name: String,
-    },
+    EmptyCaveat { name: String },
     /// The expression of a caveat does not compile.
     #[error("{0}")]
     Caveat(portcullis_caveat::ProblemKind),
@@ -316,10 +213,7 @@ pub enum ProblemKind {
     #[error(
         "the expression of caveat `{name}` is unterminated: close its strings and braces, and end the caveat with `}}`"
     )]
-    UnterminatedCaveat {
-        /// The caveat.
-        name: String,
-    },
+    UnterminatedCaveat { name: String },
     /// `granted` is on the right of a `-`, or in a permission that is.
     #[error("`granted` in `{name}` is excluded by a `-`, so a grant could remove access: exclude a relation instead")]
     GrantedExcluded {

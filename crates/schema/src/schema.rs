@@ -40,7 +40,6 @@ struct Inner {
 pub enum Item {
     /// An object type.
     Definition(Definition),
-    /// A caveat.
     Caveat(Caveat),
 }
 
@@ -101,7 +100,6 @@ pub struct Relation {
 /// A kind of subject that a relation allows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AllowedSubject {
-    /// The type of the subject.
     pub object_type: TypeName,
     /// Whether the subject is an object, a userset or a wildcard.
     pub kind: SubjectKind,
@@ -282,7 +280,6 @@ impl Definition {
         free
     }
 
-    /// Returns the type name.
     pub fn name(&self) -> &TypeName {
         &self.name
     }
@@ -342,7 +339,6 @@ impl Definition {
 }
 
 impl<'a> Member<'a> {
-    /// Returns the name.
     pub fn name(self) -> &'a str {
         match self {
             Self::Relation(relation) => relation.name.as_str(),
@@ -358,7 +354,6 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Returns whether the member is a permission.
     pub fn is_permission(self) -> bool {
         matches!(self, Self::Permission(_))
     }

@@ -36,7 +36,6 @@ pub(crate) struct Block {
 pub(crate) enum BlockMember {
     Relation(Relation),
     Permission(Permission),
-    /// `...name`
     Spread(TypeName, Location),
 }
 

@@ -30,7 +30,6 @@ pub enum ErrorType {
 }
 
 impl ErrorType {
-    /// Returns an error of this type.
     pub fn with(self, detail: String) -> Error {
         Error { error_type: self, detail }
     }

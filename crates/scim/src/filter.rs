@@ -22,11 +22,9 @@ pub struct Filter {
 /// An indexed value. Names and addresses are in lower case.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Key {
-    /// The `id`.
     Id(String),
     /// The `userName` of a user, or the `displayName` of a group.
     Name(String),
-    /// The `externalId`.
     ExternalId(String),
     /// The value of one of the `emails`.
     Email(String),
@@ -54,7 +52,6 @@ pub(crate) enum Operator {
 }
 
 impl Filter {
-    /// Parses a filter.
     pub fn parse(kind: Kind, text: &str) -> Result<Self, Error> {
         let (root, mut members) = (parse::filter(kind, None, text)?, Vec::new());
         root.collect_members(false, &mut members)?;

@@ -31,7 +31,6 @@ pub use removals::Removals;
 pub use response::{Reference, Resource, list};
 pub use schema::Kind;
 
-/// A JSON object.
 pub type Object = serde_json::Map<String, serde_json::Value>;
 
 /// The maximum size of the attributes of a user or a group, in bytes of JSON.

@@ -11,9 +11,7 @@ use crate::{Error, ErrorType, field, items};
 pub struct Members {
     /// Whether every member that is not in `add` is removed.
     pub replaces: bool,
-    /// The members to add.
     pub add: BTreeSet<String>,
-    /// The members to remove.
     pub remove: BTreeSet<String>,
     /// Whether nobody is added, so that `add` only names the members that a replacement keeps.
     pub only_removes: bool,

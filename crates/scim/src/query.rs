@@ -14,7 +14,6 @@ const NAMES_MAX: usize = 200;
 /// The parameters of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query {
-    /// The filter.
     pub filter: Option<String>,
     start: Option<u64>,
     count: Option<u64>,

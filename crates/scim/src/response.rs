@@ -9,7 +9,6 @@ use crate::{Document, Kind, Object, Projection};
 /// A user or a group with the attributes that the server sets.
 #[derive(Clone, Debug)]
 pub struct Resource {
-    /// Its ID.
     pub id: String,
     /// The subject that it is in Portcullis.
     pub subject: String,

@@ -10,9 +10,7 @@ pub(crate) const PORTCULLIS: &str = "urn:portcullis:scim:schemas:extension:2.0:S
 /// A type of resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// A user.
     User,
-    /// A group.
     Group,
 }
 

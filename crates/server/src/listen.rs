@@ -36,9 +36,7 @@ pub enum ListenError {
     /// The address cannot be bound.
     #[error("the {name} listener cannot open `{address}`: {}", bind_remedy(source))]
     Bind {
-        /// The listener's name.
         name: &'static str,
-        /// The address.
         address: SocketAddr,
         /// The operating system's error.
         #[source]
@@ -50,9 +48,7 @@ pub enum ListenError {
          or pass `--insecure` if the network is trusted"
     )]
     Insecure {
-        /// The listener's name.
         name: &'static str,
-        /// The address.
         address: SocketAddr,
         /// The missing protection.
         lacks: &'static str,
@@ -127,7 +123,6 @@ pub struct Serving {
     pub backups: Backups,
     /// How long change records are kept once they are archived; `None` keeps them for ever.
     pub change_retention: Option<std::time::Duration>,
-    /// The decision log.
     pub decisions: Log,
     /// The detection rules that raise alerts.
     pub signals: Detection,

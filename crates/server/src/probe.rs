@@ -21,7 +21,6 @@ pub enum Error {
     /// The node responded, and gave this reason.
     #[error("{0}")]
     Unready(String),
-    /// The connection failed.
     #[error(transparent)]
     Connection(#[from] io::Error),
     /// Nothing responded in time.

@@ -22,7 +22,6 @@ const QUEUED_MAX: usize = 8_192;
 const BATCH_MAX: usize = 512;
 /// How long spans accumulate after a batch that was not full.
 const BATCH_EVERY: Duration = Duration::from_millis(200);
-/// Timeout of one export.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the exporter waits after a failure.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -42,7 +41,6 @@ pub enum CollectorError {
         "`https` is not supported: send traces over `http` to a collector on the same machine or a trusted network"
     )]
     Tls,
-    /// It contains credentials.
     #[error("the address must not contain credentials: set them in `OTEL_EXPORTER_OTLP_HEADERS`")]
     Credentials,
     /// It has another form.

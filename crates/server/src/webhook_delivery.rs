@@ -175,7 +175,6 @@ struct DeliveryWorker {
 /// The tenant whose events a webhook delivers.
 struct Source {
     tenant: TenantId,
-    /// The revision that deleted it, if any.
     deleted: Option<Revision>,
 }
 

@@ -71,25 +71,13 @@ impl Trusted {
 /// An invalid authentication configuration. Correct the file.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustedError {
-    /// The CA file cannot be read.
     #[error("client-ca-file: `{}` cannot be read", path.display())]
-    File {
-        /// Path of the file.
-        path: PathBuf,
-        /// The underlying error.
-        source: pem::Error,
-    },
-    /// The CA file contains no certificates.
+    File { path: PathBuf, source: pem::Error },
     #[error("client-ca-file: `{}` contains no CA certificate, or a malformed one: provide a PEM file", .0.display())]
     NoAuthority(PathBuf),
     /// An issuer's CA file or proxy is unusable.
     #[error("the keys of `{issuer}` could not be fetched with these settings")]
-    Issuer {
-        /// The issuer.
-        issuer: String,
-        /// The underlying error.
-        source: Box<FetchError>,
-    },
+    Issuer { issuer: String, source: Box<FetchError> },
 }
 
 /// How callers are authenticated.

@@ -41,7 +41,6 @@ const ARCHIVE_LAG_MAX: Duration = Duration::from_mins(1);
 pub struct Backups {
     /// The keys for which scheduled backups are encrypted, and others by default.
     pub recipients: Recipients,
-    /// The schedule, if there is one.
     pub schedule: Option<BackupSchedule>,
     streams: Arc<Semaphore>,
     /// Held while a status examines the location, which may outlast the call.

@@ -44,7 +44,6 @@ impl<'a> Basis<'a> {
 }
 
 impl Service {
-    /// Decides one check.
     pub(crate) async fn decide<T, R>(
         &self,
         call: &Call<T>,

@@ -194,7 +194,6 @@ fn to_message<T>(
     Ok(v1::Entitlement { strict: Some(strict), ..wire::wire_entitlement(entitlement) })
 }
 
-/// Returns the error for an entitlement that does not exist.
 pub(crate) fn missing(id: &EntitlementId) -> Error {
     error::not_found("ENTITLEMENT_NOT_FOUND", format!("entitlement `{id}` does not exist: see `entitlement list`"))
 }

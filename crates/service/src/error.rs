@@ -85,7 +85,6 @@ pub enum Cause {
 }
 
 impl Error {
-    /// Creates an error with a reason.
     pub fn new(code: Code, reason: &str, message: String) -> Self {
         Self::without_reason(code, message).with(|details| {
             details.reason = Some(reason.to_owned());
@@ -113,13 +112,11 @@ impl Error {
         Self::without_reason(Code::Internal, message)
     }
 
-    /// Returns the error with changed details.
     pub fn with(mut self, change: impl FnOnce(&mut Details)) -> Self {
         change(&mut self.0);
         self
     }
 
-    /// Returns the details.
     pub fn details(&self) -> &Details {
         &self.0
     }

@@ -46,7 +46,6 @@ pub struct CheckRouteRequest {
 pub struct Forwarded<'a> {
     /// The host, with or without a port.
     pub host: &'a [u8],
-    /// The method.
     pub method: &'a [u8],
     /// The path and the query.
     pub target: &'a [u8],
@@ -54,7 +53,6 @@ pub struct Forwarded<'a> {
     pub has_override: bool,
     /// Whether it has all of [`PREFLIGHT_HEADERS`].
     pub has_preflight_headers: bool,
-    /// The user's credential.
     pub credential: UserCredential<'a>,
 }
 

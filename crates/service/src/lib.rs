@@ -114,7 +114,6 @@ pub struct Dependencies {
     pub gateway_users: Callers,
     /// The node's TLS credentials, if TLS is enabled.
     pub credentials: Option<Credentials>,
-    /// The decision log.
     pub decisions: Log,
     /// The queue that the detection rules read, if there are any.
     pub denials: Option<Arc<Denials>>,
@@ -125,7 +124,6 @@ pub struct Dependencies {
 }
 
 impl Service {
-    /// Creates the services of `node`.
     pub fn new(node: &Arc<Node>, dependencies: Dependencies) -> Self {
         let Dependencies { backups, callers, gateway_users, credentials, decisions, denials, post, stopped } =
             dependencies;

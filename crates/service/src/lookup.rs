@@ -218,7 +218,6 @@ impl ActiveLookup {
         Ok(Self { call: call.with(()), lookup, tenant, key, rest: None })
     }
 
-    /// Returns the query.
     pub fn sought(&self) -> &LookupQuery {
         self.lookup.sought()
     }

@@ -18,7 +18,6 @@ pub struct Request<T> {
     pub headers: HeaderMap,
     /// The connection on which the request arrived, if it uses TLS.
     pub connection: Option<ConnectionInfo>,
-    /// The request message.
     pub message: T,
 }
 

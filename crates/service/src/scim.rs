@@ -55,7 +55,6 @@ pub struct ScimRequest {
     pub operation: ScimOperation,
     /// The parameters.
     pub query: Query,
-    /// The body.
     pub body: Bytes,
 }
 

@@ -12,7 +12,6 @@ use crate::{Call, Error, Request, Service, error};
 
 /// The user of a valid session.
 pub struct SessionUser {
-    /// The user.
     pub subject: String,
     /// The requested tenant, or the default tenant of the user's credential.
     pub tenant: String,

@@ -38,7 +38,6 @@ pub struct SignalRequest {
     pub tenant: String,
     /// The name of the transmitter.
     pub transmitter: String,
-    /// The token.
     pub token: String,
 }
 

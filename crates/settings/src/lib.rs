@@ -258,7 +258,6 @@ impl<T> Setting<T> {
 }
 
 impl Flags {
-    /// Returns the path of the configuration file, if there is one.
     pub fn config_file(&self) -> Option<PathBuf> {
         self.config.clone().or_else(|| std::env::var_os("PORTCULLIS_CONFIG").map(PathBuf::from))
     }

@@ -84,7 +84,6 @@ impl GoldenFile {
     }
 }
 
-/// The name of a variant.
 pub fn name_of(variant: &impl Debug) -> String {
     format!("{variant:?}").chars().take_while(char::is_ascii_alphanumeric).collect()
 }

@@ -42,9 +42,7 @@ use crate::stats::LogStats;
 /// The position of an entry: the term of the leader that created it, and its log index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogId {
-    /// The term.
     pub term: u64,
-    /// The log index.
     pub index: u64,
 }
 
@@ -60,9 +58,7 @@ pub struct Entry {
 /// A vote for a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vote {
-    /// The term.
     pub term: u64,
-    /// The node that the vote is for.
     pub node: u64,
     /// Whether a majority has granted the vote.
     pub committed: bool,
@@ -219,7 +215,6 @@ impl Log {
         self.view().tail.bounds()
     }
 
-    /// The vote.
     pub fn vote(&self) -> Option<Vote> {
         self.view().vote
     }

@@ -180,7 +180,6 @@ impl Resident {
         }
     }
 
-    /// Sets or replaces a tenant's schema.
     pub fn put_schema(&mut self, tenant: &TenantId, schema: &Schema) {
         self.change(tenant, |index| index.put_schema(schema));
     }
@@ -200,7 +199,6 @@ impl Resident {
         self.not_before.get(subject).copied()
     }
 
-    /// Sets a tenant's quotas.
     pub fn put_quotas(&mut self, tenant: &TenantId, quotas: &Quotas) {
         if quotas.is_empty() {
             self.quotas.remove(tenant);
@@ -209,7 +207,6 @@ impl Resident {
         }
     }
 
-    /// Returns a tenant's quotas, if it has any.
     pub fn quotas(&self, tenant: &TenantId) -> Option<&Quotas> {
         if self.quotas.is_empty() { None } else { self.quotas.get(tenant).map(|quotas| &**quotas) }
     }

@@ -52,7 +52,6 @@ pub enum Forbidden {
         if .address.is_ipv4() { 32 } else { 128 }
     )]
     Inside {
-        /// The address.
         address: IpAddr,
         /// The kind of address.
         what: &'static str,

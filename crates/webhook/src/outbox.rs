@@ -25,7 +25,6 @@ const IDLE_ENTRIES_MAX: u64 = 100_000;
 pub struct Waiting<E> {
     /// The event's position in the log.
     pub place: EventPlace,
-    /// The kind of event.
     pub kind: EventKind,
     /// The time of the event.
     pub at: Timestamp,
@@ -78,7 +77,6 @@ pub enum Next<'a, E> {
 /// A failed attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// Why it failed.
     pub error: String,
     /// How long the endpoint wants no further request.
     pub retry_after: Option<Duration>,

@@ -43,7 +43,6 @@ pub struct Message {
     pub id: String,
     /// The send time, in seconds since the Unix epoch.
     pub timestamp_s: i64,
-    /// The body.
     pub body: Bytes,
 }
 
@@ -67,7 +66,6 @@ pub enum SendError {
     /// The address is forbidden.
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
-    /// The host name cannot be resolved.
     #[error("the name of the host cannot be resolved")]
     Unresolved,
     /// The connection failed.
@@ -99,7 +97,6 @@ pub enum SendError {
 /// The part of a response that is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// The status.
     pub status: StatusCode,
     /// The wait that the header `Retry-After` asks for.
     pub retry_after: Option<Duration>,

@@ -39,7 +39,6 @@ pub enum Error {
         "the archive `{location}` has a gap: the changes after revision {after}, up to revision {upto}, are missing"
     )]
     Gap {
-        /// The archive.
         location: String,
         /// The last revision before the gap.
         after: Revision,
@@ -52,9 +51,7 @@ pub enum Error {
     /// A segment is damaged, or cannot be decrypted.
     #[error("the archive segment `{location}` cannot be read")]
     Segment {
-        /// The segment.
         location: String,
-        /// The cause.
         #[source]
         source: ReadError,
     },

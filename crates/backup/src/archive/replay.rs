@@ -14,7 +14,6 @@ use super::{Chain, Error};
 /// The point at which a replay stops. Changes at the point are included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// A revision.
     Revision(Revision),
     /// A time, by the clocks of the leaders.
     Time(Timestamp),
@@ -30,13 +29,10 @@ pub struct Later {
 /// A later change that removed access.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// Its revision.
     pub revision: Revision,
-    /// Its time.
     pub at: Timestamp,
     /// The tenant of its command.
     pub tenant: TenantId,
-    /// Its caller.
     pub caller: String,
     /// What it removed.
     pub removals: Vec<String>,

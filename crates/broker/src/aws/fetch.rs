@@ -7,7 +7,6 @@ use anyhow::ensure;
 use super::listener::{AS_HEADER, PATH};
 use crate::https::Https;
 
-/// A request for AWS credentials.
 pub struct AwsCredentialsRequest<'a> {
     /// The URL of the broker's listener.
     pub broker: &'a str,

@@ -33,17 +33,9 @@ pub(crate) enum LeaseMessage {
     /// To the leader: the sender has released its lease.
     Release(Release),
     /// To the leader: the sender holds no lease of an earlier epoch, and its persisted vote is at least this epoch.
-    Dropped {
-        /// The leader's epoch.
-        epoch: Epoch,
-        /// The sender.
-        node: u64,
-    },
+    Dropped { epoch: Epoch, node: u64 },
     /// To all nodes: for a while, also report registrations to the sender.
-    Watch {
-        /// The sender.
-        node: u64,
-    },
+    Watch { node: u64 },
     /// To the forwarder: its write is in the log.
     Direct(Box<Direct>),
     /// To the forwarder: the write with this ticket is committed.

@@ -56,7 +56,6 @@ impl Targets<'_> {
 
 /// The upward edges of each node.
 type Subgraph = HashMap<NodeKey, Vec<Edge>, FixedState>;
-/// Returns the edges of a node.
 type Next<'a> = dyn Fn(NodeKey) -> Box<dyn Iterator<Item = Edge> + 'a> + 'a;
 /// Collects the subgraph below the targets.
 type Below<'a> = dyn Fn(&mut Meter<'_>) -> Result<Subgraph, Error> + 'a;

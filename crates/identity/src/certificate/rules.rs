@@ -64,22 +64,12 @@ struct Written {
 pub enum RulesError {
     /// A rule has no pattern, or more than one.
     #[error("the rule for `{subject}` must have one of `spiffe`, `common-name` and `dns`, and has {count}")]
-    Kinds {
-        /// The rule's subject template.
-        subject: Template,
-        /// The number of patterns.
-        count: usize,
-    },
-    /// A pattern has two wildcards in one part.
+    Kinds { subject: Template, count: usize },
     #[error("the pattern `{pattern}` has two wildcards in one part: use at most one per segment, label or common name")]
-    Stars {
-        /// The pattern.
-        pattern: String,
-    },
+    Stars { pattern: String },
     /// A SPIFFE pattern cannot match any valid ID.
     #[error("no SPIFFE id matches the pattern `{pattern}`: only path segments may have wildcards")]
     NoSpiffe {
-        /// The pattern.
         pattern: String,
         /// The reason a matching ID would be invalid.
         source: SpiffeError,
@@ -90,27 +80,19 @@ pub enum RulesError {
          wildcards: number them from 1"
     )]
     Placeholder {
-        /// The template.
         subject: Template,
         /// The name of the placeholder.
         placeholder: String,
-        /// The pattern.
         pattern: String,
-        /// The number of wildcards in the pattern.
         stars: usize,
     },
-    /// There are too many rules.
     #[error("there are {count} certificate rules: the maximum is 1000")]
-    TooMany {
-        /// The number of rules.
-        count: usize,
-    },
+    TooMany { count: usize },
 }
 
 /// The reason a certificate maps to no subject.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unmapped {
-    /// No rule matches.
     #[error("no certificate rule matches {names}: add one, or present another certificate")]
     NoRule {
         /// The names that were tried.
@@ -119,7 +101,6 @@ pub enum Unmapped {
     /// The matching rule produces an invalid subject.
     #[error("the certificate's name `{name}` does not map to a valid subject: map another name")]
     Unfit {
-        /// The name that matched the rule.
         name: Sanitized,
         /// The reason the subject is invalid.
         source: FillError,

@@ -20,39 +20,26 @@ pub enum Error {
         "the token is {length} bytes long: the maximum is {TOKEN_BYTES_MAX}; configure the issuer to include \
      fewer claims"
     )]
-    TooLong {
-        /// The length in bytes.
-        length: usize,
-    },
+    TooLong { length: usize },
     /// The token does not have three parts.
     #[error("the token is not a signed token in compact form: send the header, claims and signature, separated by `.`")]
     Parts,
     /// A part is not canonical base64url.
     #[error("the {part} of the token is not base64url without padding: send the token as it was issued")]
-    Base64 {
-        /// The part.
-        part: Part,
-    },
+    Base64 { part: Part },
     /// A part is not a JSON object with unique names.
     #[error("the {part} of the token cannot be read: {problem}")]
     Json {
-        /// The part.
         part: Part,
         /// The parse error.
         problem: JsonError,
     },
     /// A header parameter is missing or has the wrong type.
     #[error("the header of the token has no valid `{member}`, which must be a string")]
-    Header {
-        /// The parameter.
-        member: &'static str,
-    },
+    Header { member: &'static str },
     /// The token is not an access token.
     #[error("the token is of type `{given}`: send one of type `JWT` or `at+jwt`")]
-    Type {
-        /// The token's type.
-        given: Sanitized,
-    },
+    Type { given: Sanitized },
     /// The token requires critical extensions.
     #[error("the token has extensions in `crit`, which are not supported: configure the issuer to omit them")]
     Critical,
@@ -64,95 +51,54 @@ pub enum Error {
         /// The algorithm in the header.
         given: Sanitized,
     },
-    /// The algorithm is not allowed for this issuer.
     #[error("the token is signed with {algorithm}, which is not among the `algorithms` of `{issuer}`")]
-    NotAllowed {
-        /// The algorithm.
-        algorithm: Algorithm,
-        /// The issuer.
-        issuer: Arc<str>,
-    },
+    NotAllowed { algorithm: Algorithm, issuer: Arc<str> },
     /// The issuer is not configured.
     #[error(
         "the token is from the issuer `{given}`, which is not trusted: add this exact value to `issuers`, or \
          use another issuer"
     )]
-    Issuer {
-        /// The issuer in the token.
-        given: Sanitized,
-    },
+    Issuer { given: Sanitized },
     /// The issuer's keys have not been fetched yet, or are older than `jwks-max-age`.
     #[error(
         "the keys of `{issuer}` have not been fetched yet, or are too old: try again, and check the node's log if this persists"
     )]
-    NoKeys {
-        /// The issuer.
-        issuer: Arc<str>,
-    },
+    NoKeys { issuer: Arc<str> },
     /// The key ID is not in the issuer's cached key set. This triggers a rate-limited refresh.
     #[error(
         "the token is signed with the key `{given}`, which `{issuer}` does not have: try again in a minute if it is new"
     )]
-    UnknownKey {
-        /// The issuer.
-        issuer: Arc<str>,
-        /// The key ID.
-        given: Sanitized,
-    },
+    UnknownKey { issuer: Arc<str>, given: Sanitized },
     /// The token has no key ID, and the issuer does not have exactly one key for the algorithm.
     #[error(
         "the token names no key, and `{issuer}` does not have exactly one for {algorithm}: configure the issuer \
      to add `kid`"
     )]
-    NoKeyId {
-        /// The issuer.
-        issuer: Arc<str>,
-        /// The algorithm.
-        algorithm: Algorithm,
-    },
-    /// The key does not support the token's algorithm.
+    NoKeyId { issuer: Arc<str>, algorithm: Algorithm },
     #[error("the token is signed with {algorithm}, which the key `{given}` of `{issuer}` does not support")]
     KeyKind {
-        /// The issuer.
         issuer: Arc<str>,
         /// The key ID.
         given: Sanitized,
-        /// The algorithm.
         algorithm: Algorithm,
     },
     /// The signature is invalid.
     #[error("the signature of the token is wrong: it was modified or not issued by `{issuer}`")]
-    Signature {
-        /// The issuer.
-        issuer: Arc<str>,
-    },
+    Signature { issuer: Arc<str> },
     /// A required claim is missing.
     #[error("the token has no claim `{claim}`: configure the issuer to add it")]
-    Missing {
-        /// The claim.
-        claim: String,
-    },
+    Missing { claim: String },
     /// A claim has the wrong type.
     #[error("the claim `{claim}` of the token is not {expected}: correct it at the issuer")]
-    Claim {
-        /// The claim.
-        claim: String,
-        /// The expected type.
-        expected: &'static str,
-    },
+    Claim { claim: String, expected: &'static str },
     /// The token is for another audience.
     #[error(
         "the token is for the audience {given}: request a token for one of the `audiences` configured in \
          Portcullis"
     )]
-    Audience {
-        /// The token's audiences.
-        given: Sanitized,
-    },
-    /// The token has expired, or may have.
+    Audience { given: Sanitized },
     #[error("the token expired at {expires}, and it may be {latest} by now: get a new one")]
     Expired {
-        /// The expiry time.
         expires: Timestamp,
         /// The upper bound of the current time.
         latest: Timestamp,
@@ -174,17 +120,13 @@ pub enum Error {
      issuer"
     )]
     Future {
-        /// The issue time in the token.
         issued_at: Timestamp,
         /// The upper bound of the current time.
         latest: Timestamp,
     },
     /// The token was issued before its subject's not-before time.
     #[error("the subject's tokens issued before {not_before} were invalidated: get a new one")]
-    Void {
-        /// The not-before time.
-        not_before: Timestamp,
-    },
+    Void { not_before: Timestamp },
     /// The subject's email address is not verified.
     #[error(
         "the subject is derived from the claim `email`, and `email_verified` is not true: verify the address \
@@ -203,11 +145,7 @@ pub enum Error {
         "the groups are not in the token, which has `_claim_names` or `hasgroups` instead: configure the \
          issuer to include the claim `{claim}`"
     )]
-    GroupsElsewhere {
-        /// The claim.
-        claim: String,
-    },
-    /// The claims are not a valid context for conditions.
+    GroupsElsewhere { claim: String },
     #[error("the claims of the token are not a valid context for conditions")]
     Context(#[source] ContextError),
     /// The token has no issue time, but the issuer has a maximum age.
@@ -215,12 +153,7 @@ pub enum Error {
         "the token has no `iat`, and `{issuer}` is configured with `max-age` {max_age:?}: configure the issuer to \
      add it"
     )]
-    NoAge {
-        /// The issuer.
-        issuer: Arc<str>,
-        /// The maximum age.
-        max_age: Duration,
-    },
+    NoAge { issuer: Arc<str>, max_age: Duration },
 }
 
 /// The category of a verification error.
@@ -240,11 +173,8 @@ pub const TOKEN_BYTES_MAX: usize = 16 * 1_024;
 /// A part of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// The header.
     Header,
-    /// The claims.
     Claims,
-    /// The signature.
     Signature,
 }
 

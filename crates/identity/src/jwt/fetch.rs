@@ -57,12 +57,7 @@ struct Version {
 pub enum FetchError {
     /// The request failed or timed out.
     #[error("the keys at `{url}` cannot be fetched")]
-    Url {
-        /// The URL.
-        url: String,
-        /// The cause.
-        source: Box<ureq::Error>,
-    },
+    Url { url: String, source: Box<ureq::Error> },
     /// The response has an unexpected status.
     #[error(
         "the keys at `{url}` cannot be fetched: the response has status {status}; {}",
@@ -73,42 +68,23 @@ pub enum FetchError {
         }
     )]
     Status {
-        /// The URL.
         url: String,
         /// The HTTP status.
         status: u16,
     },
     /// The discovery document is not usable.
     #[error("the discovery document at `{url}` is invalid")]
-    Discovery {
-        /// The URL.
-        url: String,
-        /// The cause.
-        source: DiscoveryError,
-    },
+    Discovery { url: String, source: DiscoveryError },
     /// The bearer file does not contain a token.
     #[error("`{}` contains no bearer token: give one line of printable ASCII without spaces", path.display())]
-    Bearer {
-        /// The file.
-        path: PathBuf,
-    },
+    Bearer { path: PathBuf },
     /// The proxy URL is not usable.
     #[error("`jwks-proxy` is invalid: give `http://HOST:PORT`, optionally with a percent-encoded `USER:PASSWORD@`")]
     Proxy,
-    /// A file cannot be read.
     #[error("`{}` cannot be read", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The cause.
-        source: io::Error,
-    },
-    /// The CA file contains no certificate.
+    File { path: PathBuf, source: io::Error },
     #[error("`{}` contains no CA certificate: give a file in PEM format", path.display())]
-    NoAuthority {
-        /// The file.
-        path: PathBuf,
-    },
+    NoAuthority { path: PathBuf },
     /// The system trust store is empty.
     #[error("this system has no CA certificates: install them, or set `jwks-ca-file`")]
     NoSystemAuthority,
@@ -117,7 +93,6 @@ pub enum FetchError {
     Set {
         /// The URL or file path.
         location: String,
-        /// The cause.
         source: SetError,
     },
 }

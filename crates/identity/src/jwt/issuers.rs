@@ -44,12 +44,10 @@ const JWKS_MAX_AGE_MIN: Duration = Duration::from_mins(10);
 #[serde(try_from = "Vec<Written>")]
 pub struct Issuers(pub(super) Vec<Arc<Issuer>>);
 
-/// One issuer.
 #[derive(Clone, Debug)]
 pub struct Issuer {
     /// The issuer URL, exactly as it appears in `iss`.
     pub issuer: Arc<str>,
-    /// The source of the issuer's keys.
     pub keys: KeySource,
     /// The client with which the console signs users in, if it does.
     pub console: Option<Arc<SignInClient>>,
@@ -100,27 +98,18 @@ pub enum IssuersError {
         "the issuer `{issuer}` has the `jwks-max-age` `{max_age}`: give a duration of at least `10m`, such as `24h`"
     )]
     JwksMaxAge {
-        /// The issuer.
         issuer: String,
         /// The configured value.
         max_age: String,
     },
     /// The issuer is not a valid URL.
     #[error("the issuer `{issuer}` is not a URL: give the exact `iss` value of its tokens, including `https://`")]
-    Issuer {
-        /// The issuer.
-        issuer: String,
-    },
-    /// The issuer is configured twice.
+    Issuer { issuer: String },
     #[error("the issuer `{issuer}` is configured twice: merge the entries")]
-    Twice {
-        /// The issuer.
-        issuer: String,
-    },
+    Twice { issuer: String },
     /// A list is empty, is too long or contains an empty string.
     #[error("the issuer `{issuer}` has {count} `{list}`: give 1 to 64, none of them empty")]
     List {
-        /// The issuer.
         issuer: String,
         /// The name of the list.
         list: &'static str,
@@ -132,16 +121,12 @@ pub enum IssuersError {
         "the issuer `{issuer}` may have only one of `discovery-url`, `jwks-url` and `jwks-file`, and `jwks-file` \
          takes no `jwks-ca-file`, `jwks-proxy` or `jwks-bearer-file`"
     )]
-    Source {
-        /// The issuer.
-        issuer: String,
-    },
+    Source { issuer: String },
     /// The proxy URL is invalid.
     #[error(
         "the issuer `{issuer}` has `jwks-proxy` `{url}`: give `http://HOST:PORT`, optionally with `USER:PASSWORD@`"
     )]
     Proxy {
-        /// The issuer.
         issuer: String,
         /// The URL, without credentials.
         url: String,
@@ -150,21 +135,16 @@ pub enum IssuersError {
     #[error(
         "the issuer `{issuer}` has an `http` URL, whose keys a proxy could replace: remove `jwks-proxy`, or use `https`"
     )]
-    PlainProxied {
-        /// The issuer.
-        issuer: String,
-    },
+    PlainProxied { issuer: String },
     /// The URL of the keys or of the discovery document is invalid.
     #[error(
         "the issuer `{issuer}` has `{setting}` `{url}`: give an `https` URL, or an `http` URL on loopback, \
          without credentials"
     )]
     Url {
-        /// The issuer.
         issuer: String,
         /// The name of the setting.
         setting: &'static str,
-        /// The URL, without credentials.
         url: String,
     },
     /// The subject template would map all callers to one subject.
@@ -172,27 +152,16 @@ pub enum IssuersError {
         "the issuer `{issuer}` maps every caller to the subject `{subject}`: include a claim in it, as in \
          `user:{{sub}}`"
     )]
-    Subject {
-        /// The issuer.
-        issuer: String,
-        /// The template.
-        subject: Template,
-    },
+    Subject { issuer: String, subject: Template },
     /// The group template does not have exactly one unnamed placeholder.
     #[error(
         "the issuer `{issuer}` has the group `{object}`: give a template whose only placeholder is `{{}}`, as \
          in `group:{{}}`"
     )]
-    Groups {
-        /// The issuer.
-        issuer: String,
-        /// The template.
-        object: Template,
-    },
+    Groups { issuer: String, object: Template },
     /// `max-age` is not a positive duration.
     #[error("the issuer `{issuer}` has `max-age` `{max_age}`: give a duration above zero, such as `30m` or `8h`")]
     MaxAge {
-        /// The issuer.
         issuer: String,
         /// The configured value.
         max_age: String,
@@ -201,18 +170,9 @@ pub enum IssuersError {
     #[error(
         "the issuer `{issuer}` has the console client `{client}`, which its ID tokens name as their audience: add it to `audiences`"
     )]
-    ConsoleAudience {
-        /// The issuer.
-        issuer: String,
-        /// The client id.
-        client: String,
-    },
-    /// There are too many issuers.
+    ConsoleAudience { issuer: String, client: String },
     #[error("there are {count} issuers: the maximum is 64")]
-    TooMany {
-        /// The number of issuers.
-        count: usize,
-    },
+    TooMany { count: usize },
 }
 
 impl TryFrom<Vec<Written>> for Issuers {

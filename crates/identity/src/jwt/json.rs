@@ -25,10 +25,7 @@ pub enum JsonError {
     NoObject,
     /// A name is duplicated.
     #[error("`{name}` is given twice")]
-    Twice {
-        /// The name.
-        name: Sanitized,
-    },
+    Twice { name: Sanitized },
 }
 
 /// The members of an object.

@@ -62,46 +62,28 @@ pub enum SetError {
     /// The set is not a JSON object.
     #[error("the key set cannot be read: {0}; give the location of a JWK set")]
     Json(JsonError),
-    /// The set has no list of keys.
     #[error("the key set has no list of objects `keys`: give the location of a JWK set")]
     NoKeys,
-    /// The set has too many keys.
     #[error("the key set has {count} keys: the maximum is {KEYS_MAX}")]
-    TooMany {
-        /// The number of keys.
-        count: usize,
-    },
+    TooMany { count: usize },
     /// A key parameter is invalid.
     #[error("the key {key} has no valid `{member}`: correct it at the issuer")]
-    Member {
-        /// The key.
-        key: KeyName,
-        /// The parameter.
-        member: &'static str,
-    },
+    Member { key: KeyName, member: &'static str },
     /// The set exposes a secret key.
     #[error("the key {key} is secret and must not be in a public set: it is compromised, so replace it at the issuer")]
-    Secret {
-        /// The key.
-        key: KeyName,
-    },
+    Secret { key: KeyName },
     /// An RSA key is too short or too long.
     #[error(
         "the RSA key {key} has {bits} bits, and must have {RSA_BITS_MIN} to {RSA_BITS_MAX}: replace it at the issuer"
     )]
     Bits {
-        /// The key.
         key: KeyName,
         /// The key size in bits.
         bits: usize,
     },
     /// Two keys have the same ID.
     #[error("two keys have the id {key}: give each a unique id at the issuer")]
-    Twice {
-        /// The key.
-        key: KeyName,
-    },
-    /// No key can verify a signature.
+    Twice { key: KeyName },
     #[error("no key in the set can verify signatures: add an RSA, P-256, P-384 or Ed25519 key")]
     Useless,
 }
@@ -166,7 +148,6 @@ impl KeySet {
         self.0.len()
     }
 
-    /// Returns the key with this ID.
     pub(super) fn with_id(&self, id: &str) -> Option<&Key> {
         self.0.iter().find(|key| key.id.as_deref() == Some(id))
     }

@@ -6,7 +6,6 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_mins(5);
 /// The backoff after the first failure. It doubles with each further failure.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
-/// The maximum backoff.
 const BACKOFF_MAX: Duration = Duration::from_mins(1);
 
 /// Tracks when the next fetch is due. Times are monotonic, from an arbitrary start.

@@ -41,7 +41,6 @@ pub enum TransmitterError {
         "keys cannot be fetched from `{0}`: give an `https` URL, or an `http` URL on loopback, without credentials"
     )]
     Url(Sanitized),
-    /// The given keys are invalid.
     #[error("the keys are invalid: {0}")]
     Set(SetError),
 }

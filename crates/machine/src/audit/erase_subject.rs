@@ -10,7 +10,6 @@ use crate::{Effect, Refusal, State, Touch, WriteSet};
 /// would block other commands. Live data is not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EraseSubject {
-    /// The subject to erase.
     pub subject: Object,
     /// The storage keys of the rows that contain the subject's name.
     pub rows: Vec<Vec<u8>>,

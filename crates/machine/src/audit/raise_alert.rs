@@ -8,7 +8,6 @@ use crate::{Effect, State, WriteSet};
 /// idempotency key for the same finding, so it is recorded once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaiseAlert {
-    /// The alert.
     pub alert: Alert,
 }
 

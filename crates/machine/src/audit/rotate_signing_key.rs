@@ -9,7 +9,6 @@ use crate::{Effect, Refusal, State, WriteSet};
 pub struct RotateSigningKey {
     /// The cluster's initial public key, which is not stored until the first rotation.
     pub first: [u8; 32],
-    /// The new public key.
     pub public: [u8; 32],
     /// The new private key, encrypted.
     pub sealed: Vec<u8>,

@@ -8,7 +8,6 @@ use crate::{Effect, Refusal, State, WriteSet};
 /// for clusters without node authentication; otherwise see [`AdmitByToken`](crate::command::AdmitByToken).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdmitNode {
-    /// The id.
     pub node: NodeId,
 }
 

@@ -15,7 +15,6 @@ use crate::{Effect, State, WriteSet};
 /// cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreCluster {
-    /// The new cluster id.
     pub cluster: ClusterId,
     /// The only member.
     pub node: NodeId,
@@ -28,7 +27,6 @@ pub struct RestoreCluster {
 /// The point at which a cluster took over the state of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Succession {
-    /// The id of the previous cluster.
     pub previous: ClusterId,
     /// The last revision that the previous cluster is known to have committed.
     pub committed: Revision,

@@ -7,7 +7,6 @@ use crate::{Effect, Refusal, State, WriteSet};
 /// Permanently retires a node id, so that a node that was removed or lost its disk cannot rejoin under it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetireNode {
-    /// The id.
     pub node: NodeId,
 }
 

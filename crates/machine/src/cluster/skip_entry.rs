@@ -10,7 +10,6 @@ use crate::{Effect, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Refusa
 pub struct SkipEntry {
     /// The tenant of the skipped command.
     pub tenant: TenantId,
-    /// Its caller.
     pub caller: Subject,
     /// Its name in the audit log.
     pub command: String,

@@ -7,9 +7,7 @@ use crate::{Effect, Refusal, State, WriteSet};
 /// Admits a node that knows the secret of a join token, and consumes the token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdmitByToken {
-    /// The id of the node.
     pub node: NodeId,
-    /// The id of the token.
     pub token: JoinTokenId,
     /// SHA-256 of the secret that the node presented.
     pub proof: [u8; 32],

@@ -7,11 +7,9 @@ use crate::{Effect, Refusal, State, WriteSet};
 /// Creates a single-use join token, and removes expired tokens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateJoinToken {
-    /// Its id.
     pub id: JoinTokenId,
     /// SHA-256 of its secret.
     pub proof: [u8; 32],
-    /// The expiry time.
     pub expires: Timestamp,
 }
 

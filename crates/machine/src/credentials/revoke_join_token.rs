@@ -7,7 +7,6 @@ use crate::{Effect, Refusal, State, WriteSet};
 /// Revokes a join token. A node that already joined with it is unaffected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeJoinToken {
-    /// The token to revoke.
     pub id: JoinTokenId,
 }
 

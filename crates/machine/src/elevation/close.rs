@@ -10,7 +10,6 @@ use crate::{State, WriteSet};
 /// Withdraws or cancels a pending request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloseRequest {
-    /// The request.
     pub request: RequestId,
     /// Whether it is withdrawn or cancelled.
     pub how: Close,

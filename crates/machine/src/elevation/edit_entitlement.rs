@@ -13,7 +13,6 @@ use crate::{State, WriteSet};
 /// Changes some fields of an entitlement and keeps the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EditEntitlement {
-    /// Its id.
     pub id: EntitlementId,
     /// The new values.
     pub settings: Vec<Setting>,

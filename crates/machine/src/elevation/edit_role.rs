@@ -12,7 +12,6 @@ use crate::{State, Touch, WriteSet};
 /// Changes some fields of a role and keeps the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EditRole {
-    /// Its id.
     pub id: RoleId,
     /// The change to the permissions that it lists directly.
     pub permissions: SetEdit<PermissionPattern>,
@@ -29,7 +28,6 @@ pub enum SetEdit<T: Ord> {
     Replace(BTreeSet<T>),
     /// Adds and removes entries.
     Change {
-        /// The entries to add.
         add: BTreeSet<T>,
         /// The entries to remove, which must exist.
         remove: BTreeSet<T>,

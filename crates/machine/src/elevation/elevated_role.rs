@@ -28,7 +28,6 @@ pub struct WriteRole {
 /// The definition of a role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RoleContents {
-    /// Creates a role.
     New(CreateRole),
     /// Updates an existing role.
     Changed(UpdateRole),

@@ -10,7 +10,6 @@ use crate::{Effect, State, Touch, WriteSet};
 /// Relinquishes a grant, or consumes one use of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndGrant {
-    /// The grant.
     pub grant: GrantId,
     /// Whether to relinquish or consume it.
     pub how: Ending,

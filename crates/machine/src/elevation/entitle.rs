@@ -15,7 +15,6 @@ use crate::{Effect, State, Touch, WriteSet, since};
 /// Creates or updates an entitlement, which defines who may request a role and how.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PutEntitlement {
-    /// Its id.
     pub id: EntitlementId,
     /// What may be requested, and under which rules.
     pub policy: Policy,
@@ -26,16 +25,12 @@ pub struct PutEntitlement {
 /// Creates or updates an entitlement, and sets whether it is strict. [`PutEntitlement`] keeps that setting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteEntitlement {
-    /// The entitlement.
     pub put: PutEntitlement,
-    /// Whether it is strict.
     pub strict: bool,
 }
 
-/// Deletes an entitlement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteEntitlement {
-    /// Its id.
     pub id: EntitlementId,
 }
 

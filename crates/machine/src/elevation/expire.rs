@@ -9,16 +9,13 @@ use crate::{Effect, State, WriteSet};
 /// timestamp, even before this command is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireRequests {
-    /// The requests to expire.
     pub due: Vec<DueRequest>,
 }
 
 /// A request that is due to expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DueRequest {
-    /// The tenant.
     pub tenant: TenantId,
-    /// Its id.
     pub id: RequestId,
     /// The request's modification revision as the leader read it.
     pub version: Revision,

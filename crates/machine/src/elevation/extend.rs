@@ -12,7 +12,6 @@ use crate::{Effect, State, WriteSet, since};
 /// Extends a grant that came from an access request. Never shortens it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExtendGrant {
-    /// The grant.
     pub grant: GrantId,
     /// The grant's subject, role and scope.
     pub sight: Sight,
@@ -139,7 +138,6 @@ fn lacks(version: u32, grant: &Grant, what: wording::Phrase) -> Stop {
     Refusal::NoSuchTerm { grant: grant.id.clone(), what: what.text(version) }.into()
 }
 
-/// Returns whether `who` is the grant's subject.
 pub(super) fn is_holder(grant: &Grant, who: &Subject) -> bool {
     grant.subject == *who
 }

@@ -14,7 +14,6 @@ use crate::{Effect, State, Touch, WriteSet};
 /// Registers a subject as external.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterExternal {
-    /// The subject.
     pub subject: Object,
     /// The sponsor, who is responsible for the subject.
     pub sponsor: Object,
@@ -25,9 +24,7 @@ pub struct RegisterExternal {
 /// Changes the contract end or the sponsor of an external subject.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangeContract {
-    /// The subject.
     pub subject: Object,
-    /// The new sponsor, if it changes.
     pub sponsor: Option<Object>,
     /// The new contract end, if it changes.
     pub until: Option<Timestamp>,
@@ -36,7 +33,6 @@ pub struct ChangeContract {
 /// Unregisters an external subject. Its grants are unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RemoveExternal {
-    /// The subject.
     pub subject: Object,
 }
 

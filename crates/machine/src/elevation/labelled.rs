@@ -12,11 +12,9 @@ use crate::{Effect, State, Touch, WriteSet};
 /// Grants a role as [`CreateGrant`] does, with a session or tags.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantLabelled {
-    /// The grant.
     pub grant: CreateGrant,
     /// The session that it belongs to.
     pub session: Option<Label>,
-    /// The grant's tags.
     pub tags: BTreeSet<Label>,
 }
 

@@ -24,30 +24,17 @@ pub enum Refusal {
     /// The entitlement is inconsistent.
     #[error("invalid entitlement: {0}")]
     EntitlementInvalid(String),
-    /// A condition is invalid.
     #[error("invalid `{name}` condition: {problem}")]
     ConditionInvalid {
-        /// The name of the condition.
         name: String,
         /// The diagnostic.
         problem: String,
     },
     /// The requester or the beneficiary is not eligible.
     #[error("`{who}` is not eligible for entitlement `{entitlement}`: see `entitlement list --for {who}`")]
-    NotEntitled {
-        /// The subject.
-        who: Subject,
-        /// The entitlement.
-        entitlement: EntitlementId,
-    },
-    /// The requested scope is outside the entitlement's scope.
+    NotEntitled { who: Subject, entitlement: EntitlementId },
     #[error("`{asked}` is outside the entitlement's scope `{entitled}`: request that scope or one of its descendants")]
-    ScopeTooWide {
-        /// The requested scope.
-        asked: Object,
-        /// The entitlement's scope.
-        entitled: Object,
-    },
+    ScopeTooWide { asked: Object, entitled: Object },
     /// The duration is too short or too long.
     #[error("duration {} is out of range: use at least {} and at most {}", time(*asked_ms), time(*least_ms), time(*most_ms))]
     DurationOutOfRange {
@@ -79,18 +66,11 @@ pub enum Refusal {
         "entitlement `{entitlement}` requires a ticket that matches `{}`: provide one with `--ticket`",
         one_line(pattern)
     )]
-    TicketRequired {
-        /// The entitlement.
-        entitlement: EntitlementId,
-        /// The pattern.
-        pattern: String,
-    },
+    TicketRequired { entitlement: EntitlementId, pattern: String },
     /// A condition does not hold.
     #[error("the condition of entitlement `{entitlement}` is not met: {}{}", one_line(condition), because(problem))]
     RequirementNotMet {
-        /// The entitlement.
         entitlement: EntitlementId,
-        /// The condition.
         condition: String,
         /// Why the result is indeterminate; empty if the condition is false.
         problem: String,
@@ -100,38 +80,23 @@ pub enum Refusal {
     CoolingDown {
         /// The subject.
         who: Object,
-        /// The entitlement.
         entitlement: EntitlementId,
-        /// The end of the cool-down period.
         until: Timestamp,
     },
     /// The entitlement has its maximum number of holders.
     #[error("entitlement `{entitlement}` has reached its limit of {max} holders: wait until a grant ends")]
-    HoldersFull {
-        /// The entitlement.
-        entitlement: EntitlementId,
-        /// The limit.
-        max: u64,
-    },
+    HoldersFull { entitlement: EntitlementId, max: u64 },
     /// The time is outside the entitlement's schedule.
     #[error(
         "entitlement `{entitlement}` is available only during `{schedule}`, which excludes {at}: request \
          another time"
     )]
-    ScheduleClosed {
-        /// The entitlement.
-        entitlement: EntitlementId,
-        /// The schedule.
-        schedule: Schedule,
-        /// The requested time.
-        at: Timestamp,
-    },
+    ScheduleClosed { entitlement: EntitlementId, schedule: Schedule, at: Timestamp },
     /// An earlier emergency access must be reviewed first.
     #[error("emergency access `{request}` by `{who}` has not been reviewed yet: have it reviewed first")]
     UseToJudge {
         /// The subject.
         who: Object,
-        /// The request.
         request: RequestId,
     },
     /// The request needs approval, but there are no reviewers.
@@ -140,7 +105,6 @@ pub enum Refusal {
     /// The subject is in too many groups.
     #[error("`{who}` is in more than {max} groups: reduce its memberships")]
     TooManyGroups {
-        /// The subject.
         who: Object,
         /// The limit.
         max: u64,
@@ -148,25 +112,16 @@ pub enum Refusal {
     /// There is no such request.
     #[error("request `{0}` does not exist: see `request list`")]
     RequestMissing(RequestId),
-    /// A request or a grant has this id.
     #[error("a request or grant with id `{0}` already exists: choose another id, or omit it to generate one")]
     RequestExists(RequestId),
-    /// The request is closed.
     #[error("request `{request}` is already {state}")]
     RequestClosed {
-        /// The request.
         request: RequestId,
         /// The current state.
         state: String,
     },
-    /// The request has expired.
     #[error("request `{request}` expired at {expires}: create a new request")]
-    RequestExpired {
-        /// The request.
-        request: RequestId,
-        /// The expiry time.
-        expires: Timestamp,
-    },
+    RequestExpired { request: RequestId, expires: Timestamp },
     /// The command's copy of the request differs from the stored one.
     #[error("request `{0}` does not match the command: the command is out of date")]
     RequestDiffers(RequestId),
@@ -175,26 +130,14 @@ pub enum Refusal {
         "`{who}` is the requester or beneficiary of request `{request}` and cannot review it: ask another \
      reviewer"
     )]
-    OwnRequest {
-        /// The subject.
-        who: Subject,
-        /// The request.
-        request: RequestId,
-    },
+    OwnRequest { who: Subject, request: RequestId },
     /// Each reviewer reviews a request once.
     #[error("`{who}` has already reviewed request `{request}`")]
-    ReviewedAlready {
-        /// The subject.
-        who: Subject,
-        /// The request.
-        request: RequestId,
-    },
+    ReviewedAlready { who: Subject, request: RequestId },
     /// The caller is not a reviewer of the current step.
     #[error("`{who}` cannot review request `{request}` at its current step, which needs {asked}")]
     NotReviewer {
-        /// The subject.
         who: Subject,
-        /// The request.
         request: RequestId,
         /// The approval rule of the current step.
         asked: String,
@@ -204,27 +147,15 @@ pub enum Refusal {
         "request `{request}` does not belong to `{who}`: its requester can withdraw it, or an administrator \
          can cancel it"
     )]
-    NotRequester {
-        /// The subject.
-        who: Subject,
-        /// The request.
-        request: RequestId,
-    },
-    /// The grant has ended.
+    NotRequester { who: Subject, request: RequestId },
     #[error("grant `{0}` has ended and cannot be restored: create a new request")]
     GrantOver(GrantId),
     /// The grant belongs to another subject.
     #[error("grant `{grant}` does not belong to `{who}`: only its holder can do this")]
-    NotHolder {
-        /// The subject.
-        who: Subject,
-        /// The grant.
-        grant: GrantId,
-    },
+    NotHolder { who: Subject, grant: GrantId },
     /// The grant has reached its maximum lifetime.
     #[error("grant `{grant}` cannot be renewed beyond {latest}: create a new request")]
     RenewedOut {
-        /// The grant.
         grant: GrantId,
         /// The latest possible end.
         latest: Timestamp,
@@ -232,7 +163,6 @@ pub enum Refusal {
     /// The grant's constraints do not permit the operation.
     #[error("grant `{grant}` {what}")]
     NoSuchTerm {
-        /// The grant.
         grant: GrantId,
         /// The explanation.
         what: String,
@@ -240,14 +170,11 @@ pub enum Refusal {
     /// A filter selects everything.
     #[error("the filter selects every grant: specify a subject, role, scope, session or tag")]
     EveryGrant,
-    /// Too many tags.
     #[error("too many tags: got {given}, the limit is {max} (the first is `{first}`)")]
     TooManyTags {
         /// The number given.
         given: u64,
-        /// The limit.
         max: u64,
-        /// The first tag.
         first: Label,
     },
     /// There is no such separation.
@@ -262,7 +189,6 @@ pub enum Refusal {
          below the number of roles"
     )]
     SeparationInvalid {
-        /// The number of roles.
         roles: u64,
         /// The number of them that one subject may hold.
         max: u64,
@@ -270,11 +196,8 @@ pub enum Refusal {
     /// A subject would hold too many of the separated roles.
     #[error("`{who}` would hold {}, but separation `{set}` allows only {max} of them: revoke one first", listed(roles))]
     Separated {
-        /// The separation.
         set: SeparationId,
-        /// The subject.
         who: Subject,
-        /// The separated roles that the subject would hold.
         roles: Vec<RoleId>,
         /// The limit.
         max: u64,
@@ -284,35 +207,16 @@ pub enum Refusal {
         "role `{role}` is subject to separation `{set}` and cannot be granted to `{who}`: grant it to individual \
      subjects"
     )]
-    SeparatedFromGroups {
-        /// The separation.
-        set: SeparationId,
-        /// The role.
-        role: RoleId,
-        /// The subject.
-        who: Subject,
-    },
+    SeparatedFromGroups { set: SeparationId, role: RoleId, who: Subject },
     /// A role with live grants would inherit a separated role.
     #[error(
         "role `{role}` would inherit a role in separation `{set}` while grant `{grant}` uses it: revoke its \
          grants first"
     )]
-    SeparatedRoleHeld {
-        /// The separation.
-        set: SeparationId,
-        /// The role.
-        role: RoleId,
-        /// One of its grants.
-        grant: GrantId,
-    },
+    SeparatedRoleHeld { set: SeparationId, role: RoleId, grant: GrantId },
     /// A lock denies the operation.
     #[error("denied by lock `{lock}` on `{target}`: retry after the lock is removed or expires")]
-    Locked {
-        /// The lock.
-        lock: LockId,
-        /// The lock's target.
-        target: LockTarget,
-    },
+    Locked { lock: LockId, target: LockTarget },
     /// The role cannot be granted directly.
     #[error(
         "role `{0}` is elevated-only and cannot be granted directly: create an entitlement for it with \
@@ -321,19 +225,13 @@ pub enum Refusal {
     ElevatedOnly(RoleId),
     /// An ordinary role would inherit an elevated-only role.
     #[error("role `{heir}` inherits the elevated-only role `{role}`: mark `{heir}` with `--elevated-only` too")]
-    HeirNotElevatedOnly {
-        /// The role that is inherited.
-        role: RoleId,
-        /// The one that inherits it.
-        heir: RoleId,
-    },
+    HeirNotElevatedOnly { role: RoleId, heir: RoleId },
     /// The subject is not registered.
     #[error("`{0}` is not registered as external: see `external list`")]
     ExternalMissing(Object),
     /// The subject is already registered.
     #[error("`{0}` is already registered as external: see `external extend`")]
     ExternalExists(Object),
-    /// The sponsorship is invalid.
     #[error("invalid sponsorship for `{who}`: {what}")]
     SponsorInvalid {
         /// The subject.
@@ -344,7 +242,6 @@ pub enum Refusal {
     /// A contract would have ended already.
     #[error("contract end {until} is not after the cluster's time {now}: use a later end, or revoke the grants")]
     ContractInThePast {
-        /// The end of the contract.
         until: Timestamp,
         /// The leader's time.
         now: Timestamp,
@@ -357,13 +254,11 @@ pub enum Refusal {
     ContractOver {
         /// The subject.
         who: Object,
-        /// The end of the contract.
         until: Timestamp,
     },
     /// A role or a subject has too many grants for one call.
     #[error("`{of}` has more than {max} grants, too many to change at once: revoke some of them first")]
     TooManyGrants {
-        /// The role or subject.
         of: String,
         /// The limit.
         max: u64,
@@ -373,27 +268,16 @@ pub enum Refusal {
     AccessReview(#[from] access_review::Refusal),
     /// There is no review to retract.
     #[error("`{who}` has no review of request `{request}` to retract: see `request get {request}`")]
-    NotReviewed {
-        /// The subject.
-        who: Subject,
-        /// The request.
-        request: RequestId,
-    },
+    NotReviewed { who: Subject, request: RequestId },
     /// Under a strict entitlement, each caller gives one approval.
     #[error(
         "`{who}` has already approved request `{request}`, and a strict entitlement counts each caller once: have \
          another caller approve, or name `{who}` as a relay"
     )]
-    CallerApproved {
-        /// The caller.
-        who: Subject,
-        /// The request.
-        request: RequestId,
-    },
+    CallerApproved { who: Subject, request: RequestId },
     /// A grant has one pending renewal at a time.
     #[error("the renewal of grant `{grant}` is awaiting review as request `{request}`: wait for it, or withdraw it")]
     RenewalPending {
-        /// The grant.
         grant: GrantId,
         /// The request to renew it.
         request: RequestId,
@@ -401,7 +285,6 @@ pub enum Refusal {
     /// An edit removes something that the role does not list.
     #[error("role `{role}` does not list `{entry}` directly, so it cannot be removed: see `role get {role}`")]
     NotInRole {
-        /// The role.
         role: RoleId,
         /// The permission or inherited role.
         entry: String,

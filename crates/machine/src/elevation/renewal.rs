@@ -15,7 +15,6 @@ use crate::{Effect, State, WriteSet};
 /// Approves or denies a request to renew a grant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReviewRenewal {
-    /// The review.
     pub review: ReviewRequest,
     /// The grant that the request extends.
     pub grant: GrantId,

@@ -12,7 +12,6 @@ use crate::{Effect, Read, State, since};
 /// The terms of a request that neither its reviews nor its entitlement show.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestTerms {
-    /// The request.
     pub request: RequestId,
     /// A reviewer's limit on the total duration, in milliseconds.
     pub total_ms: Option<u64>,
@@ -23,7 +22,6 @@ pub struct RequestTerms {
 /// The rules by which a request is reviewed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApprovalRules {
-    /// The approval steps.
     pub steps: Vec<Step>,
     /// Whether the rules of a strict entitlement apply.
     pub is_strict: bool,

@@ -11,7 +11,6 @@ use crate::{State, WriteSet, restriction, since};
 /// Takes back the caller's review of a request that is still open. The caller may then review it again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetractReview {
-    /// The request.
     pub request: RequestId,
 }
 

@@ -19,7 +19,6 @@ const RELAY: &str = "entitlement#relay";
 /// immediately, so its use is reviewed afterwards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReviewRequest {
-    /// The request.
     pub request: RequestId,
     /// The beneficiary, copied from the request.
     pub beneficiary: Object,

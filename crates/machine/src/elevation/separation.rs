@@ -19,9 +19,7 @@ use crate::{Effect, State, WriteSet, since};
 /// Creates a separation-of-duty constraint. Refused if a subject already violates it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateSeparation {
-    /// Its id.
     pub id: SeparationId,
-    /// The roles.
     pub roles: BTreeSet<RoleId>,
     /// The number of these roles that one subject may hold.
     pub max: u32,
@@ -32,7 +30,6 @@ pub struct CreateSeparation {
 /// Deletes a separation-of-duty constraint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteSeparation {
-    /// The separation.
     pub id: SeparationId,
 }
 

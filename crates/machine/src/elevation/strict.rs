@@ -16,7 +16,6 @@ use crate::{Effect, Read, State};
 /// The additional state of a request under a strict entitlement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StrictRequest {
-    /// The request.
     pub request: RequestId,
     /// The permissions of the role when the request was last approved.
     pub permissions: BTreeSet<PermissionPattern>,

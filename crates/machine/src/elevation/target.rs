@@ -15,7 +15,6 @@ use crate::{Effect, State, WriteSet};
 /// An outside system to which a broker mirrors grants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
-    /// Its id.
     pub id: Label,
     /// The roles and exact scopes of the grants that are mirrored.
     pub selectors: BTreeSet<(RoleId, Object)>,
@@ -28,9 +27,7 @@ pub struct Target {
 /// A grant that may be present in a target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mirror {
-    /// The target.
     pub target: Label,
-    /// The grant.
     pub grant: GrantId,
     /// The broker's last report.
     pub progress: Progress,
@@ -63,7 +60,6 @@ pub struct ReportTarget {
 /// Deletes a target, if it exists. The outcome lists the grants that may be left in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteTarget {
-    /// The target.
     pub id: Label,
 }
 

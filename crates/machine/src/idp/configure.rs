@@ -56,9 +56,7 @@ pub struct ConfigureScim {
 /// Trusts a transmitter, or stops trusting it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConfigureTransmitter {
-    /// Creates or replaces it.
     Put(Transmitter),
-    /// Deletes it.
     Delete(Label),
 }
 

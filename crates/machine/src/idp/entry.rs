@@ -30,9 +30,7 @@ pub struct Entry {
 /// The kind of an [`Entry`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Kind {
-    /// A user.
     User,
-    /// A group.
     Group,
 }
 

@@ -13,7 +13,6 @@ use crate::{Effect, Read, State, Touch, WriteSet};
 pub struct Provision {
     /// The SCIM ID.
     pub id: Label,
-    /// The object.
     pub object: Object,
     /// For a group, the relation that holds its members.
     pub relation: Option<RelationName>,
@@ -23,7 +22,6 @@ pub struct Provision {
     pub profile: Option<Profile>,
     /// Whether the user is active.
     pub is_active: bool,
-    /// The members to add.
     pub add: Vec<Member>,
     /// The members to remove.
     pub remove: Vec<Subject>,
@@ -47,7 +45,6 @@ pub enum Expected {
 pub struct Member {
     /// Its SCIM ID. The subject alone may belong to a later user with the same name.
     pub id: Label,
-    /// Its subject.
     pub subject: Subject,
 }
 

@@ -15,7 +15,6 @@ pub enum Refusal {
         "`system` holds the rights over every tenant, and no identity provider can change it: select another tenant"
     )]
     System,
-    /// SCIM is not enabled.
     #[error("SCIM is not enabled in tenant `{0}`: enable it with `scim enable`")]
     ScimDisabled(TenantId),
     /// The user or group does not exist.
@@ -30,15 +29,11 @@ pub enum Refusal {
     /// The identity provider has deactivated the subject.
     #[error("`{0}` is inactive in the identity provider: reactivate it there, or first run `scim disable`")]
     Inactive(Object),
-    /// The transmitter does not exist.
     #[error("transmitter `{0}` does not exist: see `transmitter list`")]
     TransmitterMissing(Label),
     /// The tenant has too many transmitters.
     #[error("the tenant has {max} transmitters, which is the limit: delete one")]
-    TransmittersFull {
-        /// The limit.
-        max: u64,
-    },
+    TransmittersFull { max: u64 },
     /// The event is too old to tell whether it has been applied.
     #[error("the event was issued at {0}, more than 30 days ago: send a new one")]
     SignalTooOld(Timestamp),

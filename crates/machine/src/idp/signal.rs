@@ -38,14 +38,12 @@ pub struct Reaction {
     pub lock: Option<End>,
     /// Whether the subject is deactivated.
     pub deactivates: bool,
-    /// The new risk score.
     pub risk: Option<RiskScore>,
 }
 
 /// Applies a verified event, unless it has been applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiveSignal {
-    /// The transmitter.
     pub transmitter: Label,
     /// The version of the transmitter against which the event was verified.
     pub version: Revision,
@@ -71,7 +69,6 @@ pub struct ReceiveDatedSignal {
 pub struct AdvanceNotBefore {
     /// The caller.
     pub subject: Object,
-    /// The not-before time.
     pub time: Timestamp,
 }
 

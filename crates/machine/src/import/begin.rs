@@ -9,7 +9,6 @@ use crate::{Effect, State, Touch, WriteSet};
 /// Begins an import into a new or empty tenant, or finds where an interrupted one continues. Runs in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BeginImport {
-    /// The tenant.
     pub id: TenantId,
     /// What is imported.
     pub content: Content,

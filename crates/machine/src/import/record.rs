@@ -23,7 +23,6 @@ pub const WEIGHT_MAX: usize = 1_000;
     strum(serialize_all = "snake_case")
 )]
 pub enum Record {
-    /// The schema.
     Schema(WriteSchema),
     /// A role, and whether it is elevated-only.
     Role(Box<Role>, bool),
@@ -31,15 +30,12 @@ pub enum Record {
     Separation(Box<Separation>),
     /// An entitlement, and whether it is strict.
     Entitlement(Box<Entitlement>, bool),
-    /// A lock.
     Lock(Box<Lock>),
-    /// A deactivation.
     Deactivation(Box<Deactivation>),
     /// An external subject.
     External(Box<External>),
     /// A risk score.
     Risk(Box<Risk>),
-    /// A relationship.
     Relationship(Box<Tuple>),
     /// A grant, live or not.
     Grant(Box<GrantRecord>),
@@ -55,7 +51,6 @@ pub enum Record {
     Webhook(Box<CreateWebhook>),
     /// A route rule.
     Route(Box<Route>),
-    /// The SCIM settings.
     ScimSettings(Box<ScimSettings>),
     /// A provisioned user or group.
     ScimResource(Box<Entry>),
@@ -71,7 +66,6 @@ pub enum Record {
 /// A grant and its constraints.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantRecord {
-    /// The grant.
     pub grant: Grant,
     /// Its constraints, if it has any.
     pub terms: Option<Terms>,
@@ -82,7 +76,6 @@ pub struct GrantRecord {
 /// An access request and its additional state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestRecord {
-    /// The request.
     pub request: AccessRequest,
     /// Its state under a strict entitlement, if it has any.
     pub strict: Option<StrictRequest>,
@@ -91,7 +84,6 @@ pub struct RequestRecord {
 }
 
 impl Record {
-    /// Returns the kind.
     pub fn kind(&self) -> RecordKind {
         self.into()
     }

@@ -16,7 +16,6 @@ pub struct ImportRecords {
     pub content: Content,
     /// The number of records before these.
     pub offset: u64,
-    /// The records.
     pub records: Vec<Record>,
 }
 

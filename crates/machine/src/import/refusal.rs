@@ -19,10 +19,8 @@ pub enum Refusal {
          `tenant delete {0}`"
     )]
     OtherContent(TenantId),
-    /// The records do not continue an import.
     #[error("the records do not continue an import of tenant `{0}`: repeat `tenant import`")]
     OutOfStep(TenantId),
-    /// A record is invalid.
     #[error("record {number} {defect}")]
     Invalid {
         /// The position of the record, from 1.

@@ -7,7 +7,6 @@ use crate::{Effect, Refusal, State, Touch, WriteSet};
 /// Deletes a lock, which restores the access that it denied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteLock {
-    /// The lock to delete.
     pub id: LockId,
 }
 

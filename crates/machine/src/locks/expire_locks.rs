@@ -14,9 +14,7 @@ pub struct ExpireLocks {
 /// A lock that is due to expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DueLock {
-    /// The lock's tenant.
     pub tenant: TenantId,
-    /// Its id.
     pub id: LockId,
     /// The lock's creation revision. A newer lock with the same id is skipped.
     pub version: Revision,

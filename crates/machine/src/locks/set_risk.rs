@@ -7,7 +7,6 @@ use crate::{Effect, Refusal, State, Touch, WriteSet};
 /// Sets or clears a subject's risk score.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetRisk {
-    /// The subject.
     pub subject: Object,
     /// The score; `None` clears it.
     pub score: Option<RiskScore>,

@@ -164,7 +164,6 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
         Ok(Some(groups))
     }
 
-    /// Returns whether one of `members` is a subject of the relation.
     fn direct(
         &mut self,
         object: &Object,

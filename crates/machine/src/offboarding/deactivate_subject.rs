@@ -10,7 +10,6 @@ use crate::{Effect, Read, State, Touch, WriteSet, since};
 /// The schema is not consulted, so a subject can be deactivated in every tenant, including those that do not define its type.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeactivateSubject {
-    /// The subject.
     pub subject: Object,
 }
 

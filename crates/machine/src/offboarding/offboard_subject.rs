@@ -16,7 +16,6 @@ use crate::{Effect, State, Touch, WriteSet, since};
 /// the subject through that relationship.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffboardSubject {
-    /// The subject.
     pub subject: Object,
     /// The maximum number of items to end, capped at [`limit::ENDED_BY_FILTER_MAX`].
     pub max: u64,

@@ -7,7 +7,6 @@ use crate::{Effect, Refusal, State, Touch, WriteSet};
 /// Lifts a deactivation, which restores the access that it denied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReactivateSubject {
-    /// The subject.
     pub subject: Object,
 }
 

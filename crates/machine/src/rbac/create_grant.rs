@@ -13,9 +13,7 @@ pub struct CreateGrant {
     pub id: GrantId,
     /// The grantee.
     pub subject: Subject,
-    /// The role.
     pub role: RoleId,
-    /// The scope.
     pub scope: Object,
     /// The start time; `None` starts immediately.
     pub start: Option<Timestamp>,

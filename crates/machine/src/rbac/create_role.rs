@@ -8,14 +8,11 @@ use crate::command::{Context, Decided, Stop};
 use crate::outcome::WrittenRole;
 use crate::{Effect, Refusal, State, Touch, WriteSet, elevation};
 
-/// Creates a role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateRole {
-    /// Its id.
     pub id: RoleId,
     /// The role's own permissions.
     pub permissions: BTreeSet<PermissionPattern>,
-    /// The roles that it inherits.
     pub inherits: BTreeSet<RoleId>,
 }
 

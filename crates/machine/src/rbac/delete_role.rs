@@ -8,7 +8,6 @@ use crate::{Effect, Refusal, RoleUser, State, Touch, WriteSet, rights};
 /// Deletes a role that no live grant and no other role uses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteRole {
-    /// Its id.
     pub id: RoleId,
 }
 

@@ -7,7 +7,6 @@ use crate::{Effect, State, Touch, WriteSet};
 /// Expires grants whose end time may have passed. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireGrants {
-    /// The grants to expire.
     pub due: Vec<DueEnd>,
 }
 
@@ -16,7 +15,6 @@ pub struct ExpireGrants {
 pub struct DueEnd {
     /// The grant's tenant.
     pub tenant: TenantId,
-    /// Its id.
     pub id: GrantId,
     /// The grant's modification revision as the leader read it. A grant modified since is skipped.
     pub version: Revision,

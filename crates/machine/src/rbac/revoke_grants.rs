@@ -9,7 +9,6 @@ use crate::{Effect, Refusal, State, Touch, WriteSet};
 /// Revokes grants by id. Grants that have already ended are skipped; an unknown id refuses the whole command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeGrants {
-    /// Their ids.
     pub ids: BTreeSet<GrantId>,
 }
 

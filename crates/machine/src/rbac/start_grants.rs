@@ -17,15 +17,11 @@ pub struct StartGrants {
 pub struct DueStart {
     /// The grant's tenant.
     pub tenant: TenantId,
-    /// Its id.
     pub id: GrantId,
     /// The grant's modification revision as the leader read it.
     pub version: Revision,
-    /// Its subject.
     pub subject: Subject,
-    /// Its role.
     pub role: RoleId,
-    /// Its scope.
     pub scope: Object,
 }
 

@@ -11,11 +11,8 @@ use crate::{Effect, Refusal, State, Touch, WriteSet, elevation, rights, since};
 /// Replaces a role's permissions and inherited roles, which affects all its grants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UpdateRole {
-    /// Its id.
     pub id: RoleId,
-    /// The new permissions.
     pub permissions: BTreeSet<PermissionPattern>,
-    /// The new inherited roles.
     pub inherits: BTreeSet<RoleId>,
 }
 

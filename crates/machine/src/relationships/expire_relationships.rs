@@ -17,9 +17,7 @@ pub struct ExpireRelationships {
 /// A relationship that is due to expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DueRelationship {
-    /// The relationship's tenant.
     pub tenant: TenantId,
-    /// The relationship.
     pub relationship: Relationship,
     /// The expiry as the leader read it. A relationship whose expiry has changed since is skipped.
     pub expires: Timestamp,

@@ -48,7 +48,6 @@ impl Update {
         if tuple.qualifier.is_none() { Self::Touch(tuple.relationship) } else { Self::TouchQualified(Box::new(tuple)) }
     }
 
-    /// Returns the updated relationship.
     pub fn relationship(&self) -> &Relationship {
         match self {
             Self::Create(relationship) | Self::Touch(relationship) | Self::Delete(relationship) => relationship,

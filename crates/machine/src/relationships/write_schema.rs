@@ -15,7 +15,6 @@ const NAMED_MAX: usize = 10;
 /// Writes a tenant's schema, replacing any earlier one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteSchema {
-    /// Its text.
     pub text: String,
 }
 

@@ -17,9 +17,7 @@ pub(super) struct LockReach {
     added: Added,
     /// The locked groups, and everything that they refer to.
     groups: BTreeSet<Object>,
-    /// The locked objects.
     objects: BTreeSet<Object>,
-    /// The types that are locked as a whole.
     types: BTreeSet<TypeName>,
 }
 

@@ -22,9 +22,7 @@ use crate::{
 /// The change record that reapplies a removal.
 #[derive(Clone, Debug)]
 pub struct Reapplication {
-    /// Its revision.
     pub revision: Revision,
-    /// Its time.
     pub at: Timestamp,
     /// The node that restores.
     pub actor: Actor,

@@ -9,7 +9,6 @@ use crate::{Effect, Refusal, State, WriteSet};
 /// Changes a tenant's quotas. Runs in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigureTenant {
-    /// The tenant.
     pub id: TenantId,
     /// The quotas to change; `None` removes one. Omitted quotas are unchanged.
     pub quotas: BTreeMap<Quota, Option<u64>>,

@@ -7,7 +7,6 @@ use crate::{Effect, Refusal, State, Touch, WriteSet};
 /// Creates a tenant. Runs in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateTenant {
-    /// Its id.
     pub id: TenantId,
 }
 

@@ -15,7 +15,6 @@ use crate::{Effect, Read, Refusal, State, Touch, WebhookEffect, WriteSet, since}
 /// the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteTenant {
-    /// Its id.
     pub id: TenantId,
 }
 

@@ -11,7 +11,6 @@ use crate::{Effect, Refusal, State, WebhookEffect, WriteSet};
 /// Creates a webhook that delivers the tenant's subsequent changes over HTTP.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateWebhook {
-    /// Its id.
     pub id: WebhookId,
     /// The endpoint.
     pub url: WebhookUrl,

@@ -7,7 +7,6 @@ use crate::{Effect, Refusal, State, WebhookEffect, WriteSet};
 /// Deletes a webhook and its dead letters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteWebhook {
-    /// Its id.
     pub id: WebhookId,
 }
 

@@ -10,7 +10,6 @@ use crate::{Effect, Refusal, State, WebhookEffect, WriteSet};
 /// Schedules one more delivery attempt for a webhook's dead letters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RedeliverEvents {
-    /// The webhook.
     pub id: WebhookId,
     /// The revisions of the events to redeliver; empty means all dead letters.
     pub revisions: BTreeSet<Revision>,

@@ -8,7 +8,6 @@ use crate::{Effect, Refusal, State, WebhookEffect, WriteSet};
 /// Replaces a webhook's secret, and keeps its progress and dead letters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RotateWebhookSecret {
-    /// The webhook.
     pub id: WebhookId,
     /// The encrypted secret that the caller read. The command is refused if another rotation has replaced it since.
     pub previous_sealed_secret: Vec<u8>,

@@ -29,7 +29,6 @@ const CONTACT_AGE_MAX: Duration = Duration::from_secs(4);
 /// The process that answers at an address under this node's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Occupant {
-    /// This process.
     ThisProcess,
     /// Another process, so one of the two runs on a copy of the data folder.
     OtherProcess,

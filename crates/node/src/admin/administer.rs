@@ -35,7 +35,6 @@ pub enum AdministerError {
     /// There is no cluster yet. A retry is safe, and helps once there is one.
     #[error("this node belongs to no cluster yet: run `cluster init` on the first node")]
     NotInitialised,
-    /// The cluster is already initialised.
     #[error("the cluster is already initialised")]
     Initialised,
     /// The change is invalid in the current state.
@@ -59,7 +58,6 @@ pub struct Newcomer {
     pub id: NodeId,
     /// Its peer and client addresses.
     pub addresses: (String, String),
-    /// Its region.
     pub region: Option<Region>,
     /// The newest command version that it supports.
     pub command_version: u32,

@@ -59,33 +59,27 @@ pub struct Contents {
     pub committed: Revision,
     /// The time of the last change.
     pub changed_at: Timestamp,
-    /// The members.
     pub members: BTreeMap<NodeId, Peer>,
     /// The certificate authorities. Empty without TLS.
     pub authorities: Vec<Authority>,
 }
 
-/// Why a rebuild failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RebuildError {
     /// A file or folder cannot be used.
     #[error("the data folder `{}` cannot be used", path.display())]
     Folder {
-        /// The folder.
         path: PathBuf,
-        /// The cause.
         #[source]
         source: io::Error,
     },
     /// The target of a restore has contents.
     #[error("the data folder `{}` is not empty (it holds `{}`): restore into a new or empty folder", path.display(), found.display())]
     NotEmpty {
-        /// The folder.
         path: PathBuf,
         /// One of its entries.
         found: PathBuf,
     },
-    /// Another process uses the folder.
     #[error("the data folder `{}` is in use by another process: stop it, or wait until it has finished", .0.display())]
     InUse(PathBuf),
     /// The folder holds only part of a restore.

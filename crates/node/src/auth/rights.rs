@@ -45,7 +45,6 @@ const ANY_TIME: Timestamp = Timestamp(i64::MIN);
 pub enum Credential {
     /// A verified credential that identifies the caller.
     Proven {
-        /// The caller.
         subject: Object,
         /// The groups that the issuer asserts for the caller.
         groups: Vec<Object>,
@@ -98,7 +97,6 @@ struct Decided {
 pub struct CachedAdmission {
     actor: Actor,
     request: Arc<Request>,
-    /// Its read watermark.
     counted: ReadWatermark,
     /// It does not expire before this time.
     until: Timestamp,
@@ -125,26 +123,21 @@ pub enum RightsError {
      create`"
     )]
     KeyUnknown(KeyId),
-    /// The credential was issued before the subject's not-before time.
     #[error("the credential for `{0}` was issued before the subject's not-before time: sign in again")]
     Outdated(Object),
     /// The credential has expired since it was verified.
     #[error("the credential for `{0}` has expired: sign in again")]
     Expired(Object),
-    /// A right is missing.
     #[error("{who} may not `{}` in tenant `{tenant}`: grant it a role that names `tenant#{}` on `tenant:{tenant}` in tenant `system`", .right.as_str(), .right.as_str())]
     Missing {
         /// The subject that lacks it.
         who: Object,
-        /// The missing right.
         right: Right,
-        /// The tenant.
         tenant: TenantId,
     },
     /// The API key's scope does not include the right.
     #[error("the API key `{id}` may not be used to `{}`: use a key whose scope includes that right", .right.as_str())]
     KeyNarrow {
-        /// The key.
         id: KeyId,
         /// The required right.
         right: Right,

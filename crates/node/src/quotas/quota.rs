@@ -23,7 +23,6 @@ use crate::write::write_request::WriteRequest;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("tenant `{tenant}` has used up its quota of {max} {}: {}", self.what(), self.remedy())]
 pub struct OverQuota {
-    /// The tenant.
     pub tenant: TenantId,
     /// The exhausted quota.
     pub quota: Quota,
@@ -71,7 +70,6 @@ pub(crate) enum Load {
 /// A tenant's storage usage, and its request counts since this node started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Measured {
-    /// Its quotas.
     pub quotas: Quotas,
     /// Its storage usage.
     pub stored: Usage,

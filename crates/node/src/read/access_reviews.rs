@@ -10,7 +10,6 @@ use crate::read::list::{Listed, Source};
 use crate::read::view::ViewError;
 
 impl Reads<'_> {
-    /// Returns an access review.
     pub fn access_review(
         self,
         source: &Source,

@@ -38,7 +38,6 @@ pub enum AuditLogError {
     LeafMissing {
         /// The requested index.
         index: u64,
-        /// The tree size.
         size: u64,
     },
     /// The read needs a change record that has been pruned.
@@ -52,18 +51,12 @@ pub enum AuditLogError {
     },
     /// The requested size exceeds the tree size.
     #[error("the tree has {size} leaves, fewer than the requested {asked}: request a smaller size")]
-    TreeSmaller {
-        /// The requested size.
-        asked: u64,
-        /// The tree size.
-        size: u64,
-    },
+    TreeSmaller { asked: u64, size: u64 },
     /// The later tree is the smaller one.
     #[error("a tree of {from} leaves is not a prefix of one of {to}: swap the two sizes")]
     Backwards {
         /// The earlier size.
         from: u64,
-        /// The later size.
         to: u64,
     },
     /// The audit log cannot be read.

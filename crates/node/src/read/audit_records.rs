@@ -30,7 +30,6 @@ pub struct RecordFilter {
     pub command: Option<&'static str>,
 }
 
-/// A selected record.
 #[derive(Clone, Debug)]
 pub struct SelectedRecord {
     /// The leaf, with its commitments opened.

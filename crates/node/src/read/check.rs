@@ -33,11 +33,8 @@ thread_local! {
 /// A check request: does `subject` have `permission` on `resource`?
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckQuery {
-    /// The subject.
     pub subject: Subject,
-    /// The permission.
     pub permission: PermissionName,
-    /// The resource.
     pub resource: Object,
     /// Values for caveat parameters.
     pub context: Context,
@@ -70,7 +67,6 @@ pub enum Decision {
 /// A decision and its evaluation details.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The decision.
     pub decision: Decision,
     /// One of the grants that support an allow, if the schema alone does not. The choice is not part of the decision,
     /// which holds as long as any such grant does.
@@ -95,9 +91,7 @@ impl Answer {
 /// A subject and a resource, with caveat context.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pair {
-    /// The subject.
     pub subject: Subject,
-    /// The resource.
     pub resource: Object,
     /// Values for caveat parameters.
     pub context: Context,
@@ -119,7 +113,6 @@ pub struct Permissions {
 /// A decision with its explanation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExplainedDecision {
-    /// The decision.
     pub answer: Answer,
     /// The evaluation steps, as text.
     pub steps: Vec<String>,
@@ -130,7 +123,6 @@ pub struct ExplainedDecision {
 /// Why a check failed. An error is never an allow.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckError {
-    /// The tenant does not exist.
     #[error("tenant `{0}` does not exist: create it with `tenant create {0}`, or use another tenant")]
     TenantMissing(TenantId),
     /// The tenant's import is incomplete.
@@ -157,7 +149,6 @@ pub enum CheckError {
         /// The limit.
         max: u32,
     },
-    /// The permission is neither in the schema nor named by a role.
     #[error("`{object_type}#{permission}` is neither in the schema nor named by a role: correct the name, or add it")]
     PermissionUnknown {
         /// The type of the resource.
@@ -171,7 +162,6 @@ pub enum CheckError {
     /// A caveat cannot be evaluated with the given context.
     #[error("the caveat `{caveat}` cannot be evaluated: {problem}")]
     Caveat {
-        /// Its name.
         caveat: CaveatName,
         /// The cause and remedy.
         problem: String,
@@ -188,7 +178,6 @@ pub enum CheckError {
          unconfirmed: retry the request"
     )]
     Undecided,
-    /// This node cannot read its state.
     #[error("this node cannot read its state: try another node")]
     Unreadable,
     /// The lease expired, or writes kept overtaking a lookup, before its results were sent.
@@ -202,7 +191,6 @@ pub enum CheckError {
     Candidate {
         /// The resource or subject.
         candidate: String,
-        /// The error of its check.
         error: Box<CheckError>,
     },
 }

@@ -8,7 +8,6 @@ use crate::read::list::{Listed, Source};
 use crate::read::view::ViewError;
 
 impl Reads<'_> {
-    /// Returns a subject's deactivation.
     pub fn deactivation(
         self,
         source: &Source,
@@ -18,7 +17,6 @@ impl Reads<'_> {
         source.read(|past| past.deactivation(tenant, subject), |present| present.deactivation(tenant, subject))
     }
 
-    /// Lists deactivations.
     pub fn deactivations(
         self,
         source: &Source,

@@ -95,7 +95,6 @@ impl Reads<'_> {
         source.read(|past| past.is_elevated_only(tenant, role), |present| present.is_elevated_only(tenant, role))
     }
 
-    /// Returns an external subject.
     pub fn external(
         self,
         source: &Source,
@@ -121,7 +120,6 @@ impl Reads<'_> {
         source.read(|past| past.separations(tenant), |present| present.separations(tenant))
     }
 
-    /// Returns an entitlement.
     pub fn entitlement(
         self,
         source: &Source,
@@ -136,7 +134,6 @@ impl Reads<'_> {
         self.node.reader.active_version().is_ok_and(|version| version >= since::STRICT_ENTITLEMENTS)
     }
 
-    /// Returns whether an entitlement is strict.
     pub fn is_strict(self, source: &Source, tenant: &TenantId, id: &EntitlementId) -> Result<bool, ViewError> {
         Ok(source.read(|past| past.is_strict(tenant, id), |present| present.is_strict(tenant, id))?.found)
     }
@@ -158,7 +155,6 @@ impl Reads<'_> {
         Ok(source.read(|past| past.request_terms(tenant, id), |present| present.request_terms(tenant, id))?.found)
     }
 
-    /// Lists entitlements.
     pub fn entitlements(
         self,
         source: &Source,
@@ -186,7 +182,6 @@ impl Reads<'_> {
         source.read(now, found)
     }
 
-    /// Returns an access request.
     pub fn access_request(
         self,
         source: &Source,

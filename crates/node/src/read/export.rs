@@ -39,7 +39,6 @@ impl Reads<'_> {
 }
 
 impl TenantExport {
-    /// Returns the revision that is exported.
     pub fn revision(&self) -> Revision {
         self.rows.revision()
     }

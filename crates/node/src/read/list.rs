@@ -108,12 +108,10 @@ impl<'n> Reads<'n> {
         is_supported.then_some(Precondition::TenantCreatedBy(revision))
     }
 
-    /// Returns a role.
     pub fn role(self, source: &Source, tenant: &TenantId, role: &RoleId) -> Result<Listed<Option<Role>>, ViewError> {
         source.read(|past| past.role(tenant, role), |present| present.role(tenant, role))
     }
 
-    /// Returns a grant.
     pub fn grant(
         self,
         source: &Source,
@@ -145,7 +143,6 @@ impl<'n> Reads<'n> {
         )
     }
 
-    /// Lists roles.
     pub fn roles(
         self,
         source: &Source,
@@ -186,12 +183,10 @@ impl<'n> Reads<'n> {
         )
     }
 
-    /// Returns a lock.
     pub fn lock(self, source: &Source, tenant: &TenantId, lock: &LockId) -> Result<Listed<Option<Lock>>, ViewError> {
         source.read(|past| past.lock(tenant, lock), |present| present.lock(tenant, lock))
     }
 
-    /// Lists locks.
     pub fn locks(
         self,
         source: &Source,
@@ -218,7 +213,6 @@ impl<'n> Reads<'n> {
         source.read(|past| past.risks(tenant, after, max), |present| present.risks(tenant, after, max))
     }
 
-    /// The schema of a tenant, if it has one.
     pub fn schema(self, source: &Source, tenant: &TenantId) -> Result<Listed<Option<StoredSchema>>, ViewError> {
         source.read(|past| past.schema(tenant), |present| present.schema(tenant))
     }

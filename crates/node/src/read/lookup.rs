@@ -48,16 +48,12 @@ const BATCH_MAX: usize = 256;
 /// How many pieces of candidates are checked while earlier results are sent.
 const AHEAD_MAX: usize = 2;
 
-/// A lookup query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LookupQuery {
     /// The resources of a type on which a subject has a permission.
     Resources {
-        /// The subject.
         subject: Subject,
-        /// The permission.
         permission: PermissionName,
-        /// The type of the resources.
         object_type: TypeName,
         /// Limits the results to this object and its descendants.
         within: Option<Object>,
@@ -68,11 +64,8 @@ pub enum LookupQuery {
     },
     /// The subjects of a type that have a permission on a resource.
     Subjects {
-        /// The permission.
         permission: PermissionName,
-        /// The resource.
         resource: Object,
-        /// The type of the subjects.
         subject_type: TypeName,
         /// For usersets, their relation.
         subject_relation: Option<RelationName>,
@@ -349,7 +342,6 @@ impl Lookup {
         &self.served
     }
 
-    /// Returns the query.
     pub fn sought(&self) -> &LookupQuery {
         &self.prepared.request.sought
     }
@@ -429,7 +421,6 @@ impl Lookup {
         }
     }
 
-    /// Returns the wildcard, if it is a result.
     async fn wildcard(&self) -> Result<Option<Found>, DecideError> {
         if !self.prepared.candidates.wildcard {
             return Ok(None);

@@ -13,7 +13,6 @@ use crate::read::list::{Listed, Source};
 use crate::read::view::{Freshness, Served, ViewError};
 
 impl Checks<'_> {
-    /// Lists a tenant's route rules.
     pub fn route_rules(self, source: &Source, tenant: &TenantId) -> Result<Listed<Vec<Route>>, ViewError> {
         source.read(|past| past.routes(tenant), |present| present.routes(tenant))
     }

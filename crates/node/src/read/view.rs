@@ -109,19 +109,13 @@ pub enum ViewError {
     NotFresh(#[from] ReadError),
     /// The token belongs to another group.
     #[error("the token belongs to group {given}, and this is group {own}: use a token returned by this cluster")]
-    OtherGroup {
-        /// The token's group.
-        given: GroupId,
-        /// This group.
-        own: GroupId,
-    },
+    OtherGroup { given: GroupId, own: GroupId },
     /// The revision is no longer retained.
     #[error(
         "revision {asked} is no longer kept: history begins at revision {floor}; request that revision or a later \
          one, and raise the setting `history-retention-s` to keep more in future"
     )]
     NotRetained {
-        /// The requested revision.
         asked: Revision,
         /// The oldest retained revision.
         floor: Revision,
@@ -141,7 +135,6 @@ pub enum ViewError {
      state"
     )]
     TimeNotOver {
-        /// The requested time.
         asked: Timestamp,
         /// This node's clock reading.
         now: Timestamp,
@@ -152,7 +145,6 @@ pub enum ViewError {
          raise the setting `history-retention-s` to keep more in future"
     )]
     TimeNotRetained {
-        /// The requested time.
         asked: Timestamp,
         /// The earliest readable time.
         begins: Timestamp,
@@ -163,7 +155,6 @@ pub enum ViewError {
          flight, and the leader could not rule that out: {why}"
     )]
     TimeNotSettled {
-        /// The requested time.
         asked: Timestamp,
         /// Why the leader's no-op write failed.
         why: WriteError,
@@ -177,10 +168,8 @@ pub enum ViewError {
     /// The caller's deadline expired.
     #[error("the deadline expired before the historical state was rebuilt")]
     Late,
-    /// This node cannot read its state.
     #[error("this node cannot read its state: try another node")]
     Failed,
-    /// This node is stopping.
     #[error("this node is stopping: try another node")]
     Stopping,
     /// The revision belongs to the cluster that this one was restored from.

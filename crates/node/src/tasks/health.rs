@@ -50,7 +50,6 @@ pub enum Alarm {
     MemoryBudget {
         /// Estimated size.
         used_bytes: u64,
-        /// The budget.
         budget_bytes: u64,
     },
     /// The wall clock disagrees with those of most voters.
@@ -67,7 +66,6 @@ pub enum Alarm {
     ClockError {
         /// The error reported by the time daemon.
         error_ms: u64,
-        /// The configured bound.
         most_ms: u64,
     },
     /// The relationships of some tenants do not fit in memory.
@@ -113,7 +111,6 @@ pub enum Alarm {
          are still trusted: see the node's log for the cause"
     )]
     JwksStale {
-        /// The issuer.
         issuer: String,
         /// The age of the keys.
         minutes: u64,
@@ -123,16 +120,10 @@ pub enum Alarm {
         "JWKS_UNAVAILABLE: the keys of `{issuer}` cannot be fetched, so its tokens are refused: see the node's log \
          for the cause"
     )]
-    JwksUnavailable {
-        /// The issuer.
-        issuer: String,
-    },
+    JwksUnavailable { issuer: String },
     /// The leader's last scheduled backup, or its retention, failed.
     #[error("BACKUP_FAILED: the scheduled backup failed: {cause}")]
-    BackupFailed {
-        /// The error.
-        cause: String,
-    },
+    BackupFailed { cause: String },
     /// The signing CA is about to expire.
     #[error(
         "AUTHORITY_ENDS: the certificate authority expires in {days} days, and clients then reject every node: run \
@@ -150,10 +141,7 @@ pub enum Alarm {
     },
     /// The change archive cannot be read or written.
     #[error("ARCHIVE_FAILED: changes cannot be archived: {cause}")]
-    ArchiveFailed {
-        /// The error.
-        cause: String,
-    },
+    ArchiveFailed { cause: String },
     /// A broker's target fails, or keeps access that has ended.
     #[error(
         "TARGET_FAILING: brokers report {failing} failing targets, and the removal of {overdue} grants is overdue: see \
@@ -170,10 +158,7 @@ pub enum Alarm {
         "INVARIANT_BROKEN: the command at revision {revision} was refused because of a defect in Portcullis: see the node's \
          log, and report it"
     )]
-    InvariantBroken {
-        /// The revision of the command.
-        revision: Revision,
-    },
+    InvariantBroken { revision: Revision },
     /// The node refuses to serve, because its peers run another cluster with the same data.
     #[error("CLUSTER_SPLIT: {cause}")]
     ClusterSplit {

@@ -23,11 +23,9 @@ use crate::tasks::scheduler::propose;
 /// A webhook and its delivery status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WebhookStatus {
-    /// The webhook.
     pub webhook: Webhook,
     /// Its delivery progress.
     pub progress: WebhookProgress,
-    /// Its dead letters.
     pub letters: Vec<DeadLetter>,
 }
 

@@ -46,7 +46,6 @@ pub struct TimeReport {
 pub struct TimeFinding {
     /// What happened, such as `LOCK_ENDED_EARLY`.
     pub kind: &'static str,
-    /// Its tenant.
     pub tenant: TenantId,
     /// The id or text of the affected record.
     pub name: String,

@@ -19,19 +19,14 @@ pub struct WatchFilter {
 /// The kind of record that a change affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ChangeKind {
-    /// Relationships.
     Relationship,
-    /// Grants.
     Grant,
-    /// Roles.
     Role,
-    /// The schema.
     Schema,
     /// Requests for access.
     Request,
     /// Locks and deactivations.
     Lock,
-    /// Risk scores.
     RiskScore,
 }
 

@@ -57,9 +57,7 @@ pub(crate) fn places(timing: Timing) -> Places {
 /// An applied write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written<O = Outcome> {
-    /// Its revision.
     pub revision: Revision,
-    /// Its outcome.
     pub outcome: O,
     /// The acknowledgement level that it reached.
     pub acked: Acked,
@@ -79,7 +77,6 @@ pub enum WriteError {
     /// The state machine refused it. Nothing was changed.
     #[error("{refusal}")]
     Refused {
-        /// The revision at which it was refused.
         revision: Revision,
         /// The reason.
         refusal: Refusal,

@@ -19,7 +19,6 @@ pub(crate) const ALERT_DIGEST: [u8; 32] = [0; 32];
 /// A write request as submitted by the caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteRequest<O = Outcome> {
-    /// The tenant.
     pub tenant: TenantId,
     /// The caller.
     pub actor: Actor,

@@ -29,10 +29,8 @@ pub enum PeerRefused {
     /// The certificate does not identify a node.
     #[error(transparent)]
     Name(#[from] crate::NodeNameError),
-    /// The node belongs to another cluster.
     #[error("{CLUSTERS_DIFFER}: the certificate belongs to `{0}`, which is a node of another cluster")]
     OtherCluster(String),
-    /// The node was removed.
     #[error("node {0} is not a member: it was removed")]
     NotMember(NodeId),
     /// The server is not the expected node.
@@ -40,7 +38,6 @@ pub enum PeerRefused {
     OtherNode {
         /// The node that responded.
         found: NodeId,
-        /// The expected node.
         expected: NodeId,
     },
 }

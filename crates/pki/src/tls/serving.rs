@@ -28,7 +28,6 @@ pub enum ServingCertificateError {
         "there is no usable private key: give an unencrypted RSA, ECDSA (P-256, P-384) or Ed25519 key in PEM format"
     )]
     Key,
-    /// The key is not that of the first certificate.
     #[error("the private key does not belong to the first certificate, or that is not of X.509 version 3")]
     Mismatch,
 }

@@ -126,7 +126,6 @@ pub(crate) enum State {
     Cancelled,
 }
 
-/// Runs the command.
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     let tenant = String::new();
     match command {

@@ -94,7 +94,6 @@ pub(crate) struct Prove {
     to: Option<u64>,
 }
 
-/// Runs the command.
 pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> anyhow::Result<()> {
     let output = global.output;
     match command {

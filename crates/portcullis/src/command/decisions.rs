@@ -51,7 +51,6 @@ pub(crate) enum Format {
     Ocsf,
 }
 
-/// Runs the command.
 pub(crate) fn run(output: Output, command: &Command) -> anyhow::Result<ExitCode> {
     let found = match command {
         Command::Export { data_dir, out, format } => export(data_dir, out, *format)?,

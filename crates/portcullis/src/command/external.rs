@@ -70,7 +70,6 @@ fn end(text: &str) -> anyhow::Result<Timestamp> {
     })
 }
 
-/// Runs the command.
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     let tenant = String::new();
     match command {

@@ -67,7 +67,6 @@ pub(crate) struct Create {
     write: Write,
 }
 
-/// Runs the command.
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Create(create) => {

@@ -43,7 +43,6 @@ pub(crate) struct Set {
     write: Write,
 }
 
-/// Runs the command.
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     let config = match command {
         Command::Get => client.get_lease_config(v1::GetLeaseConfigRequest { consistency: None }).await?.config,

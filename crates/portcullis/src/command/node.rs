@@ -26,7 +26,6 @@ pub(crate) struct Folder {
     data_dir: PathBuf,
 }
 
-/// Runs the command.
 pub(crate) async fn run(output: Output, command: &Command) -> anyhow::Result<()> {
     match (command, output) {
         (Command::Metrics(folder), _) => output::line(folder.query(Query::Metrics).await?.trim_end()),

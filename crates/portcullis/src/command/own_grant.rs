@@ -56,7 +56,6 @@ pub(crate) async fn keep_alive(client: &Client, output: Output, own_grant: OwnGr
     Ok(())
 }
 
-/// Relinquishes a grant.
 pub(crate) async fn relinquish(client: &Client, output: Output, own_grant: OwnGrant) -> anyhow::Result<()> {
     let (tenant, id, options) = parts(own_grant);
     print(output, client.relinquish_grant(v1::RelinquishGrantRequest { tenant, id, options }).await?.grant);

@@ -18,7 +18,6 @@ pub(crate) struct ResetTime {
     write: Write,
 }
 
-/// Runs the command.
 pub(crate) async fn run(client: &Client, output: Output, command: ResetTime) -> anyhow::Result<()> {
     let request = v1::ResetTimeRequest { dry_run: command.dry_run, options: Some(write_options(command.write)) };
     let answer = client.reset_time(request).await?;

@@ -103,7 +103,6 @@ enum List {
     Inherits,
 }
 
-/// Runs the command.
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     let tenant = String::new();
     match command {

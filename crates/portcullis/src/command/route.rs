@@ -101,7 +101,6 @@ struct File {
     routes: Vec<Route>,
 }
 
-/// Runs the command.
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<ExitCode> {
     let mut request = v1::WriteRoutesRequest::default();
     let (text, write) = match command {

@@ -33,7 +33,6 @@ pub(crate) enum Command {
     Status,
 }
 
-/// Runs the command.
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     let tenant = String::new();
     let (settings, write) = match command {

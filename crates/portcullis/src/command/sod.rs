@@ -52,7 +52,6 @@ pub(crate) struct Kind {
     is_dynamic: bool,
 }
 
-/// Runs the command.
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     let tenant = String::new();
     match command {

@@ -87,7 +87,6 @@ enum Limit {
     Of(u64),
 }
 
-/// Runs the command.
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Create { id, write } => {
@@ -148,7 +147,6 @@ impl Quota {
     }
 }
 
-/// Parses a limit.
 fn parse_limit(text: &str) -> anyhow::Result<Limit> {
     match text.parse() {
         Ok(max) => Ok(Limit::Of(max)),

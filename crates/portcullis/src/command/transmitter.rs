@@ -58,7 +58,6 @@ pub(crate) struct Set {
     write: Write,
 }
 
-/// Runs the command.
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     let tenant = String::new();
     match command {

@@ -100,7 +100,6 @@ enum Format {
     Slack,
 }
 
-/// Runs the command.
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     let tenant = String::new();
     match command {

@@ -46,7 +46,6 @@ impl Signing {
         }
     }
 
-    /// Returns the public key for a seed.
     pub(crate) fn public_key(&self, seed: &[u8; 32]) -> PublicKey {
         Signer::new(&self.name, seed).public_key().clone()
     }

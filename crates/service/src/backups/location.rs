@@ -22,7 +22,6 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// A cluster's backup location, and the keys that a backup would have now.
 #[derive(Clone)]
 pub struct Location {
-    /// The cluster.
     pub cluster: ClusterId,
     /// Its destination.
     pub schedule: BackupSchedule,

@@ -12,7 +12,6 @@ use crate::{Error, Guarded, Request, Service, error};
 pub struct DelegatedCheck {
     /// The tenant, or an empty string for the caller's default.
     pub tenant: String,
-    /// The checks.
     pub checks: Alternatives,
 }
 

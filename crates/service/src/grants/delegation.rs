@@ -21,7 +21,6 @@ const REVOKES_RIGHTS: &[Right] = &[Right::Revoke, Right::Administer];
 pub(crate) enum About {
     /// A grant, by its id.
     Grant(String),
-    /// A scope.
     Scope(String),
 }
 

@@ -40,7 +40,6 @@ struct Import {
     /// Prefix of the writes' idempotency keys. If it is absent, each write gets a generated key.
     key: Option<IdempotencyKey>,
     ack: Ack,
-    /// The deadline of the whole import, if it has one.
     deadline: Option<Instant>,
     /// The revision of the first write. The others must not go to a later tenant of the same name.
     first: Arc<OnceLock<Revision>>,

@@ -17,7 +17,6 @@ pub(crate) fn check(settings: &ScimSettings) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns the type of the objects of a kind.
 pub(super) fn object_type(settings: &ScimSettings, kind: Kind) -> Result<TypeName, Error> {
     let sample = template(settings, kind)?.fill(|_| Some("0"));
     sample.map(|object| object.object_type).map_err(|problem| error::invalid(field(kind), &problem.to_string()))

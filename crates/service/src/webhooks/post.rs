@@ -113,7 +113,6 @@ impl EventSender {
         ClusterKey::of(self.credentials.as_ref(), cluster)
     }
 
-    /// Delivers one event of a change to a webhook.
     pub async fn deliver(
         &self,
         (tenant, webhook): (&TenantId, &Webhook),
@@ -143,7 +142,6 @@ impl EventSender {
         self.send(webhook, secret, letter).await
     }
 
-    /// Sends a test event, and returns its id and the result.
     pub(super) async fn test(
         &self,
         (tenant, webhook): (&TenantId, &Webhook),

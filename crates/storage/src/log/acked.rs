@@ -20,7 +20,6 @@ const SLOT_BYTES: usize = 1 + 8 + 1 + 8 + 8 + 1 + 8 + 8 + 1 + 4;
 pub(super) struct Acked {
     /// The last entry.
     pub(super) last: Option<LogId>,
-    /// The vote.
     pub(super) vote: Option<Vote>,
 }
 

@@ -12,9 +12,7 @@ const MAGIC: &[u8; 8] = b"PORTCLIS";
 /// The node and group that a log belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Owner {
-    /// The group.
     pub group: u32,
-    /// The node.
     pub node: u64,
 }
 

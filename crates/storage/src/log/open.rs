@@ -32,16 +32,13 @@ pub enum OpenError {
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// RocksDB failed to open.
     #[error("the log in `{}` does not open: is another process using it? if it is damaged, {REMEDY}", path.display())]
     RocksDb {
         /// The database directory.
         path: PathBuf,
-        /// The underlying error.
         #[source]
         source: rocksdb::Error,
     },
@@ -71,7 +68,6 @@ pub enum OpenError {
     Newer {
         /// The identity file.
         path: PathBuf,
-        /// The format version that was found.
         found: u8,
     },
 }

@@ -41,7 +41,6 @@ pub(super) enum RowError {
         /// The row's key.
         row: String,
     },
-    /// Some entries are missing.
     #[error("some entries from {} to {} are missing", range.start, range.end - 1)]
     Missing {
         /// The range of indexes that was expected.

@@ -10,7 +10,6 @@ use portcullis_model::{Lock, LockId};
 pub(super) struct Locks(Arc<[(NodeKey, Arc<Lock>)]>);
 
 impl Locks {
-    /// Returns the number of locks.
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }

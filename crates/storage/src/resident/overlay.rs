@@ -292,12 +292,10 @@ impl Names {
         self.offsets.get(name).copied()
     }
 
-    /// Returns the name at an offset.
     pub(crate) fn name(&self, offset: u32) -> Option<&Arc<str>> {
         self.names.get(offset as usize)
     }
 
-    /// Returns the number of names.
     pub(crate) fn len(&self) -> u32 {
         number(self.names.len())
     }

@@ -51,7 +51,6 @@ impl Qualifiers {
         self.slots[key.0.get() as usize - 1].as_ref().expect("INVARIANT: a row's qualifier key is in use")
     }
 
-    /// Returns the number of qualifiers.
     pub(super) fn len(&self) -> u64 {
         self.of.len() as u64
     }

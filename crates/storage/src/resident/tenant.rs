@@ -292,7 +292,6 @@ impl TenantIndex {
         }
     }
 
-    /// Returns the qualifier of a relationship, if the relationship is in the index.
     pub(crate) fn qualifier_of(&self, relationship: &Relationship) -> Option<Qualifier> {
         let (subject, userset) = self.ends(relationship)?;
         let key = self.edge((userset, subject), self.row(userset, subject)?).qualifier;

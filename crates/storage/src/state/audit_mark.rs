@@ -14,7 +14,6 @@ use super::reads::StoreError;
 pub struct AuditMark {
     /// The number of leaves in the audit log.
     pub size: u64,
-    /// Their root.
     pub root: Hash,
 }
 

@@ -59,7 +59,6 @@ impl AuditRecord {
 }
 
 impl LatestReader {
-    /// Returns the record of a leaf, and its evidence.
     pub fn audit_record(&self, leaf: &Leaf) -> Result<(AuditRecord, Evidence), StoreError> {
         let revision = Revision(leaf.revision);
         let key = CHANGE.key(self.rows.keys(), Global, revision);

@@ -11,7 +11,6 @@ use super::reads::{StoreError, decode};
 use super::table::Global;
 use super::tables::cluster::CHANGE;
 
-/// Limits for one read.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadLimits {
     /// The maximum number of records.
@@ -23,7 +22,6 @@ pub struct ReadLimits {
 /// A change record and its size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The record.
     pub change: Change,
     /// The stored size in bytes.
     pub bytes: usize,

@@ -35,7 +35,6 @@ pub struct SubjectRows {
     pub rows: Vec<Vec<u8>>,
     /// The live references that block the erasure.
     pub in_use: Vec<InUse>,
-    /// The tenants in which the subject is deactivated.
     pub deactivated_in: Vec<TenantId>,
     /// Whether a node of release 0.2.0 could not erase one of the rows.
     pub needs_upgrade: bool,

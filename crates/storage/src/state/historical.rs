@@ -45,7 +45,6 @@ pub enum HistoryError {
         "revision {asked} is no longer kept: history begins at revision {floor}; request that revision or a later one"
     )]
     Compacted {
-        /// The requested revision.
         asked: Revision,
         /// The oldest available revision.
         floor: Revision,

@@ -28,7 +28,6 @@ const SST_BYTES: u64 = 64 * 1_024 * 1_024;
 /// An error from receiving a snapshot chunk or verifying a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
-    /// The folder cannot be used.
     #[error("the folder for a snapshot cannot be used")]
     Io(#[from] io::Error),
     /// The database cannot be used.

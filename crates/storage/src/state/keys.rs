@@ -134,7 +134,6 @@ impl Key {
         Self(bytes.to_vec())
     }
 
-    /// The key as bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
@@ -171,7 +170,6 @@ impl Borrow<[u8]> for Key {
 /// The key space of one group.
 #[derive(Clone, Copy, Debug)]
 pub struct Keys {
-    /// The group.
     pub group: GroupId,
 }
 

@@ -45,7 +45,6 @@ impl Lineage {
         }
     }
 
-    /// Returns the succession that skipped a revision, if any.
     pub fn skipping(&self, revision: Revision) -> Option<&Succession> {
         self.0.iter().find(|succession| succession.last < revision && revision < succession.first)
     }

@@ -86,12 +86,9 @@ pub type Progress<'a> = &'a mut dyn FnMut(u64);
 /// An error from opening the state store. The node must not start.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The folder cannot be used.
     #[error("the folder `{}` of the state cannot be used", path.display())]
     Folder {
-        /// The folder.
         path: PathBuf,
-        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
@@ -102,9 +99,7 @@ pub enum OpenError {
         path.display()
     )]
     RocksDb {
-        /// The folder.
         path: PathBuf,
-        /// The underlying error.
         #[source]
         source: rocksdb::Error,
     },
@@ -125,7 +120,6 @@ pub enum OpenError {
     Store {
         /// The folder.
         path: PathBuf,
-        /// The underlying error.
         #[source]
         source: StoreError,
     },

@@ -95,7 +95,6 @@ pub struct Due {
     pub relationships: Vec<DueRelationship>,
     /// Access requests that have expired.
     pub requests: Vec<DueRequest>,
-    /// Access reviews that are due.
     pub access_reviews: Vec<CompleteReview>,
     /// Locks that may end.
     pub locks: Vec<DueLock>,
@@ -255,7 +254,6 @@ impl Reader {
         **self.shared.broken_invariant.load()
     }
 
-    /// Returns the idempotency record for a key.
     pub fn idempotency_record(&self, key: &IdempotencyRecordKey) -> Read<Option<IdempotencyRecord>> {
         self.reads().idempotency_record(key)
     }

@@ -39,7 +39,6 @@ pub enum StoreError {
     /// A row cannot be decoded.
     #[error("the row `{}` of the state {}", key.escape_ascii(), remedy(source))]
     Damaged {
-        /// The row's key.
         key: Vec<u8>,
         /// What is wrong with its value.
         #[source]

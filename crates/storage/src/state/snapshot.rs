@@ -96,7 +96,6 @@ impl Snapshot {
         Ok(Self { header, frozen: Arc::new(Frozen { db, keys, _folder: folder }) })
     }
 
-    /// Returns the snapshot's header.
     pub fn header(&self) -> &Header {
         &self.header
     }

@@ -18,7 +18,6 @@ pub struct TableReader<R> {
     pub(super) rows: R,
 }
 
-/// One page of a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<T> {
     /// The items, in order.

@@ -66,7 +66,6 @@ pub enum InstallError {
     Folder {
         /// The destination directory.
         path: PathBuf,
-        /// The underlying error.
         #[source]
         source: io::Error,
     },

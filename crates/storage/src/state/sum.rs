@@ -13,7 +13,6 @@ const LANES: usize = 4;
 pub struct Sum([u64; LANES]);
 
 impl Sum {
-    /// The sum of one row.
     pub fn of_row(key: &[u8], value: &[u8]) -> Self {
         let mut hasher = Sha256::new();
         hasher.update((key.len() as u64).to_be_bytes());

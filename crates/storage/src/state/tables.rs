@@ -95,22 +95,16 @@ pub enum InUse {
     /// A grant to or on the subject. An API key is also a grant.
     #[error("grant `{1}` of tenant `{0}` is live: revoke it, and the API key if it is one")]
     Grant(TenantId, GrantId),
-    /// A relationship.
     #[error("relationship `{1}` of tenant `{0}` is stored: delete it")]
     Relationship(TenantId, Box<Relationship>),
-    /// A lock on the subject.
     #[error("lock `{1}` of tenant `{0}` targets the subject: delete the lock once it has no access left to deny")]
     Lock(TenantId, LockId),
-    /// A risk score for the subject.
     #[error("tenant `{0}` has a risk score for the subject: remove the score")]
     Risk(TenantId),
-    /// An entitlement that names the subject.
     #[error("entitlement `{1}` of tenant `{0}` names the subject: update the entitlement")]
     Entitlement(TenantId, EntitlementId),
-    /// An open access request.
     #[error("access request `{1}` of tenant `{0}` is open: decide or cancel it, and review any emergency use")]
     Request(TenantId, RequestId),
-    /// An open access review.
     #[error("access review `{1}` of tenant `{0}` is open: complete or cancel it")]
     AccessReview(TenantId, AccessReviewId),
     /// The subject is external, or sponsors an external subject.

@@ -38,7 +38,6 @@ pub(super) type Reply = Result<Vec<u8>, Status>;
 /// The connections that a queue may use. None is opened before it is needed.
 #[derive(Clone)]
 pub(super) struct Channels {
-    /// For the stream.
     pub(super) stream: Channel,
     /// For small unary calls.
     pub(super) control: Channel,

@@ -179,7 +179,6 @@ impl Account {
     }
 }
 
-/// A call in flight.
 pub(crate) struct InFlightCall {
     pub(crate) account: Arc<Account>,
     /// Size of the request message in bytes; for a stream, of the latest message.

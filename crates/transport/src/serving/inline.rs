@@ -49,7 +49,6 @@ pub struct InlineRequest {
 pub struct Encoded(Bytes);
 
 impl Encoded {
-    /// Encodes a message.
     pub fn new(message: &impl Message) -> Self {
         let length = message.encoded_len();
         let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);

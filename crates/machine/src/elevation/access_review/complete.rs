@@ -10,7 +10,6 @@ use crate::{Effect, State, Touch, WriteSet, administrators, rights};
 /// Ends a review before it is due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndReview {
-    /// The access review.
     pub review: AccessReviewId,
     /// Whether to complete or cancel it.
     pub how: ReviewEnd,
@@ -29,9 +28,7 @@ pub enum ReviewEnd {
 /// may revoke thousands of grants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompleteReview {
-    /// The tenant.
     pub tenant: TenantId,
-    /// Its id.
     pub id: AccessReviewId,
     /// The review's modification revision as the leader read it.
     pub version: Revision,

@@ -19,7 +19,6 @@ pub struct CreateReview {
     pub id: AccessReviewId,
     /// Selects the grants to review. An empty filter selects all.
     pub filter: GrantFilter,
-    /// The reviewers.
     pub reviewers: BTreeSet<Subject>,
     /// The deadline.
     pub due: Due,

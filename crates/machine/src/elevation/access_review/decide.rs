@@ -18,9 +18,7 @@ use crate::{Effect, Read, State, Touch, WriteSet, since};
 /// Certifies or revokes grants in an access review. Revocations take effect in the same commit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DecideReview {
-    /// The access review.
     pub review: AccessReviewId,
-    /// The grants to decide on.
     pub grants: BTreeSet<GrantId>,
     /// The outcome for these grants.
     pub fate: Fate,

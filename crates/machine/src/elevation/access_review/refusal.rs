@@ -20,7 +20,6 @@ pub enum Refusal {
     /// The deadline is in the past or too far in the future.
     #[error("due time {due} is out of range: use a time after {now} and no later than {latest}")]
     DueOutOfRange {
-        /// The deadline.
         due: Timestamp,
         /// The leader's time.
         now: Timestamp,
@@ -32,54 +31,27 @@ pub enum Refusal {
     NothingToReview,
     /// Too many reviews are open.
     #[error("the limit of {max} open access reviews is reached: complete or cancel one first")]
-    Full {
-        /// The limit.
-        max: u64,
-    },
+    Full { max: u64 },
     /// The review was completed or cancelled.
     #[error("access review `{review}` is already {state}")]
     Over {
-        /// The access review.
         review: AccessReviewId,
         /// The current state.
         state: String,
     },
     /// The deadline has passed.
     #[error("access review `{review}` was due at {due} and can no longer be decided or ended")]
-    PastDue {
-        /// The access review.
-        review: AccessReviewId,
-        /// The deadline.
-        due: Timestamp,
-    },
+    PastDue { review: AccessReviewId, due: Timestamp },
     /// The caller is not a reviewer.
     #[error("`{who}` is not a reviewer of access review `{review}`: see `access-review get {review}`")]
-    NotReviewer {
-        /// The subject.
-        who: Subject,
-        /// The access review.
-        review: AccessReviewId,
-    },
+    NotReviewer { who: Subject, review: AccessReviewId },
     /// Reviewers cannot decide on their own access.
     #[error("`{who}` benefits from grant `{grant}` and cannot review it: ask another reviewer")]
-    OwnGrant {
-        /// The subject.
-        who: Subject,
-        /// The grant.
-        grant: GrantId,
-    },
-    /// The grant is not part of the review.
+    OwnGrant { who: Subject, grant: GrantId },
     #[error("grant `{grant}` is not part of access review `{review}`: see `access-review get {review}`")]
-    NotReviewed {
-        /// The access review.
-        review: AccessReviewId,
-        /// The grant.
-        grant: GrantId,
-    },
-    /// A certified grant can only be revoked.
+    NotReviewed { review: AccessReviewId, grant: GrantId },
     #[error("grant `{grant}` was already certified by `{by}`: it can now only be revoked")]
     CertifiedAlready {
-        /// The grant.
         grant: GrantId,
         /// The reviewer who decided.
         by: Subject,
@@ -87,7 +59,6 @@ pub enum Refusal {
     /// A revocation is final.
     #[error("grant `{grant}` was already revoked by `{by}` and cannot be restored: create a new grant")]
     RevokedAlready {
-        /// The grant.
         grant: GrantId,
         /// The reviewer who decided.
         by: Subject,

@@ -30,7 +30,6 @@ pub struct Held {
 /// A continuous interval in which a subject had access by one path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessInterval {
-    /// The subject.
     pub subject: Subject,
     /// Its path and conditions.
     pub held: Held,

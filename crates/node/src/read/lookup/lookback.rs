@@ -39,9 +39,7 @@ const INTERVALS_PER_PIECE: usize = 16;
 /// A historical lookup query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asked {
-    /// The permission.
     pub permission: PermissionName,
-    /// The resource.
     pub resource: Object,
     /// The subject type, with the relation for usersets. `None` means all object types.
     pub kind: Option<(TypeName, Option<RelationName>)>,
@@ -56,7 +54,6 @@ pub enum When {
     Now,
     /// The time of a revision.
     Revision(Token),
-    /// A timestamp.
     Time(Timestamp),
 }
 
@@ -66,22 +63,11 @@ pub enum LookbackError {
     /// One of its lookups failed.
     #[error(transparent)]
     Decide(#[from] DecideError),
-    /// The end is before the start.
     #[error("the end time, {until}, is before the start time, {since}: swap them")]
-    Backwards {
-        /// The start time.
-        since: Timestamp,
-        /// The end time.
-        until: Timestamp,
-    },
+    Backwards { since: Timestamp, until: Timestamp },
     /// The interval begins before the tenant was last deleted.
     #[error("tenant `{tenant}` was deleted at {deleted}, with its history: use a later start time")]
-    TenantDeleted {
-        /// The tenant.
-        tenant: TenantId,
-        /// When it was last deleted.
-        deleted: Timestamp,
-    },
+    TenantDeleted { tenant: TenantId, deleted: Timestamp },
     /// The interval contains too many relevant changes.
     #[error(
         "more than {max} changes in the interval may affect the result: query from the start time until \

@@ -75,7 +75,6 @@ impl Folder {
         Ok(Self { path: path.to_owned(), file, _lock: lock })
     }
 
-    /// Returns the folder's path.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }

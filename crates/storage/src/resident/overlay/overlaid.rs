@@ -17,7 +17,6 @@ use crate::resident::tenant::TenantIndex;
 
 /// A tenant snapshot that uses an index's keys for the names that the index knows, so an overlay can be applied to it.
 pub trait IndexedSnapshot: Snapshot + Sized {
-    /// The index.
     fn index(&self) -> &TenantIndex;
 
     /// Applies a pending-write overlay, which must have been built for this tenant's index.

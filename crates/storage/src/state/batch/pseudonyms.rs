@@ -39,7 +39,6 @@ impl<'a, 'b> Names<'a, 'b> {
         if actor.verified == Verified::Internal { Ok(subject.clone()) } else { self.subject(subject) }
     }
 
-    /// Returns the name for a subject.
     pub(super) fn subject(&mut self, subject: &Subject) -> Result<Subject, StoreError> {
         Ok(match subject {
             Subject::Object(object) => Subject::Object(self.somebody(object)?),

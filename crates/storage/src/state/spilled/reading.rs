@@ -25,7 +25,6 @@ use crate::state::reads::StoreError;
 use crate::state::row;
 use crate::state::tables::relationships::{TUPLE, TUPLE_BY_SUBJECT, qualifier};
 
-/// A relation of a type.
 type Relation = (TypeKey, RelationKey);
 /// The allowed subjects of a relation, if a schema defines them.
 type Allowed<'a> = Option<&'a [AllowedSubject]>;
@@ -161,7 +160,6 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// The edge from a userset to a subject.
     fn joining(&self, userset: NodeKey, subject: NodeKey) -> Result<Option<Edge>, StoreError> {
         let key = self.place_of(userset).text(&self.met.name(subject));
         let now = self.of.snapshot.get(&key)?;

@@ -26,7 +26,6 @@ tables! {
 }
 
 impl<R: Source> TableReader<R> {
-    /// Returns an access review.
     pub fn access_review(&self, tenant: &TenantId, id: &AccessReviewId) -> Result<Option<AccessReview>, R::Error> {
         self.rows.get(&ACCESS_REVIEW, tenant, id)
     }

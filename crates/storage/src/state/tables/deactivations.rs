@@ -22,7 +22,6 @@ tables! {
 }
 
 impl<R: Source> TableReader<R> {
-    /// Returns a subject's deactivation.
     pub fn deactivation(&self, tenant: &TenantId, subject: &Object) -> Result<Option<Deactivation>, R::Error> {
         self.rows.get(&DEACTIVATION, tenant, subject)
     }
@@ -39,7 +38,6 @@ impl<R: Source> TableReader<R> {
 }
 
 impl LatestReader {
-    /// Returns the owner of a subject's deactivation, if it has one.
     pub fn deactivation_owner(&self, tenant: &TenantId, subject: &Object) -> Result<Option<Owner>, StoreError> {
         let Some(deactivation) = self.deactivation(tenant, subject)? else { return Ok(None) };
         let recorded = self.rows.get(&DEACTIVATION_OWNER, tenant, subject)?;

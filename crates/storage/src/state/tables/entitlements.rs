@@ -22,7 +22,6 @@ tables! {
 }
 
 impl<R: Source> TableReader<R> {
-    /// Returns an entitlement.
     pub fn entitlement(&self, tenant: &TenantId, id: &EntitlementId) -> Result<Option<Entitlement>, R::Error> {
         self.rows.get(&ENTITLEMENT, tenant, id)
     }

@@ -18,7 +18,6 @@ tables! {
 }
 
 impl<R: Source> TableReader<R> {
-    /// Returns an external subject.
     pub fn external(&self, tenant: &TenantId, subject: &Object) -> Result<Option<External>, R::Error> {
         self.rows.get(&EXTERNAL, tenant, subject)
     }

@@ -101,7 +101,6 @@ impl LatestReader {
         Ok(self.endings(&SCIM_LOOKUP.under(self.rows.keys(), tenant, (kind, lookup)), None, usize::MAX)?.items)
     }
 
-    /// Lists the subjects of a relation of one object.
     pub fn scim_members(
         &self,
         tenant: &TenantId,
@@ -113,7 +112,6 @@ impl LatestReader {
         self.endings(&of_group.text(relation.as_str()), after, max)
     }
 
-    /// Returns the objects of a type that have `member` in a relation.
     pub fn scim_parents(
         &self,
         tenant: &TenantId,
@@ -142,7 +140,6 @@ impl LatestReader {
         })
     }
 
-    /// Returns whether a relationship is stored.
     pub fn is_stored(&self, tenant: &TenantId, wanted: &portcullis_model::Relationship) -> Result<bool, StoreError> {
         Ok(self.rows.raw(&TUPLE.key(self.rows.keys(), tenant, wanted))?.is_some())
     }

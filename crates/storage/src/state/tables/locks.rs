@@ -21,7 +21,6 @@ tables! {
 }
 
 impl<R: Source> TableReader<R> {
-    /// Returns a lock.
     pub fn lock(&self, tenant: &TenantId, lock: &LockId) -> Result<Option<Lock>, R::Error> {
         self.rows.get(&LOCK, tenant, lock)
     }

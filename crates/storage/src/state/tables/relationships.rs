@@ -59,7 +59,6 @@ pub fn place(relationship: &Relationship) -> String {
 }
 
 impl<R: Source> TableReader<R> {
-    /// Returns a tenant's schema, if it has one.
     pub fn schema(&self, tenant: &TenantId) -> Result<Option<StoredSchema>, R::Error> {
         self.rows.get(&SCHEMA, tenant, ())
     }
@@ -157,7 +156,6 @@ impl Reads {
         self.ahead.as_ref()?.resident.as_ref()?.tenant(tenant).cloned()
     }
 
-    /// Returns a relationship's qualifier, if the relationship is stored.
     pub(crate) fn qualifier_of(
         &self,
         tenant: &TenantId,

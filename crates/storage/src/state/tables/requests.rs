@@ -78,7 +78,6 @@ key_type!(List<'static>, List<'a>, |key, list| match list {
 });
 
 impl<R: Source> TableReader<R> {
-    /// Returns an access request.
     pub fn access_request(&self, tenant: &TenantId, id: &RequestId) -> Result<Option<AccessRequest>, R::Error> {
         self.rows.get(&ACCESS_REQUEST, tenant, id)
     }

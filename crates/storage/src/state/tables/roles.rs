@@ -15,7 +15,6 @@ tables! {
 }
 
 impl<R: Source> TableReader<R> {
-    /// Returns a role.
     pub fn role(&self, tenant: &TenantId, role: &RoleId) -> Result<Option<Role>, R::Error> {
         self.rows.get(&ROLE, tenant, role)
     }

@@ -16,7 +16,6 @@ tables! {
 }
 
 impl<R: Source> TableReader<R> {
-    /// Whether an entitlement is strict.
     pub fn is_strict(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Result<bool, R::Error> {
         Ok(self.rows.get(&STRICT, tenant, entitlement)?.is_some())
     }

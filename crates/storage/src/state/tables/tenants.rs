@@ -21,7 +21,6 @@ tables! {
 }
 
 impl LatestReader {
-    /// Returns a tenant.
     pub fn tenant(&self, tenant: &TenantId) -> Result<Option<Tenant>, StoreError> {
         self.rows.get(&TENANT, Global, tenant)
     }
