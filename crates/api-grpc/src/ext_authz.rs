@@ -80,7 +80,9 @@ async fn check(service: &Service, request: Request<CheckRequest>) -> Result<Guar
     };
     let (tenant, uses_certificate) = settings(&attributes.context_extensions)?;
     let raw = http.header_map.iter().flat_map(|map| &map.headers).map(|header| (&header.key, &header.raw_value));
-    let (mut authorization, mut has_override, mut preflight) = (None, false, [false; 2]);
+    let mut authorization = None;
+    let mut has_override = false;
+    let mut preflight = [false; 2];
     for (name, value) in http.headers.iter().map(|header| (&header.key, &header.value)).chain(raw) {
         if name.eq_ignore_ascii_case(b"authorization") {
             // The application might read the other one of two tokens.
@@ -109,7 +111,8 @@ async fn check(service: &Service, request: Request<CheckRequest>) -> Result<Guar
 
 /// Returns the tenant, and whether the user is identified by its certificate.
 fn settings(extensions: &[Entry]) -> Result<(String, bool), Error> {
-    let (mut tenant, mut uses_certificate) = (String::new(), false);
+    let mut tenant = String::new();
+    let mut uses_certificate = false;
     for Entry { key, value } in extensions.iter().filter(|entry| entry.key.starts_with(b"portcullis")) {
         match (&*String::from_utf8_lossy(key), &*String::from_utf8_lossy(value)) {
             (TENANT_HEADER, value) => value.clone_into(&mut tenant),

@@ -62,7 +62,8 @@ pub(crate) async fn call(api: &Api, endpoint: Endpoint, request: Request) -> Res
     transcode::convert_timeout(&mut head.headers)?;
     let (body, _charge) = api.budget.read(&head.headers, body).await?;
     let caller = Caller { headers: head.headers, connection: head.extensions.remove(), message: () };
-    let (service, size) = (&api.service, body.len());
+    let service = &api.service;
+    let size = body.len();
     // Only the native request outlives the conversion, because it is much smaller than the parsed JSON.
     match endpoint {
         Endpoint::Evaluation | Endpoint::Evaluations => {

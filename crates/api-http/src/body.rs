@@ -102,7 +102,9 @@ impl Budget {
     }
 
     async fn receive(&self, body: Body) -> Result<(Bytes, Charge<'_>), Failure> {
-        let (mut chunks, mut whole, mut charge) = (body.into_data_stream(), BytesMut::new(), Charge::None);
+        let mut chunks = body.into_data_stream();
+        let mut whole = BytesMut::new();
+        let mut charge = Charge::None;
         let broken = |problem| error::invalid("body", &format!("it is incomplete ({problem}): send it again"));
         while let Some(chunk) = chunks.try_next().await.map_err(broken)? {
             let size = whole.len() + chunk.len();
@@ -160,7 +162,9 @@ pub(crate) fn check_nesting(text: &[u8]) -> Result<(), Failure> {
     if text.iter().filter(|byte| matches!(byte, b'{' | b'[')).count() <= LEVELS_MAX {
         return Ok(());
     }
-    let (mut levels, mut field, mut bytes) = (0_usize, &b"body"[..], text.iter().enumerate());
+    let mut levels = 0_usize;
+    let mut field = &b"body"[..];
+    let mut bytes = text.iter().enumerate();
     while let Some((start, byte)) = bytes.next() {
         match byte {
             b'"' => {

@@ -70,7 +70,8 @@ impl Codec {
 
     /// Converts a request body to that of a gRPC request. No message may name another tenant than `tenant`.
     pub(crate) fn request(self, body: &[u8], tenant: &[u8]) -> Result<Vec<u8>, Failure> {
-        let (mut framed, mut count) = (Vec::with_capacity(body.len() + PREFIX_BYTES), 0);
+        let mut framed = Vec::with_capacity(body.len() + PREFIX_BYTES);
+        let mut count = 0;
         let mut add = |message: DynamicMessage| {
             let named = message.get_field_by_name("tenant");
             let named = named.as_ref().and_then(|named| named.as_str()).unwrap_or_default().as_bytes();
@@ -166,7 +167,8 @@ impl Codec {
             Status::internal(format!("the response cannot be represented in JSON ({problem}): use gRPC"))
         };
         let message = DynamicMessage::decode(self.method.output(), message).map_err(|problem| failed(&problem))?;
-        let (options, mut text) = (SerializeOptions::new().skip_default_fields(false), Vec::new());
+        let options = SerializeOptions::new().skip_default_fields(false);
+        let mut text = Vec::new();
         let printed = match self.style {
             Style::Connect => message.serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options),
             Style::Gateway => {

@@ -103,7 +103,8 @@ async fn check(
     tenant: Option<&TenantId>,
     mut head: Parts,
 ) -> Result<Guarded<String>, Rejection> {
-    let (given, connection) = (&head.headers, head.extensions.remove::<ConnectionInfo>());
+    let given = &head.headers;
+    let connection = head.extensions.remove::<ConnectionInfo>();
     // `Origin` is the client's. A page cannot set the required headers without a preflight, which is never granted.
     let admitted = api.hosts.admit_host(given);
     admitted.map_err(|failure| Error::new(Code::PermissionDenied, "HOST_NOT_ALLOWED", failure.message().to_owned()))?;

@@ -67,7 +67,8 @@ pub(crate) async fn call(api: &Api, request: Request) -> Result<Response, Failur
 
 /// Builds an error response as a Kubernetes `Status`, whose message the API server passes on.
 pub(crate) fn failed(failure: &Failure) -> Response {
-    let (message, code) = (format!("Portcullis: {}", failure.message()), failure.http.as_u16());
+    let message = format!("Portcullis: {}", failure.message());
+    let code = failure.http.as_u16();
     let status = json!({"apiVersion": "v1", "kind": "Status", "status": "Failure", "message": message, "code": code});
     failure.respond_with(&status)
 }

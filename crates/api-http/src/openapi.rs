@@ -47,7 +47,8 @@ fn build() -> Value {
 impl Schemas {
     fn operation(&mut self, method: &MethodDescriptor) -> Value {
         let service = method.parent_service();
-        let (error, output) = (reference("Error"), self.message(&method.output()));
+        let error = reference("Error");
+        let output = self.message(&method.output());
         let (description, content, error) = if method.is_server_streaming() {
             let name = format!("{}Line", method.output().full_name());
             self.0.insert(name.clone(), json!({"type": "object", "properties": {"result": output, "error": error}}));

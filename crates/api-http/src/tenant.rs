@@ -12,7 +12,8 @@ pub(crate) fn split_tenant(path: &str) -> (Option<&str>, &str) {
 
 /// Returns the error for a request that names two tenants.
 pub(crate) fn two_tenants(one: &[u8], other: &[u8]) -> Failure {
-    let (one, other) = (String::from_utf8_lossy(one), String::from_utf8_lossy(other));
+    let one = String::from_utf8_lossy(one);
+    let other = String::from_utf8_lossy(other);
     let problem = format!("the request names both `{one:.70}` and `{other:.70}`: name one tenant");
     error::invalid("tenant", &problem).into()
 }

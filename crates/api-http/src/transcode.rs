@@ -178,7 +178,7 @@ mod tests {
     }
 
     /// Calls a method that allows access, or streams results without end, and returns what the client can read.
-    async fn received(method: &str, (media_type, body): (&str, &str), still_holds: bool) -> Vec<u8> {
+    async fn received(method: &str, media_type: &str, body: &str, still_holds: bool) -> Vec<u8> {
         let allow = framed(&v1::CheckResponse { decision: v1::Decision::Allow.into(), ..Default::default() });
         let found = framed(&v1::LookupResourcesResponse { next_page_token: "x".repeat(1 << 20), ..Default::default() });
         let path = format!("/portcullis.v1.Authorization/{method}");
@@ -212,7 +212,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_converted_allow_is_revalidated() {
-        let check = async |holds| String::from_utf8(received("Check", (crate::JSON, "{}"), holds).await).unwrap();
+        let check = async |holds| String::from_utf8(received("Check", crate::JSON, "{}", holds).await).unwrap();
         assert!(check(true).await.contains("DECISION_ALLOW"));
         let revoked = check(false).await;
         assert!(revoked.contains(" 503 ") && !revoked.contains("ALLOW"), "{revoked}");

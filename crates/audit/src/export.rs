@@ -112,9 +112,11 @@ pub fn verify_with_records(
     earlier: Option<Head>,
     describe: Describe<'_>,
 ) -> Result<(Verified, Contents), VerifyError> {
-    let (mut records, mut commitments) = (record::Verifier::default(), Commitments::default());
+    let mut records = record::Verifier::default();
+    let mut commitments = Commitments::default();
     let mut read = Read { span: None, from: None, earlier: earlier.map(|head| (head, None)) };
-    let (mut number, mut line) = (0, Vec::new());
+    let mut number = 0;
+    let mut line = Vec::new();
     loop {
         line.clear();
         number += 1;
@@ -193,7 +195,8 @@ impl Read {
     fn last(self, keys: &[PublicKey], signed: &str, before: &[Hash]) -> Result<Verified, VerifyError> {
         let (head, key) = PublicKey::open_by(keys, signed)?;
         let span = self.span.unwrap_or_else(|| Span::behind(head.size));
-        let (from, to) = (self.from.unwrap_or(head.size), span.size());
+        let from = self.from.unwrap_or(head.size);
+        let to = span.size();
         if to != head.size {
             return Err(VerifyError::WrongSize { size: head.size, read: to });
         }

@@ -151,7 +151,8 @@ impl PublicKey {
         let text = format!("{text}\n");
         let checkpoint = Checkpoint::from_bytes(text.as_bytes()).map_err(|_| HeadError::Malformed)?;
         if checkpoint.origin() != self.name {
-            let (found, expected) = (checkpoint.origin().to_owned(), self.name.clone());
+            let found = checkpoint.origin().to_owned();
+            let expected = self.name.clone();
             return Err(HeadError::OtherLog { found, expected });
         }
         let lines = signatures.strip_suffix('\n').ok_or(HeadError::Malformed)?.split('\n');
@@ -185,7 +186,9 @@ impl FromStr for PublicKey {
     fn from_str(text: &str) -> Result<Self, KeyError> {
         let parsed = || {
             let mut parts = text.splitn(3, '+');
-            let (name, id, key) = (parts.next()?, parts.next()?, parts.next()?);
+            let name = parts.next()?;
+            let id = parts.next()?;
+            let key = parts.next()?;
             let key = STANDARD.decode(key).ok()?;
             let key = Self::new(name, key.strip_prefix(&[TYPE])?.try_into().ok()?);
             (!name.is_empty() && format!("{:08x}", key.id()) == id).then_some(key)

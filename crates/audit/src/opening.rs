@@ -80,7 +80,8 @@ pub fn commitments(text: &str) -> impl Iterator<Item = (usize, &str)> {
 
 /// Replaces each commitment that `known` resolves with its value, and leaves the others unchanged.
 pub(crate) fn reveal<'a>(text: &str, known: impl Fn(&str) -> Option<&'a str>) -> String {
-    let (mut reveal, mut upto) = (String::new(), 0);
+    let mut reveal = String::new();
+    let mut upto = 0;
     for (at, stands) in commitments(text) {
         if let Some(value) = known(stands) {
             reveal.push_str(&text[upto..at]);

@@ -175,5 +175,5 @@ fn split(text: &[u8]) -> Option<(&[u8], Vec<u8>)> {
 fn proven_erasure(erasure: &str, path: &[Hash], head: Head) -> Option<u64> {
     let leaf = Leaf::from_bytes(erasure.as_bytes()).ok().filter(is_erasure)?;
     let hash = tree::leaf_hash(erasure.as_bytes());
-    tree::is_included(path, (head.size, head.root), (leaf.index, hash)).then_some(leaf.index)
+    tree::is_included(path, (head.size, head.root), leaf.index, hash).then_some(leaf.index)
 }

@@ -56,7 +56,7 @@ pub fn prove_consistency<E>(from: u64, to: u64, kept: impl Fn(u64) -> Result<Has
 }
 
 /// Verifies an inclusion proof for a leaf against the tree with the given size and root.
-pub fn is_included(proof: &[Hash], (size, root): (u64, Hash), (index, leaf): (u64, Hash)) -> bool {
+pub fn is_included(proof: &[Hash], (size, root): (u64, Hash), index: u64, leaf: Hash) -> bool {
     index < size && tlog::check_record(&theirs(proof), size, tlog::Hash(root), index, tlog::Hash(leaf)).is_ok()
 }
 
@@ -129,7 +129,9 @@ impl Span {
             && (left_level, left_index + 1) == (level, index)
         {
             self.whole.pop();
-            (level, index, hash) = (level + 1, index / 2, node_hash(left, hash));
+            level = level + 1;
+            index = index / 2;
+            hash = node_hash(left, hash);
         }
         self.whole.push((level, index, hash));
     }

@@ -117,8 +117,10 @@ impl Witness {
             self.last = Some(head);
             return Ok(true);
         };
-        let (size, kept) = (head.head.size, last.head.size);
-        let (node, before) = (head.node.clone(), last.node.clone());
+        let size = head.head.size;
+        let kept = last.head.size;
+        let node = head.node.clone();
+        let before = last.node.clone();
         if size < kept {
             return Err(Alarm::RolledBack { node, size, before, kept });
         }

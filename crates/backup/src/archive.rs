@@ -52,7 +52,8 @@ impl Archive {
 
     /// Returns how far the archive has been written. A damaged head counts as none.
     pub fn head(&self) -> Result<Option<Head>, StoreError> {
-        let (name, mut bytes) = (self.head_name(), Vec::new());
+        let name = self.head_name();
+        let mut bytes = Vec::new();
         match self.store.get(&name) {
             Ok(file) => file.take(HEAD_BYTES_MAX).read_to_end(&mut bytes).map_err(self.failed("read", &name))?,
             Err(StoreError::NotFound(_)) => return Ok(None),
@@ -109,7 +110,8 @@ impl Archive {
 
     /// Returns whether the files that were written between two heads are still what they were. That needs no key.
     pub fn is_unchanged(&self, from: &Head, to: &Head) -> Result<bool, StoreError> {
-        let (mut written, mut reached) = (Vec::new(), to.revision);
+        let mut written = Vec::new();
+        let mut reached = to.revision;
         for range in self.ranges()?.into_iter().rev().filter(|range| range.upto > from.revision) {
             if range.upto == reached {
                 written.push(self.name(range));

@@ -68,8 +68,12 @@ pub fn is_prefix_in_use(location: &str) -> Result<bool, StoreError> {
 
 fn parse(entry: Entry) -> Option<Listed> {
     let mut parts = entry.name.strip_prefix(PREFIX)?.strip_suffix(SUFFIX)?.split('-');
-    let (cluster, time, revision) = (parts.next()?.parse().ok()?, parts.next()?, Revision(parts.next()?.parse().ok()?));
-    let (year, month, day_and_hour) = (time.get(..4)?, time.get(4..6)?, time.get(6..11)?);
+    let cluster = parts.next()?.parse().ok()?;
+    let time = parts.next()?;
+    let revision = Revision(parts.next()?.parse().ok()?);
+    let year = time.get(..4)?;
+    let month = time.get(4..6)?;
+    let day_and_hour = time.get(6..11)?;
     let created_at = format!("{year}-{month}-{day_and_hour}:{}:{}", time.get(11..13)?, time.get(13..)?).parse().ok()?;
     let is_exact = name(cluster, created_at, revision) == entry.name;
     is_exact.then_some(Listed { name: entry.name, cluster, created_at, revision, bytes: entry.bytes })

@@ -191,7 +191,9 @@ impl FrameReader {
         }
         let header = self.checked(9)?;
         let number = |at: usize| header[at..at + 4].iter().fold(0, |number, byte| number << 8 | usize::from(*byte));
-        let (tag, length, stored) = (header[0], number(1), number(5));
+        let tag = header[0];
+        let length = number(1);
+        let stored = number(5);
         if length > FRAME_BYTES_MAX || stored > length {
             return Err(ReadError::Damaged("a frame has an impossible length"));
         }

@@ -51,7 +51,8 @@ pub enum Depth {
 impl Receipt {
     /// Reads a cluster's receipt. A damaged one counts as none.
     pub fn read(store: &Store, cluster: ClusterId) -> Result<Option<Self>, StoreError> {
-        let (name, mut bytes) = (format!("{FOLDER}{cluster}.receipt"), Vec::new());
+        let name = format!("{FOLDER}{cluster}.receipt");
+        let mut bytes = Vec::new();
         match store.get(&name) {
             Ok(file) => file.take(RECEIPT_BYTES_MAX).read_to_end(&mut bytes).map_err(unreadable(store, &name))?,
             Err(StoreError::NotFound(_)) => return Ok(None),
@@ -92,7 +93,8 @@ impl Receipt {
             );
         };
         let archive = Archive::new(store.clone(), self.cluster);
-        let (head, location) = (archive.head()?.unwrap_or_default(), archive.location());
+        let head = archive.head()?.unwrap_or_default();
+        let location = archive.location();
         let chain = archive.chain(self.revision, &Identities::default())?;
         if let Some(Err(error)) = chain.as_ref().map(crate::archive::Chain::check_complete) {
             return Ok(Some(error.to_string()));

@@ -113,7 +113,8 @@ impl Source {
     }
 
     fn newest(store: Store, identities: &Identities) -> Result<Self, Error> {
-        let (clusters, location) = (Clusters::read(&store, identities)?, store.to_string());
+        let clusters = Clusters::read(&store, identities)?;
+        let location = store.to_string();
         if clusters.backups.is_empty() {
             return Err(StoreError::NoBackup(location).into());
         }
@@ -189,7 +190,9 @@ impl Clusters {
                 ids.extend((reached > newest && reached >= RESTORED_REVISION_MIN).then_some(cluster));
             }
         }
-        let (mut predecessors, mut successions, mut unreadable) = (BTreeMap::new(), BTreeMap::new(), None);
+        let mut predecessors = BTreeMap::new();
+        let mut successions = BTreeMap::new();
+        let mut unreadable = None;
         for &cluster in &ids {
             let mut earlier = None;
             if ids.len() > 1 {

@@ -42,19 +42,23 @@ struct Report {
 /// Runs the benchmark against the first endpoint, which both answers the checks and makes the backups.
 #[expect(clippy::cast_precision_loss, reason = "counts of relationships are far below 2^53")]
 pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<()> {
-    let (node, dataset) = (&global.endpoint[..1], Dataset::new(flags.dataset, flags.size));
+    let node = &global.endpoint[..1];
+    let dataset = Dataset::new(flags.dataset, flags.size);
     resident_kib(&node[0])?;
     let clients = loaded(&dataset, &clients(node, global)?).await?;
     let folder = tempfile::tempdir().context("cannot create a temporary folder")?;
-    let (file, (identity, recipient)) = (folder.path().join("backup"), portcullis_backup::generate_identity());
+    let file = folder.path().join("backup");
+    let (identity, recipient) = portcullis_backup::generate_identity();
     std::fs::write(folder.path().join("identity"), identity)?;
     let rate = Some(flags.rate.unwrap_or(RATE));
     let load = Load { concurrency: flags.concurrency, rate, warm_up: WARM_UP, period: flags.period };
 
     let checks_alone = load.drive(&clients, node, calls::checks(&dataset)).await;
-    let (before, checks) = (resident_kib(&node[0])?, calls::checks(&dataset));
+    let before = resident_kib(&node[0])?;
+    let checks = calls::checks(&dataset);
     // A separate connection keeps the backup's bytes from delaying the responses to checks.
-    let (client, period) = (clients[0].with_new_connections(), WARM_UP + flags.period);
+    let client = clients[0].with_new_connections();
+    let period = WARM_UP + flags.period;
     let mut peak = before;
     let backups = async {
         tokio::select! {
@@ -92,7 +96,8 @@ async fn back_up_for(
     recipient: String,
     period: Duration,
 ) -> anyhow::Result<(v1::CreateBackupResponse, Duration)> {
-    let (began, mut count) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut count = 0;
     loop {
         let done = create(client, file.display().to_string(), vec![recipient.clone()]).await?;
         count += 1;
@@ -141,7 +146,8 @@ async fn archive(client: &Client) -> anyhow::Result<Option<Archive>> {
 
 /// Returns the longest time from the acknowledgement of a write until the archive has it.
 async fn longest_lag(client: &Client, archive: &Archive, period: Duration) -> anyhow::Result<Duration> {
-    let (began, mut longest) = (Instant::now(), Duration::ZERO);
+    let began = Instant::now();
+    let mut longest = Duration::ZERO;
     while began.elapsed() < period {
         let role = load::role(&format!("lag-{:x}", rand::random::<u64>()));
         let written = client.create_role(role).await?.position.unwrap_or_default().revision;

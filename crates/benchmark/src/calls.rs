@@ -65,9 +65,11 @@ fn position(index: u64, all: usize) -> usize {
 
 /// One relationship write per call, or one grant if the dataset has no schema.
 pub(super) fn writes(dataset: &Dataset) -> Call {
-    let (has_schema, run) = (dataset.has_schema(), run());
+    let has_schema = dataset.has_schema();
+    let run = run();
     Arc::new(move |client: Client, index: u64| {
-        let (user, document) = (format!("user:w{}", index % 1_000), format!("document:w{run}-{index}"));
+        let user = format!("user:w{}", index % 1_000);
+        let document = format!("document:w{run}-{index}");
         Box::pin(async move {
             if has_schema {
                 let updates = vec![dataset::touch(format!("{document}#viewer@{user}"))];
@@ -87,7 +89,8 @@ pub(super) fn writes(dataset: &Dataset) -> Call {
 
 /// Checks mixed with occasional writes.
 pub(super) fn mixed(dataset: &Dataset) -> Call {
-    let (check, write) = (checks(dataset), writes(dataset));
+    let check = checks(dataset);
+    let write = writes(dataset);
     Arc::new(move |client, index| if index % MIXED == MIXED - 1 { write(client, index) } else { check(client, index) })
 }
 

@@ -60,13 +60,15 @@ pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<()> {
 fn grants() -> Call {
     let run = calls::run();
     Arc::new(move |client: Client, index: u64| {
-        let (user, document) = (format!("user:c{run}-{index}"), format!("document:c{run}-{index}"));
+        let user = format!("user:c{run}-{index}");
+        let document = format!("document:c{run}-{index}");
         Box::pin(async move { client.grant(&user, "viewer", &document, Some(LIFETIME)).await.is_ok() })
     })
 }
 
 async fn peaks(processes: &[u32], period: Duration) -> anyhow::Result<Vec<u32>> {
-    let (mut peaks, started) = (vec![0; processes.len()], tokio::time::Instant::now());
+    let mut peaks = vec![0; processes.len()];
+    let started = tokio::time::Instant::now();
     for index in 1..=SAMPLES {
         tokio::time::sleep_until(started + period / SAMPLES * index).await;
         for (peak, id) in peaks.iter_mut().zip(processes) {
@@ -94,7 +96,8 @@ fn print(format: Output, report: &Report) -> anyhow::Result<()> {
     }
     output::line(format_args!("{:.0} grants per second, {} errors", report.measured.rate, report.measured.errors));
     for Memory { endpoint, first_half_kib, second_half_kib } in &report.nodes {
-        let (first, second) = (f64::from(*first_half_kib) / 1_024.0, f64::from(*second_half_kib) / 1_024.0);
+        let first = f64::from(*first_half_kib) / 1_024.0;
+        let second = f64::from(*second_half_kib) / 1_024.0;
         let growth = (second / first - 1.0) * 100.0;
         output::line(format_args!(
             "{endpoint}: peak memory {first:.1} MiB in the first half, {second:.1} MiB in the second ({growth:+.1}%)"

@@ -44,7 +44,8 @@ pub(super) struct Measured {
 impl Load {
     /// Sends calls, spread over the clients, and measures those after the warm-up.
     pub(super) async fn drive(&self, clients: &[Client], endpoints: &[String], call: Call) -> Measured {
-        let (index, started) = (Arc::new(AtomicU64::new(0)), Instant::now());
+        let index = Arc::new(AtomicU64::new(0));
+        let started = Instant::now();
         let counted = started + self.warm_up..started + self.warm_up + self.period;
         let callers: Vec<_> = (0..self.concurrency)
             .map(|caller| {
@@ -60,9 +61,11 @@ impl Load {
             })
             .collect();
         tokio::time::sleep_until(counted.start.into()).await;
-        let (before, processor_before) = (index.load(Ordering::Relaxed), process::cpu_time(endpoints));
+        let before = index.load(Ordering::Relaxed);
+        let processor_before = process::cpu_time(endpoints);
         tokio::time::sleep_until(counted.end.into()).await;
-        let (after, processor_after) = (index.load(Ordering::Relaxed), process::cpu_time(endpoints));
+        let after = index.load(Ordering::Relaxed);
+        let processor_after = process::cpu_time(endpoints);
         let mut tally = Tally::default();
         for caller in callers {
             tally.add(&caller.await.expect("INVARIANT: a caller does not panic"));

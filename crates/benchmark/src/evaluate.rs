@@ -84,7 +84,8 @@ pub(super) fn run(dataset: &Dataset, period: Duration) -> anyhow::Result<Evaluat
     let (resident, loading) = load(dataset, &tenant)?;
     let bytes = resident_bytes()?.saturating_sub(before);
     let index = resident.tenant(&tenant).context("the tenant is missing from the index")?;
-    let (relationships, estimate) = (index.relationships(), resident.bytes_estimate());
+    let relationships = index.relationships();
+    let estimate = resident.bytes_estimate();
     let parsed_checks = parsed_checks(dataset)?;
     let mut scratch = Scratch::default();
     let mut check = |one: &ParsedCheck| decide(&mut scratch, &**index, one);
@@ -142,7 +143,8 @@ fn load(dataset: &Dataset, tenant: &TenantId) -> anyhow::Result<(Resident, Durat
     let mut resident = Resident::default();
     resident.put_tenant(tenant);
     resident.put_schema(tenant, &schema);
-    let (mut took, mut tuples) = (Duration::ZERO, Vec::new());
+    let mut took = Duration::ZERO;
+    let mut tuples = Vec::new();
     let mut all = dataset.relationships().peekable();
     while all.peek().is_some() {
         tuples.clear();
@@ -169,7 +171,8 @@ fn parsed_checks(dataset: &Dataset) -> anyhow::Result<Vec<ParsedCheck>> {
 /// Runs checks back to back. Returns checks per second and the mean number of tuples visited.
 #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^53")]
 fn run_sequentially(check: Check<'_>, parsed_checks: &[ParsedCheck], period: Duration) -> anyhow::Result<(f64, f64)> {
-    let (mut count, mut visited) = (0_u64, 0);
+    let mut count = 0_u64;
+    let mut visited = 0;
     let begun = Instant::now();
     while begun.elapsed() < period {
         for one in parsed_checks {

@@ -107,7 +107,8 @@ impl Impact {
     #[expect(clippy::cast_precision_loss, reason = "latencies in microseconds are far below 2^53")]
     fn new(quiet: Measured, elsewhere: Option<Measured>, flooded: Measured) -> Self {
         let ratio_to = |other: &Measured| flooded.p99_us as f64 / other.p99_us.max(1) as f64;
-        let (ratio, ratio_to_elsewhere) = (ratio_to(&quiet), elsewhere.as_ref().map(ratio_to));
+        let ratio = ratio_to(&quiet);
+        let ratio_to_elsewhere = elsewhere.as_ref().map(ratio_to);
         Self { quiet, elsewhere, flooded, ratio, ratio_to_elsewhere }
     }
 }
@@ -185,9 +186,12 @@ fn proof(global: &Global) -> Vec<String> {
 /// Sends checks and writes at a steady rate.
 async fn steady(dataset: &Dataset, callers: &[Client], global: &Global, flags: &Flags) -> (Measured, Measured) {
     let rate = flags.rate.unwrap_or(RATE);
-    let (concurrency, warm_up, period) = (flags.concurrency, super::WARM_UP, flags.period);
+    let concurrency = flags.concurrency;
+    let warm_up = super::WARM_UP;
+    let period = flags.period;
     let load = |rate| Load { concurrency, rate: Some(rate), warm_up, period };
-    let (checks, writes) = (load(rate), load((rate / CHECKS_TO_WRITES).max(1)));
+    let checks = load(rate);
+    let writes = load((rate / CHECKS_TO_WRITES).max(1));
     tokio::join!(
         checks.drive(callers, &global.endpoint, calls::checks(dataset)),
         writes.drive(callers, &global.endpoint, calls::writes(dataset)),

@@ -101,7 +101,8 @@ pub(super) fn elevated(output: Output, elevated: &Elevated) -> anyhow::Result<()
     match output {
         Output::Json => output::line(serde_json::to_string(elevated)?),
         Output::Table | Output::Csv => {
-            let (entitlements, requests) = (elevated.entitlements, elevated.open_requests);
+            let entitlements = elevated.entitlements;
+            let requests = elevated.open_requests;
             output::line(format_args!("{entitlements} entitlements, {requests} open requests"));
             let mut lists = table();
             lists.set_header(["LIST", "PER SECOND", "P50 µs", "P99 µs", "P99.9 µs", "SERVER CPU µs", "ERRORS"]);

@@ -106,7 +106,8 @@ impl ReplicaBuilder {
 
 /// Returns the total size of the SST files in a folder, counting hard links once.
 pub(super) fn table_bytes(folder: &Path) -> anyhow::Result<u64> {
-    let (mut folders, mut tables) = (vec![folder.to_owned()], std::collections::BTreeMap::new());
+    let mut folders = vec![folder.to_owned()];
+    let mut tables = std::collections::BTreeMap::new();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder)? {
             let entry = entry?;

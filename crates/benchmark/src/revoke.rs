@@ -93,7 +93,8 @@ pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<()> {
                 measure(&mut grants, scenario, flags.period).await?
             };
             let ratio = |us| (caller.bound_us > 0).then(|| ms(us) / ms(caller.bound_us));
-            let (p50_to_bound, p99_to_bound) = (ratio(measured.p50_us), ratio(measured.p99_us));
+            let p50_to_bound = ratio(measured.p50_us);
+            let p99_to_bound = ratio(measured.p99_us);
             rows.push(Row { caller, scenario, measured, p50_to_bound, p99_to_bound });
         }
     }
@@ -144,7 +145,9 @@ async fn new_tenant(client: &Client, purpose: &str) -> anyhow::Result<Client> {
 
 /// Revokes one grant at a time until `period` has passed, and at least one.
 async fn measure(grants: &mut Grants, scenario: Scenario, period: Duration) -> anyhow::Result<Measured> {
-    let (started, mut latencies, mut errors) = (Instant::now(), drive::latencies(), 0);
+    let started = Instant::now();
+    let mut latencies = drive::latencies();
+    let mut errors = 0;
     while latencies.is_empty() || started.elapsed() < period {
         let Some(number) = grants.available.next() else {
             grants.refill().await?;
@@ -159,7 +162,8 @@ async fn measure(grants: &mut Grants, scenario: Scenario, period: Duration) -> a
             tokio::time::sleep(latency * PAUSE_FACTOR).await;
         }
     }
-    let (p50_us, p99_us) = (latencies.value_at_quantile(0.5), latencies.value_at_quantile(0.99));
+    let p50_us = latencies.value_at_quantile(0.5);
+    let p99_us = latencies.value_at_quantile(0.99);
     Ok(Measured { revocations: latencies.len(), errors, p50_us, p99_us, import_mbit: None })
 }
 
@@ -180,7 +184,8 @@ async fn beside_import(client: &Client, grants: &mut Grants, period: Duration) -
     };
     let revoke = async {
         tokio::time::sleep(IMPORT_HEAD_START).await;
-        let (started, before) = (Instant::now(), written.load(Ordering::Relaxed));
+        let started = Instant::now();
+        let before = written.load(Ordering::Relaxed);
         let measured = measure(grants, Scenario::BesideImport, period).await?;
         let bits = (written.load(Ordering::Relaxed) - before) * 8 * random_relationship().len() as u64;
         #[expect(clippy::cast_precision_loss, reason = "a rate needs few digits")]
@@ -200,7 +205,8 @@ fn random_relationship() -> String {
 
 async fn locate(client: &Client, delays: Option<Delays>) -> anyhow::Result<Caller> {
     let status = client.status(v1::StatusRequest {}).await?;
-    let (node, leader) = (status.answered_by, status.leader);
+    let node = status.answered_by;
+    let leader = status.leader;
     ensure!(leader != 0, "node {node} knows no leader: check `portcullis cluster status`");
     let holds_lease = |node: &&v1::Node| node.lease.as_ref().is_some_and(|lease| lease.held);
     let holders: Vec<u64> = status.nodes.iter().filter(holds_lease).map(|node| node.id).collect();
@@ -213,7 +219,8 @@ async fn locate(client: &Client, delays: Option<Delays>) -> anyhow::Result<Calle
         awaited.filter_map(|peer| Duration::try_from(peer.round_trip?).ok()).max().unwrap_or_default()
     };
     let region = status.nodes.into_iter().find(|member| member.id == node).map(|member| member.region);
-    let (bound_us, simulated_links) = (micros(bound), simulated.is_some());
+    let bound_us = micros(bound);
+    let simulated_links = simulated.is_some();
     Ok(Caller { node, region: region.unwrap_or_default(), leader, bound_us, simulated_links })
 }
 

@@ -123,7 +123,8 @@ impl<'a> Addresses<'a> {
 
     /// Fails with the address of another process that runs as this node.
     async fn reconcile(&mut self) -> Result<(), AlreadyRunning> {
-        let (members, own) = (self.node.admin().members().await, self.own.advertised.peer.clone());
+        let members = self.node.admin().members().await;
+        let own = self.own.advertised.peer.clone();
         let Some(registered) = members.get(&self.node.id()) else {
             if self.recorded.is_none() {
                 self.record();
@@ -154,7 +155,8 @@ impl<'a> Addresses<'a> {
 
     /// Returns whether the other members call this node where it runs.
     async fn is_accepted(&mut self, registered: &str, has_moved: bool) -> Result<bool, AlreadyRunning> {
-        let (id, is_confirmed) = (self.node.id(), self.settings.confirm_move.value);
+        let id = self.node.id();
+        let is_confirmed = self.settings.confirm_move.value;
         let address = if has_moved { self.own.advertised.peer.clone() } else { registered.to_owned() };
         if !has_moved && self.accepted.as_ref() == Some(&address) && self.node.admin().is_in_contact() {
             return Ok(true);
@@ -240,7 +242,8 @@ impl<'a> Addresses<'a> {
 
     /// Returns false, and changes nothing, if `registered` turns out to be outdated.
     async fn update(&self, registered: &Peer, desired: &Peer) -> anyhow::Result<bool> {
-        let (id, deadline) = (self.node.id(), Instant::now() + UPDATE_TIMEOUT);
+        let id = self.node.id();
+        let deadline = Instant::now() + UPDATE_TIMEOUT;
         self.node.prove_fresh(deadline).await?;
         if self.node.admin().members().await.get(&id) != Some(registered) {
             return Ok(false);

@@ -80,7 +80,8 @@ pub fn hosts(settings: &Settings) -> anyhow::Result<(Option<Host>, Option<Host>)
 
 /// Returns this node's addresses and region. `found` replaces a listen address such as 0.0.0.0.
 pub fn own(settings: &Settings, listeners: &Listeners, found: Option<&Host>) -> anyhow::Result<Peer> {
-    let ((client, peer), (client_host, peer_host)) = (listeners.addresses()?, hosts(settings)?);
+    let (client, peer) = listeners.addresses()?;
+    let (client_host, peer_host) = hosts(settings)?;
     let address = |host: Option<&Host>, bound: SocketAddr| {
         let host = host.or(found.filter(|_| bound.ip().is_unspecified()));
         let address = host.map_or_else(|| bound.to_string(), |host| host.address(bound.port()));

@@ -63,8 +63,8 @@ impl Founding {
 
     /// Stores the credentials of node 1 of a new cluster.
     pub(super) fn begin(&self, advertised: &Peer) -> anyhow::Result<NodeCredentials> {
-        let (cluster, hosts) =
-            (ClusterId(rand::random()), renew::hosts([advertised.peer.as_str(), &advertised.client]));
+        let cluster = ClusterId(rand::random());
+        let hosts = renew::hosts([advertised.peer.as_str(), &advertised.client]);
         let credentials =
             NodeCredentials::found(cluster, NodeId(1), &hosts, self.authority.as_deref(), SystemTime::now());
         let credentials = credentials.context("cannot create the certificate authority")?;

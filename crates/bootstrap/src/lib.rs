@@ -160,7 +160,8 @@ impl Bootstrap {
 impl Empty<'_> {
     /// Returns the credentials once they are stored. Nothing else is written before, so a restart begins afresh.
     async fn found_or_join(&self) -> anyhow::Result<NodeCredentials> {
-        let (idle, process) = (self.responder.stage(), self.responder.process);
+        let idle = self.responder.stage();
+        let process = self.responder.process;
         let mut problem = Problem::default();
         let mut attempt = (rand::random::<[u8; 32]>(), Instant::now());
         let key = PendingKey::new()?;

@@ -48,13 +48,14 @@ impl<'a> Guard<'a> {
         settings: &Settings,
         bootstrap: Option<&'a Bootstrap>,
     ) -> anyhow::Result<Self> {
-        let (cluster, chosen) = (bootstrap.map(|bootstrap| bootstrap.cluster).or(node.cluster()), chosen(settings)?);
+        let cluster = bootstrap.map(|bootstrap| bootstrap.cluster).or(node.cluster());
+        let chosen = chosen(settings)?;
         let is_chosen = chosen.is_some() && chosen == cluster;
         if let Some(chosen) = chosen.filter(|_| !is_chosen) {
             tracing::warn!(%chosen, "`keep-cluster` has no effect on this node, which does not belong to that cluster");
         }
-        let (cluster, serving_state) =
-            (cluster.map(|id| id.to_string()).unwrap_or_default(), ServingState::read(data_dir)?);
+        let cluster = cluster.map(|id| id.to_string()).unwrap_or_default();
+        let serving_state = ServingState::read(data_dir)?;
         let mut guard = Self { node, data_dir, bootstrap, cluster, is_chosen, serving_state };
         node.process().withhold(Some(Withheld::Asking));
         if bootstrap.is_none() {
@@ -75,12 +76,15 @@ impl<'a> Guard<'a> {
     /// Returns only if the serving state cannot be stored, and the node must stop.
     pub async fn maintain(mut self) -> anyhow::Result<Infallible> {
         let Some(bootstrap) = self.bootstrap else { return std::future::pending().await };
-        let (began, mut noticed_by) = (Instant::now(), Instant::now());
+        let began = Instant::now();
+        let mut noticed_by = Instant::now();
         loop {
             // Of two nodes that start at once, at least one sees the other, because each reports before it asks.
             let predecessors = self.report(bootstrap);
             let (members, is_complete) = bootstrap.members().await;
-            let (cluster, is_chosen, expected) = (self.cluster.clone(), self.is_chosen, bootstrap.expected());
+            let cluster = self.cluster.clone();
+            let is_chosen = self.is_chosen;
+            let expected = bootstrap.expected();
             let situation = Situation {
                 cluster: &cluster,
                 predecessors: &predecessors,

@@ -94,7 +94,8 @@ pub(super) async fn apply(
     key: &PendingKey,
     peer: &Peer,
 ) -> anyhow::Result<Admitted> {
-    let (certificate_request, peer) = (key.request.clone(), peer.clone());
+    let certificate_request = key.request.clone();
+    let peer = peer.clone();
     let request = Request::Join { attempt, certificate_request, peer, command_version: VERSION_SUPPORTED };
     let mut failure = String::new();
     for address in members {
@@ -138,7 +139,8 @@ impl Admitted {
 
 impl Responder {
     pub(super) fn new(stage: Stage) -> Arc<Self> {
-        let (member, admission) = (OnceLock::new(), tokio::sync::Mutex::new(()));
+        let member = OnceLock::new();
+        let admission = tokio::sync::Mutex::new(());
         Arc::new(Self {
             process: rand::random(),
             stage: Mutex::new(stage),

@@ -184,7 +184,8 @@ impl Mapping {
     /// Returns the access that a grant gives, which is none if no rule selects it. The error names no subject.
     pub(crate) fn accesses(&self, active: &ActiveGrant) -> Result<Vec<Access>, MappingError> {
         let access = |rule: &Rule| {
-            let (user, kind) = (self.user(&active.subject)?, if active.is_elevated { 'e' } else { 's' });
+            let user = self.user(&active.subject)?;
+            let kind = if active.is_elevated { 'e' } else { 's' };
             let key = format!("{kind}{}{}", self.grant_hash(&active.id), access_hash(&user, &rule.gives));
             Ok(Access {
                 key: Key(key),

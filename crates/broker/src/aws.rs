@@ -172,7 +172,8 @@ impl DenyPolicy {
         }
         // After an unknown outcome, the next `list` writes the policy again.
         if !matches!(result, Err(Failure::Refused(_))) {
-            (self.intended, self.is_written) = (Some(keys), result.is_ok());
+            self.intended = Some(keys);
+            self.is_written = result.is_ok();
         }
         result.map(drop)
     }
@@ -191,7 +192,8 @@ impl Target for DenyPolicy {
 
     /// IAM limits the size of a policy, so a batch that it refuses is halved. If not even one fits, none does.
     fn add(&mut self, accesses: &[&Access]) -> Result<Results, Failure> {
-        let (before, mut count) = (self.intended.clone(), accesses.len());
+        let before = self.intended.clone();
+        let mut count = accesses.len();
         loop {
             let added = accesses[..count].iter().map(|access| &access.key);
             let result = self.write(before.iter().flatten().chain(added).cloned().collect());

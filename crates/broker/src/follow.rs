@@ -128,7 +128,8 @@ impl Follower {
     /// Applies a watch message. `None` means that the watch starts again, and may have missed changes.
     fn apply(&mut self, message: Option<v1::WatchResponse>) {
         let Some(message) = message else {
-            (self.listed, self.watched) = (None, None);
+            self.listed = None;
+            self.watched = None;
             return;
         };
         // Changes between a list and the start of a watch are in neither.
@@ -176,7 +177,8 @@ impl Follower {
         let mut listed = None;
         if !is_recent || !is_watching || !self.client.list_locks(locks).await?.locks.is_empty() {
             let (grants, revision) = self.list().await?;
-            (listed, self.listed) = (Some(grants), Some((began, revision)));
+            listed = Some(grants);
+            self.listed = Some((began, revision));
         }
         self.desired.send_if_modified(|desired| {
             let was_silent = desired.confirmed.elapsed() >= self.timing.max_silence;
@@ -191,7 +193,8 @@ impl Follower {
     }
 
     async fn list(&self) -> Result<(BTreeMap<String, ActiveGrant>, u64), Error> {
-        let (mut grants, mut first) = (BTreeMap::new(), None);
+        let mut grants = BTreeMap::new();
+        let mut first = None;
         for (role, scope) in self.selectors.iter().cloned() {
             let filter = Some(v1::GrantFilter { role, scope, ..v1::GrantFilter::default() });
             let mut request = v1::ListGrantsRequest { filter, active_only: true, ..v1::ListGrantsRequest::default() };

@@ -32,7 +32,8 @@ impl Https {
         certificate: Option<ClientCert>,
     ) -> anyhow::Result<Self> {
         let uri = url.parse::<Uri>().unwrap_or_default();
-        let (is_tls, is_local) = (uri.scheme_str() == Some("https"), uri.host().is_some_and(is_loopback));
+        let is_tls = uri.scheme_str() == Some("https");
+        let is_local = uri.host().is_some_and(is_loopback);
         ensure!(
             (is_tls || (is_local && uri.scheme_str() == Some("http"))) && !url.contains(['?', '#', '@']),
             "{setting}: `{url}` is not a usable URL: give `https://HOST[:PORT]`, or `http://` on loopback"

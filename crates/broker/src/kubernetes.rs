@@ -108,7 +108,8 @@ impl Kubernetes {
     /// Remembers a binding if this broker created it and it can still give access.
     fn note(&mut self, binding: &Value) -> Option<(Key, Entry)> {
         let (metadata, annotations) = (&binding["metadata"], &binding["metadata"]["annotations"]);
-        let (name, namespace) = (metadata["name"].as_str()?, metadata["namespace"].as_str()?);
+        let name = metadata["name"].as_str()?;
+        let namespace = metadata["namespace"].as_str()?;
         let key = Key::parse(name.strip_prefix(NAME_PREFIX)?)?;
         let is_deleted = !metadata["deletionTimestamp"].is_null();
         let is_own = metadata["labels"][OWNER] == self.owner.as_str() && annotations[NAMESPACE] == namespace;

@@ -83,9 +83,12 @@ impl Broker {
         let (alive, mut ended) = mpsc::channel::<String>(1);
         let selectors: BTreeSet<_> = targets.iter().flat_map(|(mapping, _)| mapping.selectors()).collect();
         for (mapping, target) in targets {
-            let (name, alive, changes) = (mapping.name.clone(), alive.clone(), changes.clone());
+            let name = mapping.name.clone();
+            let alive = alive.clone();
+            let changes = changes.clone();
             let ledger = Ledger::new(client.clone(), &mapping);
-            let (worker, runtime) = (Worker::new(mapping, target, Box::new(ledger), timing), Handle::current());
+            let worker = Worker::new(mapping, target, Box::new(ledger), timing);
+            let runtime = Handle::current();
             let thread = std::thread::Builder::new().name(name.clone()).spawn(move || {
                 // A broker that went on without one of its targets would leave access there.
                 let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| worker.run(&runtime, changes)));

@@ -141,7 +141,9 @@ impl Postgres {
         let Some(holder) = accounts.iter().find(|one| one.name == *user && one.can_login) else {
             return Err(Failure::Holder("the holder has no database user that can log in: create one".to_owned()));
         };
-        let (portcullis, grant, end_ms) = (self.owner.clone(), grant.clone(), end.map(|end| end.0));
+        let portcullis = self.owner.clone();
+        let grant = grant.clone();
+        let end_ms = end.map(|end| end.0);
         let mark = Mark { portcullis, grant, user: holder.id, role: role.id, end_ms, ..Mark::default() };
         let name = format!("{ROLE_PREFIX}{key}");
         let own = identifier(&name);
@@ -332,7 +334,8 @@ impl Target for Postgres {
             entries.insert(key.clone(), Entry::default());
         }
         for (key, role) in roles {
-            let (mark, gives_access) = (role.mark(), role.gives_access());
+            let mark = role.mark();
+            let gives_access = role.gives_access();
             if self.spent.contains_key(&key) || (!gives_access && mark.as_ref().is_some_and(|mark| mark.retired)) {
                 continue;
             }

@@ -82,7 +82,8 @@ pub(crate) fn one_by_one<T>(
     items: impl IntoIterator<Item = T>,
     mut change: impl FnMut(T) -> Result<(), Failure>,
 ) -> Result<Results, Failure> {
-    let (began, mut results) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut results = Vec::new();
     for item in items {
         results.push(refusal(change(item))?.map_or(Ok(()), Err));
         if began.elapsed() >= BATCH_TIME_MAX {

@@ -27,7 +27,8 @@ pub struct ConnectionInfo {
 impl ConnectionInfo {
     /// Describes a connection within this process, which has no certificate.
     pub fn in_process() -> Self {
-        let (from, intermediates) = (Some(std::net::Ipv4Addr::LOCALHOST.into()), Arc::default());
+        let from = Some(std::net::Ipv4Addr::LOCALHOST.into());
+        let intermediates = Arc::default();
         Self { from, is_local: true, certificate: None, intermediates, node: None, state: Arc::default() }
     }
 

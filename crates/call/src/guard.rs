@@ -183,7 +183,9 @@ mod tests {
                 !is_revoked
             })
         };
-        let (a, b, guards) = (list('a'), list('b'), StreamGuards::default());
+        let a = list('a');
+        let b = list('b');
+        let guards = StreamGuards::default();
         let results = [(&a, 0), (&a, 1), (&a, 2), (&a, 4), (&b, 5), (&b, 6), (&b, 7), (&b, 8)];
         let mut messages = guards.open(stream::iter(results.map(|(list, at)| Ok::<_, Infallible>(list.wrap(at, ())))));
         for (count, may_send, expected) in [

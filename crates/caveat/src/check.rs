@@ -38,7 +38,8 @@ pub(crate) fn check(
     expression: &Expression,
     budget: &mut Budget,
 ) -> Result<Checked, Vec<Problem>> {
-    let (variables, problems) = (Vec::new(), Vec::new());
+    let variables = Vec::new();
+    let problems = Vec::new();
     let mut checker = Checker {
         edition,
         parameters,
@@ -160,7 +161,8 @@ impl Checker<'_> {
 
     fn choice(&mut self, [condition, first, second]: &[Expression; 3], span: &Range<usize>) -> Part {
         let condition = self.condition(condition, "the condition before `?`");
-        let ((first, one), (second, two)) = (self.part(first), self.part(second));
+        let (first, one) = self.part(first);
+        let (second, two) = self.part(second);
         if !one.agrees(&two) && !self.is_null_pair(&one, &two) {
             let problem = ProblemKind::Branches { first: one.to_string(), second: two.to_string() };
             return self.refused(span, problem);
@@ -191,7 +193,8 @@ impl Checker<'_> {
         let mut kinds: Option<(Kind, Kind)> = None;
         let mut nodes = Vec::with_capacity(entries.len());
         for (key, value) in entries {
-            let ((key_node, key_kind), (value_node, value_kind)) = (self.part(key), self.part(value));
+            let (key_node, key_kind) = self.part(key);
+            let (value_node, value_kind) = self.part(value);
             if !matches!(key_kind, Kind::Any | Kind::Bool | Kind::Int | Kind::Uint | Kind::Text) {
                 self.report(key.span.clone(), ProblemKind::BadKey { found: key_kind.to_string() });
             }

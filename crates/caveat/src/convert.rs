@@ -29,7 +29,8 @@ pub(crate) fn convert(
         Ok(value) => Ok(value),
         Err(ConversionError::Nesting(error)) => Err(error),
         Err(ConversionError::Type { given, form }) => {
-            let (parameter, expected) = (Arc::clone(parameter), expected.clone());
+            let parameter = Arc::clone(parameter);
+            let expected = expected.clone();
             Err(Box::new(Error::WrongType { parameter, expected, given: shortened(&given), form }))
         }
     }

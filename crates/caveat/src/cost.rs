@@ -124,7 +124,8 @@ impl Shape {
     /// Collapses all known levels, plus one enclosing level, into a single level. Dropping an unbounded chain of shapes
     /// recursively could overflow the stack.
     fn levelled(self, elements: u64) -> Self {
-        let (mut elements, mut bytes) = (elements.max(self.elements), self.bytes);
+        let mut elements = elements.max(self.elements);
+        let mut bytes = self.bytes;
         let mut next = self.inner;
         while let Inner::Of(shape) = next {
             elements = elements.max(shape.elements);
@@ -229,9 +230,11 @@ impl Estimate {
                 Estimated { steps, shape: Shape::list(items.len() as u64, inner) }
             }
             Node::Map(entries) => {
-                let (mut steps, mut inner) = (0_u64, None);
+                let mut steps = 0_u64;
+                let mut inner = None;
                 for (key, value) in entries {
-                    let (key, value) = (self.node(key), self.node(value));
+                    let key = self.node(key);
+                    let value = self.node(value);
                     steps = steps.saturating_add(key.steps).saturating_add(value.steps);
                     // Macros iterate over the keys, so keys are treated as elements.
                     let shape = key.shape.or(value.shape);

@@ -60,10 +60,16 @@ impl DateTime {
 
     /// Parses an RFC 3339 timestamp. The zone is required.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let (date, rest) = (text.get(..10)?, text.get(10..)?.strip_prefix('T')?);
-        let (year, month, day) = (digits(date.get(..4)?)?, digits(date.get(5..7)?)?, digits(date.get(8..10)?)?);
-        let (clock, rest) = (rest.get(..8)?, rest.get(8..)?);
-        let (hour, minute, second) = (digits(clock.get(..2)?)?, digits(clock.get(3..5)?)?, digits(clock.get(6..8)?)?);
+        let date = text.get(..10)?;
+        let rest = text.get(10..)?.strip_prefix('T')?;
+        let year = digits(date.get(..4)?)?;
+        let month = digits(date.get(5..7)?)?;
+        let day = digits(date.get(8..10)?)?;
+        let clock = rest.get(..8)?;
+        let rest = rest.get(8..)?;
+        let hour = digits(clock.get(..2)?)?;
+        let minute = digits(clock.get(3..5)?)?;
+        let second = digits(clock.get(6..8)?)?;
         let separators = [date.as_bytes()[4], date.as_bytes()[7], clock.as_bytes()[2], clock.as_bytes()[5]];
         if separators != *b"--::" || hour > 23 || minute > 59 || second > 59 {
             return None;
@@ -93,9 +99,11 @@ impl DateTime {
     /// Returns the local date and time at `offset` seconds ahead of UTC.
     pub(crate) fn read(self, offset: i64) -> Reading {
         let local = self.seconds + offset;
-        let (day, second) = (local.div_euclid(DAY_SECONDS), local.rem_euclid(DAY_SECONDS));
+        let day = local.div_euclid(DAY_SECONDS);
+        let second = local.rem_euclid(DAY_SECONDS);
         let shifted = day + EPOCH_DAYS;
-        let (era, of_era) = (shifted.div_euclid(ERA_DAYS), shifted.rem_euclid(ERA_DAYS));
+        let era = shifted.div_euclid(ERA_DAYS);
+        let of_era = shifted.rem_euclid(ERA_DAYS);
         let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
         let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
         let from_march = (5 * of_year + 2) / 153;
@@ -147,7 +155,8 @@ fn offset_seconds(zone: &str) -> Option<i64> {
     if hours.len() != 2 || minutes.len() != 2 {
         return None;
     }
-    let (hours, minutes) = (digits(hours)?, digits(minutes)?);
+    let hours = digits(hours)?;
+    let minutes = digits(minutes)?;
     (hours < 24 && minutes < 60).then_some(sign * (hours * 60 + minutes) * 60)
 }
 
@@ -177,7 +186,8 @@ fn month_days(year: i64, month: i64) -> i64 {
 /// Days from 1970-01-01 to a date.
 fn days(year: i64, month: i64, day: i64) -> i64 {
     let year = year - i64::from(month <= 2);
-    let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
+    let era = year.div_euclid(400);
+    let year_of_era = year.rem_euclid(400);
     let from_march = if month > 2 { month - 3 } else { month + 9 };
     let of_year = (153 * from_march + 2) / 5 + day - 1;
     era * ERA_DAYS + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + of_year - EPOCH_DAYS

@@ -169,7 +169,8 @@ impl<'p> Evaluation<'p> {
     }
 
     fn list(&mut self, items: &[Node]) -> Evaluated {
-        let (mut values, mut missing) = (Vec::with_capacity(items.len()), None);
+        let mut values = Vec::with_capacity(items.len());
+        let mut missing = None;
         for item in items {
             match self.node(item)? {
                 Outcome::Known(value) => values.push(value),
@@ -183,9 +184,11 @@ impl<'p> Evaluation<'p> {
     }
 
     fn map(&mut self, entries: &[(Node, Node)]) -> Evaluated {
-        let (mut values, mut missing) = (BTreeMap::new(), None);
+        let mut values = BTreeMap::new();
+        let mut missing = None;
         for (key, value) in entries {
-            let (key, value) = (self.node(key)?, self.node(value)?);
+            let key = self.node(key)?;
+            let value = self.node(value)?;
             let (Outcome::Known(key), Outcome::Known(value)) = (&key, &value) else {
                 let missing = missing.get_or_insert_with(Missing::default);
                 for outcome in [key, value] {

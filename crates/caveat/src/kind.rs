@@ -72,7 +72,8 @@ impl Kind {
     /// Returns the type to nest inside another, which is `Any` at the nesting limit. No value is deeper than the limit,
     /// and bounding types too makes their recursive drop safe.
     fn within(self) -> Self {
-        let (mut levels, mut kind) = (1, &self);
+        let mut levels = 1;
+        let mut kind = &self;
         loop {
             kind = match kind {
                 Self::List(element) | Self::Optional(element) => element,

@@ -102,7 +102,8 @@ impl Parser<'_> {
                 Operator::Binary(operator) => {
                     self.advance()?;
                     let right = self.operators(binds + 1)?;
-                    let (span, depth) = (left.span.start..self.end, left.depth.max(right.depth));
+                    let span = left.span.start..self.end;
+                    let depth = left.depth.max(right.depth);
                     Self::built(ExpressionKind::Binary(operator, Box::new(left), Box::new(right)), span, depth)?
                 }
             };
@@ -118,7 +119,8 @@ impl Parser<'_> {
         binds: u8,
         kind: fn(Vec<Expression>) -> ExpressionKind,
     ) -> Parsed<Expression> {
-        let (start, mut depth) = (first.span.start, first.depth);
+        let start = first.span.start;
+        let mut depth = first.depth;
         let mut operands = vec![first];
         while self.accept(sign)? {
             let operand = self.operators(binds + 1)?;

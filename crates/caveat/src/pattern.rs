@@ -39,7 +39,8 @@ pub(crate) struct Pattern {
 impl Pattern {
     /// Compiles a pattern. Fails if its automaton needs more than `max` bytes, or the budget runs out.
     pub(crate) fn new(edition: Edition, source: &str, max: usize, budget: &mut Budget) -> Result<Self, PatternProblem> {
-        let (length, longest) = (source.len(), limit::PATTERN_BYTES_MAX);
+        let length = source.len();
+        let longest = limit::PATTERN_BYTES_MAX;
         if length > longest {
             return Err(PatternProblem::TooLong { length, max: longest });
         }
@@ -76,7 +77,8 @@ impl Pattern {
             .dfa(false);
         let regex =
             Regex::builder().configure(config).build_from_hir(&parsed).map_err(|_| PatternProblem::TooLarge { max })?;
-        let (states, memory_bytes) = (automaton.states().len() as u64, automaton.memory_usage());
+        let states = automaton.states().len() as u64;
+        let memory_bytes = automaton.memory_usage();
         Ok(Self { source: source.into(), regex, alphabet, states, memory_bytes })
     }
 

@@ -86,11 +86,13 @@ fn build(
     budget: &mut Budget,
 ) -> Result<Compiled, Vec<Problem>> {
     let refuse = |kind| Err(vec![Problem { kind, span: 0..expression.len() }]);
-    let (length, max) = (expression.len(), limit::EXPRESSION_BYTES_MAX);
+    let length = expression.len();
+    let max = limit::EXPRESSION_BYTES_MAX;
     if length > max {
         return refuse(ProblemKind::TooLong { length, max });
     }
-    let (count, max) = (parameters.len(), limit::PARAMETERS_MAX);
+    let count = parameters.len();
+    let max = limit::PARAMETERS_MAX;
     if count > max {
         return refuse(ProblemKind::TooManyParameters { count, max });
     }
@@ -100,7 +102,8 @@ fn build(
     let kinds: Vec<(Arc<str>, Kind)> =
         parameters.iter().map(|(name, kind)| (Arc::clone(name), Kind::of(kind))).collect();
     let Checked { node, referenced } = check(edition, &kinds, &parsed, budget)?;
-    let (steps, max) = (bound(&node, &parameters, Assumption::USUAL), limit::STEPS_MAX);
+    let steps = bound(&node, &parameters, Assumption::USUAL);
+    let max = limit::STEPS_MAX;
     if steps > max {
         return refuse(ProblemKind::TooCostly { steps, max });
     }

@@ -92,7 +92,8 @@ fn part(text: &str) -> Option<(i128, &str)> {
 /// Formats the duration in seconds, as CEL does.
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seconds, nanos) = (self.0.unsigned_abs() / 1_000_000_000, self.0.unsigned_abs() % 1_000_000_000);
+        let seconds = self.0.unsigned_abs() / 1_000_000_000;
+        let nanos = self.0.unsigned_abs() % 1_000_000_000;
         let sign = if self.0 < 0 { "-" } else { "" };
         write!(f, "{sign}{seconds}")?;
         if nanos > 0 {

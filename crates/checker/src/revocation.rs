@@ -45,7 +45,8 @@ pub fn check<'a>(operations: impl IntoIterator<Item = &'a Operation>) -> (Vec<Wr
     for operation in operations {
         by_key.entry(operation.key).or_default().push(operation);
     }
-    let (mut wrong, mut margin) = (Vec::new(), Margin::default());
+    let mut wrong = Vec::new();
+    let mut margin = Margin::default();
     for operations in by_key.values() {
         let grant = Grant::of(operations);
         for allow in operations.iter().copied().filter(|operation| operation.is_check_answered(Answer::Allow)) {

@@ -45,8 +45,10 @@ pub async fn create(
         None => generated_name(first.backup.as_ref()).context("the node did not describe the backup")?,
     };
     let mut upload = store.create(&name)?;
-    let (bar, mut reported) = (progress_bar(first.rows_estimate), Instant::now());
-    let (mut part, mut bytes) = (first, 0);
+    let bar = progress_bar(first.rows_estimate);
+    let mut reported = Instant::now();
+    let mut part = first;
+    let mut bytes = 0;
     while !part.complete {
         part = next(&mut parts).await.context("the backup was interrupted, and no file was written")?;
         block_in_place(|| upload.write_all(&part.data))?;

@@ -51,7 +51,8 @@ pub fn open_many_files() -> anyhow::Result<()> {
 /// image's volume is writable by root's group, in which a container may run under any user id.
 pub fn check_folder(folder: &Path) -> anyhow::Result<()> {
     let Ok(found) = std::fs::metadata(folder) else { return check_writable(folder) };
-    let (path, me) = (folder.display(), geteuid().as_raw());
+    let path = folder.display();
+    let me = geteuid().as_raw();
     match exposure(found.uid(), found.mode(), me, is_trusted_group(Gid::from_raw(found.gid()))) {
         Exposure::ForeignOwner => bail!(
             "the data folder `{path}` belongs to user {}, and the node runs as user {me}: `chown {me} {path}`, or \
@@ -80,7 +81,9 @@ pub fn check_writable(folder: &Path) -> anyhow::Result<()> {
     if open(path, OFlag::O_TMPFILE | OFlag::O_WRONLY, Mode::empty()).err() != Some(Errno::EACCES) {
         return Ok(());
     }
-    let (me, requested, path) = (geteuid(), folder.display(), path.display());
+    let me = geteuid();
+    let requested = folder.display();
+    let path = path.display();
     bail!(
         "permission denied: user {me} (group {}) cannot write to the data folder `{requested}`, because `{path}` belongs to \
          user {} (group {}) and has mode {:o}: as root, run `install -d -m 700 -o {me} {requested}`; for a bind mount, \

@@ -79,7 +79,8 @@ impl Client {
             *watches = 0;
             self.endpoints.with_new_connections()
         });
-        (*shared, *watches) = (Arc::downgrade(&endpoints), *watches + 1);
+        *shared = Arc::downgrade(&endpoints);
+        *watches = *watches + 1;
         let mut client = self.clone();
         client.endpoints = endpoints;
         CheckWatch { client, request: message, running: None, returned: None }

@@ -243,7 +243,8 @@ impl Client {
     /// Returns the channel to the nearest node, for APIs that this library does not wrap. The channel does not add the
     /// credential to requests.
     pub fn channel(&self) -> Channel {
-        let (nodes, now) = (self.endpoints.nodes(), Instant::now());
+        let nodes = self.endpoints.nodes();
+        let now = Instant::now();
         nodes.iter().min_by_key(|node| node.rank(now)).expect("INVARIANT: there is an endpoint").channel.clone()
     }
 

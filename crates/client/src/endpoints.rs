@@ -81,7 +81,8 @@ impl Endpoints {
         let is_first = state.looked_up.replace(Instant::now()).is_none();
         drop(state);
         for name in self.configured.iter().filter(|node| is_name(node)) {
-            let (endpoints, name) = (Arc::clone(self), name.endpoint.clone());
+            let endpoints = Arc::clone(self);
+            let name = name.endpoint.clone();
             tokio::spawn(async move {
                 // A failed lookup keeps the known addresses. Without any, connecting reports the error.
                 if let Ok(addresses) = tokio::net::lookup_host(name.clone()).await {

@@ -173,7 +173,9 @@ impl<'a> Call<'a> {
         if policy.is_hedged {
             client.hedges.earn();
         }
-        let (now, running, failures) = (Instant::now(), Vec::new(), Vec::new());
+        let now = Instant::now();
+        let running = Vec::new();
+        let failures = Vec::new();
         let deadline = now + client.options.timeout;
         Self {
             client,

@@ -91,7 +91,8 @@ impl Node {
             None => plain::channel(&settings, address, &troubles),
         };
         let label = address.map_or_else(|| endpoint.to_owned(), |address| format!("{endpoint} ({})", address.ip()));
-        let (endpoint, record) = (endpoint.to_owned(), Mutex::default());
+        let endpoint = endpoint.to_owned();
+        let record = Mutex::default();
         Ok(Self { endpoint, address, label, channel, connector, troubles, record })
     }
 

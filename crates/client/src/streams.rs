@@ -61,7 +61,8 @@ impl Client {
     {
         let policy = Policy { lasting: Some(STREAM_TIMEOUT), ..Policy::UNARY };
         let (mut node, mut messages) = self.call_with(&message, &method, policy).await?;
-        let (client, mut others) = (self.clone(), self.endpoints.nodes().len() - 1);
+        let client = self.clone();
+        let mut others = self.endpoints.nodes().len() - 1;
         let begun: BoxFuture<'static, Result<Messages<R>, Error>> = Box::pin(async move {
             loop {
                 let status = match messages.message().await {

@@ -132,7 +132,8 @@ pub(crate) fn channel(
 ) -> Channel {
     let troubles = Arc::clone(troubles);
     endpoint.connect_with_connector_lazy(service_fn(move |uri: Uri| {
-        let (connector, troubles) = (connector.clone(), Arc::clone(&troubles));
+        let connector = connector.clone();
+        let troubles = Arc::clone(&troubles);
         async move {
             let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect(&connector, &uri, address)).await;
             let connected = connected.map_err(io::Error::from)?;

@@ -63,7 +63,8 @@ impl Client {
         Fut: Future<Output = Result<Response<R>, Status>> + Send,
     {
         // An attempt is counted when it starts, so that one abandoned at its deadline stays counted.
-        let (uncertain, method) = (&AtomicUsize::new(0), &method);
+        let uncertain = &AtomicUsize::new(0);
+        let method = &method;
         let counted = |channel, request| async move {
             uncertain.fetch_add(1, Ordering::Relaxed);
             let result = method(channel, request).await;

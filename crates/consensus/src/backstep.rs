@@ -40,10 +40,12 @@ impl Clock for BackstepGuard {
         // Load the recorded readings before reading the clock, so that they are no newer than that reading. Load the
         // offset after them, so that a thread that sees reset readings also sees the offset that was added before the
         // reset.
-        let (boot_ns, raw_ns) = (self.boot_ns.load(Ordering::Acquire), self.raw_ns.load(Ordering::Acquire));
+        let boot_ns = self.boot_ns.load(Ordering::Acquire);
+        let raw_ns = self.raw_ns.load(Ordering::Acquire);
         let mut added = self.added_ns.load(Ordering::Acquire);
         let reading = self.clock.read();
-        let (boot, raw) = (nanos(reading.boot), nanos(reading.raw));
+        let boot = nanos(reading.boot);
+        let raw = nanos(reading.raw);
         let step = nanos(NOTED_EVERY);
         if boot + step < boot_ns || raw + step < raw_ns {
             let back = boot_ns.saturating_sub(boot);

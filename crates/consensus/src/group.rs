@@ -154,7 +154,8 @@ impl Group {
             let speculator = Arc::new(Speculator::new(Arc::clone(&leases), store.reader()));
             let receiver = Receiver::new(store.inbox(), Arc::clone(&leases));
             let machine = StateMachine::new(store, published, Arc::clone(&leases))?;
-            let (tables, followers) = (log.tables(), Arc::<Followers>::default());
+            let tables = log.tables();
+            let followers = Arc::<Followers>::default();
             let log_store = LogStore::new(log, Arc::clone(&leases));
             let log_sizes = Arc::clone(&log_store.sizes);
             let tiebreak = Arc::new(Tiebreak::new(me, options.timing.round_trip_max()));

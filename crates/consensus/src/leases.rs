@@ -208,7 +208,8 @@ impl Leases {
             syncs: (None, Duration::ZERO),
             watchers: BTreeMap::new(),
         };
-        let ((visible, _), (stopped, _)) = (watch::channel(core.holder.visible()), watch::channel(false));
+        let (visible, _) = watch::channel(core.holder.visible());
+        let (stopped, _) = watch::channel(false);
         Arc::new(Self {
             me: me.0,
             shown: PublishedReadState::new(view, Arc::clone(&clock)),

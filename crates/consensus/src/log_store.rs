@@ -57,7 +57,9 @@ impl LogStore {
 
     /// Reads consecutive entries from the start of `range` until they exceed [`READ_BYTES_MAX`].
     fn read_batch(&self, mut range: Range<u64>) -> io::Result<Vec<Entry>> {
-        let (mut entries, mut bytes, mut step) = (Vec::new(), 0, 1);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let mut step = 1;
         while !range.is_empty() {
             let end = range.end.min(range.start + step);
             for entry in self.log.entries(range.start..end)? {
@@ -70,7 +72,8 @@ impl LogStore {
                 }
                 entries.push(loaded_entry(&entry)?);
             }
-            (range.start, step) = (end, (step * 2).min(FETCH_ENTRIES_MAX));
+            range.start = end;
+            step = (step * 2).min(FETCH_ENTRIES_MAX);
         }
         Ok(entries)
     }
@@ -132,7 +135,8 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let (mut registered, mut awaited) = (Vec::new(), Vec::new());
+        let mut registered = Vec::new();
+        let mut awaited = Vec::new();
         let stored = |entry: Entry| {
             let id = stored_id(&entry.log_id());
             registered.extend((id.index > 0).then(|| (leased(id), command(&entry))));

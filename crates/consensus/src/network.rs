@@ -119,7 +119,8 @@ impl Link {
     pub(crate) fn enqueue(&self, message: Vec<u8>) -> BoxFuture<'static, Result<Response, TransportError>> {
         let to = NodeId(self.to);
         if self.leases.verdict.is_giving_way() {
-            let (address, why) = (self.peer.peer.clone(), "this leader is giving way".to_owned());
+            let address = self.peer.peer.clone();
+            let why = "this leader is giving way".to_owned();
             return future::ready(Err(TransportError::Unreachable { to, address, why })).boxed();
         }
         self.transport.enqueue(to, &self.peer.peer, Traffic::Log, message).map(move |reply| decoded(to, reply)).boxed()
@@ -226,7 +227,9 @@ impl RaftNetworkV2<Types> for Connection {
         rpc: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let (ballot, timeout, leases) = (convert::ballot(&rpc), option.hard_ttl(), &self.link.leases);
+        let ballot = convert::ballot(&rpc);
+        let timeout = option.hard_ttl();
+        let leases = &self.link.leases;
         let is_unfit = leases.verdict.demotion().is_some() || self.candidacy.is_too_slow(leases.sync_time());
         let response = match self.candidacy.pre_vote(Instant::now(), is_unfit) {
             PreVote::Skipped => return Err(self.link.unusable("is not asked for a vote yet, so that others go first")),
@@ -274,7 +277,8 @@ impl RaftNetworkV2<Types> for Connection {
                 Ok(Err(TransferLeaderError::VoteChanged { expected: vote(expected), actual: vote(actual) }))
             }
             Response::TransferLeader(TransferAnswer::NotFlushed { expected, actual }) => {
-                let (expected, actual) = (expected.map(log_id), actual.map(log_id));
+                let expected = expected.map(log_id);
+                let actual = actual.map(log_id);
                 Ok(Err(TransferLeaderError::LogNotFlushed { expected, actual }))
             }
             _ => Err(self.link.unexpected_reply()),

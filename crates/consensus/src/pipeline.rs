@@ -57,7 +57,8 @@ pub(crate) fn send(
 ) -> Replies {
     let located = Arc::clone(&link);
     let requests = requests.then(move |request| {
-        let (link, log) = (Arc::clone(&located), log.clone());
+        let link = Arc::clone(&located);
+        let log = log.clone();
         async move {
             locate(&link, &log, request.vote).await?;
             link.leases.points.wait(Point::TransportAppendBeforeSend).await;
@@ -97,7 +98,9 @@ impl Pipeline {
 
     /// Sends a request. Returns its size and its reply.
     fn start(&mut self, request: &AppendRequest) -> (usize, BoxFuture<'static, Reply>) {
-        let (link, term, previous) = (Arc::clone(&self.link), request.vote.leader_id.term, request.prev_log_id);
+        let link = Arc::clone(&self.link);
+        let term = request.vote.leader_id.term;
+        let previous = request.prev_log_id;
         let last = request.entries.last().map_or(previous, |entry| Some(entry.log_id));
         let (acknowledged, round_trip) = link.follower(term, |follower| (follower.acknowledged, follower.round_trip()));
         let round_trip_ms = round_trip.map_or(0, |time| usize::try_from(time.as_millis()).unwrap_or(DEPTH_MAX));
@@ -114,7 +117,8 @@ impl Pipeline {
         }
         let is_first = self.in_flight.is_empty();
         let message = codec::encode(&Request::Append(convert::wire_append(request)));
-        let (bytes, sent) = (message.len(), append(&link, message));
+        let bytes = message.len();
+        let sent = append(&link, message);
         if bytes > READ_BYTES_MAX / 2 {
             self.depth = DEPTH_MAX;
         }
@@ -148,7 +152,8 @@ impl Pipeline {
 /// openraft's binary search starts at the beginning of the log and takes a round trip for each step, during which a new leader
 /// commits nothing and the follower cannot use a lease.
 async fn locate(link: &Arc<Link>, log: &LogStore, vote: Vote) -> Result<(), RPCError<Types>> {
-    let (term, vote) = (vote.leader_id.term, convert::wire_vote(&vote));
+    let term = vote.leader_id.term;
+    let vote = convert::wire_vote(&vote);
     if link.follower(term, |follower| follower.is_located) {
         return Ok(());
     }
@@ -180,7 +185,8 @@ fn append(
     link: &Arc<Link>,
     message: Vec<u8>,
 ) -> impl Future<Output = Result<AppendEntriesResponse<Types>, RPCError<Types>>> + Send + use<> {
-    let (sent, link) = (link.enqueue(message), Arc::clone(link));
+    let sent = link.enqueue(message);
+    let link = Arc::clone(link);
     async move {
         if let Response::Append(answer) = sent.await.map_err(|error| link.failed(RPCTypes::AppendEntries, &error))? {
             Ok(convert::append_answer(&answer))

@@ -178,7 +178,8 @@ impl Group {
         }
         // The entry is in the log, so while this node leads in the entry's term, this is the membership as of the entry
         // or later.
-        let (me, term) = (self.me, entry.epoch.0);
+        let me = self.me;
+        let term = entry.epoch.0;
         let voters = self.raft.with_raft_state(move |state| {
             let leads = wire_vote(state.vote_ref()) == WireVote { term, node: me, committed: true };
             leads.then(|| state.membership_state.effective().membership().get_joint_config().clone())

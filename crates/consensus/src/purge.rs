@@ -32,7 +32,8 @@ impl Group {
     /// a snapshot.
     pub fn purge(&self, upto: u64) -> BoxFuture<'_, Result<(), PurgeError>> {
         async move {
-            let (deadline, trigger) = (Instant::now() + TIMEOUT, self.raft.trigger());
+            let deadline = Instant::now() + TIMEOUT;
+            let trigger = self.raft.trigger();
             trigger.snapshot().await.map_err(|_| PurgeError::Stopped)?;
             let is_at = |id: Option<u64>| id.is_some_and(|index| index >= upto);
             let reached = |metrics: &RaftMetrics| is_at(metrics.snapshot.map(|id| id.index));

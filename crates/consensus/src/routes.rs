@@ -34,7 +34,8 @@ impl Routes {
 
     /// Applies each change of a member's peer address, until consensus stops.
     pub(crate) fn follow(self: &Arc<Self>, raft: &Raft) {
-        let (routes, mut metrics) = (Arc::clone(self), raft.server_metrics());
+        let routes = Arc::clone(self);
+        let mut metrics = raft.server_metrics();
         tokio::spawn(async move {
             let mut known = BTreeMap::new();
             loop {

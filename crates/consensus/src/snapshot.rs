@@ -122,7 +122,8 @@ impl Receiver {
     /// Accepts a snapshot part and replies with the position to continue from. Runs to completion even if the sender
     /// stops waiting, so that the target database is never open twice.
     pub(crate) async fn take(self: &Arc<Self>, raft: &Raft, part: SnapshotPart) -> Result<SnapshotAnswer, AnswerError> {
-        let (receiver, raft) = (Arc::clone(self), raft.clone());
+        let receiver = Arc::clone(self);
+        let raft = raft.clone();
         let taken = tokio::spawn(async move { receiver.take_to_the_end(&raft, part).await });
         taken.await.map_err(|_| AnswerError::Stopped)?
     }

@@ -101,7 +101,8 @@ impl RaftStateMachine<Types> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let (mut upto, mut replies) = (0, Vec::new());
+        let mut upto = 0;
+        let mut replies = Vec::new();
         while let Some(entry) = entries.next().await {
             self.unapplied.push_back(entry?);
             upto = self.apply_visible(upto, &mut replies).await?;
@@ -131,7 +132,8 @@ impl RaftStateMachine<Types> for StateMachine {
         self.store.install(&received).map_err(io::Error::other)?;
         self.membership = meta.last_membership.clone();
         self.freeze()?;
-        let (applied, reader) = (self.store.applied().map(leased).unwrap_or_default(), self.store.reader());
+        let applied = self.store.applied().map(leased).unwrap_or_default();
+        let reader = self.store.reader();
         self.leases.installed(applied, Arc::clone(&reader.view()), configured(&reader)?);
         self.published.send_replace(applied.index);
         Ok(())

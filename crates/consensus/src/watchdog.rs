@@ -83,7 +83,8 @@ async fn watch(confirmer: Weak<Confirmer>, followers: Arc<Followers>, timing: Ti
     loop {
         tokio::time::sleep(timing.heartbeat).await;
         let Some(confirmer) = confirmer.upgrade() else { return };
-        let (leases, verdict) = (&confirmer.leases, &confirmer.leases.verdict);
+        let leases = &confirmer.leases;
+        let verdict = &confirmer.leases.verdict;
         let Some(sample) = sample(&confirmer, &followers, timing) else {
             verdict.silent_in.store(0, Ordering::Relaxed);
             continue;
@@ -118,7 +119,9 @@ async fn watch(confirmer: Weak<Confirmer>, followers: Arc<Followers>, timing: Ti
 fn probe(confirmer: &Confirmer, followers: &Arc<Followers>, term: u64, timeout: Duration) {
     let membership = confirmer.raft.server_metrics().borrow_watched().membership_config.clone();
     for (id, peer) in membership.nodes().filter(|(id, _)| **id != confirmer.me) {
-        let (id, followers, sent_at) = (*id, Arc::clone(followers), Instant::now());
+        let id = *id;
+        let followers = Arc::clone(followers);
+        let sent_at = Instant::now();
         let reply = confirmer.transport.call(NodeId(id), &peer.peer, codec::encode(&Request::ReadIndex), timeout);
         tokio::spawn(async move {
             if reply.await.is_ok() {
@@ -135,7 +138,8 @@ fn sample(confirmer: &Confirmer, followers: &Followers, timing: Timing) -> Optio
     }
     let metrics = confirmer.raft.metrics().borrow_watched().clone();
     let matched = metrics.replication.as_ref().filter(|_| metrics.state == ServerState::Leader)?;
-    let (term, membership) = (metrics.current_term, metrics.membership_config.membership());
+    let term = metrics.current_term;
+    let membership = metrics.membership_config.membership();
     let voter = |id: u64| {
         let matched = matched.get(&id).copied().flatten().map_or(0, |entry| entry.index);
         let chunks =
@@ -246,7 +250,8 @@ impl Watchdog {
 
     fn count(&mut self, sample: &Sample, interval: Duration) {
         if self.rounds.0 != sample.rounds_confirmed {
-            (self.rounds, self.unconfirmed_for) = ((sample.rounds_confirmed, sample.rounds_begun), Duration::ZERO);
+            self.rounds = (sample.rounds_confirmed, sample.rounds_begun);
+            self.unconfirmed_for = Duration::ZERO;
         } else if self.rounds.1 != sample.rounds_begun {
             self.unconfirmed_for += interval;
         }

@@ -115,7 +115,8 @@ impl Window {
         let target = self.base + delay.clamp(DELAY_MIN, DELAY_MAX);
         // The latency of a few bytes says little about many, so the limit grows to at most twice what was in flight.
         let gain = target.div_duration_f64(latency).min(2.0);
-        let (limit, ideal) = (self.limit_bytes as f64, sent.total_bytes as f64 * gain);
+        let limit = self.limit_bytes as f64;
+        let ideal = sent.total_bytes as f64 * gain;
         let limit = if latency <= target {
             limit.max(ideal)
         } else {

@@ -53,7 +53,8 @@ impl Context {
 
     /// Returns the form's reason and idempotency key, so that a form that is sent twice acts once.
     pub(crate) fn options(&self) -> v1::WriteOptions {
-        let (reason, idempotency_key) = (self.param("reason").to_owned(), self.param(KEY).to_owned());
+        let reason = self.param("reason").to_owned();
+        let idempotency_key = self.param(KEY).to_owned();
         v1::WriteOptions { reason, idempotency_key, ..Default::default() }
     }
 

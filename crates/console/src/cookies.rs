@@ -91,7 +91,8 @@ impl Jar {
             let (head, rest) = value.split_at(value.len().min(PART_BYTES_MAX));
             value = rest;
             let age = if head.is_empty() { 0 } else { kind.lifetime.as_secs() };
-            let (name, secure) = (self.name(kind, part), if self.is_secure { "; Secure" } else { "" });
+            let name = self.name(kind, part);
+            let secure = if self.is_secure { "; Secure" } else { "" };
             // `Strict` would sign out a user who follows a link from a chat message or returns from the identity provider.
             let line = format!("{name}={head}; Path=/; Max-Age={age}; HttpOnly; SameSite=Lax{secure}");
             response.append(SET_COOKIE, HeaderValue::try_from(line).expect("INVARIANT: a cookie is printable ASCII"));

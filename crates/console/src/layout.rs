@@ -46,18 +46,18 @@ pub(crate) fn signed_in(cx: &Context, page: &Page) -> Response {
             }
         }
     };
-    document(Some(&cx.visit), page, ("shell", &navigation))
+    document(Some(&cx.visit), page, "shell", &navigation)
 }
 
 pub(crate) fn signed_out(visit: Option<&Visit>, page: &Page) -> Response {
-    document(visit, page, ("entry", &html! { header { (brand(HOME)) } }))
+    document(visit, page, "entry", &html! { header { (brand(HOME)) } })
 }
 
 pub(crate) fn respond(status: StatusCode, content: Markup) -> Response {
     (status, [(CONTENT_TYPE, "text/html; charset=utf-8")], content.into_string()).into_response()
 }
 
-fn document(visit: Option<&Visit>, page: &Page, (class, header): (&str, &Markup)) -> Response {
+fn document(visit: Option<&Visit>, page: &Page, class: &str, header: &Markup) -> Response {
     let mut headers = HeaderMap::new();
     let message = visit.and_then(|visit| visit.take_message(&mut headers));
     let content = html! {

@@ -69,7 +69,8 @@ struct Console {
 /// Returns the routes under `/ui/`, and a redirect to them from `/`.
 pub fn router(service: Service, listener: Box<dyn Listener>) -> Router {
     let console = Console { service, listener, sign_ins: Arc::new(Semaphore::new(SIGN_INS_MAX)) };
-    let (home, serve) = (get(|| async { Redirect::temporary(HOME) }), any(serve::serve));
+    let home = get(|| async { Redirect::temporary(HOME) });
+    let serve = any(serve::serve);
     Router::new()
         .route("/", home.clone())
         .route("/ui", home)

@@ -54,7 +54,8 @@ impl Session {
     }
 
     pub(crate) fn write(&self, visit: &Visit, response: &mut HeaderMap) -> Result<(), Error> {
-        let (header, began) = (header(visit), self.began.0.to_string());
+        let header = header(visit);
+        let began = self.began.0.to_string();
         let credential = (header.as_str(), self.credential.to_str().unwrap_or_default());
         let fields = [("subject", self.subject.as_str()), ("csrf", &self.csrf), credential, ("began", &began)];
         visit.jar.write(&cookies::SESSION, &fields, response)

@@ -33,7 +33,10 @@ impl Entry {
 
 /// Returns how deeply the arrays and objects of a JSON text are nested.
 fn depth(json: &[u8]) -> usize {
-    let (mut bytes, mut is_in_string, mut depth, mut deepest) = (json.iter(), false, 0_usize, 0);
+    let mut bytes = json.iter();
+    let mut is_in_string = false;
+    let mut depth = 0_usize;
+    let mut deepest = 0;
     while let Some(byte) = bytes.next() {
         match byte {
             b'"' => is_in_string = !is_in_string,

@@ -130,7 +130,8 @@ pub(crate) fn tail(folder: &Path) -> io::Result<Option<Tail>> {
         if location.packed().exists() {
             remove_if_there(&location.plain())?;
         }
-        let (mut last, mut line) = (Vec::new(), Vec::new());
+        let mut last = Vec::new();
+        let mut line = Vec::new();
         let mut segment = location.open()?;
         // The verifier reports unreadable data; the log continues without it.
         while let Ok(Line::Whole) = next_line(&mut segment, &mut line) {

@@ -51,8 +51,7 @@ impl Log {
             queue,
             writer: Mutex::default(),
         });
-        let writer =
-            Writer::new(Arc::clone(&open), noted, (access_of, time), (options.folder, options.node, options.keep));
+        let writer = Writer::new(Arc::clone(&open), noted, access_of, time, options.folder, options.node, options.keep);
         let thread = std::thread::Builder::new().name("decisions".to_owned()).spawn(|| writer.run())?;
         *open.writer.lock().expect("INVARIANT: nothing panics while holding the thread") = Some(thread);
         Ok(Self(Some(open)))

@@ -162,7 +162,8 @@ impl Verifier {
     }
 
     fn next(&mut self, segment: &mut impl BufRead, text: &mut Vec<u8>) -> Result<Option<Entry>, VerifyError> {
-        let (entry, line) = (self.chain.next, self.line + 1);
+        let entry = self.chain.next;
+        let line = self.line + 1;
         loop {
             match next_line(segment, text).map_err(|source| VerifyError::Unreadable { entry, line, source })? {
                 Line::None => return Ok(None),
@@ -179,7 +180,8 @@ impl Verifier {
 
     /// Verifies the end of the log and returns its summary.
     pub fn finish(self, end: End) -> Result<Intact, VerifyError> {
-        let (sealed, entry) = (self.position == Position::Sealed, self.chain.next);
+        let sealed = self.position == Position::Sealed;
+        let entry = self.chain.next;
         if let Some(line) = self.torn.filter(|_| sealed || end == End::Sealed) {
             return Err(VerifyError::Malformed { entry, line });
         }
@@ -202,7 +204,8 @@ impl Verifier {
     /// Verifies the next line, given without its newline.
     pub(crate) fn take(&mut self, text: &[u8]) -> Result<Entry, VerifyError> {
         self.line += 1;
-        let (expected, line) = (self.chain.next, self.line);
+        let expected = self.chain.next;
+        let line = self.line;
         let malformed = || VerifyError::Malformed { entry: expected, line };
         let torn = self.torn.take();
         let (bytes, hash) = chain::split(text).ok_or_else(malformed)?;
@@ -225,7 +228,8 @@ impl Verifier {
                 return Err(VerifyError::Outside { entry: number, line });
             };
             let hash = chain::parse(previous.as_bytes()).ok_or_else(malformed)?;
-            (self.chain, self.found.from) = (Chain { next: number, hash }, number);
+            self.chain = Chain { next: number, hash };
+            self.found.from = number;
         } else if number != expected {
             return Err(VerifyError::Missing { entry: expected, found: number, line });
         }

@@ -62,8 +62,11 @@ impl Writer {
     pub(crate) fn new(
         open: Arc<Open>,
         noted: Receiver<QueuedDecision>,
-        (access_of, time): (AccessOf, ConfirmedTime),
-        (folder, node, keep): (PathBuf, NodeId, Retention),
+        access_of: AccessOf,
+        time: ConfirmedTime,
+        folder: PathBuf,
+        node: NodeId,
+        keep: Retention,
     ) -> Self {
         Self {
             open,
@@ -185,10 +188,13 @@ impl Writer {
         if !self.lines.is_empty() {
             segment.write(&self.lines)?;
             self.open.meter.written.increment(self.buffered);
-            (self.buffered, self.missing, self.is_synced) = (0, 0, false);
+            self.buffered = 0;
+            self.missing = 0;
+            self.is_synced = false;
             self.lines.clear();
         }
-        let (ordinal, is_old) = (segment.location.ordinal, segment.begun.elapsed() >= SEGMENT_AGE_MAX);
+        let ordinal = segment.location.ordinal;
+        let is_old = segment.begun.elapsed() >= SEGMENT_AGE_MAX;
         if segment.bytes >= SEGMENT_BYTES || is_old {
             self.seal()?;
             self.begin(ordinal + 1, None)?;
@@ -204,7 +210,8 @@ impl Writer {
         if let Some(segment) = self.segment.as_ref().filter(|_| !self.is_synced) {
             segment.sync()?;
         }
-        (self.synced, self.is_synced) = (Instant::now(), true);
+        self.synced = Instant::now();
+        self.is_synced = true;
         Ok(())
     }
 
@@ -232,7 +239,8 @@ impl Writer {
         }
         self.open.lose(self.buffered);
         self.open.dropped.fetch_add(self.missing, Ordering::Relaxed);
-        (self.buffered, self.missing) = (0, 0);
+        self.buffered = 0;
+        self.missing = 0;
         self.lines.clear();
         self.segment = None;
     }

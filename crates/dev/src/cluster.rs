@@ -215,7 +215,8 @@ impl Cluster {
         let file = self.folder.join(REGIONS_FILE);
         let regions: Vec<String> =
             self.network().into_iter().flat_map(Network::regions).map(Region::to_string).collect();
-        let (requested, recorded) = (regions.join(","), std::fs::read_to_string(&file).unwrap_or_default());
+        let requested = regions.join(",");
+        let recorded = std::fs::read_to_string(&file).unwrap_or_default();
         let only_adds_nodes = !recorded.is_empty() && requested.starts_with(&recorded);
         if requested == recorded {
             return Ok(());

@@ -120,12 +120,13 @@ impl Network {
         let owner = tokio::task::spawn_blocking(move || socket_owner::find(&pids, source_port, port)).await?;
         // Either the node has already closed the connection, or another program opened it.
         let Some(from) = owner? else { return Ok(()) };
-        let (forward, backward) = (Link { from, to }, Link { from: to, to: from });
+        let forward = Link { from, to };
+        let backward = Link { from: to, to: from };
         // The TCP handshake takes one round trip.
         wait_until(accepted + 2 * self.delay(forward)).await;
         let mut outbound = connect(port).await?;
-        let ((inbound_reader, inbound_writer), (outbound_reader, outbound_writer)) =
-            (inbound.split(), outbound.split());
+        let (inbound_reader, inbound_writer) = inbound.split();
+        let (outbound_reader, outbound_writer) = outbound.split();
         tokio::select! {
             ended = self.carry(forward, inbound_reader, outbound_writer) => ended,
             ended = self.carry(backward, outbound_reader, inbound_writer) => ended,

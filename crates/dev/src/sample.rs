@@ -177,8 +177,10 @@ fn entitlements() -> [v1::Entitlement; 4] {
             alternatives: vec![v1::ReviewAlternative { approvals, denials: 1, reviewers: words(reviewers) }],
         }]
     };
-    let (production, engineers, oncall, leads) =
-        ("environment:production", "group:engineering#member", "group:oncall#member", "group:leads#member");
+    let production = "environment:production";
+    let engineers = "group:engineering#member";
+    let oncall = "group:oncall#member";
+    let leads = "group:leads#member";
     [
         base("production-read", "db-reader", production, engineers, 240),
         v1::Entitlement {

@@ -17,7 +17,8 @@ pub(super) fn find(pids: &HashMap<u64, u32>, local_port: u16, remote_port: u16) 
 }
 
 fn inode(table: &str, local_port: u16, remote_port: u16) -> Option<u64> {
-    let (local, remote) = (format!(":{local_port:04X}"), format!(":{remote_port:04X}"));
+    let local = format!(":{local_port:04X}");
+    let remote = format!(":{remote_port:04X}");
     table.lines().find_map(|line| {
         let mut columns = line.split_whitespace().skip(1);
         let matches = columns.next()?.ends_with(&local) && columns.next()?.ends_with(&remote);

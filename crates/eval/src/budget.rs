@@ -170,7 +170,9 @@ impl<'a> Meter<'a> {
     /// Runs `count` alternatives with growing limits, and returns the first that completes and returns true. Returns
     /// `None` if there is none, or all are costly.
     pub(crate) fn cheapest(&mut self, count: usize, trial: &mut Trial<'_>) -> Result<Option<usize>, Error> {
-        let (outer, mut limit, mut open) = (self.max, TRIAL_MIN, (0..count).collect::<Vec<_>>());
+        let outer = self.max;
+        let mut limit = TRIAL_MIN;
+        let mut open = (0..count).collect::<Vec<_>>();
         while limit <= TRIAL_MAX {
             for index in std::mem::take(&mut open) {
                 self.max = outer.min(self.visited + limit);

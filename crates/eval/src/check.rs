@@ -89,7 +89,7 @@ pub fn check_by_name<'a, S: Snapshot>(
     eval_context: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Outcome, Error> {
-    let mut joined = Evaluator::by_name(snapshot, (query.subject, query.resource), eval_context.into(), budget);
+    let mut joined = Evaluator::by_name(snapshot, query.subject, query.resource, eval_context.into(), budget);
     let value = joined.value(&mut Scratch::default(), query.permission)?;
     joined.outcome(&value)
 }

@@ -111,7 +111,8 @@ impl<S: Snapshot> Walk<'_, S> {
 
     /// Takes every step of a state from `node`.
     fn leave(&mut self, from: usize, node: NodeKey, meter: &mut Meter<'_>) -> Result<(), Error> {
-        let (snapshot, plan) = (self.snapshot, self.plan);
+        let snapshot = self.snapshot;
+        let plan = self.plan;
         for &(step, to) in &plan.states[from].steps {
             match step {
                 Step::Same => self.arrive(to, node.object),

@@ -26,21 +26,23 @@ pub fn covers<'a, S: Snapshot>(
     eval_context: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Bounds, Error> {
-    covers_by(snapshot, subject, (role, scope), &|_| true, eval_context, budget)
+    covers_by(snapshot, subject, role, scope, &|_| true, eval_context, budget)
 }
 
 /// Like [`covers`], through only the grants that `is_included` selects.
 pub fn covers_by<'a, S: Snapshot>(
     snapshot: &'a S,
     subject: &'a Subject,
-    (role, scope): (&RoleId, &'a Object),
+    role: &RoleId,
+    scope: &'a Object,
     is_included: &dyn Fn(&GrantId) -> bool,
     eval_context: impl Into<EvaluationContext<'a>>,
     budget: &Budget<'_>,
 ) -> Result<Bounds, Error> {
     let eval_context = eval_context.into();
     let mut joined = Evaluator::new(snapshot, (subject, scope), eval_context, budget);
-    let (mut by_role, mut scratch): (Vec<(RoleKey, Value)>, _) = (Vec::new(), Scratch::default());
+    let mut by_role: Vec<(RoleKey, Value)> = Vec::new();
+    let mut scratch = Scratch::default();
     let free = Value::YES.without(joined.locked(&mut scratch)?).definite_bounds();
     joined.by_grants(&mut scratch, Order::AsStored, |row, joined| {
         if !is_included(&snapshot.grant_id(row.handle)) {
@@ -80,7 +82,8 @@ pub fn covers_by<'a, S: Snapshot>(
 
 /// Returns the permission patterns of a role, including inherited ones.
 fn patterns<S: Snapshot>(snapshot: &S, role: &RoleId) -> BTreeSet<PermissionPattern> {
-    let (mut seen, mut waiting) = (BTreeSet::new(), vec![role.clone()]);
+    let mut seen = BTreeSet::new();
+    let mut waiting = vec![role.clone()];
     let mut patterns = BTreeSet::new();
     while let Some(id) = waiting.pop() {
         let Some(role): Option<Arc<Role>> = snapshot.role(&id) else { continue };

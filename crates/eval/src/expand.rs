@@ -77,7 +77,8 @@ type Named = (ObjectKey, Arc<str>);
 
 impl<S: Snapshot> Expansion<'_, '_, S> {
     fn item(&mut self, object: &Named, key: ItemKey) -> Result<Expanded, Error> {
-        let (program, userset) = (self.program, (object.0, key));
+        let program = self.program;
+        let userset = (object.0, key);
         let item = program.item(key);
         let relation = self.snapshot.relation_name(item.name);
         if self.path.contains(&userset) {
@@ -115,7 +116,7 @@ impl<S: Snapshot> Expansion<'_, '_, S> {
                 return Ok(Expanded { object: Arc::clone(&object.1), relation: "granted".into(), parts });
             }
             Expr::Computed(item) => return self.item(object, *item),
-            Expr::Arrow(arrow) => return self.arrow(object, relation, (&arrow.steps, arrow.target)),
+            Expr::Arrow(arrow) => return self.arrow(object, relation, &arrow.steps, arrow.target),
             Expr::Union(operands) => Parts::Union(self.all(object, relation, operands)?),
             Expr::Intersection(operands) => Parts::Intersection(self.all(object, relation, operands)?),
             Expr::Exclusion(operands) => {
@@ -134,7 +135,8 @@ impl<S: Snapshot> Expansion<'_, '_, S> {
         &mut self,
         object: &Named,
         relation: &Arc<str>,
-        (steps, target): (&[(RelationKey, Mode)], RelationKey),
+        steps: &[(RelationKey, Mode)],
+        target: RelationKey,
     ) -> Result<Expanded, Error> {
         let Some(((followed, mode), steps)) = steps.split_first() else {
             let item = self.program.item_of(self.snapshot.type_of(object.0), target);
@@ -155,7 +157,7 @@ impl<S: Snapshot> Expansion<'_, '_, S> {
         objects.sort_by(|one, other| one.1.cmp(&other.1));
         objects.dedup();
         let all =
-            objects.iter().map(|object| self.nested(|expansion| expansion.arrow(object, relation, (steps, target))));
+            objects.iter().map(|object| self.nested(|expansion| expansion.arrow(object, relation, steps, target)));
         let all = all.collect::<Result<Vec<_>, _>>()?;
         let parts = match mode {
             Mode::Any => Parts::Union(all),

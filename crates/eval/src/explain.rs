@@ -133,7 +133,8 @@ fn explain_every_path<'a, S: Snapshot>(
 /// order of lock ID.
 fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S) -> Result<(Value, Vec<String>), Error> {
     let mut scratch = Scratch::default();
-    let (mut locked, mut reasons) = (joined.deactivated(), Vec::new());
+    let mut locked = joined.deactivated();
+    let mut reasons = Vec::new();
     let mut found = Vec::new();
     joined.subject_locks(&mut scratch, Order::ByName, |row, covers| {
         found.push((row, covers));
@@ -289,7 +290,8 @@ fn deny_steps<S: Snapshot>(
     // One step over the limit is enough to detect truncation.
     steps.extend(rows.iter().take(STEPS_MAX).map(|evaluated| {
         let grant = describe(snapshot, &evaluated.row);
-        let (object_type, permission) = (&query.resource.object_type, query.permission);
+        let object_type = &query.resource.object_type;
+        let permission = query.permission;
         match evaluated {
             EvaluatedGrant { in_role: Bounds::NO, .. } => {
                 format!("{grant} does not include {object_type}#{permission}")
@@ -303,8 +305,10 @@ fn deny_steps<S: Snapshot>(
 }
 
 pub(crate) fn describe<S: Snapshot>(snapshot: &S, row: &GrantRow) -> String {
-    let (grant, role) = (snapshot.grant_id(row.handle), snapshot.role_id(row.role));
-    let (subject, scope) = (snapshot.name(row.subject), snapshot.name(NodeKey::object(row.scope)));
+    let grant = snapshot.grant_id(row.handle);
+    let role = snapshot.role_id(row.role);
+    let subject = snapshot.name(row.subject);
+    let scope = snapshot.name(NodeKey::object(row.scope));
     let until = row.end.map(|end| format!(" until {end}")).unwrap_or_default();
     format!("grant {grant}: {subject} is {role} on {scope}{until}")
 }

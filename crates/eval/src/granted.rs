@@ -17,7 +17,8 @@ use crate::walk::{self, Reached, Targets};
 impl<S: Snapshot> Members<'_, '_, S> {
     /// Evaluates the term on an object.
     pub(crate) fn granted(&mut self, object: ObjectKey, permission: &Permission) -> Result<Value, Error> {
-        let (mut value, mut grant) = (Value::NO, None);
+        let mut value = Value::NO;
+        let mut grant = None;
         self.visit_grants(object, permission, |row, by_grant| {
             grant = by_grant.is_yes().then_some(row.handle);
             value = std::mem::take(&mut value).or(by_grant);
@@ -53,7 +54,8 @@ impl<S: Snapshot> Members<'_, '_, S> {
         if object == UNKNOWN || !snapshot.has_grants() {
             return Ok(());
         }
-        let (mut scopes, conditions) = (self.memory.scopes.pop().unwrap_or_default(), &mut self.conditions);
+        let mut scopes = self.memory.scopes.pop().unwrap_or_default();
+        let conditions = &mut self.conditions;
         let ends = (Some(NodeKey::object(object)), Targets::GrantsOf(self.checked));
         scopes.ancestors((snapshot, Order::AsStored), ends, &mut self.meter, |edge| {
             conditions.evaluate(snapshot, edge)
@@ -130,7 +132,8 @@ pub(crate) fn grants_above<S: Snapshot>(
     permission: &Permission,
     meter: &mut Meter<'_>,
 ) -> Result<Vec<GrantRow>, Error> {
-    let (mut rows, mut scopes) = (Vec::new(), BTreeSet::from([object]));
+    let mut rows = Vec::new();
+    let mut scopes = BTreeSet::from([object]);
     let mut waiting = if object == UNKNOWN { Vec::new() } else { vec![object] };
     while let Some(scope) = waiting.pop() {
         for row in snapshot.grants_on(scope) {

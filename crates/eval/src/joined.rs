@@ -81,18 +81,19 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         memory: &mut Option<Box<Memory>>,
     ) -> Self {
         let checked = CheckedSubject::new(snapshot, subject);
-        Self::asking(snapshot, (subject, checked, resource), eval_context, budget, memory)
+        Self::asking(snapshot, subject, checked, resource, eval_context, budget, memory)
     }
 
     /// Like `new`, but for a subject of the type of `wildcard` that no stored data mentions.
     pub(crate) fn for_anyone(
         snapshot: &'a S,
-        (wildcard, resource): (&'a Subject, &'a Object),
+        wildcard: &'a Subject,
+        resource: &'a Object,
         eval_context: EvaluationContext<'a>,
         budget: &'b Budget<'b>,
     ) -> Self {
         let checked = CheckedSubject { subject: None, wildcard: snapshot.subject(wildcard) };
-        let mut evaluator = Self::asking(snapshot, (wildcard, checked, resource), eval_context, budget, &mut None);
+        let mut evaluator = Self::asking(snapshot, wildcard, checked, resource, eval_context, budget, &mut None);
         if let Side::BySchema(members) = &mut evaluator.side {
             members.conditions.is_unscored = true;
         }
@@ -102,18 +103,21 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
     /// Like `new`, but no wildcard matches the subject.
     pub(crate) fn by_name(
         snapshot: &'a S,
-        (subject, resource): (&'a Subject, &'a Object),
+        subject: &'a Subject,
+        resource: &'a Object,
         eval_context: EvaluationContext<'a>,
         budget: &'b Budget<'b>,
     ) -> Self {
         let checked = CheckedSubject { subject: snapshot.subject(subject), wildcard: None };
-        Self::asking(snapshot, (subject, checked, resource), eval_context, budget, &mut None)
+        Self::asking(snapshot, subject, checked, resource, eval_context, budget, &mut None)
     }
 
     #[inline]
     fn asking(
         snapshot: &'a S,
-        (subject, checked, resource): (&'a Subject, CheckedSubject, &'a Object),
+        subject: &'a Subject,
+        checked: CheckedSubject,
+        resource: &'a Object,
         eval_context: EvaluationContext<'a>,
         budget: &'b Budget<'b>,
         memory: &mut Option<Box<Memory>>,
@@ -129,9 +133,10 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
             side: match snapshot.program() {
                 None => Side::Plain(meter),
                 Some(program) => {
-                    let (conditions, memory) = (Conditions::new(subject, eval_context), memory.take());
+                    let conditions = Conditions::new(subject, eval_context);
+                    let memory = memory.take();
                     let memory = memory.unwrap_or_default();
-                    Side::BySchema(Members::new((snapshot, program), checked, conditions, meter, memory))
+                    Side::BySchema(Members::new(snapshot, program, checked, conditions, meter, memory))
                 }
             },
             groups: Groups::Unknown,
@@ -177,8 +182,11 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         if !value.is_yes()
             && (self.snapshot.program().is_none() || (self.snapshot.has_grants() && !self.has_term(item)))
         {
-            let (snapshot, resource, clock) = (self.snapshot, self.resource, self.eval_context.clock);
-            let (mut ends, mut grant) = (false, None);
+            let snapshot = self.snapshot;
+            let resource = self.resource;
+            let clock = self.eval_context.clock;
+            let mut ends = false;
+            let mut grant = None;
             self.by_grants(scratch, Order::AsStored, |row, joined| {
                 ends |= row.end.is_some();
                 let in_role = snapshot.holds(row.role, &resource.object_type, permission);
@@ -188,7 +196,8 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
                 value = std::mem::take(&mut value).or(by_grant);
                 value.is_yes()
             })?;
-            (self.ends, self.grant) = (self.ends | ends, grant);
+            self.ends = self.ends | ends;
+            self.grant = grant;
         }
         // Locks cannot change a deny.
         if !value.is_no() && self.snapshot.has_locks() {
@@ -232,7 +241,8 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
     }
 
     fn by_item(&mut self, item: Option<ItemKey>, permission: &PermissionName) -> Result<Value, Error> {
-        let (subject, resource) = (self.subject, self.resource);
+        let subject = self.subject;
+        let resource = self.resource;
         self.grant = None;
         let Side::BySchema(members) = &mut self.side else { return Ok(Value::NO) };
         let Some(item) = item else {
@@ -284,7 +294,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         let item = members.program.item_named(&self.resource.object_type, permission.as_str());
         let Some(item) = item else { return Ok((nothing, false)) };
         let key = self.object.unwrap_or(UNKNOWN);
-        Tracer::trace(members, (key, object, item), max)
+        Tracer::trace(members, key, object, item, max)
     }
 
     /// Calls `visit` with each grant that connects the subject to the resource, and the certainty of the connection,
@@ -295,8 +305,10 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         order: Order,
         mut visit: impl FnMut(GrantRow, Value) -> bool,
     ) -> Result<(), Error> {
-        let (snapshot, Scratch { subjects, scopes, .. }) = (self.snapshot, scratch);
-        let (checked, reading) = (self.checked, (snapshot, order));
+        let snapshot = self.snapshot;
+        let Scratch { subjects, scopes, .. } = scratch;
+        let checked = self.checked;
+        let reading = (snapshot, order);
         let ends = (self.object.map(NodeKey::object), Targets::GrantsOf(checked));
         match &mut self.side {
             Side::Plain(meter) => {
@@ -306,12 +318,12 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
                 }
                 scopes.ancestors(reading, ends, meter, |edge| edge.certainty.into())?;
                 if self.groups == Groups::TooMany {
-                    subjects.finish_groups(reading, (checked, Targets::GrantsOn(&scopes.nodes)), meter)?;
+                    subjects.finish_groups(reading, checked, Targets::GrantsOn(&scopes.nodes), meter)?;
                     if !subjects.is_partial {
                         self.groups = Groups::Walked;
                     }
                 }
-                meet(snapshot, (subjects, scopes), meter, visit)
+                meet(snapshot, subjects, scopes, meter, visit)
             }
             Side::BySchema(members) => {
                 let Members { conditions, meter, .. } = &mut *members;
@@ -416,11 +428,13 @@ pub(crate) fn require_listed_by_role<S: Snapshot>(
 /// there are subjects is searched for each subject instead.
 fn meet<S: Snapshot>(
     snapshot: &S,
-    (subjects, scopes): (&Reached, &Reached),
+    subjects: &Reached,
+    scopes: &Reached,
     meter: &mut Meter<'_>,
     mut visit: impl FnMut(GrantRow, Value) -> bool,
 ) -> Result<(), Error> {
-    let (wide, searches) = (meter.wide(), subjects.nodes.len());
+    let wide = meter.wide();
+    let searches = subjects.nodes.len();
     let is_searched = |count: usize| count > wide.max(searches);
     let counts = scopes.nodes.iter().map(|scope| snapshot.grants_on_count(scope.object));
     let on_scopes: usize = counts.map(|count| if is_searched(count) { searches } else { count }).sum();

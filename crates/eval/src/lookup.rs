@@ -119,7 +119,8 @@ pub fn resource_candidates<S: Snapshot>(
         Some(Some(scope)) => scope::candidates(snapshot, scope, &reach, budget)?,
         Some(None) => Vec::new(),
     };
-    let (mut ids, mut hints) = (IdList::default(), Vec::with_capacity(nodes.len() + 1));
+    let mut ids = IdList::default();
+    let mut hints = Vec::with_capacity(nodes.len() + 1);
     for node in nodes {
         if let Some(id) = snapshot.object_id(node.object, object_type) {
             ids.push(&id);
@@ -143,11 +144,12 @@ pub fn resource_candidates<S: Snapshot>(
 pub fn check_resources<S: Snapshot>(
     snapshot: &S,
     query: ResourceQuery<'_>,
-    (candidates, hints): (&[ObjectId], &[ObjectKey]),
+    candidates: &[ObjectId],
+    hints: &[ObjectKey],
     eval_context: EvaluationContext<'_>,
     budget: &Budget<'_>,
 ) -> Result<Vec<Verdict>, Error> {
-    let checked = check_each_resource(snapshot, query, (candidates, hints), eval_context, budget);
+    let checked = check_each_resource(snapshot, query, candidates, hints, eval_context, budget);
     if query.within.is_none() || matches!(checked, Ok(_) | Err(Error::DeadlineExceeded)) {
         return checked;
     }
@@ -156,7 +158,7 @@ pub fn check_resources<S: Snapshot>(
     let reached = resource_candidates(snapshot, ResourceQuery { within: None, ..query }, &whole)?.ids;
     let own: Vec<ObjectId> = candidates.iter().filter(|id| reached.contains(id)).cloned().collect();
     let mut verdicts =
-        own.iter().zip(check_each_resource(snapshot, query, (&own, &[]), eval_context, budget)?).peekable();
+        own.iter().zip(check_each_resource(snapshot, query, &own, &[], eval_context, budget)?).peekable();
     Ok(candidates
         .iter()
         .map(|id| verdicts.next_if(|(own, _)| *own == id).map_or(Verdict::No, |(_, verdict)| verdict))
@@ -166,17 +168,20 @@ pub fn check_resources<S: Snapshot>(
 fn check_each_resource<S: Snapshot>(
     snapshot: &S,
     query: ResourceQuery<'_>,
-    (candidates, hints): (&[ObjectId], &[ObjectKey]),
+    candidates: &[ObjectId],
+    hints: &[ObjectKey],
     eval_context: EvaluationContext<'_>,
     budget: &Budget<'_>,
 ) -> Result<Vec<Verdict>, Error> {
     let object = |id: &ObjectId| Object { object_type: query.object_type.clone(), key: id.clone() };
     let resources: Vec<Object> = candidates.iter().map(object).collect();
     let Some(first) = resources.first() else { return Ok(Vec::new()) };
-    let (mut scratch, subject) = (Scratch::default(), query.subject);
+    let mut scratch = Scratch::default();
+    let subject = query.subject;
     let mut joined = Evaluator::new(snapshot, (subject, first), eval_context, budget);
     joined.reserve(resources.len());
-    let (item, mut verdicts) = (joined.item(query.permission), Vec::with_capacity(resources.len()));
+    let item = joined.item(query.permission);
+    let mut verdicts = Vec::with_capacity(resources.len());
     for (index, resource) in resources.iter().enumerate() {
         joined.switch_resource(resource, hints.get(index).copied().unwrap_or(UNKNOWN));
         let mut value = joined.value_of(&mut scratch, item, query.permission)?;
@@ -196,7 +201,8 @@ pub fn check_subjects<S: Snapshot>(
     eval_context: EvaluationContext<'_>,
     budget: &Budget<'_>,
 ) -> Result<Vec<Verdict>, Error> {
-    let (mut scratch, mut verdicts) = (Scratch::default(), Vec::with_capacity(candidates.len()));
+    let mut scratch = Scratch::default();
+    let mut verdicts = Vec::with_capacity(candidates.len());
     for ids in candidates.chunks(PREFETCH) {
         snapshot.prefetch(ids.iter().map(|id| (query.subject_type.as_str(), id.as_str())));
         for id in ids {
@@ -220,7 +226,7 @@ pub fn check_anyone<S: Snapshot>(
     budget: &Budget<'_>,
 ) -> Result<Verdict, Error> {
     let wildcard = Subject::Wildcard(query.subject_type.clone());
-    let mut joined = Evaluator::for_anyone(snapshot, (&wildcard, query.resource), eval_context, budget);
+    let mut joined = Evaluator::for_anyone(snapshot, &wildcard, query.resource, eval_context, budget);
     let value = joined.value(&mut Scratch::default(), query.permission)?;
     verdict(&joined, &value)
 }
@@ -240,7 +246,7 @@ fn scored_subjects<S: Snapshot>(
     let context = eval_context.context.map(|context| context.without(SUBJECT_RISK));
     let eval_context = EvaluationContext { clock: eval_context.clock, context: context.as_ref() };
     let wildcard = Subject::Wildcard(query.subject_type.clone());
-    let mut joined = Evaluator::for_anyone(snapshot, (&wildcard, query.resource), eval_context, budget);
+    let mut joined = Evaluator::for_anyone(snapshot, &wildcard, query.resource, eval_context, budget);
     let value = joined.value(&mut Scratch::default(), query.permission)?;
     if !value.is_yes() && !value.is_no() {
         let mut meter = Meter::new(budget);

@@ -94,7 +94,8 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     /// Creates an evaluation that reuses the buffers of an earlier one.
     #[inline]
     pub(crate) fn new(
-        (snapshot, program): (&'a S, &'a Program),
+        snapshot: &'a S,
+        program: &'a Program,
         checked: CheckedSubject,
         conditions: Conditions<'a>,
         meter: Meter<'b>,
@@ -332,7 +333,8 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             let item = self.program.item_of(self.snapshot.type_of(object), arrow.target);
             return item.map_or(Ok(Value::NO), |item| self.item(object, item));
         };
-        let (snapshot, node) = (self.snapshot, NodeKey { relation: *relation, object });
+        let snapshot = self.snapshot;
+        let node = NodeKey { relation: *relation, object };
         let edges = snapshot.subjects_of(node).enumerate();
         match mode {
             Mode::Any => {
@@ -356,7 +358,8 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
                 // At least one object must exist, and an object that only possibly exists can only weaken the result. A
                 // caveat on the relationship must hold: both the caveat and the rest of the arrow are required for
                 // every object.
-                let (mut all, mut some) = (Value::YES, Value::NO);
+                let mut all = Value::YES;
+                let mut some = Value::NO;
                 for (done, edge) in edges {
                     // A short list is evaluated to its end, so that its errors do not depend on the order of its rows.
                     if all.is_no() && self.meter.is_wide(done) {
@@ -399,9 +402,12 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
     /// Collects the subject's groups on first use. Returns false if there are too many.
     fn collected(&mut self) -> Result<bool, Error> {
         if self.groups == Groups::NotCollected {
-            let (snapshot, conditions) = (self.snapshot, &mut self.conditions);
+            let snapshot = self.snapshot;
+            let conditions = &mut self.conditions;
             let evaluate = |edge: &Edge| conditions.evaluate(snapshot, edge);
-            let (starts, reached, meter) = (self.checked.nodes(), &mut self.memory.reached, &mut self.meter);
+            let starts = self.checked.nodes();
+            let reached = &mut self.memory.reached;
+            let meter = &mut self.meter;
             let max = meter.groups_max();
             let all = match self.program.groups() {
                 // Most schemas have one kind of group.

@@ -90,7 +90,8 @@ impl Names {
         if let Some(key) = self.key(name) {
             return key;
         }
-        let (name, key): (Arc<str>, _) = (Arc::from(name), number(self.names.len()));
+        let name: Arc<str> = Arc::from(name);
+        let key = number(self.names.len());
         self.names.push(Arc::clone(&name));
         self.keys.insert(name, key);
         key

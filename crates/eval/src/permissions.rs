@@ -78,6 +78,7 @@ pub fn permissions<'a, S: Snapshot>(
             effective.permissions.push((name, value.bounds()));
         }
     }
-    (effective.all, effective.visited) = (all.definite_bounds(), joined.visited());
+    effective.all = all.definite_bounds();
+    effective.visited = joined.visited();
     Ok(effective)
 }

@@ -145,7 +145,7 @@ impl Program {
         for definition in schema.definitions() {
             let object_type = program.types[definition.name()];
             for member in definition.members() {
-                let kind = program.kind((definition.name(), object_type), member, keys);
+                let kind = program.kind(definition.name(), object_type, member, keys);
                 program.items[next].kind = kind;
                 next += 1;
             }
@@ -234,12 +234,7 @@ impl Program {
         key
     }
 
-    fn kind(
-        &mut self,
-        (type_name, object_type): (&TypeName, TypeKey),
-        member: Member<'_>,
-        keys: &mut impl Keys,
-    ) -> Kind {
+    fn kind(&mut self, type_name: &TypeName, object_type: TypeKey, member: Member<'_>, keys: &mut impl Keys) -> Kind {
         match member {
             Member::Relation(relation) => {
                 let usersets = relation.subjects.iter().any(|subject| matches!(subject.kind, SubjectKind::Userset(_)));

@@ -99,7 +99,8 @@ pub enum ArgumentError {
 pub fn play<S: Snapshot>(script: &str, load: impl Fn(&[Fact]) -> S) -> Result<String, PlayError> {
     let mut stage =
         ScriptState { clock: None, context: None, limits: Limits::default(), facts: Vec::new(), fixture: load(&[]) };
-    let (mut played, mut schema) = (String::new(), String::new());
+    let mut played = String::new();
+    let mut schema = String::new();
     for (number, line) in (1..).zip(script.lines()) {
         if let Some(text) = line.strip_prefix('|') {
             schema.push_str(text);
@@ -214,7 +215,8 @@ impl<S: Snapshot> ScriptState<S> {
         let now = EvaluationContext { clock: self.clock, context: self.context.as_ref() };
         let answered = match (question, words) {
             ("lookup", [subject, resource]) => {
-                let (subject, resource): (Subject, Object) = (subject.parse()?, resource.parse()?);
+                let subject: Subject = subject.parse()?;
+                let resource: Object = resource.parse()?;
                 permissions(&self.fixture, &subject, &resource, now, &budget).map(|effective| {
                     let mut names: Vec<String> =
                         effective.permissions.iter().map(|(name, bounds)| format!("{name}{}", mark(*bounds))).collect();
@@ -228,7 +230,9 @@ impl<S: Snapshot> ScriptState<S> {
                 })
             }
             ("check" | "explain", [subject, permission, resource]) => {
-                let (subject, permission, resource) = (subject.parse()?, permission.parse()?, resource.parse()?);
+                let subject = subject.parse()?;
+                let permission = permission.parse()?;
+                let resource = resource.parse()?;
                 let query = Query { subject: &subject, permission: &permission, resource: &resource };
                 if question == "check" {
                     check(&self.fixture, query, now, &budget).map(|outcome| decision(&outcome))
@@ -246,13 +250,17 @@ impl<S: Snapshot> ScriptState<S> {
                 }
             }
             ("trace", [subject, permission, resource]) => {
-                let (subject, permission, resource) = (subject.parse()?, permission.parse()?, resource.parse()?);
+                let subject = subject.parse()?;
+                let permission = permission.parse()?;
+                let resource = resource.parse()?;
                 let query = Query { subject: &subject, permission: &permission, resource: &resource };
                 trace(&self.fixture, query, now, &budget)
                     .map(|traced| format!("{}\n{}", decision(&traced.outcome), step(&traced.step, 1)))
             }
             ("covers", [subject, role, scope]) => {
-                let (subject, role, scope) = (subject.parse()?, role.parse()?, scope.parse()?);
+                let subject = subject.parse()?;
+                let role = role.parse()?;
+                let scope = scope.parse()?;
                 covers(&self.fixture, &subject, &role, &scope, now, &budget)
                     .map(|effective| verdict(effective).to_owned())
             }
@@ -268,7 +276,8 @@ impl<S: Snapshot> ScriptState<S> {
                 ))
             }
             ("expand", [permission, resource]) => {
-                let (permission, resource) = (permission.parse()?, resource.parse()?);
+                let permission = permission.parse()?;
+                let resource = resource.parse()?;
                 expand(&self.fixture, &resource, &permission, &budget)
                     .map(|expanded| expanded.map_or("no part of the schema".to_owned(), |expanded| tree(&expanded, 0)))
             }
@@ -329,7 +338,8 @@ fn step(one: &Step, depth: usize) -> String {
     for caveat in &one.caveats {
         let CaveatStep { name, expression, context, .. } = caveat;
         let context: Vec<String> = context.iter().map(|(name, value)| format!("{name} = {value:?}")).collect();
-        let (message, context) = (answer(&caveat.answer), context.join(", "));
+        let message = answer(&caveat.answer);
+        let context = context.join(", ");
         let expression = expression.as_deref().unwrap_or("missing");
         let _ = write!(text, "\n{indent}  caveat {name} of `{expression}` with [{context}]: {message}");
     }

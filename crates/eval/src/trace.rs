@@ -106,7 +106,8 @@ pub fn trace<'a, S: Snapshot>(
 ) -> Result<Traced, Error> {
     let eval_context = eval_context.into();
     let mut joined = Evaluator::new(snapshot, (query.subject, query.resource), eval_context, budget);
-    let (mut value, mut grant) = (joined.by_schema(query.permission)?, None);
+    let mut value = joined.by_schema(query.permission)?;
+    let mut grant = None;
     let (mut step, truncated) = joined.traced(query.permission, STEPS_MAX)?;
     if !value.is_yes() && !joined.names_granted(query.permission) {
         let mut rows = Vec::new();
@@ -171,7 +172,8 @@ fn deactivation(subject: &portcullis_model::Subject, deactivated: &Value) -> Opt
 /// Adds a step for each lock that covers the subject or the resource, stopping after one that certainly does. Returns
 /// whether any does.
 fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S, steps: &mut Vec<Step>) -> Result<Value, Error> {
-    let (mut scratch, mut found) = (Scratch::default(), Vec::new());
+    let mut scratch = Scratch::default();
+    let mut found = Vec::new();
     let mut visit = |row: LockRow, covers: Value| {
         found.push((snapshot.lock(row.handle).map(|lock| lock.id.clone()), row.target, covers));
         false
@@ -225,7 +227,9 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
     /// truncated.
     pub(crate) fn trace(
         members: &'m mut Members<'a, 'b, S>,
-        (object, name, item): (ObjectKey, Arc<str>, ItemKey),
+        object: ObjectKey,
+        name: Arc<str>,
+        item: ItemKey,
         max: usize,
     ) -> Result<(Step, bool), Error> {
         let mut tracer =
@@ -238,7 +242,8 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
         let value = self.members.item(object, key)?;
         let item = self.members.program.item(key);
         let node = NodeKey { relation: item.name, object };
-        let (question, known) = ((object, key), self.known.get(&(object, key)));
+        let question = (object, key);
+        let known = self.known.get(&(object, key));
         let known = known.filter(|(known, _)| *known == value && !item.wavers).map(|(_, expires)| *expires);
         let is_checked = self.members.checked.subject == Some(node);
         let is_loop = self.members.is_being_answered(question);
@@ -372,7 +377,8 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
             let item = self.members.program.item_of(snapshot.type_of(object), arrow.target);
             return item.map_or(Ok(Value::NO), |item| self.below(object, name, item, so_far));
         };
-        let (mut any, mut all) = (Value::NO, Value::YES);
+        let mut any = Value::NO;
+        let mut all = Value::YES;
         let list = List::Arrow(NodeKey { relation: *relation, object }, arrow, index);
         let (edges, has_omitted) = self.members.shown(list, if *mode == Mode::Any { STEPS_MAX } else { usize::MAX })?;
         self.has_omitted |= has_omitted;

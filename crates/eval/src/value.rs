@@ -56,19 +56,22 @@ impl Value {
 
     #[inline]
     pub(crate) fn or(self, other: Self) -> Self {
-        let (lower, upper) = (self.lower.max(other.lower), self.upper.max(other.upper));
+        let lower = self.lower.max(other.lower);
+        let upper = self.upper.max(other.upper);
         Self::of(lower, upper, [self, other])
     }
 
     #[inline]
     pub(crate) fn and(self, other: Self) -> Self {
-        let (lower, upper) = (self.lower.min(other.lower), self.upper.min(other.upper));
+        let lower = self.lower.min(other.lower);
+        let upper = self.upper.min(other.upper);
         Self::of(lower, upper, [self, other])
     }
 
     #[inline]
     pub(crate) fn without(self, other: Self) -> Self {
-        let (lower, upper) = (other.upper.negated(), other.lower.negated());
+        let lower = other.upper.negated();
+        let upper = other.lower.negated();
         self.and(Self { lower, upper, ..other })
     }
 

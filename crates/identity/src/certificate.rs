@@ -102,7 +102,8 @@ impl Names {
 
 /// Returns the URI names and the DNS names.
 fn alternative_names<'c>(certificate: &X509Certificate<'c>) -> Result<(Vec<&'c str>, Vec<String>), CertificateError> {
-    let (mut uris, mut dns) = (Vec::new(), Vec::new());
+    let mut uris = Vec::new();
+    let mut dns = Vec::new();
     let lists = certificate
         .extensions()
         .iter()

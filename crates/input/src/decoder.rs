@@ -31,7 +31,8 @@ enum Encoding {
 impl<R: Read> Decoder<R> {
     /// Wraps a source. The encoding is detected on the first read.
     pub fn new(source: R) -> Self {
-        let (raw, text) = (Vec::new(), Vec::new());
+        let raw = Vec::new();
+        let text = Vec::new();
         Self { source, encoding: None, raw, text, consumed: 0, last: None, is_at_end: false, held_back: None }
     }
 

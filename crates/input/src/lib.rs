@@ -71,7 +71,8 @@ fn line(text: &mut impl BufRead, number: u64, bytes_max: usize) -> io::Result<Op
 
 /// Pipes and devices report no size, so the limit is also enforced while reading.
 fn read_from(source: impl Read, bytes_max: usize) -> io::Result<String> {
-    let (mut limited, mut bytes) = (source.take(bytes_max as u64 + 1), Vec::new());
+    let mut limited = source.take(bytes_max as u64 + 1);
+    let mut bytes = Vec::new();
     let decoded = Decoder::new(&mut limited).read_to_end(&mut bytes);
     if limited.limit() == 0 {
         return Err(too_large(bytes_max));

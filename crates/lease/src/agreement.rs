@@ -53,7 +53,8 @@ impl Agreement {
             self.since = Some(*now);
             return self.known();
         };
-        let (shorter, longer) = (boot.min(raw), boot.max(raw));
+        let shorter = boot.min(raw);
+        let longer = boot.max(raw);
         if shorter >= COMPARED_MIN {
             let disagrees = longer > drift.longest(shorter) + READ_GAP_MAX;
             self.found = disagrees.then_some(Disagreement { boot, raw });

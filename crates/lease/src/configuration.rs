@@ -128,7 +128,8 @@ impl Configuration {
     /// settled.
     #[must_use]
     pub fn changed(&self, parameters: Parameters, roster: Roster, index: u64) -> Self {
-        let (before, current) = (self.terms(), parameters.terms());
+        let before = self.terms();
+        let current = parameters.terms();
         let former = (before.and(current) != current).then_some(before);
         Self { parameters, roster, changed_at: index, former }
     }

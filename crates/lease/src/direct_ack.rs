@@ -88,7 +88,8 @@ impl DirectAck {
     /// Starts from the leader's listing. The caller must replay any reports that arrived before it.
     pub fn new(listed: Listed) -> Self {
         let Listed { entry, sessions, voters } = listed;
-        let (stored_by, faults) = (BTreeSet::new(), Faults::default());
+        let stored_by = BTreeSet::new();
+        let faults = Faults::default();
         Self { entry, lacking: sessions, voters, stored_by, is_committed: false, faults }
     }
 

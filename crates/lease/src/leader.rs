@@ -351,7 +351,8 @@ impl Leader {
         if !self.faults.has_gates() || self.committed.epoch != self.epoch {
             return;
         }
-        let (lag, committed) = (self.parameters.lag(), self.committed.index);
+        let lag = self.parameters.lag();
+        let committed = self.committed.index;
         for (holder, session) in &mut self.sessions {
             // The shorter measurement keeps a jump of one clock from being blamed on the holder.
             let delay = session.caught_up(self.epoch, self.faults).map(|since| now.lazy_since(&since));
@@ -399,7 +400,8 @@ impl Leader {
 
     /// Enables the mutants in `faults`.
     pub fn with_mutants(self, faults: Faults) -> Self {
-        let (authority, quarantine) = (self.authority.with_mutants(faults), self.quarantine.with_mutants(faults));
+        let authority = self.authority.with_mutants(faults);
+        let quarantine = self.quarantine.with_mutants(faults);
         Self { authority, quarantine, faults, ..self }
     }
 

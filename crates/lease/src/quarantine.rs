@@ -72,7 +72,8 @@ impl Quarantine {
         }
         let length = parameters.length() * (HEALTHY_LEASES << record.losses.min(DOUBLINGS_MAX));
         record.losses = record.losses.saturating_add(1);
-        let (lost, harmless) = (Some(incarnation), Wait::default());
+        let lost = Some(incarnation);
+        let harmless = Wait::default();
         record.probation = Some(Probation { length, lost, healthy: None, has_requested: false, harmless });
     }
 
@@ -86,7 +87,8 @@ impl Quarantine {
         let (earlier, recent) = record.delays;
         let delays = if recent.is_over(now) { delay } else { earlier.saturating_add(delay) };
         record.delays = (delays, Wait::new(now, parameters.length() * HEALTHY_LEASES));
-        let (length, harmless) = (parameters.length() / 4, Wait::new(now, parameters.length()));
+        let length = parameters.length() / 4;
+        let harmless = Wait::new(now, parameters.length());
         // A probation that is already running may be the longer one for a loss, and must not be replaced.
         record.probation.get_or_insert(Probation { length, lost: None, healthy: None, has_requested: false, harmless });
         if delays >= parameters.length() / 2 {
@@ -124,7 +126,8 @@ impl Quarantine {
         let left = probation.length.saturating_sub(now.lazy_since(&since));
         if left.is_zero() {
             // The record outlives the probation, so that another loss soon afterwards doubles the next one.
-            (record.probation, record.forgiven) = (None, Wait::new(now, FORGIVEN_AFTER));
+            record.probation = None;
+            record.forgiven = Wait::new(now, FORGIVEN_AFTER);
         }
         left
     }

@@ -54,7 +54,8 @@ fn heard() -> impl Strategy<Value = Heard> {
 fn play_holder(start: Duration, events: &[(u64, Heard)]) -> (Holder, Vec<String>) {
     let mut log = LogShape::default();
     let mut holder = Holder::new(1, 1, LogShape::default(), Epoch(0), 0, 0);
-    let (mut millis, mut text) = (0, Vec::new());
+    let mut millis = 0;
+    let mut text = Vec::new();
     for (pause, event) in events {
         millis += pause;
         let now = at(start, millis);
@@ -123,7 +124,9 @@ fn play_leader(start: Duration, events: &[(u64, LeaderEvent)]) -> (Leader, Vec<S
     let everyone = BTreeSet::from([1, 2, 3]);
     let fence = Fence::new(&at(start, 0), parameters.terms(), everyone.clone());
     let mut leader = Leader::new(Epoch(1), parameters, everyone.clone(), fence, LogShape::default(), 0);
-    let (mut millis, mut last, mut text) = (0, Position::default(), Vec::new());
+    let mut millis = 0;
+    let mut last = Position::default();
+    let mut text = Vec::new();
     for (pause, event) in events {
         millis += pause;
         let now = at(start, millis);

@@ -61,7 +61,8 @@ fn names_its_targets(command: &Command) -> bool {
 }
 
 fn best_key<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<BestKey> {
-    let (state, mut best) = (context.state, BestKey::None);
+    let state = context.state;
+    let mut best = BestKey::None;
     let locks = rights::locks(state, effects)?;
     for owner in administrators(context, effects)? {
         for key in admin_grants(state, owner, effects)?.iter().filter(|grant| is_admin_key(grant)) {
@@ -82,7 +83,8 @@ fn best_key<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<Best
 
 /// Returns the subjects that administer the cluster permanently and are neither locked nor deactivated, after the effects.
 fn administrators<S: State>(context: &Context<'_, S>, effects: &[Effect]) -> Read<BTreeSet<Object>> {
-    let (state, system) = (context.state, TenantId::system());
+    let state = context.state;
+    let system = TenantId::system();
     let locks = rights::locks(state, effects)?;
     let mut found = BTreeSet::new();
     for grant in admin_grants(state, Right::scope(&system), effects)?.into_iter().filter(rights::is_lasting) {

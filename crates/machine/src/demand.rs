@@ -63,7 +63,8 @@ impl Demand {
 
     fn of_updates<S: State>(state: &S, envelope: &Envelope, updates: &[Update]) -> Read<Self> {
         let tenant = &envelope.tenant;
-        let (schema, locks) = (state.schema(tenant)?, state.locks(tenant)?);
+        let schema = state.schema(tenant)?;
+        let locks = state.locks(tenant)?;
         let mut known = BTreeMap::new();
         let mut only_restricts = |Relationship { resource, relation, .. }: &Relationship| {
             let members = Subject::Userset { object: resource.clone(), relation: relation.clone() };
@@ -75,7 +76,9 @@ impl Demand {
         };
         // The last update of a relationship wins.
         let last: BTreeMap<&Relationship, &Update> = updates.iter().map(|one| (one.relationship(), one)).collect();
-        let (mut new, mut gone, mut narrows) = (0_u64, 0, true);
+        let mut new = 0_u64;
+        let mut gone = 0;
+        let mut narrows = true;
         for (relationship, update) in last {
             match (state.qualifier(tenant, relationship)?, update) {
                 (old, Update::Delete(_)) => gone += u64::from(old.is_some()),
@@ -122,7 +125,8 @@ fn extends_lock<S: State>(state: &S, envelope: &Envelope, locks: &[Lock], relati
     let probe = Relationship { subject: Subject::Object(who.clone()), ..relationship.clone() };
     let effects = [Effect::PutRelationship { tenant: envelope.tenant.clone(), relationship: probe }];
     let graph = || Graph::new(state, &envelope.tenant, Clock::from(envelope.stamp));
-    let (before, after) = (graph()?, graph()?.after(&effects));
+    let before = graph()?;
+    let after = graph()?.after(&effects);
     if relationship.relation.as_str() == PARENT && before.lock_on_resource(locks, who)?.is_some() {
         return Ok(true);
     }

@@ -79,7 +79,8 @@ impl Erasure {
         if self.version < since::DECLARED_ERASURE {
             return self.of_v9(value);
         }
-        let (mut erased, mut reference) = (value.clone(), Reference::None);
+        let mut erased = value.clone();
+        let mut reference = Reference::None;
         erased.visit(&mut |field| reference = reference.max(self.rename_field(field)));
         if reference == Reference::None {
             return None;
@@ -162,13 +163,17 @@ impl Erasure {
             let next = after.trim_start_matches(['.', ':']);
             next.starts_with(continues) || (self.version >= since::ESCAPED_IDS && starts_with_escape(next))
         };
-        let (mut renamed, mut rest, mut found) = (String::new(), text, false);
+        let mut renamed = String::new();
+        let mut rest = text;
+        let mut found = false;
         while let Some(at) = rest.find(name.as_str()) {
-            let (before, after) = (&rest[..at], &rest[at + name.len()..]);
+            let before = &rest[..at];
+            let after = &rest[at + name.len()..];
             let is_whole = !before.ends_with(is_of_type) && !goes_on(after);
             renamed.push_str(before);
             renamed.push_str(if is_whole { stand_in } else { name });
-            (rest, found) = (after, found || is_whole);
+            rest = after;
+            found = found || is_whole;
         }
         renamed.push_str(rest);
         found.then_some(renamed)

@@ -125,8 +125,10 @@ impl<S: Holdings> Person<'_, S> {
         if self.before.roles_of(tenant)?.iter().any(is_covered_by) {
             return Ok(None);
         }
-        let (roles, graph) = (self.after.roles_of(tenant)?, Graph::new(self.after, tenant, self.clock)?);
-        let (mut known, mut ahead): (BTreeSet<&RoleId>, _) = (BTreeSet::from([&role.id]), vec![&role.id]);
+        let roles = self.after.roles_of(tenant)?;
+        let graph = Graph::new(self.after, tenant, self.clock)?;
+        let mut known: BTreeSet<&RoleId> = BTreeSet::from([&role.id]);
+        let mut ahead = vec![&role.id];
         while let Some(next) = ahead.pop() {
             let filter = GrantFilter { role: Some(next.clone()), ..GrantFilter::default() };
             let grants = self.after.grants_of(tenant, &filter, limit::ENDED_BY_FILTER_MAX)?;
@@ -146,7 +148,9 @@ impl<S: Holdings> Person<'_, S> {
             return Ok(None);
         }
         let [before, after] = [self.before, self.after].map(|state| Graph::new(state, tenant, self.clock));
-        let (before, after, schema) = (before?, after?, self.after.schema_of(tenant)?);
+        let before = before?;
+        let after = after?;
+        let schema = self.after.schema_of(tenant)?;
         let is_put = self.after.qualifier_of(tenant, relationship)?.is_some();
         let mut known = BTreeSet::from([(resource.clone(), relation.clone())]);
         let mut ahead = VecDeque::from_iter(known.clone());

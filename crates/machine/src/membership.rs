@@ -205,7 +205,8 @@ impl<'a, S: GraphSource> Graph<'a, S> {
         let Relationships { state, tenant, .. } = self.relationships;
         // At this time every expiration is uncertain. Otherwise a subject could keep only a membership that expires, and wait.
         let clock = Clock { reading: Timestamp::MAX, error_ms: 0 };
-        let (earlier, later) = (Self::new(state, tenant, clock)?, Self::new(state, tenant, clock)?.after(effects));
+        let earlier = Self::new(state, tenant, clock)?;
+        let later = Self::new(state, tenant, clock)?.after(effects);
         let mut before = Search::new(&earlier, who, Bound::Upper);
         let mut after = Search::new(&later, who, Bound::Upper);
         for lock in locks {
@@ -246,7 +247,7 @@ pub(crate) fn is_among<S: State>(
 /// Returns whether `inner` certainly is `outer` or one of its descendants, by the rules of the command's version.
 pub(crate) fn lies_within<S: State>(context: &Context<'_, S>, inner: &Object, outer: &Object) -> Result<bool, Stop> {
     if context.version < since::MEMBERSHIP_BOUNDS {
-        return crate::elevation::lies_within(context.state, context.tenant, (inner, outer), context.clock);
+        return crate::elevation::lies_within(context.state, context.tenant, inner, outer, context.clock);
     }
     Ok(Graph::of(context)?.is_within(inner, &|object| object == outer, Bound::Lower)?)
 }

@@ -85,7 +85,8 @@ fn suspends_administrator<S: State>(state: &S, tenant: &TenantId, target: &Subje
             targets.extend(active(state, &secrets)?.into_iter().map(|secret| Subject::Object(secret.scope)));
         }
     }
-    let (administrators, covered) = (reach(state, holders(state, scopes)?, MEMBER)?, reach(state, targets, MEMBER)?);
+    let administrators = reach(state, holders(state, scopes)?, MEMBER)?;
+    let covered = reach(state, targets, MEMBER)?;
     let Some((administrators, covered)) = administrators.zip(covered) else { return Ok(true) };
     let meets = |these: &BTreeSet<Subject>, those: &BTreeSet<Subject>| {
         these.iter().any(|one| {

@@ -212,7 +212,8 @@ impl Removals {
     }
 
     fn is_exclusion<S: State>(&mut self, state: &S, tenant: &TenantId, relationship: &Relationship) -> Read<bool> {
-        let (object_type, relation) = (&relationship.resource.object_type, &relationship.relation);
+        let object_type = &relationship.resource.object_type;
+        let relation = &relationship.relation;
         let key = (tenant.clone(), object_type.clone(), relation.clone());
         if !self.exclusions.contains_key(&key) {
             let restored = state.schema(tenant)?;

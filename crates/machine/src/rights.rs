@@ -84,7 +84,8 @@ pub(crate) fn is_locked<S: State>(
     subject: &Object,
     scope: &Object,
 ) -> Read<bool> {
-    let (state, system) = (context.state, TenantId::system());
+    let state = context.state;
+    let system = TenantId::system();
     if locks.is_empty() {
         return Ok(false);
     }

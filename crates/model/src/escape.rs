@@ -28,7 +28,8 @@ pub fn escape_id(name: &str) -> Cow<'_, str> {
 #[inline]
 pub(crate) fn is_plain(byte: u8) -> bool {
     static PLAIN: [bool; 256] = {
-        let (mut plain, mut byte) = ([false; 256], 0_u8);
+        let mut plain = [false; 256];
+        let mut byte = 0_u8;
         while byte.is_ascii() {
             let is_punctuation = matches!(byte, b'/' | b'_' | b'|' | b'-' | b'=' | b'+' | b'.' | b'@' | b':');
             plain[byte as usize] = is_punctuation || byte.is_ascii_alphanumeric();

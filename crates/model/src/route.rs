@@ -144,7 +144,8 @@ impl TryFrom<RouteSpec> for Route {
             return Err(invalid("methods", format!("`{method:.80}` is not a valid method: {remedy}")));
         }
         if spec.methods.len() > limit::ROUTE_METHODS_MAX {
-            let (count, max) = (spec.methods.len(), limit::ROUTE_METHODS_MAX);
+            let count = spec.methods.len();
+            let max = limit::ROUTE_METHODS_MAX;
             return Err(invalid("methods", format!("there are {count}: give at most {max}")));
         }
         let path = PathTemplate::parse(&spec.path).map_err(|error| invalid("path", error.to_string()))?;

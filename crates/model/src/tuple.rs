@@ -110,7 +110,9 @@ fn caveat(text: &str) -> Result<CaveatUse, TupleError> {
 
 /// Finds the `]` that closes a bracket opened just before `text`. Brackets inside JSON strings are ignored.
 fn end_of_bracket(text: &str) -> Option<usize> {
-    let (mut depth, mut quoted, mut escaped) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut quoted = false;
+    let mut escaped = false;
     for (at, character) in text.char_indices() {
         match character {
             _ if escaped => escaped = false,

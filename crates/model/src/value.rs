@@ -129,7 +129,8 @@ impl Context {
     /// Creates a context from named values. Fails if it exceeds the size limit.
     pub fn new(fields: BTreeMap<Arc<str>, Value>) -> Result<Self, ContextError> {
         let context = Self::of(fields);
-        let (length, most) = (context.to_string().len(), limit::CONTEXT_BYTES_MAX);
+        let length = context.to_string().len();
+        let most = limit::CONTEXT_BYTES_MAX;
         if length > most { Err(ContextError::TooLong { length, most }) } else { Ok(context) }
     }
 

@@ -66,7 +66,8 @@ pub struct Databases {
 
 impl Default for Databases {
     fn default() -> Self {
-        let (log, state) = (log::Options::default(), state::Options::new(ROOT_GROUP));
+        let log = log::Options::default();
+        let state = state::Options::new(ROOT_GROUP);
         Self {
             log_buffer_bytes: log.write_buffer_bytes,
             state_buffer_bytes: state.write_buffer_bytes,

@@ -74,8 +74,10 @@ pub struct Dependencies {
 impl Dependencies {
     /// Uses the system's clocks and randomness, and a dedicated log writer thread.
     pub fn system(transport: Arc<dyn Transport>) -> Self {
-        let (clock, entropy) = (Arc::new(SystemClock), Arc::new(SystemEntropy));
-        let (faults, points) = (Faults::default(), Points::default());
+        let clock = Arc::new(SystemClock);
+        let entropy = Arc::new(SystemEntropy);
+        let faults = Faults::default();
+        let points = Points::default();
         Self { transport, clock, entropy, writing: log::Writing::Thread, long: None, faults, points }
     }
 }

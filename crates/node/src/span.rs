@@ -102,7 +102,8 @@ impl Span {
 
     fn open(name: &'static str, kind: Kind, parent: Option<Context>) -> Self {
         let context = Context { trace: parent.map_or_else(rand::random, |parent| parent.trace), span: rand::random() };
-        let (parent, start) = (parent.map(|parent| parent.span), SystemTime::now());
+        let parent = parent.map(|parent| parent.span);
+        let start = SystemTime::now();
         Self(Some(Box::new(Record { context, parent, name, kind, start, attributes: Vec::new(), error: None })))
     }
 
@@ -155,7 +156,10 @@ fn parse_traceparent(header: &str) -> Option<(Context, bool)> {
         let text = fields.next().filter(|text| text.len() == digits && text.bytes().all(is_digit))?;
         u128::from_str_radix(text, 16).ok()
     };
-    let (version, trace, span, flags) = (field(2)?, field(32)?, u64::try_from(field(16)?).ok()?, field(2)?);
+    let version = field(2)?;
+    let trace = field(32)?;
+    let span = u64::try_from(field(16)?).ok()?;
+    let flags = field(2)?;
     // Later versions may append fields.
     let is_valid = version != 0xff && (version != 0 || fields.next().is_none()) && trace != 0 && span != 0;
     is_valid.then(|| (Context { trace: trace.to_be_bytes(), span: span.to_be_bytes() }, flags & 1 == 1))

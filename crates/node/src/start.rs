@@ -226,7 +226,8 @@ fn open(process: &Process, replica: &ReplicaConfig) -> Result<(log::Log, Reading
         let made = std::fs::create_dir_all(&path);
         made.map(|()| path.clone()).map_err(|source| StartError::Folder { path, source })
     };
-    let (log_folder, state_folder) = (folder("log")?, folder("state")?);
+    let log_folder = folder("log")?;
+    let state_folder = folder("state")?;
     let Databases { log_buffer_bytes, state_buffer_bytes, wal_bytes, opening_threads, .. } = config.databases;
     let options = log::Options {
         writing: writing.clone(),

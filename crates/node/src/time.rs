@@ -218,10 +218,12 @@ impl Node {
     }
 
     fn now(&self) -> Now {
-        let (boot_ms, local) = (self.boot_ms(), self.process.clock.wall());
+        let boot_ms = self.boot_ms();
+        let local = self.process.clock.wall();
         let verdict = self.time.estimate.borrow().verdict(local.0 - boot_ms);
         let at = |offset: i64| Timestamp(boot_ms + offset);
-        let (earliest, latest) = (at(verdict.possible.low), at(verdict.possible.high));
+        let earliest = at(verdict.possible.low);
+        let latest = at(verdict.possible.high);
         Now { best: at(verdict.best), earliest, latest, local, certainty: verdict.certainty }
     }
 
@@ -273,7 +275,8 @@ fn first_expiry(command: &Command, after: Timestamp) -> Option<Timestamp> {
 
 /// Keeps the time confirmed. Ends when the node is dropped.
 pub(crate) async fn confirm_time(node: Weak<Node>) {
-    let (mut compared, mut was_disputed) = (tokio::time::Instant::now(), false);
+    let mut compared = tokio::time::Instant::now();
+    let mut was_disputed = false;
     loop {
         let Some(node) = node.upgrade() else { return };
         let before = node.now();
@@ -284,7 +287,8 @@ pub(crate) async fn confirm_time(node: Weak<Node>) {
         let now = node.now();
         let is_disputed = now.certainty == Certainty::Disputed;
         if is_disputed && !was_disputed {
-            let (earliest, latest) = (now.earliest, now.latest);
+            let earliest = now.earliest;
+            let latest = now.latest;
             tracing::warn!(%earliest, %latest, "the time is unconfirmed; time-limited access may be denied");
         } else if was_disputed && now.is_confirmed() {
             tracing::warn!(from = %before.best, to = %now.best, "the time is confirmed again");

@@ -269,7 +269,9 @@ impl Watcher {
         if self.position < view.revision {
             let piece = watchers.tail.read(reader, self.position, view.revision).await?;
             self.place.node.process.points.wait(Point::WatchRecordsRead).await;
-            (self.read, self.reached, self.erasures) = (piece.changes, piece.reached, piece.erasures);
+            self.read = piece.changes;
+            self.reached = piece.reached;
+            self.erasures = piece.erasures;
             return Ok(());
         }
         self.ear.catch_up();

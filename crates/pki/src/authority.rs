@@ -81,7 +81,8 @@ pub fn found(
 
 /// Creates a CA before its cluster exists. Returns its certificate and its private key in PEM, which [`take`] imports.
 pub fn generate_pem(now: SystemTime) -> Result<(String, String), SignError> {
-    let (cluster, key) = (ClusterId(random()), ClusterKey::generate());
+    let cluster = ClusterId(random());
+    let key = ClusterKey::generate();
     let authority = found(cluster, &key, None, now)?;
     let keys = KeyPair::try_from(key.open(cluster, &authority.sealed_key)?.as_slice())?;
     Ok((crate::pem(&authority.certificate), keys.serialize_pem()))

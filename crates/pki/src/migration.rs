@@ -45,9 +45,10 @@ impl Migration {
     pub fn parse(text: &str) -> Option<Self> {
         let written: Written = serde_json::from_str(text).ok()?;
         let bytes = |text: &String| BASE64_STANDARD.decode(text).ok();
-        let (cluster, certificate) = (written.cluster.parse().ok()?, bytes(&written.certificate)?);
-        let (cluster_key, sealed_key) =
-            (ClusterKey::from_bytes(&bytes(&written.cluster_key)?)?, bytes(&written.sealed_key)?);
+        let cluster = written.cluster.parse().ok()?;
+        let certificate = bytes(&written.certificate)?;
+        let cluster_key = ClusterKey::from_bytes(&bytes(&written.cluster_key)?)?;
+        let sealed_key = bytes(&written.sealed_key)?;
         cluster_key.open(cluster, &sealed_key).ok()?;
         let fingerprint = authority::fingerprint(&certificate);
         let authority = Authority { fingerprint, certificate, cross_certificate: Vec::new(), sealed_key };
@@ -72,7 +73,8 @@ impl Migration {
         hosts: &[String],
         now: SystemTime,
     ) -> Result<NodeCredentials, NodeCredentialsError> {
-        let (key, name) = (PendingKey::new()?, NodeName { cluster: self.cluster, node });
+        let key = PendingKey::new()?;
+        let name = NodeName { cluster: self.cluster, node };
         let certificate = authority::issue(&self.authority, &self.cluster_key, name, hosts, &key.request, now)?;
         let mut credentials = key.admitted(name, certificate, std::slice::from_ref(&self.authority), self.cluster_key);
         credentials.founding = Some(self.authority);

@@ -160,7 +160,8 @@ impl NodeCredentials {
             Some(pem) => authority::take(pem, cluster, &cluster_key)?,
             None => authority::found(cluster, &cluster_key, None, now)?,
         };
-        let (applicant, name) = (PendingKey::new()?, NodeName { cluster, node });
+        let applicant = PendingKey::new()?;
+        let name = NodeName { cluster, node };
         let certificate = authority::issue(&founding, &cluster_key, name, hosts, &applicant.request, now)?;
         let node_credentials = applicant.admitted(name, certificate, std::slice::from_ref(&founding), cluster_key);
         Ok(Self { founding: Some(founding), ..node_credentials })
@@ -254,7 +255,8 @@ impl NodeCredentials {
                 Some((certificate, sealed_key)) => {
                     let certificate = bytes(certificate)?;
                     let fingerprint = authority::fingerprint(&certificate);
-                    let (cross_certificate, sealed_key) = (Vec::new(), bytes(sealed_key)?);
+                    let cross_certificate = Vec::new();
+                    let sealed_key = bytes(sealed_key)?;
                     Some(Authority { fingerprint, certificate, cross_certificate, sealed_key })
                 }
                 None => None,

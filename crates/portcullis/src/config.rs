@@ -14,7 +14,8 @@ pub(crate) fn print(flags: Flags, output: Output) -> anyhow::Result<ExitCode> {
         Output::Table | Output::Csv => {
             let settings = serde_json::to_value(&settings)?;
             for name in Settings::FIELDS.iter().map(|field| field.replace('_', "-")) {
-                let (value, source) = (text(&settings[&name]["value"]), text(&settings[&name]["source"]));
+                let value = text(&settings[&name]["value"]);
+                let source = text(&settings[&name]["source"]);
                 output::line(format_args!("{name:<20} {value:<24} {source}"));
             }
         }

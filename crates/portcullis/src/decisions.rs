@@ -17,7 +17,8 @@ const OFF: &str = "off";
 
 /// Returns the log's options, or `None` if it is disabled.
 pub(crate) fn options(settings: &Settings, config: &Config) -> anyhow::Result<Option<Options>> {
-    let (days, mib) = (settings.decision_log_days.value, settings.decision_log_mib.value);
+    let days = settings.decision_log_days.value;
+    let mib = settings.decision_log_mib.value;
     Ok(policy(settings)?.map(|policy| Options {
         folder: config.data_dir.join(folder::NAME),
         node: config.id,
@@ -28,7 +29,8 @@ pub(crate) fn options(settings: &Settings, config: &Config) -> anyhow::Result<Op
 
 /// Checks the log's settings. Returns what it records, or `None` if it is disabled.
 pub(crate) fn policy(settings: &Settings) -> anyhow::Result<Option<Policy>> {
-    let (rules, days) = (&settings.decision_log.value, settings.decision_log_days.value);
+    let rules = &settings.decision_log.value;
+    let days = settings.decision_log_days.value;
     let mib = settings.decision_log_mib.value;
     if rules == OFF {
         return Ok(None);

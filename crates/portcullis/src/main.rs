@@ -74,7 +74,8 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     let runtime = runtime("portcullis")?;
     match cli.command {
         Command::Serve(flags) => {
-            let (long, clients) = (long_runtime()?, self::runtime("clients")?);
+            let long = long_runtime()?;
+            let clients = self::runtime("clients")?;
             let code = runtime.block_on(serve::run(flags, clients.handle(), long.handle()))?;
             drop((clients, long, runtime));
             exit_node(code == ExitCode::SUCCESS)

@@ -62,7 +62,8 @@ async fn serve(
     long: &Handle,
 ) -> anyhow::Result<ExitCode> {
     let memory = prepare(&settings)?;
-    let (callers, webhooks) = (callers::get(&settings)?, webhooks(&settings)?);
+    let callers = callers::get(&settings)?;
+    let webhooks = webhooks(&settings)?;
     let gateway_users = callers::gateway_users(&settings, &callers)?;
     // This calibrates the CPU clock for up to 0.2 s. A node that had already requested its lease would block writes for
     // that time.
@@ -78,14 +79,15 @@ async fn serve(
     let dependencies = dependencies(&transport, long)?;
     // From here on the node may hold a lease, and writes would have to wait for its expiry if a signal killed the
     // process.
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     let node = Node::start(config.clone(), dependencies).await.context("cannot start the node")?;
     let folder_lost = folder::watch(&config.data_dir)?;
     transport.identify(&node);
     let addresses = Addresses::new((&node, &config), &settings, &transport, bootstrap.as_ref()).await?;
     prepare_join(&node, &config, &settings.join.value, node_credentials.as_ref())?;
     if let Some(credentials) = &credentials {
-        start_tls(&node, credentials, (&settings, &config), &reloader)?;
+        start_tls(&node, credentials, &settings, &config, &reloader)?;
     }
     let guard = lineage::Guard::new(&node, &config.data_dir, &settings, bootstrap.as_ref())?;
     let decisions = decisions::start(recorded, &node)?;
@@ -148,7 +150,8 @@ fn prepare(settings: &Settings) -> anyhow::Result<memory::Plan> {
 fn start_tls(
     node: &Arc<Node>,
     credentials: &Credentials,
-    (settings, config): (&Settings, &Config),
+    settings: &Settings,
+    config: &Config,
     reloader: &reload::Reloader,
 ) -> anyhow::Result<()> {
     let node_credentials = credentials.node_credentials();
@@ -211,7 +214,8 @@ fn install_recorder() -> anyhow::Result<PrometheusHandle> {
 
 /// Warns of settings that have no effect in combination with the others.
 fn warn_of_unused(settings: &Settings) {
-    let (has_tls, joins) = (settings.tls.value, !settings.join.value.is_empty());
+    let has_tls = settings.tls.value;
+    let joins = !settings.join.value.is_empty();
     if settings.join_token_file.value.is_some() && !has_tls {
         tracing::warn!("`join-token-file` has no effect without `tls`");
     }
@@ -287,7 +291,8 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
 async fn start_bootstrap(settings: &Settings, listeners: &Listeners) -> anyhow::Result<Option<Bootstrap>> {
     let Some(expected) = settings.bootstrap_expect.value else { return Ok(None) };
     // The first process of a container ignores signals that it does not handle.
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     tokio::select! {
         started = Box::pin(Bootstrap::start(settings, listeners, expected)) => return started.map(Some),
         _ = terminate.recv() => {}

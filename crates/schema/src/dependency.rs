@@ -56,9 +56,12 @@ impl Schema {
     /// Returns whether a relation [takes away](Self::takes_away), and gives nothing to any permission that is not itself
     /// subtracted.
     pub fn only_takes_away(&self, object_type: &TypeName, name: &str) -> bool {
-        let (graph, subtracted) = (self.graph(), self.subtracted());
+        let graph = self.graph();
+        let subtracted = self.subtracted();
         let Some(id) = graph.id(object_type, name).filter(|id| subtracted.contains(id)) else { return false };
-        let (reversed, mut reached, mut waiting) = (graph.reversed(), BTreeSet::from([id]), vec![id]);
+        let reversed = graph.reversed();
+        let mut reached = BTreeSet::from([id]);
+        let mut waiting = vec![id];
         while let Some(next) = waiting.pop() {
             let giving = reversed[next].iter().filter(|edge| !edge.takes);
             waiting.extend(giving.map(|edge| edge.to).filter(|from| reached.insert(*from)));

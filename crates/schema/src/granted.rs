@@ -42,7 +42,8 @@ impl Schema {
 
 /// Returns whether a permission, or one that it is computed from on the same object, has a `-` or `&`.
 fn is_restricted(definition: &Definition, permission: &Permission) -> bool {
-    let (mut waiting, mut seen) = (vec![&permission.expression], BTreeSet::new());
+    let mut waiting = vec![&permission.expression];
+    let mut seen = BTreeSet::new();
     while let Some(expression) = waiting.pop() {
         match expression {
             Expression::Intersection(_) | Expression::Exclusion(..) => return true,

@@ -12,9 +12,12 @@ const ITEMS: [&str; 4] = ["use", "definition", "caveat", "partial"];
 
 /// Returns whether SpiceDB accepts the line breaks and semicolons of a valid schema.
 pub fn has_spicedb_layout(text: &str) -> bool {
-    let (mut tokens, mut ignored) = (Tokens::of(text), Diagnostics::new());
-    let (mut previous, mut previous_end) = (TokenKind::End, 0);
-    let (mut is_in_block, mut is_in_caveat) = (false, false);
+    let mut tokens = Tokens::of(text);
+    let mut ignored = Diagnostics::new();
+    let mut previous = TokenKind::End;
+    let mut previous_end = 0;
+    let mut is_in_block = false;
+    let mut is_in_caveat = false;
     loop {
         let token = tokens.next(&mut ignored);
         if token.kind == TokenKind::End {
@@ -39,13 +42,16 @@ pub fn has_spicedb_layout(text: &str) -> bool {
         if !is_valid {
             return false;
         }
-        (previous, previous_end) = (token.kind, span.end);
+        previous = token.kind;
+        previous_end = span.end;
         match token.kind {
             TokenKind::Word if word == "caveat" => is_in_caveat = true,
             // The body is CEL, in which line breaks mean nothing.
             TokenKind::BraceOpen if is_in_caveat => {
                 let Some(length) = scan::body_end(&text[span.end..]) else { return false };
-                (previous, previous_end, is_in_caveat) = (TokenKind::BraceClose, span.end + length + 1, false);
+                previous = TokenKind::BraceClose;
+                previous_end = span.end + length + 1;
+                is_in_caveat = false;
                 tokens.jump(previous_end);
             }
             TokenKind::BraceOpen => is_in_block = true,

@@ -113,7 +113,8 @@ impl Linter<'_> {
                 }
             }
             if missing {
-                let (arrow, missing) = (arrow.to_string(), step.relation.clone());
+                let arrow = arrow.to_string();
+                let missing = step.relation.clone();
                 return self.warn(WarningKind::ArrowToNowhere { arrow, missing }, location);
             }
             types = next;

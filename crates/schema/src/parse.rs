@@ -306,7 +306,8 @@ impl<'t> Parser<'t, '_> {
     /// Reports a missing token. After a line break, the error points to the end of the previous token and not to the
     /// next line.
     fn unexpected(&mut self, expected: &'static str) -> NeedsRecovery {
-        let (end, start) = (self.end.span().end, self.current.location.span().start);
+        let end = self.end.span().end;
+        let start = self.current.location.span().start;
         let missing = end > 0 && self.text[end..start].contains('\n');
         self.unexpected_at(if missing { Location::new(end, end) } else { self.current.location }, expected);
         NeedsRecovery

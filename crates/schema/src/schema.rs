@@ -249,7 +249,8 @@ impl Directive {
 
 impl Definition {
     pub(crate) fn new(name: TypeName, doc: Option<String>, location: Location) -> Self {
-        let (relations, permissions) = (Vec::new(), Vec::new());
+        let relations = Vec::new();
+        let permissions = Vec::new();
         Self { name, doc, location, relations, permissions, order: Vec::new(), by_name: BTreeMap::new() }
     }
 

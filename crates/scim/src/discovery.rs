@@ -29,7 +29,8 @@ pub fn service_provider_config(base: &str) -> Value {
 /// Returns the resource types, each with an `id`.
 pub fn resource_types(base: &str) -> Vec<Value> {
     let describe = |kind: Kind| {
-        let (name, extensions) = (kind.name(), listed_extensions(kind));
+        let name = kind.name();
+        let extensions = listed_extensions(kind);
         let extensions: Vec<Value> = extensions.map(|one| json!({"schema": one.name, "required": false})).collect();
         json!({
             "schemas": [format!("{CORE}:ResourceType")],

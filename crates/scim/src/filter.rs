@@ -53,7 +53,8 @@ pub(crate) enum Operator {
 
 impl Filter {
     pub fn parse(kind: Kind, text: &str) -> Result<Self, Error> {
-        let (root, mut members) = (parse::filter(kind, None, text)?, Vec::new());
+        let root = parse::filter(kind, None, text)?;
+        let mut members = Vec::new();
         root.collect_members(false, &mut members)?;
         Ok(Self { root, kind, members })
     }

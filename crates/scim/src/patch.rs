@@ -136,7 +136,9 @@ impl Document {
 
 impl Editor {
     pub(crate) fn new(document: Document) -> Self {
-        let (members, unknown, schemas) = (Members::default(), Vec::new(), BTreeSet::new());
+        let members = Members::default();
+        let unknown = Vec::new();
+        let schemas = BTreeSet::new();
         Self { document, members, edits: 0, has_known: false, has_active: false, unknown, schemas, only_access: false }
     }
 

@@ -87,7 +87,8 @@ impl Path {
 
     /// Returns the values at the path, with lists flattened.
     pub(crate) fn values<'a>(&self, object: &'a Object) -> Vec<&'a Value> {
-        let (mut objects, mut values) = (vec![object], Vec::new());
+        let mut objects = vec![object];
+        let mut values = Vec::new();
         for step in &self.0 {
             values = objects.into_iter().filter_map(|object| field(object, &step.name)).flat_map(items).collect();
             objects = values.iter().copied().filter_map(Value::as_object).collect();

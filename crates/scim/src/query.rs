@@ -104,7 +104,8 @@ impl Projection {
         let paths = |names: &[String]| -> Vec<Path> {
             names.iter().filter_map(|name| Path::resolve(kind, name, field(&resource, name).is_some())).collect()
         };
-        let (only, without) = (paths(&self.only), paths(&self.without));
+        let only = paths(&self.only);
+        let without = paths(&self.without);
         let id = resource.get("id").cloned();
         let mut resource = Value::Object(resource);
         if !self.only.is_empty() {

@@ -43,7 +43,8 @@ impl Removals {
     }
 
     fn of(editor: Editor) -> Option<Self> {
-        let (deactivates, members) = (editor.document.active() == Some(false), editor.members);
+        let deactivates = editor.document.active() == Some(false);
+        let members = editor.members;
         let removes = deactivates || members.replaces || !members.remove.is_empty();
         removes.then_some(Self { deactivates, members: Members { only_removes: true, ..members } })
     }

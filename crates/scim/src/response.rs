@@ -60,7 +60,8 @@ impl Resource {
         let shown = object.remove("members");
         out.push_str(&Value::Object(self.with_schemas(object)).to_string());
         let Some(shown) = shown else { return };
-        let (has_value, has_type) = (shown[0].get("value").is_some(), shown[0].get("type").is_some());
+        let has_value = shown[0].get("value").is_some();
+        let has_type = shown[0].get("type").is_some();
         out.pop();
         out.push_str(r#","members":["#);
         for (index, (kind, id)) in members.iter().enumerate() {

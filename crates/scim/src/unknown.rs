@@ -42,7 +42,8 @@ impl Unknown {
 
 /// Compares the letters of two names, in any order.
 fn resembles(name: &str, expected: &str) -> bool {
-    let (mut missing, mut extra): (Vec<char>, usize) = (expected.chars().collect(), 0);
+    let mut missing: Vec<char> = expected.chars().collect();
+    let mut extra: usize = 0;
     for letter in name.chars().filter(char::is_ascii_alphanumeric) {
         match missing.iter().position(|one| one.eq_ignore_ascii_case(&letter)) {
             Some(found) => _ = missing.swap_remove(found),

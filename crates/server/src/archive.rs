@@ -86,7 +86,8 @@ pub(crate) async fn drain(node: &Weak<Node>) {
 
 impl Archiver {
     async fn run(mut self) {
-        let (weak, mut is_failing) = (self.node.clone(), false);
+        let weak = self.node.clone();
+        let mut is_failing = false;
         loop {
             let result = {
                 let mut step = pin!(self.step());
@@ -128,7 +129,8 @@ impl Archiver {
             node.history().mark_archived(Some((ClusterId([0; 16]), Revision(0)))).await?;
             return Ok(false);
         };
-        let (leads, visible) = (node.group_status().leads && node.process().withheld().is_none(), node.visible());
+        let leads = node.group_status().leads && node.process().withheld().is_none();
+        let visible = node.visible();
         if leads || self.led {
             self.owed = visible;
         }
@@ -139,7 +141,8 @@ impl Archiver {
         let archive = Archive::new(self.store.clone(), cluster);
         if is_new_leader || (keeps_originals && !leads) || self.read_at.is_none_or(|at| at.elapsed() >= READ_EVERY) {
             self.read_at = None;
-            let (read, location) = (archive.clone(), self.store.to_string());
+            let read = archive.clone();
+            let location = self.store.to_string();
             let head =
                 in_thread(move || if leads { read.mended_head() } else { read.head() })?.await??.unwrap_or_default();
             if leads || head.revision < self.owed {
@@ -168,7 +171,9 @@ impl Archiver {
         if self.head.revision > Revision(0) && segment.records.iter().any(|record| record.is_altered) {
             tracing::warn!(upto = %segment.upto, "archiving changes that an erasure has rewritten: only a later backup can be replayed to the end");
         }
-        let (before, audit, recipients) = (self.head, self.node()?.audit_mark().await?, self.recipients.clone());
+        let before = self.head;
+        let audit = self.node()?.audit_mark().await?;
+        let recipients = self.recipients.clone();
         let (head, bytes) = in_thread(move || archive.append(&before, &segment, audit, &recipients))?.await??;
         counter!("portcullis_archive_bytes_total").increment(bytes);
         self.advance(cluster, head).await?;

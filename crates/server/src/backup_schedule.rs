@@ -129,7 +129,8 @@ impl Scheduler {
 
     /// Examines the location, and backs up if that is due or would mend it. Fails if it is not known to be restorable.
     async fn look(&self, node: &Node, location: &BackupLocation, term: &mut Term) -> Result<(), Failure> {
-        let (began, every) = (Instant::now(), self.schedule.every);
+        let began = Instant::now();
+        let every = self.schedule.every;
         let finding = self.examine(node, location, Depth::Names).await;
         term.look_at =
             self.next_examination((began.elapsed() * LIST_PAUSE_FACTOR).min(LIST_EVERY_MAX), finding.is_ok());
@@ -168,7 +169,8 @@ impl Scheduler {
                     tracing::warn!(%error, "the scheduled backup failed; retrying");
                     count_backup("schedule", false);
                 }
-                (term.failure, term.retry_at) = (Some(error.to_string()), Instant::now() + RETRY_AFTER.min(every));
+                term.failure = Some(error.to_string());
+                term.retry_at = Instant::now() + RETRY_AFTER.min(every);
                 term.look_at = term.look_at.min(term.retry_at);
                 return Ok(());
             }
@@ -177,7 +179,8 @@ impl Scheduler {
         (term.failure, term.look_at) = (None, term.look_at.min(began + every));
         let finding = self.examine(node, location, if is_due { Depth::Names } else { Depth::Contents }).await?;
         if finding != LocationFinding::Restorable {
-            (term.mend_at, term.read_at) = (Instant::now() + MEND_AGAIN_AFTER, Instant::now());
+            term.mend_at = Instant::now() + MEND_AGAIN_AFTER;
+            term.read_at = Instant::now();
         } else if is_due {
             term.retention_failure = self.expire(node, location, receipt).await.err().map(|error| {
                 tracing::warn!(%error, "cannot delete expired backups");
@@ -194,7 +197,8 @@ impl Scheduler {
             in_background(move || archive.mended_head())?.await??;
         }
         let finding = location.examine(node, depth).await?;
-        let (store, cluster) = (self.schedule.store.clone(), location.cluster);
+        let store = self.schedule.store.clone();
+        let cluster = location.cluster;
         let is_forked = matches!(finding, LocationFinding::Forked { .. });
         let is_fleeting = matches!(finding, LocationFinding::Forked { is_fleeting: true, .. });
         let recorded = in_background(move || {
@@ -223,7 +227,8 @@ impl Scheduler {
 
     /// Returns the time until the next backup is due.
     async fn time_left(&self, node: &Node, location: &BackupLocation) -> Result<Duration, Failure> {
-        let (store, cluster) = (self.schedule.store.clone(), location.cluster);
+        let store = self.schedule.store.clone();
+        let cluster = location.cluster;
         let listed = in_background(move || catalog::list_of(&store, cluster))?.await??;
         let Some(newest) = listed.last() else { return Ok(Duration::ZERO) };
         export(newest);
@@ -237,7 +242,8 @@ impl Scheduler {
         let archive = self.schedule.archives.then(|| location.archive());
         // An archive that cannot be read has its own alarm, and makes the backup more urgent.
         let head = in_background(move || archive?.head().ok()?)?.await?.unwrap_or_default();
-        let (recipients, deadline) = (self.backups.recipients.clone(), Instant::now() + OPEN_TIMEOUT);
+        let recipients = self.backups.recipients.clone();
+        let deadline = Instant::now() + OPEN_TIMEOUT;
         let job = BackupJob::open(node, self.credentials.as_ref(), recipients, deadline).await?;
         let manifest = &job.manifest;
         let receipt = Receipt {
@@ -257,7 +263,8 @@ impl Scheduler {
 
     /// Writes the file, completes its receipt and writes that. Blocks.
     fn write(&self, job: BackupJob, mut receipt: Receipt) -> Result<Receipt, Failure> {
-        let (store, began) = (&self.schedule.store, std::time::Instant::now());
+        let store = &self.schedule.store;
+        let began = std::time::Instant::now();
         // A name has whole seconds, and an idle cluster keeps its revision.
         if catalog::list_of(store, receipt.cluster)?.iter().any(|backup| backup.name == receipt.name) {
             receipt.name = catalog::name(receipt.cluster, job.manifest.created_at.plus_ms(1_000), receipt.revision);
@@ -267,7 +274,8 @@ impl Scheduler {
         receipt.bytes = job.write(&mut out, &|_| !*self.stopping.borrow())?;
         receipt.checksum = out.1.0;
         upload.finish()?;
-        let (location, Receipt { name, bytes, .. }) = (store.locate(&receipt.name), &receipt);
+        let location = store.locate(&receipt.name);
+        let Receipt { name, bytes, .. } = &receipt;
         let listed = catalog::list_of(store, receipt.cluster)?;
         let written = listed.iter().find(|backup| backup.name == *name && backup.bytes == *bytes);
         let written = written.ok_or_else(|| format!("`{location}` is not listed with its size"))?;
@@ -282,7 +290,8 @@ impl Scheduler {
     async fn expire(&self, node: &Node, location: &BackupLocation, receipt: Receipt) -> Result<(), Failure> {
         // The setting may have been removed, or differ on this node.
         let prunes_archive = self.prunes_archive && node.history().pruned().is_ok_and(|pruned| pruned.0 == 0);
-        let (BackupSchedule { store, keep, .. }, archive) = (self.schedule.clone(), location.archive());
+        let BackupSchedule { store, keep, .. } = self.schedule.clone();
+        let archive = location.archive();
         let expired = in_background(move || {
             let listed = catalog::list_of(&store, receipt.cluster)?;
             let (expired, kept) = catalog::expired(&listed, keep);

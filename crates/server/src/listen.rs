@@ -170,7 +170,8 @@ impl Listeners {
             crate::pruning::start(node, retention);
         }
         serving.signals.run_scanner(node);
-        let (client, http) = (handed_over(self.client)?, handed_over(self.http)?);
+        let client = handed_over(self.client)?;
+        let http = handed_over(self.http)?;
         let hosts = Hosts::new(http.local_addr()?, serving.callers.are_authenticated(), &serving.http_api_hosts);
         let (announce, stopping) = watch::channel(false);
         crate::archive::start(node, serving);
@@ -208,7 +209,8 @@ impl Listeners {
                     local::serve(&serving.monitoring.data_dir, watched.clone(), stopped.clone());
                     let console = crate::console::router(watched.clone(), hosts.clone());
                     let grpc = portcullis_api_grpc::apis(&watched.service, serving.authzed_key.as_deref());
-                    let (service, grpc) = (watched.service.clone(), require_own_cluster(node, grpc));
+                    let service = watched.service.clone();
+                    let grpc = require_own_cluster(node, grpc);
                     let handler =
                         portcullis_api_http::handler(http::router(watched).merge(console), service, grpc, hosts);
                     serve_http(http, watchers, handler, stopped)

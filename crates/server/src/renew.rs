@@ -39,7 +39,8 @@ pub fn keep(
     tokio::spawn(async move {
         let mut looks = tokio::time::interval(LOOK_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut had_serving, mut has_caught_up) = (false, false);
+        let mut had_serving = false;
+        let mut has_caught_up = false;
         loop {
             looks.tick().await;
             let Some(node) = node.upgrade() else { return };
@@ -75,7 +76,8 @@ fn renew(
     let confirmed = node.confirmed_time().filter(|_| has_caught_up || is_same);
     // A certificate that is invalid across the clock's whole uncertainty interval cuts this node off from the peers
     // that would confirm the time.
-    let (clock, begins) = (node.wall(), credentials.node_credentials().begins().and_then(timestamp));
+    let clock = node.wall();
+    let begins = credentials.node_credentials().begins().and_then(timestamp);
     let is_invalid = ends(credentials).is_some_and(|ends| ends <= clock.earliest()) || begins > Some(clock.latest());
     let is_invalid = is_invalid || credentials.node_credentials().lacks_hosts();
     let Some(now) = confirmed.or_else(|| is_invalid.then(SystemTime::now)) else { return Ok(()) };

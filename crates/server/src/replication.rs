@@ -31,7 +31,8 @@ pub(crate) fn render(group: &str, report: &ReplicationReport) -> String {
     }
     line(format_args!("# TYPE {ALARM} gauge"));
     for alarm in &report.alarms {
-        let (name, node) = (&alarm.name, alarm.node);
+        let name = &alarm.name;
+        let node = alarm.node;
         line(format_args!("{ALARM}{{group=\"{group}\",alarm=\"{name}\",node=\"{node}\"}} 1"));
     }
     text

@@ -88,7 +88,8 @@ pub fn start(collector: Collector, sample_ratio: f64, node: NodeId) -> Result<()
 }
 
 async fn export(exporter: SpanExporter, mut queued: mpsc::Receiver<Finished>, sent: Counter, failed: Counter) {
-    let (mut batch, mut was_failing) = (Vec::new(), false);
+    let mut batch = Vec::new();
+    let mut was_failing = false;
     while queued.recv_many(&mut batch, BATCH_MAX).await > 0 {
         let count = batch.len();
         let spans = batch.drain(..).map(|(record, end)| convert(&record, end)).collect();
@@ -118,7 +119,8 @@ async fn export(exporter: SpanExporter, mut queued: mpsc::Receiver<Finished>, se
 }
 
 fn convert(record: &Record, end: SystemTime) -> SpanData {
-    let (trace, span) = (TraceId::from_bytes(record.context.trace), SpanId::from_bytes(record.context.span));
+    let trace = TraceId::from_bytes(record.context.trace);
+    let span = SpanId::from_bytes(record.context.span);
     let attributes = record.attributes.iter().map(|(key, value)| match *value {
         Value::Text(text) => KeyValue::new(*key, text),
         Value::Number(number) => KeyValue::new(*key, number.cast_signed()),

@@ -182,7 +182,8 @@ impl DeliveryWorker {
     async fn run(self, mut asked: watch::Receiver<Revision>) {
         loop {
             // Delivery restarts from the stored position. Stopping the node would let one event stop each leader in turn.
-            let (tenant, webhook) = (&self.tenant, &self.webhook.id);
+            let tenant = &self.tenant;
+            let webhook = &self.webhook.id;
             match AssertUnwindSafe(self.deliver(&mut asked)).catch_unwind().await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => tracing::warn!(%error, %tenant, %webhook, "webhook delivery failed, will retry"),
@@ -275,8 +276,9 @@ impl DeliveryWorker {
             Some(About::Grant(grant)) if source.deleted.is_none() => self.node.reads().terms_of(&self.tenant, grant)?,
             _ => None,
         };
-        let (to, started) = ((&source.tenant, &*self.webhook), Instant::now());
-        let sent = self.post.deliver(to, secret, cluster, (change, place.effect), terms.as_ref()).await;
+        let to = (&source.tenant, &*self.webhook);
+        let started = Instant::now();
+        let sent = self.post.deliver(to, secret, cluster, change, place.effect, terms.as_ref()).await;
         Ok((sent.map_err(Failure::from), started.elapsed()))
     }
 
@@ -335,7 +337,8 @@ impl DeliveryWorker {
     /// Returns the dead letters that are marked for redelivery.
     async fn due(&self) -> Result<Vec<Waiting<Event>>, ViewError> {
         let standing = self.status().await?;
-        let (mut due, erasures) = (Vec::new(), self.node.history().erasure_count());
+        let mut due = Vec::new();
+        let erasures = self.node.history().erasure_count();
         for letter in standing.into_iter().flat_map(|standing| standing.letters).filter(|letter| letter.is_due) {
             let DeadLetter { place, kind, attempts, .. } = letter;
             if let Some(change) = self.node.events().change(place.revision).await? {
@@ -346,7 +349,9 @@ impl DeliveryWorker {
     }
 
     fn log(&self, place: EventPlace, settled: Settled, error: Option<String>) {
-        let (tenant, webhook, revision) = (&self.tenant, &self.webhook.id, place.revision.0);
+        let tenant = &self.tenant;
+        let webhook = &self.webhook.id;
+        let revision = place.revision.0;
         match (settled, error) {
             (Settled::GivenUp, Some(error)) => {
                 tracing::warn!(%tenant, %webhook, revision, error, "giving up on a webhook event after its last delivery attempt");

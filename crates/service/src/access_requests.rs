@@ -253,7 +253,7 @@ async fn asked(call: &Call<v1::CreateAccessRequestRequest>, tenant: &TenantId) -
             &format!("`{who}` is not a single subject: specify the subject that should receive the role"),
         )
     })?;
-    credentials::check_is_no_key(tenant, Some(&id), ("beneficiary", &Subject::Object(beneficiary.clone())))?;
+    credentials::check_is_no_key(tenant, Some(&id), "beneficiary", &Subject::Object(beneficiary.clone()))?;
     call.check_token_locks(tenant).await?;
     let (role, whole_scope) = role_and_scope(call, tenant, &entitlement).await?;
     Ok(RequestAccess {

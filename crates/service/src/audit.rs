@@ -108,7 +108,8 @@ impl Service {
         let call = Call::new(self, request).await?;
         let Signed { signing, .. } = self.log(&call, None).await?;
         let seed = call.node.process().secret();
-        let (node, options) = (call.node.clone(), call.message.options.clone());
+        let node = call.node.clone();
+        let options = call.message.options.clone();
         let command = signing.rotation(&seed);
         let written = call.write(TenantId::system(), options.as_ref(), command).await?;
         Ok(v1::RotateSigningKeyResponse {
@@ -132,7 +133,8 @@ impl Service {
         let subject = wire::field("subject", &call.message.subject)?;
         let log = self.log(&call, None).await?.evidence;
         let search = || {
-            let (from, size) = (log.first(Since::Index(call.message.from))?, log.size_of(None)?);
+            let from = log.first(Since::Index(call.message.from))?;
+            let size = log.size_of(None)?;
             let count = usize::try_from(size - from).map_or(SEARCHED_MAX, |left| left.min(SEARCHED_MAX));
             let next = Some(from + count as u64).filter(|next| *next < size);
             Ok::<_, Error>(v1::ListLeavesWithNameResponse {
@@ -156,7 +158,8 @@ impl Service {
         if !witnessing::is_news(&command, &kept)? {
             return Ok(v1::WitnessHeadResponse { position: None });
         }
-        let (node, options) = (call.node.clone(), call.message.options.clone());
+        let node = call.node.clone();
+        let options = call.message.options.clone();
         let written = call.write(TenantId::system(), options.as_ref(), command).await?;
         Ok(v1::WitnessHeadResponse { position: Some(position(&node, &written)) })
     }

@@ -156,11 +156,14 @@ impl<E: From<ResponseError> + Send + 'static> Writer<'_, E> {
         };
         let (mut signed, before) = self.leaves(from, Some(from.min(to)), None).await?;
         while signed.tree_size < to {
-            let (start, end, mut held) = (signed.tree_size, to.min(signed.tree_size + BATCH_LEAVES), Vec::new());
+            let start = signed.tree_size;
+            let end = to.min(signed.tree_size + BATCH_LEAVES);
+            let mut held = Vec::new();
             signed = self.leaves(start, Some(end), Some(&mut held)).await?.0;
             let from = Some(read_records_request::From::Index(start));
             let request = v1::ReadRecordsRequest { from, to: Some(end), evidence: true, ..Default::default() };
-            let (mut messages, mut leaves) = (join_parts(self.io.read_records(request).await?), held.into_iter());
+            let mut messages = join_parts(self.io.read_records(request).await?);
+            let mut leaves = held.into_iter();
             while let Some(message) = messages.try_next().await? {
                 for record in message.records {
                     let leaf = leaves.next().ok_or(ResponseError::Malformed("too many records"))?;
@@ -194,7 +197,8 @@ impl<E: From<ResponseError> + Send + 'static> Writer<'_, E> {
 
     /// Writes the proof of an erasure after the exported range, which explains the omitted records.
     async fn later_erasure(&mut self, to: u64) -> Result<(), E> {
-        let (from, command) = (Some(read_records_request::From::Index(to)), record::ERASE_COMMAND.to_owned());
+        let from = Some(read_records_request::From::Index(to));
+        let command = record::ERASE_COMMAND.to_owned();
         let mut messages = self.io.read_records(v1::ReadRecordsRequest { from, command, ..Default::default() }).await?;
         let mut found = None;
         while let Some(message) = messages.try_next().await? {

@@ -178,13 +178,15 @@ impl Service {
             return Ok(admission);
         }
         // Boxed so that it does not enlarge the future of every call.
-        Box::pin(self.admit_uncached((request, origin), (&authentication, presented), needed, deadline)).await
+        Box::pin(self.admit_uncached(request, origin, &authentication, presented, needed, deadline)).await
     }
 
     async fn admit_uncached(
         &self,
-        (request, origin): (&Request<()>, refusals::Origin),
-        (authentication, presented): (&Authentication, Presented),
+        request: &Request<()>,
+        origin: refusals::Origin,
+        authentication: &Authentication,
+        presented: Presented,
         needed: &Needed<'_>,
         deadline: Instant,
     ) -> Result<Admission, Error> {
@@ -212,7 +214,7 @@ impl Service {
             }
             Err(problem) => {
                 let error = error::rights(&problem);
-                origin.not_admitted(&self.node, asked, (problem, &error), deadline).await;
+                origin.not_admitted(&self.node, asked, problem, &error, deadline).await;
                 Err(error)
             }
         }
@@ -324,7 +326,8 @@ impl Authentication {
     /// and keys cannot be guessed.
     fn failed(&self, source: Option<IpAddr>, why: String) -> Error {
         meter::not_authenticated();
-        let (mut failures, now) = (self.failures(), self.begun.elapsed());
+        let mut failures = self.failures();
+        let now = self.begun.elapsed();
         // Callers with an unknown address are treated as one source.
         let from = source.unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
         let allowed = failures.allow(from, now);

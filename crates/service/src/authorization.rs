@@ -78,7 +78,7 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant)?;
         let question = question(call.message.item.as_ref())?;
         let freshness = call::freshness(call.message.consistency.as_ref())?;
-        self.decide(call, (tenant, question, freshness), response).await
+        self.decide(call, tenant, question, freshness, response).await
     }
 }
 

@@ -102,7 +102,8 @@ impl Service {
         })?;
         let job = BackupJob::open(&call.node, self.credentials.as_ref(), recipients, call.deadline).await;
         let job = job.map_err(|error| call.hinted(error))?;
-        let (caller, revision) = (&call.admission.actor.caller, job.manifest.revision.0);
+        let caller = &call.admission.actor.caller;
+        let revision = job.manifest.revision.0;
         tracing::info!(%caller, revision, recipients = ?job.recipients, "a backup was requested");
         let (parts, produced) = mpsc::channel(1);
         drop(in_background(move || {
@@ -130,7 +131,8 @@ impl Service {
         let listing = in_background(move || catalog::list_of(&store, cluster))?;
         let archive = schedule.archives.then(|| Archive::new(schedule.store.clone(), cluster));
         let archive = archive_progress(&call.node, archive, call.deadline);
-        let (listing, defect) = (tokio::time::timeout_at(call.deadline, listing), self.defect(schedule, call.deadline));
+        let listing = tokio::time::timeout_at(call.deadline, listing);
+        let defect = self.defect(schedule, call.deadline);
         let (listed, archive, defect, (_, members)) = tokio::join!(listing, archive, defect, call.node.status());
         let failures = members.iter().flat_map(|member| member.alarms.iter().map(|alarm| (member.node.id, alarm)));
         let mut problems: Vec<String> = failures
@@ -208,7 +210,8 @@ async fn archive_progress(
     let head = in_background(move || archive.head()).map_err(|problem| problem.to_string())?;
     let Ok(Ok(head)) = tokio::time::timeout_at(deadline, head).await else { return Err(late) };
     let head = head.map_err(|problem| problem.to_string())?.unwrap_or_default().revision;
-    let (visible, mut after) = (node.visible(), head);
+    let visible = node.visible();
+    let mut after = head;
     while after < visible {
         // A batch may be empty although more changes follow.
         let (waiting, reached) = node.watches().changes(after).await.map_err(|problem| problem.to_string())?;
@@ -228,7 +231,8 @@ fn describe(cluster_id: String, revision: u64, created_at: Timestamp) -> v1::Bac
 
 /// Sends every message but the last, which it returns. Blocks.
 fn produce(job: BackupJob, parts: &mpsc::Sender<Part>) -> Part {
-    let (manifest, encrypted) = (&job.manifest, !job.recipients.is_empty());
+    let manifest = &job.manifest;
+    let encrypted = !job.recipients.is_empty();
     let backup = describe(manifest.cluster.to_string(), manifest.revision.0, manifest.created_at);
     let first = v1::CreateBackupResponse {
         backup: Some(backup.clone()),

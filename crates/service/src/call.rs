@@ -70,7 +70,8 @@ impl<T: RequiresPermissions> Call<T> {
         let origin = Origin::of(request).with_message::<T>();
         let admission =
             service.admit((request, origin), &needed, deadline).await.map_err(|error| hinted(&service.node, error))?;
-        let (node, decisions) = (service.node.clone(), service.decisions.clone());
+        let node = service.node.clone();
+        let decisions = service.decisions.clone();
         let denials = service.denials.clone();
         Ok(Self { node, admission, deadline, message, premises: Premises::default(), denials, origin, decisions })
     }
@@ -97,8 +98,10 @@ impl<T> Call<T> {
     /// Wraps a request without authenticating the caller. The handler must authorize the request itself.
     pub(crate) fn unauthenticated(node: &Handle, request: Request<T>, caller: Subject) -> Result<Self, Error> {
         check_serves(node)?;
-        let (deadline, admission) = (deadline(&request), Admission::assumed(caller));
-        let (node, decisions) = (node.clone(), Log::default());
+        let deadline = deadline(&request);
+        let admission = Admission::assumed(caller);
+        let node = node.clone();
+        let decisions = Log::default();
         let origin = Origin::of(&request);
         Ok(Self {
             node,
@@ -114,7 +117,9 @@ impl<T> Call<T> {
 
     /// Returns a copy of the call with a different message.
     pub(crate) fn with<U>(&self, message: U) -> Call<U> {
-        let (node, admission, deadline) = (self.node.clone(), self.admission.clone(), self.deadline);
+        let node = self.node.clone();
+        let admission = self.admission.clone();
+        let deadline = self.deadline;
         Call {
             node,
             admission,
@@ -199,13 +204,17 @@ impl<T> Call<T> {
         response: R,
         holds: impl Fn(&Node, Instant) -> bool + Send + Sync + 'static,
     ) -> Guarded<R> {
-        let (node, admission, deadline) = (Arc::clone(&self.node), self.admission.clone(), self.deadline);
+        let node = Arc::clone(&self.node);
+        let admission = self.admission.clone();
+        let deadline = self.deadline;
         Guarded::new(response, move || node.auth().revalidate_admission(&admission, deadline) && holds(&node, deadline))
     }
 
     /// Like [`Call::guard`], for a list of results that are sent one by one.
     pub(crate) fn list_guard(&self, holds: impl Fn(&Node, Range<usize>) -> bool + Send + Sync + 'static) -> ListGuard {
-        let (node, admission, deadline) = (Arc::clone(&self.node), self.admission.clone(), self.deadline);
+        let node = Arc::clone(&self.node);
+        let admission = self.admission.clone();
+        let deadline = self.deadline;
         ListGuard::new(move |positions| {
             node.auth().revalidate_admission(&admission, deadline) && holds(&node, positions)
         })
@@ -216,9 +225,11 @@ impl<T> Call<T> {
         if !self.admission.is_proven() {
             return messages;
         }
-        let (node, admission) = (Arc::clone(&self.node), self.admission.clone());
+        let node = Arc::clone(&self.node);
+        let admission = self.admission.clone();
         let messages = messages.then(move |message| {
-            let (node, admission) = (Arc::clone(&node), admission.clone());
+            let node = Arc::clone(&node);
+            let admission = admission.clone();
             async move {
                 let deadline = Instant::now() + Duration::from_millis(limit::CHECK_DEADLINE_MS);
                 check_serves(&node)?;

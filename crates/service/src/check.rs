@@ -47,7 +47,9 @@ impl Service {
     pub(crate) async fn decide<T, R>(
         &self,
         call: &Call<T>,
-        (tenant, query, freshness): (TenantId, CheckQuery, Freshness),
+        tenant: TenantId,
+        query: CheckQuery,
+        freshness: Freshness,
         respond: impl FnOnce(Basis<'_>, &Answer) -> R,
     ) -> Result<Guarded<R>, Error> {
         let answered = call.node.checks().check(freshness, &tenant, &query, call.deadline).await;
@@ -61,7 +63,9 @@ impl Service {
     pub async fn decide_traced<T, R>(
         &self,
         call: &Call<T>,
-        (tenant, query, freshness): (TenantId, CheckQuery, Freshness),
+        tenant: TenantId,
+        query: CheckQuery,
+        freshness: Freshness,
         with_tracing: bool,
         respond: impl FnOnce(Basis<'_>, &CheckQuery, &Answer, Option<&Step>) -> Result<R, Error>,
     ) -> Result<Guarded<R>, Error> {
@@ -165,7 +169,8 @@ impl<T> Call<T> {
     /// Expands a permission on a resource into the tree of its subjects.
     pub async fn expand<R>(
         &self,
-        (tenant, freshness): (TenantId, Freshness),
+        tenant: TenantId,
+        freshness: Freshness,
         permission: (&Object, &PermissionName),
         respond: impl FnOnce(Basis<'_>, Option<&Expanded>) -> Result<R, Error>,
     ) -> Result<Guarded<R>, Error> {

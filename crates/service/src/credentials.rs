@@ -164,7 +164,8 @@ async fn rotate(call: Call<()>, message: &v1::RotateApiKeyRequest) -> Result<v1:
     // A key that is revoked meanwhile must not get a new secret.
     call.rely_on(&TenantId::system(), Fact::Grant(last.id.clone(), Some(last.modified)));
     secrets.rely_on_no_rotation(&call);
-    let (key, end) = (ApiKey::new(id, call.node.process().secret()), last.window.end.map_or(End::Never, End::At));
+    let key = ApiKey::new(id, call.node.process().secret());
+    let end = last.window.end.map_or(End::Never, End::At);
     let bounds = (last.role.clone(), end, default_tenant::of_key(&call.node, &secrets.source, id)?);
     let made = make(&call, &key, secrets.next, last.scope.clone(), bounds, message.options.as_ref()).await?;
     Ok(v1::RotateApiKeyResponse { key: key.reveal(), api_key: Some(made.0), position: Some(made.1) })
@@ -221,7 +222,8 @@ async fn is_own(call: &Call<()>, id: KeyId, secret: &Grant) -> Result<bool, Erro
 pub(crate) fn check_is_no_key(
     tenant: &TenantId,
     id: Option<&GrantId>,
-    (field, subject): (&str, &Subject),
+    field: &str,
+    subject: &Subject,
 ) -> Result<(), Error> {
     let is_key = |text: &str, ending: char| text.strip_prefix(OBJECT_TYPE).is_some_and(|rest| rest.starts_with(ending));
     if *tenant != TenantId::system() {
@@ -274,7 +276,9 @@ async fn make<T>(
     (role, end, default_tenant): (RoleId, End, Option<TenantId>),
     options: Option<&v1::WriteOptions>,
 ) -> Result<(v1::ApiKey, v1::Position), Error> {
-    let (id, scope, subject) = (grant_id(key.id(), nth), subject, Subject::Object(key.object()));
+    let id = grant_id(key.id(), nth);
+    let scope = subject;
+    let subject = Subject::Object(key.object());
     let command = match &default_tenant {
         None => Box::new(CreateGrant { id, subject, role, scope, start: None, end }).proposal(),
         Some(tenant) => {

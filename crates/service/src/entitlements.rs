@@ -156,7 +156,8 @@ async fn write(
     let written = call.write(tenant.clone(), options, step).await?;
     let position = Some(position(&call.node, &written));
     let entitlement = written.outcome;
-    let (mut message, mut warnings) = (wire::wire_entitlement(&entitlement), Vec::new());
+    let mut message = wire::wire_entitlement(&entitlement);
+    let mut warnings = Vec::new();
     if !call.may_read(tenant).await {
         let shown = if is_edit { v1::Entitlement { id: message.id, ..v1::Entitlement::default() } } else { message };
         return Ok(Stored { entitlement: sizes::fit(shown, &mut warnings), position, warnings });

@@ -109,16 +109,18 @@ impl Service {
             }
             Subject::Object(_) | Subject::Userset { .. } | Subject::Wildcard(_) => Contextual::default(),
         };
-        let (permission, resource) = (found.route.permission().clone(), found.resource);
+        let permission = found.route.permission().clone();
+        let resource = found.resource;
         let query = CheckQuery { subject, permission, resource, context: <_>::default(), contextual };
-        let (mut is_allowed, mut has_same_rules) = (false, false);
+        let mut is_allowed = false;
+        let mut has_same_rules = false;
         let respond = |basis: Basis<'_>, answer: &Answer| {
             is_allowed = answer.decision == Decision::Allow;
             // Without a lease nothing is revalidated, and the rules and the data must still be of one version.
             has_same_rules = basis.served.routes(&tenant) == rules.routes(&tenant);
             user.actor.caller.to_string()
         };
-        let decided = self.decide(&call, (tenant.clone(), query, Freshness::Linearizable), respond).await?;
+        let decided = self.decide(&call, tenant.clone(), query, Freshness::Linearizable, respond).await?;
         if !is_allowed {
             let message = "the user lacks the permission that the route rule names: see `route test`".to_owned();
             return Err(Rejection::new(Verdict::Deny, Error::new(Code::PermissionDenied, "ACCESS_DENIED", message)));
@@ -127,7 +129,8 @@ impl Service {
             return Err(error::check(&CheckError::Undecided).into());
         }
         REQUESTS[Verdict::Allow as usize].increment(1);
-        let (node, deadline) = (call.node, call.deadline);
+        let node = call.node;
+        let deadline = call.deadline;
         Ok(decided.and(move || {
             node.checks().revalidate_routes(&rules, &tenant) && node.auth().revalidate_admission(&user, deadline)
         }))

@@ -33,7 +33,7 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant)?;
         let command = create(&call.message)?;
         let generates_id = call.message.id.is_empty();
-        credentials::check_is_no_key(&tenant, (!generates_id).then_some(&command.id), ("subject", &command.subject))?;
+        credentials::check_is_no_key(&tenant, (!generates_id).then_some(&command.id), "subject", &command.subject)?;
         let labels = labels(&call.message)?;
         let call = may_give(call, &tenant, &command).await?;
         let options = call.message.options.clone();
@@ -74,9 +74,11 @@ impl Service {
         let (call, reader) = delegation::may_list(call, &tenant, about.unwrap_or_default()).await?;
         let filter = wire::grant_filter(message.filter.as_ref())?;
         let labels = LabelFilter::parse(message.filter.as_ref())?;
-        let (live_only, standing_only) = (message.active_only, message.standing_only);
+        let live_only = message.active_only;
+        let standing_only = message.standing_only;
         let v1::GrantFilter { subject, role, scope, session, tag } = message.filter.unwrap_or_default();
-        let (live, standing) = (live_only.to_string(), standing_only.to_string());
+        let live = live_only.to_string();
+        let standing = standing_only.to_string();
         let list =
             paging::list("grants", &[tenant.as_str(), &subject, &role, &scope, &session, &tag, &live, &standing]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
@@ -85,7 +87,8 @@ impl Service {
         let labels: Vec<Group> =
             labels.session.map(Group::Session).into_iter().chain(labels.tag.map(Group::Tag)).collect();
         let selection = GrantSelection { filter: &filter, labels: &labels, live_only, standing_only };
-        let (mut grants, mut next) = (Vec::new(), after);
+        let mut grants = Vec::new();
+        let mut next = after;
         // A page token names the last grant that was read, so a page must not end with one that the caller may not see.
         loop {
             let read =
@@ -152,7 +155,8 @@ impl Service {
     pub async fn renew_grant(&self, request: Request<v1::RenewGrantRequest>) -> Result<v1::RenewGrantResponse, Error> {
         let call = Call::new(self, request).await?;
         let asked_ms = wire::optional_ms("duration", call.message.duration.as_ref())?;
-        let (message, how) = (&call.message, Change::Extend(Extension::Renew(asked_ms)));
+        let message = &call.message;
+        let how = Change::Extend(Extension::Renew(asked_ms));
         let Changed { grant, position, request } =
             grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
         Ok(v1::RenewGrantResponse { grant, position, request })
@@ -163,7 +167,8 @@ impl Service {
         request: Request<v1::KeepGrantAliveRequest>,
     ) -> Result<v1::KeepGrantAliveResponse, Error> {
         let call = Call::new(self, request).await?;
-        let (message, how) = (&call.message, Change::Extend(Extension::KeepAlive));
+        let message = &call.message;
+        let how = Change::Extend(Extension::KeepAlive);
         let Changed { grant, position, .. } =
             grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
         Ok(v1::KeepGrantAliveResponse { grant, position })
@@ -174,7 +179,8 @@ impl Service {
         request: Request<v1::RelinquishGrantRequest>,
     ) -> Result<v1::RelinquishGrantResponse, Error> {
         let call = Call::new(self, request).await?;
-        let (message, how) = (&call.message, Change::End(Ending::Relinquish));
+        let message = &call.message;
+        let how = Change::End(Ending::Relinquish);
         let Changed { grant, position, .. } =
             grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
         Ok(v1::RelinquishGrantResponse { grant, position })
@@ -185,7 +191,8 @@ impl Service {
         request: Request<v1::ConsumeGrantRequest>,
     ) -> Result<v1::ConsumeGrantResponse, Error> {
         let call = Call::new(self, request).await?;
-        let (message, how) = (&call.message, Change::End(Ending::Consume));
+        let message = &call.message;
+        let how = Change::End(Ending::Consume);
         let Changed { grant, position, .. } =
             grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
         Ok(v1::ConsumeGrantResponse { grant, position })

@@ -19,7 +19,8 @@ impl Service {
 
     pub async fn get_scim(&self, request: Request<v1::GetScimRequest>) -> Result<v1::GetScimResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let (tenant, group) = (wire::tenant(&message.tenant)?, call.node.group_id());
+        let tenant = wire::tenant(&message.tenant)?;
+        let group = call.node.group_id();
         read(&call, &tenant, move |rows, tenant| {
             Ok(v1::GetScimResponse {
                 settings: rows.scim_settings(tenant)?.map(wire_settings),
@@ -65,7 +66,8 @@ impl Service {
         request: Request<v1::ListTransmittersRequest>,
     ) -> Result<v1::ListTransmittersResponse, Error> {
         let (call, message) = Call::new(self, request).await?.split();
-        let (tenant, group) = (wire::tenant(&message.tenant)?, call.node.group_id());
+        let tenant = wire::tenant(&message.tenant)?;
+        let group = call.node.group_id();
         read(&call, &tenant, move |rows, tenant| {
             let transmitters = rows.transmitters(tenant)?.into_iter().map(wire_transmitter).collect();
             Ok(v1::ListTransmittersResponse { transmitters, position: Some(wire::position(group, rows.revision())) })
@@ -168,6 +170,7 @@ fn transmitter(given: v1::Transmitter) -> Result<Transmitter, Error> {
 
 fn wire_transmitter(transmitter: Transmitter) -> v1::Transmitter {
     let Transmitter { id, issuer, audiences, jwks_url, jwks, subject, rules, signature_only, .. } = transmitter;
-    let (jwks_url, jwks) = (jwks_url.unwrap_or_default(), jwks.unwrap_or_default());
+    let jwks_url = jwks_url.unwrap_or_default();
+    let jwks = jwks.unwrap_or_default();
     v1::Transmitter { id: id.to_string(), issuer, audiences, jwks_url, jwks, subject, rules, signature_only }
 }

@@ -100,7 +100,8 @@ pub(crate) async fn resources(
                 resources.push(resource(found, id.as_str()));
             }
         }
-        let (evaluation, next_page_token) = (Some(evaluation(under.basis())), under.cursor(found, last_token));
+        let evaluation = Some(evaluation(under.basis()));
+        let next_page_token = under.cursor(found, last_token);
         v1::LookupResourcesResponse { resources, evaluation, next_page_token }
     }))
 }
@@ -213,7 +214,7 @@ impl ActiveLookup {
         max: u32,
     ) -> Result<Self, Error> {
         let max = if max == 0 { usize::MAX } else { usize::try_from(max).unwrap_or(usize::MAX) };
-        let begun = call.node.checks().lookup(beginning, &tenant, (sought, max), call.deadline).await;
+        let begun = call.node.checks().lookup(beginning, &tenant, sought, max, call.deadline).await;
         let lookup = begun.map_err(|error| call.undecided(&tenant, &error))?;
         Ok(Self { call: call.with(()), lookup, tenant, key, rest: None })
     }

@@ -86,7 +86,7 @@ impl Service {
             }
             plan.truncated()
         } else {
-            execute(&subject, &batches, &in_system, (&options, &later)).await?
+            execute(&subject, &batches, &in_system, &options, &later).await?
         };
         Ok(v1::OffboardSubjectResponse { credentials_ended, tenant: tenant.to_string(), ..response })
     }
@@ -98,9 +98,12 @@ async fn execute(
     subject: &Object,
     batches: &[Step],
     in_system: &[Step],
-    (first, later): (&v1::WriteOptions, &v1::WriteOptions),
+    first: &v1::WriteOptions,
+    later: &v1::WriteOptions,
 ) -> Result<v1::OffboardSubjectResponse, Error> {
-    let (mut report, now, own) = (Report::default(), Instant::now(), &batches[0]);
+    let mut report = Report::default();
+    let now = Instant::now();
+    let own = &batches[0];
     let last_start = now + own.call.deadline.saturating_duration_since(now) / 3;
     own.write(first, &mut report).await?;
     restrictions::copy(&own.call, &own.tenant, subject).await?;
@@ -146,7 +149,8 @@ async fn credentials(call: &Call<()>, subject: &Object) -> Result<Vec<Step>, Err
 }
 
 fn refuse_own(call: &Call<()>, subject: &Object) -> Result<(), Error> {
-    let (actor, subject) = (&call.admission.actor, Subject::Object(subject.clone()));
+    let actor = &call.admission.actor;
+    let subject = Subject::Object(subject.clone());
     if call.admission.is_proven() && (actor.caller == subject || *actor.person() == subject) {
         return Err(error::denied(format!(
             "`{subject}` cannot offboard itself, because it would lose the rights to finish: ask another administrator"

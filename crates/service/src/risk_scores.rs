@@ -16,7 +16,7 @@ impl Service {
         let subject: Object = wire::field("subject", &call.message.subject)?;
         let score = RiskScore::try_from(call.message.score)
             .map_err(|problem| error::field(FieldError::new("score", problem.to_string())))?;
-        let position = set(&call, (&call.message.tenant, call.message.options.as_ref()), subject, Some(score)).await?;
+        let position = set(&call, &call.message.tenant, call.message.options.as_ref(), subject, Some(score)).await?;
         Ok(v1::SetRiskScoreResponse { position: Some(position) })
     }
 
@@ -61,7 +61,7 @@ impl Service {
     ) -> Result<v1::DeleteRiskScoreResponse, Error> {
         let call = Call::new(self, request).await?;
         let subject: Object = wire::field("subject", &call.message.subject)?;
-        let position = set(&call, (&call.message.tenant, call.message.options.as_ref()), subject, None).await?;
+        let position = set(&call, &call.message.tenant, call.message.options.as_ref(), subject, None).await?;
         Ok(v1::DeleteRiskScoreResponse { position: Some(position) })
     }
 }
@@ -69,7 +69,8 @@ impl Service {
 /// Sets a risk score, or deletes it if `score` is `None`.
 async fn set<T>(
     call: &Call<T>,
-    (tenant, options): (&str, Option<&v1::WriteOptions>),
+    tenant: &str,
+    options: Option<&v1::WriteOptions>,
     subject: Object,
     score: Option<RiskScore>,
 ) -> Result<v1::Position, Error> {

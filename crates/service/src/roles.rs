@@ -120,7 +120,8 @@ async fn dropped(
     new: &v1::Role,
     revision: Revision,
 ) -> Result<Option<String>, Error> {
-    let (id, before): (RoleId, _) = (wire::field("id", &new.id)?, call.source_before(revision).await?);
+    let id: RoleId = wire::field("id", &new.id)?;
+    let before = call.source_before(revision).await?;
     let Some(old) = call.node.reads().role(&before, tenant, &id)?.found else {
         return Ok(None);
     };

@@ -44,7 +44,8 @@ fn command(routes: Vec<v1::Route>, delete_ids: &[String], replaces_all: bool) ->
         }
     }
     let delete: BTreeSet<RouteId> = wire::fields("delete_ids", delete_ids)?;
-    let (mut ids, mut put) = (delete.clone(), Vec::new());
+    let mut ids = delete.clone();
+    let mut put = Vec::new();
     for (nth, route) in routes.into_iter().enumerate() {
         let within = |error: FieldError| error.within(&format!("routes[{nth}]"));
         let route = wire::route(route).map_err(within)?;

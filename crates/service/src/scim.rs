@@ -172,9 +172,11 @@ impl Session {
         id: &str,
         parse: impl FnOnce() -> Result<Edit, protocol::Error> + Clone + Send + 'static,
     ) -> Result<(), Error> {
-        let (id, end): (Arc<str>, _) = (id.into(), Instant::now() + WORK_TIMEOUT);
+        let id: Arc<str> = id.into();
+        let end = Instant::now() + WORK_TIMEOUT;
         loop {
-            let (id, parse) = (Arc::clone(&id), parse.clone());
+            let id = Arc::clone(&id);
+            let parse = parse.clone();
             let planned = self.read(move |directory| directory.plan(stored_kind(kind), &id, parse()?)).await?;
             match self.provision(planned).await {
                 Err(error) if is_outdated(&error) && Instant::now() < end => {}
@@ -220,7 +222,8 @@ impl Session {
 
     /// Deactivates a user under all its names, and offboards those other than its object.
     async fn delete_aliases(&mut self, user: &Entry) -> Result<(), Error> {
-        let (id, found) = (user.id.clone(), user.clone());
+        let id = user.id.clone();
+        let found = user.clone();
         let has_aliases = move |directory: &Directory<'_>| {
             let Directory { rows, tenant, .. } = directory;
             Ok(!rows.scim_aliases(tenant, &found.id)?.is_empty() || !other_names(rows, tenant, &found)?.is_empty())

@@ -29,7 +29,7 @@ impl Service {
     ) -> Result<SessionUser, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
-        let checked = call.node.auth().check_session(&call.admission, (&tenant, began), call.deadline).await;
+        let checked = call.node.auth().check_session(&call.admission, &tenant, began, call.deadline).await;
         checked.map_err(|problem| call.hinted(error::rights(&problem)))?;
         let mut rights = Vec::new();
         for right in Right::ALL {

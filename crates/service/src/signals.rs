@@ -103,7 +103,8 @@ async fn apply(call: Call<()>, tenant: TenantId, receiver: &Receiver, event: &Se
     };
     let hash: [u8; 32] =
         Sha256::new().chain_update(issuer).chain_update([0]).chain_update(&*event.id).finalize().into();
-    let (mapping, mut identifiers) = (receiver.mapping.clone(), subject::identifiers(event));
+    let mapping = receiver.mapping.clone();
+    let mut identifiers = subject::identifiers(event);
     // Before that version no other issuer can be listed, so its events would be lost.
     if let Some(issuers) = receiver.subject_issuers.as_ref().filter(|_| call.supports(since::SUBJECT_ISSUERS)) {
         identifiers = subject::of_issuers(identifiers, issuers)?;
@@ -125,7 +126,9 @@ async fn apply(call: Call<()>, tenant: TenantId, receiver: &Receiver, event: &Se
         if let Some(fact) = fact {
             call.rely_on(&tenant, fact);
         }
-        let (transmitter, version, seen) = (id.clone(), *modified, Received { issued: event.issued, event: hash });
+        let transmitter = id.clone();
+        let version = *modified;
+        let seen = Received { issued: event.issued, event: hash };
         let signal = ReceiveSignal { transmitter, version, received: seen, subject, reaction };
         let step = if reaction.risk.is_some() && call.supports(since::DATED_SIGNALS) {
             ReceiveDatedSignal { signal, happened }.proposal()
@@ -192,8 +195,11 @@ fn pending(
 }
 
 async fn write(call: &Call<()>, tenant: TenantId, reason: Option<Reason>, step: impl Operation) -> Result<(), Error> {
-    let (actor, idempotency_key) = (call.admission.actor.clone(), Some(call.node.process().new_key()));
-    let (preconditions, ack, proposal) = (Vec::new(), Ack::Everywhere, step.proposal());
+    let actor = call.admission.actor.clone();
+    let idempotency_key = Some(call.node.process().new_key());
+    let preconditions = Vec::new();
+    let ack = Ack::Everywhere;
+    let proposal = step.proposal();
     let written = call
         .execute(WriteRequest { tenant, actor, reason, idempotency_key, preconditions, ack, metadata: None, proposal })
         .await;

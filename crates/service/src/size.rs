@@ -33,7 +33,8 @@ pub fn smaller_page<T: Message>(page: &impl Message, items: &[T]) -> Option<u32>
 
 /// Splits items into the messages of a stream. No part is empty.
 pub fn split<T: Message>(items: Vec<T>) -> Vec<Vec<T>> {
-    let (mut parts, mut items) = (Vec::new(), items.into_iter());
+    let mut parts = Vec::new();
+    let mut items = items.into_iter();
     while !items.as_slice().is_empty() {
         let count = count_within(items.as_slice().iter().map(of_item), PART_BYTES_MAX).max(1);
         parts.push(items.by_ref().take(count).collect());

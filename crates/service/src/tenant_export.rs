@@ -67,9 +67,11 @@ impl Service {
             }
             return Ok(write(&call, TenantId::system(), &options, BeginImport { id, content }).await?.0);
         }
-        let (mut response, mut offset) = (v1::ImportTenantResponse::default(), message.offset);
+        let mut response = v1::ImportTenantResponse::default();
+        let mut offset = message.offset;
         for mut records in batches(&message.records)? {
-            let (count, mut secrets) = (records.len() as u64, Vec::new());
+            let count = records.len() as u64;
+            let mut secrets = Vec::new();
             for record in &mut records {
                 if let Record::Webhook(webhook) = record {
                     secrets.push(self.new_webhook_secret(&call, webhook)?);
@@ -128,13 +130,18 @@ async fn write(
 
 /// Parses records and divides them into commands.
 fn batches(lines: &[String]) -> Result<Vec<Vec<Record>>, Error> {
-    let (mut batches, mut batch, mut weight, mut bytes) = (Vec::new(), Vec::new(), 0, 0);
+    let mut batches = Vec::new();
+    let mut batch = Vec::new();
+    let mut weight = 0;
+    let mut bytes = 0;
     for (nth, line) in lines.iter().enumerate() {
         let record = format::from_line(line).map_err(|problem| error::invalid(&format!("records[{nth}]"), &problem))?;
-        (weight, bytes) = (weight + record.weight(), bytes + line.len());
+        weight = weight + record.weight();
+        bytes = bytes + line.len();
         if !batch.is_empty() && (weight > WEIGHT_MAX || bytes > BATCH_BYTES || !record.can_follow(&batch)) {
             batches.push(std::mem::take(&mut batch));
-            (weight, bytes) = (record.weight(), line.len());
+            weight = record.weight();
+            bytes = line.len();
         }
         batch.push(record);
     }
@@ -144,11 +151,14 @@ fn batches(lines: &[String]) -> Result<Vec<Vec<Record>>, Error> {
 
 /// Packs records into messages.
 fn messages(records: &[Record]) -> Result<Vec<v1::ExportTenantResponse>, Error> {
-    let (mut messages, mut bytes) = (Vec::<v1::ExportTenantResponse>::new(), 0);
+    let mut messages = Vec::<v1::ExportTenantResponse>::new();
+    let mut bytes = 0;
     for record in records {
         let line = format::to_line(record);
         if line.len() > RECORD_BYTES_MAX {
-            let (kind, key, length) = (record.kind().name(), record.key(), line.len());
+            let kind = record.kind().name();
+            let key = record.key();
+            let length = line.len();
             let message =
                 format!("{kind} `{key}` takes {length} bytes, and an import accepts {RECORD_BYTES_MAX}: shorten it");
             return Err(Error::new(Code::ResourceExhausted, "TOO_MANY", message));

@@ -62,7 +62,8 @@ impl Service {
         let id: TenantId = wire::field("id", &call.message.id)?;
         call.require_unlocked(&id).await?;
         let quotas = wire::quotas(call.message.quotas.as_ref(), &call.message.lifted)?;
-        let (options, command) = (call.message.options.clone(), ConfigureTenant { id, quotas });
+        let options = call.message.options.clone();
+        let command = ConfigureTenant { id, quotas };
         let written = call.write(TenantId::system(), options.as_ref(), command).await?;
         Ok(v1::ConfigureTenantResponse { position: Some(position(&self.node, &written)) })
     }

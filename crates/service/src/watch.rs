@@ -38,7 +38,8 @@ impl Service {
     }
 
     pub async fn watch_in_parts(&self, request: Request<v1::WatchRequest>) -> Result<Stream<v1::WatchPart>, Error> {
-        let (responses, group) = (self.watch(request).await?, self.node.group_id());
+        let responses = self.watch(request).await?;
+        let group = self.node.group_id();
         let parts = responses.map_ok(move |response| stream::iter(parts(group, response)).map(Ok::<_, Error>));
         Ok(parts.try_flatten().boxed())
     }
@@ -75,7 +76,8 @@ fn events<T: Send + 'static>(
 ) -> Stream<T> {
     let (events, waiting) = mpsc::channel(WAITING_EVENTS_MAX);
     let (end, ended) = oneshot::channel();
-    let (group, patience) = (node.group_id(), node.watches().watcher_patience());
+    let group = node.group_id();
+    let patience = node.watches().watcher_patience();
     tokio::spawn(async move {
         if let Some(error) = deliver(group, watcher, patience, stopped, &events, say).await {
             // Sending fails only if the client has disconnected.
@@ -172,7 +174,8 @@ fn check_count(field: &str, given: usize) -> Result<(), FieldError> {
 
 fn checkpoint_every(given: Option<&wire::Duration>) -> Result<Duration, FieldError> {
     let Some(given) = given else { return Ok(Duration::from_millis(limit::CHECKPOINT_MS)) };
-    let (least, max) = (limit::CHECKPOINT_MS_MIN, limit::CHECKPOINT_MS_MAX);
+    let least = limit::CHECKPOINT_MS_MIN;
+    let max = limit::CHECKPOINT_MS_MAX;
     match wire::duration_ms("checkpoint_every", given)?.get() {
         ms if (least..=max).contains(&ms) => Ok(Duration::from_millis(ms)),
         ms => {

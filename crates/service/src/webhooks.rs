@@ -76,7 +76,8 @@ impl Service {
             }
         };
         let url = if format == Format::Slack { slack::placeholder(&url) } else { url };
-        let (shown_url, sealed_secret) = (url.to_string(), self.post.seal(cluster(call)?, &secret));
+        let shown_url = url.to_string();
+        let sealed_secret = self.post.seal(cluster(call)?, &secret);
         let webhook = CreateWebhook { id: id.clone(), url, events, confirms, sealed_secret };
         let command = Box::new(webhook);
         // The generated key covers a leader change. If the caller repeats the call with a key of its own, it is rejected
@@ -150,7 +151,7 @@ impl Service {
         let secret =
             secret.ok_or_else(|| Error::internal("the webhook's secret was encrypted with a different cluster key"))?;
         let nth = call.node.process().new_key().to_string();
-        let tested = self.post.test((&tenant, &webhook), &secret, &call.admission.actor, (&nth, revision));
+        let tested = self.post.test(&tenant, &webhook, &secret, &call.admission.actor, &nth, revision);
         let (event_id, result) = match tokio::time::timeout_at(call.deadline, tested).await {
             Ok(tested) => tested,
             Err(_) => (String::new(), Err(SendError::Late)),

@@ -333,7 +333,8 @@ fn resolve<G: FromVariable, V>(
     file: Option<G>,
     resolver: impl FnOnce(Option<G>) -> anyhow::Result<V>,
 ) -> anyhow::Result<Setting<V>> {
-    let (name, variable) = (field.replace('_', "-"), format!("PORTCULLIS_{}", field.to_uppercase()));
+    let name = field.replace('_', "-");
+    let variable = format!("PORTCULLIS_{}", field.to_uppercase());
     let (given, source) = match (flag, std::env::var(&variable), file) {
         (Some(flag), _, _) => (Some(flag), "flag"),
         (None, Ok(text), _) => {

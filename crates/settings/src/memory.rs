@@ -58,7 +58,9 @@ pub fn own_share(nodes: u16) -> anyhow::Result<Option<Share>> {
 }
 
 fn share(limit_bytes: u64, nodes: u64) -> anyhow::Result<Share> {
-    let (bytes, limit_mib, needed_mib) = (limit_bytes / nodes, limit_bytes / MIB, nodes * LIMIT_BYTES_MIN / MIB);
+    let bytes = limit_bytes / nodes;
+    let limit_mib = limit_bytes / MIB;
+    let needed_mib = nodes * LIMIT_BYTES_MIN / MIB;
     let who = if nodes == 1 { "a node needs".to_owned() } else { format!("{nodes} nodes need") };
     let problem = format!(
         "the memory limit is {limit_mib} MiB, and {who} at least {needed_mib} MiB: raise the limit of the container or \
@@ -90,7 +92,8 @@ fn databases(limit_bytes: u64) -> Databases {
 fn budget_bytes(budget_mib: &Setting<u64>, limit: Option<u64>) -> u64 {
     let requested_bytes = budget_mib.value.saturating_mul(MIB);
     let Some(limit) = limit.filter(|limit| fitting_bytes(*limit) < requested_bytes) else { return requested_bytes };
-    let (limit_mib, fitting_mib) = (limit / MIB, fitting_bytes(limit) / MIB);
+    let limit_mib = limit / MIB;
+    let fitting_mib = fitting_bytes(limit) / MIB;
     if budget_mib.is_default() {
         tracing::info!(limit_mib, budget_mib = fitting_mib, "the memory budget follows the cgroup's memory limit");
         return fitting_bytes(limit);
@@ -111,7 +114,8 @@ fn fitting_bytes(limit_bytes: u64) -> u64 {
 
 /// Returns the lowest memory limit of this process's control group and its ancestors, in version 1 or 2.
 fn limit_bytes(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
-    let (groups, mounts) = (read(Path::new("/proc/self/cgroup"))?, read(Path::new("/proc/self/mountinfo"))?);
+    let groups = read(Path::new("/proc/self/cgroup"))?;
+    let mounts = read(Path::new("/proc/self/mountinfo"))?;
     let mut limits: Vec<u64> = Vec::new();
     for (mount_point, own) in mounts.lines().filter_map(|mount| locate(mount, &groups)) {
         for folder in own.ancestors().take_while(|folder| folder.starts_with(&mount_point)) {
@@ -141,7 +145,8 @@ fn locate(mount: &str, groups: &str) -> Option<(PathBuf, PathBuf)> {
         controllers.split(',').any(|name| name == controller).then_some(group)
     })?;
     let mut paths = mount_fields.split(' ').skip(3).map(|path| path.replace(r"\040", " ").replace(r"\134", r"\"));
-    let (root, mount_point) = (paths.next()?, PathBuf::from(paths.next()?));
+    let root = paths.next()?;
+    let mount_point = PathBuf::from(paths.next()?);
     let own = mount_point.join(Path::new(group).strip_prefix(root).ok()?);
     Some((mount_point, own))
 }

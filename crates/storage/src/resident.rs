@@ -106,7 +106,8 @@ impl Resident {
         let (tenant, index) = here.max_by(|(a, this), (b, other)| {
             this.bytes_estimate().cmp(&other.bytes_estimate()).then_with(|| b.cmp(a))
         })?;
-        let (tenant, before) = (tenant.clone(), Arc::clone(index));
+        let tenant = tenant.clone();
+        let before = Arc::clone(index);
         self.spill(&tenant);
         Some((tenant, before))
     }

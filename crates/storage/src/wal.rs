@@ -87,7 +87,8 @@ fn first_flaw_of(block: &[u8]) -> Option<usize> {
     let mut at = 0;
     while let Some((header, rest)) = block[at..].split_first_chunk::<HEADER_BYTES>() {
         let [c0, c1, c2, c3, l0, l1, kind] = *header;
-        let (stored, length) = (u32::from_le_bytes([c0, c1, c2, c3]), usize::from(u16::from_le_bytes([l0, l1])));
+        let stored = u32::from_le_bytes([c0, c1, c2, c3]);
+        let length = usize::from(u16::from_le_bytes([l0, l1]));
         if block[at..].iter().all(|byte| *byte == 0) {
             // A file system may leave zeros after the synced data.
             return None;

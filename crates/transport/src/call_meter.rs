@@ -129,8 +129,8 @@ impl Methods {
     fn render(&self) -> String {
         let mut methods: Vec<&Method> = self.by_path.values().chain([&self.unknown]).collect();
         methods.sort_by(|a, b| a.name.cmp(&b.name));
-        let (mut requests, mut durations) =
-            (format!("# TYPE {REQUESTS} counter\n"), format!("# TYPE {DURATION} histogram\n"));
+        let mut requests = format!("# TYPE {REQUESTS} counter\n");
+        let mut durations = format!("# TYPE {DURATION} histogram\n");
         for method in methods {
             method.render(&mut requests, &mut durations).expect("INVARIANT: writing to a string never fails");
         }

@@ -37,7 +37,8 @@ pub fn serve_peer_listener(
     secured: Option<(TlsConfig, Credentials)>,
     stopped: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
-    let (limits, services) = (Limits::of_peers(), peer_services(node, secured.is_some(), stopped.clone()));
+    let limits = Limits::of_peers();
+    let services = peer_services(node, secured.is_some(), stopped.clone());
     let Some((config, credentials)) = secured else {
         return serve_grpc("peer", listener, None, limits, services, stopped);
     };

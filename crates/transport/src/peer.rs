@@ -47,8 +47,10 @@ impl Peer for Service {
     }
 
     async fn post(&self, request: Request<Streaming<CallRequest>>) -> Result<Response<PostResponse>, Status> {
-        let (peer_of, mut last_words) = (peer_of(&request), RetirementGrace::default());
-        let (mut notes, mut stopped) = (request.into_inner(), self.stopped.clone());
+        let peer_of = peer_of(&request);
+        let mut last_words = RetirementGrace::default();
+        let mut notes = request.into_inner();
+        let mut stopped = self.stopped.clone();
         loop {
             let note = tokio::select! {
                 note = notes.message() => note?,

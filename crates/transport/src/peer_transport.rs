@@ -290,7 +290,8 @@ impl Transport for GrpcTransport {
     ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
         meter::called();
         let reply = self.queue(to, address, traffic).map(|queue| queue.push(self.request(to, message)));
-        let (address, node) = (address.to_owned(), self.node.get().cloned());
+        let address = address.to_owned();
+        let node = self.node.get().cloned();
         async move {
             let reply = reply.map_err(|why| TransportError::Unreachable { to, address: address.clone(), why })?;
             let reply = reply.await.unwrap_or_else(|_| Err(Status::unavailable("this node is stopping")));

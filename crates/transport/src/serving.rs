@@ -71,7 +71,8 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     tokio::spawn(async move {
-        let (table, limits) = (ConnectionTable::new(name, limits.connections), Arc::new(limits));
+        let table = ConnectionTable::new(name, limits.connections);
+        let limits = Arc::new(limits);
         let (alive, mut all_ended) = mpsc::channel::<Infallible>(1);
         let mut connections = Box::pin(connections);
         loop {
@@ -83,7 +84,8 @@ where
             // Skip connections that failed before they were served.
             let Ok(connection) = connection else { continue };
             let Some(place) = table.admit(Account::open(Arc::clone(&limits))) else { continue };
-            let (served, alive) = (one(connection, place, stopped.clone()), alive.clone());
+            let served = one(connection, place, stopped.clone());
+            let alive = alive.clone();
             tokio::spawn(async move {
                 served.await;
                 drop(alive);

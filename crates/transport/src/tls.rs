@@ -74,7 +74,8 @@ pub(crate) fn accept(
                 oldest.abort();
             }
             let acceptor = TlsAcceptor::from(Arc::clone(&config.borrow()));
-            let (accepted, limiter) = (accepted.clone(), Arc::clone(&limiter));
+            let accepted = accepted.clone();
+            let limiter = Arc::clone(&limiter);
             let handshake = tokio::spawn(async move {
                 let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
                 if is_probe(&stream, deadline).await {
@@ -127,7 +128,9 @@ pub(crate) fn dial(credentials: &Credentials, node: NodeId) -> Result<Dial, Stri
     let name = ServerName::try_from(PEER_NAME).map_err(|error| error.to_string())?;
     let credentials = credentials.clone();
     Ok(Arc::new(move |address: String| {
-        let (connector, name, credentials) = (connector.clone(), name.clone(), credentials.clone());
+        let connector = connector.clone();
+        let name = name.clone();
+        let credentials = credentials.clone();
         let connected = async move {
             let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
             stream.set_nodelay(true)?;

@@ -174,7 +174,8 @@ impl<E> Outbox<E> {
         if let Err(Failure { retry_after: Some(wait), .. }) = result {
             self.retry_not_before = now + wait.min(RETRY_AFTER_MAX);
         }
-        let (last_source, max) = (self.last_source, self.attempts_max);
+        let last_source = self.last_source;
+        let max = self.attempts_max;
         let queue = if last_source == Source::Again { &mut self.again } else { &mut self.waiting };
         let Some(event) = queue.front_mut() else { return Settled::Delivered };
         event.attempts = event.attempts.saturating_add(1);

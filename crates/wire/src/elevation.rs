@@ -122,7 +122,8 @@ pub fn wire_duration(ms: u64) -> prost_types::Duration {
 /// Converts an entitlement to its message. Leaves `strict` unset, because that setting is stored separately.
 pub fn wire_entitlement(entitlement: &Entitlement) -> v1::Entitlement {
     let policy = &entitlement.policy;
-    let (on, text) = (|ms| Some(wire_duration(ms)), |text: &Option<String>| text.clone().unwrap_or_default());
+    let on = |ms| Some(wire_duration(ms));
+    let text = |text: &Option<String>| text.clone().unwrap_or_default();
     v1::Entitlement {
         id: entitlement.id.to_string(),
         role: policy.role.to_string(),

@@ -79,7 +79,7 @@ impl Ours {
             let candidates = resource_candidates(&self.memory, query, &budget)?;
             let (hints, candidates) = (candidates.hints, candidates.ids.to_vec());
             let eval_context = self.eval_context(context);
-            let verdicts = check_resources(&self.memory, query, (&candidates, &hints), eval_context, &budget)?;
+            let verdicts = check_resources(&self.memory, query, &candidates, &hints, eval_context, &budget)?;
             Ok(ids.iter().map(move |id| {
                 let place = candidates.binary_search(id).ok();
                 place.map_or(Answer::No, |place| answer(&verdicts[place]))

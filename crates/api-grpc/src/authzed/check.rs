@@ -40,7 +40,7 @@ pub(super) async fn one(
             optional_expires_at: expires.map(wire_timestamp),
         }))
     };
-    service.decide_traced(call, (tenant, question, freshness), message.with_tracing, respond).await
+    service.decide_traced(call, tenant, question, freshness, message.with_tracing, respond).await
 }
 
 pub(super) async fn many(

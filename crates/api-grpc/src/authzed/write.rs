@@ -24,7 +24,7 @@ pub(super) async fn relationships(
     let count = message.updates.len();
     if count > limit::UPDATES_MAX {
         let message = format!("{count} updates exceed the limit of {}: split the request", limit::UPDATES_MAX);
-        return Err(too_many("TOO_MANY_UPDATES_IN_REQUEST", message, ("update_count", count)));
+        return Err(too_many("TOO_MANY_UPDATES_IN_REQUEST", message, "update_count", count));
     }
     let parse = |(index, given)| update(given).map_err(|error| error.within(&format!("updates[{index}]")));
     let updates: Result<Vec<Update>, FieldError> = message.updates.iter().enumerate().map(parse).collect();
@@ -55,7 +55,8 @@ pub(super) async fn delete(
         ));
     }
     check_filter(&call, &tenant, &filter).await?;
-    let (max, partly) = (message.optional_limit, message.optional_allow_partial_deletions);
+    let max = message.optional_limit;
+    let partly = message.optional_allow_partial_deletions;
     let max = if max == 0 { limit::ENDED_BY_FILTER_MAX as u64 } else { u64::from(max) };
     let transaction = transaction(&message.optional_preconditions, message.optional_transaction_metadata.as_ref())?;
     let deleted = call.delete_relationships(tenant, DeleteTuples { filter, max, partly }, transaction).await;
@@ -82,7 +83,7 @@ fn with_filter(error: Error, filter: Option<&v1::RelationshipFilter>) -> Error {
     error::with_metadata(translated, &names)
 }
 
-fn too_many(reason: &str, message: String, (key, count): (&str, usize)) -> Error {
+fn too_many(reason: &str, message: String, key: &str, count: usize) -> Error {
     let counts = [(key, count.to_string()), ("maximum_updates_allowed", limit::UPDATES_MAX.to_string())];
     error::with_metadata(error::new(Code::InvalidArgument, reason, message), &counts)
 }
@@ -106,7 +107,7 @@ fn transaction(conditions: &[v1::Precondition], given: Option<&wire::Struct>) ->
 fn preconditions(given: &[v1::Precondition]) -> Result<Vec<Precondition>, Error> {
     if given.len() > limit::UPDATES_MAX {
         let message = format!("{} preconditions exceed the limit of {}", given.len(), limit::UPDATES_MAX);
-        return Err(too_many("TOO_MANY_PRECONDITIONS_IN_REQUEST", message, ("precondition_count", given.len())));
+        return Err(too_many("TOO_MANY_PRECONDITIONS_IN_REQUEST", message, "precondition_count", given.len()));
     }
     let parse =
         |(index, given)| precondition(given).map_err(|error| error.within(&format!("optional_preconditions[{index}]")));

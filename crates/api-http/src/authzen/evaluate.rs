@@ -44,7 +44,8 @@ impl Plan {
             return Err(error::invalid("evaluations", &problem).into());
         }
         plan.semantic = semantic;
-        let (mut bytes, default_bytes) = (0, query.default_bytes());
+        let mut bytes = 0;
+        let default_bytes = query.default_bytes();
         for evaluation in evaluations {
             let item = Query::of_evaluation(evaluation).and_then(|own| own.or(query).item());
             // Defaults are copied for every item, even one that fails, so a small body can describe a lot of work.

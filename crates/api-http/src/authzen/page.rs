@@ -36,8 +36,8 @@ impl Page {
             return Ok(Self { size: limit.unwrap_or(SIZE_MAX), after: token.to_owned(), search });
         }
         let mut parts = token.split('.');
-        let (after, size) =
-            (parts.next().unwrap_or_default().to_owned(), parts.next().and_then(|size| size.parse().ok()));
+        let after = parts.next().unwrap_or_default().to_owned();
+        let size = parts.next().and_then(|size| size.parse().ok());
         // The certification scenario sends a token without repeating the limit.
         let page = Self { size: limit.or(size).unwrap_or_default().clamp(1, SIZE_MAX), after, search };
         if page.token(&page.after) != token {

@@ -24,7 +24,8 @@ pub(super) fn subject_lookup(query: &Query) -> Result<Lookup<v1::ListSubjectsReq
     let parts = query.parts();
     let fields = known(query, [parts.subject_type(), parts.permission(), parts.resource(), parts.context()])?;
     Ok(fields.map(|([subject_type, permission, resource, context], page)| {
-        let (page_size, page_token) = (page.size, page.after.clone());
+        let page_size = page.size;
+        let page_token = page.after.clone();
         let lookup = v1::ListSubjectsRequest { permission, resource, subject_type, context, ..Default::default() };
         (v1::ListSubjectsRequest { page_size, page_token, consistency: Some(LINEARIZABLE), ..lookup }, page)
     }))
@@ -34,7 +35,8 @@ pub(super) fn resource_lookup(query: &Query) -> Result<Lookup<v1::ListResourcesR
     let parts = query.parts();
     let fields = known(query, [parts.subject(), parts.permission(), parts.resource_type(), parts.context()])?;
     Ok(fields.map(|([subject, permission, resource_type, context], page)| {
-        let (page_size, page_token) = (page.size, page.after.clone());
+        let page_size = page.size;
+        let page_token = page.after.clone();
         let lookup = v1::ListResourcesRequest { subject, permission, resource_type, context, ..Default::default() };
         (v1::ListResourcesRequest { page_size, page_token, consistency: Some(LINEARIZABLE), ..lookup }, page)
     }))
@@ -96,7 +98,8 @@ async fn collect<T, F: Future<Output = Result<Stream<Guarded<T>>, Error>>>(
     convert: impl Fn(T) -> (Vec<Option<Value>>, String),
 ) -> Result<Response, Failure> {
     let respond = |batches: Vec<T>| {
-        let (mut found, mut token) = (Vec::new(), String::new());
+        let mut found = Vec::new();
+        let mut token = String::new();
         for (more, next) in batches.into_iter().map(&convert) {
             found.extend(more);
             token = next;

@@ -42,7 +42,8 @@ impl Compressed {
         if matches!(self, Self::Whole) {
             return Ok(inflated(body, bytes_max)?.map(Bytes::from));
         }
-        let (mut plain, mut rest) = (Vec::new(), body);
+        let mut plain = Vec::new();
+        let mut rest = body;
         while !rest.is_empty() {
             let incomplete = || error::invalid("body", "it ends inside an envelope: see the Connect protocol");
             let (flags, message) = codec::next_envelope(&mut rest).ok_or_else(incomplete)?;

@@ -29,10 +29,12 @@ enum Route {
 }
 
 pub(super) async fn call(api: &Api, host: &Authority, head: Parts, body: Body) -> Result<Response, Rejection> {
-    let (whole, path) = (head.uri.path(), &split_tenant(head.uri.path()).1[SCIM.len()..]);
+    let whole = head.uri.path();
+    let path = &split_tenant(head.uri.path()).1[SCIM.len()..];
     let base = format!("{}://{host}{}", scheme(&head), &whole[..whole.len() - path.len()]);
     let route = Route::of(&head.method, path, &base)?;
-    let (mut query, is_search) = (Query::default(), matches!(route, Route::Search(_)));
+    let mut query = Query::default();
+    let is_search = matches!(route, Route::Search(_));
     for (name, value) in form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes()) {
         query.set(&name, &value).map_err(Error::from)?;
     }
@@ -89,7 +91,8 @@ impl Route {
             if let Some(id) = id {
                 return all.iter().find(|one| one["id"] == id).map(Value::to_string).ok_or_else(missing);
             }
-            let (count, texts) = (all.len() as u64, all.iter().map(Value::to_string).collect::<Vec<_>>());
+            let count = all.len() as u64;
+            let texts = all.iter().map(Value::to_string).collect::<Vec<_>>();
             Ok(portcullis_scim::list(&texts.join(","), count, 0, count))
         };
         Ok(match (collection.to_ascii_lowercase().as_str(), id) {

@@ -143,7 +143,9 @@ impl Scopes {
 
 fn resource_request(cluster: &str, review: &Value) -> Result<ResourceRequest, Failure> {
     let attribute = |name| string(review, &format!("/spec/resourceAttributes/{name}"));
-    let (namespace, name, subresource) = (attribute("namespace")?, attribute("name")?, attribute("subresource")?);
+    let namespace = attribute("namespace")?;
+    let name = attribute("name")?;
+    let subresource = attribute("subresource")?;
     if namespace.contains('/') {
         return Err(error::invalid("spec.resourceAttributes.namespace", "a namespace cannot contain `/`").into());
     }

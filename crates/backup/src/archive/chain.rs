@@ -69,12 +69,14 @@ impl Archive {
     /// Returns the segments that continue a backup at `start`, or `None` if the archive does not exist.
     pub fn chain(&self, start: Revision, identities: &Identities) -> Result<Option<Chain>, StoreError> {
         // The head is written after its segment, so it must be read first.
-        let (head, all) = (self.head()?.map(|head| head.revision), self.ranges()?);
+        let head = self.head()?.map(|head| head.revision);
+        let all = self.ranges()?;
         // A new archive has no head until its first segment is complete.
         let is_headless = head.is_none() && (all.len() > 1 || self.store.exists(&self.head_name())?);
         let end = head.max(all.last().map(|range| range.upto));
         let Some(end) = end.or(is_headless.then_some(start)) else { return Ok(None) };
-        let (mut ranges, mut reached) = (Vec::new(), start);
+        let mut ranges = Vec::new();
+        let mut reached = start;
         for range in &all {
             if range.after <= reached && reached < range.upto {
                 ranges.push(*range);
@@ -114,7 +116,8 @@ impl Chain {
     /// Ends the chain before its first gap or damaged segment, and returns that damage. A missing key or an
     /// unreachable store is not damage.
     pub fn cut_at_damage(&mut self) -> Result<Option<Error>, Error> {
-        let (gap, mut intact) = (self.take_gap(), 0);
+        let gap = self.take_gap();
+        let mut intact = 0;
         let read = self.each::<Error>(self.start, &mut |_| {
             intact += 1;
             Ok(ControlFlow::Continue(()))
@@ -186,7 +189,8 @@ impl Chain {
     }
 
     fn read(&self, range: Range) -> Result<Segment, Error> {
-        let (store, name) = (&self.archive.store, self.archive.name(range));
+        let store = &self.archive.store;
+        let name = self.archive.name(range);
         let unreadable = |source| Error::Segment { location: store.locate(&name), source };
         let damaged = |what| unreadable(ReadError::Damaged(what));
         let mut reader = FrameReader::new(store.get(&name)?, FORMAT, &self.identities).map_err(unreadable)?;

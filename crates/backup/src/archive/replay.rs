@@ -89,7 +89,9 @@ impl Chain {
     /// changes that were left out, if there are any.
     pub fn replay(self, store: &mut Store, target: Option<Target>) -> Result<(u64, Option<Later>), ReplayError> {
         self.check_joint(store)?;
-        let (mut after, mut is_stopped, mut changes) = (self.start, false, 0);
+        let mut after = self.start;
+        let mut is_stopped = false;
+        let mut changes = 0;
         self.each::<ReplayError>(self.start, &mut |segment| {
             for record in &segment.records {
                 if target.is_some_and(|target| !target.includes(&record.change)) {
@@ -97,7 +99,8 @@ impl Chain {
                     return Ok(ControlFlow::Break(()));
                 }
                 store.replay(record)?;
-                (after, changes) = (record.change.revision, changes + 1);
+                after = record.change.revision;
+                changes = changes + 1;
             }
             if segment.state_hash.is_some_and(|hash| hash != store.state_hash()) {
                 return Err(ReplayError::Diverged(segment.upto));
@@ -107,7 +110,8 @@ impl Chain {
         if !is_stopped {
             return Ok((changes, None));
         }
-        let (mut later, mut survey) = (Later { chain: self, after, survey: Survey::default() }, Survey::default());
+        let mut later = Later { chain: self, after, survey: Survey::default() };
+        let mut survey = Survey::default();
         later.each(&mut |change| {
             survey.add(change);
             Ok(())
@@ -122,7 +126,8 @@ impl Chain {
         let Some(joint) = self.joint() else { return Ok(()) };
         store.publish()?;
         let reader = store.reader();
-        let (after, upto) = (joint.after.max(reader.pruned()?), joint.upto.min(self.start));
+        let after = joint.after.max(reader.pruned()?);
+        let upto = joint.upto.min(self.start);
         // One more record than the archive has is enough to differ.
         let own = reader.changes(after, upto, ReadLimits { records: joint.records.len() + 1, bytes: usize::MAX })?;
         let archived = joint.records.iter().map(|record| (record.change.revision, record.change.at));
@@ -147,7 +152,8 @@ impl Later {
             let found: Vec<String> =
                 store.removals(&mut removals, change)?.into_iter().map(|one| mask(one.text)).collect();
             if !found.is_empty() {
-                let (tenant, caller) = (change.tenant.clone(), mask(change.actor.caller.to_string()));
+                let tenant = change.tenant.clone();
+                let caller = mask(change.actor.caller.to_string());
                 show(Listed { revision: change.revision, at: change.at, tenant, caller, removals: found });
             }
             Ok(())
@@ -158,9 +164,11 @@ impl Later {
     /// must be the record of the restore.
     pub fn reapply(&self, store: &mut Store, chosen: &BTreeSet<Revision>) -> Result<Reapplied, ReplayError> {
         let erased: &BTreeMap<Object, Revision> = self.survey.erased();
-        let (mut removals, mut changes) = (Removals::new(self.survey.clone()), 0);
+        let mut removals = Removals::new(self.survey.clone());
+        let mut changes = 0;
         self.each(&mut |change| {
-            let (found, revision) = (store.removals(&mut removals, change)?, change.revision);
+            let found = store.removals(&mut removals, change)?;
+            let revision = change.revision;
             if chosen.contains(&revision) {
                 let reapplied = store.reapply(change, &found);
                 changes += usize::from(reapplied.map_err(|error| ReplayError::Reapply(revision, Box::new(error)))?);

@@ -123,7 +123,8 @@ impl Prefix {
 
     /// Lists subfolders, possibly with duplicates.
     pub(super) fn folders(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
-        let (parent, mut names) = (format!("{}{prefix}", self.path), Vec::new());
+        let parent = format!("{}{prefix}", self.path);
+        let mut names = Vec::new();
         self.pages(prefix, Some("/"), |page| {
             let folders = page.common_prefixes.iter().filter_map(|folder| folder.as_ref().strip_prefix(&parent));
             // A service that ignores the delimiter lists the files instead.
@@ -154,7 +155,9 @@ impl Prefix {
 
     /// Reads a range, which may extend beyond the end of the object.
     pub(super) fn get(&self, name: &str, range: Range<u64>) -> Result<(ObjectMeta, Bytes), StoreError> {
-        let (key, client, is_first) = (self.key(name)?, &self.clients.main, range.start == 0);
+        let key = self.key(name)?;
+        let client = &self.clients.main;
+        let is_first = range.start == 0;
         let options = GetOptions { range: Some(range.into()), ..GetOptions::default() };
         self.send("read", name, || async {
             let result = match client.get_opts(&key, options.clone()).await {

@@ -83,7 +83,8 @@ fn with_aws_credentials(builder: AmazonS3Builder) -> Result<AmazonS3Builder, Rem
         let builder = builder.with_access_key_id(key).with_secret_access_key(secret);
         return Ok(with(builder, &[(Key::Token, "AWS_SESSION_TOKEN")]));
     }
-    let (path, name) = (variable("AWS_SHARED_CREDENTIALS_FILE"), variable("AWS_PROFILE"));
+    let path = variable("AWS_SHARED_CREDENTIALS_FILE");
+    let name = variable("AWS_PROFILE");
     let is_chosen = path.is_some() || name.is_some();
     let path = path.map_or_else(|| in_home(".aws/credentials"), PathBuf::from);
     let profile = Profile { path, name: name.unwrap_or_else(|| "default".to_owned()) };
@@ -215,7 +216,8 @@ fn in_profile(text: &str, profile: &str) -> Option<AwsCredential> {
         let mut pairs = lines.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split_once('='));
         pairs.find(|(key, _)| key.trim().eq_ignore_ascii_case(name)).map(|(_, value)| value.trim().to_owned())
     };
-    let (key_id, secret_key) = (value("aws_access_key_id")?, value("aws_secret_access_key")?);
+    let key_id = value("aws_access_key_id")?;
+    let secret_key = value("aws_secret_access_key")?;
     Some(AwsCredential { key_id, secret_key, token: value("aws_session_token") })
 }
 

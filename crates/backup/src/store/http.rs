@@ -205,7 +205,8 @@ fn origin(uri: &Uri) -> String {
 /// Removes the rows of a listing that Portcullis cannot have written. `object_store` would report a console's folder
 /// marker `a/` as the file `a`, and would fail the whole listing because of a key such as `a//b`.
 fn without_foreign_keys(listing: &str, row: &str, field: &str) -> String {
-    let (start, end) = (format!("<{row}>"), format!("</{row}>"));
+    let start = format!("<{row}>");
+    let end = format!("</{row}>");
     let is_own = |key: &str| {
         let key = if field == "Prefix" { key.strip_suffix('/').unwrap_or(key) } else { key };
         Path::parse(key).is_ok_and(|path| path.as_ref() == key)

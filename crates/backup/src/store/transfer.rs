@@ -48,12 +48,15 @@ impl Multipart {
     }
 
     fn send_part(&mut self) -> Result<(), StoreError> {
-        let (prefix, client, key) = (&self.prefix, &self.prefix.clients.main, &self.key);
+        let prefix = &self.prefix;
+        let client = &self.prefix.clients.main;
+        let key = &self.key;
         let id = match &self.id {
             Some(id) => id,
             None => &*self.id.insert(prefix.send("write", &self.name, || client.create_multipart(key))?),
         };
-        let (index, data) = (self.parts.len(), Bytes::from(mem::take(&mut self.buffer)));
+        let index = self.parts.len();
+        let data = Bytes::from(mem::take(&mut self.buffer));
         let part = prefix.send("write", &self.name, || client.put_part(key, id, index, data.clone().into()));
         // After a failure the data stays, so that a caller that continues cannot leave a gap in the file.
         self.buffer = data.into();
@@ -75,7 +78,8 @@ impl Multipart {
                 return Err(StoreError::Exists(self.prefix.locate(&self.name)));
             }
         }
-        let (client, key) = (&self.prefix.clients.main, &self.key);
+        let client = &self.prefix.clients.main;
+        let key = &self.key;
         let request = || match &self.id {
             Some(id) => client.complete_multipart(key, id, self.parts.clone()),
             None => client.put_opts(key, data.clone().into(), PutMode::Overwrite.into()),
@@ -85,7 +89,9 @@ impl Multipart {
 
     /// Completes the upload unless the name is taken. Returns false if the service has no such conditional write.
     fn create_atomically(&self, data: &Bytes) -> Result<bool, StoreError> {
-        let (prefix, name, key) = (&self.prefix, &self.name, &self.key);
+        let prefix = &self.prefix;
+        let name = &self.name;
+        let key = &self.key;
         let sent = match (&self.id, &prefix.clients.conditional) {
             (None, _) => prefix
                 .send("write", name, || prefix.clients.main.put_opts(key, data.clone().into(), PutMode::Create.into())),
@@ -165,7 +171,8 @@ impl Download {
     fn fetch(&mut self) -> Result<(), StoreError> {
         let (object, range) = self.prefix.get(&self.name, self.fetched..self.fetched + PART_BYTES as u64)?;
         if self.fetched == 0 {
-            (self.size, self.etag) = (object.size, object.e_tag);
+            self.size = object.size;
+            self.etag = object.e_tag;
         } else if object.e_tag != self.etag || range.is_empty() {
             let cause = io::Error::other("it was replaced meanwhile");
             return Err(StoreError::Io { action: "read", location: self.prefix.locate(&self.name), cause });

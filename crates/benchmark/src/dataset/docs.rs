@@ -75,7 +75,8 @@ impl Docs {
             format!("folder:f{folder}#viewer@group:g{group}#member")
         });
         let documents = (0..self.documents).flat_map(|document| {
-            let (folder, viewer) = (self.folder_of(document), self.viewer(document));
+            let folder = self.folder_of(document);
+            let viewer = self.viewer(document);
             let position = format!("document:d{document}#parent@folder:f{folder}");
             let viewer = format!("document:d{document}#viewer@user:u{viewer}");
             let banned = self.banned(document).map(|user| format!("document:d{document}#banned@user:u{user}"));

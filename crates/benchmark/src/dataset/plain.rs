@@ -37,7 +37,8 @@ impl Flat {
 
     pub(super) fn question(self, index: u32) -> ExpectedCheck {
         // A stride coprime with most sizes spreads the checks over the whole dataset.
-        let (document, allowed) = (index.wrapping_mul(7_919) % self.documents, index.is_multiple_of(2));
+        let document = index.wrapping_mul(7_919) % self.documents;
+        let allowed = index.is_multiple_of(2);
         let viewer = self.viewer(document);
         let user = if allowed { viewer } else { (viewer + 1) % self.users() };
         ExpectedCheck { subject: format!("user:u{user}"), resource: format!("document:d{document}"), allowed }
@@ -69,7 +70,8 @@ impl Deep {
     }
 
     pub(super) fn question(self, index: u32) -> ExpectedCheck {
-        let (chain, allowed) = (index.wrapping_mul(7_919) % self.chains, index.is_multiple_of(2));
+        let chain = index.wrapping_mul(7_919) % self.chains;
+        let allowed = index.is_multiple_of(2);
         let user = if allowed { chain } else { (chain + 1) % self.chains };
         ExpectedCheck { subject: format!("user:u{user}"), resource: format!("document:d{chain}"), allowed }
     }
@@ -104,7 +106,8 @@ impl Wide {
     }
 
     pub(super) fn question(self, index: u32) -> ExpectedCheck {
-        let (document, allowed) = (index / 2 % self.documents, index.is_multiple_of(2));
+        let document = index / 2 % self.documents;
+        let allowed = index.is_multiple_of(2);
         let user = if allowed {
             format!("user:u{document}-{}", index.wrapping_mul(7_919) % MEMBERS)
         } else {

@@ -31,7 +31,8 @@ fn request_index(index: u64, office: RequestDataset) -> u32 {
 
 fn requests(request: v1::ListAccessRequestsRequest, who: impl Fn(u64) -> String + Send + Sync + 'static) -> Call {
     Arc::new(move |client: Client, index: u64| {
-        let (who, request) = (who(index), request.clone());
+        let who = who(index);
+        let request = request.clone();
         Box::pin(async move {
             let Some(client) = acting(&client, &who) else { return false };
             client.list_access_requests(request).await.is_ok_and(|page| !page.requests.is_empty())

@@ -37,8 +37,10 @@ pub(crate) struct Took {
 /// Creates grants sequentially, alternating between the two paths.
 #[expect(clippy::cast_precision_loss, reason = "latencies in microseconds are far below 2^53")]
 pub(super) async fn compare(client: &Client, period: Duration) -> anyhow::Result<Compared> {
-    let (run, begun) = (calls::run(), Instant::now());
-    let (mut plain, mut by_request) = (drive::latencies(), drive::latencies());
+    let run = calls::run();
+    let begun = Instant::now();
+    let mut plain = drive::latencies();
+    let mut by_request = drive::latencies();
     for index in 0_u64.. {
         let elapsed = begun.elapsed();
         if elapsed >= WARM_UP + period {
@@ -52,7 +54,8 @@ pub(super) async fn compare(client: &Client, period: Duration) -> anyhow::Result
             }
         }
     }
-    let (grant, request) = (Took::of(&plain), Took::of(&by_request));
+    let grant = Took::of(&plain);
+    let request = Took::of(&by_request);
     let request_to_grant = request.p50_us as f64 / grant.p50_us.max(1) as f64;
     Ok(Compared { grant, request, request_to_grant })
 }

@@ -38,7 +38,8 @@ pub(crate) struct Margins {
 
 /// Measures at all endpoints.
 pub(super) async fn measure(global: &Global, tenant: &str) -> anyhow::Result<Vec<Margins>> {
-    let (mut clients, mut all): (Vec<Client>, Vec<Margins>) = (Vec::new(), Vec::new());
+    let mut clients: Vec<Client> = Vec::new();
+    let mut all: Vec<Margins> = Vec::new();
     for endpoint in &global.endpoint {
         clients.push(connect::client(std::slice::from_ref(endpoint), global)?.for_tenant(tenant));
         all.push(Margins::of_nothing(endpoint));

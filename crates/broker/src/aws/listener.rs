@@ -88,7 +88,8 @@ impl Listener {
         let socket = socket.with_context(|| format!("listener: cannot listen on `{}`", self.address))?;
         let address = socket.local_addr()?;
         tracing::info!(%address, "listening for requests for AWS credentials");
-        let (listener, permits) = (Arc::new(self), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
+        let listener = Arc::new(self);
+        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         let mut task = JoinSet::new();
         task.spawn(async move {
             while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
@@ -114,7 +115,9 @@ impl Listener {
             None => Box::new(stream),
         };
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-            let (listener, anonymous, (request, _)) = (Arc::clone(&self), anonymous.clone(), request.into_parts());
+            let listener = Arc::clone(&self);
+            let anonymous = anonymous.clone();
+            let (request, _) = request.into_parts();
             async move {
                 let answer = listener.answer(&request, anonymous).await;
                 let (status, body) = answer.map_or_else(|refusal| refusal, |body| (StatusCode::OK, body));

@@ -38,7 +38,8 @@ pub(super) fn add(one: &Value, two: &Value, meter: &mut Meter) -> Applied {
 }
 
 fn charge_joined(one: usize, two: usize, meter: &mut Meter) -> Result<(), Box<Error>> {
-    let (length, max) = (one + two, limit::TEXT_BYTES_MAX);
+    let length = one + two;
+    let max = limit::TEXT_BYTES_MAX;
     if length > max {
         return Err(Box::new(Error::TextTooLong { length, max }));
     }

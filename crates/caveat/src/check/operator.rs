@@ -34,7 +34,8 @@ impl Checker<'_> {
         right: &Expression,
         span: &Range<usize>,
     ) -> Part {
-        let ((left, one), (right, two)) = (self.part(left), self.part(right));
+        let (left, one) = self.part(left);
+        let (right, two) = self.part(right);
         let function = function_of(operator);
         let (kind, remedy) = match operator {
             BinaryOperator::Equal | BinaryOperator::NotEqual => {
@@ -70,7 +71,8 @@ impl Checker<'_> {
     }
 
     pub(super) fn index(&mut self, operand: &Expression, index: &Expression, span: &Range<usize>) -> Part {
-        let ((operand, one), (index, two)) = (self.part(operand), self.part(index));
+        let (operand, one) = self.part(operand);
+        let (index, two) = self.part(index);
         match element_kind(&one, &two) {
             Some(kind) => (self.folded(Function::Index, vec![operand, index], span), kind),
             None => self.wrong_operands(Function::Index, &[one, two], INDEXES, span),

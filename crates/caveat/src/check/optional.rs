@@ -16,7 +16,8 @@ const NEEDS_OPTIONAL: &str = "it takes an optional value, such as `m.?f`";
 
 impl Checker<'_> {
     pub(super) fn optional_index(&mut self, operand: &Expression, index: &Expression, span: &Range<usize>) -> Part {
-        let ((operand, one), (index, two)) = (self.part(operand), self.part(index));
+        let (operand, one) = self.part(operand);
+        let (index, two) = self.part(index);
         let function = Function::Optional(Optional::Index);
         match element_kind(one.content().as_ref().unwrap_or(&one), &two) {
             Some(kind) => (self.folded(function, vec![operand, index], span), Kind::optional(kind)),

@@ -71,7 +71,8 @@ impl Evaluation<'_> {
     }
 
     fn exactly_one(&mut self, elements: Vec<Value>, body: &Node) -> Evaluated {
-        let (mut count, mut unknown) = (0_u64, None);
+        let mut count = 0_u64;
+        let mut unknown = None;
         for element in elements {
             match self.of_element(element, body, "exists_one")? {
                 Truth::Known(is_true) => count += u64::from(is_true),
@@ -83,7 +84,8 @@ impl Evaluation<'_> {
 
     /// Returns the elements that pass `filter`, mapped through `body` if there is one.
     fn selected(&mut self, elements: Vec<Value>, filter: Option<&Node>, body: Option<&Node>) -> Evaluated {
-        let (mut selected, mut unknown) = (Vec::new(), None);
+        let mut selected = Vec::new();
+        let mut unknown = None;
         for element in elements {
             if let Some(filter) = filter {
                 match self.of_element(element.clone(), filter, "filter")? {

@@ -52,7 +52,8 @@ impl Parser<'_> {
     fn suffixes(&mut self, operand: Expression) -> Parsed<Expression> {
         let mut operand = operand;
         loop {
-            let (start, depth) = (operand.span.start, operand.depth);
+            let start = operand.span.start;
+            let depth = operand.depth;
             if self.accept(".")? {
                 let is_optional = self.accept_optional()?;
                 let name = self.field()?;
@@ -139,7 +140,8 @@ impl Parser<'_> {
                     return Self::built(ExpressionKind::Name(name), span, 0);
                 }
                 let arguments = self.list(")")?;
-                let (start, depth) = (span.start, deepest(&arguments));
+                let start = span.start;
+                let depth = deepest(&arguments);
                 let call = ExpressionKind::Call { receiver: None, name: Name { text: name, span }, arguments };
                 return Self::built(call, start..self.end, depth);
             }
@@ -180,7 +182,8 @@ impl Parser<'_> {
     }
 
     fn map(&mut self, start: usize) -> Parsed<Expression> {
-        let (mut entries, mut depth) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut depth = 0;
         loop {
             if self.accept("}")? {
                 break;
@@ -204,7 +207,8 @@ impl Parser<'_> {
     }
 
     fn if_present(value: Expression) -> Parsed<Expression> {
-        let (span, depth) = (value.span.clone(), value.depth);
+        let span = value.span.clone();
+        let depth = value.depth;
         Self::built(ExpressionKind::IfPresent(Box::new(value)), span, depth)
     }
 

@@ -38,7 +38,8 @@ impl Leases {
         self.note_awaited_commit(&core);
         let me = self.me;
         let assumed_bounds = core.assumed_bounds();
-        let (terms, parameters) = (assumed_bounds.terms(), core.configuration.parameters());
+        let terms = assumed_bounds.terms();
+        let parameters = core.configuration.parameters();
         // A node is a member for as long as it may hold a lease: it is removed only after its session has ended.
         let mut holding: BTreeSet<u64> = self.members.load().peers.keys().copied().collect();
         holding

@@ -158,7 +158,8 @@ impl Leases {
     /// On the leader, returns the wait until all leases granted under an earlier configuration have expired (R8).
     pub(crate) fn unsettled(&self) -> Option<Unsettled> {
         let core = self.core();
-        let (epoch, configuration) = (core.leader.as_ref()?.epoch(), &core.configuration);
+        let epoch = core.leader.as_ref()?.epoch();
+        let configuration = &core.configuration;
         Some(Unsettled { epoch, changed_at: configuration.changed_at(), after: configuration.settles_after()? })
     }
 

@@ -29,7 +29,8 @@ impl Leases {
         if self.faults.has(Fault::PublishAtApplied) {
             return Some(index);
         }
-        let (mut visible, mut stopped) = (self.visible.subscribe(), self.stopped.subscribe());
+        let mut visible = self.visible.subscribe();
+        let mut stopped = self.stopped.subscribe();
         tokio::select! {
             // The remaining entries are applied after the next start.
             biased;

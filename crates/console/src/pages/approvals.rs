@@ -61,7 +61,8 @@ async fn inbox(cx: &Context) -> Outcome {
 }
 
 async fn details(cx: &Context) -> Outcome {
-    let (tenant, id) = (cx.tenant.clone(), cx.required("id")?.to_owned());
+    let tenant = cx.tenant.clone();
+    let id = cx.required("id")?.to_owned();
     let message = v1::GetAccessRequestRequest { tenant: tenant.clone(), id, consistency: None };
     let request = cx.service.get_access_request(cx.request(message)).await?.request.unwrap_or_default();
     let mut grant = None;
@@ -112,7 +113,8 @@ async fn decide(cx: &Context) -> Outcome {
             return Err(error::invalid("verdict", &format!("`{other:.40}` is not a verdict: use `approve` or `deny`")));
         }
     };
-    let (tenant, id) = (cx.tenant.clone(), cx.required("id")?.to_owned());
+    let tenant = cx.tenant.clone();
+    let id = cx.required("id")?.to_owned();
     let message =
         v1::ReviewAccessRequestRequest { tenant, id, verdict: verdict.into(), duration, options: Some(cx.options()) };
     let decided = cx.service.review_access_request(cx.request(message)).await?;

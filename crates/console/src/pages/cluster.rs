@@ -82,7 +82,8 @@ impl View {
     fn draw(&self) -> Markup {
         let status = &self.status;
         let voters = || status.nodes.iter().filter(|node| node.role() != NodeRole::Learner);
-        let (reached, all) = (voters().filter(|node| node.reachable).count(), voters().count());
+        let reached = voters().filter(|node| node.reachable).count();
+        let all = voters().count();
         let has_majority = 2 * reached > all;
         let leases = status.nodes.iter().filter(|node| node.lease.as_ref().is_some_and(|lease| lease.held)).count();
         let leader = self
@@ -111,7 +112,8 @@ impl View {
     }
 
     fn headline(&self, has_majority: bool) -> Markup {
-        let (nodes, me) = (&self.status.nodes, self.status.answered_by);
+        let nodes = &self.status.nodes;
+        let me = self.status.answered_by;
         let lost: Vec<String> =
             nodes.iter().filter(|node| !node.reachable).map(|node| format!("node {}", node.id)).collect();
         let alarms: usize = nodes.iter().map(|node| node.alarms.len()).sum();

@@ -90,7 +90,8 @@ async fn review(cx: &Context) -> Outcome {
         Err(error) if error.details().cause.is_none() => return Err(error),
         decided => decided.err(),
     };
-    let (stored, new) = (stored(cx).await?, compile(text).await?);
+    let stored = stored(cx).await?;
+    let new = compile(text).await?;
     let summary = match &new {
         Ok(new) => Box::pin(summary(cx, &stored, new, refused.as_ref())).await?,
         Err(_) => ui::notice(Tone::Bad, &html! { "The schema has errors. They are marked below." }),
@@ -114,7 +115,8 @@ async fn summary(
     if stored.version > 0 && old == *new {
         return Ok(ui::notice(Tone::Info, &html! { "Nothing would change." }));
     }
-    let (changes, warnings) = (diff(&old, new), role_warnings(cx, new).await?);
+    let changes = diff(&old, new);
+    let warnings = role_warnings(cx, new).await?;
     let changes = html! {
         ul.changes {
             @for change in &changes {
@@ -172,7 +174,8 @@ async fn role_warnings(cx: &Context, schema: &Schema) -> Result<Vec<String>, Err
 }
 
 async fn write(cx: &Context) -> Outcome {
-    let (text, stored) = (cx.raw("schema"), stored(cx).await?);
+    let text = cx.raw("schema");
+    let stored = stored(cx).await?;
     // A repeated submission finds its own text stored.
     if number(cx, "version")? != Some(stored.version) && stored.schema != text {
         return Err(changed_meanwhile("schema"));

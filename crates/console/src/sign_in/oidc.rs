@@ -61,7 +61,8 @@ async fn ask_provider(visit: &Visit, attempt: Params, exchange: Exchange) -> Res
     let client = visit.console.service.sign_in_clients().into_iter().find(|client| client.issuer == issuer);
     let client = client.ok_or_else(|| failed(format!("the console has no client at `{issuer:.200}`: start again")))?;
     let busy = |_| Error::without_reason(Code::ResourceExhausted, "too many sign-ins are in progress: try again");
-    let (permit, query) = (Arc::clone(&visit.console.sign_ins).try_acquire_owned().map_err(busy)?, visit.query.clone());
+    let permit = Arc::clone(&visit.console.sign_ins).try_acquire_owned().map_err(busy)?;
+    let query = visit.query.clone();
     let exchanged = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         let [redirect_uri, state, nonce, verifier] =

@@ -106,7 +106,8 @@ impl<'p> Plan<'p> {
         meter: &mut Meter<'_>,
         choose: &mut Choose<'_>,
     ) -> Result<Self, Error> {
-        let (items, arrows) = (HashMap::default(), HashMap::default());
+        let items = HashMap::default();
+        let arrows = HashMap::default();
         let mut plan = Self { states: Vec::with_capacity(8), program, granted, items, arrows, waiting: Vec::new() };
         plan.add(None, RelationKey::NONE);
         plan.aim(goal);
@@ -114,7 +115,7 @@ impl<'p> Plan<'p> {
             meter.visit()?;
             match source {
                 Source::Item(item) => plan.item(state, item),
-                Source::Expr(object_type, expr) => plan.expr(state, (object_type, expr), meter, choose)?,
+                Source::Expr(object_type, expr) => plan.expr(state, object_type, expr, meter, choose)?,
                 Source::Arrow(object_type, arrow, index) => plan.arrow(state, object_type, arrow, index),
             }
         }
@@ -182,7 +183,8 @@ impl<'p> Plan<'p> {
     fn expr(
         &mut self,
         state: usize,
-        (object_type, expr): (TypeKey, &'p Expr),
+        object_type: TypeKey,
+        expr: &'p Expr,
         meter: &mut Meter<'_>,
         choose: &mut Choose<'_>,
     ) -> Result<(), Error> {
@@ -212,7 +214,8 @@ impl<'p> Plan<'p> {
 
     /// Adds the `index` step of an arrow. One that requires all objects also requires at least one.
     fn arrow(&mut self, state: usize, object_type: TypeKey, arrow: &'p Arrow, index: usize) {
-        let (program, (relation, _)) = (self.program(), arrow.steps[index]);
+        let program = self.program();
+        let (relation, _) = arrow.steps[index];
         let Some(item) = program.item_of(object_type, relation) else { return };
         for &(subject_type, end) in program.subjects(item) {
             if let Some(from) = self.rest(subject_type, arrow, index + 1) {

@@ -92,7 +92,8 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
         order: Order,
         mut visit: impl FnMut(LockRow, Value) -> bool,
     ) -> Result<(), Error> {
-        let (snapshot, subjects) = (self.snapshot, &mut scratch.subjects);
+        let snapshot = self.snapshot;
+        let subjects = &mut scratch.subjects;
         let own = match self.subject {
             Subject::Object(_) => self.checked.subject,
             Subject::Userset { object, .. } => snapshot.object(object).map(NodeKey::object),
@@ -111,7 +112,7 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
             // This overwrites the groups that were walked for grants.
             self.groups = Groups::Unknown;
             if !subjects.groups((snapshot, order), self.checked, meter)? {
-                subjects.finish_groups((snapshot, order), (self.checked, Targets::Locks(NodeKey::USERSETS)), meter)?;
+                subjects.finish_groups((snapshot, order), self.checked, Targets::Locks(NodeKey::USERSETS), meter)?;
             }
         }
         for row in on_usersets {
@@ -140,7 +141,8 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
         order: Order,
         mut visit: impl FnMut(LockRow, Value) -> bool,
     ) -> Result<(), Error> {
-        let (snapshot, scopes) = (self.snapshot, &mut scratch.scopes);
+        let snapshot = self.snapshot;
+        let scopes = &mut scratch.scopes;
         let objects = NodeKey::all_of(RelationKey::NONE);
         if snapshot.locks(objects).next().is_none() {
             return Ok(());

@@ -25,7 +25,8 @@ pub fn subject_candidates<S: Snapshot>(
     eval_context: EvaluationContext<'_>,
     budget: &Budget<'_>,
 ) -> Result<SubjectCandidates, Error> {
-    let (meter, mut choices) = (&mut Meter::new(budget), Choices::default());
+    let meter = &mut Meter::new(budget);
+    let mut choices = Choices::default();
     let mut descent = Descent::new(snapshot, query, Follow::Results);
     descent.start(meter)?;
     descent.all(&mut choices, meter)?;
@@ -53,11 +54,12 @@ pub fn wildcard_exceptions<S: Snapshot>(
     let meter = &mut Meter::new(budget);
     let mut excluded = Descent::new(snapshot, query, Follow::Everything);
     if let Some(program) = snapshot.program().filter(|program| program.has_exclusions()) {
-        let (mut descent, choices) = (Descent::new(snapshot, query, Follow::Exclusions), &mut Choices::default());
+        let mut descent = Descent::new(snapshot, query, Follow::Exclusions);
+        let choices = &mut Choices::default();
         descent.start(meter)?;
         descent.all(choices, meter)?;
         for (object, expr) in descent.excluded {
-            excluded.expr(program, (object, expr), choices, meter)?;
+            excluded.expr(program, object, expr, choices, meter)?;
         }
     }
     Ok(excluded.with_locked(scored_subjects(snapshot, query, eval_context, budget)?, meter)?.to_vec())
@@ -96,13 +98,16 @@ struct Descent<'a, S> {
 
 impl<'a, S: Snapshot> Descent<'a, S> {
     fn new(snapshot: &'a S, query: SubjectQuery<'a>, follow: Follow) -> Self {
-        let (reached, waiting, excluded) = (HashSet::default(), Vec::new(), Vec::new());
+        let reached = HashSet::default();
+        let waiting = Vec::new();
+        let excluded = Vec::new();
         Self { snapshot, query, follow, reached, waiting, excluded, has_skipped: false }
     }
 
     /// Adds the permission of the resource, and the subjects of the grants that give it.
     fn start(&mut self, meter: &mut Meter<'_>) -> Result<(), Error> {
-        let (snapshot, SubjectQuery { permission, resource, .. }) = (self.snapshot, self.query);
+        let snapshot = self.snapshot;
+        let SubjectQuery { permission, resource, .. } = self.query;
         let item = snapshot.program().and_then(|program| {
             program.item_named(&resource.object_type, permission.as_str()).map(|item| program.item(item))
         });
@@ -143,7 +148,7 @@ impl<'a, S: Snapshot> Descent<'a, S> {
             let item =
                 snapshot.program().and_then(|program| Some((program, program.item_of(object_type, node.relation)?)));
             match item.map(|(program, item)| (program, &program.item(item).kind)) {
-                Some((program, Kind::Permission(expr))) => self.expr(program, (node.object, expr), choices, meter)?,
+                Some((program, Kind::Permission(expr))) => self.expr(program, node.object, expr, choices, meter)?,
                 Some((_, Kind::Group)) if self.follow == Follow::Exclusions => {}
                 Some((_, Kind::Group | Kind::Relation(_))) | None if self.needs_objects(item) => {
                     self.edges(&mut snapshot.subjects_of(node), meter)?;
@@ -174,7 +179,8 @@ impl<'a, S: Snapshot> Descent<'a, S> {
     fn expr(
         &mut self,
         program: &'a Program,
-        (object, expr): (ObjectKey, &'a Expr),
+        object: ObjectKey,
+        expr: &'a Expr,
         choices: &mut Choices,
         meter: &mut Meter<'_>,
     ) -> Result<(), Error> {
@@ -187,7 +193,7 @@ impl<'a, S: Snapshot> Descent<'a, S> {
                 Expr::Computed(item) => self.arrive(NodeKey { relation: program.item(*item).name, object }),
                 Expr::Arrow(arrow) => self.arrow(object, arrow, meter)?,
                 Expr::Union(operands) => waiting.extend(operands),
-                Expr::Intersection(operands) => match self.choose(program, (object, operands), choices, meter)? {
+                Expr::Intersection(operands) => match self.choose(program, object, operands, choices, meter)? {
                     Some(chosen) => {
                         self.has_skipped = true;
                         waiting.push(&operands[chosen]);
@@ -233,7 +239,8 @@ impl<'a, S: Snapshot> Descent<'a, S> {
     fn choose(
         &self,
         program: &'a Program,
-        (object, operands): (ObjectKey, &'a [Expr]),
+        object: ObjectKey,
+        operands: &'a [Expr],
         choices: &mut Choices,
         meter: &mut Meter<'_>,
     ) -> Result<Option<usize>, Error> {
@@ -250,7 +257,7 @@ impl<'a, S: Snapshot> Descent<'a, S> {
         choices.trials += 1;
         let chosen = meter.cheapest(operands.len(), &mut |index, meter| {
             let mut trial = Descent::new(self.snapshot, self.query, Follow::Results);
-            trial.expr(program, (object, &operands[index]), choices, meter)?;
+            trial.expr(program, object, &operands[index], choices, meter)?;
             trial.all(choices, meter)?;
             Ok(!trial.has_wildcard())
         });
@@ -281,7 +288,8 @@ impl<'a, S: Snapshot> Descent<'a, S> {
 
     /// Returns `ids` and the IDs of the reached nodes that match the query, sorted and without duplicates.
     fn ids(&self, mut ids: IdList) -> IdList {
-        let (snapshot, SubjectQuery { resource, subject_type, subject_relation, .. }) = (self.snapshot, self.query);
+        let snapshot = self.snapshot;
+        let SubjectQuery { resource, subject_type, subject_relation, .. } = self.query;
         let relation = match subject_relation {
             None => Some(RelationKey::NONE),
             Some(relation) => snapshot.relation(relation.as_str()),

@@ -30,7 +30,8 @@ impl IdList {
 
     /// Returns the position of the first ID that sorts after `id`. The list must be sorted.
     pub fn after(&self, id: &ObjectId) -> usize {
-        let (mut low, mut high) = (0, self.len());
+        let mut low = 0;
+        let mut high = self.len();
         while low < high {
             let middle = low.midpoint(high);
             if self.id(middle) <= id.as_str() {

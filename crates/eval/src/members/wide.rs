@@ -120,7 +120,8 @@ impl<S: Snapshot> Members<'_, '_, S> {
     /// Calls `visit` with every relationship of a list after the first `done` that may lead to the subject, until it
     /// returns true. It may also get other relationships, and the same one twice.
     fn scan(&mut self, list: List<'_>, done: usize, visit: &mut Visit<'_, Self>) -> Result<(), Error> {
-        let (snapshot, node) = (self.snapshot, list.node());
+        let snapshot = self.snapshot;
+        let node = list.node();
         let item = self.program.item_of(snapshot.type_of(node.object), node.relation);
         let goal = item.map(|item| match list {
             List::Usersets(_) => (Key::Usersets(item), Goal::Usersets(item)),
@@ -170,7 +171,8 @@ impl<S: Snapshot> Members<'_, '_, S> {
 
     /// Returns the result of a climb, unless it takes more than `limit` visits or recently failed with a similar limit.
     fn climb(&mut self, key: Key, goal: Goal<'_>, limit: u64) -> Result<Option<Arc<[NodeKey]>>, Error> {
-        let (limit, Climbs { attempts, choices }) = (limit.max(ATTEMPT_MIN), &mut self.memory.climbs);
+        let limit = limit.max(ATTEMPT_MIN);
+        let Climbs { attempts, choices } = &mut self.memory.climbs;
         match attempts.get(&key) {
             Some(Attempt::Reached(reached)) => return Ok(Some(Arc::clone(reached))),
             Some(Attempt::Exceeded(tried)) if limit < GROWTH * *tried => return Ok(None),

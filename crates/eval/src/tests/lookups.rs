@@ -230,7 +230,7 @@ fn resources_found_are_those_that_checks_allow() {
                             Err(error) => panic!("{error} for {query:?}"),
                         };
                     let candidates = candidates.to_vec();
-                    let found = check_resources(memory, query, (&candidates, &hints), NOW, &budget).unwrap();
+                    let found = check_resources(memory, query, &candidates, &hints, NOW, &budget).unwrap();
                     let ids: Vec<ObjectId> = ids(object_type.as_str()).collect();
                     for (id, found) in verdicts(&ids, &candidates, found) {
                         let resource = Object { object_type: object_type.clone(), key: id };

@@ -78,7 +78,8 @@ impl Reached {
     pub(crate) fn finish_groups<S: Snapshot>(
         &mut self,
         (snapshot, order): (&S, Order),
-        (checked, targets): (CheckedSubject, Targets<'_>),
+        checked: CheckedSubject,
+        targets: Targets<'_>,
         meter: &mut Meter<'_>,
     ) -> Result<(), Error> {
         let members = |group: NodeKey| {
@@ -91,7 +92,7 @@ impl Reached {
             meter,
             &|node| Box::new(order.apply(snapshot, groups_of(snapshot, node))),
             &mut |edge| edge.certainty.into(),
-            &|meter| below((snapshot, order), targets, meter, members),
+            &|meter| below(snapshot, order, targets, meter, members),
         )
     }
 
@@ -112,7 +113,7 @@ impl Reached {
             children.map(|edge| Edge { node: NodeKey::object(edge.node.object), ..edge })
         };
         self.race(resource.as_slice(), meter, &|node| Box::new(parents(node)), &mut evaluate, &|meter| {
-            below((snapshot, order), targets, meter, children)
+            below(snapshot, order, targets, meter, children)
         })
     }
 
@@ -125,7 +126,8 @@ impl Reached {
         evaluate: &mut dyn FnMut(&Edge) -> Value,
         below: &Below<'_>,
     ) -> Result<(), Error> {
-        let (starts, mut limit) = (|| starts.iter().copied(), ATTEMPT_MIN);
+        let starts = || starts.iter().copied();
+        let mut limit = ATTEMPT_MIN;
         while meter.may_attempt() {
             if let Some(subgraph) = meter.attempt(limit, below)? {
                 let next = |node: NodeKey| subgraph.get(&node).into_iter().flatten().copied();
@@ -145,12 +147,14 @@ impl Reached {
 
 /// Collects the edges that lead up to the targets. `down` returns the edges from a node to the nodes below it.
 fn below<S: Snapshot, I: Iterator<Item = Edge>>(
-    (snapshot, order): (&S, Order),
+    snapshot: &S,
+    order: Order,
     targets: Targets<'_>,
     meter: &mut Meter<'_>,
     down: impl Fn(NodeKey) -> I,
 ) -> Result<Subgraph, Error> {
-    let (mut subgraph, mut seen) = (Subgraph::default(), HashSet::<NodeKey, FixedState>::default());
+    let mut subgraph = Subgraph::default();
+    let mut seen = HashSet::<NodeKey, FixedState>::default();
     let mut waiting = targets.nodes(snapshot, meter)?;
     while let Some(node) = waiting.pop() {
         if !seen.insert(node) {

@@ -154,7 +154,8 @@ impl JwksRefresher {
             Err(_) => self.schedule.failed(elapsed),
         }
         Some(fetched.map(|(set, defects)| {
-            (self.fetched_at, self.defects) = (Some(elapsed), defects);
+            self.fetched_at = Some(elapsed);
+            self.defects = defects;
             let has_changed = self.trusted.keys.replace(set, now);
             self.trusted.keys.satisfy(ticket);
             has_changed

@@ -101,7 +101,8 @@ impl<'de> Visitor<'de> for Once<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
-        let (mut map, mut is_ambiguous) = (Members::new(), false);
+        let mut map = Members::new();
+        let mut is_ambiguous = false;
         while let Some(name) = members.next_key::<String>()? {
             let value = members.next_value_seed(self)?;
             if map.contains_key(name.as_str()) {

@@ -116,7 +116,8 @@ impl KeySet {
             Some(Value::Null) => &[],
             _ => return Err(SetError::NoKeys),
         };
-        let (mut keys, has_gaps) = (Vec::<Key>::new(), duplicate.is_some());
+        let mut keys = Vec::<Key>::new();
+        let has_gaps = duplicate.is_some();
         let mut defects: Vec<SetError> = duplicate.map(SetError::Json).into_iter().collect();
         if items.len() > KEYS_MAX {
             defects.push(SetError::TooMany { count: items.len() });
@@ -242,7 +243,8 @@ impl<'j> Reader<'j> {
     }
 
     fn rsa(&self) -> Result<Material, SetError> {
-        let (n, e) = (self.number("n")?, self.number("e")?);
+        let n = self.number("n")?;
+        let e = self.number("e")?;
         let bits = n.len() * 8 - n.first().map_or(0, |first| first.leading_zeros() as usize);
         if !(RSA_BITS_MIN..=RSA_BITS_MAX).contains(&bits) {
             return Err(SetError::Bits { key: self.name.clone(), bits });

@@ -44,7 +44,8 @@ impl fmt::Debug for ProxyUrl {
 impl KeySource {
     pub(super) fn new(written: &Written) -> Result<Self, IssuersError> {
         let issuer = || written.issuer.clone();
-        let (ca_file, bearer_file) = (written.jwks_ca_file.clone(), written.jwks_bearer_file.clone());
+        let ca_file = written.jwks_ca_file.clone();
+        let bearer_file = written.jwks_bearer_file.clone();
         let is_remote = ca_file.is_some() || bearer_file.is_some() || written.jwks_proxy.is_some();
         let (setting, text) = match (&written.discovery_url, &written.jwks_url, &written.jwks_file) {
             (None, None, Some(file)) if !is_remote => return Ok(Self::File(file.clone())),

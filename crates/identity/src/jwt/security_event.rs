@@ -115,7 +115,8 @@ impl EventVerifier {
             None => ours == given,
         })?;
         let missing = |claim: &str| Error::Missing { claim: claim.to_owned() };
-        let (issued, latest) = (claims.time("iat", f64::floor)?.ok_or_else(|| missing("iat"))?, clock.latest());
+        let issued = claims.time("iat", f64::floor)?.ok_or_else(|| missing("iat"))?;
+        let latest = clock.latest();
         if issued > latest.plus_ms(LEEWAY_MS) {
             return Err(Error::Future { issued_at: issued, latest });
         }

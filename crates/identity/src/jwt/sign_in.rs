@@ -96,8 +96,8 @@ impl SignInClient {
         audiences: &[String],
         keys: &KeySource,
     ) -> Result<Self, IssuersError> {
-        let (Written { client_id: id, client_secret_file: secret_file, scopes, name }, issuer) =
-            (written, issuer.to_owned());
+        let Written { client_id: id, client_secret_file: secret_file, scopes, name } = written;
+        let issuer = issuer.to_owned();
         if !audiences.contains(&id) {
             return Err(IssuersError::ConsoleAudience { issuer, client: id });
         }

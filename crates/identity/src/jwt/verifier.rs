@@ -113,7 +113,8 @@ impl Verifier {
 impl Trusted {
     /// Verifies the signature with one of this issuer's keys, and returns the key set's generation.
     pub(super) fn verify_signature(&self, unverified: &Unverified<'_>, clock: &Clock) -> Result<u64, Error> {
-        let (issuer, algorithm) = (|| Arc::clone(&self.issuer.issuer), unverified.algorithm);
+        let issuer = || Arc::clone(&self.issuer.issuer);
+        let algorithm = unverified.algorithm;
         if !self.issuer.algorithms.contains(&algorithm) {
             return Err(Error::NotAllowed { algorithm, issuer: issuer() });
         }
@@ -128,7 +129,8 @@ impl Trusted {
     }
 
     fn key<'k>(&self, unverified: &Unverified<'_>, keys: &'k Snapshot, clock: &Clock) -> Result<&'k Key, Error> {
-        let (issuer, algorithm) = (|| Arc::clone(&self.issuer.issuer), unverified.algorithm);
+        let issuer = || Arc::clone(&self.issuer.issuer);
+        let algorithm = unverified.algorithm;
         let Some(id) = &unverified.key_id else {
             return keys.set.only(algorithm).ok_or_else(|| Error::NoKeyId { issuer: issuer(), algorithm });
         };

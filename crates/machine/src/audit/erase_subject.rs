@@ -25,7 +25,8 @@ impl EraseSubject {
     }
 
     pub(crate) fn decide<S: State>(&self, _context: &Context<'_, S>) -> Result<Decided, Stop> {
-        let (given, max) = (self.rows.len() as u64, limit::ERASED_ROWS_MAX as u64);
+        let given = self.rows.len() as u64;
+        let max = limit::ERASED_ROWS_MAX as u64;
         if given > max {
             return Err(Refusal::TooMany { what: "rows".to_owned(), given, max }.into());
         }

@@ -28,11 +28,13 @@ pub struct WitnessHead {
 impl WitnessHead {
     /// Returns whether this head extends the stored one, or a refusal if it does not follow from it.
     pub fn follows(&self, kept: &WitnessedHead) -> Result<bool, Refusal> {
-        let (log, size) = (self.log.clone(), kept.size);
+        let log = self.log.clone();
+        let size = kept.size;
         if !self.keys.contains(&kept.key) {
             return Err(Refusal::KeyMissing(log));
         }
-        let (last, new) = ((kept.size, kept.root), (self.size, self.root));
+        let last = (kept.size, kept.root);
+        let new = (self.size, self.root);
         if self.before.into_iter().chain([new]).any(|visible| visible.0 == last.0 && visible.1 != last.1) {
             return Err(Refusal::Forked { log, size });
         }

@@ -19,7 +19,8 @@ impl CompactHistory {
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        let (asked, floor) = (self.floor, context.state.history_floor()?);
+        let asked = self.floor;
+        let floor = context.state.history_floor()?;
         if asked <= floor || asked >= context.revision {
             return Err(Refusal::HistoryFloorOutOfRange { asked, floor, revision: context.revision }.into());
         }

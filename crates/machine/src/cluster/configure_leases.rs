@@ -50,7 +50,8 @@ impl ConfigureLeases {
 
     fn parameters(&self, before: Parameters) -> Result<Parameters, ParametersError> {
         let drift = self.drift_ppm.map_or(Ok(before.drift()), Drift::from_ppm)?;
-        let (length, renewal) = (self.length.unwrap_or(before.length()), self.renewal.unwrap_or(before.renewal()));
+        let length = self.length.unwrap_or(before.length());
+        let renewal = self.renewal.unwrap_or(before.renewal());
         Parameters::new(length, renewal, self.lag.unwrap_or(before.lag()), drift)
     }
 }

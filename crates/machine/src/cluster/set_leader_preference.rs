@@ -22,7 +22,8 @@ impl SetLeaderPreference {
 
     pub(crate) fn decide<S: State>(&self, _context: &Context<'_, S>) -> Result<Decided, Stop> {
         if self.regions.len() > REGIONS_MAX {
-            let (given, max) = (self.regions.len() as u64, REGIONS_MAX as u64);
+            let given = self.regions.len() as u64;
+            let max = REGIONS_MAX as u64;
             return Err(Refusal::TooMany { what: "preferred regions".to_owned(), given, max }.into());
         }
         Ok(((), vec![Effect::LeaderPreference(self.regions.clone())]))

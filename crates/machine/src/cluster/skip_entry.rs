@@ -34,7 +34,8 @@ impl SkipEntry {
         if !context.state.has_tenant(&key.tenant)? || context.state.idempotency_record(&key)?.is_some() {
             return Ok(((), Vec::new()));
         }
-        let (revision, at) = (context.revision, context.clock.reading);
+        let revision = context.revision;
+        let at = context.clock.reading;
         let record = IdempotencyRecord { digest, revision, at, result: Err(Refusal::EntrySkipped(revision)) };
         let IdempotencyRecordKey { tenant, caller, key } = key;
         Ok(((), vec![Effect::Remember { tenant, caller, key, idempotency_record: Box::new(record) }]))

@@ -20,7 +20,8 @@ impl CreateJoinToken {
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        let (now, expires) = (context.clock.reading, self.expires);
+        let now = context.clock.reading;
+        let expires = self.expires;
         let latest = now.plus_ms(limit::JOIN_TOKEN_MS_MAX);
         if expires <= now || expires > latest {
             return Err(Refusal::JoinTokenExpiry { expires, now, latest }.into());

@@ -27,7 +27,8 @@ impl CloseRequest {
             let state = request.state.name().to_owned();
             return Err(Refusal::RequestClosed { request: request.id, state }.into());
         }
-        let (who, at) = (context.actor.person(), context.clock.reading);
+        let who = context.actor.person();
+        let at = context.clock.reading;
         request.state = match self.how {
             Close::Withdraw => {
                 if Subject::Object(request.beneficiary.clone()) != *who {

@@ -92,7 +92,8 @@ pub fn precompile_conditions(policy: &Policy) {
 /// A requester's claims are known only as of its request, and its sign-in does not become too old by waiting for a review. A
 /// condition whose result needs them is therefore evaluated at the time of the request.
 pub(super) fn ask<S: State>(context: &super::Context<'_, S>, condition: &str, request: &AccessRequest) -> Read<Answer> {
-    let (version, now) = (context.version, context.clock.reading);
+    let version = context.version;
+    let now = context.clock.reading;
     let risk = context.state.risk(context.tenant, &request.beneficiary)?.map(|risk| risk.score);
     let at = |now, claims| answer(version, condition, facts(request, now, risk, claims), claims);
     if version < since::UNIFORM_ELEVATION {

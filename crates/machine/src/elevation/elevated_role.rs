@@ -77,8 +77,8 @@ impl WriteRole {
     /// Returns the effects that make the role's standing grants dormant, or reactivate them.
     fn turned<S: State>(&self, context: &Context<'_, S>, role: &RoleId) -> Result<Vec<Effect>, Stop> {
         let Context { state, tenant, .. } = context;
-        let (filter, max) =
-            (GrantFilter { role: Some(role.clone()), ..GrantFilter::default() }, limit::ENDED_BY_FILTER_MAX);
+        let filter = GrantFilter { role: Some(role.clone()), ..GrantFilter::default() };
+        let max = limit::ENDED_BY_FILTER_MAX;
         let live = state.live_grants(tenant, &filter, max + 1)?;
         if live.len() > max {
             return Err(Refusal::TooManyGrants { of: role.to_string(), max: max as u64 }.into());

@@ -51,7 +51,8 @@ pub(crate) fn end_ineligible<S: State>(
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "only relationships make members")]
 fn in_tenant<S: State>(context: &Context<'_, S>, write_set: &WriteSet, effects: &[Effect]) -> Read<Vec<Effect>> {
-    let (mut written, mut narrowed) = (Written::new(), BTreeSet::<&Relationship>::new());
+    let mut written = Written::new();
+    let mut narrowed = BTreeSet::<&Relationship>::new();
     let mut changed: BTreeSet<&GrantId> = BTreeSet::new();
     for effect in effects {
         let (relationship, tuple) = match effect {
@@ -83,7 +84,8 @@ fn in_tenant<S: State>(context: &Context<'_, S>, write_set: &WriteSet, effects: 
         narrowed.retain(|one| !is_of_group(one));
     }
     let subjects: BTreeSet<&Subject> = narrowed.into_iter().map(|relationship| &relationship.subject).collect();
-    let (mut ended, after) = (Vec::new(), After::new(context, effects, written)?);
+    let mut ended = Vec::new();
+    let after = After::new(context, effects, written)?;
     for (id, grants) in candidates(context, &subjects)? {
         let Some(entitlement) = context.state.entitlement(context.tenant, &id)? else { continue };
         for grant in grants {

@@ -46,7 +46,8 @@ impl EndGrant {
                     }
                     locked::check_party(context)?;
                 }
-                let (by, reason) = (context.actor.clone(), context.reason.cloned());
+                let by = context.actor.clone();
+                let reason = context.reason.cloned();
                 Ok(ended(context, grant, GrantState::Revoked { at, by, reason }))
             }
             Ending::Consume => {

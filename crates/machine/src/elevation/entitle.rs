@@ -105,7 +105,8 @@ impl PutEntitlement {
         let is_weaker =
             was_strict && !is_strict || old.is_some_and(|old| weakening::is_weaker(&old.policy, &self.policy));
         if is_weaker && context.version >= since::STRICT_ENTITLEMENTS {
-            let (subject, with) = (context.actor.person().clone(), format!("entitlement:{}", self.id).parse().ok());
+            let subject = context.actor.person().clone();
+            let with = format!("entitlement:{}", self.id).parse().ok();
             let alert = Box::new(Alert { rule: AlertRule::ApprovalWeakened, subject, with, times: 1 });
             effects.push(Effect::Alert { tenant: (*tenant).clone(), alert });
         }
@@ -207,7 +208,8 @@ pub(super) fn check_is_relation<S: State>(context: &Context<'_, S>, subject: &Su
     let definition = schema.as_ref().and_then(|schema| schema.definition(&object.object_type));
     match definition.and_then(|definition| definition.member(relation.as_str())) {
         Some(Member::Permission(_)) => {
-            let (object_type, permission) = (object.object_type.clone(), relation.clone());
+            let object_type = object.object_type.clone();
+            let permission = relation.clone();
             Err(crate::Refusal::NotARelation { object_type, permission }.into())
         }
         Some(Member::Relation(_)) | None => Ok(()),

@@ -60,7 +60,7 @@ impl ExtendGrant {
             let agreed = allowance.ends;
             if approved.is_none()
                 && let Some((request, effects)) =
-                    super::renewal::request_if_needed(context, self, (&grant, &terms), agreed)?
+                    super::renewal::request_if_needed(context, self, &grant, &terms, agreed)?
             {
                 return Ok((GrantOrRequest::Request(request), effects));
             }
@@ -85,7 +85,8 @@ impl ExtendGrant {
         }
         grant.modified = context.revision;
         super::check_grant(context, &grant)?;
-        let (tenant, grant) = (context.tenant.clone(), Box::new(grant));
+        let tenant = context.tenant.clone();
+        let grant = Box::new(grant);
         let effects = vec![
             Effect::PutGrant { tenant: tenant.clone(), grant: grant.clone() },
             Effect::Elevation { tenant, put: Put::Terms(Box::new(terms)) },
@@ -115,7 +116,8 @@ impl ExtendGrant {
         request.requested_at = approved.map_or(clock.reading, |renewal| renewal.requested_at);
         let mut period = Period::of(grant, Some(terms), *clock);
         if is_v9 {
-            (request.start, period.begins) = (None, clock.reading);
+            request.start = None;
+            period.begins = clock.reading;
         } else {
             request.reason = request.reason.or(approved.map_or(context.reason, |one| one.reason.as_ref()).cloned());
         }

@@ -125,7 +125,9 @@ fn check_sponsor<S: State>(context: &Context<'_, S>, subject: &Object, sponsor: 
 
 /// Stores the contract, and caps the subject's live grants at its end.
 fn capped<S: State>(context: &Context<'_, S>, external: External) -> Result<Decided<WrittenExternal>, Stop> {
-    let (tenant, until, now) = (context.tenant, external.until, context.clock.reading);
+    let tenant = context.tenant;
+    let until = external.until;
+    let now = context.clock.reading;
     if until <= now {
         return Err(Refusal::ContractInThePast { until, now }.into());
     }

@@ -31,7 +31,8 @@ pub(super) fn grant<S: State>(
     limit_ms: Option<u64>,
 ) -> Result<Vec<Effect>, Stop> {
     let Case { context, entitlement, request, .. } = *case;
-    let (policy, begins) = (&entitlement.policy, case.period.begins);
+    let policy = &entitlement.policy;
+    let begins = case.period.begins;
     let create = CreateGrant {
         id: request.id.clone(),
         subject: Subject::Object(request.beneficiary.clone()),

@@ -36,7 +36,8 @@ impl GrantLabelled {
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<Grant>>, Stop> {
         if let Some(first) = self.tags.first().filter(|_| self.tags.len() > limit::TAGS_MAX) {
-            let (given, max) = (self.tags.len() as u64, limit::TAGS_MAX as u64);
+            let given = self.tags.len() as u64;
+            let max = limit::TAGS_MAX as u64;
             return Err(Refusal::TooManyTags { given, max, first: first.clone() }.into());
         }
         let (outcome, mut effects) = self.grant.decide(context)?;
@@ -62,7 +63,8 @@ impl RevokeLabelled {
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Vec<GrantId>>, Stop> {
         let Context { state, tenant, .. } = context;
-        let (session, tag) = (self.session.clone().map(Group::Session), self.tag.clone().map(Group::Tag));
+        let session = self.session.clone().map(Group::Session);
+        let tag = self.tag.clone().map(Group::Tag);
         let Some(group) = session.as_ref().or(tag.as_ref()) else {
             if self.filter.is_everything() {
                 return Err(Refusal::EveryGrant.into());

@@ -97,7 +97,8 @@ pub fn memberships<S: State>(
         Err(Stop::Unreadable(unreadable)) => return Err(unreadable),
         Err(Stop::Refused(_)) => {}
     }
-    let (graph, mut found) = (Graph::new(state, tenant, clock)?, BTreeSet::from([Subject::Object(who.clone())]));
+    let graph = Graph::new(state, tenant, clock)?;
+    let mut found = BTreeSet::from([Subject::Object(who.clone())]);
     for target in named()? {
         if graph.is_member(who, &target, Bound::Lower)? {
             found.insert(target);
@@ -110,7 +111,8 @@ pub fn memberships<S: State>(
 pub(crate) fn lies_within<S: State>(
     state: &S,
     tenant: &TenantId,
-    (inner, outer): (&Object, &Object),
+    inner: &Object,
+    outer: &Object,
     clock: Clock,
 ) -> Result<bool, Stop> {
     Ok(inner == outer || above(state, tenant, inner, clock)?.contains(outer))

@@ -37,7 +37,8 @@ pub(super) fn narrow<S: State>(
     // These have expired, and must not be recorded as revoked.
     grants.retain(|grant| grant.window.end.is_none_or(|end| clock.earliest() < end));
     grants.sort_by_key(|grant| (Period::of(grant, None, clock).begins, grant.created));
-    let (mut kept, mut over) = (Vec::new(), Vec::new());
+    let mut kept = Vec::new();
+    let mut over = Vec::new();
     let mut periods: BTreeMap<Subject, Vec<Period>> = BTreeMap::new();
     for grant in grants {
         let earlier = periods.entry(grant.subject.clone()).or_default();
@@ -49,7 +50,8 @@ pub(super) fn narrow<S: State>(
             None => over.push(grant),
         }
     }
-    let (surplus, mut effects) = (surplus(context, new, &kept), Vec::new());
+    let surplus = surplus(context, new, &kept);
+    let mut effects = Vec::new();
     for (position, one) in kept.into_iter().enumerate() {
         if surplus.contains(&position) {
             over.push(one.grant);
@@ -94,7 +96,8 @@ fn covered<S: State>(
 /// Returns a grant and its constraints, tightened to an allowance.
 fn clamped<S>(context: &Context<'_, S>, grant: &Grant, terms: &Terms, allowance: Allowance) -> (Grant, Terms) {
     let period = Period::of(grant, Some(terms), context.clock);
-    let (mut clamped, mut constrained) = (grant.clone(), terms.clone());
+    let mut clamped = grant.clone();
+    let mut constrained = terms.clone();
     let mut ends = period.ends.min(allowance.ends);
     allowance.constrain(&mut constrained, ends);
     if let Some(ms) = constrained.keep_alive_ms.filter(|ms| Some(*ms) != terms.keep_alive_ms) {
@@ -131,7 +134,8 @@ pub(super) fn shorten<S: State>(context: &Context<'_, S>, grant: &Grant, total_m
 }
 
 fn changed<S>(context: &Context<'_, S>, grant: Grant, terms: Terms) -> [Effect; 2] {
-    let (tenant, grant) = (context.tenant.clone(), Box::new(Grant { modified: context.revision, ..grant }));
+    let tenant = context.tenant.clone();
+    let grant = Box::new(Grant { modified: context.revision, ..grant });
     [Effect::Elevation { tenant: tenant.clone(), put: Put::Terms(Box::new(terms)) }, Effect::PutGrant { tenant, grant }]
 }
 

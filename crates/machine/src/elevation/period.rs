@@ -44,7 +44,9 @@ impl Period {
 pub(super) fn without_place(periods: &[(&Subject, Period)], max: usize) -> Vec<usize> {
     let mut in_order: Vec<_> = periods.iter().enumerate().collect();
     in_order.sort_by_key(|(_, (_, period))| period.begins);
-    let (mut holders, mut ends, mut left_out) = (BTreeMap::new(), BinaryHeap::new(), Vec::new());
+    let mut holders = BTreeMap::new();
+    let mut ends = BinaryHeap::new();
+    let mut left_out = Vec::new();
     for (position, &(subject, period)) in in_order {
         while let Some(&Reverse((end, holder))) = ends.peek()
             && end <= period.begins

@@ -29,7 +29,8 @@ pub fn preview<S: State>(
     reason: Option<&Reason>,
     asked: &RequestAccess,
 ) -> Read<Preview> {
-    let (version, revision) = (state.active_version()?, Revision(0));
+    let version = state.active_version()?;
+    let revision = Revision(0);
     let context = Context { state, version, tenant, actor, reason, revision, clock };
     let mut objections = Vec::new();
     let Some(entitlement) = note(asked.entitlement(&context), &mut objections)? else {
@@ -39,7 +40,8 @@ pub fn preview<S: State>(
     let is_denied = matches!(request.state, RequestState::Denied { .. });
     // Alone, the condition has the request recorded as denied. Beside other objections, it would go unmentioned.
     if let Some(condition) = entitlement.policy.deny_if.as_ref().filter(|_| is_denied && !objections.is_empty()) {
-        let (entitlement, condition) = (entitlement.id.clone(), format!("not ({condition})"));
+        let entitlement = entitlement.id.clone();
+        let condition = format!("not ({condition})");
         objections.push(Refusal::RequirementNotMet { entitlement, condition, problem: String::new() }.into());
     }
     let rules = entitlement.policy.steps.first().into_iter().flat_map(|step| &step.alternatives);

@@ -55,7 +55,8 @@ pub(super) fn approved<S: State>(
 pub(super) fn request_if_needed<S: State>(
     context: &Context<'_, S>,
     extension: &ExtendGrant,
-    (grant, terms): (&Grant, &Terms),
+    grant: &Grant,
+    terms: &Terms,
     wanted: Timestamp,
 ) -> Result<Option<Decided<Box<AccessRequest>>>, Stop> {
     let Context { state, tenant, clock, revision, .. } = context;

@@ -90,7 +90,8 @@ impl RequestAccess {
         keep_alive_ms: Option<u64>,
         objections: &mut Vec<crate::Refusal>,
     ) -> Read<(AccessRequest, Vec<Effect>)> {
-        let (policy, at) = (&entitlement.policy, context.clock.reading);
+        let policy = &entitlement.policy;
+        let at = context.clock.reading;
         let request = self.request(context, entitlement, objections)?;
         let route = Route::of(context, policy, &request)?;
         let case = Case::of_request(context, entitlement, &request, Occasion::Request(route));

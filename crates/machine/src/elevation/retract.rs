@@ -21,7 +21,8 @@ impl RetractReview {
     }
 
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Box<AccessRequest>>, Stop> {
-        let (mut request, who) = (open(context, &self.request)?, context.actor.person());
+        let mut request = open(context, &self.request)?;
+        let who = context.actor.person();
         let Some(review) = request.reviews.iter().find(|review| review.by.person() == who).cloned() else {
             return Err(Refusal::NotReviewed { who: who.clone(), request: request.id }.into());
         };
@@ -33,7 +34,8 @@ impl RetractReview {
             if context.version >= since::UNIFORM_ELEVATION {
                 super::contract_end(context, who)?;
             }
-            let (caller, asked_by) = (&context.actor.caller, &request.requested_by);
+            let caller = &context.actor.caller;
+            let asked_by = &request.requested_by;
             let is_own = *caller == Subject::Object(request.beneficiary.clone())
                 || caller == asked_by.person()
                 || *caller == asked_by.caller && !is_relay(context, caller, &request)?;

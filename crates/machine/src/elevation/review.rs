@@ -81,7 +81,8 @@ impl ReviewRequest {
         let entitlement = Self::entitlement(context, &request)?;
         let stored = RequestTerms::of(context, &self.request)?;
         let steps = steps_of(&request, entitlement.as_ref(), Some(&stored));
-        let (awaited, limit_ms) = (current_step(steps, &request), stored.limit_ms(&request));
+        let awaited = current_step(steps, &request);
+        let limit_ms = stored.limit_ms(&request);
         let is_strict = self.verdict == Verdict::Approve
             && match &stored.approval {
                 Some(rules) => rules.is_strict,
@@ -188,7 +189,8 @@ impl ReviewRequest {
         super::contract_end(context, &who)?;
         check_impersonator(context)?;
         let current = current_step(steps, request);
-        let (mut nth, mut counts_for) = (current, matching_rules(context, &who, steps.get(current))?);
+        let mut nth = current;
+        let mut counts_for = matching_rules(context, &who, steps.get(current))?;
         if counts_for.is_empty() && awaited != current {
             (nth, counts_for) = (awaited, matching_rules(context, &who, steps.get(awaited))?);
         }

@@ -213,7 +213,8 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
 
     /// Returns the end of the period, within the limits on durations, the schedule and the holder's contract.
     fn latest_end(&self) -> Read<Timestamp> {
-        let (Context { state, tenant, clock, .. }, policy) = (self.context, &self.entitlement.policy);
+        let Context { state, tenant, clock, .. } = self.context;
+        let policy = &self.entitlement.policy;
         let Period { begins, ends } = self.period;
         let contract = state.external(tenant, &self.request.beneficiary)?.map(|external| external.until);
         let limits = [begins.plus_ms(policy.total_ms), begins.max(clock.earliest()).plus_ms(policy.duration.most_ms)];
@@ -227,7 +228,8 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
 
     /// Returns the duration that conditions see. For a grant it is the whole lifetime, or short renewals would add up past them.
     fn duration_ms(&self, period: Period) -> u64 {
-        let (lifetime_ms, asked_ms) = (period.duration_ms(), self.request.duration_ms);
+        let lifetime_ms = period.duration_ms();
+        let asked_ms = self.request.duration_ms;
         match self.occasion {
             Occasion::Request(_) | Occasion::Approval => asked_ms,
             // The start of a grant is known only within the clock's error.
@@ -261,7 +263,8 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
 
     /// Checks that both the requester and the beneficiary are eligible.
     fn are_entitled(&self) -> Result<(), Stop> {
-        let (requester, beneficiary) = (self.request.requester().clone(), self.beneficiary());
+        let requester = self.request.requester().clone();
+        let beneficiary = self.beneficiary();
         let is_one = requester == beneficiary || self.is_unchanged(|policy| &policy.who);
         for who in if is_one { vec![beneficiary] } else { vec![requester, beneficiary] } {
             if !is_among(self.context, &who, &self.entitlement.policy.who)? {
@@ -289,7 +292,8 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
     }
 
     fn is_narrow(&self) -> Result<(), Stop> {
-        let (asked, entitled) = (&self.request.scope, &self.entitlement.policy.scope);
+        let asked = &self.request.scope;
+        let entitled = &self.entitlement.policy.scope;
         if lies_within(self.context, asked, entitled)? {
             return Ok(());
         }
@@ -298,7 +302,8 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
 
     /// After the request, a period that is too long is shortened, and one that is too short is harmless.
     fn has_valid_duration(&self) -> Result<(), Stop> {
-        let (asked_ms, span) = (self.request.duration_ms, self.entitlement.policy.duration);
+        let asked_ms = self.request.duration_ms;
+        let span = self.entitlement.policy.duration;
         if !matches!(self.occasion, Occasion::Request(_)) || (span.least_ms..=span.most_ms).contains(&asked_ms) {
             return Ok(());
         }
@@ -370,8 +375,10 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
 
     /// Checks that the cool-down lies between the period and each of the subject's other ones, past or booked.
     fn has_cooled_down(&self) -> Result<(), Stop> {
-        let (Context { state, tenant, clock, .. }, who) = (self.context, &self.request.beneficiary);
-        let (id, cool_down_ms) = (&self.entitlement.id, self.entitlement.policy.cool_down_ms);
+        let Context { state, tenant, clock, .. } = self.context;
+        let who = &self.request.beneficiary;
+        let id = &self.entitlement.id;
+        let cool_down_ms = self.entitlement.policy.cool_down_ms;
         if cool_down_ms == 0 || self.is_unchanged(|policy| policy.cool_down_ms) {
             return Ok(());
         }
@@ -425,7 +432,8 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         let Some(schedule) = self.entitlement.policy.schedule.as_ref().filter(|_| self.closes().is_none()) else {
             return Ok(());
         };
-        let (entitlement, schedule) = (self.entitlement.id.clone(), schedule.clone());
+        let entitlement = self.entitlement.id.clone();
+        let schedule = schedule.clone();
         let at = self.period.begins.max(self.context.clock.reading);
         Err(Refusal::ScheduleClosed { entitlement, schedule, at }.into())
     }
@@ -450,7 +458,8 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
 
     /// Returns whether the request's approvers would complete the entitlement's steps if they approved again, in order.
     fn approvals_suffice(&self) -> Result<bool, Stop> {
-        let (steps, mut counted) = (&self.entitlement.policy.steps, Vec::new());
+        let steps = &self.entitlement.policy.steps;
+        let mut counted = Vec::new();
         for review in self.request.reviews.iter().filter(|review| review.verdict == Verdict::Approve) {
             if let Some((nth, step)) = unapproved_step(steps, &counted).and_then(|nth| (0..).zip(steps).nth(nth)) {
                 let counts_for = matching_rules(self.context, review.by.person(), Some(step))?;
@@ -468,8 +477,10 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         if matches!(self.occasion, Occasion::Request(Route::Denied | Route::Reviewed) | Occasion::Narrowing { .. }) {
             return Ok(());
         }
-        let (own, rest) = (self.beneficiary(), Period { begins: self.period.begins.max(clock.reading), ..self.period });
-        let (mut holders, mut own_grants) = (vec![(own.clone(), rest)], 1);
+        let own = self.beneficiary();
+        let rest = Period { begins: self.period.begins.max(clock.reading), ..self.period };
+        let mut holders = vec![(own.clone(), rest)];
+        let mut own_grants = 1;
         for id in state.grouped(tenant, &Group::Entitlement(self.entitlement.id.clone()), usize::MAX)? {
             let counts = |grant: &Grant| {
                 id != self.request.id && grant.role == self.request.role && is_under(grant, self.entitlement)

@@ -48,7 +48,8 @@ impl CreateSeparation {
             return Err(Refusal::SeparationExists(id).into());
         }
         if known.len() >= limit::SEPARATIONS_MAX {
-            let (what, given) = (super::wording::SEPARATIONS.text(context.version), known.len() as u64 + 1);
+            let what = super::wording::SEPARATIONS.text(context.version);
+            let given = known.len() as u64 + 1;
             return Err(crate::Refusal::TooMany { what, given, max: limit::SEPARATIONS_MAX as u64 }.into());
         }
         if roles.len() > limit::SEPARATED_ROLES_MAX || max == 0 || roles.len() <= max as usize {
@@ -144,7 +145,9 @@ fn enforce<S: State>(
     let given = included(context, [grant.role.clone()])?;
     let Some(first) = sets.iter().find(|set| !set.roles.is_disjoint(&given)) else { return Ok(()) };
     if !matches!(grant.subject, Subject::Object(_)) {
-        let (set, role, who) = (first.id.clone(), grant.role.clone(), grant.subject.clone());
+        let set = first.id.clone();
+        let role = grant.role.clone();
+        let who = grant.subject.clone();
         return Err(Refusal::SeparatedFromGroups { set, role, who }.into());
     }
     let mut held = vec![(grant.clone(), given)];

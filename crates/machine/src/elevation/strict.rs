@@ -47,7 +47,9 @@ pub fn effective_permissions<E>(
     role: &RoleId,
     read: impl Fn(&RoleId) -> Result<Option<Role>, E>,
 ) -> Result<BTreeSet<PermissionPattern>, E> {
-    let (mut permissions, mut seen, mut pending) = (BTreeSet::new(), BTreeSet::new(), vec![role.clone()]);
+    let mut permissions = BTreeSet::new();
+    let mut seen = BTreeSet::new();
+    let mut pending = vec![role.clone()];
     while let Some(id) = pending.pop() {
         if seen.insert(id.clone())
             && let Some(role) = read(&id)?

@@ -79,9 +79,12 @@ impl ReportTarget {
     pub(super) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Vec<GrantId>>, Stop> {
         let Context { state, tenant, clock, .. } = context;
         let Self { id, selectors, error, grants } = self;
-        let (mut recorded, mut puts) = (Vec::new(), Vec::new());
+        let mut recorded = Vec::new();
+        let mut puts = Vec::new();
         if state.target(tenant, id)?.is_none_or(|old| old.selectors != *selectors || old.error != *error) {
-            let (id, selectors, error) = (id.clone(), selectors.clone(), error.clone());
+            let id = id.clone();
+            let selectors = selectors.clone();
+            let error = error.clone();
             puts.push(Put::Target(Box::new(Target { id, selectors, error, changed_at: clock.reading })));
         }
         for (grant, progress) in grants {
@@ -91,7 +94,8 @@ impl ReportTarget {
             }
             recorded.push(grant.clone());
             if state.mirror(tenant, id, grant)?.map(|old| old.progress) != *progress {
-                let (target, grant) = (id.clone(), grant.clone());
+                let target = id.clone();
+                let grant = grant.clone();
                 puts.push(match progress.clone() {
                     Some(progress) => Put::Mirror(Box::new(Mirror { target, grant, progress })),
                     None => Put::NoMirror(target, grant),

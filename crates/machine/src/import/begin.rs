@@ -20,7 +20,8 @@ impl BeginImport {
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Imported>, Stop> {
-        let (state, tenant) = (context.state, self.id.clone());
+        let state = context.state;
+        let tenant = self.id.clone();
         if let Some(progress) = state.import(&tenant)?.filter(Progress::is_incomplete) {
             if progress.content != self.content {
                 return Err(Refusal::OtherContent(tenant).into());

@@ -47,7 +47,8 @@ impl ImportRecords {
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Imported>, Stop> {
         let tenant = context.tenant;
-        let (added, out_of_step) = (self.records.len() as u64, || Refusal::OutOfStep(tenant.clone()));
+        let added = self.records.len() as u64;
+        let out_of_step = || Refusal::OutOfStep(tenant.clone());
         let progress = context.state.import(tenant)?.filter(|progress| progress.content == self.content);
         let progress = progress.ok_or_else(out_of_step)?;
         let end = self.offset.saturating_add(added);
@@ -58,9 +59,11 @@ impl ImportRecords {
             return Err(out_of_step().into());
         }
         let mut importer = Importer::new(context, progress)?;
-        let (mut keys, mut weight) = (BTreeSet::new(), 0);
+        let mut keys = BTreeSet::new();
+        let mut weight = 0;
         for (nth, record) in self.records.iter().enumerate() {
-            let (kind, earlier) = (record.kind(), &self.records[..nth]);
+            let kind = record.kind();
+            let earlier = &self.records[..nth];
             let is_ordered = importer.progress.last_kind <= Some(kind)
                 && record.can_follow(earlier)
                 && (kind != RecordKind::Webhook || end == self.content.records);

@@ -19,7 +19,9 @@ pub struct CreateLock {
 
 impl CreateLock {
     pub(crate) fn write_set(&self, tenant: &TenantId) -> WriteSet {
-        let (tenant, id, target) = (tenant.clone(), self.id.clone(), self.target.clone());
+        let tenant = tenant.clone();
+        let id = self.id.clone();
+        let target = self.target.clone();
         WriteSet { may_add: Vec::new(), may_remove: vec![Touch::WholeLock { tenant, id, target }] }
     }
 

@@ -20,7 +20,8 @@ impl SetRisk {
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        let (tenant, subject) = (context.tenant.clone(), self.subject.clone());
+        let tenant = context.tenant.clone();
+        let subject = self.subject.clone();
         let effect = match self.score {
             Some(score) => {
                 let risk = Risk { subject, score, scored_at: context.clock.reading };

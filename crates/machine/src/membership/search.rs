@@ -112,7 +112,8 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
     /// Returns the relations through which a subject can be in a relation, or `None` if a permission matters too.
     fn nested_kinds(&self, object_type: &TypeName, relation: &RelationName) -> Option<BTreeSet<Kind>> {
         let Some(schema) = &self.graph.schema else { return Some(BTreeSet::from([(None, relation.clone())])) };
-        let (mut kinds, mut ahead) = (BTreeSet::new(), vec![(object_type, relation)]);
+        let mut kinds = BTreeSet::new();
+        let mut ahead = vec![(object_type, relation)];
         while let Some((object_type, relation)) = ahead.pop() {
             for (object_type, name) in usersets_allowed(schema, object_type, relation) {
                 if member_of(schema, object_type, name).is_some_and(Member::is_permission) {
@@ -188,8 +189,8 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
 
     fn downwards(&mut self, object: &Object, relation: &RelationName) -> Read<Truth> {
         let first = (object.clone(), relation.clone());
-        let (mut reached, mut ahead) =
-            (BTreeMap::from([(first.clone(), Truth::Yes)]), VecDeque::from([(first, Truth::Yes)]));
+        let mut reached = BTreeMap::from([(first.clone(), Truth::Yes)]);
+        let mut ahead = VecDeque::from([(first, Truth::Yes)]);
         let mut found = Truth::No;
         while let Some(((object, name), leads)) = ahead.pop_front().filter(|_| found != Truth::Yes) {
             let schema = self.graph.schema.as_ref();
@@ -205,7 +206,8 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
             let Some(usersets) = self.usersets_in(&object, &name)? else { return Ok(found.max(Truth::Maybe)) };
             for edge in usersets {
                 let Subject::Userset { object, relation } = edge.relationship.subject.clone() else { continue };
-                let (node, leads) = ((object, relation), leads.min(self.read(&edge)));
+                let node = (object, relation);
+                let leads = leads.min(self.read(&edge));
                 if leads > reached.get(&node).copied().unwrap_or(Truth::No) {
                     reached.insert(node.clone(), leads);
                     ahead.push_back((node, leads));
@@ -298,7 +300,8 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
     fn arrow(&mut self, object: &Object, arrow: &Arrow, nth: usize) -> Read<Truth> {
         let Some(step) = arrow.steps.get(nth) else { return self.member(object, &arrow.target) };
         let Some(edges) = self.subjects(object, &step.relation, None)? else { return Ok(Truth::Maybe) };
-        let (mut any, mut all) = (Truth::No, Truth::Yes);
+        let mut any = Truth::No;
+        let mut all = Truth::Yes;
         for edge in edges {
             let holds = self.read(&edge);
             let (Subject::Object(next) | Subject::Userset { object: next, .. }) = &edge.relationship.subject else {
@@ -307,7 +310,8 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
             if holds != Truth::No {
                 let rest = holds.min(self.deeper(|search| search.arrow(next, arrow, nth + 1))?);
                 // An uncertain relationship may be absent, and then does not make `all` fail.
-                (any, all) = (any.max(rest), all.min(rest.max(holds.negated())));
+                any = any.max(rest);
+                all = all.min(rest.max(holds.negated()));
             }
         }
         Ok(match step.mode {

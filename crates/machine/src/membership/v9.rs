@@ -33,8 +33,8 @@ pub(crate) fn left_lock<S: State>(
     if removed.is_empty() {
         return Ok(None);
     }
-    let (before, after) =
-        (groups(context.state, context.tenant, who, &[])?, groups(context.state, context.tenant, who, &removed)?);
+    let before = groups(context.state, context.tenant, who, &[])?;
+    let after = groups(context.state, context.tenant, who, &removed)?;
     let is_left = |lock: &&Lock| before.contains(lock.target.as_subject()) && !after.contains(lock.target.as_subject());
     Ok(locks.iter().find(is_left).map(|lock| lock.id.clone()))
 }

@@ -56,7 +56,9 @@ impl State for Memory {
 
     fn has_contents(&self, tenant: &TenantId) -> Read<bool> {
         let Some(mut rest) = self.contents(tenant).cloned() else { return Ok(false) };
-        (rest.quotas, rest.import, rest.holdings_reduced) = (Quotas::new(), None, Revision(0));
+        rest.quotas = Quotas::new();
+        rest.import = None;
+        rest.holdings_reduced = Revision(0);
         rest.idp.received.clear();
         rest.idempotency_record.clear();
         rest.idempotency_records_by_age.clear();

@@ -74,10 +74,13 @@ impl OffboardSubject {
         };
         let is_affected = |request: &AccessRequest| is_own(request) || request.reviews.iter().any(is_approval);
         let open = state.open_requests_where(tenant, &subject, batch.left + 1, &is_affected)?;
-        let (mut requests, mut approvals) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
+        let mut approvals = Vec::new();
         for mut request in batch.take(open) {
             if is_own(&request) {
-                let (at, by, reason) = (context.clock.reading, context.actor.clone(), context.reason.cloned());
+                let at = context.clock.reading;
+                let by = context.actor.clone();
+                let reason = context.reason.cloned();
                 request.state = RequestState::Cancelled { at, by, reason };
                 requests.push(request.id.clone());
             } else {

@@ -16,7 +16,8 @@ impl ReactivateSubject {
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        let (tenant, subject) = (context.tenant.clone(), self.subject.clone());
+        let tenant = context.tenant.clone();
+        let subject = self.subject.clone();
         if context.state.deactivation(&tenant, &subject)?.is_none() {
             return Err(Refusal::DeactivationMissing(subject).into());
         }

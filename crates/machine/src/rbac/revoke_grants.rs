@@ -20,7 +20,8 @@ impl RevokeGrants {
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Vec<GrantId>>, Stop> {
         if self.ids.len() > limit::UPDATES_MAX {
-            let (given, max) = (self.ids.len() as u64, limit::UPDATES_MAX as u64);
+            let given = self.ids.len() as u64;
+            let max = limit::UPDATES_MAX as u64;
             return Err(Refusal::TooMany { what: "grants to revoke".to_owned(), given, max }.into());
         }
         let mut live = Vec::new();

@@ -49,7 +49,8 @@ impl ExpireRelationships {
             }
             let qualifier = context.state.qualifier(tenant, relationship)?;
             if qualifier.is_some_and(|qualifier| qualifier.expires == Some(*expires)) {
-                let (tenant, relationship) = (tenant.clone(), relationship.clone());
+                let tenant = tenant.clone();
+                let relationship = relationship.clone();
                 effects.push(Effect::DeleteRelationship { tenant, relationship });
             }
         }

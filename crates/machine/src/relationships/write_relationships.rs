@@ -118,13 +118,15 @@ impl WriteRelationships {
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Counts>, Stop> {
         if self.updates.len() > limit::UPDATES_MAX {
-            let (given, max) = (self.updates.len() as u64, limit::UPDATES_MAX as u64);
+            let given = self.updates.len() as u64;
+            let max = limit::UPDATES_MAX as u64;
             return Err(Refusal::TooMany { what: "updates".to_owned(), given, max }.into());
         }
         let schema = context.state.schema(context.tenant)?;
         // Later updates of a write see earlier ones.
         let mut known: HashMap<&Relationship, Option<Qualifier>, FixedState> = HashMap::default();
-        let (mut created, mut deleted) = (0, 0);
+        let mut created = 0;
+        let mut deleted = 0;
         let mut effects = Vec::new();
         for update in &self.updates {
             let relationship = update.relationship();
@@ -166,12 +168,14 @@ impl WriteRelationships {
 
     /// Refuses additions that may remove access.
     pub(crate) fn check_only_adds<S: State>(&self, state: &S, tenant: &TenantId) -> Result<(), Stop> {
-        let (schema, locks) = (state.schema(tenant)?, state.locks(tenant)?);
+        let schema = state.schema(tenant)?;
+        let locks = state.locks(tenant)?;
         for update in &self.updates {
             let relationship = update.relationship();
             let Relationship { resource, relation, .. } = relationship;
             if schema.as_ref().is_some_and(|schema| schema.takes_away(&resource.object_type, relation.as_str())) {
-                let (object_type, relation) = (resource.object_type.clone(), relation.clone());
+                let object_type = resource.object_type.clone();
+                let relation = relation.clone();
                 return Err(Refusal::MayTakeAway { object_type, relation }.into());
             }
             if locks.iter().any(|lock| lock.widens_by(relation)) {

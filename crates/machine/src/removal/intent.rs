@@ -77,11 +77,13 @@ fn found_nothing(refusal: &Refusal) -> bool {
 fn named<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect>> {
     let Context { state, tenant, .. } = *context;
     let delete = |relationship| Effect::DeleteRelationship { tenant: tenant.clone(), relationship };
-    let (mut effects, mut grants) = (Vec::new(), Vec::new());
+    let mut effects = Vec::new();
+    let mut grants = Vec::new();
     if let Command::WriteRelationships(write) = &change.command {
         let mut later = BTreeSet::new();
         for update in write.updates.iter().rev().filter(|update| later.insert(update.relationship())) {
-            let (relationship, restored) = (update.relationship(), state.qualifier(tenant, update.relationship())?);
+            let relationship = update.relationship();
+            let restored = state.qualifier(tenant, update.relationship())?;
             let is_written = |effect: &Effect| effect.written().is_some_and(|(_, written)| written == relationship);
             let tuple = match update {
                 Update::Delete(_) => {

@@ -65,7 +65,8 @@ impl LockReach {
         if self.objects.is_empty() && self.types.is_empty() {
             return Ok(false);
         }
-        let (mut next, mut seen) = (vec![object.clone()], BTreeSet::new());
+        let mut next = vec![object.clone()];
+        let mut seen = BTreeSet::new();
         while let Some(object) = next.pop() {
             if self.objects.contains(&object) || self.types.contains(&object.object_type) {
                 return Ok(true);
@@ -82,7 +83,8 @@ impl LockReach {
     /// Returns the restored and the added relationships of a resource.
     fn relationships_of<S: State>(&self, state: &S, tenant: &TenantId, resource: Object) -> Read<Vec<Relationship>> {
         let added = self.added.0.get(&resource);
-        let (resource_type, resource_key) = (Some(resource.object_type), Some(resource.key));
+        let resource_type = Some(resource.object_type);
+        let resource_key = Some(resource.key);
         let filter = TupleFilter { resource_type, resource_key, ..TupleFilter::default() };
         let mut relationships = state.relationships(tenant, &filter, usize::MAX)?;
         relationships.extend(added.into_iter().flatten().cloned());

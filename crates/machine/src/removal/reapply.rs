@@ -290,8 +290,8 @@ impl Reapplication {
     }
 
     fn elevation<S: State>(&self, state: &S, tenant: &TenantId, put: &Put) -> Effects {
-        let (modified, has_entitlement) =
-            (self.revision, |id| state.entitlement(tenant, id).map(|found| found.is_some()));
+        let modified = self.revision;
+        let has_entitlement = |id| state.entitlement(tenant, id).map(|found| found.is_some());
         // The restored cluster may be at a version that has no rows for the terms that requests keep.
         let context = Context { version: state.active_version()?, ..self.context(state, tenant) };
         let replaced = if let Put::Entitlement(later) = put {

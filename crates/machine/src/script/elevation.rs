@@ -161,7 +161,8 @@ fn broker(words: &[&str]) -> Result<Option<Elevation>, LineError> {
                 };
                 grants.insert(grant.parse()?, progress);
             }
-            let (id, selectors) = (id.parse()?, BTreeSet::new());
+            let id = id.parse()?;
+            let selectors = BTreeSet::new();
             Elevation::ReportTarget(Box::new(ReportTarget { id, selectors, error: None, grants }))
         }
         ["delete-target", id] => Elevation::DeleteTarget(DeleteTarget { id: id.parse()? }),
@@ -190,7 +191,8 @@ fn edit(words: &[&str]) -> Result<Option<Elevation>, LineError> {
             let signed = |sign: char| {
                 words.iter().filter_map(move |word| word.strip_prefix(sign)).map(str::parse::<PermissionPattern>)
             };
-            let (add, remove) = (signed('+').collect::<Result<_, _>>()?, signed('-').collect::<Result<_, _>>()?);
+            let add = signed('+').collect::<Result<_, _>>()?;
+            let remove = signed('-').collect::<Result<_, _>>()?;
             Elevation::EditRole(Box::new(EditRole {
                 id: id.parse()?,
                 permissions: SetEdit::Change { add, remove },

@@ -16,7 +16,8 @@ use crate::idp::{
 pub(super) fn step(words: &[&str]) -> Result<Step, LineError> {
     Ok(match words {
         ["enable-scim"] => {
-            let (users, groups) = ("user:{userName}".to_owned(), "group:{displayName}".to_owned());
+            let users = "user:{userName}".to_owned();
+            let groups = "group:{displayName}".to_owned();
             Step::ConfigureScim(ConfigureScim {
                 settings: Some(ScimSettings { users, groups, relation: "member".parse()? }),
             })
@@ -81,7 +82,9 @@ fn provision(id: &str, subject: &str, expected: &str, changes: &[&str]) -> Resul
         "any" => Expected::Any,
         revision => Expected::At(Revision(number(revision)?)),
     };
-    let (mut profile, mut add, mut remove) = (None, Vec::new(), Vec::new());
+    let mut profile = None;
+    let mut add = Vec::new();
+    let mut remove = Vec::new();
     for change in changes.iter().filter(|change| **change != "inactive") {
         match change.split_once('=').ok_or(LineError::Unclear)? {
             ("name", name) => {

@@ -44,7 +44,8 @@ pub(super) fn ask<S: State>(state: &S, tenant: &TenantId, question: &[&str]) -> 
         ["role", id] => state.role(tenant, &id.parse()?)?.as_ref().map_or(MISSING.to_owned(), answer::role),
         ["grant", id] => state.grant(tenant, &id.parse()?)?.as_ref().map_or(MISSING.to_owned(), answer::grant),
         ["lock", id] => {
-            let (found, id) = (state.locks(tenant)?, id.parse()?);
+            let found = state.locks(tenant)?;
+            let id = id.parse()?;
             let lock = state.lock(tenant, &id)?;
             assert_eq!(found.into_iter().find(|lock| lock.id == id), lock, "INVARIANT: what is listed is stored");
             lock.as_ref().map_or(MISSING.to_owned(), answer::lock)

@@ -90,7 +90,8 @@ fn digest(text: &str) -> [u8; 32] {
 }
 
 fn restore(cluster: portcullis_model::ClusterId, node: NodeId) -> Command {
-    let (last, first) = (portcullis_model::Revision(0), portcullis_model::Revision(1));
+    let last = portcullis_model::Revision(0);
+    let first = portcullis_model::Revision(1);
     let succession = crate::command::Succession { previous: cluster, committed: last, last, first };
     let restore = crate::command::RestoreCluster { cluster, node, succession, authorities: Vec::new() };
     Command::RestoreCluster(Box::new(restore))
@@ -126,7 +127,10 @@ fn about_trust(words: &[&str]) -> Result<Option<Command>, LineError> {
                 keys => (None, keys),
             };
             let keys = [key].into_iter().chain(keys).map(|key| digest(key)).collect();
-            let (log, key, size, root) = ((*log).to_owned(), digest(key), number(size)?, digest(root));
+            let log = (*log).to_owned();
+            let key = digest(key);
+            let size = number(size)?;
+            let root = digest(root);
             Command::WitnessHead(WitnessHead { log, key, keys, before, size, root })
         }
         ["set-leader-preference", regions @ ..] => {
@@ -136,7 +140,9 @@ fn about_trust(words: &[&str]) -> Result<Option<Command>, LineError> {
         ["restore-cluster", cluster, node] => restore(cluster.parse()?, NodeId(number(node)?)),
         ["skip-entry", tenant, caller, key, text @ ..] => {
             let digest = digest(&format!("None [] {}", text.join(" ")));
-            let (tenant, caller, command) = (tenant.parse()?, caller.parse()?, text.join(" "));
+            let tenant = tenant.parse()?;
+            let caller = caller.parse()?;
+            let command = text.join(" ");
             let idempotency = Some(Idempotency { key: key.parse()?, digest });
             Command::SkipEntry(Box::new(SkipEntry { tenant, caller, command, idempotency, digest }))
         }
@@ -158,7 +164,8 @@ fn routes(words: &[&str], replaces_all: bool) -> Result<WriteRoutes, LineError> 
         let fields: Vec<String> = word.split('|').map(str::to_owned).collect();
         let [id, methods, path] = fields.try_into().map_err(|_| LineError::Unclear)?;
         let methods = methods.split_terminator(',').map(str::to_owned).collect();
-        let (permission, resource) = ("view".to_owned(), "site:main".to_owned());
+        let permission = "view".to_owned();
+        let resource = "site:main".to_owned();
         let spec = RouteSpec { id, host: String::new(), methods, path, permission, resource };
         command.put.push(Route::try_from(spec).map_err(|_| LineError::Unclear)?);
     }
@@ -169,7 +176,9 @@ fn routes(words: &[&str], replaces_all: bool) -> Result<WriteRoutes, LineError> 
 fn about_locks(words: &[&str]) -> Result<Option<Command>, LineError> {
     Ok(Some(match words {
         ["create-lock", id, target, words @ ..] => {
-            let (id, target, end) = (id.parse()?, target.parse()?, end(words)?);
+            let id = id.parse()?;
+            let target = target.parse()?;
+            let end = end(words)?;
             Command::CreateLock(CreateLock { id, target, end })
         }
         ["set-risk", subject, score] => {
@@ -208,7 +217,9 @@ fn precondition(words: &[&str]) -> Result<Precondition, LineError> {
         ["only-adds"] => return Ok(Precondition::OnlyAdds),
         ["rights-since", revision] => return Ok(Precondition::RightsSince(Revision(number(revision)?))),
         ["not-suspended", tenant, subject, since] => {
-            let (tenant, subject, since) = (tenant.parse()?, subject.parse()?, Revision(number(since)?));
+            let tenant = tenant.parse()?;
+            let subject = subject.parse()?;
+            let since = Revision(number(since)?);
             return Ok(Precondition::NotSuspended(crate::NotSuspended { tenant, subject, since, is_exempt: false }));
         }
         ["tenant-created-by", revision] => return Ok(Precondition::TenantCreatedBy(Revision(number(revision)?))),
@@ -337,7 +348,9 @@ where
 pub(super) fn role(words: &[&str]) -> Result<Option<Command>, LineError> {
     let [verb @ ("create-role" | "update-role"), id, words @ ..] = words else { return Ok(None) };
     let (permissions, inherits) = contents(words);
-    let (id, permissions, inherits) = (id.parse()?, parsed(permissions)?, parsed(inherits)?);
+    let id = id.parse()?;
+    let permissions = parsed(permissions)?;
+    let inherits = parsed(inherits)?;
     Ok(Some(if *verb == "create-role" {
         Command::CreateRole(CreateRole { id, permissions, inherits })
     } else {
@@ -356,7 +369,10 @@ pub(super) fn create_grant([id, subject, role, scope]: [&str; 4], window: &[&str
         ["from", time, window @ ..] => (Some(time.parse()?), window),
         window => (None, window),
     };
-    let (id, subject, role, scope) = (id.parse()?, subject.parse()?, role.parse()?, scope.parse()?);
+    let id = id.parse()?;
+    let subject = subject.parse()?;
+    let role = role.parse()?;
+    let scope = scope.parse()?;
     Ok(CreateGrant { id, subject, role, scope, start, end: end(window)? })
 }
 
@@ -467,7 +483,8 @@ fn ended_locks(words: &[&str]) -> Result<Vec<DueLock>, LineError> {
 fn expired(words: &[&str]) -> Result<Vec<DueRelationship>, LineError> {
     let (all, []) = words.as_chunks::<3>() else { return Err(LineError::Unclear) };
     let due = |[tenant, relationship, expires]: &[&str; 3]| {
-        let (tenant, relationship) = (tenant.parse()?, relationship.parse()?);
+        let tenant = tenant.parse()?;
+        let relationship = relationship.parse()?;
         Ok(DueRelationship { tenant, relationship, expires: expires.parse()? })
     };
     all.iter().map(due).collect()

@@ -14,12 +14,14 @@ pub(super) fn command(words: &[&str]) -> Result<Command, LineError> {
         ["create-webhook", id, url, events @ ..] => {
             let events =
                 events.iter().map(|kind| kind.parse().map_err(|_| LineError::Unclear)).collect::<Result<_, _>>()?;
-            let (id, url) = (id.parse()?, url.parse()?);
+            let id = id.parse()?;
+            let url = url.parse()?;
             Command::CreateWebhook(Box::new(CreateWebhook { id, url, events, confirms: false, sealed_secret: vec![0] }))
         }
         ["delete-webhook", id] => Command::DeleteWebhook(DeleteWebhook { id: id.parse()? }),
         ["rotate-webhook-secret", id, old, new] => {
-            let (previous_sealed_secret, sealed_secret) = (vec![number(old)?], vec![number(new)?]);
+            let previous_sealed_secret = vec![number(old)?];
+            let sealed_secret = vec![number(new)?];
             Command::RotateWebhookSecret(RotateWebhookSecret { id: id.parse()?, previous_sealed_secret, sealed_secret })
         }
         ["redeliver-events", id, revisions @ ..] => {
@@ -28,7 +30,8 @@ pub(super) fn command(words: &[&str]) -> Result<Command, LineError> {
             Command::RedeliverEvents(RedeliverEvents { id: id.parse()?, revisions })
         }
         ["note-deliveries", tenant, id, created, "upto", upto, letters @ ..] => {
-            let (created, upto) = (Revision(number(created)?), place(upto)?);
+            let created = Revision(number(created)?);
+            let upto = place(upto)?;
             let mut deliveries = Deliveries { created, upto, letters: [].into() };
             note(&mut deliveries, letters)?;
             Command::NoteDeliveries(NoteDeliveries { webhooks: [((tenant.parse()?, id.parse()?), deliveries)].into() })
@@ -101,7 +104,8 @@ fn letter(letter: &DeadLetter) -> String {
 
 /// Formats a webhook's state.
 fn render<S: State>(state: &S, tenant: &TenantId, id: &WebhookId) -> Result<Option<String>, LineError> {
-    let (webhook, progress) = (state.webhook(tenant, id)?, state.webhook_progress(tenant, id)?);
+    let webhook = state.webhook(tenant, id)?;
+    let progress = state.webhook_progress(tenant, id)?;
     let letters = state.dead_letters(tenant, id)?;
     assert_eq!(webhook.is_some(), progress.is_some(), "INVARIANT: every webhook has come somewhere");
     let Some((webhook, progress)) = webhook.zip(progress) else {

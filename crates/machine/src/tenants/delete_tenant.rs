@@ -73,9 +73,12 @@ impl DeleteTenant {
     /// administrators over other tenants.
     fn remove_references<S: State>(&self, context: &Context<'_, S>) -> Result<Vec<Effect>, Stop> {
         let Context { state, tenant: system, revision, .. } = *context;
-        let (scope, mut effects) = (Right::scope(&self.id), Vec::new());
+        let scope = Right::scope(&self.id);
+        let mut effects = Vec::new();
         for request in all(|max| state.pending_requests_on(system, &scope, max))? {
-            let (at, by, reason) = (context.clock.reading, context.actor.clone(), context.reason.cloned());
+            let at = context.clock.reading;
+            let by = context.actor.clone();
+            let reason = context.reason.cloned();
             let request =
                 AccessRequest { state: RequestState::Cancelled { at, by, reason }, modified: revision, ..request };
             effects.push(Effect::Elevation { tenant: system.clone(), put: Put::Request(Box::new(request)) });

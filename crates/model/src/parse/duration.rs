@@ -43,7 +43,8 @@ pub fn duration(text: &str) -> Result<Duration, DurationError> {
 
 /// Parses exactly what `humantime` does. That library panics on some sums of terms near the maximum, so those are refused first.
 pub(crate) fn plain_duration(text: &str) -> Option<Duration> {
-    let (mut rest, mut seconds) = (text, 0_u64);
+    let mut rest = text;
+    let mut seconds = 0_u64;
     while let Some(unit) = rest.find(char::is_alphabetic) {
         let end = rest[unit..].find(|letter: char| !letter.is_alphabetic()).map_or(rest.len(), |length| unit + length);
         seconds = seconds.checked_add(humantime::parse_duration(&rest[..end]).ok()?.as_secs())?.checked_add(1)?;

@@ -163,7 +163,8 @@ impl<'a> Scanner<'a> {
             }
             hour = hour % 12 + if is_morning { 0 } else { 12 };
         }
-        let (minute, second) = (minute.unwrap_or(0), second.unwrap_or(0));
+        let minute = minute.unwrap_or(0);
+        let second = second.unwrap_or(0);
         if hour > 23 || minute > 59 || second > 60 {
             return Err(A_REAL_DATE);
         }

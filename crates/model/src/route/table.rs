@@ -112,7 +112,8 @@ impl RouteTable {
 
     /// Returns the rules whose host and path match a request, most specific first, and whether each covers its method.
     pub fn candidates(&self, request: &RouteRequest<'_>) -> Vec<(&Route, bool)> {
-        let (mut found, plain) = (Vec::new(), RouteRequest { is_preflight: false, ..request.clone() });
+        let mut found = Vec::new();
+        let plain = RouteRequest { is_preflight: false, ..request.clone() };
         self.walk(request, Reading::Folded, &mut |routes| {
             let rank = |route: &Route| route.method_rank(request).or_else(|| route.method_rank(&plain));
             let mut ranked: Vec<_> = routes.iter().map(|route| (&**route, rank(route))).collect();
@@ -199,7 +200,8 @@ impl Tree {
             tree = match part {
                 Part::Literal(text) => tree.literals.entry(trimmed(&folded(text)).to_owned()).or_default(),
                 Part::Affixed { prefix, suffix, .. } => {
-                    let (prefix, suffix) = (folded(prefix).into_owned(), folded(suffix).into_owned());
+                    let prefix = folded(prefix).into_owned();
+                    let suffix = folded(suffix).into_owned();
                     let lengths = Reverse((prefix.len() + suffix.len(), prefix.len()));
                     tree.affixed.entry(Affixes { lengths, prefix, suffix }).or_default()
                 }

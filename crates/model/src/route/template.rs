@@ -209,6 +209,7 @@ impl ResourceTemplate {
 }
 
 fn check_length(text: &str) -> Result<(), TemplateError> {
-    let (length, max) = (text.len(), limit::ROUTE_TEMPLATE_BYTES_MAX);
+    let length = text.len();
+    let max = limit::ROUTE_TEMPLATE_BYTES_MAX;
     if length > max { Err(TemplateError::TooLong { text: text.to_owned(), length, max }) } else { Ok(()) }
 }

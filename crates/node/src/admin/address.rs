@@ -235,7 +235,8 @@ impl<'n> Admin<'n> {
 
     /// Identifies the process that answers as a node at an address.
     async fn process_at(self, id: NodeId, address: &str) -> Option<u64> {
-        let (message, timeout) = (codec::encode(&Message::Process), self.node.process.config.timing.query_timeout());
+        let message = codec::encode(&Message::Process);
+        let timeout = self.node.process.config.timing.query_timeout();
         match codec::decode(&self.node.group.probe(id, address, message, timeout).await.ok()?) {
             Ok(Answer::Process(process)) => Some(process),
             // An older node does not know the message.

@@ -263,8 +263,8 @@ impl Admin<'_> {
     pub(crate) async fn administer_as_leader(self, change: Change) -> Answer {
         let done = match change {
             Change::Join { id, peer, client, region, command_version } => {
-                let (peer, write_request) =
-                    (Peer { peer, client, region }, self.node.writes().internal_write_request(AdmitNode { node: id }));
+                let peer = Peer { peer, client, region };
+                let write_request = self.node.writes().internal_write_request(AdmitNode { node: id });
                 return self.join_as_leader(id, peer, command_version, write_request).await;
             }
             Change::JoinUnder { id, peer, client, region, command_version, key } => {

@@ -24,7 +24,8 @@ impl History<'_> {
 
     /// Returns the time of the oldest visible change that the archive is not known to have.
     pub async fn oldest_unarchived(self) -> Result<Option<Timestamp>, ViewError> {
-        let (reader, visible) = (self.node.reader.clone(), self.node.visible());
+        let reader = self.node.reader.clone();
+        let visible = self.node.visible();
         blocking(move || {
             let after = reader.archived()?.unwrap_or_default().max(reader.pruned()?);
             let first = reader.changes(after, visible, ReadLimits { records: 1, bytes: 0 })?;

@@ -30,7 +30,8 @@ impl History<'_> {
         deadline: Instant,
     ) -> Result<bool, ViewError> {
         let compare = async || {
-            let (reader, is_reached) = (self.node.reader.clone(), revision <= self.node.visible());
+            let reader = self.node.reader.clone();
+            let is_reached = revision <= self.node.visible();
             let continuity = blocking(move || Ok(mark.map(|mark| reader.continuity(&mark)).transpose()?)).await?;
             Ok::<_, ViewError>(continuity.unwrap_or(if is_reached {
                 Continuity::Continues

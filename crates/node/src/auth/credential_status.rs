@@ -94,7 +94,8 @@ impl Uses {
 
     /// Writes the file if a key was used since the last write and a minute has passed.
     pub(crate) fn keep(&self, now: Timestamp) {
-        let (written, newest) = (self.written_ms.load(Ordering::Relaxed), self.newest_ms.load(Ordering::Relaxed));
+        let written = self.written_ms.load(Ordering::Relaxed);
+        let newest = self.newest_ms.load(Ordering::Relaxed);
         if newest == 0 || newest <= written - MINUTE_MS || now.0 < written + MINUTE_MS {
             return;
         }

@@ -109,7 +109,8 @@ impl Recent {
 
     fn record(&mut self, call: &RefusedCall) -> bool {
         if call.time.0.abs_diff(self.window_start.0) >= WINDOW_MS {
-            (self.window_start, self.in_window) = (call.time, 0);
+            self.window_start = call.time;
+            self.in_window = 0;
             self.by_caller.clear();
             self.last.clear();
         }

@@ -340,7 +340,7 @@ impl<'n> Auth<'n> {
         deadline: Instant,
     ) -> Result<Admission, RightsError> {
         let on_behalf_of = admission.decided.as_ref().and_then(|decided| decided.request.on_behalf_of.clone());
-        self.admit_as(admission, on_behalf_of, (needs, tenant), deadline).await
+        self.admit_as(admission, on_behalf_of, needs, tenant, deadline).await
     }
 
     /// Like [`Node::admit_to`], for the same caller acting for `on_behalf_of`.
@@ -348,7 +348,8 @@ impl<'n> Auth<'n> {
         self,
         admission: &Admission,
         on_behalf_of: Option<Object>,
-        (needs, tenant): (&'static [Right], TenantId),
+        needs: &'static [Right],
+        tenant: TenantId,
         deadline: Instant,
     ) -> Result<Admission, RightsError> {
         match admission.claim().cloned() {
@@ -370,7 +371,8 @@ impl<'n> Auth<'n> {
     pub fn holds_right(
         self,
         (who, groups): (&'n Object, &'n [Object]),
-        (right, tenant): (Right, &'n TenantId),
+        right: Right,
+        tenant: &'n TenantId,
         until: Option<Timestamp>,
         deadline: Instant,
     ) -> BoxFuture<'n, Result<bool, DecideError>> {
@@ -378,7 +380,8 @@ impl<'n> Auth<'n> {
             let system = TenantId::system();
             let (stored, overlay) = read_context.tenant(&system)?;
             let is_late = || Instant::now() >= deadline;
-            let (budget, ends) = (Budget::new(&is_late), Cell::new(NEVER));
+            let budget = Budget::new(&is_late);
+            let ends = Cell::new(NEVER);
             let holds = |clock| {
                 over!(stored, overlay, |snapshot| {
                     Asked { snapshot, clock, budget: &budget, until: &ends }.holds(who, groups, right, tenant)
@@ -462,7 +465,8 @@ impl<'n> Auth<'n> {
         let system = TenantId::system();
         let (stored, overlay) = read_context.tenant(&system)?;
         let is_late = || Instant::now() >= deadline;
-        let (clock, budget) = (read_context.now(self.node), Budget::new(&is_late));
+        let clock = read_context.now(self.node);
+        let budget = Budget::new(&is_late);
         let until = Cell::new(NEVER);
         if let Credential::Proven { subject, issued, expires, .. } = &request.claim {
             if read_context.not_before(subject).is_some_and(|time| issued.is_none_or(|issued| issued < time)) {
@@ -569,7 +573,8 @@ impl<S: Snapshot> Asked<'_, S> {
     }
 
     fn holds(&self, who: &Object, groups: &[Object], right: Right, tenant: &TenantId) -> Result<Bounds, eval::Error> {
-        let (permission, nothing) = (right.permission(), Context::default());
+        let permission = right.permission();
+        let nothing = Context::default();
         let mut held = Bounds::NO;
         for subject in subjects(who, groups) {
             for scope in [Right::scope(tenant), Right::scope(&TenantId::system())] {

@@ -34,7 +34,8 @@ impl Bucket {
     /// Takes `amount` tokens even if the bucket is empty.
     pub(crate) fn overdraw(&self, now: Duration, amount: u64, per_second: u64) {
         let each = SECOND_NS.checked_div(per_second).unwrap_or_default();
-        let (now, price) = (nanos(now), amount.saturating_mul(each));
+        let now = nanos(now);
+        let price = amount.saturating_mul(each);
         let spend = |paid: u64| Some(paid.max(now).saturating_add(price).min(now + DEBT_NS_MAX));
         // Cannot fail: the closure always returns `Some`.
         let _ = self.paid_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend);

@@ -103,7 +103,8 @@ impl Metering<'_> {
 
     /// Returns whether a write that is not a plain removal may do nothing but narrow access.
     pub(crate) async fn only_narrows(self, write_request: &WriteRequest) -> bool {
-        let (reader, (revision, envelope)) = (self.node.reader.clone(), self.rehearsal(write_request));
+        let reader = self.node.reader.clone();
+        let (revision, envelope) = self.rehearsal(write_request);
         let demand = blocking(move || Ok(reader.demand(revision, &envelope))).await;
         matches!(demand, Ok(Ok(demand)) if demand.narrows)
     }
@@ -135,7 +136,8 @@ impl Metering<'_> {
     pub(crate) fn admit_watcher(self, tenant: &TenantId) -> Result<Option<Watching>, OverQuota> {
         let view = self.node.reader.view();
         let Some(created) = view.resident.created(tenant) else { return Ok(None) };
-        let (account, quota) = (self.node.accounts.open(tenant, created), Quota::Watchers);
+        let account = self.node.accounts.open(tenant, created);
+        let quota = Quota::Watchers;
         let max = view.resident.quotas(tenant).and_then(|quotas| quotas.get(&quota)).copied().unwrap_or(u64::MAX);
         let one_more = |watchers| (watchers < max).then_some(watchers + 1);
         match account.watchers.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more) {
@@ -165,8 +167,8 @@ impl Metering<'_> {
     /// Returns the quota that a write would exceed, if any. Called on the leader.
     pub(crate) fn over_quota(self, write_request: &WriteRequest) -> Read<Option<OverQuota>> {
         let view = self.node.reader.view();
-        let (quotas, index) =
-            (view.resident.quotas(&write_request.tenant), view.resident.tenant(&write_request.tenant));
+        let quotas = view.resident.quotas(&write_request.tenant);
+        let index = view.resident.tenant(&write_request.tenant);
         let Some((quotas, index)) = quotas.zip(index) else { return Ok(None) };
         let exceeded = self.exceeded(quotas, index.usage(), write_request)?;
         let Some((quota, max)) = exceeded else { return Ok(None) };

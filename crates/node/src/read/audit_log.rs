@@ -120,7 +120,8 @@ impl AuditLog {
 
     /// Returns the distinct openings of the leaves' commitments, except erased ones.
     pub fn openings(&self, from: u64, leaves: &[String]) -> Result<Vec<Opening<'static>>, AuditLogError> {
-        let (mut seen, mut openings) = (BTreeSet::new(), Vec::new());
+        let mut seen = BTreeSet::new();
+        let mut openings = Vec::new();
         for (leaf, text) in (from..).zip(leaves) {
             for (_, stands) in commitments(text) {
                 if seen.insert(stands) {
@@ -133,7 +134,8 @@ impl AuditLog {
 
     /// Returns the indexes of the leaves that contain a subject's name in clear text, among `count` from `from`.
     pub fn leaves_with_name(&self, subject: &Object, from: u64, count: usize) -> Result<Vec<u64>, AuditLogError> {
-        let (erasure, name) = (Erasure::masking(subject.clone()), subject.to_string());
+        let erasure = Erasure::masking(subject.clone());
+        let name = subject.to_string();
         let has_name = |leaf: &[u8]| {
             let Some(leaf) = str::from_utf8(leaf).ok().filter(|text| text.contains(&name)).and_then(|_| read(leaf))
             else {
@@ -163,7 +165,8 @@ impl AuditLog {
             return Err(AuditLogError::LeafMissing { index, size: self.size });
         }
         // Index, revision and time are all monotonic across leaves.
-        let (mut first, mut end) = (0, self.size);
+        let mut first = 0;
+        let mut end = self.size;
         while first < end {
             let middle = first.midpoint(end);
             if read(&self.leaf(middle)?).is_some_and(|leaf| is_before(&leaf)) {

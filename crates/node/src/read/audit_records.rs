@@ -46,7 +46,8 @@ impl AuditLog {
         range: Range<u64>,
         is_whole: bool,
     ) -> Result<(Vec<SelectedRecord>, u64), AuditLogError> {
-        let (log, filter) = (self.clone(), filter.clone());
+        let log = self.clone();
+        let filter = filter.clone();
         blocking(move || Ok(log.step(&filter, range, is_whole))).await?
     }
 
@@ -60,7 +61,8 @@ impl AuditLog {
         let mut end = range.end;
         while end > range.start {
             let start = end.saturating_sub(STEP_LEAVES.min(4 * count as u64 + 16)).max(range.start);
-            let (mut found, mut next) = (Vec::new(), start);
+            let mut found = Vec::new();
+            let mut next = start;
             while next < end {
                 let (selected, reached) = self.select(filter, next..end, false).await?;
                 found.extend(selected.into_iter().map(|selected| selected.leaf.index));
@@ -69,7 +71,8 @@ impl AuditLog {
             if let Some(first) = found.len().checked_sub(count) {
                 return Ok(found.get(first).copied().unwrap_or(end));
             }
-            (count, end) = (count - found.len(), start);
+            count = count - found.len();
+            end = start;
         }
         Ok(range.start)
     }
@@ -81,7 +84,9 @@ impl AuditLog {
         is_whole: bool,
     ) -> Result<(Vec<SelectedRecord>, u64), AuditLogError> {
         let count = usize::try_from((range.end - range.start).min(STEP_LEAVES)).unwrap_or_default();
-        let (mut found, mut bytes, mut next) = (Vec::new(), 0, range.start);
+        let mut found = Vec::new();
+        let mut bytes = 0;
+        let mut next = range.start;
         for stored in self.leaves(range.start, count)? {
             next += 1;
             let Some(selected) = self.examine(filter, &stored, is_whole)? else { continue };

@@ -271,7 +271,9 @@ impl Checks<'_> {
         self.node.metering().charge(tenant, Load::Checks(1))?;
         match self.check_within(SHORT_VISITED_MAX, freshness, tenant, question, deadline).await {
             Err(DecideError::Check(CheckError::VisitedExceeded { max: SHORT_VISITED_MAX })) => {
-                let (node, of, question) = (self.node.shared(), tenant.clone(), question.clone());
+                let node = self.node.shared();
+                let of = tenant.clone();
+                let question = question.clone();
                 let whole = async move {
                     node.checks().check_within(limit::VISITED_MAX, freshness, &of, &question, deadline).await
                 };
@@ -316,7 +318,8 @@ impl Checks<'_> {
         self.node.metering().charge(tenant, Load::Checks(questions.len() as u64))?;
         let evaluate = |read_context: &ReadContext<'_>| {
             let is_late = || Instant::now() >= deadline;
-            let (rows, at) = (read_context.tenant(tenant).ok(), (read_context.now(self.node), &Budget::new(&is_late)));
+            let rows = read_context.tenant(tenant).ok();
+            let at = (read_context.now(self.node), &Budget::new(&is_late));
             let mut answers = Vec::with_capacity(questions.len());
             for questions in questions.chunks(PREFETCH / 2) {
                 if let Some((Stored::Resident(index), _)) = rows {
@@ -379,7 +382,8 @@ impl Checks<'_> {
             let extended = read_context.contextual.overlay((stored, overlay), &question.contextual)?;
             let overlay = extended.as_deref().or(overlay);
             let is_late = || Instant::now() >= deadline;
-            let (now, budget) = (eval_context(read_context.now(self.node), &question.context), Budget::new(&is_late));
+            let now = eval_context(read_context.now(self.node), &question.context);
+            let budget = Budget::new(&is_late);
             let explained = over!(stored, overlay, |snapshot| eval::explain(snapshot, query(question), now, &budget))?;
             let answer = answer(read_context, explained.outcome)?;
             let allows = answer.is_guarded();
@@ -455,7 +459,8 @@ impl Checks<'_> {
         let Pair { subject, resource, context, .. } = pair;
         let extended = read_context.contextual.overlay((stored, overlay), &pair.contextual)?;
         let overlay = extended.as_deref().or(overlay);
-        let (now, budget) = (eval_context(read_context.now(self.node), context), Budget::new(&is_late));
+        let now = eval_context(read_context.now(self.node), context);
+        let budget = Budget::new(&is_late);
         let held = over!(stored, overlay, |snapshot| eval::permissions(snapshot, subject, resource, now, &budget))?;
         let all = decided(read_context, held.all)?;
         let mut names = Vec::new();
@@ -499,7 +504,8 @@ fn evaluate_rows(
     (now, budget): (Clock, &Budget<'_>),
 ) -> Result<Answer, CheckError> {
     let extended = read_context.contextual.overlay((stored, overlay), &question.contextual)?;
-    let (overlay, now) = (extended.as_deref().or(overlay), eval_context(now, &question.context));
+    let overlay = extended.as_deref().or(overlay);
+    let now = eval_context(now, &question.context);
     let outcome = SCRATCH.with_borrow_mut(|scratch| {
         over!(stored, overlay, |snapshot| eval::check_with(scratch, snapshot, query(question), now, budget))
     })?;

@@ -54,7 +54,8 @@ pub(crate) fn overlay(
     if contextual.is_empty() {
         return Ok(None);
     }
-    let (index, relationships) = (stored.index(), contextual.as_slice());
+    let index = stored.index();
+    let relationships = contextual.as_slice();
     let schema = index.program().map(Program::schema);
     if relationships.len() > Contextual::MAX
         && relationships.iter().map(|one| one.to_string().len()).sum::<usize>() > BYTES_MAX

@@ -74,7 +74,8 @@ impl Checks<'_> {
         self,
         served: &Served,
         tenant: &TenantId,
-        (checks, is_allowed): (&Alternatives, bool),
+        checks: &Alternatives,
+        is_allowed: bool,
         deadline: Instant,
     ) -> bool {
         self.revalidate(served, tenant, |read_context| {
@@ -90,7 +91,8 @@ impl Checks<'_> {
         checks: &'a Alternatives,
         deadline: Instant,
     ) -> Result<(Cow<'a, CheckQuery>, Answer), CheckError> {
-        let (main, mut denial) = (&checks.main, None);
+        let main = &checks.main;
+        let mut denial = None;
         if let Some(resource) = locked_in_reach(read_context, tenant, checks)? {
             return Ok((Cow::Owned(CheckQuery { resource, ..main.clone() }), Answer { locked: true, ..DENIED }));
         }
@@ -118,7 +120,8 @@ impl Checks<'_> {
         let extended = read_context.contextual.overlay((stored, overlay), &main.contextual)?;
         let overlay = extended.as_deref().or(overlay);
         let is_late = || Instant::now() >= deadline;
-        let (now, budget) = (eval_context(read_context.now(self.node), &main.context), Budget::new(&is_late));
+        let now = eval_context(read_context.now(self.node), &main.context);
+        let budget = Budget::new(&is_late);
         let ends = (&main.subject, &main.resource);
         let locked = over!(stored, overlay, |snapshot| eval::locked(snapshot, ends, now, &budget))?;
         if locked.decided().is_none() && !read_context.is_certain() {
@@ -139,7 +142,8 @@ impl Checks<'_> {
         let extended = read_context.contextual.overlay((stored, overlay), &question.contextual)?;
         let overlay = extended.as_deref().or(overlay);
         let is_late = || Instant::now() >= deadline;
-        let (now, budget) = (eval_context(read_context.now(self.node), &question.context), Budget::new(&is_late));
+        let now = eval_context(read_context.now(self.node), &question.context);
+        let budget = Budget::new(&is_late);
         let outcome = over!(stored, overlay, |snapshot| eval::check_by_name(snapshot, query(question), now, &budget))?;
         answer(read_context, settled(outcome, overlay))
     }

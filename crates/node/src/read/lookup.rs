@@ -160,7 +160,8 @@ impl Checks<'_> {
         self,
         beginning: Beginning,
         tenant: &TenantId,
-        (sought, max): (LookupQuery, usize),
+        sought: LookupQuery,
+        max: usize,
         deadline: Instant,
     ) -> Result<Lookup, DecideError> {
         self.node.metering().charge(tenant, Load::Checks(1))?;
@@ -169,7 +170,7 @@ impl Checks<'_> {
             Beginning::First(freshness) => {
                 let served = self.standing(freshness, tenant, deadline).await?;
                 let now = served.then.unwrap_or_else(|| self.node.wall());
-                let lookup = self.lookup_on((served, now), request, deadline).await?;
+                let lookup = self.lookup_on(served, now, request, deadline).await?;
                 if lookup.prepared.candidates.ids.len() >= max {
                     self.keep_lookup(&lookup, Revision::default());
                 }
@@ -199,12 +200,13 @@ impl Checks<'_> {
         request: Arc<Request>,
         deadline: Instant,
     ) -> Result<Lookup, DecideError> {
-        let (past, tenant) = (self.node.past(token, deadline).await?, request.tenant.clone());
+        let past = self.node.past(token, deadline).await?;
+        let tenant = request.tenant.clone();
         let erased = past.last_erasure(&tenant).map_err(ViewError::from)?;
         let erased = erased.ok_or_else(|| CheckError::TenantMissing(tenant.clone()))?;
         let Some(prepared) = self.node.lookups.get(&request, (token.revision, now), erased) else {
             let served = self.node.exactly(token, &tenant, deadline).await?;
-            let lookup = self.lookup_on((served, now), request, deadline).await?;
+            let lookup = self.lookup_on(served, now, request, deadline).await?;
             self.keep_lookup(&lookup, erased);
             return Ok(lookup);
         };
@@ -215,7 +217,8 @@ impl Checks<'_> {
             let stamp = stamp.ok_or_else(|| CheckError::TenantMissing(request.tenant.clone()))?;
             *prepared.stamp.get_or_init(|| stamp)
         };
-        let (view, then) = (Arc::clone(&prepared.view), Some(Clock { reading, error_ms: 0 }));
+        let view = Arc::clone(&prepared.view);
+        let then = Some(Clock { reading, error_ms: 0 });
         let served = Served { view, token: token.revision, by: ServedBy::Nothing, counted: None, then, age: None };
         Ok(self.begin_lookup(prepared, served, deadline))
     }
@@ -230,7 +233,8 @@ impl Checks<'_> {
     /// Starts a lookup at a given version and time.
     async fn lookup_on(
         self,
-        (served, now): (Served, Clock),
+        served: Served,
+        now: Clock,
         request: Arc<Request>,
         deadline: Instant,
     ) -> Result<Lookup, DecideError> {
@@ -329,7 +333,8 @@ impl Checks<'_> {
             if let Some(view) = waited {
                 let counted = Some(view.counted_without_overlay());
                 let token = portcullis_model::Revision(began.token(view.mark()).max(view.mark().registered.index));
-                let (by, view) = (ServedBy::Lease, Arc::clone(&view.state));
+                let by = ServedBy::Lease;
+                let view = Arc::clone(&view.state);
                 return Ok(Served { view, token, by, counted, then: None, age: None });
             }
         }
@@ -413,7 +418,8 @@ impl Lookup {
         // The exclusions of a wildcard are recorded in order.
         let count = if self.prepared.candidates.wildcard { 1 } else { AHEAD_MAX };
         for skipped in (self.ahead.len()..count).map(|pieces| pieces * PIECE) {
-            let (first, wanted) = (self.next + skipped, wanted.saturating_sub(self.ready.len() + skipped));
+            let first = self.next + skipped;
+            let wanted = wanted.saturating_sub(self.ready.len() + skipped);
             if first >= self.prepared.candidates.ids.len() || wanted == 0 {
                 break;
             }
@@ -440,7 +446,7 @@ impl Lookup {
 
     fn check(&self, first: usize, wanted: usize) -> impl Future<Output = Checked> + Send + use<> {
         let prepared = Arc::clone(&self.prepared);
-        self.evaluate(move |_, stored, _, budget| prepared.check(stored, (first, wanted), budget))
+        self.evaluate(move |_, stored, _, budget| prepared.check(stored, first, wanted, budget))
     }
 
     /// Runs an evaluation of the lookup's version on the worker pool.
@@ -449,7 +455,9 @@ impl Lookup {
         T: Send + 'static,
         F: FnOnce(&LookupQuery, Stored<'_>, Clock, &Budget<'_>) -> Result<T, CheckError> + Send + 'static,
     {
-        let (prepared, pool, deadline) = (Arc::clone(&self.prepared), Arc::clone(&self.pool), self.deadline);
+        let prepared = Arc::clone(&self.prepared);
+        let pool = Arc::clone(&self.pool);
+        let deadline = self.deadline;
         async move {
             let Prepared { request, view, now, .. } = &*prepared;
             request.evaluate((&pool, deadline), (view, *now), evaluate).await

@@ -38,7 +38,8 @@ impl Node {
         if let Some((_, begins)) = begins.filter(|(first, _)| moment.last < *first) {
             return Err(ViewError::TimeNotRetained { asked: time, begins });
         }
-        let (reader, visible) = (self.reader.clone(), self.visible());
+        let reader = self.reader.clone();
+        let visible = self.visible();
         let next = blocking(move || {
             let is_exact = reader.change(moment.last)?.is_some_and(|change| change.at >= time);
             let next = reader.changes(moment.last, visible, ReadLimits { records: 1, bytes: 0 })?;

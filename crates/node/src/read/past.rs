@@ -73,7 +73,9 @@ impl Node {
         deadline: Instant,
     ) -> Result<Served, DecideError> {
         let past = self.past(token, deadline).await?;
-        let (revision, there, of) = (token.revision, past.clone(), tenant.clone());
+        let revision = token.revision;
+        let there = past.clone();
+        let of = tenant.clone();
         let in_memory = self.reader.clone();
         let found = blocking(move || {
             let Some(stamp) = there.stamp(&of)? else { return Ok(None) };

@@ -33,7 +33,8 @@ impl Checks<'_> {
         }
         let token = Token { group: self.node.group_id(), revision: source.revision() };
         let served = self.node.exactly(token, tenant, deadline).await?;
-        let (now, of) = (served.then.unwrap_or_else(|| self.node.wall()), tenant.clone());
+        let now = served.then.unwrap_or_else(|| self.node.wall());
+        let of = tenant.clone();
         let look = async move {
             let Some(stored) = served.view.tenant(&of) else { return Ok(BTreeSet::new()) };
             let is_late = || Instant::now() >= deadline;

@@ -53,7 +53,9 @@ impl Checks<'_> {
     ) -> Result<Option<(Vec<Result<Answer, CheckError>>, Vec<Option<Step>>, Served)>, DecideError> {
         self.node.metering().charge(tenant, Load::Checks(questions.len() as u64))?;
         let evaluate = |read_context: &ReadContext<'_>| {
-            let (mut answers, mut steps, mut count) = (Vec::new(), Vec::new(), 0);
+            let mut answers = Vec::new();
+            let mut steps = Vec::new();
+            let mut count = 0;
             for question in questions {
                 let (answer, step) = match self.evaluate_traced(read_context, tenant, question, deadline) {
                     Ok(Traced { truncated: true, .. }) => return (Vec::new(), None),
@@ -84,7 +86,8 @@ impl Checks<'_> {
         let extended = read_context.contextual.overlay((stored, overlay), &question.contextual)?;
         let overlay = extended.as_deref().or(overlay);
         let is_late = || Instant::now() >= deadline;
-        let (now, budget) = (eval_context(read_context.now(self.node), &question.context), Budget::new(&is_late));
+        let now = eval_context(read_context.now(self.node), &question.context);
+        let budget = Budget::new(&is_late);
         let traced = over!(stored, overlay, |snapshot| eval::trace(snapshot, query(question), now, &budget));
         let eval::Traced { outcome, step, truncated } = traced?;
         Ok(Traced { answer: answer(read_context, outcome)?, step, truncated })

@@ -91,7 +91,8 @@ async fn hash_of(node: &Arc<Node>, member: &NodeStatus, revision: Revision) -> O
 /// Bisects for the first revision at which two states differ, within the history that both nodes keep. Diverged states
 /// never converge.
 async fn first_difference(node: &Arc<Node>, member: &NodeStatus, upto: Revision) -> Revision {
-    let (mut same, mut differs) = (0, upto.0);
+    let mut same = 0;
+    let mut differs = upto.0;
     while same + 1 < differs {
         let middle = same.midpoint(differs);
         let hashes = (node.state_hash(Revision(middle)), hash_of(node, member, Revision(middle)).await);

@@ -102,9 +102,12 @@ impl History<'_> {
         deadline: Instant,
     ) -> Result<ErasureStep, ErasureError> {
         self.node.reads().source(Freshness::Linearizable, deadline).await?;
-        let (mut blockers, mut after) = (Blockers::default(), erasing.after.clone());
+        let mut blockers = Blockers::default();
+        let mut after = erasing.after.clone();
         loop {
-            let (reader, whom, began) = (self.node.reader.clone(), subject.clone(), Instant::now());
+            let reader = self.node.reader.clone();
+            let whom = subject.clone();
+            let began = Instant::now();
             let mut found = blocking(move || Ok(reader.named_in(&whom, after.as_deref())?)).await?;
             if found.needs_upgrade {
                 return Err(ErasureError::NeedsUpgrade(subject));

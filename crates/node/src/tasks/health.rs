@@ -240,11 +240,13 @@ impl Monitor<'_> {
 
     /// Returns this node's active alarms.
     pub fn alarms(self) -> Vec<Alarm> {
-        let (seen, reserve_bytes) = (self.node.health.seen(), self.node.process.config.disk_reserve_bytes);
+        let seen = self.node.health.seen();
+        let reserve_bytes = self.node.process.config.disk_reserve_bytes;
         let certificates =
             *self.node.process.certificate_times.lock().expect("INVARIANT: nothing panics while holding it");
         let disk = seen.free_bytes.filter(|free| *free < reserve_bytes);
-        let (used_bytes, budget_bytes) = (self.resident_bytes(), self.node.process.config.memory_budget_bytes);
+        let used_bytes = self.resident_bytes();
+        let budget_bytes = self.node.process.config.memory_budget_bytes;
         let archive =
             self.node.health.archive_failure.lock().expect("INVARIANT: nothing panics while holding it").clone();
         let backup =
@@ -339,7 +341,8 @@ pub(crate) async fn monitor_health(node: Weak<Node>) {
 }
 
 async fn look(node: &Arc<Node>) -> Seen {
-    let (free_bytes, wall_error) = (free_bytes(&node.process.config.data_dir), node.process.clock.wall_error());
+    let free_bytes = free_bytes(&node.process.config.data_dir);
+    let wall_error = node.process.clock.wall_error();
     let status = node.group_status();
     if !status.leads {
         return Seen { free_bytes, wall_error, ..Seen::default() };
@@ -381,7 +384,8 @@ async fn hear(node: &Arc<Node>, member: &NodeStatus) -> Heard {
     let about = node.fetch_status(member).await;
     Heard {
         disk: about.as_ref().filter(|_| member.role != NodeRole::Learner).and_then(|about| {
-            let (free_bytes, reserve_bytes) = (about.disk_free_bytes?, about.disk_reserve_bytes);
+            let free_bytes = about.disk_free_bytes?;
+            let reserve_bytes = about.disk_reserve_bytes;
             Some(LowDisk { node: member.id, free_bytes, reserve_bytes })
         }),
         command_version: about.as_ref().map(|about| about.command_version),

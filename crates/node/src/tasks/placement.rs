@@ -49,7 +49,8 @@ impl Admin<'_> {
         if self.node.process.config.timing.heartbeat <= Timing::LAN.heartbeat || leases.changed_at() != 0 {
             return Ok(());
         }
-        let (length, renewal) = (Some(WIDE_AREA_LEASE_LENGTH), Some(WIDE_AREA_LEASE_RENEWAL));
+        let length = Some(WIDE_AREA_LEASE_LENGTH);
+        let renewal = Some(WIDE_AREA_LEASE_RENEWAL);
         let change = ConfigureLeases { length, renewal, ..ConfigureLeases::default() };
         self.node.writes().write(self.node.writes().internal_write_request(change), deadline).await.map(|_| ())
     }
@@ -57,7 +58,8 @@ impl Admin<'_> {
     /// Waits briefly for a learner to respond and catch up, and otherwise returns why it must not vote: commits would
     /// wait for it. A node that is not a learner of this leader passes, and is left to the membership change.
     pub(crate) async fn check_promotable(self, id: NodeId) -> Result<(), String> {
-        let (deadline, needed) = (Instant::now() + CATCH_UP_TIMEOUT, self.node.group.status().last_log);
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+        let needed = self.node.group.status().last_log;
         let mut has_answered = false;
         loop {
             let status = self.node.group.status();
@@ -111,7 +113,8 @@ impl Admin<'_> {
 pub(crate) async fn follow_leader_preference(node: Weak<Node>) {
     let mut probes = tokio::time::interval(PROBE_EVERY);
     probes.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut policy, mut previous_last_log) = (Policy::default(), None);
+    let mut policy = Policy::default();
+    let mut previous_last_log = None;
     loop {
         probes.tick().await;
         let Some(node) = node.upgrade() else { return };

@@ -57,7 +57,8 @@ fn prunable(
     }
     // One snapshot, so that a webhook is not missed while the deletion of its tenant moves it.
     let rows = reader.present()?;
-    let (mut webhooks, mut kept) = (BTreeMap::<TenantId, Vec<(Webhook, EventPlace)>>::new(), BTreeSet::new());
+    let mut webhooks = BTreeMap::<TenantId, Vec<(Webhook, EventPlace)>>::new();
+    let mut kept = BTreeSet::new();
     for (tenant, id) in rows.all_webhooks()? {
         let Some((webhook, progress)) = rows.webhook(&tenant, &id)? else { continue };
         let letters = rows.dead_letters(&tenant, &id, None, usize::MAX)?.items;
@@ -78,7 +79,8 @@ fn prunable(
             webhooks.get(tenant).into_iter().flatten().any(|(webhook, upto)| has_event(change, tenant, webhook, *upto))
         })
     };
-    let (resets, records) = (reader.time_resets()?, reader.changes(after, limit, STEP)?.records);
+    let resets = reader.time_resets()?;
+    let records = reader.changes(after, limit, STEP)?.records;
     let changes = records.iter().map(|record| &record.change);
     let last = changes.take_while(|change| resets.time_of(change) <= by && !is_awaited(change)).last();
     Ok(last.map(|last| {

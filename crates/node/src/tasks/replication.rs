@@ -91,8 +91,8 @@ impl crate::facets::Monitor<'_> {
         if leader == self.node.id() {
             return self.own_replication();
         }
-        let (message, timeout) =
-            (codec::encode(&Message::Replication), self.node.process.config.timing.query_timeout());
+        let message = codec::encode(&Message::Replication);
+        let timeout = self.node.process.config.timing.query_timeout();
         if let Answer::Replication(report) =
             codec::decode(&self.node.group.call(leader, &peer, message, timeout).await.ok()?).ok()?
         {

@@ -86,7 +86,8 @@ fn defer_short_grants(node: &Node, ends: &mut Vec<DueEnd>, latest: Timestamp) ->
 
 /// Proposes the due items, and returns the time from the start of this poll to the next.
 async fn propose_due(node: &Arc<Node>, failing: &mut Failing) -> Duration {
-    let (clock, latest) = (node.reached_clock(), node.ending_clock().latest());
+    let clock = node.reached_clock();
+    let latest = node.ending_clock().latest();
     let mut due = match node.reader.due(clock.earliest(), latest.plus_ms(LEAD_MS), BATCH_MAX + failing.count()) {
         Ok(due) => due,
         Err(error) => {

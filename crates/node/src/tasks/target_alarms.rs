@@ -50,7 +50,8 @@ impl TargetScan {
 
     async fn scan(&mut self, node: &Node, now: Instant) -> Result<(), DecideError> {
         let source = node.reads().source(Freshness::MinimizeLatency, now + SCAN_TIMEOUT).await?;
-        let (mut failing, mut unremoved) = (0, BTreeMap::new());
+        let mut failing = 0;
+        let mut unremoved = BTreeMap::new();
         for (nth, tenant) in node.reads().tenants(&source, None, usize::MAX)?.found.items.into_iter().enumerate() {
             if nth % PAGE_SIZE == PAGE_SIZE - 1 {
                 tokio::task::yield_now().await;

@@ -63,7 +63,8 @@ impl Node {
             if !present.role(&TenantId::system(), &role.id()).is_ok_and(|found| found.is_none()) {
                 continue;
             }
-            let (id, permissions) = (role.id(), role.permissions());
+            let id = role.id();
+            let permissions = role.permissions();
             let made = CreateRole { id, permissions, inherits: BTreeSet::new() };
             if let Err(error) =
                 self.writes().write(self.writes().internal_write_request(made), Instant::now() + RAISE_TIMEOUT).await

@@ -74,7 +74,9 @@ impl Events<'_> {
 
     /// Returns a webhook's latest status; `None` if it does not exist.
     pub async fn webhook_now(self, tenant: &TenantId, webhook: &WebhookId) -> Result<Option<WebhookStatus>, ViewError> {
-        let (reader, tenant, webhook) = (self.node.reader.clone(), tenant.clone(), webhook.clone());
+        let reader = self.node.reader.clone();
+        let tenant = tenant.clone();
+        let webhook = webhook.clone();
         blocking(move || Ok(standing(&reader.present()?, &tenant, &webhook)?)).await
     }
 

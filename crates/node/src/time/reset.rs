@@ -71,7 +71,8 @@ impl Admin<'_> {
         if self.node.log_ahead_ms(&now).is_none() {
             return Ok(report);
         }
-        let (reader, correct_until) = (self.node.reader.clone(), now.latest.plus_ms(self.node.deviation_ms_max()));
+        let reader = self.node.reader.clone();
+        let correct_until = now.latest.plus_ms(self.node.deviation_ms_max());
         let filled = blocking(move || Ok(report.fill(&reader, correct_until).map(|()| report)?));
         filled.await.map_err(|error| refused(&error))
     }
@@ -135,7 +136,8 @@ impl TimeReport {
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the report covers the records that have deadlines")]
     fn examine(&mut self, reader: &Reader, change: &Change) {
-        let (now, revision) = (self.now, change.revision);
+        let now = self.now;
+        let revision = change.revision;
         let mut found = |kind, tenant: &TenantId, name: String, due: Option<Timestamp>| match due {
             Some(due) if due <= now => {}
             _ if self.findings.len() == FINDINGS_MAX => self.omitted += 1,

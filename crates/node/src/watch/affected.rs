@@ -81,7 +81,8 @@ impl Affected {
 impl Watches<'_> {
     /// Returns the checks of a tenant that published effects may affect.
     pub(super) async fn affected<'a>(self, tenant: &TenantId, effects: impl Iterator<Item = &'a Effect>) -> Affected {
-        let (mut affected, mut links) = (Affected::default(), Vec::new());
+        let mut affected = Affected::default();
+        let mut links = Vec::new();
         let schema = self.node.published_schema(tenant);
         for (_, item) in effects.filter_map(Effect::item).filter(|(of, _)| *of == tenant) {
             affected.add(item, schema.as_ref(), &mut links);

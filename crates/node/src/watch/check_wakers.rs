@@ -134,7 +134,8 @@ impl Drop for Group {
 }
 
 async fn follow(node: Arc<Node>, tenant: TenantId, mut records: Records, registry: Arc<Mutex<Registry>>) {
-    let (mut is_all_due, mut all_allowed_at) = (false, Instant::now());
+    let mut is_all_due = false;
+    let mut all_allowed_at = Instant::now();
     loop {
         tokio::select! {
             changes = records.next() => {
@@ -150,7 +151,8 @@ async fn follow(node: Arc<Node>, tenant: TenantId, mut records: Records, registr
             () = sleep_until(all_allowed_at), if is_all_due => {}
         }
         if is_all_due && Instant::now() >= all_allowed_at {
-            (is_all_due, all_allowed_at) = (false, Instant::now() + PAUSE_PER_WATCHER * lock(&registry).wake_all());
+            is_all_due = false;
+            all_allowed_at = Instant::now() + PAUSE_PER_WATCHER * lock(&registry).wake_all();
         }
         sleep(BATCH_PAUSE).await;
     }

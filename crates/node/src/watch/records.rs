@@ -33,7 +33,8 @@ impl Watches<'_> {
     /// Returns the next changes of all tenants after a revision, in order, and the revision up to which they are
     /// complete.
     pub async fn changes(self, after: Revision) -> Result<(VecDeque<Arc<Change>>, Revision), ViewError> {
-        let (after, upto) = (after.max(self.node.history().pruned()?), self.node.visible());
+        let after = after.max(self.node.history().pruned()?);
+        let upto = self.node.visible();
         if after >= upto {
             return Ok((VecDeque::new(), after));
         }

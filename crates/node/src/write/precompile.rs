@@ -114,7 +114,8 @@ impl Precompiler {
             keep(&Handle::current(), slot, compiled.took);
             return Some(Precompiled { compiled, _turn: turn });
         }
-        let (text, runtime) = (Arc::<str>::from(text), Handle::current());
+        let text = Arc::<str>::from(text);
+        let runtime = Handle::current();
         // The thread owns the turn, so callers that give up cannot start any number of compilations.
         let work = move || {
             let began = Instant::now();

@@ -359,7 +359,9 @@ impl<'n> Writes<'n> {
     /// Waits until a write may be proposed. Only writes that add can be refused.
     async fn admit_write(self, write_request: &WriteRequest) -> Result<(Option<Place>, Permit), Overloaded> {
         let _span = Span::child("write.queue", Kind::Internal);
-        let (tenant, turn, bytes) = (&write_request.tenant, write_request.turn(), codec::encode(write_request).len());
+        let tenant = &write_request.tenant;
+        let turn = write_request.turn();
+        let bytes = codec::encode(write_request).len();
         if !turn.urgent {
             let deadline = Instant::now() + TURN_TIMEOUT;
             let place = self.node.writers.enter(tenant, turn, deadline).await?;

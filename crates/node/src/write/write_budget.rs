@@ -76,7 +76,9 @@ impl WriteBudget {
     }
 
     fn release(self: &Arc<Self>, in_flight: InFlight, is_visible: bool) {
-        let (mut state, now, mut granted) = (self.state(), Instant::now(), Vec::new());
+        let mut state = self.state();
+        let now = Instant::now();
+        let mut granted = Vec::new();
         if is_visible {
             state.window.delivered(now, in_flight);
         } else {

@@ -30,7 +30,8 @@ pub(super) fn replace(draft: &[u8], issuer: &[u8], subject: Option<&[u8]>, keys:
 /// Splits a DER sequence into its encoded elements.
 fn fields(sequence: &[u8]) -> Option<Vec<&[u8]>> {
     let (header, length) = lengths(sequence)?;
-    let (mut rest, mut fields) = (sequence.get(header..header + length)?, Vec::new());
+    let mut rest = sequence.get(header..header + length)?;
+    let mut fields = Vec::new();
     while !rest.is_empty() {
         let (header, length) = lengths(rest)?;
         let (field, after) = rest.split_at_checked(header + length)?;

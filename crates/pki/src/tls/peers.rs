@@ -65,7 +65,8 @@ impl PeerChain {
             return Ok(());
         }
         let (leaf, intermediates) = self.chain.split_first().ok_or(Error::NoCertificatesPresented)?;
-        let (leaf, algorithms) = (ParsedCertificate::try_from(leaf)?, provider().signature_verification_algorithms.all);
+        let leaf = ParsedCertificate::try_from(leaf)?;
+        let algorithms = provider().signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&leaf, &material.roots, intermediates, self.presented, algorithms)?;
         self.verified = Some(Arc::clone(&material.roots));
         Ok(())
@@ -171,7 +172,8 @@ impl ServerCertVerifier for PeerServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let certificate = ParsedCertificate::try_from(end_entity)?;
-        let (material, provider) = (self.credentials.material(), provider());
+        let material = self.credentials.material();
+        let provider = provider();
         let algorithms = provider.signature_verification_algorithms.all;
         let found = self.credentials.node_of(end_entity);
         // Another cluster has its own authority, so its name is unverified. It only selects the error.

@@ -133,17 +133,19 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let answer = client.create_access_review(create(*flags)?).await?;
             output::one(output, &answer.review.unwrap_or_default(), |review| review.id.clone());
         }
-        Command::List { to_review, state, as_of } => list(client, output, (to_review, state), &as_of).await?,
+        Command::List { to_review, state, as_of } => list(client, output, to_review, state, &as_of).await?,
         Command::Get { id, as_of } => get(client, output, &id, &as_of).await?,
         Command::Certify(decide) => self::decide(client, output, decide, v1::Fate::Keep).await?,
         Command::Revoke(decide) => self::decide(client, output, decide, v1::Fate::Revoke).await?,
         Command::Complete(End { id, write }) => {
-            let (id, options) = (id.to_string(), Some(write_options(write)));
+            let id = id.to_string();
+            let options = Some(write_options(write));
             let answer = client.complete_access_review(v1::CompleteAccessReviewRequest { tenant, id, options }).await?;
             output::one(output, &answer.review.unwrap_or_default(), stands);
         }
         Command::Cancel(End { id, write }) => {
-            let (id, options) = (id.to_string(), Some(write_options(write)));
+            let id = id.to_string();
+            let options = Some(write_options(write));
             let answer = client.cancel_access_review(v1::CancelAccessReviewRequest { tenant, id, options }).await?;
             output::one(output, &answer.review.unwrap_or_default(), stands);
         }
@@ -176,7 +178,8 @@ fn create(flags: Create) -> anyhow::Result<v1::CreateAccessReviewRequest> {
 async fn list(
     client: &Client,
     output: Output,
-    (to_review, state): (bool, Option<State>),
+    to_review: bool,
+    state: Option<State>,
     as_of: &AsOf,
 ) -> anyhow::Result<()> {
     let state = state.map_or(v1::access_review::State::Unspecified, |state| match state {
@@ -237,7 +240,8 @@ async fn decide(client: &Client, output: Output, decide: Decide, decision: v1::F
 /// Formats an access review's status as one line.
 fn stands(review: &v1::AccessReview) -> String {
     let v1::AccessReview { id, grants, certified, revoked, .. } = review;
-    let (state, due) = (state_text(review), due_text(review));
+    let state = state_text(review);
+    let due = due_text(review);
     format!("{id}: {state}, due {due}, {certified} certified and {revoked} revoked of {grants}")
 }
 

@@ -8,7 +8,8 @@ pub(super) const SYSTEM: &str = "system";
 
 /// Lists the tenants. `system` is first, because a restriction there stops a caller everywhere.
 pub(super) async fn list(client: &Client) -> anyhow::Result<Vec<String>> {
-    let (mut request, mut tenants) = (v1::ListTenantsRequest::default(), vec![SYSTEM.to_owned()]);
+    let mut request = v1::ListTenantsRequest::default();
+    let mut tenants = vec![SYSTEM.to_owned()];
     loop {
         let page = client.list_tenants(request.clone()).await.context("--all-tenants: cannot list the tenants")?;
         tenants.extend(page.tenants.into_iter().map(|tenant| tenant.id).filter(|id| id != SYSTEM));

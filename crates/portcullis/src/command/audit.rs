@@ -141,7 +141,8 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
         Command::Erase { subject, reason, forget_not_before } => {
             let options = v1::WriteOptions { reason: reason.unwrap_or_default(), ..Default::default() };
             let subject = subject.to_string();
-            let (options, cursor) = (Some(options), Vec::new());
+            let options = Some(options);
+            let cursor = Vec::new();
             erase(client, output, v1::EraseSubjectRequest { subject, options, cursor, forget_not_before }).await
         }
         Command::Verify(_) | Command::Decisions(_) | Command::Witness(_) | Command::Replay { .. } => {
@@ -178,7 +179,8 @@ async fn erase(client: &Client, output: Output, mut request: v1::EraseSubjectReq
 
 /// Names the leaves that keep an erased name. The erasure has succeeded, so a failed search is only a warning too.
 async fn warn_of_leaves(client: &Client, subject: &str) {
-    let (mut indexes, mut next) = (Vec::new(), Some(0));
+    let mut indexes = Vec::new();
+    let mut next = Some(0);
     while let Some(from) = next {
         match client.list_leaves_with_name(v1::ListLeavesWithNameRequest { subject: subject.to_owned(), from }).await {
             Ok(part) => {
@@ -189,7 +191,8 @@ async fn warn_of_leaves(client: &Client, subject: &str) {
         }
     }
     if !indexes.is_empty() {
-        let (count, list) = (indexes.len(), indexes.join(", "));
+        let count = indexes.len();
+        let list = indexes.join(", ");
         output::warnings(&[format!("the name remains in {count} leaves, which cannot be changed: {list}")]);
     }
 }
@@ -212,7 +215,8 @@ async fn prove_leaf(client: &Client, output: Output, index: u64) -> anyhow::Resu
 
 async fn prove_growth(client: &Client, output: Output, from: u64, to: Option<u64>) -> anyhow::Result<()> {
     let proof = client.prove_consistency(v1::ProveConsistencyRequest { from, to, ..Default::default() }).await?;
-    let ((_, before), (key, after)) = (opened(proof.from.as_ref())?, opened(proof.to.as_ref())?);
+    let (_, before) = opened(proof.from.as_ref())?;
+    let (key, after) = opened(proof.to.as_ref())?;
     ensure!(
         tree::is_consistent(&path(&proof.path)?, (after.size, after.root), (before.size, before.root)),
         "the consistency proof from {from} leaves is invalid: this node's replica was modified; export the \

@@ -89,7 +89,8 @@ async fn status(client: &Client, output: Output) -> anyhow::Result<()> {
             return "backups are not scheduled: start the nodes with `--backup-to`".to_owned();
         };
         let newest = status.newest.as_ref().map_or("-".to_owned(), |newest| {
-            let (time, size) = (newest.created_at.unwrap_or_default(), HumanBytes(newest.size_bytes));
+            let time = newest.created_at.unwrap_or_default();
+            let size = HumanBytes(newest.size_bytes);
             format!("{time}, revision {}, {size}\nfile      {}", newest.revision, newest.location)
         });
         let archive = status.archive_lag.as_ref().map_or("-".to_owned(), |lag| {
@@ -135,7 +136,8 @@ fn verify(
     let Staged { rebuild, cluster, replay, backup: reader, location } =
         staged.with_context(|| format!("`{source}` cannot be verified"))?;
     drop(rebuild);
-    let (manifest, totals) = (reader.manifest(), reader.totals());
+    let manifest = reader.manifest();
+    let totals = reader.totals();
     let mut facts = vec![
         ("location", json!(location)),
         ("cluster", json!(manifest.cluster.to_string())),
@@ -184,7 +186,8 @@ fn list(output: Output, location: &str) -> anyhow::Result<()> {
     };
     let backups: Vec<_> = catalog::list(&store)?.into_iter().map(describe).collect();
     output::many(output, &backups, &["created", "revision", "size", "cluster", "location"], |backup| {
-        let (created, bytes) = (backup.created_at.unwrap_or_default().to_string(), backup.size_bytes);
+        let created = backup.created_at.unwrap_or_default().to_string();
+        let bytes = backup.size_bytes;
         let size = if output == Output::Table { HumanBytes(bytes).to_string() } else { bytes.to_string() };
         vec![created, backup.revision.to_string(), size, backup.cluster_id.clone(), backup.location.clone()]
     });

@@ -52,7 +52,8 @@ pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
     let broker = broker.with_context(|| format!("--config `{}`", flags.config.display()))?;
     let options = Options { tenant: tenant.to_string(), ..connect::options(&global.endpoint, global)? };
     let anonymous = Options { credential: None, certificate: None, run_as: None, ..options.clone() };
-    let (client, anonymous) = (connect::client_with(options, global)?, connect::client_with(anonymous, global)?);
+    let client = connect::client_with(options, global)?;
+    let anonymous = connect::client_with(anonymous, global)?;
     if flags.dry_run {
         output::line("the configuration is valid");
         return Ok(ExitCode::SUCCESS);
@@ -60,7 +61,8 @@ pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
     hardening::leave_no_dumps()?;
     hardening::confine_memory()?;
     logging::start(&flags.log_level)?;
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     tracing::info!(%tenant, "the broker has started");
     let result = tokio::select! {
         result = Box::pin(broker.run(client, anonymous)) => result,
@@ -78,7 +80,8 @@ pub(crate) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCod
 
 /// Prints AWS credentials for `credential_process`.
 pub(crate) fn aws_credentials(global: &Global, flags: &AwsCredentials) -> anyhow::Result<ExitCode> {
-    let (credential, run_as) = (connect::credential_text(global)?, global.run_as.as_ref().map(ToString::to_string));
+    let credential = connect::credential_text(global)?;
+    let run_as = global.run_as.as_ref().map(ToString::to_string);
     ensure!(
         credential.is_some() || global.certificate_file.is_none(),
         "the broker cannot verify a client certificate: give an API key or a token with `--api-key-file`"

@@ -150,7 +150,8 @@ async fn status(client: &Client, output: Output) -> anyhow::Result<()> {
         client.get_replication_status(v1::GetReplicationStatusRequest {})
     );
     // Older nodes lack the second RPC. The status matters most during failures, so it is shown even if that RPC fails.
-    let (status, replication) = (status?, replication.unwrap_or_default());
+    let status = status?;
+    let replication = replication.unwrap_or_default();
     match output {
         Output::Json => {
             let mut document = to_json(&status)?;

@@ -88,7 +88,8 @@ async fn reactivate_everywhere(
     output: Output,
     request: v1::ReactivateSubjectRequest,
 ) -> anyhow::Result<()> {
-    let (mut tenants, mut rows) = (Tenants::default(), Vec::new());
+    let mut tenants = Tenants::default();
+    let mut rows = Vec::new();
     for tenant in all_tenants::list(client).await? {
         match client.for_tenant(&tenant).reactivate_subject(request.clone()).await {
             Ok(_) => rows.push(vec![tenant, request.subject.clone()]),

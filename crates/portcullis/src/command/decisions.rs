@@ -148,7 +148,8 @@ fn print(output: Output, found: &Found, finding: Finding) {
             }));
         }
         (Output::Json, Err((path, flaw))) => {
-            let (status, problem) = (finding.status(), flaw.to_string());
+            let status = finding.status();
+            let problem = flaw.to_string();
             output::line(serde_json::json!({"intact": false, "status": status, "file": path, "problem": problem}));
         }
         (Output::Table | Output::Csv, Ok(intact)) => output::line(words(intact)),

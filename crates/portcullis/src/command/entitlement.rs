@@ -196,14 +196,16 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     let tenant = String::new();
     match command {
         Command::Create { id, policy, write } => {
-            let (entitlement, options) = (Some(entitlement(&id, *policy)?), Some(write_options(write)));
+            let entitlement = Some(entitlement(&id, *policy)?);
+            let options = Some(write_options(write));
             let answer =
                 client.create_entitlement(v1::CreateEntitlementRequest { tenant, entitlement, options }).await?;
             print(output, &answer.entitlement.unwrap_or_default());
             output::warnings(&answer.warnings);
         }
         Command::Update { id, policy, write } => {
-            let (entitlement, options) = (Some(entitlement(&id, *policy)?), Some(write_options(write)));
+            let entitlement = Some(entitlement(&id, *policy)?);
+            let options = Some(write_options(write));
             let answer =
                 client.update_entitlement(v1::UpdateEntitlementRequest { tenant, entitlement, options }).await?;
             print(output, &answer.entitlement.unwrap_or_default());
@@ -215,7 +217,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             output::warnings(&answer.warnings);
         }
         Command::Get { id, as_of } => {
-            let (id, consistency) = (id.to_string(), super::as_of(&as_of)?);
+            let id = id.to_string();
+            let consistency = super::as_of(&as_of)?;
             let answer = client.get_entitlement(v1::GetEntitlementRequest { tenant, id, consistency }).await?;
             print(output, &answer.entitlement.unwrap_or_default());
         }
@@ -229,7 +232,9 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let entitlements = all_pages!(client.list_entitlements(request).entitlements)?;
             output::many(output, &entitlements, &["id", "role", "scope", "who", "at most", "approval"], |one| {
                 let max = one.max_duration.as_ref().map_or("-".to_owned(), super::duration_text);
-                let (id, role, scope) = (one.id.clone(), one.role.clone(), one.scope.clone());
+                let id = one.id.clone();
+                let role = one.role.clone();
+                let scope = one.scope.clone();
                 vec![id, role, scope, one.who.join(" "), max, approval(one)]
             });
         }

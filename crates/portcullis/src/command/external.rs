@@ -85,7 +85,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             print(output, &answer.external_subject.unwrap_or_default(), answer.capped_grants);
         }
         Command::Get { subject, as_of } => {
-            let (subject, consistency) = (subject.to_string(), super::as_of(&as_of)?);
+            let subject = subject.to_string();
+            let consistency = super::as_of(&as_of)?;
             let request = v1::GetExternalSubjectRequest { tenant, subject, consistency };
             print(output, &client.get_external_subject(request).await?.external_subject.unwrap_or_default(), 0);
         }

@@ -55,7 +55,8 @@ pub(super) async fn run(output: Output, flags: Flags) -> anyhow::Result<ExitCode
 
 fn force_new(output: Output, flags: &Flags) -> anyhow::Result<()> {
     let mut rebuild = Rebuild::of_survivor(&flags.data_dir)?;
-    let (contents, node) = (rebuild.contents()?, rebuild.node());
+    let contents = rebuild.contents()?;
+    let node = rebuild.node();
     if flags.dry_run {
         output::line(match output {
             Output::Json => json!({
@@ -124,7 +125,8 @@ fn catch_up(rebuild: &mut Rebuild, location: &str, identities: &Identities) -> a
     if let Some(successor) = source::successors(&store, cluster, identities)?.first() {
         bail!("cluster {successor} has already been recovered from this one");
     }
-    let (archive, reader) = (Archive::new(store.clone(), cluster), rebuild.store().reader());
+    let archive = Archive::new(store.clone(), cluster);
+    let reader = rebuild.store().reader();
     let archived = archive.head()?.and_then(|head| head.audit);
     if Receipt::is_forked(&store, cluster)? {
         eprintln!(
@@ -142,7 +144,8 @@ fn catch_up(rebuild: &mut Rebuild, location: &str, identities: &Identities) -> a
             eprintln!("applied from the archive `{}`: {changes} changes, up to revision {end}", archive.location());
         }
     }
-    let (last, receipt) = (rebuild.contents()?.last, Receipt::read(&store, cluster)?);
+    let last = rebuild.contents()?.last;
+    let receipt = Receipt::read(&store, cluster)?;
     for mark in archived.iter().chain(receipt.as_ref().map(|receipt| &receipt.audit)) {
         ensure!(reader.continuity(mark)? != Continuity::Forked, "it holds another history than this node's log");
     }

@@ -121,7 +121,8 @@ async fn add_everywhere(client: &Client, output: Output, mut request: v1::Create
     if request.id.is_empty() {
         request.id = format!("l-{:032x}", rand::random::<u128>());
     }
-    let (mut tenants, mut rows) = (Tenants::default(), Vec::new());
+    let mut tenants = Tenants::default();
+    let mut rows = Vec::new();
     for tenant in all_tenants::list(client).await? {
         let client = client.for_tenant(&tenant);
         match client.create_lock(request.clone()).await {
@@ -159,7 +160,8 @@ async fn is_repeated(client: &Client, request: &v1::CreateLockRequest) -> bool {
 }
 
 async fn remove_everywhere(client: &Client, output: Output, request: v1::DeleteLockRequest) -> anyhow::Result<()> {
-    let (mut tenants, mut rows) = (Tenants::default(), Vec::new());
+    let mut tenants = Tenants::default();
+    let mut rows = Vec::new();
     for tenant in all_tenants::list(client).await? {
         match client.for_tenant(&tenant).delete_lock(request.clone()).await {
             Ok(_) => rows.push(vec![tenant, request.id.clone()]),

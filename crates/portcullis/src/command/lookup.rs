@@ -128,7 +128,8 @@ impl End {
     }
 
     fn reached(&mut self, count: usize, cursor: String) {
-        (self.count, self.cursor) = (self.count + count, cursor);
+        self.count = self.count + count;
+        self.cursor = cursor;
     }
 
     /// Prints the cursor after a full page, to stderr so that a script cannot mistake it for a result.

@@ -40,7 +40,8 @@ pub(super) fn confine(data_dir: &Path) -> anyhow::Result<()> {
 
 /// Runs blocking work on a [`Rebuild`]. A signal removes its uncommitted files and ends the process.
 pub(super) async fn interruptibly(work: Box<dyn FnOnce() -> anyhow::Result<()> + Send>) -> anyhow::Result<ExitCode> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     tokio::select! {
         done = tokio::task::spawn_blocking(work) => return done?.map(|()| ExitCode::SUCCESS),
         _ = interrupt.recv() => {}
@@ -53,7 +54,8 @@ pub(super) async fn interruptibly(work: Box<dyn FnOnce() -> anyhow::Result<()> +
 impl NewCluster {
     /// Gives the staged state a new cluster id. `how` begins the reason in the audit record.
     pub(super) fn found(rebuild: &mut Rebuild, key: Option<ClusterKey>, how: &str) -> anyhow::Result<Self> {
-        let (previous, id) = (rebuild.contents()?, ClusterId(rand::random()));
+        let previous = rebuild.contents()?;
+        let id = ClusterId(rand::random());
         let authorities = match (&key, previous.authorities.as_slice()) {
             (None, []) => Vec::new(),
             (None, _) => bail!("the cluster has TLS, but its cluster key is missing, so no certificate can be issued"),
@@ -85,7 +87,8 @@ impl NewCluster {
         let authorities = rebuild.contents()?.authorities;
         if let (Some(key), Some(signer)) = (&self.key, authorities.last()) {
             // The node adds its host names when it starts.
-            let (applicant, name) = (PendingKey::new()?, NodeName { cluster: self.id, node: self.node });
+            let applicant = PendingKey::new()?;
+            let name = NodeName { cluster: self.id, node: self.node };
             let certificate = authority::issue(signer, key, name, &[], &applicant.request, SystemTime::now())?;
             applicant.admitted(name, certificate, &authorities, key.clone()).write(&rebuild.staged_dir())?;
         }

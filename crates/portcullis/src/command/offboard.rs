@@ -41,7 +41,8 @@ struct Ended {
 /// Runs the command. What was ended is printed even if a later step fails.
 pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) -> anyhow::Result<()> {
     let Offboard { subject, all_tenants, dry_run, keep_credentials, write } = offboard;
-    let (subject, options) = (subject.to_string(), Some(write_options(write)));
+    let subject = subject.to_string();
+    let options = Some(write_options(write));
     let request = v1::OffboardSubjectRequest { tenant: String::new(), subject, dry_run, keep_credentials, options };
     let mut ended = Ended::default();
     let result = if all_tenants {

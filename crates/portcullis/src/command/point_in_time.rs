@@ -157,7 +157,8 @@ impl ReplayFlags {
         identities: &Identities,
     ) -> anyhow::Result<()> {
         let store = self.location.archive.as_deref().map(Store::open).transpose()?;
-        let (store, is_file) = (store.as_ref().unwrap_or(source.store()), matches!(source, Source::File(..)));
+        let store = store.as_ref().unwrap_or(source.store());
+        let is_file = matches!(source, Source::File(..));
         let Contents { cluster, last, .. } = rebuild.contents()?;
         let reader = rebuild.store().reader();
         let doubts = || {
@@ -325,7 +326,8 @@ impl ReplayFlags {
 fn show(output: Output, change: &Listed, is_chosen: Option<bool>) {
     let Listed { revision, at, tenant, caller, removals } = change;
     if output == Output::Json {
-        let (at, tenant) = (at.to_string(), tenant.to_string());
+        let at = at.to_string();
+        let tenant = tenant.to_string();
         let change = json!({ "revision": revision.0, "time": at, "tenant": tenant, "caller": caller, "removals": removals, "chosen": is_chosen });
         return output::line(json!({ "laterChange": change }));
     }
@@ -383,7 +385,9 @@ impl Replay {
     pub(super) fn json(&self) -> Value {
         let numbers = |revisions: &BTreeSet<Revision>| revisions.iter().map(|revision| revision.0).collect::<Vec<_>>();
         self.archive.as_ref().map_or(Value::Null, |(location, end)| {
-            let (chosen, skipped, erasures) = (numbers(&self.chosen), numbers(&self.skipped), self.reapplied.erasures);
+            let chosen = numbers(&self.chosen);
+let skipped = numbers(&self.skipped);
+let erasures = self.reapplied.erasures;
             json!({ "location": location, "revision": end.0, "reapplied": chosen, "skipped": skipped, "erasures": erasures })
         })
     }

@@ -157,7 +157,8 @@ fn print(output: Output, relationship: &str) {
 }
 
 async fn read(client: &Client, output: Output, filter: &TupleFilter, as_of: &AsOf) -> anyhow::Result<()> {
-    let (filter, consistency) = (Some(wire_tuple_filter(filter)), super::as_of(as_of)?);
+    let filter = Some(wire_tuple_filter(filter));
+    let consistency = super::as_of(as_of)?;
     let mut request = v1::ReadRelationshipsRequest { filter, consistency, ..v1::ReadRelationshipsRequest::default() };
     loop {
         let page = client.read_relationships(request.clone()).await?;

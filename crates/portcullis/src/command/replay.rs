@@ -83,7 +83,8 @@ pub(super) async fn run(global: &Global, path: &Path) -> anyhow::Result<ExitCode
     let options = Options { max_decision_age: global.timeout, ..connect::options(&global.endpoint, global)? };
     let replay =
         Replay { client: connect::client_with(options, global)?, output: global.output, reached: Cell::new(0) };
-    let (mut verifier, mut tally) = (Verifier::default(), Tally::default());
+    let mut verifier = Verifier::default();
+    let mut tally = Tally::default();
     let mut flaw = None;
     let end = super::decisions::end_of(path);
     if path.is_dir() {
@@ -252,9 +253,11 @@ impl Replay {
 /// Groups decisions with the same revision and time into batches that fit in one call.
 fn batches(mut buffered: Vec<LoggedDecision>) -> Vec<(ReplayPoint, Vec<LoggedDecision>)> {
     buffered.sort_by_cached_key(|made| made.recorded.replay_point());
-    let (mut batches, mut bytes): (Vec<(ReplayPoint, Vec<LoggedDecision>)>, usize) = (Vec::new(), 0);
+    let mut batches: Vec<(ReplayPoint, Vec<LoggedDecision>)> = Vec::new();
+    let mut bytes: usize = 0;
     for made in buffered {
-        let (moment, size) = (made.recorded.replay_point(), question(&made.recorded).context.len());
+        let moment = made.recorded.replay_point();
+        let size = question(&made.recorded).context.len();
         bytes += size;
         match batches.last_mut() {
             Some((of, batch)) if *of == moment && batch.len() < QUESTIONS_MAX && bytes <= CONTEXT_BYTES_MAX => {

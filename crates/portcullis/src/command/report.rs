@@ -100,7 +100,8 @@ async fn access(client: &Client, output: Output, Access { subject, resource, as_
     let about = subject.map(|subject| About::Subject(subject.to_string()));
     let about = about.or(resource.map(|resource| About::Resource(resource.to_string())));
     let request = v1::ReportAccessRequest { tenant: String::new(), consistency: super::as_of(&as_of)?, about };
-    let (mut parts, mut rows) = (client.report_access(request).await?, Vec::new());
+    let mut parts = client.report_access(request).await?;
+    let mut rows = Vec::new();
     while let Some(v1::ReportAccessResponse { permission, resources, subjects }) = parts.try_next().await? {
         rows.extend(resources.iter().map(|one| vec![with_missing(&one.resource, &one.missing), permission.clone()]));
         rows.extend(subjects.iter().map(|one| vec![name(one), permission.clone(), path(one)]));

@@ -163,7 +163,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             list(output, &requests, to_review);
         }
         Command::Get { id, as_of } => {
-            let (id, consistency) = (id.to_string(), super::as_of(&as_of)?);
+            let id = id.to_string();
+            let consistency = super::as_of(&as_of)?;
             let answer = client.get_access_request(v1::GetAccessRequestRequest { tenant, id, consistency }).await?;
             output::one(output, &answer.request.unwrap_or_default(), describe);
         }
@@ -172,13 +173,15 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             watch::run(client, output, Watch { since, types: Vec::new(), kinds, relationships: Vec::new() }).await?;
         }
         Command::Withdraw { id, write } => {
-            let (id, options) = (id.to_string(), Some(write_options(write)));
+            let id = id.to_string();
+            let options = Some(write_options(write));
             let answer =
                 client.withdraw_access_request(v1::WithdrawAccessRequestRequest { tenant, id, options }).await?;
             print(output, &answer.request.unwrap_or_default());
         }
         Command::Cancel { id, write } => {
-            let (id, options) = (id.to_string(), Some(write_options(write)));
+            let id = id.to_string();
+            let options = Some(write_options(write));
             let answer = client.cancel_access_request(v1::CancelAccessRequestRequest { tenant, id, options }).await?;
             print(output, &answer.request.unwrap_or_default());
         }

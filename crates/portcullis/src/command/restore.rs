@@ -94,7 +94,8 @@ impl Staged {
         node: NodeId,
     ) -> anyhow::Result<Self> {
         let source = Source::resolve(source, identities)?;
-        let (store, mut names) = (source.store(), flags.backups(&source).into_iter().peekable());
+        let store = source.store();
+        let mut names = flags.backups(&source).into_iter().peekable();
         let attempt = |name: &str| {
             let unreadable = || format!("cannot restore `{}`", store.locate(name));
             let mut backup = BackupReader::new(store.get(name)?, identities).with_context(unreadable)?;
@@ -121,7 +122,8 @@ impl Staged {
 /// Makes the backup the staged state, and verifies it.
 fn load(rebuild: &mut Rebuild, backup: &mut BackupReader) -> anyhow::Result<()> {
     let progress = progress_bar(backup.manifest().rows_estimate);
-    let (inbox, header) = (rebuild.store().inbox(), backup.manifest().header());
+    let inbox = rebuild.store().inbox();
+    let header = backup.manifest().header();
     let (sender, chunks) = std::sync::mpsc::sync_channel(CHUNKS_AHEAD);
     let received = std::thread::scope(|scope| {
         let writer = scope.spawn(move || inbox.load(&header, &mut chunks.into_iter()));

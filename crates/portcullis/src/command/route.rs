@@ -105,7 +105,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     let mut request = v1::WriteRoutesRequest::default();
     let (text, write) = match command {
         Command::Set { rule: Rule { id, host, method, path, permission, resource }, write } => {
-            let (host, resource) = (host.unwrap_or_default(), resource.unwrap_or_default());
+            let host = host.unwrap_or_default();
+            let resource = resource.unwrap_or_default();
             let spec = RouteSpec { id, host, methods: method, path, permission, resource };
             let route = Route::try_from(spec)?;
             let text = describe(&route);
@@ -228,25 +229,31 @@ async fn stored(client: &Client) -> anyhow::Result<Vec<Route>> {
 async fn explain(client: &Client, output: Output, test: Test) -> anyhow::Result<ExitCode> {
     let routes = if let Some(file) = &test.file { read(file)? } else { stored(client).await? };
     let table: RouteTable = routes.into_iter().collect();
-    let (method, (host, target)) = (test.method.to_ascii_uppercase(), split(&test.url));
+    let method = test.method.to_ascii_uppercase();
+    let (host, target) = split(&test.url);
     let request = RouteRequest::parse(host, &method, &target);
     let request = if test.preflight { request.map(RouteRequest::with_preflight_headers) } else { request };
     let candidates = request.as_ref().map(|request| table.candidates(request)).unwrap_or_default();
     let found = request.and_then(|request| table.resolve(&request));
-    let (mut report, mut lines, mut is_allowed) = (json!({"matched": found.is_ok()}), Vec::new(), found.is_ok());
+    let mut report = json!({"matched": found.is_ok()});
+    let mut lines = Vec::new();
+    let mut is_allowed = found.is_ok();
     match &found {
         Err(why) => {
             report["reason"] = why.to_string().into();
             lines.push(format!("DENY  ({why})"));
         }
         Ok(Routed::Public(route)) => {
-            (report["route"], report["public"]) = (route.id().as_str().into(), true.into());
+            report["route"] = route.id().as_str().into();
+            report["public"] = true.into();
             lines.push("ALLOW  (needs no user)".to_owned());
         }
         Ok(Routed::Checked(found)) => {
-            let (permission, resource) = (found.route.permission().to_string(), found.resource.to_string());
+            let permission = found.route.permission().to_string();
+            let resource = found.resource.to_string();
             report["route"] = found.route.id().as_str().into();
-            (report["permission"], report["resource"]) = (permission.as_str().into(), resource.as_str().into());
+            report["permission"] = permission.as_str().into();
+            report["resource"] = resource.as_str().into();
             lines.push(format!("needs `{permission}` on `{resource}`"));
             if let Some(subject) = &test.subject {
                 let item = Some(v1::CheckItem { subject: subject.to_string(), permission, resource, ..<_>::default() });

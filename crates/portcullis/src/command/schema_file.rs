@@ -53,7 +53,8 @@ impl Source {
         imports.add(path, &text)?;
         imports.features.remove("import");
         let mut text = imports.features.iter().map(|feature| format!("use {feature}\n")).collect::<Vec<_>>().concat();
-        let (mut files, mut lines) = (Vec::new(), imports.features.len());
+        let mut files = Vec::new();
+        let mut lines = imports.features.len();
         for (file, part) in imports.files {
             files.push((file, lines));
             lines += part.matches('\n').count() + 1;
@@ -101,7 +102,9 @@ impl Imports {
         ensure!(self.bytes <= TEXT_BYTES_MAX, "the schema and its imports are longer than {TEXT_BYTES_MAX} bytes");
         ensure!(self.chain.len() < IMPORT_DEPTH_MAX, "imports are nested more than {IMPORT_DEPTH_MAX} deep");
         self.chain.push(path.to_owned());
-        let (mut rest, mut copied, mut may_import) = (String::new(), 0, false);
+        let mut rest = String::new();
+        let mut copied = 0;
+        let mut may_import = false;
         for (header, span) in headers(text) {
             rest.push_str(&text[copied..span.start]);
             // Line numbers stay as they are in the file.

@@ -51,13 +51,16 @@ fn skip(output: Output, flags: &Flags) -> anyhow::Result<()> {
     if let Some(given) = flags.revision {
         ensure!(given == revision.0, "nothing was changed: the entry that stops this node is {revision}, not {given}");
     }
-    let (envelope, digest) = (entry.envelope().clone(), tree::hex(&entry.digest()));
-    let (name, request) = (envelope.command.name(), describe_command(&envelope.command));
+    let envelope = entry.envelope().clone();
+    let digest = tree::hex(&entry.digest());
+    let name = envelope.command.name();
+    let request = describe_command(&envelope.command);
     let is_skipped = flags.revision.is_some();
     if is_skipped {
         entry.skip()?;
     }
-    let (tenant, caller) = (envelope.tenant.as_str(), envelope.actor.caller.to_string());
+    let tenant = envelope.tenant.as_str();
+    let caller = envelope.actor.caller.to_string();
     let next = if is_skipped {
         "skipped: do the same on every other node, then start them".to_owned()
     } else {

@@ -63,7 +63,9 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 max: max.get(),
                 kind: kind.into(),
             };
-            let (text, separation, options) = (describe(&separation), Some(separation), Some(write_options(write)));
+            let text = describe(&separation);
+            let separation = Some(separation);
+            let options = Some(write_options(write));
             let request = v1::CreateSeparationRequest { tenant, separation, options };
             output::one(output, &client.create_separation(request).await?, |_| text);
         }

@@ -123,7 +123,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 
 impl Quota {
     fn request(self) -> v1::ConfigureTenantRequest {
-        let (mut quotas, mut lifted) = (v1::Quotas::default(), Vec::new());
+        let mut quotas = v1::Quotas::default();
+        let mut lifted = Vec::new();
         let storage = self.storage_mib.map(|max| match max {
             Limit::None => Limit::None,
             Limit::Of(mib) => Limit::Of(mib.saturating_mul(MIB)),
@@ -142,7 +143,8 @@ impl Quota {
                 Some(Limit::Of(max)) => *set = Some(max),
             }
         }
-        let (id, options) = (self.id.to_string(), Some(write_options(self.write)));
+        let id = self.id.to_string();
+        let options = Some(write_options(self.write));
         v1::ConfigureTenantRequest { id, quotas: Some(quotas), lifted, options }
     }
 }
@@ -168,7 +170,8 @@ fn describe(tenant: &v1::Tenant) -> String {
 
 /// Formats a tenant's usage against its quotas.
 fn measures(tenant: &v1::Tenant) -> array::IntoIter<(&'static str, String), 6> {
-    let (quotas, usage) = (tenant.quotas.unwrap_or_default(), tenant.usage.unwrap_or_default());
+    let quotas = tenant.quotas.unwrap_or_default();
+    let usage = tenant.usage.unwrap_or_default();
     let of = |taken: u64, max: Option<u64>| max.map_or(taken.to_string(), |max| format!("{taken} of {max}"));
     let at = |count: u64, max: Option<u64>| max.map_or(count.to_string(), |max| format!("{count}, {max}/s"));
     let storage = quotas.storage_bytes.map(|max| format!(" of {}", mib(max))).unwrap_or_default();

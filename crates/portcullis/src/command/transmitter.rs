@@ -70,7 +70,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 anyhow::ensure!(!keys.trim().is_empty(), "`{}` is empty: give a JSON Web Key Set", file.display());
                 Ok(keys)
             };
-            let (jwks_url, jwks) = (jwks_url.unwrap_or_default(), jwks_file.map(read).transpose()?.unwrap_or_default());
+            let jwks_url = jwks_url.unwrap_or_default();
+            let jwks = jwks_file.map(read).transpose()?.unwrap_or_default();
             let transmitter =
                 v1::Transmitter { id, issuer, audiences: audience, jwks_url, jwks, subject, rules: on, signature_only };
             let request = v1::SetTransmitterRequest {
@@ -86,7 +87,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let all = client.list_transmitters(v1::ListTransmittersRequest { tenant }).await?.transmitters;
             output::many(output, &all, &["id", "issuer", "audiences", "subject", "credential", "rules"], |one| {
                 let credential = if one.signature_only { "optional" } else { "required" };
-                let (audiences, rules) = (one.audiences.join(" "), one.rules.join(" "));
+                let audiences = one.audiences.join(" ");
+                let rules = one.rules.join(" ");
                 vec![one.id.clone(), one.issuer.clone(), audiences, one.subject.clone(), credential.to_owned(), rules]
             });
         }

@@ -172,7 +172,8 @@ impl Dataset {
             bail!("assertion `{assertion}` has a caveat or an expiration: remove it, and give a context after `with`");
         }
         let permission = PermissionName::new(parsed.relationship.relation.as_str())?;
-        let (subject, resource) = (&parsed.relationship.subject, &parsed.relationship.resource);
+        let subject = &parsed.relationship.subject;
+        let resource = &parsed.relationship.resource;
         let verdict = self.check(subject, &permission, resource, context.as_ref());
         let verdict = verdict.with_context(|| format!("assertion `{assertion}`"))?;
         Ok((verdict != expected).then(|| format!("- {expected:?} {assertion}\n  + {verdict:?}")))

@@ -127,14 +127,16 @@ fn unwritable(path: &Path) -> String {
 
 /// Returns one client for each node. A client would fail over between the hosts of a name, so each is an endpoint.
 async fn endpoints(global: &Global, tenant: &str) -> anyhow::Result<Vec<Endpoint>> {
-    let (mut endpoints, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut endpoints = Vec::new();
+    let mut seen = BTreeSet::new();
     for given in &global.endpoint {
         let found = timeout(global.timeout, tokio::net::lookup_host(given)).await;
         // A name that does not resolve shows as an endpoint that does not answer.
         let addresses: BTreeSet<SocketAddr> = found.ok().and_then(Result::ok).into_iter().flatten().collect();
         // One IPv4 and one IPv6 address, as `localhost` has, are the same host.
         let ipv4 = addresses.iter().filter(|address| address.is_ipv4()).count();
-        let (mut global, mut nodes) = (global.clone(), vec![given.clone()]);
+        let mut global = global.clone();
+        let mut nodes = vec![given.clone()];
         if ipv4 > 1 || addresses.len() - ipv4 > 1 {
             nodes = addresses.iter().map(SocketAddr::to_string).collect();
             if global.ca_file.is_some() && global.tls_server_name.as_ref().is_none_or(String::is_empty) {

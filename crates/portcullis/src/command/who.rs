@@ -33,7 +33,8 @@ pub(crate) struct Who {
 /// Looks up the subjects that had the permission, and prints each with its interval and path.
 pub(crate) async fn run(client: &Client, output: Output, who: Who) -> anyhow::Result<()> {
     let [permission, resource] = &who.could[..] else { unreachable!("INVARIANT: clap takes two values") };
-    let (permission, resource): (PermissionName, Object) = (permission.parse()?, resource.parse()?);
+    let permission: PermissionName = permission.parse()?;
+    let resource: Object = resource.parse()?;
     let (first, last) = match &who.between[..] {
         [first, _] if first.eq_ignore_ascii_case("now") => {
             anyhow::bail!("--between: only the second bound can be `now`")

@@ -138,7 +138,9 @@ impl Watching {
     /// accepted the head.
     async fn poll(&mut self) -> anyhow::Result<(bool, Option<StopReason>)> {
         let requests = self.nodes.iter().map(|node| node.client.get_tree_head(v1::GetTreeHeadRequest::default()));
-        let (answers, mut text, mut has_answered) = (join_all(requests).await, Vec::new(), false);
+        let answers = join_all(requests).await;
+        let mut text = Vec::new();
+        let mut has_answered = false;
         for (index, answer) in answers.into_iter().enumerate() {
             let node = self.nodes[index].address.clone();
             let cry = match answer {
@@ -219,7 +221,8 @@ impl Watching {
         let waiting: Vec<usize> =
             (0..self.keepers.len()).filter(|index| self.keepers[*index].taken != Some(last.head.size)).collect();
         let sent = waiting.iter().map(|index| self.keepers[*index].keep(&last, &self.keys, client));
-        let (sent, mut is_whole) = (join_all(sent).await, true);
+        let sent = join_all(sent).await;
+        let mut is_whole = true;
         for (index, sent) in waiting.into_iter().zip(sent) {
             let problem = match sent {
                 Ok(()) => {
@@ -265,7 +268,8 @@ impl Watching {
             Some(kept) => Some(kept),
             None => newest(self.folder.path())?,
         };
-        let (time, problem) = (now().to_string(), alarm.to_string());
+        let time = now().to_string();
+        let problem = alarm.to_string();
         let evidence = AuditReader { time, problem, node, shown, signed, kept };
         self.folder.cry(&evidence)?;
         Ok(print_alarm(self.output, &evidence.problem, Some(&self.folder)))

@@ -32,7 +32,8 @@ pub(super) struct Reloader {
 impl Reloader {
     /// From now on SIGHUP does not end the process. A signal that arrives before [`Reloader::run`] is handled then.
     pub(super) fn new(flags: Flags, settings: &Settings) -> anyhow::Result<Self> {
-        let (hangup, names) = (signal(SignalKind::hangup())?, watch::Sender::new(settings.tls_name.value.clone()));
+        let hangup = signal(SignalKind::hangup())?;
+        let names = watch::Sender::new(settings.tls_name.value.clone());
         Ok(Self { hangup, flags, settings: settings.clone(), names, problem: None })
     }
 
@@ -124,8 +125,8 @@ impl Reloader {
 
 /// Returns the certificate that the settings name. An expired one does not replace another.
 fn replacement(settings: &Settings, serving: &Serving) -> anyhow::Result<Option<ServingCertificate>> {
-    let (read, current) =
-        (serving_certificate::read(settings)?, serving.credentials.as_ref().and_then(Credentials::serving_certificate));
+    let read = serving_certificate::read(settings)?;
+    let current = serving.credentials.as_ref().and_then(Credentials::serving_certificate);
     let is_expired = read.as_ref().is_some_and(|read| read.validity().ends <= SystemTime::now());
     ensure!(!is_expired || read == current, "tls-cert-file: the certificate has expired: give a valid one");
     Ok(read)
@@ -148,7 +149,8 @@ fn differences(old: &Settings, new: &Settings) -> anyhow::Result<Vec<String>> {
         }
         anyhow::Ok(values)
     };
-    let (old, new) = (values(old)?, values(new)?);
+    let old = values(old)?;
+    let new = values(new)?;
     let names = old.as_object().into_iter().flat_map(serde_json::Map::keys);
     Ok(names.filter(|name| old[name.as_str()]["value"] != new[name.as_str()]["value"]).cloned().collect())
 }

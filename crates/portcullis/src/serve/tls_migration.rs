@@ -10,7 +10,8 @@ use portcullis_pki::{Migration, NodeCredentials};
 
 /// Returns the node's credentials, and creates them from the file at the first start with it. Changes nothing on an error.
 pub(crate) fn credentials(path: &Path, config: &Config, hosts: &[String]) -> anyhow::Result<NodeCredentials> {
-    let (file, folder) = (path.display(), config.data_dir.display());
+    let file = path.display();
+    let folder = config.data_dir.display();
     let text = portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX);
     let text =
         text.with_context(|| format!("cannot read `{file}`; if the migration is complete, remove the setting"))?;

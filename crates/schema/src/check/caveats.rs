@@ -11,7 +11,8 @@ use crate::problem::ProblemKind;
 pub(super) fn check(caveat: &Caveat, found: &mut Diagnostics) {
     let mut seen = BTreeSet::new();
     for parameter in &caveat.parameters {
-        let (name, caveat_name) = (parameter.name.clone(), caveat.name.to_string());
+        let name = parameter.name.clone();
+        let caveat_name = caveat.name.to_string();
         let is_mentioned = |program: &Program| program.referenced().any(|referenced| **referenced == *parameter.name);
         if !seen.insert(parameter.name.as_str()) {
             found.add(parameter.location, ProblemKind::DuplicateParameter { caveat: caveat_name, name });

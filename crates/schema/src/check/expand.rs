@@ -99,7 +99,8 @@ impl Expansion {
                     continue;
                 }
                 let Some(left) = self.left.checked_sub(mentions) else {
-                    let (what, max) = ("names after partials are expanded", limit::MENTIONS_MAX);
+                    let what = "names after partials are expanded";
+                    let max = limit::MENTIONS_MAX;
                     found.add(location.unwrap_or(own_location), ProblemKind::TooLarge { what, max });
                     return None;
                 };

@@ -71,7 +71,8 @@ fn follow(
                 None if index > 0 => {}
                 None => drop(found.add(location, unknown_member(other, name))),
                 Some(Member::Permission(_)) => {
-                    let (object_type, name) = (object_type.to_string(), name.to_owned());
+                    let object_type = object_type.to_string();
+                    let name = name.to_owned();
                     found.add(location, ProblemKind::ArrowOverPermission { object_type, name });
                 }
                 Some(Member::Relation(relation)) => {

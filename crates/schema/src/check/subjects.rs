@@ -14,7 +14,8 @@ pub(super) fn check(symbols: &SymbolTable<'_>, definition: &Definition, found: &
         for subject in &relation.subjects {
             let key = (&subject.object_type, &subject.kind, &subject.caveat, subject.expiration);
             if !seen.insert(key) {
-                let (relation, subject_text) = (relation.name.to_string(), subject.to_string());
+                let relation = relation.name.to_string();
+                let subject_text = subject.to_string();
                 found.add(subject.location, ProblemKind::DuplicateSubject { relation, subject: subject_text });
             }
             subject_type(symbols, definition, subject, found);

@@ -34,7 +34,8 @@ pub(super) fn check(symbols: &SymbolTable<'_>, found: &mut Diagnostics) {
 fn undeclared(permission: &Permission, mut types: BTreeSet<&TypeName>, found: &mut Diagnostics) {
     types.retain(|name| !permission.types.contains(name));
     if !types.is_empty() {
-        let (name, types) = (permission.name.to_string(), types.into_iter().map(ToString::to_string).collect());
+        let name = permission.name.to_string();
+        let types = types.into_iter().map(ToString::to_string).collect();
         found.add(permission.location, ProblemKind::UndeclaredTypes { name, types });
     }
 }

@@ -95,7 +95,8 @@ impl Parser<'_, '_> {
         }
         loop {
             let Some(word) = self.word() else { return Err(self.unexpected("the name of a parameter")) };
-            let (name, location) = (word.to_owned(), self.current.location);
+            let name = word.to_owned();
+            let location = self.current.location;
             self.advance();
             let valid = is_parameter(&name);
             if !valid {

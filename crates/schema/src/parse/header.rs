@@ -17,12 +17,18 @@ pub enum Header<'t> {
 
 /// Returns the statements with their byte ranges, in source order. Invalid text is skipped, and left for `compile` to report.
 pub fn headers(text: &str) -> Vec<(Header<'_>, Range<usize>)> {
-    let (mut tokens, mut ignored, mut found) = (Tokens::of(text), Diagnostics::new(), Vec::new());
-    let (mut previous, mut item, mut depth, mut has_items) = (0..0, "", 0_usize, false);
+    let mut tokens = Tokens::of(text);
+    let mut ignored = Diagnostics::new();
+    let mut found = Vec::new();
+    let mut previous = 0..0;
+    let mut item = "";
+    let mut depth = 0_usize;
+    let mut has_items = false;
     loop {
         let token = tokens.next(&mut ignored);
         let span = token.location.span();
-        let (before, current) = (&text[previous.clone()], &text[span.clone()]);
+        let before = &text[previous.clone()];
+        let current = &text[span.clone()];
         match token.kind {
             TokenKind::End => return found,
             TokenKind::BraceOpen if depth == 0 && item == "caveat" => {

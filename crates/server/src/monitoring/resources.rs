@@ -25,7 +25,8 @@ const INFALLIBLE: &str = "INVARIANT: writing to a string never fails";
 
 /// Renders the statistics of the log and the state.
 pub(crate) fn render_databases(node: &Node, group: &str) -> String {
-    let (databases, mut text) = (node.database_stats(), String::new());
+    let databases = node.database_stats();
+    let mut text = String::new();
     for (name, kind, value) in DATABASE {
         writeln!(text, "# TYPE {name} {kind}").expect(INFALLIBLE);
         for (db, value) in databases.iter().filter_map(|(db, stats)| Some((db, value(stats)?))) {

@@ -56,11 +56,13 @@ impl Service {
             return Err(error::invalid(field, "the end is before the first requested record: specify a later end"));
         }
         let from = from.max(first(Since::Revision(floor))?).min(to);
-        let (last, has_evidence) = (message.last as usize, message.evidence);
+        let last = message.last as usize;
+        let has_evidence = message.evidence;
         let is_whole = message.whole || has_evidence;
         // The search begins once the stream is polled, so that a long one does not look like a node that fails to respond.
         let steps = stream::try_unfold(None, move |next: Option<u64>| {
-            let (log, filter) = (log.clone(), filter.clone());
+            let log = log.clone();
+            let filter = filter.clone();
             async move {
                 let at = match next {
                     Some(next) if next == to => return Ok(None),
@@ -120,7 +122,8 @@ fn command(given: &str) -> Result<Option<&'static str>, Error> {
     if given.is_empty() {
         return Ok(None);
     }
-    let (names, wanted) = (Command::names(), given.replace(['-', '_'], ""));
+    let names = Command::names();
+    let wanted = given.replace(['-', '_'], "");
     if let Some(name) = names.iter().copied().find(|name| name.eq_ignore_ascii_case(&wanted)) {
         return Ok(Some(name));
     }
@@ -130,7 +133,9 @@ fn command(given: &str) -> Result<Option<&'static str>, Error> {
 
 /// Packs records into at least one message.
 fn messages(found: Vec<SelectedRecord>, has_evidence: bool, next_index: u64) -> Vec<v1::ReadRecordsResponse> {
-    let (mut messages, mut records, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut messages = Vec::new();
+    let mut records = Vec::new();
+    let mut bytes = 0;
     for part in found.into_iter().flat_map(|selected| parts(selected, has_evidence)) {
         let size = part.leaf.len() + part.json.len() + part.evidence.len();
         if bytes + size > MESSAGE_BYTES && !records.is_empty() {
@@ -154,7 +159,9 @@ fn parts(SelectedRecord { leaf, whole }: SelectedRecord, has_evidence: bool) -> 
         Some((json, Evidence::Erased)) => (json, Verification::Erased, Vec::new()),
         Some((json, Evidence::Secret)) => (json, Verification::Secret, Vec::new()),
     };
-    let (mut json, mut evidence, mut parts) = (json.as_str(), evidence.as_slice(), Vec::new());
+    let mut json = json.as_str();
+    let mut evidence = evidence.as_slice();
+    let mut parts = Vec::new();
     loop {
         let end = (0..=PART_BYTES.min(json.len())).rfind(|end| json.is_char_boundary(*end)).unwrap_or_default();
         let (text, bytes);

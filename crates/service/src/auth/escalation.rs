@@ -32,7 +32,7 @@ impl Call<()> {
                 let holder = (who, self.admission.groups());
                 self.node
                     .auth()
-                    .holds_right(holder, (Right::Grant, over), Some(*end), self.deadline)
+                    .holds_right(holder, Right::Grant, over, Some(*end), self.deadline)
                     .await
                     .map_err(failed)?
             }
@@ -61,7 +61,8 @@ impl Call<()> {
 
     /// Returns whether the caller holds what it grants, now and up to `until` if that is given.
     async fn holding(&self, requested: &RequestedGrant, until: Option<Timestamp>) -> Result<Holding, DecideError> {
-        let (RequestedGrant { tenant, role, scope, .. }, who) = (requested, self.admission.actor.person());
+        let RequestedGrant { tenant, role, scope, .. } = requested;
+        let who = self.admission.actor.person();
         let holds = async |scope| self.node.auth().holds_role(who, tenant, (role, scope), until, self.deadline).await;
         let is_of_system = *tenant == TenantId::system();
         let holding = match holds(scope).await? {

@@ -47,7 +47,8 @@ impl<T> Call<T> {
 
     /// Returns `error`, or, if the caller cannot read the tenant, an error that does not reveal what exists.
     pub(crate) async fn hide_existence(&self, tenant: &TenantId, error: Error) -> Error {
-        let (code, reason) = (error.details().code, error.details().reason.clone().unwrap_or_default());
+        let code = error.details().code;
+        let reason = error.details().reason.clone().unwrap_or_default();
         let (locked, unnamed) = LOCKED;
         let is_revealed = reason != locked && !REVEALING_REASONS.contains(&reason.as_str());
         if !self.admission.is_proven() || is_revealed {

@@ -15,7 +15,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Starts one thread per issuer. Fetching blocks, and a slow issuer must not delay the withdrawal of another's keys.
 pub(super) fn start(authentication: &Arc<Authentication>) {
     for trusted in authentication.tokens.trusted() {
-        let (owner, own, alarms) = (Arc::downgrade(authentication), trusted.clone(), authentication.alarms.clone());
+        let owner = Arc::downgrade(authentication);
+        let own = trusted.clone();
+        let alarms = authentication.alarms.clone();
         if let Err(problem) =
             std::thread::Builder::new().name("issuer".to_owned()).spawn(move || run(&owner, &own, &alarms))
         {
@@ -29,7 +31,8 @@ pub(super) fn start(authentication: &Arc<Authentication>) {
 
 /// Runs until the owner is dropped.
 fn run(owner: &Weak<Authentication>, trusted: &Trusted, alarms: &IssuerAlarms) {
-    let (issuer, started) = (&*trusted.issuer.issuer, Instant::now());
+    let issuer = &*trusted.issuer.issuer;
+    let started = Instant::now();
     let mut refresher = JwksRefresher::new(trusted.clone())
         .inspect_err(|problem| {
             tracing::error!(issuer, why = describe(problem), "tokens from this issuer will be rejected");

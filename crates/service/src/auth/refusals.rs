@@ -46,7 +46,8 @@ impl Origin {
         self,
         node: &Node,
         asked: portcullis_node::Request,
-        (problem, error): (RightsError, &Error),
+        problem: RightsError,
+        error: &Error,
         deadline: Instant,
     ) {
         if !is_refusal(error) {
@@ -61,7 +62,8 @@ impl Origin {
                 (who.to_string(), Verified::ApiKey(*id))
             }
             (Credential::Key(id, _), _) => {
-                let (id, alone) = (*id, portcullis_node::Request { on_behalf_of: None, needs: &[], ..asked.clone() });
+                let id = *id;
+                let alone = portcullis_node::Request { on_behalf_of: None, needs: &[], ..asked.clone() };
                 let owner =
                     node.auth().admit(alone, deadline).await.map(|admission| admission.actor.caller.to_string());
                 (owner.unwrap_or_else(|_| Verified::ApiKey(id).to_string()), Verified::ApiKey(id))

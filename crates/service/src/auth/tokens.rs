@@ -68,7 +68,8 @@ impl Authentication {
         let Some(trusted) = self.tokens.trusted().iter().find(|one| *one.issuer.issuer == *issuer) else {
             return false;
         };
-        let (before, ticket) = (trusted.keys.last_satisfied(), trusted.keys.demand());
+        let before = trusted.keys.last_satisfied();
+        let ticket = trusted.keys.demand();
         let fetched = async {
             while !trusted.keys.is_satisfied(ticket) {
                 tokio::time::sleep(FETCH_POLL).await;

@@ -17,7 +17,7 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant)?;
         let query = CheckQuery { contextual, ..question(call.message.item.as_ref())? };
         let freshness = call::freshness(call.message.consistency.as_ref())?;
-        self.decide(&call, (tenant, query, freshness), response).await
+        self.decide(&call, tenant, query, freshness, response).await
     }
 
     pub async fn batch_check_contextual(

@@ -79,7 +79,8 @@ impl Location {
 
     /// Examines the location. Fails if it cannot be read.
     pub async fn examine(&self, node: &Node, depth: Depth) -> Result<Finding, Box<dyn Error + Send + Sync>> {
-        let (store, cluster) = (self.schedule.store.clone(), self.cluster);
+        let store = self.schedule.store.clone();
+        let cluster = self.cluster;
         let archive = self.schedule.archives.then(|| self.archive());
         let archived = self.schedule.archives.then(|| node.history().archived().unwrap_or_default());
         let (receipt, points, was_behind) = in_background(move || {

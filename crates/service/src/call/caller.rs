@@ -56,7 +56,7 @@ impl Caller {
     async fn admit(&self, rights: &'static [Right], tenant: &TenantId) -> Result<Call<()>, RightsError> {
         let Call { node, admission, deadline, .. } = &self.own;
         let admission =
-            node.auth().admit_as(admission, self.on_behalf_of.clone(), (rights, tenant.clone()), *deadline).await?;
+            node.auth().admit_as(admission, self.on_behalf_of.clone(), rights, tenant.clone(), *deadline).await?;
         Ok(Call { admission, ..self.own.with(()) })
     }
 }

@@ -187,7 +187,8 @@ impl Call<()> {
 
     /// Tests the premises, and returns the preconditions under which they stay true.
     async fn preconditions(&self) -> Result<Vec<Precondition>, WriteError> {
-        let (mut admissions, mut preconditions) = (vec![self.admission.clone()], Vec::new());
+        let mut admissions = vec![self.admission.clone()];
+        let mut preconditions = Vec::new();
         for premise in self.premises.all() {
             match premise {
                 Premise::Rights(admission) => admissions.push(admission),

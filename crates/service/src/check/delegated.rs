@@ -34,7 +34,7 @@ impl Service {
         }
         let is_allowed = answer.decision == Decision::Allow;
         Ok(call.guard(answer, move |node, deadline| {
-            node.checks().revalidate_delegated(&served, &tenant, (&checks, is_allowed), deadline)
+            node.checks().revalidate_delegated(&served, &tenant, &checks, is_allowed, deadline)
         }))
     }
 }

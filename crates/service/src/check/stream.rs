@@ -34,7 +34,8 @@ impl Service {
     ) -> Result<Stream<Guarded<v1::StreamCheckResponse>>, Error> {
         let session = Arc::new(Session::new(self, &request));
         let (_, requests) = Caller::new(self, request).await?;
-        let (mut stopping, stopped) = (self.stopped.clone(), self.stopped.clone());
+        let mut stopping = self.stopped.clone();
+        let stopped = self.stopped.clone();
         let stop = async move { stopping.wait_for(|stopped| *stopped).await.is_ok() };
         let service = self.clone();
         let requests = requests.into_stream().ready_chunks(PREFETCH / 2).take_until(stop).flat_map(move |requests| {
@@ -64,7 +65,8 @@ fn answers(
     session: Arc<Session>,
     requests: Stream<v1::StreamCheckRequest>,
 ) -> impl futures::Stream<Item = Result<Guarded<v1::StreamCheckResponse>, Error>> {
-    let (mut requests, mut waiting) = (requests.fuse(), FuturesUnordered::new());
+    let mut requests = requests.fuse();
+    let mut waiting = FuturesUnordered::new();
     stream::poll_fn(move |context| {
         loop {
             if !waiting.is_empty() {
@@ -98,7 +100,8 @@ async fn answer(
         Err(error) if matches!(error.details().code, Code::Unauthenticated | Code::PermissionDenied) => Err(error),
         Err(error) => {
             let error::Details { code, reason, message, .. } = error.into_details();
-            let (error_reason, is_retryable) = (reason.unwrap_or_default(), code == Code::Unavailable);
+            let error_reason = reason.unwrap_or_default();
+            let is_retryable = code == Code::Unavailable;
             Ok(Guarded::denial(v1::StreamCheckResponse {
                 error_reason,
                 error_message: message,

@@ -89,7 +89,8 @@ impl Watch {
             is_heartbeat,
             valid_for: wire::Duration::try_from(2 * self.interval).ok(),
         };
-        let (tenant, query) = (self.tenant.clone(), self.query.clone());
+        let tenant = self.tenant.clone();
+        let query = self.query.clone();
         let message = if is_heartbeat {
             call.guard_decision(message, tenant, query, answer, served)
         } else {
@@ -109,7 +110,8 @@ impl Watch {
 
 /// Returns the last slot that is at most `interval` after `now`.
 fn next_heartbeat(epoch: Instant, now: Instant, interval: Duration) -> Instant {
-    let (due, slot) = (now + interval, interval / HEARTBEAT_SLOTS);
+    let due = now + interval;
+    let slot = interval / HEARTBEAT_SLOTS;
     due - Duration::from_nanos_u128((due - epoch).as_nanos() % slot.as_nanos())
 }
 
@@ -122,7 +124,8 @@ fn head_start(stream_number: u64, interval: Duration) -> Duration {
 
 fn interval(given: Option<&wire::Duration>) -> Result<Duration, FieldError> {
     let Some(given) = given else { return Ok(HEARTBEAT_DEFAULT) };
-    let (least, max) = (limit::CHECKPOINT_MS_MIN, limit::CHECKPOINT_MS_MAX);
+    let least = limit::CHECKPOINT_MS_MIN;
+    let max = limit::CHECKPOINT_MS_MAX;
     match wire::duration_ms("heartbeat_interval", given)?.get() {
         ms if (least..=max).contains(&ms) => Ok(Duration::from_millis(ms)),
         ms => {

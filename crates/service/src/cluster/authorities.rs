@@ -29,7 +29,8 @@ pub(crate) async fn rotate(
         crate::cluster::time::confirmed(&call.node)?,
     );
     let made = made.map_err(|problem| Error::internal(problem.to_string()))?;
-    let (node, options) = (call.node.clone(), call.message.options.clone());
+    let node = call.node.clone();
+    let options = call.message.options.clone();
     let command = InstallAuthority { authority: made.clone() };
     let written = call.write(TenantId::system(), options.as_ref(), command).await?;
     let position = Some(position(&node, &written));
@@ -48,10 +49,12 @@ pub(crate) async fn import(
         let problem = format!("it exceeds {PEM_BYTES_MAX} bytes: give only the CA's certificate and private key");
         return Err(error::invalid("pem", &problem));
     }
-    let (own, now) = (credentials.node_credentials(), crate::cluster::time::confirmed(&call.node)?);
+    let own = credentials.node_credentials();
+    let now = crate::cluster::time::confirmed(&call.node)?;
     let given = authority::import(&call.message.pem, own.name.cluster, &own.cluster_key, Some(before), now);
     let given = given.map_err(|problem| error::invalid("pem", &problem.to_string()))?;
-    let (node, options) = (call.node.clone(), call.message.options.clone());
+    let node = call.node.clone();
+    let options = call.message.options.clone();
     let command = InstallAuthority { authority: given.clone() };
     let written = call.write(TenantId::system(), options.as_ref(), command).await?;
     let position = Some(position(&node, &written));
@@ -65,7 +68,8 @@ pub(crate) async fn list(call: Call<v1::ListAuthoritiesRequest>) -> Result<v1::L
 
 pub(crate) async fn drop(call: Call<v1::DropAuthorityRequest>) -> Result<v1::DropAuthorityResponse, Error> {
     let fingerprint: Fingerprint = wire::field("fingerprint", &call.message.fingerprint)?;
-    let (node, options) = (call.node.clone(), call.message.options.clone());
+    let node = call.node.clone();
+    let options = call.message.options.clone();
     let written = call.write(TenantId::system(), options.as_ref(), DropAuthority { fingerprint }).await?;
     Ok(v1::DropAuthorityResponse { position: Some(position(&node, &written)) })
 }

@@ -77,7 +77,8 @@ pub(crate) async fn create(call: Call<v1::CreateJoinTokenRequest>) -> Result<v1:
     let lasting_ms = u64::try_from(lasting.as_millis()).unwrap_or(u64::MAX);
     let expires = call.node.wall().reading.plus_ms(lasting_ms);
     let command = CreateJoinToken { id: secret.id(), proof: secret.proof(), expires };
-    let (node, options) = (call.node.clone(), call.message.options.clone());
+    let node = call.node.clone();
+    let options = call.message.options.clone();
     let written = call.write(TenantId::system(), options.as_ref(), command).await?;
     let expires = Some(wire::wire_timestamp(expires));
     Ok(v1::CreateJoinTokenResponse {
@@ -99,7 +100,8 @@ pub(crate) async fn list(call: Call<v1::ListJoinTokensRequest>) -> Result<v1::Li
 
 pub(crate) async fn revoke(call: Call<v1::RevokeJoinTokenRequest>) -> Result<v1::RevokeJoinTokenResponse, Error> {
     let id: JoinTokenId = wire::field("id", &call.message.id)?;
-    let (node, options) = (call.node.clone(), call.message.options.clone());
+    let node = call.node.clone();
+    let options = call.message.options.clone();
     let written = call.write(TenantId::system(), options.as_ref(), RevokeJoinToken { id }).await?;
     Ok(v1::RevokeJoinTokenResponse { position: Some(position(&node, &written)) })
 }

@@ -12,7 +12,8 @@ use crate::{Error, error};
 
 pub(super) async fn update(call: Call<v1::UpdateNodeRequest>) -> Result<v1::UpdateNodeResponse, Error> {
     let id = super::node_id(call.message.id)?;
-    let (peer, client) = (address("peer", &call.message.peer)?, address("client", &call.message.client)?);
+    let peer = address("peer", &call.message.peer)?;
+    let client = address("client", &call.message.client)?;
     let region: Option<Region> = wire::optional("region", &call.message.region)?;
     if peer.is_none() && client.is_none() && region.is_none() {
         return Err(error::invalid(

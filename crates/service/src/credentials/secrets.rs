@@ -54,7 +54,8 @@ impl Secrets {
     fn at(node: &Node, source: Source, id: KeyId) -> Result<Option<Self>, ViewError> {
         let Some(first) = secret(node, &source, id, 1)? else { return Ok(None) };
         let of_owner = GrantFilter { scope: Some(first.scope.clone()), ..GrantFilter::default() };
-        let (mut live, mut after) = (Vec::new(), None);
+        let mut live = Vec::new();
+        let mut after = None;
         loop {
             let page = node.reads().grants(
                 &source,
@@ -85,9 +86,11 @@ fn next_number(node: &Node, source: &Source, id: KeyId) -> Result<usize, ViewErr
         Ok(node.reads().grant(source, &system, &id)?.found.is_some()
             || node.reads().access_request(source, &system, &id)?.found.is_some())
     };
-    let (mut taken, mut free) = (1, 2);
+    let mut taken = 1;
+    let mut free = 2;
     while is_taken(free)? && free < 1 << 31 {
-        (taken, free) = (free, 2 * free);
+        taken = free;
+        free = 2 * free;
     }
     while free - taken > 1 {
         let middle = usize::midpoint(taken, free);

@@ -83,7 +83,8 @@ pub(super) async fn unreachable_rules(
     tenant: &TenantId,
     policy: &Policy,
 ) -> Result<Vec<String>, Error> {
-    let (mut warnings, mut budget) = (Vec::new(), EXAMINED_MAX);
+    let mut warnings = Vec::new();
+    let mut budget = EXAMINED_MAX;
     for step in &policy.steps {
         for rule in &step.alternatives {
             let Some(able) = shortage(call, source, tenant, rule, &mut budget).await? else { continue };
@@ -109,7 +110,8 @@ async fn shortage(
     budget: &mut usize,
 ) -> Result<Option<u32>, Error> {
     let mut pending: Vec<Subject> = rule.reviewers.iter().cloned().collect();
-    let (mut seen, mut able) = (BTreeSet::new(), 0);
+    let mut seen = BTreeSet::new();
+    let mut able = 0;
     while let Some(subject) = pending.pop() {
         if !seen.insert(subject.clone()) {
             continue;
@@ -119,8 +121,7 @@ async fn shortage(
         match subject {
             Subject::Wildcard(_) => return Ok(None),
             Subject::Object(who) if call.admission.is_proven() => {
-                let holds =
-                    call.node.auth().holds_right((&who, &[]), (Right::Review, tenant), None, call.deadline).await;
+                let holds = call.node.auth().holds_right((&who, &[]), Right::Review, tenant, None, call.deadline).await;
                 able += u32::from(holds?);
             }
             Subject::Object(_) => able += 1,

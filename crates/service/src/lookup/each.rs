@@ -59,7 +59,8 @@ impl ActiveLookup {
 
     fn share(&self, found: Vec<Found>, guard: LookupGuard) -> Batch {
         let found = Arc::new(found);
-        let (all, own) = (Arc::clone(&found), guard.clone());
+        let all = Arc::clone(&found);
+        let own = guard.clone();
         let shared = self.call.list_guard(move |node, positions| {
             // Writes are less likely to overtake the evaluation of one result than that of many.
             node.checks().is_lookup_unaffected(&own)

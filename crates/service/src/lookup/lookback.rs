@@ -29,7 +29,7 @@ pub(crate) async fn past_subjects(
     let first = message.first.as_ref().map(|first| when("first", Some(first))).transpose()?;
     let last = when("last", message.last.as_ref())?;
     let unknown = unknown_kind(&call.node, &tenant, &asked);
-    let begun = call.node.checks().look_back(&tenant, asked, (first, last), call.deadline).await;
+    let begun = call.node.checks().look_back(&tenant, asked, first, last, call.deadline).await;
     let lookback = begun.map_err(|problem| call.hinted(error::lookback(&problem)))?;
     // History is immutable, so results need no revalidation before they are sent.
     let next = async |(node, mut lookback, unknown): (Handle, Lookback, Option<Error>)| {
@@ -49,7 +49,8 @@ pub(crate) async fn past_subjects(
 
 /// Returns the error for a subject type or relation that the tenant's schema lacks.
 fn unknown_kind(node: &Handle, tenant: &TenantId, asked: &Asked) -> Option<Error> {
-    let ((subject_type, relation), schema) = (asked.kind.as_ref()?, node.published_schema(tenant)?);
+    let (subject_type, relation) = asked.kind.as_ref()?;
+    let schema = node.published_schema(tenant)?;
     let Some(definition) = schema.definition(subject_type) else { return Some(error::type_unknown(subject_type)) };
     let relation = relation.as_ref().filter(|relation| definition.member(relation.as_str()).is_none())?;
     let message = format!("definition `{subject_type}` has no relation `{relation}`: correct the name, or add it");

@@ -80,7 +80,8 @@ impl Import {
         let written = writes.zip(numbered).map(|(updates, nth)| Ok::<_, Error>((updates?, nth?)));
         let progressed_at = Arc::new(Mutex::new(Instant::now()));
         let written = written.map_ok(move |(updates, nth)| {
-            let (import, call) = (self.clone(), call.with(()));
+            let import = self.clone();
+            let call = call.with(());
             let progressed_at = Arc::clone(&progressed_at);
             async move {
                 let count = updates.len();
@@ -141,7 +142,8 @@ impl Import {
 impl Call<()> {
     /// Applies a stream of updates in atomic writes, and yields the number of updates in each completed write.
     pub fn import(self, tenant: TenantId, updates: Stream<Vec<Update>>, deadline: Instant) -> Stream<usize> {
-        let (metadata, deadline) = (Context::default(), Some(deadline));
+        let metadata = Context::default();
+        let deadline = Some(deadline);
         let import =
             Import { tenant, reason: None, metadata, key: None, ack: Ack::Everywhere, deadline, first: Arc::default() };
         let writes = updates.map_ok(|updates| pieces(&updates)).try_flatten();
@@ -220,7 +222,8 @@ async fn validate(
 ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
     let source = call.source(None).await?;
     call.require_tenant(&source, &tenant).await?;
-    let (schema, revision) = (call.node.published_schema(&tenant), source.revision());
+    let schema = call.node.published_schema(&tenant);
+    let revision = source.revision();
     let position = Some(wire::position(call.node.group_id(), revision));
     let mut progress = v1::ImportRelationshipsResponse { position, ..Default::default() };
     let results = batches.map_ok(move |tuples| {

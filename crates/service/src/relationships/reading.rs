@@ -43,7 +43,8 @@ pub struct Cursors {
 impl Cursors {
     /// Returns the cursor for the position after `tuple`.
     pub fn after(&self, tuple: &Tuple) -> String {
-        let (token, after) = (self.token, page_token(Some(&Reads::behind(&tuple.relationship))));
+        let token = self.token;
+        let after = page_token(Some(&Reads::behind(&tuple.relationship)));
         match &self.list {
             Some(list) => format!("{list}:{token}.{after}"),
             None => format!("{token}.{after}"),
@@ -89,13 +90,15 @@ impl Reading {
 
     /// Streams one message per page. No page is empty.
     pub fn pages<M: Send + 'static>(self, message: impl Fn(&Cursors, &[Tuple]) -> M + Send + 'static) -> Stream<M> {
-        let (caller, cursors) = (self.call.with(()), self.cursors.clone());
+        let caller = self.call.with(());
+        let cursors = self.cursors.clone();
         caller.while_admitted(self.tuples().map_ok(move |page| message(&cursors, &page)).boxed())
     }
 
     /// Streams one message per relationship.
     pub fn each<M: Send + 'static>(self, message: impl Fn(&Cursors, &Tuple) -> M + Send + 'static) -> Stream<M> {
-        let (caller, cursors) = (self.call.with(()), self.cursors.clone());
+        let caller = self.call.with(());
+        let cursors = self.cursors.clone();
         let tuples = self.tuples().map_ok(|page| stream::iter(page).map(Ok::<_, Error>)).try_flatten();
         caller.while_admitted(tuples.map_ok(move |tuple| message(&cursors, &tuple)).boxed())
     }

@@ -22,7 +22,8 @@ const EVERYTHING: &str = "*";
 
 /// Lists a subject's permissions on each object.
 pub(super) async fn of_subject(then: TenantSnapshot, subject: Subject) -> Result<Responses, Error> {
-    let (mut lookups, schema) = (Vec::new(), then.schema().await?);
+    let mut lookups = Vec::new();
+    let schema = then.schema().await?;
     let subject_type = match &subject {
         Subject::Object(object) | Subject::Userset { object, .. } => &object.object_type,
         Subject::Wildcard(subject_type) => subject_type,
@@ -37,7 +38,8 @@ pub(super) async fn of_subject(then: TenantSnapshot, subject: Subject) -> Result
     for (resource_type, permissions) in permissions(schema.as_ref(), &then.roles().await?) {
         for permission in permissions {
             let (tenant, consistency) = then.scope();
-            let (subject, resource_type) = (subject.to_string(), resource_type.clone());
+            let subject = subject.to_string();
+            let resource_type = resource_type.clone();
             lookups.push(v1::LookupResourcesRequest {
                 tenant,
                 consistency,
@@ -75,7 +77,8 @@ pub(super) async fn to_resource(then: TenantSnapshot, resource: Object) -> Resul
 }
 
 async fn subjects(then: Arc<TenantSnapshot>, resource: String, permission: String) -> Result<Responses, Error> {
-    let ((tenant, last), name) = (then.scope(), shown(&permission));
+    let (tenant, last) = then.scope();
+    let name = shown(&permission);
     let lookup = v1::LookupPastSubjectsRequest { tenant, permission, resource, last, ..Default::default() };
     let found = then.service.lookup_past_subjects(then.request(lookup)).await?;
     // History is immutable, so there is nothing to revalidate.

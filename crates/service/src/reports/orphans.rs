@@ -49,7 +49,8 @@ pub(super) async fn find(then: &TenantSnapshot) -> Result<Vec<v1::ReportFinding>
 
 /// Returns whether a group and all its nested groups have no members.
 async fn is_empty_group(then: &TenantSnapshot, schema: Option<&Schema>, group: &Subject) -> Result<bool, Error> {
-    let (mut seen, mut waiting) = (BTreeSet::from([group.clone()]), vec![group.clone()]);
+    let mut seen = BTreeSet::from([group.clone()]);
+    let mut waiting = vec![group.clone()];
     while let Some(group) = waiting.pop() {
         let Subject::Userset { object, relation } = &group else { return Ok(false) };
         // The subjects of a permission are computed, and are not looked up here.
@@ -69,7 +70,8 @@ async fn is_empty_group(then: &TenantSnapshot, schema: Option<&Schema>, group: &
 }
 
 async fn is_unnamed(then: &TenantSnapshot, object: &Object) -> Result<bool, Error> {
-    let (object_type, id) = (object.object_type.to_string(), object.key.to_string());
+    let object_type = object.object_type.to_string();
+    let id = object.key.to_string();
     let as_subject = v1::SubjectFilter { subject_type: object_type.clone(), subject_id: id.clone(), relation: None };
     let as_subject = v1::RelationshipFilter { subject_filter: Some(as_subject), ..v1::RelationshipFilter::default() };
     let as_resource =

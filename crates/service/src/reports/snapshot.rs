@@ -142,7 +142,8 @@ impl TenantSnapshot {
 
     /// Returns the subjects of the matching relationships if they are all usersets, and otherwise `None`.
     pub(super) async fn only_usersets(&self, filter: v1::RelationshipFilter) -> Result<Option<Vec<Subject>>, Error> {
-        let (mut request, mut usersets) = (self.read(filter, MEMBERS_PAGE), Vec::new());
+        let mut request = self.read(filter, MEMBERS_PAGE);
+        let mut usersets = Vec::new();
         loop {
             let page = self.service.read_relationships(self.request(request.clone())).await?;
             self.pause().await?;

@@ -19,11 +19,13 @@ pub(super) async fn keys(then: &TenantSnapshot, since: Timestamp) -> Result<Vec<
 
 /// Returns the unused roles, and the entitlements that were not used since the given time.
 pub(super) async fn records(then: &TenantSnapshot, since: Timestamp) -> Result<Vec<ReportFinding>, Error> {
-    let (roles, mut grants) = (then.roles().await?, Vec::new());
+    let roles = then.roles().await?;
+    let mut grants = Vec::new();
     for role in &roles {
         grants.extend(then.grant_of(&role.id).await?);
     }
-    let (entitlements, requests) = (then.entitlements().await?, then.requests().await?);
+    let entitlements = then.entitlements().await?;
+    let requests = then.requests().await?;
     Ok([roles_unused(&roles, &grants, &entitlements), entitlements_unused(&entitlements, &requests, since)].concat())
 }
 

@@ -37,7 +37,8 @@ pub(super) fn own_names_beside(
     tenant: &TenantId,
     name: &Object,
 ) -> Result<BTreeSet<Object>, Error> {
-    let (own, mut names) = (user_named(rows, tenant, name)?.map(|user| user.id), BTreeSet::new());
+    let own = user_named(rows, tenant, name)?.map(|user| user.id);
+    let mut names = BTreeSet::new();
     for other in names_beside(rows, tenant, name)? {
         if claimants(rows, tenant, &other)?.iter().all(|id| Some(id) == own.as_ref()) {
             names.insert(other);

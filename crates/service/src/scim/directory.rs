@@ -79,7 +79,8 @@ impl<'a> Directory<'a> {
 
     /// Returns the provisioned groups that contain a group, and that were created with another type or relation than it.
     pub(super) fn parents_of_other_form(&self, group: &Entry) -> Result<Vec<Entry>, Error> {
-        let (member, mut parents) = (group.subject(), Vec::new());
+        let member = group.subject();
+        let mut parents = Vec::new();
         let mut after: Option<Vec<u8>> = None;
         loop {
             let page = self.rows.scim_usersets(self.tenant, &member, after.as_deref(), limit::PAGE_DEFAULT)?;
@@ -114,13 +115,15 @@ impl<'a> Directory<'a> {
     pub(super) fn resource(&self, entry: &Entry, with_groups: bool) -> Result<Resource, Error> {
         let mut groups = Vec::new();
         if with_groups && entry.kind() == Kind::User {
-            let (group_type, relation) = (naming::object_type(&self.settings, Kind::Group)?, &self.settings.relation);
-            for object in self.rows.scim_parents(self.tenant, &entry.subject(), (&group_type, relation))? {
+            let group_type = naming::object_type(&self.settings, Kind::Group)?;
+            let relation = &self.settings.relation;
+            for object in self.rows.scim_parents(self.tenant, &entry.subject(), &group_type, relation)? {
                 let group = self.group(&Subject::Userset { object, relation: relation.clone() })?;
                 groups.extend(group.map(|group| (group.id.to_string(), document(&group).name().to_owned())));
             }
         }
-        let (id, subject) = (entry.id.to_string(), entry.subject().to_string());
+        let id = entry.id.to_string();
+        let subject = entry.subject().to_string();
         Ok(Resource {
             id,
             subject,

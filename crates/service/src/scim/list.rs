@@ -66,7 +66,8 @@ impl Directory<'_> {
 impl Results<'_> {
     fn all(&mut self, kind: Kind) -> Result<(), Error> {
         let Directory { rows, tenant, .. } = *self.directory;
-        let (before, count) = (self.total, rows.scim_count(tenant, kind)?);
+        let before = self.total;
+        let count = rows.scim_count(tenant, kind)?;
         for position in self.page.start.saturating_sub(before)..self.page.end.saturating_sub(before).min(count) {
             self.show(&rows.scim_entry_at(tenant, kind, position)?)?;
         }
@@ -75,7 +76,8 @@ impl Results<'_> {
     }
 
     fn matching(&mut self, kind: Kind, filter: &Filter) -> Result<(), Error> {
-        let (directory, end) = (self.directory, Instant::now() + WORK_TIMEOUT);
+        let directory = self.directory;
+        let end = Instant::now() + WORK_TIMEOUT;
         let mut named = Vec::new();
         for id in filter.members() {
             named.extend(directory.member(id)?);
@@ -100,7 +102,8 @@ impl Results<'_> {
 
     /// Counts an entry if it matches. `named` holds the possible members that the filter asks about.
     fn examine(&mut self, entry: &Entry, filter: &Filter, named: &[Entry]) -> Result<(), Error> {
-        let (directory, mut members) = (self.directory, Vec::new());
+        let directory = self.directory;
+        let mut members = Vec::new();
         for member in named {
             if let Some(membership) = entry.membership(member.subject())
                 && directory.rows.is_stored(directory.tenant, &membership)?

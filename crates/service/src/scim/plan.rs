@@ -57,7 +57,8 @@ impl Directory<'_> {
             Edit::Remove(removals) => removals.apply(stored()),
         };
         let id = Label::new(id).expect("INVARIANT: the ID is that of an entry, or was generated");
-        let (is_active, new_profile) = (new.active().unwrap_or(was_active), profile(&new));
+        let is_active = new.active().unwrap_or(was_active);
+        let new_profile = profile(&new);
         if self.id(kind, &Lookup::Name(new_profile.name.clone()))?.is_some_and(|other| other != id) {
             let message =
                 format!("a {kind} named `{:.200}` exists: change that one, or choose another name", new.name());
@@ -98,7 +99,9 @@ impl Directory<'_> {
                 format!("the member `{unknown:.100}` is not a user or a group of this tenant: create it first");
             return Err(ErrorType::InvalidValue.with(problem).into());
         }
-        let (profile, add, remove) = ((!is_same).then_some(new_profile), Vec::new(), Vec::new());
+        let profile = (!is_same).then_some(new_profile);
+        let add = Vec::new();
+        let remove = Vec::new();
         let first = Provision { id, object, relation, expected, profile, is_active, add, remove, only_restricts };
         Ok(Plan { commands: batches(first, changes, members.replaces), aliases })
     }
@@ -123,7 +126,8 @@ impl Directory<'_> {
 
     /// Returns the subjects to remove and the members to add.
     fn member_changes(&self, group: Option<&Entry>, members: &Members) -> Result<(Vec<Subject>, Vec<Member>), Error> {
-        let (mut remove, mut missing) = (Vec::new(), members.add.clone());
+        let mut remove = Vec::new();
+        let mut missing = members.add.clone();
         if let (Some(group), true) = (group, members.replaces) {
             self.members(group, &mut |_, id, subject| {
                 if !missing.remove(id.as_str()) {
@@ -149,8 +153,10 @@ impl Directory<'_> {
 fn batches(first: Provision, (remove, add): (Vec<Subject>, Vec<Member>), is_exclusive: bool) -> Vec<Provision> {
     let expected = if is_exclusive { Expected::At(Revision(0)) } else { Expected::Any };
     let later = Provision { expected, profile: None, only_restricts: true, ..first.clone() };
-    let (mut remove, mut add) = (remove.into_iter(), add.into_iter());
-    let (mut commands, mut command) = (Vec::new(), first);
+    let mut remove = remove.into_iter();
+    let mut add = add.into_iter();
+    let mut commands = Vec::new();
+    let mut command = first;
     loop {
         command.remove.extend(remove.by_ref().take(limit::UPDATES_MAX));
         command.add.extend(add.by_ref().take(limit::UPDATES_MAX - command.remove.len()));

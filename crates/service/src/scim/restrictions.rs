@@ -142,7 +142,8 @@ pub(super) async fn deactivate(call: &Call<()>, tenant: &TenantId, subject: Obje
 
 /// Returns each name with a lock that it lacks, or with `None` if it lacks the deactivation.
 fn missing(rows: &LatestReader, tenant: &TenantId, subject: &Object) -> Result<Vec<(Object, Option<Lock>)>, Error> {
-    let (names, mut copies) = (names_beside(rows, tenant, subject)?, Vec::new());
+    let names = names_beside(rows, tenant, subject)?;
+    let mut copies = Vec::new();
     if names.is_empty() {
         return Ok(copies);
     }

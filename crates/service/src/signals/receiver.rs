@@ -128,7 +128,8 @@ impl Receiver {
     }
 
     pub(super) async fn verify(self: &Arc<Self>, token: String, clock: Clock) -> Result<SecurityEvent, Error> {
-        let (receiver, mut refresher) = (Arc::clone(self), Arc::clone(&self.refresher).lock_owned().await);
+        let receiver = Arc::clone(self);
+        let mut refresher = Arc::clone(&self.refresher).lock_owned().await;
         let verified = tokio::task::spawn_blocking(move || receiver.fetch_and_verify(&mut refresher, &token, &clock));
         verified.await.unwrap_or_else(|problem| Err(Error::internal(problem.to_string())))
     }
@@ -178,7 +179,8 @@ impl Receiver {
         match step() {
             Ok(fetched) => fetched.is_some(),
             Err(problem) => {
-                let (transmitter, why) = (&self.transmitter.id, crate::auth::describe(&problem));
+                let transmitter = &self.transmitter.id;
+                let why = crate::auth::describe(&problem);
                 tracing::warn!(%transmitter, why, "failed to fetch the keys of a transmitter");
                 false
             }

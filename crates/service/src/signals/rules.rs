@@ -113,11 +113,13 @@ impl Rules {
 
     /// Returns the strictest combination of the rules that apply, if any does.
     pub(super) fn actions(&self, token: &SecurityEvent) -> Result<Option<Actions>, Error> {
-        let (mut all, mut unscored) = (Actions::default(), None);
+        let mut all = Actions::default();
+        let mut unscored = None;
         for rule in &self.0 {
             let Some(event) = token.events.get(rule.uri.as_str()) else { continue };
             all.types.push(rule.name.clone());
-            let (before, reaction) = (all.reaction.risk, &mut all.reaction);
+            let before = all.reaction.risk;
+            let reaction = &mut all.reaction;
             for action in &rule.actions {
                 match *action {
                     Action::EndElevation => reaction.ends_elevation = true,

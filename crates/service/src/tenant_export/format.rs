@@ -280,7 +280,8 @@ impl Fields for RequestRecord {
         let request = AccessRequest::read_fields(fields)?;
         let strict = match fields.field("approved_permissions")? {
             Some(permissions) => {
-                let (renews, renewal): (Option<GrantId>, _) = (fields.field("renews")?, fields.field("renewed_by")?);
+                let renews: Option<GrantId> = fields.field("renews")?;
+                let renewal = fields.field("renewed_by")?;
                 Some(StrictRequest { request: request.id.clone(), permissions, renews, renewal })
             }
             None => None,

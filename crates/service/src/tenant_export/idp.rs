@@ -47,7 +47,8 @@ impl Fields for Entry {
     }
 
     fn read_fields(fields: &mut Reader) -> Result<Self, String> {
-        let (relation, is_active): (Option<RelationName>, bool) = (fields.field("relation")?, fields.field("active")?);
+        let relation: Option<RelationName> = fields.field("relation")?;
+        let is_active: bool = fields.field("active")?;
         let kind = scim::protocol_kind(if relation.is_some() { Kind::Group } else { Kind::User });
         if relation.is_some() && !is_active {
             return Err("`active`: a group is always active".to_owned());

@@ -118,7 +118,8 @@ impl EventSender {
         (tenant, webhook): (&TenantId, &Webhook),
         secret: &Destination,
         cluster: ClusterId,
-        (change, effect): (&Change, u32),
+        change: &Change,
+        effect: u32,
         terms: Option<&Terms>,
     ) -> Result<(), SendError> {
         let event = event(change, effect).expect("INVARIANT: only events are queued for delivery");
@@ -144,10 +145,12 @@ impl EventSender {
 
     pub(super) async fn test(
         &self,
-        (tenant, webhook): (&TenantId, &Webhook),
+        tenant: &TenantId,
+        webhook: &Webhook,
         secret: &Destination,
         actor: &Actor,
-        (nth, revision): (&str, Revision),
+        nth: &str,
+        revision: Revision,
     ) -> (String, Result<(), SendError>) {
         let id = format!("test-{nth}");
         let at = self.now();

@@ -85,7 +85,8 @@ impl AckedFile {
         let sequence = self.sequence + 1;
         self.file.write_all_at(&encode(sequence, &acked), sequence % 2 * SLOT_APART_BYTES)?;
         self.file.sync_data()?;
-        (self.sequence, self.acked) = (sequence, acked);
+        self.sequence = sequence;
+        self.acked = acked;
         Ok(())
     }
 }

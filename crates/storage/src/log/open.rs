@@ -84,7 +84,8 @@ impl Log {
 
     /// Opens the log in an existing directory, creating a new log if there is none.
     pub fn open(folder: &Path, options: &Options, owner: Owner) -> Result<Self, OpenError> {
-        let (identity_path, acked_path) = (folder.join("IDENTITY"), folder.join("ACKED"));
+        let identity_path = folder.join("IDENTITY");
+        let acked_path = folder.join("ACKED");
         let in_acked = |source| OpenError::Io { path: acked_path.clone(), source };
         let damaged = |path: &Path, what: &str| OpenError::Damaged { path: path.to_owned(), what: what.to_owned() };
         let (sequence, acked, is_new) = match AckedFile::read(&acked_path).map_err(in_acked)? {

@@ -93,7 +93,8 @@ impl Rows {
         let key = self.entry_key(index);
         let stored = self.db.get(&key)?.ok_or(RowError::Missing { range: index..index + 1 })?;
         let (Entry { id, .. }, term) = entry(&key, &stored)?;
-        let (mut batch, mut options) = (WriteBatch::default(), WriteOptions::default());
+        let mut batch = WriteBatch::default();
+        let mut options = WriteOptions::default();
         self.put_entry(&mut batch, &Entry { id, payload }, Some(LogId { term, index: index.saturating_sub(1) }));
         options.set_sync(true);
         Ok(self.db.write_opt(batch, &options)?)

@@ -107,7 +107,8 @@ impl HashIndex {
     /// Returns the bucket for a hash, using enough low bits to address all buckets, or one bit fewer if that bucket
     /// does not exist yet.
     fn bucket_of(&self, hash: Hash) -> usize {
-        let (all, hash) = (self.buckets.len(), hash.0 as usize);
+        let all = self.buckets.len();
+        let hash = hash.0 as usize;
         let mask = all.next_power_of_two() - 1;
         let bucket = hash & mask;
         if bucket < all { bucket } else { bucket & (mask >> 1) }

@@ -301,7 +301,8 @@ impl Links {
     /// Replaces a range of words in a block, all of which belong to one object.
     fn splice(&mut self, object: ObjectKey, range: std::ops::Range<usize>, with: Option<u64>) {
         let (block, slot) = locate(object);
-        let (added, removed) = (usize::from(with.is_some()), range.len());
+        let added = usize::from(with.is_some());
+        let removed = range.len();
         self.blocks.replace(block, |block| {
             // Allocate zeros first: copying slices of known length is a bulk copy, whereas a chained iterator copies
             // word by word.

@@ -81,7 +81,8 @@ impl Ids {
 
     /// Replaces the bytes of one slot. A vacant slot has none.
     fn store(&mut self, object: u32, id: &[u8]) {
-        let (block, slot) = (object as usize / IDS, object as usize % IDS);
+        let block = object as usize / IDS;
+        let slot = object as usize % IDS;
         let removed = self.blocks.replace(block, |block| {
             let old = span(block, slot);
             let mut changed: Arc<[u8]> = iter::repeat_n(0, block.len() + id.len() - old.len()).collect();
@@ -107,7 +108,8 @@ impl Ids {
 
     #[inline]
     fn bytes_of(&self, object: u32) -> &[u8] {
-        let (block, slot) = (object as usize / IDS, object as usize % IDS);
+        let block = object as usize / IDS;
+        let slot = object as usize % IDS;
         let block = self.blocks.get(block).expect("INVARIANT: only names of objects that were added are asked for");
         &block[span(block, slot)]
     }

@@ -303,7 +303,8 @@ impl Names {
     /// Returns the offset of a name, adding the name if it is new.
     pub(crate) fn add(&mut self, name: &str) -> u32 {
         self.place(name).unwrap_or_else(|| {
-            let (name, offset) = (Arc::<str>::from(name), number(self.names.len()));
+            let name = Arc::<str>::from(name);
+            let offset = number(self.names.len());
             self.names.push(Arc::clone(&name));
             self.offsets.insert(name, offset);
             offset

@@ -177,7 +177,8 @@ fn certainly(has_permission: bool) -> Bounds {
 
 /// Returns a role and all roles reachable from it through `next`.
 fn closure<'a, I: Iterator<Item = &'a RoleId>>(start: &RoleId, next: impl Fn(&RoleId) -> I) -> BTreeSet<RoleId> {
-    let (mut reached, mut waiting) = (BTreeSet::from([start.clone()]), vec![start.clone()]);
+    let mut reached = BTreeSet::from([start.clone()]);
+    let mut waiting = vec![start.clone()];
     while let Some(role) = waiting.pop() {
         for role in next(&role) {
             if reached.insert(role.clone()) {

@@ -110,7 +110,8 @@ impl<T: Clone + Ord> Set<T> {
             }
             Self::Flat(items) => {
                 let Ok(at) = items.binary_search(item) else { return false };
-                let (before, after) = (&items[..at], &items[at + 1..]);
+                let before = &items[..at];
+                let after = &items[at + 1..];
                 match (before, after) {
                     ([only], []) | ([], [only]) => *self = Self::One(only.clone()),
                     _ => *items = before.iter().chain(after).cloned().collect(),

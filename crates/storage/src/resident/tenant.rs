@@ -137,7 +137,7 @@ impl TenantIndex {
             let parsed = "INVARIANT: an interned name parses back to its original value";
             let subject = self.name(row.subject).parse().expect(parsed);
             let scope = self.name(NodeKey::object(row.scope)).parse().expect(parsed);
-            rest.add_grant(id, (&subject, row.role, &scope), row.end);
+            rest.add_grant(id, &subject, row.role, &scope, row.end);
         }
         self.locks.iter().for_each(|lock| rest.put_lock(lock));
         *self = rest;
@@ -239,16 +239,11 @@ impl TenantIndex {
             return;
         }
         let role = self.roles.intern(&grant.role);
-        self.add_grant(&grant.id, (&grant.subject, role, &grant.scope), grant.window.end);
+        self.add_grant(&grant.id, &grant.subject, role, &grant.scope, grant.window.end);
     }
 
     /// Adds a grant that is not yet in the index.
-    fn add_grant(
-        &mut self,
-        id: &GrantId,
-        (subject, role, scope): (&Subject, RoleKey, &Object),
-        end: Option<Timestamp>,
-    ) {
+    fn add_grant(&mut self, id: &GrantId, subject: &Subject, role: RoleKey, scope: &Object, end: Option<Timestamp>) {
         let row = GrantRow {
             handle: self.handle(),
             subject: self.intern(subject),
@@ -294,7 +289,7 @@ impl TenantIndex {
 
     pub(crate) fn qualifier_of(&self, relationship: &Relationship) -> Option<Qualifier> {
         let (subject, userset) = self.ends(relationship)?;
-        let key = self.edge((userset, subject), self.row(userset, subject)?).qualifier;
+        let key = self.edge(userset, subject, self.row(userset, subject)?).qualifier;
         Some(key.map(|key| self.qualifiers.get(key).clone()).unwrap_or_default())
     }
 
@@ -321,7 +316,7 @@ impl TenantIndex {
 
     /// Converts a row to an edge for the evaluator. It is always certain, because the index holds no pending writes.
     #[inline]
-    fn edge(&self, (userset, subject): (NodeKey, NodeKey), row: Row) -> Edge {
+    fn edge(&self, userset: NodeKey, subject: NodeKey, row: Row) -> Edge {
         let qualifier = row.qualified.then(|| self.qualifiers.of((userset, subject)));
         Edge { node: row.node, certainty: Bounds::YES, qualifier }
     }
@@ -494,24 +489,24 @@ impl Snapshot for TenantIndex {
 
     fn usersets_of(&self, subject: NodeKey, relation: RelationKey) -> impl Iterator<Item = Edge> {
         let usersets = self.links.between(Side::Up, subject, NodeKey::all_of(relation));
-        usersets.map(move |row| self.edge((row.node, subject), row))
+        usersets.map(move |row| self.edge(row.node, subject, row))
     }
 
     #[inline]
     fn subjects_of(&self, userset: NodeKey) -> impl Iterator<Item = Edge> {
-        self.links.list(Side::Down, userset).map(move |row| self.edge((userset, row.node), row))
+        self.links.list(Side::Down, userset).map(move |row| self.edge(userset, row.node, row))
     }
 
     #[inline]
     fn usersets_in(&self, userset: NodeKey) -> impl Iterator<Item = Edge> {
         let first = NodeKey { relation: RelationKey(1), ..NodeKey::FIRST };
         let usersets = self.links.between(Side::Down, userset, [first, NodeKey::LAST]);
-        usersets.map(move |row| self.edge((userset, row.node), row))
+        usersets.map(move |row| self.edge(userset, row.node, row))
     }
 
     #[inline]
     fn between(&self, userset: NodeKey, subject: NodeKey) -> impl Iterator<Item = Edge> {
-        self.row(userset, subject).into_iter().map(move |row| self.edge((userset, subject), row))
+        self.row(userset, subject).into_iter().map(move |row| self.edge(userset, subject, row))
     }
 
     fn qualifier(&self, qualifier: QualifierKey) -> &Qualifier {
@@ -610,7 +605,8 @@ impl Snapshot for TenantIndex {
     }
 
     fn name(&self, node: NodeKey) -> Arc<str> {
-        let (object_type, id) = (self.names.type_name(self.type_of(node.object)), self.ids.id(node.object.0));
+        let object_type = self.names.type_name(self.type_of(node.object));
+        let id = self.ids.id(node.object.0);
         if node.relation == RelationKey::NONE {
             return Arc::from(format!("{object_type}:{id}"));
         }

@@ -41,7 +41,8 @@ impl<T: Clone> Vector<T> {
         if at >= self.len {
             return None;
         }
-        let (mut node, mut height) = (&self.root, self.height);
+        let mut node = &self.root;
+        let mut height = self.height;
         loop {
             match node {
                 Node::Inner(children) => node = &children[slot_index(at, height)],

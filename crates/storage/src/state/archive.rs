@@ -62,7 +62,8 @@ impl Reader {
 
     /// Records the archive's position, and deletes the originals up to it. `None` means that there is no archive.
     pub fn mark_archived(&self, position: Option<(ClusterId, Revision)>) -> Result<(), StoreError> {
-        let (reads, mut batch) = (self.reads(), WriteBatch::default());
+        let reads = self.reads();
+        let mut batch = WriteBatch::default();
         let key = ARCHIVED.key(reads.keys, Global, ());
         match position {
             Some(position) => batch.put(key.as_bytes(), row::encode(position.1, &position)),
@@ -102,7 +103,8 @@ impl Reader {
                 None => ArchivedChange { is_altered: record.change.is_altered(), change: record.change, version: None },
             });
         }
-        let (upto, state_hash) = (found.reached, self.state_hash(found.reached).map(Sum::to_bytes));
+        let upto = found.reached;
+        let state_hash = self.state_hash(found.reached).map(Sum::to_bytes);
         Ok((!records.is_empty()).then_some(Segment {
             version: VERSION_SUPPORTED,
             cluster,

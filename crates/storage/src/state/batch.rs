@@ -241,7 +241,8 @@ impl<'a> Batch<'a> {
         come: Option<&[u8]>,
     ) {
         let measured = |row: Option<&[u8]>| row.map(|row| table.measure(key.as_bytes(), row)).unwrap_or_default();
-        let (gone, come) = (measured(gone), measured(come));
+        let gone = measured(gone);
+        let come = measured(come);
         if gone == come {
             return;
         }

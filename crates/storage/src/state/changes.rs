@@ -42,7 +42,9 @@ impl Reader {
     pub fn changes(&self, after: Revision, upto: Revision, max: ReadLimits) -> Result<Records, StoreError> {
         let reads = self.reads();
         let last = CHANGE.key(reads.keys, Global, upto);
-        let (mut records, mut bytes, mut reached): (Vec<Record>, usize, _) = (Vec::new(), 0, upto);
+        let mut records: Vec<Record> = Vec::new();
+        let mut bytes: usize = 0;
+        let mut reached = upto;
         for row in reads.change_rows(after) {
             let (key, value) = row?;
             if *key > *last.as_bytes() {

@@ -41,7 +41,8 @@ pub(super) fn compactable(
     by: Timestamp,
 ) -> Result<Option<CompactionRange>, StoreError> {
     let mut compactable: Option<CompactionRange> = None;
-    let (mut changes, mut effects) = (0, 0);
+    let mut changes = 0;
+    let mut effects = 0;
     let resets = TimeResets::read(reads)?;
     for change in reads.changes_after(after) {
         let change = change?;

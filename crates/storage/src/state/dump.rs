@@ -73,7 +73,8 @@ impl Reader {
     /// Opens a dump of the latest state, which includes at least the published version.
     pub fn dump(&self) -> Result<Dump, StoreError> {
         let reads = self.reads();
-        let (db, keys) = (Arc::clone(&reads.db), reads.keys);
+        let db = Arc::clone(&reads.db);
+        let keys = reads.keys;
         let open = OpenDump::of(&db);
         let rows_estimate = db.property_int_value("rocksdb.estimate-num-keys")?.unwrap_or_default();
         let rows = DbSnapshot::now(db, keys);
@@ -111,7 +112,8 @@ impl Dump {
         // A scan of everything would evict the blocks that checks of spilled tenants need.
         options.fill_cache(false);
         options.set_iterate_upper_bound(group.end_of_prefix());
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         for row in self.rows.iterate(IteratorMode::From(&first, rocksdb::Direction::Forward), options) {
             let (key, value) = row?;
             if key.starts_with(meta.as_bytes()) {

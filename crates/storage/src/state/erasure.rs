@@ -62,7 +62,8 @@ impl Reader {
         let name = memmem::Finder::new(subject.key.as_str());
         let group = Key::group(reads.keys.group);
         let after = after.map(|after| after.get(group.as_bytes().len()..).unwrap_or_default());
-        let (mut found, mut bytes) = (SubjectRows::default(), 0);
+        let mut found = SubjectRows::default();
+        let mut bytes = 0;
         for row in reads.rows_after(&group, after) {
             let (key, value) = row?;
             bytes += key.len() + value.len();

@@ -168,7 +168,8 @@ impl Rows<'_> {
     /// Returns all roles, each after those that it inherits. A node holds every role in memory anyway.
     fn roles(&self) -> Result<Page<Record>, StoreError> {
         let mut waiting: Vec<Role> = self.reader.rows.all(&ROLE, self.tenant)?;
-        let (mut rounds, mut items) = (BTreeMap::<RoleId, u32>::new(), Vec::new());
+        let mut rounds = BTreeMap::<RoleId, u32>::new();
+        let mut items = Vec::new();
         for round in 0.. {
             let before = items.len();
             for role in std::mem::take(&mut waiting) {

@@ -150,7 +150,8 @@ impl Source for Historical {
 impl Historical {
     /// Takes a database snapshot and checks that its history reaches back far enough.
     fn freeze(&self) -> Result<Frozen, HistoryError> {
-        let (keys, asked) = (self.reads.keys, self.revision);
+        let keys = self.reads.keys;
+        let asked = self.revision;
         let snapshot = Arc::new(DbSnapshot::now(Arc::clone(&self.reads.db), keys));
         let floor = snapshot.read(&HISTORY_FLOOR.key(keys, Global, ()))?.unwrap_or_default();
         if asked < floor {
@@ -191,7 +192,8 @@ impl Frozen {
                 return Err(HistoryError::PartlyErased(pseudonym));
             };
             let erasure = reads.erasure_with(&subject, pseudonym.clone())?;
-            let (mut has_name, mut has_pseudonym) = (false, false);
+            let mut has_name = false;
+            let mut has_pseudonym = false;
             for row in self.iterate(&Key::new(self.keys().group, Some(tenant), HISTORY_TAG), None) {
                 let (key, value) = row?;
                 if is_late() {

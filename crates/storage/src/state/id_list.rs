@@ -31,7 +31,9 @@ impl<'a> IdList<'a> {
         max: usize,
         find: &dyn Fn(&I) -> Result<Option<T>, StoreError>,
     ) -> Result<Page<T>, StoreError> {
-        let (mut items, mut last, mut target) = (Vec::new(), None, resume_after(after));
+        let mut items = Vec::new();
+        let mut last = None;
+        let mut target = resume_after(after);
         while let Some(suffix) = self.first_from(&target)? {
             target = after_all(&suffix);
             let id: Option<I> = texts(&suffix, 0).first().and_then(|id| id.parse().ok());
@@ -65,11 +67,14 @@ impl<'a> IdList<'a> {
                 Ok(first)
             }
             Self::All(lists) => {
-                let (mut candidate, mut agreeing, mut turn) = (target.to_vec(), 0, 0);
+                let mut candidate = target.to_vec();
+                let mut agreeing = 0;
+                let mut turn = 0;
                 while agreeing < lists.len() {
                     let Some(found) = lists[turn].first_from(&candidate)? else { return Ok(None) };
                     agreeing = if found == candidate { agreeing + 1 } else { 1 };
-                    (candidate, turn) = (found, (turn + 1) % lists.len());
+                    candidate = found;
+                    turn = (turn + 1) % lists.len();
                 }
                 Ok(Some(candidate))
             }

@@ -88,7 +88,8 @@ impl Inbox {
     /// Starts receiving a snapshot, or resumes if it is the one that was already being received. `sender` distinguishes
     /// snapshots of the same entry from different nodes, which may split the rows into different chunks.
     pub fn receive(&self, sender: u64, header: &Header) -> Result<Incoming, ReceiveError> {
-        let (path, keys) = (self.folder.incoming(), Keys { group: self.options.group });
+        let path = self.folder.incoming();
+        let keys = Keys { group: self.options.group };
         let mark = (sender, header.clone());
         // Start over if the partial database has corruption that would make RocksDB loop forever or drop records.
         let same = if wal::flaws(&path)?.is_empty() { open(&path, &self.options, false).ok() } else { None };
@@ -105,19 +106,22 @@ impl Inbox {
         let points = self.options.points.clone();
         points.fail(Point::SnapshotReceiveBegun)?;
         let last_key = last_key(&db, keys)?;
-        let (folder, faults) = (self.folder.clone(), self.options.faults);
+        let folder = self.folder.clone();
+        let faults = self.options.faults;
         Ok(Incoming { db, keys, header: header.clone(), last_key, folder, faults, points })
     }
 
     /// Writes all chunks of a snapshot directly to compressed SST files. The caller must verify the state hash before it
     /// installs the result. Blocks on disk I/O.
     pub fn load(&self, header: &Header, chunks: &mut dyn Iterator<Item = Chunk>) -> Result<Received, ReceiveError> {
-        let (path, rocks) = (self.folder.incoming(), rocks_options(&self.options));
+        let path = self.folder.incoming();
+        let rocks = rocks_options(&self.options);
         clear(&path)?;
         let db = DB::open(&rocks, &path)?;
         let mut ingestion = IngestExternalFileOptions::default();
         ingestion.set_move_files(true);
-        let (mut chunks, file) = (chunks.peekable(), path.join("loading"));
+        let mut chunks = chunks.peekable();
+        let file = path.join("loading");
         while chunks.peek().is_some() {
             let mut writer = SstFileWriter::create(&rocks);
             writer.open(&file)?;

@@ -58,7 +58,9 @@ impl LatestReader {
         max: usize,
         find: impl Fn(&I) -> Result<Option<T>, StoreError>,
     ) -> Result<Page<T>, StoreError> {
-        let (mut items, mut last, mut after) = (Vec::new(), None, after.map(<[u8]>::to_vec));
+        let mut items = Vec::new();
+        let mut last = None;
+        let mut after = after.map(<[u8]>::to_vec);
         // One extra entry shows whether there is another page.
         let looked_at = max.max(LOOKED_AT_MIN) + 1;
         loop {

@@ -63,7 +63,8 @@ impl Reads {
         if memmem::find(value, REASON).is_none() {
             return Ok((Vec::new(), 0));
         }
-        let (mut rows, leaf) = (Vec::new(), decode::<Vec<u8>>(key, value)?);
+        let mut rows = Vec::new();
+        let leaf = decode::<Vec<u8>>(key, value)?;
         let reason = LEAF_REASON.prefix(self.keys, Global).bytes(suffix(key));
         let mut cost_bytes = READ_COST_BYTES;
         let (is_named, pruned) = self.names_in_leaf(erasure, key, &leaf, &mut cost_bytes)?;
@@ -95,7 +96,8 @@ impl Reads {
             let pruned = pruned.filter(|names| names.has(erasure.subject()));
             return Ok((is_shown || pruned.is_some(), pruned.map(|_| PRUNED_NAMES.key(self.keys, Global, revision))));
         };
-        let (name, replaced) = (erasure.subject().key.as_str().as_bytes(), PREVIOUS.key(self.keys, Global, revision));
+        let name = erasure.subject().key.as_str().as_bytes();
+        let replaced = PREVIOUS.key(self.keys, Global, revision);
         let previous = self.raw(&replaced)?;
         *cost_bytes += stored.len() + previous.as_ref().map_or(0, |previous| previous.len());
         if let Some(previous) = previous.filter(|previous| memmem::find(previous, name).is_some())

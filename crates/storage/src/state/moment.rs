@@ -57,7 +57,8 @@ impl Reader {
         let resets = TimeResets::read(&reads)?;
         // INVARIANT: the last change made at or before `time` has a revision in `low..=high`.
         // A time before the last pruned record maps to that record, which is before the start of history.
-        let (mut low, mut high) = (reads.pruned()?.0.min(upto.0), upto.0);
+        let mut low = reads.pruned()?.0.min(upto.0);
+        let mut high = upto.0;
         while low < high {
             let middle = low.midpoint(high);
             match next(&reads, Revision(middle), upto)? {

@@ -326,9 +326,11 @@ impl Reader {
         };
         let ends = reads.due_grants(&END_DUE, end_by, max)?;
         let end = |(tenant, grant): (TenantId, Grant)| DueEnd { tenant, id: grant.id, version: grant.modified };
-        let (relationships, locks) = (reads.due_relationships(end_by, max)?, reads.due_locks(start_by, max)?);
+        let relationships = reads.due_relationships(end_by, max)?;
+        let locks = reads.due_locks(start_by, max)?;
         let requests = reads.due_requests(start_by, max)?;
-        let (starts, ends) = (starts.map(start).collect(), ends.into_iter().map(end).collect());
+        let starts = starts.map(start).collect();
+        let ends = ends.into_iter().map(end).collect();
         let access_reviews = reads.due_access_reviews(start_by, max)?;
         Ok(Due { starts, ends, relationships, requests, access_reviews, locks })
     }

@@ -212,7 +212,8 @@ impl Reads {
         indexes: &[Key],
         own: &mut dyn Iterator<Item = Result<Vec<Key>, StoreError>>,
     ) -> Result<Vec<Key>, StoreError> {
-        let (mut derived, mut listed) = (Vec::new(), Vec::new());
+        let mut derived = Vec::new();
+        let mut listed = Vec::new();
         for _ in 0..OWN_ROWS_FIRST {
             let Some(keys) = own.next() else { return Ok(derived) };
             derived.extend(keys?);

@@ -37,7 +37,8 @@ pub(super) fn mark(index: u64) -> (u32, u64) {
 /// Rebuilds the indexes, unless they are current as of the last applied entry.
 pub(super) fn rebuild_if_stale(reads: &Reads, applied: Option<LogId>) -> Result<(), StoreError> {
     let Some(LogId { index, .. }) = applied else { return Ok(()) };
-    let (key, mark) = (MARK.key(reads.keys, Global, ()), mark(index));
+    let key = MARK.key(reads.keys, Global, ());
+    let mark = mark(index);
     if reads.get(&MARK, Global, ())? == Some(mark) {
         return Ok(());
     }

@@ -107,7 +107,10 @@ impl Store {
     /// Returns the rows that mention a subject, and what keeps it from being erased.
     fn naming(&mut self, subject: &Object) -> Result<(Vec<Vec<u8>>, Vec<Blocker>), StoreError> {
         self.publish()?;
-        let (reader, mut rows, mut blockers, mut after) = (self.reader(), Vec::new(), Vec::new(), None);
+        let reader = self.reader();
+        let mut rows = Vec::new();
+        let mut blockers = Vec::new();
+        let mut after = None;
         loop {
             let found = reader.named_in(subject, after.as_deref())?;
             rows.extend(found.rows);
@@ -129,7 +132,8 @@ impl Store {
         seen: &Removals,
         new: &Reapplication,
     ) -> Result<Vec<Effect>, Conflict> {
-        let (state, subject) = (&self.reads, subject.clone());
+        let state = &self.reads;
+        let subject = subject.clone();
         let reference = match blocker {
             Blocker::Deactivated(tenant) => return Ok(vec![Effect::DeleteDeactivation { tenant, subject }]),
             Blocker::InUse(reference) => reference,
@@ -171,7 +175,8 @@ impl Store {
             Reason::new(&format!("reapplies revision {} of {}, after a restore", later.revision, later.at)).ok();
         let digest = Sha256::new().chain_update(later.salt).chain_update(revision.0.to_be_bytes()).finalize();
         let salt = *digest.first_chunk().expect("INVARIANT: SHA-256 has 32 bytes");
-        let (tenant, result) = (later.tenant.clone(), Ok(Outcome::Done));
+        let tenant = later.tenant.clone();
+        let result = Ok(Outcome::Done);
         let change =
             Change { revision, tenant, actor, reason, at, salt, metadata, command, result, repeats: None, effects };
         Ok(self.replay(&ArchivedChange { change, version: None, is_altered: false })?)

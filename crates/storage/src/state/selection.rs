@@ -71,7 +71,8 @@ impl Selection<'_> {
             while self.gather(scan, best, from, max)? {}
             return Ok(std::mem::take(best).into_values().collect());
         }
-        let (mut scan, mut found) = (self.scan(Order::Resource, from), Vec::new());
+        let mut scan = self.scan(Order::Resource, from);
+        let mut found = Vec::new();
         let mut index = None;
         while self.collect(&mut scan, &mut found)? && found.len() < max {
             if let Some((other, best)) = &mut reversed
@@ -95,7 +96,8 @@ impl Selection<'_> {
     }
 
     fn by_subject(&self, from: &[u8], max: usize) -> Result<Vec<Tuple>, StoreError> {
-        let (mut scan, mut found) = (self.scan(Order::Subject, from), Vec::new());
+        let mut scan = self.scan(Order::Subject, from);
+        let mut found = Vec::new();
         let mut may_reorder = self.filter.subject.as_ref().is_none_or(|subject| subject.which.is_none());
         while self.collect(&mut scan, &mut found)? && found.len() < max {
             if may_reorder && scan.steps - found.len() > MISSES_MAX {
@@ -154,7 +156,8 @@ impl Selection<'_> {
             Step::Match => {}
         }
         let relationship = scan.relationship()?;
-        let (position, object_type) = (place(&relationship).into_bytes(), &relationship.resource.object_type);
+        let position = place(&relationship).into_bytes();
+        let object_type = &relationship.resource.object_type;
         let run = format!("{}\0{}\0{object_type}:", relationship.subject, relationship.relation).into_bytes();
         if *position < *from {
             scan.skip_to(match from.strip_prefix(format!("{object_type}\0").as_bytes()) {
@@ -174,7 +177,8 @@ impl Selection<'_> {
 
     /// Returns the tuple at which a scan has found a match, if it exists and is wanted.
     fn tuple(&self, scan: &mut Scan<'_>) -> Result<Option<Tuple>, StoreError> {
-        let (relationship, order) = (scan.relationship()?, scan.order);
+        let relationship = scan.relationship()?;
+        let order = scan.order;
         let Some(value) = scan.value()?.filter(|_| self.filter.matches(&relationship)) else { return Ok(None) };
         let key = TUPLE.key(self.rows.key_space(), self.tenant, &relationship);
         let qualifier = match order {

@@ -109,7 +109,8 @@ impl Snapshot {
         options.set_verify_checksums(true);
         options.set_iterate_upper_bound(group.end_of_prefix());
         let meta = META.prefix(*keys, Global);
-        let (mut rows, mut bytes): (Vec<Row>, usize) = (Vec::new(), 0);
+        let mut rows: Vec<Row> = Vec::new();
+        let mut bytes: usize = 0;
         for row in db.iterator_opt(IteratorMode::From(&first, Direction::Forward), options) {
             let (key, value) = row?;
             if key.starts_with(meta.as_bytes()) {

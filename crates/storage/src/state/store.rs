@@ -329,7 +329,8 @@ impl Store {
     /// Replaces the whole replica with a snapshot. Readers see it from then on, and the old database is deleted when
     /// its last reader finishes. A crash at any point leaves one of the two intact.
     pub fn install(&mut self, received: &Received) -> Result<(), InstallError> {
-        let (generation, from) = (self.generation + 1, received.removal.path());
+        let generation = self.generation + 1;
+        let from = received.removal.path();
         let path = self.folder.generation(generation);
         let io = |source| InstallError::Folder { path: path.clone(), source };
         fs::rename(from, &path).map_err(io)?;

@@ -72,13 +72,16 @@ impl Exchange {
     }
 
     async fn start(&mut self, request: CallRequest) {
-        let (service, certified, number) = (self.service.clone(), self.certified, self.next_number);
+        let service = self.service.clone();
+        let certified = self.certified;
+        let number = self.next_number;
         self.next_number += 1;
         let mut answer = async move {
             match service.answer(certified, request).await {
                 Ok(body) => Answer { number, body, code: Code::Ok.into(), message: String::new() },
                 Err(status) => {
-                    let (body, message) = (status.details().to_vec(), status.message().to_owned());
+                    let body = status.details().to_vec();
+                    let message = status.message().to_owned();
                     Answer { number, body, code: status.code().into(), message }
                 }
             }

@@ -220,7 +220,8 @@ impl Stream {
             body: body[start..end].to_vec(),
         };
         self.unreceipted_bytes += end - start;
-        let (last, wants_receipt) = (end == body.len(), self.unreceipted_bytes >= RECEIPT_EVERY_BYTES);
+        let last = end == body.len();
+        let wants_receipt = self.unreceipted_bytes >= RECEIPT_EVERY_BYTES;
         if wants_receipt {
             self.in_flight.push_back(self.window.send(Instant::now(), std::mem::take(&mut self.unreceipted_bytes)));
         }

@@ -57,7 +57,8 @@ impl Decoder {
     /// Returns the next message with its prefix, if all of it has arrived.
     pub(super) fn decode(&mut self, bytes_max: usize) -> Result<Option<Bytes>, Status> {
         let Some(mut prefix) = self.received.get(..PREFIX_BYTES) else { return Ok(None) };
-        let (flag, length) = (prefix.get_u8(), prefix.get_u32() as usize);
+        let flag = prefix.get_u8();
+        let length = prefix.get_u32() as usize;
         if self.received.len() - PREFIX_BYTES < length {
             return Ok(None);
         }

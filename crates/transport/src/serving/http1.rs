@@ -62,7 +62,8 @@ async fn serve_one<I>(connection: I, place: Slot, handler: Arc<dyn HttpHandler>,
 where
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (account, arrived) = (Arc::clone(&place.account), super::connection_info(&connection));
+    let account = Arc::clone(&place.account);
+    let arrived = super::connection_info(&connection);
     let connection = TokioIo::new(GuardedIo::new(connection, Arc::clone(&account)));
     let service = service_fn(move |mut request: Request<Incoming>| {
         if let Some(arrived) = &arrived {

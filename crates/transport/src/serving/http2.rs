@@ -114,7 +114,8 @@ impl Calls<'_> {
     ) -> Poll<Result<(), h2::Error>> {
         // A response wakes the connection's last waker. The connection is polled again anyway, so that waker does nothing.
         let mut unwoken = Context::from_waker(Waker::noop());
-        let (mut room, mut will_repeat) = (INLINE_CALLS_MAX, !self.services.inline.is_empty());
+        let mut room = INLINE_CALLS_MAX;
+        let mut will_repeat = !self.services.inline.is_empty();
         loop {
             match if will_repeat { connection.poll_accept(&mut unwoken) } else { connection.poll_accept(context) } {
                 Poll::Ready(Some(accepted)) => self.accept(accepted?, &mut room),
@@ -142,7 +143,8 @@ impl Calls<'_> {
             if let Some(arrived) = &self.arrived {
                 request.extensions_mut().insert(arrived.clone());
             }
-            let (routes, is_measured) = (self.services.routes.clone(), self.services.are_measured());
+            let routes = self.services.routes.clone();
+            let is_measured = self.services.are_measured();
             tokio::spawn(serve_call(routes, is_measured, call, request, respond));
             return;
         };

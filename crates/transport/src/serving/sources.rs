@@ -87,7 +87,8 @@ impl Sources {
         }
         meter::connection_closed(self.listener, "source_full");
         if self.log_limiter.may_log(Instant::now()) {
-            let (listener, max) = (self.listener, self.max);
+            let listener = self.listener;
+            let max = self.max;
             tracing::warn!(
                 %from, listener, max,
                 "closed a connection because its address has reached the `--source-connections` limit"

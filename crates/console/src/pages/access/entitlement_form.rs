@@ -32,7 +32,8 @@ const NARROWED: Input =
     Input::Choice(&[("keep", "Keep them"), ("clamp", "Shorten or revoke them"), ("revoke", "Revoke them")]);
 
 const fn setting(
-    (name, label): (&'static str, &'static str),
+    name: &'static str,
+    label: &'static str,
     hint: &'static str,
     input: Input,
     text: fn(&v1::Entitlement) -> String,
@@ -44,33 +45,33 @@ const fn setting(
 #[rustfmt::skip]
 pub(super) const GROUPS: [(&str, &[Setting]); 4] = [
     ("Access", &[
-        setting(("role", "Role"), "The role that can be requested.", Input::Required, |one| one.role.clone()),
-        setting(("scope", "Scope"), "Such as database:prod.", Input::Required, |one| one.scope.clone()),
-        setting(("who", "Eligible subjects"), "Such as group:oncall#member.", Input::Required, |one| one.who.join(" ")),
+        setting("role", "Role", "The role that can be requested.", Input::Required, |one| one.role.clone()),
+        setting("scope", "Scope", "Such as database:prod.", Input::Required, |one| one.scope.clone()),
+        setting("who", "Eligible subjects", "Such as group:oncall#member.", Input::Required, |one| one.who.join(" ")),
     ]),
     ("Approval", &[
-        setting(("steps", "Approval steps"), "One per line, such as 2 of group:leads#member. Empty means no approval.", Input::Lines, steps),
-        setting(("justification", "Justification"), "none, text, or ticket: and a pattern.", Input::Line, |one| one.justification.clone()),
-        setting(("strict", "Strict"), "Reviews renewals and revalidates approvals.", YES_OR_NO, |one| yes_or_no(one.strict())),
-        setting(("emergency", "Break glass"), "Grants at once, and reviews afterwards.", YES_OR_NO, |one| yes_or_no(one.emergency)),
-        setting(("approve_if", "Approve if"), "A CEL condition.", Input::Line, |one| one.approve_if.clone()),
-        setting(("deny_if", "Deny if"), "A CEL condition.", Input::Line, |one| one.deny_if.clone()),
-        setting(("require", "Require"), "A CEL condition for submitting a request.", Input::Line, |one| one.require.clone()),
-        setting(("request_ttl", "Request expiry"), "Default: 1d.", Input::Line, |one| exact(one.request_ttl.as_ref())),
+        setting("steps", "Approval steps", "One per line, such as 2 of group:leads#member. Empty means no approval.", Input::Lines, steps),
+        setting("justification", "Justification", "none, text, or ticket: and a pattern.", Input::Line, |one| one.justification.clone()),
+        setting("strict", "Strict", "Reviews renewals and revalidates approvals.", YES_OR_NO, |one| yes_or_no(one.strict())),
+        setting("emergency", "Break glass", "Grants at once, and reviews afterwards.", YES_OR_NO, |one| yes_or_no(one.emergency)),
+        setting("approve_if", "Approve if", "A CEL condition.", Input::Line, |one| one.approve_if.clone()),
+        setting("deny_if", "Deny if", "A CEL condition.", Input::Line, |one| one.deny_if.clone()),
+        setting("require", "Require", "A CEL condition for submitting a request.", Input::Line, |one| one.require.clone()),
+        setting("request_ttl", "Request expiry", "Default: 1d.", Input::Line, |one| exact(one.request_ttl.as_ref())),
     ]),
     ("Duration", &[
-        setting(("min_duration", "Minimum duration"), "Default: 1m.", Input::Line, |one| exact(one.min_duration.as_ref())),
-        setting(("default_duration", "Default duration"), "Default: 15m.", Input::Line, |one| exact(one.default_duration.as_ref())),
-        setting(("max_duration", "Maximum duration"), "Default: 1h.", Input::Line, |one| exact(one.max_duration.as_ref())),
-        setting(("max_total", "Maximum with renewals"), "Default: the maximum duration.", Input::Line, |one| exact(one.max_total.as_ref())),
+        setting("min_duration", "Minimum duration", "Default: 1m.", Input::Line, |one| exact(one.min_duration.as_ref())),
+        setting("default_duration", "Default duration", "Default: 15m.", Input::Line, |one| exact(one.default_duration.as_ref())),
+        setting("max_duration", "Maximum duration", "Default: 1h.", Input::Line, |one| exact(one.max_duration.as_ref())),
+        setting("max_total", "Maximum with renewals", "Default: the maximum duration.", Input::Line, |one| exact(one.max_total.as_ref())),
     ]),
     ("Limits", &[
-        setting(("max_holders", "Concurrent holders"), "Empty means no limit.", Input::Line, |one| limit(one.max_holders)),
-        setting(("max_uses", "Uses per grant"), "Empty means no limit.", Input::Line, |one| limit(one.max_uses)),
-        setting(("cool_down", "Cool-down"), "The wait before holding it again.", Input::Line, |one| exact(one.cool_down.as_ref())),
-        setting(("keep_alive", "Keep-alive"), "A grant lapses after this long without one.", Input::Line, |one| exact(one.keep_alive.as_ref())),
-        setting(("schedule", "Schedule"), "Such as 0 9 * * MON-FRI/8h.", Input::Line, |one| one.schedule.clone()),
-        setting(("on_narrow", "Grants no longer covered"), "After an update or deletion.", NARROWED, narrowed),
+        setting("max_holders", "Concurrent holders", "Empty means no limit.", Input::Line, |one| limit(one.max_holders)),
+        setting("max_uses", "Uses per grant", "Empty means no limit.", Input::Line, |one| limit(one.max_uses)),
+        setting("cool_down", "Cool-down", "The wait before holding it again.", Input::Line, |one| exact(one.cool_down.as_ref())),
+        setting("keep_alive", "Keep-alive", "A grant lapses after this long without one.", Input::Line, |one| exact(one.keep_alive.as_ref())),
+        setting("schedule", "Schedule", "Such as 0 9 * * MON-FRI/8h.", Input::Line, |one| one.schedule.clone()),
+        setting("on_narrow", "Grants no longer covered", "After an update or deletion.", NARROWED, narrowed),
     ]),
 ];
 

@@ -48,7 +48,8 @@ async fn get(cx: &Context, id: &str) -> Result<v1::Entitlement, Error> {
 }
 
 pub(super) async fn show(cx: &Context) -> Outcome {
-    let (id, back) = (cx.param("id"), cx.url(ENTITLEMENTS, &[]));
+    let id = cx.param("id");
+    let back = cx.url(ENTITLEMENTS, &[]);
     if id.is_empty() {
         let new = v1::Entitlement { strict: Some(true), ..Default::default() };
         return Ok(Page::new("New entitlement", form(cx, &new)).back("Entitlements", back).into());
@@ -105,8 +106,11 @@ fn input(setting: &Setting, value: &str) -> Markup {
 }
 
 pub(super) async fn save(cx: &Context) -> Outcome {
-    let (new, paths) = (entitlement_form::parse(cx)?, cx.params("changed"));
-    let (tenant, options, url) = (cx.tenant.clone(), Some(cx.options()), record_url(cx, "entitlement", &new.id));
+    let new = entitlement_form::parse(cx)?;
+    let paths = cx.params("changed");
+    let tenant = cx.tenant.clone();
+    let options = Some(cx.options());
+    let url = record_url(cx, "entitlement", &new.id);
     let (what, position, warnings) = if let Some(revision) = number(cx, "revision")? {
         return Box::pin(preview(cx, &new, revision)).await;
     } else if paths.is_empty() {

@@ -11,7 +11,8 @@ use crate::ui::{self, Tone};
 use crate::{Context, Outcome, Page};
 
 pub(super) async fn list(cx: &Context) -> Outcome {
-    let (role, state) = (cx.param("role"), cx.param("state"));
+    let role = cx.param("role");
+    let state = cx.param("state");
     let filter = v1::GrantFilter { role: role.to_owned(), ..Default::default() };
     let fields = html! {
         (ui::field("Role", "role", role))

@@ -36,7 +36,8 @@ pub(super) async fn list(cx: &Context) -> Outcome {
 }
 
 async fn read(cx: &Context, page_size: u32, page_token: &str) -> Result<v1::ListLocksResponse, Error> {
-    let (tenant, page_token) = (cx.tenant.clone(), page_token.to_owned());
+    let tenant = cx.tenant.clone();
+    let page_token = page_token.to_owned();
     Box::pin(cx.service.list_locks(cx.request(v1::ListLocksRequest {
         tenant,
         page_size,

@@ -89,7 +89,8 @@ async fn call(cx: &Context, options: Option<v1::WriteOptions>) -> Result<v1::Off
 }
 
 pub(super) async fn preview(cx: &Context) -> Outcome {
-    let (plan, subject) = (call(cx, None).await?, cx.param("subject"));
+    let plan = call(cx, None).await?;
+    let subject = cx.param("subject");
     let skip = offset(cx)?;
     let end = skip.saturating_add(ui::PAGE_SIZE as usize);
     let next = if end < plan.items.len() { end.to_string() } else { String::new() };
@@ -132,7 +133,8 @@ pub(super) async fn preview(cx: &Context) -> Outcome {
 pub(super) async fn offboard(cx: &Context) -> Outcome {
     let began = Instant::now();
     let done = call(cx, Some(cx.options())).await.map_err(may_be_partial)?;
-    let (subject, ended) = (cx.param("subject"), counted(done.items.len(), "item"));
+    let subject = cx.param("subject");
+    let ended = counted(done.items.len(), "item");
     if done.more {
         let message =
             format!("{subject} is denied all access, and {ended} ended. More remain: confirm again to continue.");

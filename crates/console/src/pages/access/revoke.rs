@@ -50,7 +50,9 @@ pub(super) async fn preview(cx: &Context) -> Outcome {
 }
 
 pub(super) async fn revoke(cx: &Context) -> Outcome {
-    let (tenant, options, began) = (cx.tenant.clone(), Some(cx.options()), Instant::now());
+    let tenant = cx.tenant.clone();
+    let options = Some(cx.options());
+    let began = Instant::now();
     let (count, position) = if let Some(filter) = filter(cx)? {
         let message = v1::RevokeGrantsByFilterRequest { tenant, filter: Some(filter), options };
         let done = cx.service.revoke_grants_by_filter(cx.request(message)).await?;

@@ -56,7 +56,8 @@ async fn get(cx: &Context, id: &str) -> Result<v1::Role, Error> {
 }
 
 pub(super) async fn show(cx: &Context) -> Outcome {
-    let (id, back) = (cx.param("id"), cx.url(ROLES, &[]));
+    let id = cx.param("id");
+    let back = cx.url(ROLES, &[]);
     if id.is_empty() {
         return Ok(Page::new("New role", html! { div.card { (form(cx, &v1::Role::default())) } })
             .back("Roles", back)
@@ -81,7 +82,8 @@ pub(super) async fn show(cx: &Context) -> Outcome {
 }
 
 fn form(cx: &Context, role: &v1::Role) -> Markup {
-    let (permissions, inherits) = (role.permissions.join("\n"), role.inherits.join("\n"));
+    let permissions = role.permissions.join("\n");
+    let inherits = role.inherits.join("\n");
     let fields = html! {
         @if role.id.is_empty() { (ui::field("ID", "id", "").placeholder("editor").required()) }
         @else { (ui::hidden("id", &role.id)) (ui::hidden("revision", &role.modified_revision.to_string())) }
@@ -97,9 +99,13 @@ fn form(cx: &Context, role: &v1::Role) -> Markup {
 }
 
 pub(super) async fn save(cx: &Context) -> Outcome {
-    let (tenant, id, mut options) = (cx.tenant.clone(), cx.required("id")?.to_owned(), cx.options());
-    let (permissions, inherits) = (names(cx.param("permissions")), names(cx.param("inherits")));
-    let (elevated_only, url) = (!cx.param("elevated").is_empty(), record_url(cx, "role", &id));
+    let tenant = cx.tenant.clone();
+    let id = cx.required("id")?.to_owned();
+    let mut options = cx.options();
+    let permissions = names(cx.param("permissions"));
+    let inherits = names(cx.param("inherits"));
+    let elevated_only = !cx.param("elevated").is_empty();
+    let url = record_url(cx, "role", &id);
     let Some(revision) = number(cx, "revision")? else {
         let message =
             v1::CreateRoleRequest { tenant, id, permissions, inherits, elevated_only, options: Some(options) };
@@ -111,7 +117,8 @@ pub(super) async fn save(cx: &Context) -> Outcome {
             v1::Role { id, permissions, inherits, elevated_only, modified_revision: revision, created_revision: 0 };
         return Box::pin(preview(cx, &role)).await;
     }
-    let (target, expectation) = (Some(Target::Role(id.clone())), Expectation::AtRevision.into());
+    let target = Some(Target::Role(id.clone()));
+    let expectation = Expectation::AtRevision.into();
     options.preconditions.push(v1::Precondition { target, expectation, revision });
     let elevated_only = Some(elevated_only);
     let message = v1::UpdateRoleRequest { tenant, id, permissions, inherits, elevated_only, options: Some(options) };

@@ -43,14 +43,16 @@ pub(super) async fn show(cx: &Context, name: &str) -> Outcome {
 
 /// Lists the grants and relationships that name the subject. Each list is paged on its own.
 pub(super) async fn sections(cx: &Context, subject: &Subject, has_actions: bool) -> Result<Markup, Error> {
-    let (name, none) = (subject.to_string(), v1::RelationshipFilter::default());
+    let name = subject.to_string();
+    let none = v1::RelationshipFilter::default();
     let by_subject = v1::GrantFilter { subject: name.clone(), ..Default::default() };
     let mut cards = vec![grant_card(cx, "Grants that it holds", by_subject, has_actions).await?];
     let (as_subject, as_resource) = match subject {
         Subject::Object(object) => {
             let on = v1::GrantFilter { scope: name, ..Default::default() };
             cards.push(grant_card(cx, "Grants on it", on, has_actions).await?);
-            let (kind, id) = (object.object_type.to_string(), object.key.to_string());
+            let kind = object.object_type.to_string();
+            let id = object.key.to_string();
             // Without a relation, this includes the object's usersets.
             let parts = v1::SubjectFilter { subject_type: kind.clone(), subject_id: id.clone(), relation: None };
             let as_subject = v1::RelationshipFilter { subject_filter: Some(parts), ..none.clone() };

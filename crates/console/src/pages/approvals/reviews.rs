@@ -77,13 +77,15 @@ pub(super) async fn decide(cx: &Context) -> Outcome {
             ));
         }
     };
-    let (id, grants) = (cx.required("id")?, cx.params("grant"));
+    let id = cx.required("id")?;
+    let grants = cx.params("grant");
     let count = match grants.len() {
         0 => return Err(error::invalid("grant", "nothing is selected: select at least one grant")),
         1 => "1 grant".to_owned(),
         count => format!("{count} grants"),
     };
-    let (tenant, options) = (cx.tenant.clone(), Some(cx.options()));
+    let tenant = cx.tenant.clone();
+    let options = Some(cx.options());
     let message = v1::DecideAccessReviewRequest { tenant, id: id.into(), grants, decision: decision.into(), options };
     let position = cx.service.decide_access_review(cx.request(message)).await?.position;
     let text = if decision == Fate::Keep {
@@ -95,7 +97,8 @@ pub(super) async fn decide(cx: &Context) -> Outcome {
 }
 
 async fn table(cx: &Context, to_review: bool) -> Result<Option<Markup>, Error> {
-    let (tenant, page_token) = (cx.tenant.clone(), cx.param("reviews").to_owned());
+    let tenant = cx.tenant.clone();
+    let page_token = cx.param("reviews").to_owned();
     let message =
         v1::ListAccessReviewsRequest { tenant, to_review, page_size: ui::PAGE_SIZE, page_token, ..Default::default() };
     let found = cx.service.list_access_reviews(cx.request(message)).await?;

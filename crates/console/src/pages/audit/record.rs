@@ -20,7 +20,8 @@ use crate::{Context, Outcome, Page};
 const VALUE_BYTES_MAX: usize = 16 * 1_024;
 
 pub(super) async fn whole(cx: &Context, tenant: &str, index: u64) -> Result<v1::AuditRecord, Error> {
-    let (from, to) = (Some(From::Index(index)), Some(index.saturating_add(1)));
+    let from = Some(From::Index(index));
+    let to = Some(index.saturating_add(1));
     let message = v1::ReadRecordsRequest { tenant: tenant.to_owned(), from, to, whole: true, ..Default::default() };
     let mut messages = records::read(cx, message).await?;
     while let Some(mut message) = messages.try_next().await? {
@@ -34,7 +35,8 @@ pub(super) async fn whole(cx: &Context, tenant: &str, index: u64) -> Result<v1::
 pub(super) async fn show(cx: &Context) -> Outcome {
     let index = number(cx, "index")?.ok_or_else(|| error::invalid("index", "a value is required"))?;
     let record = whole(cx, &tenant(cx).await?, index).await?;
-    let (leaf, skip) = (leaf(&record.leaf)?, offset(cx)?);
+    let leaf = leaf(&record.leaf)?;
+    let skip = offset(cx)?;
     let json = portcullis_audit::record::parse(&record.json)
         .map_err(|problem| Error::without_reason(Code::Internal, problem.to_string()))?;
     let changes = json["changes"].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -73,7 +75,8 @@ pub(super) async fn show(cx: &Context) -> Outcome {
 }
 
 fn change(ordinal: usize, change: &Value, has_before: bool) -> Markup {
-    let (before, after) = (&change["before"], &change["after"]);
+    let before = &change["before"];
+    let after = &change["after"];
     let names: BTreeSet<&str> =
         [before, after].into_iter().filter_map(Value::as_object).flatten().map(|(name, _)| &**name).collect();
     let fields = names.iter().map(|name| (*name, &before[*name], &after[*name]));

@@ -87,15 +87,19 @@ async fn index_at(cx: &Context, filter: &v1::ReadRecordsRequest, time: Timestamp
 }
 
 async fn search(cx: &Context, is_alerts: bool) -> Result<Found, Error> {
-    let (filter, size) = (filter(cx).await?, ui::PAGE_SIZE as usize);
-    let (since, until) = (timestamp(cx, "since")?, timestamp(cx, "until")?.unwrap_or(Timestamp::MAX));
+    let filter = filter(cx).await?;
+    let size = ui::PAGE_SIZE as usize;
+    let since = timestamp(cx, "since")?;
+    let until = timestamp(cx, "until")?.unwrap_or(Timestamp::MAX);
     if since.is_some_and(|since| since > until) {
         return Err(error::invalid("until", "the end is before the start: swap them"));
     }
     let first = if let Some(since) = since { index_at(cx, &filter, since).await? } else { 0 };
     let mut end = index_at(cx, &filter, until).await?.min(number(cx, "before")?.unwrap_or(u64::MAX));
     let (window, budget) = if cx.param("deep").is_empty() { (FIRST_WINDOW, Duration::ZERO) } else { (WINDOW, BUDGET) };
-    let (deadline, mut leaves, mut stopped) = (Instant::now() + budget, Vec::new(), None);
+    let deadline = Instant::now() + budget;
+    let mut leaves = Vec::new();
+    let mut stopped = None;
     while end > first && leaves.len() <= size {
         let start = end.saturating_sub(window).max(first);
         let last = if is_alerts { 0 } else { ui::PAGE_SIZE + 1 };
@@ -120,7 +124,8 @@ async fn search(cx: &Context, is_alerts: bool) -> Result<Found, Error> {
 }
 
 async fn read_window(cx: &Context, message: v1::ReadRecordsRequest, only_alerts: bool) -> Result<Vec<Leaf>, Error> {
-    let (mut messages, mut leaves) = (read(cx, message.clone()).await?, Vec::new());
+    let mut messages = read(cx, message.clone()).await?;
+    let mut leaves = Vec::new();
     while let Some(part) = messages.try_next().await? {
         for record in part.records {
             let leaf = leaf(&record.leaf)?;

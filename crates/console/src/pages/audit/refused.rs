@@ -26,7 +26,8 @@ async fn results(cx: &Context) -> Result<Markup, Error> {
     let message =
         v1::ListRefusedCallsRequest { tenant: tenant(cx).await?, actor: cx.param("actor").to_owned(), since: None };
     let parts = cx.service.list_refused_calls(cx.request(message)).await?;
-    let (calls, skip) = (parts.map_ok(|part| part.calls).try_concat().await?, offset(cx)?);
+    let calls = parts.map_ok(|part| part.calls).try_concat().await?;
+    let skip = offset(cx)?;
     let end = skip.saturating_add(ui::PAGE_SIZE as usize);
     let next = if end < calls.len() { end.to_string() } else { String::new() };
     let rows = html! {

@@ -79,7 +79,9 @@ fn form(cx: &Context, (name, title, _, argument): &Kind, value: &str) -> Markup 
 async fn one_page(cx: &Context, kind: &Kind) -> Result<Guarded<Markup>, Error> {
     let Report { columns, mut rows } = Box::pin(run(cx, kind)).await?;
     let skip = offset(cx)?;
-    let (end, mut seen, mut parts) = (skip.saturating_add(ui::PAGE_SIZE as usize), 0, Vec::new());
+    let end = skip.saturating_add(ui::PAGE_SIZE as usize);
+    let mut seen = 0;
+    let mut parts = Vec::new();
     while seen <= end
         && let Some(part) = rows.try_next().await?
     {
@@ -100,7 +102,8 @@ async fn one_page(cx: &Context, kind: &Kind) -> Result<Guarded<Markup>, Error> {
 }
 
 async fn run(cx: &Context, kind: &Kind) -> Result<Report, Error> {
-    let (tenant, service) = (cx.tenant.clone(), &cx.service);
+    let tenant = cx.tenant.clone();
+    let service = &cx.service;
     let about = match kind.0 {
         "standing" | "elevated" => {
             let message = v1::ReportGrantsRequest { tenant, consistency: None, elevated: kind.0 == "elevated" };
@@ -127,7 +130,8 @@ async fn run(cx: &Context, kind: &Kind) -> Result<Report, Error> {
 }
 
 fn grant_row(grant: v1::Grant) -> Vec<String> {
-    let (since, end) = (time(grant.granted_at.as_ref()), time(grant.end.as_ref()));
+    let since = time(grant.granted_at.as_ref());
+    let end = time(grant.end.as_ref());
     vec![grant.subject, grant.role, grant.scope, since, end, grant.reason, grant.id]
 }
 

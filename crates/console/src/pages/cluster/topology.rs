@@ -21,7 +21,8 @@ pub(super) fn draw(view: &View) -> Markup {
     let nodes = &view.status.nodes;
     let count = f64::from(u32::try_from(nodes.len()).unwrap_or(u32::MAX));
     let position = |(index, node)| {
-        let (angle, scale) = (TAU * f64::from(index) / count, if nodes.len() > 1 { 1.0 } else { 0.0 });
+        let angle = TAU * f64::from(index) / count;
+        let scale = if nodes.len() > 1 { 1.0 } else { 0.0 };
         // An odd ring has no node at the bottom, and is moved down to look centred.
         let lower = if nodes.len() == 3 { 20.0 } else { 0.0 };
         Placed {
@@ -32,7 +33,8 @@ pub(super) fn draw(view: &View) -> Markup {
     };
     let placed: Vec<Placed<'_>> = (0_u32..).zip(nodes).map(position).collect();
     let find = |id: u64| placed.iter().find(|one| one.node.id == id).copied();
-    let (me, leader) = (find(view.status.answered_by), view.leader().and_then(|leader| find(leader.id)));
+    let me = find(view.status.answered_by);
+    let leader = view.leader().and_then(|leader| find(leader.id));
     let states: Vec<String> = nodes
         .iter()
         .map(|node| format!("node {} is {}", node.id, if node.reachable { "reachable" } else { "unreachable" }))

@@ -11,7 +11,8 @@ use crate::{Context, Health};
 const TOKEN: &str = "monitoring_token";
 
 pub(super) async fn draw(cx: &Context, error: &Error) -> Markup {
-    let (Health { unready, status }, has_token) = (cx.health().await, !cx.param(TOKEN).is_empty());
+    let Health { unready, status } = cx.health().await;
+    let has_token = !cx.param(TOKEN).is_empty();
     let summary = html! {
         p.verdict { strong { "This node cannot reach a majority" } }
         p {

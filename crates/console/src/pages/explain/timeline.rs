@@ -47,7 +47,9 @@ pub(super) async fn show(cx: &Context) -> Outcome {
 }
 
 async fn result(cx: &Context) -> Result<Markup, Error> {
-    let (last, skip, size) = (timestamp(cx, "until")?, offset(cx)?, ui::PAGE_SIZE as usize);
+    let last = timestamp(cx, "until")?;
+    let skip = offset(cx)?;
+    let size = ui::PAGE_SIZE as usize;
     let until = last.unwrap_or_else(|| now(cx));
     let mut period = Period { from: timestamp(cx, "from")?.unwrap_or(until.minus_ms(DEFAULT_PERIOD_MS)), until };
     let message = |from| v1::LookupPastSubjectsRequest {
@@ -67,7 +69,8 @@ async fn result(cx: &Context) -> Result<Markup, Error> {
     }
     let parts = parts?;
     let mut intervals = parts.map_ok(|part| stream::iter(part.subjects).map(Ok::<_, Error>)).try_flatten().boxed();
-    let (mut found, mut seen) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut seen = 0;
     while found.len() <= size
         && let Some(one) = intervals.try_next().await?
     {
@@ -79,7 +82,9 @@ async fn result(cx: &Context) -> Result<Markup, Error> {
     found.sort_by(|one, other| name(one).cmp(name(other)));
     // Later pages keep the period, which would otherwise move with the clock.
     let link = |skip: usize| {
-        let (from, until, skip) = (period.from.to_string(), period.until.to_string(), skip.to_string());
+        let from = period.from.to_string();
+        let until = period.until.to_string();
+        let skip = skip.to_string();
         let kept = ["permission", "resource", "type", "context"].map(|name| (name, cx.param(name)));
         cx.url(WHO, &[&kept[..], &[("from", &*from), ("until", &*until), ("skip", &*skip)][..]].concat())
     };
@@ -140,8 +145,10 @@ fn bar(one: &v1::PastSubject, Period { from, until }: Period) -> Markup {
 }
 
 fn describe(cx: &Context, one: &v1::PastSubject, period: Period) -> Markup {
-    let (since, until) = (time(one.since.as_ref()), time(one.until.as_ref()));
-    let (at, subject) = (since.unwrap_or(period.from).to_string(), one.subject.clone().unwrap_or_default());
+    let since = time(one.since.as_ref());
+    let until = time(one.until.as_ref());
+    let at = since.unwrap_or(period.from).to_string();
+    let subject = one.subject.clone().unwrap_or_default();
     let check_params = ["permission", "resource", "context"].map(|name| (name, cx.param(name)));
     let explain = cx.url(CHECK, &[&check_params[..], &[("subject", name(one)), ("at", &*at)][..]].concat());
     html! {

@@ -48,7 +48,10 @@ pub(super) async fn through_groups(cx: &Context) -> Result<Markup, Error> {
     if !cx.may("read") {
         return Ok(Markup::default());
     }
-    let (mut subjects, mut shown, mut next, mut is_partial) = (vec![cx.subject.clone()], Vec::new(), 0, false);
+    let mut subjects = vec![cx.subject.clone()];
+    let mut shown = Vec::new();
+    let mut next = 0;
+    let mut is_partial = false;
     while let Some(subject) = subjects.get(next).cloned() {
         if next > 0 {
             let found = grants(cx, &subject, GROUP_GRANTS_MAX, "").await?;
@@ -120,7 +123,8 @@ pub(crate) async fn status(cx: &Context, grant: &v1::Grant) -> Result<Markup, Er
 
 /// Returns the buttons for a live grant.
 pub(crate) fn controls(cx: &Context, grant: &v1::Grant) -> Markup {
-    let (about, id) = (format!("{} on {}", grant.role, grant.scope), ui::hidden("id", &grant.id));
+    let about = format!("{} on {}", grant.role, grant.scope);
+    let id = ui::hidden("id", &grant.id);
     let seconds = |time: Option<&portcullis_wire::Timestamp>| time.map(|time| time.seconds);
     let is_own = grant.subject == cx.subject;
     let is_renewable = is_own && seconds(grant.renewable_until.as_ref()) > seconds(grant.end.as_ref());
@@ -144,7 +148,9 @@ pub(crate) fn controls(cx: &Context, grant: &v1::Grant) -> Markup {
 }
 
 pub(super) async fn renew(cx: &Context) -> Outcome {
-    let (tenant, id, duration) = (cx.tenant.clone(), cx.required("id")?.to_owned(), cx.duration("duration")?);
+    let tenant = cx.tenant.clone();
+    let id = cx.required("id")?.to_owned();
+    let duration = cx.duration("duration")?;
     let message = v1::RenewGrantRequest { tenant, id, duration, options: Some(cx.options()) };
     Ok(match cx.service.renew_grant(cx.request(message)).await?.request {
         Some(request) => {
@@ -155,7 +161,8 @@ pub(super) async fn renew(cx: &Context) -> Outcome {
 }
 
 pub(super) async fn relinquish(cx: &Context) -> Outcome {
-    let (tenant, id) = (cx.tenant.clone(), cx.required("id")?.to_owned());
+    let tenant = cx.tenant.clone();
+    let id = cx.required("id")?.to_owned();
     let message = v1::RelinquishGrantRequest { tenant, id: id.clone(), options: Some(cx.options()) };
     let ended = cx.service.relinquish_grant(cx.request(message)).await?;
     let is_own = ended.grant.is_none_or(|grant| grant.subject == cx.subject);

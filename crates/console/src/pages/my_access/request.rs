@@ -70,7 +70,9 @@ pub(super) async fn eligible(
     page_size: u32,
     page_token: &str,
 ) -> Result<v1::ListEntitlementsResponse, Error> {
-    let (tenant, who, page_token) = (cx.tenant.clone(), cx.subject.clone(), page_token.to_owned());
+    let tenant = cx.tenant.clone();
+    let who = cx.subject.clone();
+    let page_token = page_token.to_owned();
     let message = v1::ListEntitlementsRequest { tenant, who, page_size, page_token, consistency: None };
     cx.service.list_entitlements(cx.request(message)).await
 }

@@ -39,7 +39,8 @@ fn compare<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<(Edit, &'a str)> {
     let prefix = old.iter().zip(new).take_while(|(one, other)| one == other).count();
     let suffix =
         old[prefix..].iter().rev().zip(new[prefix..].iter().rev()).take_while(|(one, other)| one == other).count();
-    let (removed, added) = (&old[prefix..old.len() - suffix], &new[prefix..new.len() - suffix]);
+    let removed = &old[prefix..old.len() - suffix];
+    let added = &new[prefix..new.len() - suffix];
     let all = |edit: Edit, lines: &[&'a str]| lines.iter().map(|line| (edit, *line)).collect::<Vec<_>>();
     let middle = if removed.len().saturating_mul(added.len()) > CELLS_MAX {
         [all(Edit::Removed, removed), all(Edit::Added, added)].concat()
@@ -60,7 +61,9 @@ fn shortest<'a>(old: &[&'a str], new: &[&'a str]) -> Vec<(Edit, &'a str)> {
                 if line == other { common[cell + width + 1] + 1 } else { common[cell + 1].max(common[cell + width]) };
         }
     }
-    let (mut row, mut column, mut edits) = (0, 0, Vec::new());
+    let mut row = 0;
+    let mut column = 0;
+    let mut edits = Vec::new();
     loop {
         let cell = row * width + column;
         let (edit, line) = match (old.get(row), new.get(column)) {

@@ -92,7 +92,8 @@ impl CreateReview {
     }
 
     fn check_reviewers<S: State>(&self, context: &Context<'_, S>) -> Result<(), Stop> {
-        let (given, max) = (self.reviewers.len(), limit::ENTITLEMENT_ENTRIES_MAX);
+        let given = self.reviewers.len();
+        let max = limit::ENTITLEMENT_ENTRIES_MAX;
         if !(1..=max).contains(&given) {
             let problem = format!("there are {given}: give 1 to {max}, or a group");
             return Err(refused(Refusal::ReviewersInvalid(problem)));

@@ -47,12 +47,14 @@ impl DecideReview {
         context: &Context<'_, S>,
     ) -> Result<Decided<Box<AccessReview>>, Stop> {
         if self.grants.len() > limit::UPDATES_MAX {
-            let (given, max) = (self.grants.len() as u64, limit::UPDATES_MAX as u64);
+            let given = self.grants.len() as u64;
+            let max = limit::UPDATES_MAX as u64;
             return Err(crate::Refusal::TooMany { what: "grants to decide on".to_owned(), given, max }.into());
         }
         let mut review = open(context, &self.review)?;
         let sides = Self::sides(context, &review)?;
-        let (mut effects, mut live) = (Vec::new(), Vec::new());
+        let mut effects = Vec::new();
+        let mut live = Vec::new();
         for id in &self.grants {
             let (item, grant) = self.undecided(context, id)?;
             for party in &sides {
@@ -62,7 +64,9 @@ impl DecideReview {
             }
             // Only a certified grant can be decided again.
             recount(context.version, &mut review, item.decision.is_some(), self.fate);
-            let (by, at, reason) = (context.actor.clone(), context.clock.reading, context.reason.cloned());
+            let by = context.actor.clone();
+            let at = context.clock.reading;
+            let reason = context.reason.cloned();
             let decision = Some(ReviewDecision { fate: self.fate, by, at, reason });
             effects.push(effect(context, Put::ReviewedGrant(Box::new(ReviewedGrant { decision, ..item }))));
             live.push(grant);
@@ -98,7 +102,8 @@ impl DecideReview {
         let missing = || refused(Refusal::NotReviewed { review: self.review.clone(), grant: id.clone() });
         let item = state.reviewed_grant(tenant, &self.review, id)?.ok_or_else(missing)?;
         if let Some(ReviewDecision { fate, by, .. }) = &item.decision {
-            let (grant, by) = (id.clone(), by.person().clone());
+            let grant = id.clone();
+            let by = by.person().clone();
             match (fate, self.fate) {
                 (Fate::Keep, Fate::Revoke) => {}
                 (Fate::Keep, Fate::Keep) => return Err(refused(Refusal::CertifiedAlready { grant, by })),
@@ -160,12 +165,14 @@ pub fn held_through_token<'a, S: State>(
     grants: &'a BTreeSet<GrantId>,
 ) -> Read<Option<&'a GrantId>> {
     let membership = |group: &Object| {
-        let (resource, subject) = (group.clone(), Subject::Object(who.clone()));
+        let resource = group.clone();
+        let subject = Subject::Object(who.clone());
         let relationship = Relationship { resource, relation: MEMBER.parse().ok()?, subject };
         Some(Effect::PutRelationship { tenant: tenant.clone(), relationship })
     };
     let memberships: Vec<Effect> = groups.iter().filter_map(membership).collect();
-    let (graph, mut seen) = (Graph::new(state, tenant, clock)?.after(&memberships), BTreeSet::new());
+    let graph = Graph::new(state, tenant, clock)?.after(&memberships);
+    let mut seen = BTreeSet::new();
     for id in grants {
         if let Some(Grant { subject: group @ Subject::Userset { .. }, .. }) = state.grant(tenant, id)?
             && seen.insert(group.clone())

@@ -14,7 +14,8 @@ pub(super) fn narrow<S: State>(
     policy: &Policy,
     grants: Vec<Grant>,
 ) -> Result<Vec<Effect>, Stop> {
-    let (mut over, mut effects) = (Vec::new(), Vec::new());
+    let mut over = Vec::new();
+    let mut effects = Vec::new();
     for mut grant in grants {
         let latest = Period::of(&grant, None, context.clock).begins.plus_ms(policy.total_ms);
         let is_too_long = grant.window.end.is_none_or(|end| end > latest);
@@ -40,5 +41,5 @@ fn is_covered<S: State>(context: &Context<'_, S>, policy: &Policy, grant: &Grant
     let Subject::Object(holder) = &grant.subject else { return Ok(false) };
     Ok(grant.role == policy.role
         && Memberships::of(*state, tenant, holder, *clock)?.is_among(&policy.who)
-        && lies_within(*state, tenant, (&grant.scope, &policy.scope), *clock)?)
+        && lies_within(*state, tenant, &grant.scope, &policy.scope, *clock)?)
 }

@@ -58,7 +58,8 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
     }
 
     fn has_cooled_down_v9(&self) -> Result<(), Stop> {
-        let (who, entitlement) = (&self.request.beneficiary, &self.entitlement.id);
+        let who = &self.request.beneficiary;
+        let entitlement = &self.entitlement.id;
         let cool_down_ms = self.entitlement.policy.cool_down_ms;
         if cool_down_ms == 0 {
             return Ok(());
@@ -74,7 +75,8 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
 
     fn has_room_v9(&self) -> Result<(), Stop> {
         let Some(max) = self.entitlement.policy.holders_max else { return Ok(()) };
-        let (max, group) = (max as usize, Group::Entitlement(self.entitlement.id.clone()));
+        let max = max as usize;
+        let group = Group::Entitlement(self.entitlement.id.clone());
         let holders = self.context.state.grouped(self.context.tenant, &group, max)?;
         if holders.len() < max {
             return Ok(());

@@ -39,7 +39,8 @@ struct Leftovers {
 impl Staging {
     /// Stages the contents of a data folder that is missing or empty.
     pub(super) fn in_empty(data_dir: &Path) -> Result<Self, RebuildError> {
-        let (is_new, failed) = (!data_dir.exists(), folder_error(data_dir));
+        let is_new = !data_dir.exists();
+        let failed = folder_error(data_dir);
         private().recursive(true).create(data_dir).map_err(&failed)?;
         let lock = lock(data_dir)?;
         for entry in fs::read_dir(data_dir).map_err(&failed)? {

@@ -77,7 +77,8 @@ impl<'n> Auth<'n> {
     pub fn check_session(
         self,
         admission: &'n Admission,
-        (tenant, began): (&'n TenantId, Timestamp),
+        tenant: &'n TenantId,
+        began: Timestamp,
         deadline: Instant,
     ) -> BoxFuture<'n, Result<(), RightsError>> {
         Box::pin(async move {
@@ -175,7 +176,8 @@ impl<'n> Auth<'n> {
         served: &Served,
         deadline: Instant,
     ) -> Result<bool, RightsError> {
-        let (who, system) = ((holder.subject, holder.groups), TenantId::system());
+        let who = (holder.subject, holder.groups);
+        let system = TenantId::system();
         if !self.is_deactivated(holder.subject, tenant, served, deadline).await? {
             if !holder.is_lockable || !self.is_locked(holder, tenant, deadline).await? {
                 return Ok(false);
@@ -184,14 +186,14 @@ impl<'n> Auth<'n> {
             if *holder.needs == [Right::Review] && self.is_locked(&stored, tenant, deadline).await? {
                 return Ok(false);
             }
-            if self.holds_right(who, (Right::Administer, tenant), None, deadline).await?
+            if self.holds_right(who, Right::Administer, tenant, None, deadline).await?
                 && !self.is_named_in_tenant(holder.subject, tenant, deadline).await?
             {
                 return Ok(true);
             }
         }
         for right in holder.needs {
-            if !self.holds_right(who, (*right, &system), None, deadline).await? {
+            if !self.holds_right(who, *right, &system, None, deadline).await? {
                 return Err(RightsError::Suspended(holder.subject.clone(), tenant.clone()));
             }
         }
@@ -257,7 +259,8 @@ impl<'n> Auth<'n> {
         let extended =
             contextual::overlay((stored, overlay), &Contextual::memberships(subject, groups.iter().cloned()))?;
         let overlay = extended.as_ref().or(overlay);
-        let (clock, budget) = (read_context.now(self.node), Budget::new(is_late));
+        let clock = read_context.now(self.node);
+        let budget = Budget::new(is_late);
         let locked = over!(stored, overlay, |snapshot| eval::subject_locked(snapshot, subject, clock, &budget))?;
         // A lock on a group of the token applies even if the schema does not allow that membership.
         let is_final = extended.is_some_and(|overlay| overlay.stays_uncertain());

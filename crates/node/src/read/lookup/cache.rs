@@ -73,7 +73,8 @@ impl LookupCache {
         if let Some(place) = entries.iter().position(|entry| entry.is_for(&prepared.request, at)) {
             evicted.extend(entries.remove(place));
         }
-        let (erased, expires) = (erased.max(at.0), Instant::now() + FIRST_IDLE_MAX);
+        let erased = erased.max(at.0);
+        let expires = Instant::now() + FIRST_IDLE_MAX;
         entries.push_back(Entry { prepared: Arc::clone(prepared), erased, view_bytes, replaced_bytes: 0, expires });
         evicted.extend(take_excess(&mut entries, self.bytes_max));
     }

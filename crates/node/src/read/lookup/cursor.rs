@@ -93,8 +93,8 @@ impl Cursor {
 /// formatting.
 pub(super) fn text((token, now): (Token, Clock), after: &ObjectKey, binding: &str, key: Option<&CursorKey>) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let (mut head, after) =
-        ([if key.is_some() { HISTORICAL } else { ORDINARY }; HEAD_BYTES], after.as_str().as_bytes());
+    let mut head = [if key.is_some() { HISTORICAL } else { ORDINARY }; HEAD_BYTES];
+    let after = after.as_str().as_bytes();
     head[1..5].copy_from_slice(&token.group.0.to_be_bytes());
     head[5..13].copy_from_slice(&token.revision.0.to_be_bytes());
     head[13..21].copy_from_slice(&now.reading.0.to_be_bytes());

@@ -120,7 +120,8 @@ impl Checks<'_> {
         match self.validity(guard, found, rounds) {
             Validity::Unaffected => true,
             Validity::Reevaluated(counted) => {
-                (guard.counted, guard.dependencies) = (Some(counted), None);
+                guard.counted = Some(counted);
+                guard.dependencies = None;
                 true
             }
             Validity::Unproven => false,
@@ -132,8 +133,10 @@ impl Checks<'_> {
         let Some(mut counted) = guard.counted.filter(|_| !self.node.process.faults.has(Fault::EmitTouched)) else {
             return Validity::Unaffected;
         };
-        let (Request { tenant, sought, .. }, is_late) = (&*guard.request, || Instant::now() >= guard.deadline);
-        let (mut validity, mut dependencies) = (Validity::Unaffected, guard.dependencies.as_deref());
+        let Request { tenant, sought, .. } = &*guard.request;
+        let is_late = || Instant::now() >= guard.deadline;
+        let mut validity = Validity::Unaffected;
+        let mut dependencies = guard.dependencies.as_deref();
         loop {
             let Ok(last) = self.node.group.emit() else { return Validity::Unproven };
             if !last.may_revoke(counted, tenant)
@@ -143,7 +146,8 @@ impl Checks<'_> {
             }
             let read_context = ReadContext::with_pending(&last, tenant, false);
             let holds = || {
-                let (rows, budget) = (read_context.tenant(tenant)?, Budget::new(&is_late));
+                let rows = read_context.tenant(tenant)?;
+                let budget = Budget::new(&is_late);
                 sought
                     .narrow(rows, found, read_context.now(self.node), &budget, limit::VISITED_MAX)
                     .map(|kept| kept == found)
@@ -152,7 +156,9 @@ impl Checks<'_> {
                 return Validity::Unproven;
             }
             // The write may have added dependencies.
-            (counted, dependencies, rounds) = (last.counted(), None, rounds - 1);
+            counted = last.counted();
+            dependencies = None;
+            rounds = rounds - 1;
             validity = Validity::Reevaluated(counted);
         }
     }
@@ -181,7 +187,8 @@ impl Checks<'_> {
             .evaluate((&self.node.process.pool, guard.deadline), (&fresh.view, self.node.wall()), evaluate)
             .await?;
         *found = kept;
-        (guard.counted, guard.dependencies) = (fresh.counted, dependencies.map(Arc::new));
+        guard.counted = fresh.counted;
+        guard.dependencies = dependencies.map(Arc::new);
         self.skip_unrelated_changes(guard, fresh.view.revision).await?;
         Ok(true)
     }
@@ -201,7 +208,8 @@ impl Checks<'_> {
                 return Ok(());
             }
             while reached < upto {
-                let (reader, after) = (self.node.reader.clone(), reached);
+                let reader = self.node.reader.clone();
+                let after = reached;
                 let read = blocking(move || Ok(reader.changes(after, upto, PIECE)?)).await?;
                 let mut effects = read.records.iter().flat_map(|record| &record.change.effects);
                 if effects.any(is_related) || Instant::now() >= guard.deadline {

@@ -124,7 +124,8 @@ impl Checks<'_> {
         self,
         tenant: &TenantId,
         asked: Asked,
-        (since, until): (Option<When>, When),
+        since: Option<When>,
+        until: When,
         deadline: Instant,
     ) -> Result<Lookback, LookbackError> {
         self.node.metering().charge(tenant, Load::Checks(1)).map_err(DecideError::from)?;
@@ -186,7 +187,8 @@ impl Checks<'_> {
     ) -> Result<(Arc<View>, Clock), LookbackError> {
         match self.at(since, tenant, deadline).await {
             Err(DecideError::Check(missing @ CheckError::TenantMissing(_))) => {
-                let (reader, of) = (self.node.reader.clone(), tenant.clone());
+                let reader = self.node.reader.clone();
+                let of = tenant.clone();
                 let made = blocking(move || Ok(reader.present()?.tenant(&of)?)).await?;
                 // The latest rows may contain a tenant that is not visible yet.
                 let made = made.filter(|made| made.created <= self.node.visible()).ok_or(missing)?;
@@ -196,7 +198,7 @@ impl Checks<'_> {
                     When::Revision(token) => token.revision,
                     When::Time(time) => self.node.token_at(time, deadline).await?.revision,
                 };
-                if let Some(deleted) = self.last_deletion(tenant, (first, made.created), deadline).await? {
+                if let Some(deleted) = self.last_deletion(tenant, first, made.created, deadline).await? {
                     return Err(LookbackError::TenantDeleted { tenant: tenant.clone(), deleted });
                 }
                 Ok(self.at(When::Revision(revision), tenant, deadline).await?)
@@ -209,7 +211,8 @@ impl Checks<'_> {
     async fn last_deletion(
         self,
         tenant: &TenantId,
-        (mut after, upto): (Revision, Revision),
+        mut after: Revision,
+        upto: Revision,
         deadline: Instant,
     ) -> Result<Option<Timestamp>, LookbackError> {
         let is_deletion = |effect: &Effect| matches!(effect, Effect::DropTenant(gone) if gone == tenant);
@@ -247,7 +250,8 @@ impl Checks<'_> {
             When::Revision(token) => (token, None),
             When::Time(time) => (self.node.token_at(time, deadline).await?, Some(time)),
         };
-        let (past, of) = (self.node.past(token, deadline).await?, tenant.clone());
+        let past = self.node.past(token, deadline).await?;
+        let of = tenant.clone();
         let stamp = blocking(move || past.stamp(&of)).await?;
         let stamp = stamp.ok_or_else(|| CheckError::TenantMissing(tenant.clone()))?;
         Ok(Point { revision: token.revision, time: time.unwrap_or(stamp) })
@@ -257,7 +261,9 @@ impl Checks<'_> {
     async fn next_point(self, lookback: &mut Lookback) -> Result<Option<Point>, LookbackError> {
         loop {
             if lookback.changes.is_empty() && lookback.reached < lookback.end.revision {
-                let (reader, after, upto) = (self.node.reader.clone(), lookback.reached, lookback.end.revision);
+                let reader = self.node.reader.clone();
+                let after = lookback.reached;
+                let upto = lookback.end.revision;
                 let read = blocking(move || Ok((reader.changes(after, upto, PIECE)?, reader.time_resets()?)));
                 let (read, resets) = read.await?;
                 lookback.reached = read.reached;
@@ -336,8 +342,11 @@ impl Checks<'_> {
     /// Returns the subjects with access, and their paths, at the current version and time.
     async fn holders(self, lookback: &mut Lookback) -> Result<BTreeMap<Subject, Held>, DecideError> {
         let Lookback { tenant, asked, view, now, deadline, .. } = lookback;
-        let (now, deadline) = (*now, *deadline);
-        let (of, resource, seen) = (tenant.clone(), asked.resource.clone(), Arc::clone(view));
+        let now = *now;
+        let deadline = *deadline;
+        let of = tenant.clone();
+        let resource = asked.resource.clone();
+        let seen = Arc::clone(view);
         let basis = async move {
             let Some(stored) = seen.tenant(&of) else { return Err(CheckError::unusable(&seen, &of)) };
             let is_late = || Instant::now() >= deadline;
@@ -359,9 +368,11 @@ impl Checks<'_> {
                 context: asked.context.clone(),
                 contextual: Contextual::default(),
             };
-            let (token, by, view) = (view.revision, ServedBy::Nothing, Arc::clone(view));
+            let token = view.revision;
+            let by = ServedBy::Nothing;
+            let view = Arc::clone(view);
             let served = Served { view, token, by, counted: None, then: Some(now), age: None };
-            let mut lookup = self.lookup_on((served, now), Request::new(tenant, sought), deadline).await?;
+            let mut lookup = self.lookup_on(served, now, Request::new(tenant, sought), deadline).await?;
             while let Some((found, _)) = self.found(&mut lookup).await? {
                 let found: Vec<_> =
                     found.into_iter().map(|one| held(one, &subject_type, subject_relation.as_ref())).collect();

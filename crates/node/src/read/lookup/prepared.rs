@@ -55,10 +55,13 @@ impl Prepared {
     pub(super) fn check(
         &self,
         stored: Stored<'_>,
-        (first, wanted): (usize, usize),
+        first: usize,
+        wanted: usize,
         budget: &Budget<'_>,
     ) -> Result<(Vec<Found>, usize), CheckError> {
-        let (mut found, mut next, last) = (Vec::new(), first, self.candidates.ids.len().min(first + PIECE));
+        let mut found = Vec::new();
+        let mut next = first;
+        let last = self.candidates.ids.len().min(first + PIECE);
         let mut step_max = PIECE;
         while next < last && found.len() < wanted {
             // The steps double while results are sparse, so that at most half of the checks are wasted.

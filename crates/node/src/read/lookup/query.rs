@@ -43,7 +43,8 @@ impl Request {
         (view, now): (&Arc<View>, Clock),
         evaluate: impl FnOnce(&LookupQuery, Stored<'_>, Clock, &Budget<'_>) -> Result<T, CheckError> + Send + 'static,
     ) -> Result<T, DecideError> {
-        let (view, request) = (Arc::clone(view), Arc::clone(self));
+        let view = Arc::clone(view);
+        let request = Arc::clone(self);
         let evaluate = async move {
             let Self { tenant, sought, .. } = &*request;
             let stored = view.tenant(tenant).ok_or_else(|| CheckError::unusable(&view, tenant))?;
@@ -90,7 +91,7 @@ impl LookupQuery {
         budget: &Budget<'_>,
     ) -> Result<Vec<Verdict>, CheckError> {
         use CheckError::{Caveat, DepthExceeded, ExclusionCycle, NestingExceeded, VisitedExceeded};
-        let error = match self.check_together(rows, (ids, hints), now, budget) {
+        let error = match self.check_together(rows, ids, hints, now, budget) {
             Err(
                 error @ (DepthExceeded { .. }
                 | VisitedExceeded { .. }
@@ -101,7 +102,7 @@ impl LookupQuery {
             checked => return checked,
         };
         let fails = |id: &&ObjectKey| {
-            self.check_together(rows, (std::slice::from_ref(id), &[]), now, budget)
+            self.check_together(rows, std::slice::from_ref(id), &[], now, budget)
                 .is_err_and(|own| own.reason() == error.reason())
         };
         let candidate = match (ids.iter().find(fails), self.query()) {
@@ -115,7 +116,8 @@ impl LookupQuery {
     fn check_together(
         &self,
         rows: Rows<'_>,
-        (ids, hints): (&[ObjectKey], &[eval::ObjectKey]),
+        ids: &[ObjectKey],
+        hints: &[eval::ObjectKey],
         now: Clock,
         budget: &Budget<'_>,
     ) -> Result<Vec<Verdict>, CheckError> {

@@ -50,10 +50,10 @@ fn paging_checks_each_candidate_about_once_at_any_size() {
         let stored = prepared.view.tenant(&prepared.request.tenant).unwrap();
         let (mut first, mut results) = (0, 0);
         // A page out of order leaves no gap in the exclusions.
-        prepared.check(stored, (size - 50, 50), &Budget::new(&in_time)).unwrap();
+        prepared.check(stored, size - 50, 50, &Budget::new(&in_time)).unwrap();
         assert_eq!(prepared.exclusions(), Err(0));
         while first < size {
-            let (mut page, next) = prepared.check(stored, (first, 50), &Budget::new(&in_time)).unwrap();
+            let (mut page, next) = prepared.check(stored, first, 50, &Budget::new(&in_time)).unwrap();
             assert!(next - first <= 100, "{first} to {next}");
             page.truncate(50);
             results += page.len();

@@ -64,7 +64,8 @@ impl Links {
 pub(crate) async fn monitor_links(node: Weak<Node>) {
     let mut ticks = tokio::time::interval(PROBE_EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut links, mut next_attempt) = (BTreeMap::<NodeId, Link>::new(), Instant::now());
+    let mut links = BTreeMap::<NodeId, Link>::new();
+    let mut next_attempt = Instant::now();
     loop {
         ticks.tick().await;
         let Some(node) = node.upgrade() else { return };
@@ -131,8 +132,8 @@ impl Monitor<'_> {
     }
 
     async fn probe_link(self, member: &NodeStatus) -> Probe {
-        let (message, timeout) =
-            (codec::encode(&Message::CallBack), 2 * self.node.process.config.timing.query_timeout());
+        let message = codec::encode(&Message::CallBack);
+        let timeout = 2 * self.node.process.config.timing.query_timeout();
         match self.node.group.call(member.id, &member.peer, message, timeout).await.map(|answer| codec::decode(&answer))
         {
             Ok(Ok(Answer::Reaches(false))) => Probe::CallBackFailed,

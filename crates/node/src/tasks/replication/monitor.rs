@@ -44,7 +44,9 @@ impl Monitor {
             *self = Self { term: replication.term, ..Self::default() };
         }
         self.peers.retain(|id, _| replication.peers.iter().any(|peer| peer.id == *id));
-        let (mut alarms, mut voters, mut reachable_voters) = (Vec::new(), 1, 1);
+        let mut alarms = Vec::new();
+        let mut voters = 1;
+        let mut reachable_voters = 1;
         for progress in &replication.peers {
             let period = (now, replication.last_log, progress.clone());
             let new = Peer { first_seen: now, too_far_since: None, period, is_lagging: false };
@@ -56,15 +58,16 @@ impl Monitor {
                     format!("no reply for {} s: check the node's process and its network", silent_for.as_secs());
                 alarms.push(alarm(progress.id, "MEMBER_UNREACHABLE", problem));
                 // It gets a full period to catch up once it is back.
-                (peer.period, peer.is_lagging, peer.too_far_since) =
-                    ((now, replication.last_log, progress.clone()), false, None);
+                peer.period = (now, replication.last_log, progress.clone());
+                peer.is_lagging = false;
+                peer.too_far_since = None;
                 continue;
             }
             reachable_voters += usize::from(progress.votes && !progress.is_reverted);
             alarms.extend(peer.log_alarm(now, replication.last_log, progress));
             alarms.extend(peer.distance_alarm(now, timing, progress));
         }
-        alarms.extend(self.commit_alarm(now, replication, (reachable_voters, voters)));
+        alarms.extend(self.commit_alarm(now, replication, reachable_voters, voters));
         alarms
     }
 
@@ -72,7 +75,8 @@ impl Monitor {
         &mut self,
         now: Instant,
         replication: &Replication,
-        (reachable, voters): (usize, usize),
+        reachable: usize,
+        voters: usize,
     ) -> Option<ReplicationAlarm> {
         let Replication { leader, last_log, committed, .. } = *replication;
         let since = self.stuck.filter(|(index, _)| *index == committed).map_or(now, |(_, since)| since);
@@ -80,7 +84,8 @@ impl Monitor {
         let problem = if reachable * 2 <= voters {
             format!("only {reachable} of {voters} voters are available, so no write can commit: restore a majority")
         } else if self.stuck.is_some() && now - since >= GRACE {
-            let (waiting, seconds) = (last_log - committed, (now - since).as_secs());
+            let waiting = last_log - committed;
+            let seconds = (now - since).as_secs();
             format!(
                 "nothing has committed for {seconds} s, with {waiting} in the log: check the voters' links and disks"
             )

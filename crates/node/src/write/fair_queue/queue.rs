@@ -69,7 +69,9 @@ impl<W> Line<W> {
 
 impl<W> Queue<W> {
     pub(crate) fn new(places: Places) -> Self {
-        let (lines, turns, shared_until) = (HashMap::new(), VecDeque::new(), Duration::ZERO);
+        let lines = HashMap::new();
+        let turns = VecDeque::new();
+        let shared_until = Duration::ZERO;
         Self { places, taken: 0, lines, turns, last: None, shared_until }
     }
 

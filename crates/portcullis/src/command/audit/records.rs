@@ -84,14 +84,16 @@ pub(super) async fn tail(client: &Client, global: &Global, tail: Tail) -> anyhow
         if !follow {
             return Ok(());
         }
-        (request.from, request.last) = (Some(From::Index(next)), 0);
+        request.from = Some(From::Index(next));
+        request.last = 0;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 pub(super) async fn show(client: &Client, global: &Global, index: u64) -> anyhow::Result<()> {
     let tenant = tenant(client, global).await?;
-    let (from, to) = (Some(From::Index(index)), Some(index.saturating_add(1)));
+    let from = Some(From::Index(index));
+    let to = Some(index.saturating_add(1));
     let request = v1::ReadRecordsRequest { tenant, from, to, whole: true, ..Default::default() };
     let mut found = None;
     let keep = |record| {
@@ -111,7 +113,9 @@ pub(super) async fn refused(client: &Client, global: &Global, flags: Refused) ->
         actor: flags.actor.map(|actor| actor.to_string()).unwrap_or_default(),
         since: flags.since.map(wire_timestamp),
     };
-    let (mut calls, mut nodes, mut failed) = (Vec::new(), BTreeSet::new(), Vec::new());
+    let mut calls = Vec::new();
+    let mut nodes = BTreeSet::new();
+    let mut failed = Vec::new();
     for endpoint in &global.endpoint {
         let node = connect::client(std::slice::from_ref(endpoint), global)?;
         let listed = async { node.list_refused_calls(request.clone()).await?.try_collect::<Vec<_>>().await };

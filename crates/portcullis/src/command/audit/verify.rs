@@ -118,7 +118,8 @@ fn omitted_records(verified: Verified, contents: Contents) -> u64 {
 }
 
 fn print(verified: Verified, contents: Contents) {
-    let (Verified { from, head, key }, Contents { omitted_names, omitted_reasons, .. }) = (verified, contents);
+    let Verified { from, head, key } = verified;
+    let Contents { omitted_names, omitted_reasons, .. } = contents;
     output::line(format!("intact: {} leaves from {from} on, signed by key {key:08x}", head.size - from));
     if let Some(Counts { verified, erased, secret }) = contents.records {
         output::line(format!(

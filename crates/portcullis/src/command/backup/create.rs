@@ -19,7 +19,8 @@ pub(crate) struct Flags {
 }
 
 pub(super) async fn run(client: &Client, output: Output, flags: Flags) -> anyhow::Result<()> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     // A signal drops the upload, which removes what was written.
     let done = tokio::select! {
         biased;

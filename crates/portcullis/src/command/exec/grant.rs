@@ -46,7 +46,8 @@ pub(super) struct Lease {
 impl Lease {
     /// Returns how long the grant lasts without another keep-alive.
     pub(super) fn remaining(&self) -> Duration {
-        let ((local, first), (_, end)) = (self.first_end, self.end.get());
+        let (local, first) = self.first_end;
+        let (_, end) = self.end.get();
         let difference = Duration::from_millis(end.0.abs_diff(first.0));
         let ends = if end < first { local.checked_sub(difference) } else { local.checked_add(difference) };
         let ends = ends.map(|ends| ends.min(self.sent.get() + self.period.get()));
@@ -77,7 +78,9 @@ impl Holder<'_> {
         mut request: v1::AccessRequest,
         limit: Option<Duration>,
     ) -> anyhow::Result<Lease> {
-        let (id, began, mut is_cut_off) = (&self.id, Instant::now(), false);
+        let id = &self.id;
+        let began = Instant::now();
+        let mut is_cut_off = false;
         if request.state() == RequestState::Pending {
             say(&format!("request {id} is waiting for approval: portcullis review approve {id}"));
         }
@@ -148,7 +151,8 @@ impl Holder<'_> {
 
     async fn keep_sending(&self, lease: &Lease) -> anyhow::Error {
         loop {
-            let (sent, period) = (lease.sent.get(), lease.period.get());
+            let sent = lease.sent.get();
+            let period = lease.period.get();
             let due = sent + period / KEEP_ALIVES_PER_PERIOD;
             if Instant::now() < due {
                 // The period may shrink meanwhile.
@@ -191,7 +195,8 @@ impl Holder<'_> {
 
     /// Withdraws the request or relinquishes the grant, whichever is open.
     pub(super) async fn give_back(&self) {
-        let (client, id) = (self.client(), &self.id);
+        let client = self.client();
+        let id = &self.id;
         let give_back = async {
             let read = v1::GetAccessRequestRequest { id: id.clone(), ..v1::GetAccessRequestRequest::default() };
             let found = tokio::time::timeout(GIVE_BACK_TIMEOUT, client.get_access_request(read)).await;

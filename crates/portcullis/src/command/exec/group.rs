@@ -76,7 +76,8 @@ impl Group {
     pub(super) async fn wait(&mut self, remaining: impl Fn() -> Duration) -> io::Result<Option<ExitStatus>> {
         let mut is_stopped = false;
         loop {
-            let (sent, remaining) = (Instant::now(), remaining());
+            let sent = Instant::now();
+            let remaining = remaining();
             // Without its guard, the command is still stopped by this process.
             let heartbeat = format!("{}\n", remaining.as_millis());
             let _ = self.guard.stdin.as_mut().map(|pipe| pipe.write_all(heartbeat.as_bytes()));
@@ -123,7 +124,8 @@ pub(crate) fn guard() -> anyhow::Result<()> {
         anyhow::bail!("this command is only for `portcullis exec`");
     };
     let id: i32 = id.parse().ok().filter(|id| *id > 1).context("the input is not a process group")?;
-    let (grace, mut remaining_ms) = (Duration::from_millis(grace_ms.parse()?), remaining_ms.parse()?);
+    let grace = Duration::from_millis(grace_ms.parse()?);
+    let mut remaining_ms = remaining_ms.parse()?;
     while let Ok(heartbeat) = lines.recv_timeout(Duration::from_millis(remaining_ms).max(SILENCE_MIN)) {
         remaining_ms = heartbeat.parse().unwrap_or(0);
     }

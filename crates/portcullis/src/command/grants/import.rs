@@ -116,7 +116,8 @@ async fn plan(client: &Client, rows: &[Row]) -> anyhow::Result<Vec<Action>> {
     let lookups = stream::iter(rows)
         .map(|row| async move { look_up(client, row).await.with_context(|| format!("line {}", row.line)) });
     let mut actions: Vec<Action> = lookups.buffered(LOOKUPS_MAX).try_collect().await?;
-    let (mut by_key, mut roles) = (BTreeMap::new(), BTreeSet::new());
+    let mut by_key = BTreeMap::new();
+    let mut roles = BTreeSet::new();
     for (row, action) in rows.iter().zip(&mut actions) {
         let key = row.id.as_ref().map_or_else(|| terms(row), ToString::to_string);
         let first: &Row = by_key.entry(key).or_insert(row);
@@ -180,7 +181,8 @@ async fn get(client: &Client, row: &Row) -> anyhow::Result<Option<v1::Grant>> {
 /// Lists the grants, in any state, with the row's subject, role and scope. Those from access requests are left out.
 async fn same_access(client: &Client, row: &Row) -> anyhow::Result<Vec<v1::Grant>> {
     let filter = Some(filter(Some(&row.subject), Some(&row.role), Some(&row.scope)));
-    let (mut request, mut grants) = (v1::ListGrantsRequest { filter, ..v1::ListGrantsRequest::default() }, Vec::new());
+    let mut request = v1::ListGrantsRequest { filter, ..v1::ListGrantsRequest::default() };
+    let mut grants = Vec::new();
     loop {
         let page = client.list_grants(request.clone()).await?;
         grants
@@ -288,6 +290,8 @@ fn cells(row: &Row, action: &Action) -> Vec<String> {
     };
     let given = || row.id.as_ref().map_or("-".to_owned(), ToString::to_string);
     let id = grant.map_or_else(given, |grant| grant.id.clone());
-    let (subject, role, scope) = (row.subject.to_string(), row.role.to_string(), row.scope.to_string());
+    let subject = row.subject.to_string();
+    let role = row.role.to_string();
+    let scope = row.scope.to_string();
     vec![row.line.to_string(), id, subject, role, scope, end, result.to_owned()]
 }

@@ -66,14 +66,17 @@ pub(super) struct Row {
 pub(super) fn parse(text: &str, options: &Options) -> anyhow::Result<Vec<Row>> {
     let (mut line, table, separator) = find_header(text, options)?;
     let mut reader = reader(table, separator);
-    let (mut record, mut header, mut rows) = (csv::StringRecord::new(), None, Vec::new());
+    let mut record = csv::StringRecord::new();
+    let mut header = None;
+    let mut rows = Vec::new();
     let mut consumed = 0;
     while reader.read_record(&mut record)? {
         let end = usize::try_from(reader.position().byte())?;
         let raw = table[consumed..end].trim_start_matches('\n');
         line += end - consumed - raw.len();
         let first_line = line;
-        (line, consumed) = (line + raw.matches('\n').count(), end);
+        line = line + raw.matches('\n').count();
+        consumed = end;
         // The parser would take all later rows as the text of one cell.
         if record.iter().any(|cell| cell.contains('\n')) && raw.matches('"').count() % 2 == 1 {
             bail!("line {first_line}: a quotation mark is not closed");
@@ -167,7 +170,8 @@ fn row(line: usize, columns: &[Column], cells: &[&str], options: &Options) -> an
     let required = |target: Column, name: &str| cell(target).ok_or_else(|| anyhow!("the {name} is empty"));
     let read_time = |target: Column| cell(target).map(|text| time(text, options.times)).transpose();
     let subject = subject(required(Column::Subject, "subject")?, options)?;
-    let (start, end) = (read_time(Column::Start)?, read_time(Column::End)?);
+    let start = read_time(Column::Start)?;
+    let end = read_time(Column::End)?;
     Window::new(start, end)?;
     let duration = cell(Column::Duration).map(values::duration).transpose()?;
     ensure!(end.is_none() || duration.is_none(), "there is both an end and a duration: keep one");

@@ -32,7 +32,8 @@ const SHOWN_CHARS_MAX: usize = 300;
 
 /// Passes each relationship to `each`, with its line number. Empty lines and those that begin with `#` or `//` are skipped.
 pub(super) fn read(text: impl BufRead, mut each: impl FnMut(u64, Tuple) -> io::Result<()>) -> anyhow::Result<Format> {
-    let (mut lines, mut is_first) = (portcullis_input::lines(text), true);
+    let mut lines = portcullis_input::lines(text);
+    let mut is_first = true;
     while let Some((number, whole)) = lines.next().transpose()? {
         let line = whole.trim();
         if line.is_empty() || line.starts_with('#') || line.starts_with("//") {

@@ -41,16 +41,20 @@ impl Writer {
     /// a hash table on disk that is at most half full.
     pub(super) fn finish(self) -> io::Result<Spool> {
         let file = Arc::new(self.file.into_inner().map_err(IntoInnerError::into_error)?);
-        let (index, slots, slot_bytes) = (tempfile::tempfile()?, 2 * self.records, size_of::<Slot>() as u64);
+        let index = tempfile::tempfile()?;
+        let slots = 2 * self.records;
+        let slot_bytes = size_of::<Slot>() as u64;
         index.set_len(slots * slot_bytes)?;
         let keys = [RandomState::new(), RandomState::new()];
-        let (mut offset, mut count) = (0_u64, 0);
+        let mut offset = 0_u64;
+        let mut count = 0;
         for record in records(&file) {
             let record = record?;
             let (_, tuple) = split(&record)?;
             let hashes = keys.each_ref().map(|key| key.hash_one(tuple.split('[').next()));
             let new: Slot = [hashes[0], hashes[1], offset + 1].map(u64::to_le_bytes);
-            let (mut at, mut old) = (hashes[0] % slots, Slot::default());
+            let mut at = hashes[0] % slots;
+            let mut old = Slot::default();
             loop {
                 index.read_exact_at(old.as_flattened_mut(), at * slot_bytes)?;
                 if old == Slot::default() || old[..2] == new[..2] {

@@ -59,7 +59,8 @@ pub(super) async fn run(client: &Client, output: Output, Export { id, file, forc
         File::open(folder).and_then(|folder| folder.sync_all()).with_context(cannot_write)?;
         written
     };
-    let (Header { tenant, revision, .. }, checksum) = (header, hex(&summary.checksum()));
+    let Header { tenant, revision, .. } = header;
+    let checksum = hex(&summary.checksum());
     let text = format!(
         "tenant {tenant} exported at revision {revision}: {}\nchecksum {checksum}\nnot exported: {}",
         summary.describe(),
@@ -68,7 +69,9 @@ pub(super) async fn run(client: &Client, output: Output, Export { id, file, forc
     if is_stdout {
         eprintln!("{text}");
     } else {
-        let (tenant, records, counts) = (tenant.as_str(), summary.records(), &summary.counts);
+        let tenant = tenant.as_str();
+        let records = summary.records();
+        let counts = &summary.counts;
         let json = json!({
             "tenant": tenant, "revision": revision, "records": records, "counts": counts, "sha256": checksum, "leftOut": LEFT_OUT,
         });
@@ -95,7 +98,8 @@ async fn write(
     let exported_at = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     let mut messages = client.export_tenant(v1::ExportTenantRequest { id: tenant.to_string() }).await?;
     let position = messages.try_next().await?.and_then(|first| first.position).context("the node sent no revision")?;
-    let (header, mut summary) = (Header { tenant, revision: position.revision, exported_at }, Summary::default());
+    let header = Header { tenant, revision: position.revision, exported_at };
+    let mut summary = Summary::default();
     let is_terminal = out.is_terminal();
     let mut out = BufWriter::new(out);
     header.write(&mut out).context(FAILED)?;

@@ -39,7 +39,8 @@ pub(super) struct Reader<'a> {
 
 impl Header {
     pub(super) fn write(&self, out: &mut dyn Write) -> std::io::Result<()> {
-        let (Self { tenant, revision, exported_at }, check) = (self, self.check());
+        let Self { tenant, revision, exported_at } = self;
+        let check = self.check();
         writeln!(
             out,
             r#"{{"format":"{FORMAT}","version":{VERSION},"tenant":"{tenant}","revision":{revision},"exported_at":"{exported_at}","check":"{check}"}}"#
@@ -56,7 +57,8 @@ impl Header {
             "the export has version {version}, and this program reads version {VERSION}: upgrade it"
         );
         let fields = || {
-            let (tenant, revision) = (header["tenant"].as_str()?.parse().ok()?, header["revision"].as_u64()?);
+            let tenant = header["tenant"].as_str()?.parse().ok()?;
+            let revision = header["revision"].as_u64()?;
             Some(Self { tenant, revision, exported_at: header["exported_at"].as_str()?.to_owned() })
         };
         let is_intact =
@@ -90,7 +92,9 @@ impl Summary {
     }
 
     pub(super) fn trailer(&self) -> String {
-        let (records, counts, checksum) = (self.records(), json!(self.counts), hex(&self.checksum()));
+        let records = self.records();
+        let counts = json!(self.counts);
+        let checksum = hex(&self.checksum());
         format!(r#"{{"end":true,"records":{records},"counts":{counts},"sha256":"{checksum}"}}"#)
     }
 

@@ -118,7 +118,8 @@ async fn send(
     let progress = ProgressBar::new(begin.total_records);
     let mut reader = Reader::new(Decoder::new(file))?;
     let mut request = v1::ImportTenantRequest { offset: imported, ..begin.clone() };
-    let (mut last_kind, mut bytes) = (None, 0);
+    let mut last_kind = None;
+    let mut bytes = 0;
     while let Some((kind, line)) = reader.record()? {
         if !(imported + 1..=begin.total_records).contains(&reader.summary.records()) {
             continue;
@@ -128,10 +129,12 @@ async fn send(
             let records = std::mem::take(&mut request.records);
             let count = records.len() as u64;
             client.import_tenant(v1::ImportTenantRequest { records, ..request.clone() }).await?;
-            (request.offset, bytes) = (request.offset + count, 0);
+            request.offset = request.offset + count;
+            bytes = 0;
             progress.set_position(request.offset);
         }
-        (last_kind, bytes) = (Some(kind), bytes + line.len());
+        last_kind = Some(kind);
+        bytes = bytes + line.len();
         request.records.push(line);
     }
     progress.finish_and_clear();

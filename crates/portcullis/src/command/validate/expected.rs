@@ -39,10 +39,12 @@ pub(super) fn compare(
 ) -> anyhow::Result<Vec<String>> {
     let malformed = || anyhow!("`{relation}` is not `type:id#permission`");
     let (resource, permission) = relation.split_once('#').ok_or_else(malformed)?;
-    let (resource, permission): (Object, PermissionName) = (resource.parse()?, permission.parse()?);
+    let resource: Object = resource.parse()?;
+    let permission: PermissionName = permission.parse()?;
     let found = expander.expand(&resource, permission.as_str()).with_context(|| format!("`{relation}`"))?;
     let check = |subject: &Subject| dataset.check(subject, &permission, &resource, None);
-    let (mut differences, mut listed) = (Vec::new(), BTreeSet::new());
+    let mut differences = Vec::new();
+    let mut listed = BTreeSet::new();
     for text in expected {
         let line = parse(text).and_then(|line| dataset.check_known(&line.subject).map(|()| line));
         let line = line.with_context(|| format!("expected relation `{text}`"))?;

@@ -236,7 +236,8 @@ pub(super) mod tests {
     use super::*;
 
     fn call(key: u64, action: Action, answer: Answer, invoked_us: u64) -> Operation {
-        let (way, outcome) = (String::new(), Outcome::Ok { answer, revision: 1 });
+        let way = String::new();
+        let outcome = Outcome::Ok { answer, revision: 1 };
         Operation { client: 1, node: 1, key: Key(key), way, action, invoked_us, completed_us: invoked_us + 5, outcome }
     }
 

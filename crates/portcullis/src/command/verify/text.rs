@@ -27,7 +27,8 @@ pub(super) fn print_csv(summary: &Summary) {
 pub(super) fn tables(summary: &Summary) -> [Table; 2] {
     let endpoints = summary.endpoints.iter().map(|endpoint| {
         let [ok, failed, gap, p50, p99, _] = cells(&endpoint.checks);
-        let (stale, revocations) = (endpoint.stale_answers.to_string(), endpoint.revocations.ok.to_string());
+        let stale = endpoint.stale_answers.to_string();
+        let revocations = endpoint.revocations.ok.to_string();
         vec![endpoint.endpoint.clone(), ok, failed, stale, gap, p50, p99, revocations]
     });
     let calls = [("check", &summary.checks), ("grant", &summary.grants), ("revoke", &summary.revocations)];

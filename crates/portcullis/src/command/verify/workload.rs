@@ -74,7 +74,8 @@ struct Caller {
 
 /// Creates the role that is granted.
 pub(super) async fn set_up(client: &Client) -> Result<(), Error> {
-    let (id, permissions) = (ROLE.to_owned(), vec!["document#view".to_owned()]);
+    let id = ROLE.to_owned();
+    let permissions = vec!["document#view".to_owned()];
     client.create_role(v1::CreateRoleRequest { id, permissions, ..Default::default() }).await.map(drop)
 }
 
@@ -146,7 +147,10 @@ impl Caller {
 
     async fn grant(&self) {
         let key = Key(self.run.next_key.fetch_add(1, Ordering::Relaxed));
-        let (id, subject, role, scope) = (grant_id(key), subject(key), ROLE.to_owned(), resource(key));
+        let id = grant_id(key);
+        let subject = subject(key);
+        let role = ROLE.to_owned();
+        let scope = resource(key);
         let request = v1::CreateGrantRequest { id, subject, role, scope, ..Default::default() };
         let call = async { written(self.client.create_grant(request).await.map(|response| response.position)) };
         if self.record(Action::Grant, key, call).await {
@@ -172,7 +176,9 @@ impl Caller {
             Mode::FailClosed => v1::consistency::Mode::FailClosed(true),
             Mode::MinimizeLatency => v1::consistency::Mode::MinimizeLatency(true),
         };
-        let (subject, permission, resource) = (subject(key), "view".to_owned(), resource(key));
+        let subject = subject(key);
+        let permission = "view".to_owned();
+        let resource = resource(key);
         let item = Some(v1::CheckItem { subject, permission, resource, context: String::new() });
         let request =
             v1::CheckRequest { item, consistency: Some(v1::Consistency { mode: Some(mode) }), ..Default::default() };
@@ -185,7 +191,9 @@ impl Caller {
         let outcome = call.await;
         let completed_us = self.run.now_us();
         let is_ok = matches!(outcome, Outcome::Ok { .. });
-        let (client, node, way) = (self.node, self.node.into(), String::new());
+        let client = self.node;
+        let node = self.node.into();
+        let way = String::new();
         let operation = Operation { client, node, key, way, action, invoked_us, completed_us, outcome };
         self.run.state().operations.push(operation);
         is_ok

@@ -134,7 +134,9 @@ impl Publisher {
                     continue;
                 }
                 (Err(error), Some(kept)) if error.reason() == "LOG_FORKED" => {
-                    let (node, size, before) = (last.node.clone(), last.head.size, self.name.clone());
+                    let node = last.node.clone();
+                    let size = last.head.size;
+                    let before = self.name.clone();
                     let alarm = Alarm::Forked { node, size, before, kept: kept.tree_size };
                     Err(self.contradicted(alarm, reported, &kept))
                 }
@@ -156,7 +158,9 @@ impl Publisher {
             Ok(proof) => proof,
             // The log is shorter than the stored head, so leaves were lost.
             Err(error) if error.kind() == Kind::Invalid => {
-                let (node, size, before) = (last.node.clone(), last.head.size, self.name.clone());
+                let node = last.node.clone();
+                let size = last.head.size;
+                let before = self.name.clone();
                 let alarm = Alarm::RolledBack { node, size, before, kept: from };
                 return Err(self.contradicted(alarm, last.checkpoint.clone(), kept));
             }

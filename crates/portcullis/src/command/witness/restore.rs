@@ -81,19 +81,22 @@ impl Watching {
     async fn has_followed(&self, restored: &ReportedHead) -> bool {
         let node = self.nodes.iter().find(|node| node.address == restored.node);
         let Some((last, node)) = self.witness.last().zip(node) else { return false };
-        let (old, new) = ((restored.head.size, restored.head.root), (last.head.size, last.head.root));
+        let old = (restored.head.size, restored.head.root);
+        let new = (last.head.size, last.head.root);
         let request = v1::ProveConsistencyRequest { from: old.0, to: Some(new.0), consistency: None };
         let proof = node.client.prove_consistency(request).await.ok().and_then(|proof| path(&proof.path).ok());
         proof.is_some_and(|proof| tree::is_consistent(&proof, new, old))
     }
 
     async fn verify(&self, node: &str, client: &Client, restore: Restore) -> anyhow::Result<ReportedHead> {
-        let (index, size) = (restore.leaf, restore.leaf.saturating_add(1));
+        let index = restore.leaf;
+        let size = restore.leaf.saturating_add(1);
         let request = v1::ProveInclusionRequest { index, tree_size: Some(size), consistency: None };
         let proof = client.prove_inclusion(request).await?;
         let shown = self.witness.open(node, &proof.head.unwrap_or_default().checkpoint)?;
-        let (bytes, tree) = (proof.leaf.as_bytes(), (size, shown.head.root));
-        let is_included = tree::is_included(&path(&proof.path)?, tree, (index, tree::leaf_hash(bytes)));
+        let bytes = proof.leaf.as_bytes();
+        let tree = (size, shown.head.root);
+        let is_included = tree::is_included(&path(&proof.path)?, tree, index, tree::leaf_hash(bytes));
         ensure!(is_included && shown.head.size == size, "the proof of leaf {index} is invalid");
         let leaf = Leaf::from_bytes(bytes)?;
         let is_restore = leaf.command == COMMAND && leaf.changes.contains(&format!("cluster {}", restore.cluster));

@@ -29,7 +29,8 @@ impl NewRows {
 
     pub(in crate::resident) fn flush(&mut self, links: &mut Links) {
         self.0.sort_unstable_by_key(|(object, word)| u128::from(object.0) << 64 | u128::from(*word));
-        let (mut words, mut rest) = (Vec::new(), Vec::new());
+        let mut words = Vec::new();
+        let mut rest = Vec::new();
         for rows in self.0.chunk_by(|a, b| locate(a.0).0 == locate(b.0).0) {
             links.merge(rows, &mut words, &mut rest);
             for (object, word) in rest.drain(..) {
@@ -50,9 +51,11 @@ impl Links {
         self.words += self.blocks.replace(locate(rows[0].0).0, |block| {
             words.clear();
             words.extend_from_slice(&block[..OBJECTS]);
-            let (mut start, mut added) = (OBJECTS, 0);
+            let mut start = OBJECTS;
+            let mut added = 0;
             for slot in 0..OBJECTS {
-                let (known, first) = (&block[start..end_of(block[slot])], words.len());
+                let known = &block[start..end_of(block[slot])];
+                let first = words.len();
                 words.extend_from_slice(known);
                 while let Some(list) = lists.next_if(|list| locate(list[0].0).1 == slot) {
                     let prefix = list[0].1 & !LAST;
@@ -71,7 +74,8 @@ impl Links {
                 if !known.is_empty() && words.len() > first + known.len() {
                     words[first..].sort_unstable();
                 }
-                (words[slot], start) = (head(type_of(block[slot]), words.len()), end_of(block[slot]));
+                words[slot] = head(type_of(block[slot]), words.len());
+                start = end_of(block[slot]);
             }
             *block = words.as_slice().into();
             added

@@ -32,7 +32,8 @@ impl BulkLoad {
     /// Returns `None` if a name is invalid.
     pub(crate) fn add(&mut self, index: &mut TenantIndex, parts: [&str; 4], qualifier: &Qualifier) -> Option<()> {
         let [resource_type, resource_id, relation, subject] = parts;
-        let (subject, resource_type) = (index.load_subject(subject)?, index.load_type(resource_type)?);
+        let subject = index.load_subject(subject)?;
+        let resource_type = index.load_type(resource_type)?;
         let is_same =
             |last: &ObjectKey| index.links.type_of(*last) == resource_type && index.ids.has_id(last.0, resource_id);
         let object = self.last_resource.filter(is_same).or_else(|| index.load_id(resource_type, resource_id))?;

@@ -25,7 +25,8 @@ impl TenantIndex {
         if object_type == Some(None) || relation == Some(None) {
             return Vec::new();
         }
-        let (object_type, relation) = (object_type.flatten(), relation.flatten());
+        let object_type = object_type.flatten();
+        let relation = relation.flatten();
         let subject = filter.subject.clone().map(|subject| SubjectFilter { which: None, ..subject });
         let wildcards: Vec<(TypeKey, ObjectKey)> = self.wildcards.iter().map(|(of, key)| (*of, *key)).collect();
         let mut verdicts: HashMap<(Shape, bool), bool, FixedState> = HashMap::default();
@@ -33,7 +34,8 @@ impl TenantIndex {
             if subject.is_none() && predicate.is_none() {
                 return true;
             }
-            let (of_resource, of_subject) = (self.links.type_of(userset.object), self.links.type_of(row.node.object));
+            let of_resource = self.links.type_of(userset.object);
+            let of_subject = self.links.type_of(row.node.object);
             let is_wildcard = wildcards.contains(&(of_subject, row.node.object));
             let shape = (of_resource, userset.relation, of_subject, row.node.relation, is_wildcard);
             *verdicts.entry((shape, row.qualified)).or_insert_with(|| {
@@ -43,7 +45,8 @@ impl TenantIndex {
                 })
             })
         };
-        let (mut found, relations_end) = (Vec::new(), self.relations_end());
+        let mut found = Vec::new();
+        let relations_end = self.relations_end();
         for object in (0..self.links.end()).map(ObjectKey) {
             if object_type.is_some_and(|expected| expected != self.links.type_of(object)) {
                 continue;

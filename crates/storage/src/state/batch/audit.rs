@@ -104,7 +104,8 @@ fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreEr
         Effect::DeleteRole { role, .. } => format!("role {role} deleted"),
         Effect::PutGrant { grant, .. } => {
             let state: &str = (&grant.state).into();
-            let (scope, subject) = (names.thing(&grant.scope, &grant.subject)?, names.subject(&grant.subject)?);
+            let scope = names.thing(&grant.scope, &grant.subject)?;
+            let subject = names.subject(&grant.subject)?;
             format!("grant {} of {} on {scope} to {subject}: {state}", grant.id, grant.role)
         }
         Effect::PutRelationship { relationship, .. } => format!("relationship {}", names.relationship(relationship)?),
@@ -135,7 +136,8 @@ fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreEr
         Effect::HistoryFloor(revision) => format!("history before {revision} deleted"),
         Effect::PruneChanges { upto, .. } => format!("change records up to {upto} pruned"),
         Effect::Import { tenant, progress } => {
-            let (imported, content) = (progress.imported, progress.content);
+            let imported = progress.imported;
+            let content = progress.content;
             format!("import {} into {tenant}: {imported} of {} records", tree::hex(&content.checksum), content.records)
         }
         Effect::Trust(_) => "authorities and join tokens".to_owned(),

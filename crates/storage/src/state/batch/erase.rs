@@ -54,7 +54,7 @@ impl Batch<'_> {
                 ErasureAction::Stays | ErasureAction::InUse(_) | ErasureAction::Reactivate(_) => {}
                 ErasureAction::Goes => self.remove(&key, &old)?,
                 ErasureAction::Becomes(renamed, new) => {
-                    self.rename((&key, &old), (renamed, new))?;
+                    self.rename(&key, &old, renamed, new)?;
                     self.clear_record_salt(&key)?;
                 }
             }
@@ -92,7 +92,7 @@ impl Batch<'_> {
     }
 
     /// Replaces a row with one that differs only in a name. The old version is not kept in the history.
-    fn rename(&mut self, (key, old): (&Key, &[u8]), (renamed, new): (Key, Vec<u8>)) -> Result<(), StoreError> {
+    fn rename(&mut self, key: &Key, old: &[u8], renamed: Key, new: Vec<u8>) -> Result<(), StoreError> {
         let (tenant, table) = owner(key)?;
         if let Some(tenant) = tenant.as_ref().filter(|_| table.tag == IDEMPOTENCY_RECORDS.info.tag && renamed != *key) {
             self.forget_row(tenant, key.as_bytes(), old)?;

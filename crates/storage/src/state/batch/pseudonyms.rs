@@ -61,7 +61,8 @@ impl<'a, 'b> Names<'a, 'b> {
 
     pub(super) fn relationship(&mut self, relationship: &Relationship) -> Result<Relationship, StoreError> {
         let Relationship { resource, relation, subject } = relationship;
-        let (resource, subject) = (self.thing(resource, subject)?, self.subject(subject)?);
+        let resource = self.thing(resource, subject)?;
+        let subject = self.subject(subject)?;
         Ok(Relationship { resource, relation: relation.clone(), subject })
     }
 

@@ -30,7 +30,8 @@ impl Parsed {
     /// Adds a row of the relationship table.
     pub(super) fn push(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let malformed = || StoreError::malformed(key);
-        let (rest, start) = (str::from_utf8(suffix(key)).map_err(|_| malformed())?, self.text.len());
+        let rest = str::from_utf8(suffix(key)).map_err(|_| malformed())?;
+        let start = self.text.len();
         let mut starts = [start; 5];
         for nth in 1..starts.len() {
             let part = rest.as_bytes()[starts[nth - 1] - start..].iter().position(|byte| *byte == 0);

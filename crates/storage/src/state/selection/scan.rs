@@ -96,7 +96,8 @@ impl<'a> Scan<'a> {
             }
         };
         // The bounds keep RocksDB from stepping over deleted rows that the filter excludes.
-        let (mut first, mut last): (Vec<u8>, Vec<u8>) = (Vec::new(), Vec::new());
+        let mut first: Vec<u8> = Vec::new();
+        let mut last: Vec<u8> = Vec::new();
         for field in &fields {
             first.extend(field.starts.first().into_iter().flatten());
             last.extend(field.starts.last().into_iter().flatten());

@@ -99,7 +99,8 @@ impl<'a> Reading<'a> {
     ) -> impl Iterator<Item = Edge> + 's {
         let mut gone = self.of.earlier.map(|earlier| {
             let of_tenant = if range.by_subject { &self.by_subject } else { &self.by_resource }.as_bytes().len();
-            let (beginning, skip) = (&range.prefix.as_bytes()[of_tenant..], range.skip - of_tenant);
+            let beginning = &range.prefix.as_bytes()[of_tenant..];
+            let skip = range.skip - of_tenant;
             earlier.beginning(range.by_subject, beginning.to_vec()).map(move |(place, value)| (&place[skip..], value))
         });
         let mut cursor = self.iterators.cursor(range);
@@ -241,7 +242,8 @@ impl Snapshot for Reading<'_> {
     }
 
     fn usersets_of(&self, subject: NodeKey, relation: RelationKey) -> impl Iterator<Item = Edge> {
-        let (name, relation_name) = (self.met.name(subject), self.met.relation_name(relation));
+        let name = self.met.name(subject);
+        let relation_name = self.met.relation_name(relation);
         let may_be = self.schema().is_none_or(|schema| kinds::may_be_in_any(schema, &relation_name, &name));
         let rows = may_be.then(|| {
             let prefix = self.by_subject.clone().text(&name).text(&relation_name);

@@ -113,7 +113,8 @@ impl GrantSelection<'_> {
 
     /// Returns a list that includes the IDs of all selected grants, and only grants with the labels.
     fn candidates<'r>(self, rows: &'r dyn Seekable, tenant: &TenantId) -> Result<IdList<'r>, StoreError> {
-        let (keys, GrantFilter { subject, role, scope }) = (rows.key_space(), self.filter);
+        let keys = rows.key_space();
+        let GrantFilter { subject, role, scope } = self.filter;
         let lists = subject.iter().map(GrantList::Subject).chain(scope.iter().map(GrantList::Scope));
         let lists: Vec<_> =
             lists.chain(role.iter().map(GrantList::Role)).chain(self.labels.iter().map(GrantList::Label)).collect();
@@ -152,7 +153,9 @@ impl GrantList<'_> {
 /// Returns the key prefix of each role that has live grants, or `None` if there are too many.
 fn granted_roles(rows: &dyn Seekable, tenant: &TenantId) -> Result<Option<Vec<Key>>, StoreError> {
     let index = GRANT_BY_ROLE.prefix(rows.key_space(), tenant);
-    let (mut cursor, mut roles, mut target) = (rows.cursor(&index, None), Vec::new(), Vec::new());
+    let mut cursor = rows.cursor(&index, None);
+    let mut roles = Vec::new();
+    let mut target = Vec::new();
     while let Some(suffix) = cursor.advance(&target)? {
         if roles.len() == MERGED_ROLES_MAX {
             return Ok(None);

@@ -84,12 +84,14 @@ impl Reads {
 
 impl Batch<'_> {
     pub(super) fn put_grant(&mut self, tenant: &TenantId, grant: &Grant) -> Result<(), StoreError> {
-        let (keys, id) = (self.keys, &grant.id);
+        let keys = self.keys;
+        let id = &grant.id;
         let key = GRANT.key(keys, tenant, id);
         let old = self.reads.raw(&key)?.map(Cow::into_owned);
         let known: Option<Grant> = old.as_ref().map(|old| decode(key.as_bytes(), old)).transpose()?;
         let old_state = known.as_ref().map(|known| &known.state);
-        let (was_live, is_live) = (old_state.is_some_and(GrantState::is_live), grant.state.is_live());
+        let was_live = old_state.is_some_and(GrantState::is_live);
+        let is_live = grant.state.is_live();
         if was_live != is_live {
             self.index(GRANT_BY_SUBJECT.key(keys, tenant, (&grant.subject, id)), is_live);
             self.index(GRANT_BY_SCOPE.key(keys, tenant, (&grant.scope, id)), is_live);
@@ -109,13 +111,15 @@ impl Batch<'_> {
             }
         }
         if let Some(start) = grant.window.start {
-            let (waited, waits) = (old_state == Some(&GrantState::Scheduled), grant.state == GrantState::Scheduled);
+            let waited = old_state == Some(&GrantState::Scheduled);
+            let waits = grant.state == GrantState::Scheduled;
             if waited != waits {
                 self.index(START_DUE.key(keys, Global, (start, tenant, id)), waits);
             }
         }
         let new = row::encode(self.revision, grant);
-        let (removed, added) = (old.as_deref().filter(|_| was_live), Some(&*new).filter(|_| is_live));
+        let removed = old.as_deref().filter(|_| was_live);
+        let added = Some(&*new).filter(|_| is_live);
         self.count(tenant, &GRANT.info, &key, removed, added);
         self.replace(Some(tenant), &GRANT.info, key, old.as_deref(), Some(new))
     }
@@ -129,7 +133,8 @@ fn erase(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
 }
 
 fn renamed(batch: &mut Batch<'_>, tenant: &TenantId, key: &Key, old: &[u8], new: &[u8]) -> Result<(), StoreError> {
-    let (before, after): (Grant, Grant) = (decode(key.as_bytes(), old)?, decode(key.as_bytes(), new)?);
+    let before: Grant = decode(key.as_bytes(), old)?;
+    let after: Grant = decode(key.as_bytes(), new)?;
     if before.state.is_live() {
         batch.count(tenant, &GRANT.info, key, Some(old), Some(new));
     }

@@ -116,7 +116,8 @@ impl LatestReader {
         &self,
         tenant: &TenantId,
         member: &Subject,
-        (object_type, relation): (&TypeName, &RelationName),
+        object_type: &TypeName,
+        relation: &RelationName,
     ) -> Result<Vec<Object>, StoreError> {
         let of_member = TUPLE_BY_SUBJECT.prefix(self.rows.keys(), tenant).subject(member).text(relation.as_str());
         let skip = of_member.as_bytes().len();
@@ -208,8 +209,8 @@ impl Batch<'_> {
         match put {
             Put::ScimSettings(settings) => self.put(&SCIM_SETTINGS, tenant, (), settings),
             Put::NoScimSettings => self.delete(&SCIM_SETTINGS, tenant, ()),
-            Put::ScimResource(entry) => self.write_entry(tenant, (entry.kind(), &entry.id), Some(entry)),
-            Put::NoScimResource { kind, id } => self.write_entry(tenant, (*kind, id), None),
+            Put::ScimResource(entry) => self.write_entry(tenant, entry.kind(), &entry.id, Some(entry)),
+            Put::NoScimResource { kind, id } => self.write_entry(tenant, *kind, id, None),
             Put::Transmitter(transmitter) => self.put(&TRANSMITTER, tenant, &transmitter.id, transmitter),
             Put::NoTransmitter(id) => self.delete(&TRANSMITTER, tenant, id),
             Put::ScimAlias(alias) => self.write_alias(tenant, &alias.object, Some(alias)),
@@ -244,16 +245,18 @@ impl Batch<'_> {
         value: &[u8],
     ) -> Result<(), StoreError> {
         let entry: Entry = decode(key, value)?;
-        self.write_entry(tenant, (entry.kind(), &entry.id), None)
+        self.write_entry(tenant, entry.kind(), &entry.id, None)
     }
 
     fn write_entry(
         &mut self,
         tenant: &TenantId,
-        (kind, id): (EntryKind, &Label),
+        kind: EntryKind,
+        id: &Label,
         new: Option<&Entry>,
     ) -> Result<(), StoreError> {
-        let (keys, old) = (self.keys, self.reads.get(&SCIM_ENTRY, tenant, (kind, id))?);
+        let keys = self.keys;
+        let old = self.reads.get(&SCIM_ENTRY, tenant, (kind, id))?;
         let index_keys = |entry: Option<&Entry>| -> BTreeSet<Key> {
             let lookups = entry.map(Entry::lookups).unwrap_or_default();
             lookups.iter().map(|lookup| SCIM_LOOKUP.key(keys, tenant, ((kind, lookup), id))).collect()
@@ -262,12 +265,13 @@ impl Batch<'_> {
         if old.is_some() != new.is_some() {
             let count = self.reads.get(&SCIM_COUNT, tenant, kind)?.unwrap_or_default();
             if new.is_some() {
-                self.place(tenant, (kind, id), count)?;
+                self.place(tenant, kind, id, count)?;
                 self.put(&SCIM_COUNT, tenant, kind, &(count + 1))?;
             } else {
-                let (hole, end) = (self.reads.require(&SCIM_POSITION, tenant, (kind, id))?, count.saturating_sub(1));
+                let hole = self.reads.require(&SCIM_POSITION, tenant, (kind, id))?;
+                let end = count.saturating_sub(1);
                 let last = self.reads.require(&SCIM_ORDER, tenant, (kind, end))?;
-                self.place(tenant, (kind, &last), hole)?;
+                self.place(tenant, kind, &last, hole)?;
                 self.delete(&SCIM_ORDER, tenant, (kind, end))?;
                 self.delete(&SCIM_POSITION, tenant, (kind, id))?;
                 self.put(&SCIM_COUNT, tenant, kind, &end)?;
@@ -276,7 +280,7 @@ impl Batch<'_> {
         self.put_or_delete(&SCIM_ENTRY, tenant, (kind, id), new)
     }
 
-    fn place(&mut self, tenant: &TenantId, (kind, id): (EntryKind, &Label), position: u64) -> Result<(), StoreError> {
+    fn place(&mut self, tenant: &TenantId, kind: EntryKind, id: &Label, position: u64) -> Result<(), StoreError> {
         self.put(&SCIM_ORDER, tenant, (kind, position), id)?;
         self.put(&SCIM_POSITION, tenant, (kind, id), &position)
     }
@@ -284,7 +288,8 @@ impl Batch<'_> {
 
 /// Some identity providers never delete a user, so an erasure deletes one that is inactive.
 fn erase(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
-    let (entry, tenant): (Entry, _) = (decode(row.key, row.value)?, row.tenant());
+    let entry: Entry = decode(row.key, row.value)?;
+    let tenant = row.tenant();
     Ok(if entry.object != *row.erasure.subject() {
         ErasureAction::Stays
     } else if entry.is_active && row.reads.has(&SCIM_SETTINGS, &tenant, ())? {
@@ -296,7 +301,8 @@ fn erase(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
 
 /// The attributes of a user contain its present name, and go only with its object.
 fn erase_alias(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
-    let (alias, tenant): (Alias, _) = (decode(row.key, row.value)?, row.tenant());
+    let alias: Alias = decode(row.key, row.value)?;
+    let tenant = row.tenant();
     if alias.object != *row.erasure.subject() {
         return Ok(ErasureAction::Stays);
     }

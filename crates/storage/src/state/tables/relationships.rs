@@ -238,7 +238,8 @@ impl Batch<'_> {
         relationship: &Relationship,
         new: Option<(Vec<u8>, Option<Timestamp>)>,
     ) -> Result<(), StoreError> {
-        let (keys, key) = (self.keys, TUPLE.key(self.keys, tenant, relationship));
+        let keys = self.keys;
+        let key = TUPLE.key(self.keys, tenant, relationship);
         let old = self.reads.tuple_row(tenant, relationship, &key)?;
         if let Some(old) = &old
             && let Some(expired) = qualifier(key.as_bytes(), old)?.expires

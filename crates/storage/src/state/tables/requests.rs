@@ -132,7 +132,8 @@ fn page(
     after: Option<&[u8]>,
     max: usize,
 ) -> Result<Page<AccessRequest>, StoreError> {
-    let (keys, RequestFilter { entitlement, of, open }) = (rows.key_space(), filter);
+    let keys = rows.key_space();
+    let RequestFilter { entitlement, of, open } = filter;
     let index = |prefix: Key| IdList::of(rows.cursor(&prefix, None));
     let table = ACCESS_REQUEST.prefix(keys, tenant);
     let changed = rows.changed(&table).map(IdList::of);
@@ -222,10 +223,12 @@ impl Reads {
 
 impl Batch<'_> {
     pub(super) fn put_request(&mut self, tenant: &TenantId, request: &AccessRequest) -> Result<(), StoreError> {
-        let (keys, id) = (self.keys, &request.id);
+        let keys = self.keys;
+        let id = &request.id;
         let old = self.reads.get(&ACCESS_REQUEST, tenant, id)?;
         let changes = |is: fn(&AccessRequest) -> bool| {
-            let (was, is) = (old.as_ref().is_some_and(is), is(request));
+            let was = old.as_ref().is_some_and(is);
+            let is = is(request);
             (was != is).then_some(is)
         };
         if let Some(is_open) = changes(AccessRequest::is_open) {
@@ -247,7 +250,8 @@ impl Batch<'_> {
         old: Option<&AccessRequest>,
         new: &AccessRequest,
     ) -> Result<(), StoreError> {
-        let (keys, entitlement) = (self.keys, self.reads.get(&ENTITLEMENT, tenant, &new.entitlement)?);
+        let keys = self.keys;
+        let entitlement = self.reads.get(&ENTITLEMENT, tenant, &new.entitlement)?;
         let terms = self.reads.terms_for_lists(tenant, new)?;
         let lists = |request: &AccessRequest| lists_of(keys, tenant, request, entitlement.as_ref(), terms.as_ref());
         self.reindex(&old.map(lists).unwrap_or_default(), &lists(new));
@@ -257,7 +261,8 @@ impl Batch<'_> {
     /// Writes a request's terms, and re-indexes the request under the reviewers that they name.
     pub(super) fn put_request_terms(&mut self, tenant: &TenantId, new: &RequestTerms) -> Result<(), StoreError> {
         if let Some(request) = self.reads.get(&ACCESS_REQUEST, tenant, &new.request)? {
-            let (keys, entitlement) = (self.keys, self.reads.get(&ENTITLEMENT, tenant, &request.entitlement)?);
+            let keys = self.keys;
+            let entitlement = self.reads.get(&ENTITLEMENT, tenant, &request.entitlement)?;
             let old = self.reads.terms_for_lists(tenant, &request)?;
             let lists = |terms| lists_of(keys, tenant, &request, entitlement.as_ref(), terms);
             self.reindex(&lists(old.as_ref()), &lists(Some(new)));
@@ -303,7 +308,9 @@ pub(crate) fn lists_of(
 /// While a request's grant is live, its start and its renewals are decided by the request's requester, reason, ticket and claims.
 /// Erasing a reviewer keeps them. If they are about the subject, the grant must end first.
 fn erase(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
-    let (request, tenant, erasure) = (decode::<AccessRequest>(row.key, row.value)?, row.tenant(), row.erasure);
+    let request = decode::<AccessRequest>(row.key, row.value)?;
+    let tenant = row.tenant();
+    let erasure = row.erasure;
     let Some(erased) = erasure.of(&request) else { return Ok(ErasureAction::Stays) };
     if request.is_open() {
         return Ok(ErasureAction::InUse(InUse::Request(tenant, request.id)));

@@ -19,7 +19,8 @@ impl<R: Source> TableReader<R> {
     /// Returns a tenant's route rules, ordered by ID.
     pub fn routes(&self, tenant: &TenantId) -> Result<Vec<Route>, R::Error> {
         // A restore may leave more rules than a write can.
-        let (mut routes, mut after) = (Vec::new(), None);
+        let mut routes = Vec::new();
+        let mut after = None;
         loop {
             let page = self.rows.page(&ROUTE, tenant, after.as_deref(), portcullis_model::limit::ROUTES_MAX)?;
             routes.extend(page.items);

@@ -87,7 +87,7 @@ fn costs(size: usize) -> Vec<u64> {
         costs.push(visits(|| assert_eq!(rows.scim_ids(&here, Kind::User, &lookup).unwrap(), [user(1).id])));
     }
     let (group_type, relation) = ("group".parse().unwrap(), "member".parse().unwrap());
-    let parents = || rows.scim_parents(&here, &member(1).subject, (&group_type, &relation)).unwrap();
+    let parents = || rows.scim_parents(&here, &member(1).subject, &group_type, &relation).unwrap();
     costs.push(visits(|| assert_eq!(parents().len(), 1)));
     costs
 }
