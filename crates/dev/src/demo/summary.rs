@@ -64,6 +64,8 @@ fn row(name: &str, value: impl Display) {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

@@ -104,9 +104,9 @@ mod tests {
 
     #[test]
     fn a_roster_is_all_or_ids() {
-        assert_eq!(roster("all"), Ok(v1::LeaseRoster { all: true, nodes: Vec::new() }));
-        assert_eq!(roster("3,1"), Ok(v1::LeaseRoster { all: false, nodes: vec![3, 1] }));
-        let refused = roster("1,x").unwrap_err();
+        assert_eq!(roster("all").unwrap(), v1::LeaseRoster { all: true, nodes: Vec::new() });
+        assert_eq!(roster("3,1").unwrap(), v1::LeaseRoster { all: false, nodes: vec![3, 1] });
+        let refused = roster("1,x").unwrap_err().to_string();
         assert_eq!(refused, "`x` is not a node id: use `all`, or ids such as `1,2,3`");
         assert!(roster("").is_err());
     }

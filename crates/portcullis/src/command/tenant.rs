@@ -198,10 +198,10 @@ mod tests {
     #[test]
     fn a_limit_is_a_number_or_none() {
         assert_eq!(
-            [parse_limit("100"), parse_limit("0"), parse_limit("none")],
-            [Ok(Limit::Of(100)), Ok(Limit::Of(0)), Ok(Limit::None)]
+            [parse_limit("100"), parse_limit("0"), parse_limit("none")].map(Result::unwrap),
+            [Limit::Of(100), Limit::Of(0), Limit::None]
         );
-        assert_eq!(parse_limit("-1"), Err("`-1` is not a limit: use a number or `none`".to_owned()));
+        assert_eq!(parse_limit("-1").unwrap_err().to_string(), "`-1` is not a limit: use a number or `none`");
     }
 
     #[test]
