@@ -21,22 +21,14 @@ const FEW_CLAIMED_MAX: usize = 16 * FEW_BYTES;
 /// The decoded size limit for any payload.
 const CLAIMED_MAX: usize = 1_024 * FEW_BYTES;
 
-/// An error from decoding a value.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
-    /// The input is empty.
     #[error("the value is empty")]
     Empty,
-    /// The value was written in a format version that this build does not support.
     #[error("the value has format version {found}, and this build knows version {VERSION}: upgrade the binary")]
-    Version {
-        /// The version byte that was found.
-        found: u8,
-    },
-    /// The payload is not a valid encoding of the expected type.
+    Version { found: u8 },
     #[error("the value is malformed")]
     Malformed(#[source] bincode::error::DecodeError),
-    /// The input has trailing bytes.
     #[error("the value has {0} trailing bytes")]
     TooLong(usize),
 }
@@ -66,7 +58,6 @@ pub fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError>
     Ok(value)
 }
 
-/// Decodes a value written by [`encode`].
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     let payload = payload(bytes)?;
     // Bincode allocates for a length prefix before reading the data, so without a limit a corrupt length could exhaust

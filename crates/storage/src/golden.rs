@@ -9,12 +9,12 @@
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Write};
 
+use data_encoding::HEXLOWER;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::codec;
 
-/// Compares samples with their golden bytes.
 pub struct GoldenFile {
     file: &'static str,
     expected: BTreeMap<String, Vec<u8>>,
@@ -29,18 +29,13 @@ impl GoldenFile {
         let lines = file.lines().filter(|line| !line.starts_with('#') && !line.is_empty());
         let parsed = lines.map(|line| {
             let (name, hex) = line.split_once(' ').unwrap_or_else(|| panic!("no bytes in: {line}"));
-            (name.to_owned(), parse(hex))
+            (name.to_owned(), HEXLOWER.decode(hex.as_bytes()).unwrap_or_else(|error| panic!("{error} in {hex}")))
         });
         Self { file, expected: parsed.collect(), seen: String::new(), differ: Vec::new(), count: 0 }
     }
 
-    /// Compares the bytes of a sample.
     pub fn bytes(&mut self, name: &str, bytes: &[u8]) {
-        let _ = write!(self.seen, "{name} ");
-        for byte in bytes {
-            let _ = write!(self.seen, "{byte:02x}");
-        }
-        self.seen.push('\n');
+        let _ = writeln!(self.seen, "{name} {}", HEXLOWER.encode(bytes));
         self.count += 1;
         if self.expected.get(name).is_none_or(|expected| expected != bytes) {
             self.differ.push(name.to_owned());
@@ -86,9 +81,4 @@ impl GoldenFile {
 
 pub fn name_of(variant: &impl Debug) -> String {
     format!("{variant:?}").chars().take_while(char::is_ascii_alphanumeric).collect()
-}
-
-fn parse(hex: &str) -> Vec<u8> {
-    assert!(hex.len().is_multiple_of(2), "half a byte in {hex}");
-    (0..hex.len() / 2).map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap()).collect()
 }

@@ -17,7 +17,6 @@ mod identity;
 mod open;
 mod rows;
 mod tail;
-mod turns;
 mod writer;
 
 use std::io;
@@ -29,7 +28,7 @@ use portcullis_fault::{Faults, Points};
 
 pub use identity::{ClusterBinder, Owner, member_of};
 pub use open::OpenError;
-pub use turns::{WritePermit, Writing};
+pub use writer::{WritePermit, Writing};
 
 use rows::{RowError, Rows};
 use tail::Tail;
@@ -49,13 +48,10 @@ pub struct LogId {
 /// A log entry. The payload is opaque to the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The entry's position.
     pub id: LogId,
-    /// The entry's contents.
     pub payload: Bytes,
 }
 
-/// A vote for a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vote {
     pub term: u64,
@@ -67,13 +63,11 @@ pub struct Vote {
 /// Where a log begins and ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
-    /// The last entry that was purged.
     pub purged: Option<LogId>,
     /// The last entry, or the last purged entry if none remain.
     pub last: Option<LogId>,
 }
 
-/// Log store options.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The size of the in-memory tail, in bytes. Entries that are not yet on disk are kept even above this limit.
@@ -86,7 +80,6 @@ pub struct Options {
     pub opening_threads: u16,
     /// The maximum number of operations queued for the writer thread. Further callers block until there is room.
     pub queue_max: usize,
-    /// How writes are executed.
     pub writing: Writing,
     /// Mutants to enable, to verify that tests detect them. Empty outside checking builds.
     pub faults: Faults,
@@ -210,7 +203,6 @@ impl Log {
         }
     }
 
-    /// Where the log begins and ends.
     pub fn bounds(&self) -> Bounds {
         self.view().tail.bounds()
     }
@@ -239,12 +231,10 @@ impl Log {
         SstFiles(Arc::downgrade(&self.shared.rows.db))
     }
 
-    /// Returns a handle that reads RocksDB's statistics.
     pub fn stats(&self) -> LogStats {
         LogStats::new(&self.shared.rows.db)
     }
 
-    /// Returns a handle that binds the store to a cluster.
     pub fn adopter(&self) -> ClusterBinder {
         self.shared.adopter.clone()
     }

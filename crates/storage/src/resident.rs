@@ -46,7 +46,6 @@ pub(crate) type Map<K, V> = imbl::GenericHashMap<K, V, FixedState, DefaultShared
 /// About how much of an earlier version one modification replaces.
 const MODIFICATION_BYTES: u64 = 1_024;
 
-/// The webhooks of all tenants.
 pub type Webhooks = BTreeMap<(TenantId, WebhookId), Arc<Webhook>>;
 
 /// The in-memory index of all tenants.
@@ -57,7 +56,6 @@ pub struct Resident {
     bytes: u64,
     /// How often a tenant's index has been modified since this index was loaded.
     modifications: u64,
-    /// The number of spilled tenants.
     spilled: usize,
     /// The revision at which each tenant was created. Earlier versions that are rebuilt from the history lack it.
     created: Map<TenantId, Revision>,
@@ -71,7 +69,6 @@ pub struct Resident {
 }
 
 impl Resident {
-    /// A tenant, if it exists.
     pub fn tenant(&self, tenant: &TenantId) -> Option<&Arc<TenantIndex>> {
         self.tenants.get(tenant)
     }
@@ -136,7 +133,6 @@ impl Resident {
         self.created.get(tenant).copied()
     }
 
-    /// Removes a tenant and its contents.
     pub fn drop_tenant(&mut self, tenant: &TenantId) {
         if let Some(dropped) = self.tenants.remove(tenant) {
             self.bytes -= dropped.bytes_estimate();
@@ -154,7 +150,6 @@ impl Resident {
         self.change(tenant, |index| index.put_role(role));
     }
 
-    /// Removes a role.
     pub fn delete_role(&mut self, tenant: &TenantId, role: &RoleId) {
         self.change(tenant, |index| index.delete_role(role));
     }
@@ -164,12 +159,10 @@ impl Resident {
         self.change(tenant, |index| index.put_grant(grant));
     }
 
-    /// Adds a lock.
     pub fn put_lock(&mut self, tenant: &TenantId, lock: &Lock) {
         self.change(tenant, |index| index.put_lock(lock));
     }
 
-    /// Removes a lock.
     pub fn delete_lock(&mut self, tenant: &TenantId, lock: &LockId) {
         self.change(tenant, |index| index.delete_lock(lock));
     }
@@ -190,12 +183,10 @@ impl Resident {
         self.not_before.insert(subject.clone(), time);
     }
 
-    /// Removes a caller's not-before time.
     pub fn remove_not_before(&mut self, subject: &Object) {
         self.not_before.remove(subject);
     }
 
-    /// Returns a caller's not-before time, if it has one.
     pub fn not_before(&self, subject: &Object) -> Option<Timestamp> {
         self.not_before.get(subject).copied()
     }
@@ -218,7 +209,6 @@ impl Resident {
         Arc::make_mut(&mut self.webhooks).insert(key, Arc::new(webhook.clone()));
     }
 
-    /// Removes a webhook.
     pub fn delete_webhook(&mut self, tenant: &TenantId, webhook: &WebhookId) {
         Arc::make_mut(&mut self.webhooks).remove(&(tenant.clone(), webhook.clone()));
     }
@@ -236,7 +226,6 @@ impl Resident {
         }
     }
 
-    /// Removes a relationship.
     pub fn delete_relationship(&mut self, tenant: &TenantId, relationship: &Relationship) {
         if !self.is_spilled(tenant) {
             self.change(tenant, |index| index.delete_relationship(relationship));

@@ -14,7 +14,6 @@ impl TestRng {
         usize::try_from((mixed ^ (mixed >> 31)) % max).unwrap()
     }
 
-    /// Picks a random element.
     pub(crate) fn one_of<T: Clone>(&mut self, things: &[T]) -> T {
         things[self.below(things.len())].clone()
     }

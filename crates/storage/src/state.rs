@@ -31,7 +31,6 @@ mod leaf_reasons;
 mod lineage;
 mod load;
 mod machine_state;
-mod moment;
 mod oldest;
 mod open;
 mod pending;
@@ -53,6 +52,7 @@ mod store;
 mod sum;
 mod table;
 mod tables;
+mod time_position;
 
 pub use archive::{ArchivedChange, Segment};
 pub use audit_mark::{AuditMark, Continuity};
@@ -68,7 +68,6 @@ pub use incoming::{Inbox, Incoming, ReceiveError, Received};
 pub use keys::{Key, Keys};
 pub use latest::LatestReader;
 pub use lineage::Lineage;
-pub use moment::{Moment, TimeResets};
 pub use open::{OpenError, Options, Progress};
 pub use reader::{Due, Reader, View};
 pub use reads::StoreError;
@@ -82,6 +81,7 @@ pub use sum::Sum;
 pub use tables::InUse;
 pub use tables::grant_lists::GrantSelection;
 pub use tables::relationships::place;
+pub use time_position::{Moment, TimeResets};
 
 #[cfg(test)]
 mod golden_tests;

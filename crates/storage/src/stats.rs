@@ -9,15 +9,12 @@ use rocksdb::DB;
 pub struct Stats {
     /// The size of all SST files.
     pub sst_bytes: Option<u64>,
-    /// The size of the memtables.
     pub memtable_bytes: Option<u64>,
-    /// The memory used by the block cache.
     pub block_cache_bytes: Option<u64>,
     /// The memory used by indexes and filters outside the block cache.
     pub table_reader_bytes: Option<u64>,
     /// The estimated amount that compaction has yet to rewrite.
     pub pending_compaction_bytes: Option<u64>,
-    /// The number of running compactions.
     pub running_compactions: Option<u64>,
     /// 1 if writes are delayed or stopped until compaction catches up, and otherwise 0.
     pub write_stalled: Option<u64>,

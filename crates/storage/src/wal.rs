@@ -30,7 +30,6 @@ pub(crate) fn limit_preallocation(rocks: &mut rocksdb::Options, bytes: u64) {
 /// The location of a corrupt record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CorruptRecord {
-    /// The file.
     pub(crate) path: PathBuf,
     /// The byte offset of the record in the file.
     pub(crate) at: u64,

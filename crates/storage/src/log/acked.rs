@@ -18,19 +18,16 @@ const SLOT_BYTES: usize = 1 + 8 + 1 + 8 + 8 + 1 + 8 + 8 + 1 + 4;
 /// The last acknowledged entry and vote.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Acked {
-    /// The last entry.
     pub(super) last: Option<LogId>,
     pub(super) vote: Option<Vote>,
 }
 
-/// The open `ACKED` file.
 pub(super) struct AckedFile {
     file: File,
     sequence: u64,
     acked: Acked,
 }
 
-/// The result of reading the file.
 pub(super) enum Found {
     /// The file does not exist, or was created but never written.
     Nothing,

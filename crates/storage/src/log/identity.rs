@@ -16,14 +16,12 @@ pub struct Owner {
     pub node: u64,
 }
 
-/// The contents of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
     pub(super) owner: Owner,
     pub(super) cluster: Option<[u8; 16]>,
 }
 
-/// Why the file cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Malformed {
     Damaged,

@@ -27,49 +27,27 @@ const RECOVERY: DBRecoveryMode = DBRecoveryMode::TolerateCorruptedTailRecords;
 /// An error from opening a log store. The node must not start.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// A file cannot be read or written.
     #[error("`{}` cannot be used", path.display())]
     Io {
-        /// The file or directory.
         path: PathBuf,
         #[source]
         source: io::Error,
     },
     #[error("the log in `{}` does not open: is another process using it? if it is damaged, {REMEDY}", path.display())]
     RocksDb {
-        /// The database directory.
         path: PathBuf,
         #[source]
         source: rocksdb::Error,
     },
-    /// The store is corrupt.
     #[error("the log in `{}` is damaged: {what}; {REMEDY}", path.display())]
-    Damaged {
-        /// The corrupt file or directory.
-        path: PathBuf,
-        /// A description of the corruption.
-        what: String,
-    },
-    /// The store belongs to another node.
+    Damaged { path: PathBuf, what: String },
     #[error(
         "`{}` belongs to node {} of group {}, and this is node {} of group {}: give this node a data folder of its own",
-        path.display(), found.node, found.group, wanted.node, wanted.group
+        path.display(), found.node, found.group, expected.node, expected.group
     )]
-    OtherOwner {
-        /// The identity file.
-        path: PathBuf,
-        /// The owner recorded in the file.
-        found: Owner,
-        /// The node that tried to open the store.
-        wanted: Owner,
-    },
-    /// A newer build wrote the store.
+    OtherOwner { path: PathBuf, found: Owner, expected: Owner },
     #[error("`{}` was written by a newer version (format {found}): upgrade the binary", path.display())]
-    Newer {
-        /// The identity file.
-        path: PathBuf,
-        found: u8,
-    },
+    Newer { path: PathBuf, found: u8 },
 }
 
 impl Log {
@@ -148,7 +126,7 @@ fn open_identity(path: &Path, owner: Owner, is_new: bool) -> Result<Option<Ident
     };
     match found {
         Ok(found) if found.owner == owner => Ok(Some(found)),
-        Ok(found) => Err(OpenError::OtherOwner { path: path.to_owned(), found: found.owner, wanted: owner }),
+        Ok(found) => Err(OpenError::OtherOwner { path: path.to_owned(), found: found.owner, expected: owner }),
         Err(malformed) => Err(malformed.at(path)),
     }
 }
@@ -229,8 +207,7 @@ impl Contents {
             let what = format!("a vote of term {} was acknowledged but is missing", acked.term);
             return Err(ContentsError::Lost(what));
         }
-        let incarnation = rows.number(Mark::Incarnation)?.unwrap_or(0);
-        Ok(Self { bounds: Bounds { purged, last }, vote, incarnation })
+        Ok(Self { bounds: Bounds { purged, last }, vote, incarnation: rows.number(Mark::Incarnation)?.unwrap_or(0) })
     }
 }
 

@@ -21,26 +21,14 @@ const MARK: u8 = 0x02;
 const HEAD_BYTES: usize = 1 + 4;
 const INDEX_BYTES: usize = 8;
 
-/// Why a row cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RowError {
-    /// RocksDB returned an error.
     #[error("the log store failed")]
     RocksDb(#[from] rocksdb::Error),
-    /// A newer build wrote the row.
     #[error("the row `{row}` has format version {found}, and this build knows version {VERSION}: upgrade the binary")]
-    Version {
-        /// The row's key.
-        row: String,
-        /// The version that was found.
-        found: u8,
-    },
-    /// The row is corrupt.
+    Version { row: String, found: u8 },
     #[error("the row `{row}` is damaged")]
-    Damaged {
-        /// The row's key.
-        row: String,
-    },
+    Damaged { row: String },
     #[error("some entries from {} to {} are missing", range.start, range.end - 1)]
     Missing {
         /// The range of indexes that was expected.

@@ -1,18 +1,18 @@
 //! The log writer, which owns all writes and combines queued operations into one batch.
 
-use std::io;
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
+use std::{fmt, io};
 
 use portcullis_fault::{Fault, Faults, Point, Points};
 use rocksdb::{WriteBatch, WriteOptions};
 
 use super::acked::{Acked, AckedFile};
 use super::rows::Mark;
-use super::turns::{Turns, Writing};
 use super::{Done, Entry, LogId, Options, Shared, Vote};
 
 /// The entry bytes at which a batch is closed. A batch always holds at least one operation.
@@ -20,7 +20,6 @@ const BATCH_BYTES_MAX: usize = 16 * 1_024 * 1_024;
 /// How long the `AckBeforeSync` mutant delays writing a batch that it has already acknowledged.
 const LATE: Duration = Duration::from_millis(200);
 
-/// A write operation.
 pub(super) enum Operation {
     Append(Vec<Entry>),
     Vote(Vote),
@@ -46,10 +45,7 @@ impl Operation {
 }
 
 /// Collects as many operations as fit into one batch.
-pub(super) fn batch(
-    first: (Operation, Done),
-    mut next: impl FnMut() -> Option<(Operation, Done)>,
-) -> Vec<(Operation, Done)> {
+fn batch(first: (Operation, Done), mut next: impl FnMut() -> Option<(Operation, Done)>) -> Vec<(Operation, Done)> {
     let mut bytes = first.0.bytes();
     let mut batch = vec![first];
     while bytes < BATCH_BYTES_MAX
@@ -61,10 +57,9 @@ pub(super) fn batch(
     batch
 }
 
-/// A handle for submitting operations to the writer.
 pub(super) enum Writer {
     Thread(Thread),
-    Turns(Arc<Turns>),
+    Scheduled(Arc<ScheduledWriter>),
 }
 
 impl Writer {
@@ -72,14 +67,14 @@ impl Writer {
         let work = Work { shared, acked, faults: options.faults, points: options.points.clone(), failure: None };
         match &options.writing {
             Writing::Thread => Thread::start(work, options.queue_max).map(Self::Thread),
-            Writing::Turns(begin) => Ok(Self::Turns(Turns::new(work, Arc::clone(begin)))),
+            Writing::Turns(begin) => Ok(Self::Scheduled(ScheduledWriter::new(work, Arc::clone(begin)))),
         }
     }
 
     pub(super) fn submit(&self, operation: Operation, done: Done) {
         match self {
             Self::Thread(thread) => thread.submit(operation, done),
-            Self::Turns(turns) => turns.submit(operation, done),
+            Self::Scheduled(writer) => writer.submit(operation, done),
         }
     }
 }
@@ -131,7 +126,94 @@ fn acknowledge(batch: &mut [(Operation, Done)]) {
     }
 }
 
-pub(super) struct Work {
+/// How writes are executed.
+#[derive(Clone, Default)]
+pub enum Writing {
+    /// On the log's own writer thread.
+    #[default]
+    Thread,
+    /// By an external scheduler, which receives each [`WritePermit`] through this callback. It must not take the
+    /// permit before the callback returns. This lets a simulation control when a sync completes and what a crash loses.
+    Turns(Arc<dyn Fn(WritePermit) + Send + Sync>),
+}
+
+impl fmt::Debug for Writing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Thread => "Thread",
+            Self::Turns(_) => "Turns",
+        })
+    }
+}
+
+/// A permit to write one batch, consisting of the operations queued when it is taken. At most one exists at a time.
+/// Dropping it stops all writing, simulating a machine crash.
+pub struct WritePermit(Arc<ScheduledWriter>);
+
+impl WritePermit {
+    /// Writes the batch and calls the completion callbacks.
+    pub fn take(self) {
+        let writer = &self.0;
+        let operations = {
+            let mut queue = writer.queue();
+            let first = queue.operations.pop_front();
+            first.map(|first| batch(first, || queue.operations.pop_front()))
+        };
+        let written = {
+            let mut work = writer.work.lock().expect("INVARIANT: nothing panics while writing");
+            work.execute(operations.unwrap_or_default())
+        };
+        for (done, written) in written {
+            done(written);
+        }
+        let again = {
+            let mut queue = writer.queue();
+            queue.is_under_way = !queue.operations.is_empty();
+            queue.is_under_way
+        };
+        if again {
+            (writer.begin)(Self(Arc::clone(writer)));
+        }
+    }
+}
+
+/// The queue of operations that wait for a permit. It is unbounded, because a caller blocked on a full queue could be the
+/// scheduler itself.
+pub(super) struct ScheduledWriter {
+    begin: Arc<dyn Fn(WritePermit) + Send + Sync>,
+    queue: Mutex<Queue>,
+    work: Mutex<Work>,
+}
+
+#[derive(Default)]
+struct Queue {
+    operations: VecDeque<(Operation, Done)>,
+    /// Whether a permit is outstanding.
+    is_under_way: bool,
+}
+
+impl ScheduledWriter {
+    fn new(work: Work, begin: Arc<dyn Fn(WritePermit) + Send + Sync>) -> Arc<Self> {
+        Arc::new(Self { begin, queue: Mutex::default(), work: Mutex::new(work) })
+    }
+
+    fn submit(self: &Arc<Self>, operation: Operation, done: Done) {
+        let begins = {
+            let mut queue = self.queue();
+            queue.operations.push_back((operation, done));
+            !std::mem::replace(&mut queue.is_under_way, true)
+        };
+        if begins {
+            (self.begin)(WritePermit(Arc::clone(self)));
+        }
+    }
+
+    fn queue(&self) -> std::sync::MutexGuard<'_, Queue> {
+        self.queue.lock().expect("INVARIANT: nothing panics while holding the queue")
+    }
+}
+
+struct Work {
     shared: Arc<Shared>,
     acked: AckedFile,
     faults: Faults,
@@ -155,7 +237,7 @@ impl Work {
     }
 
     /// Writes a batch and returns each completion callback with its result.
-    pub(super) fn execute(&mut self, batch: Vec<(Operation, Done)>) -> Vec<(Done, io::Result<()>)> {
+    fn execute(&mut self, batch: Vec<(Operation, Done)>) -> Vec<(Done, io::Result<()>)> {
         let (batch, callbacks): (Vec<Operation>, Vec<Done>) = batch.into_iter().unzip();
         if !batch.is_empty() {
             self.try_write(&batch);

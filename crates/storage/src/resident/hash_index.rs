@@ -56,12 +56,10 @@ struct Entry {
 }
 
 impl HashIndex {
-    /// Returns the number of entries.
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
-    /// Returns the memory used, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.len * size_of::<Entry>() + self.buckets.len() * BUCKET_BYTES
     }

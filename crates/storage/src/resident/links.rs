@@ -72,7 +72,6 @@ pub(super) struct Links {
 }
 
 impl Links {
-    /// Returns the memory used, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let blocks = self.words * size_of::<u64>() + self.blocks.len() * BLOCK_BYTES;
         blocks

@@ -39,7 +39,6 @@ type Head = [u8; 2];
 const HEADS: usize = IDS * size_of::<Head>();
 
 impl Ids {
-    /// Returns the memory used, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes + self.blocks.len() * BLOCK_BYTES + self.by_hash.bytes()
     }
@@ -58,7 +57,6 @@ impl Ids {
         objects
     }
 
-    /// Returns whether a key that was added has this ID.
     pub(super) fn has_id(&self, object: u32, id: &str) -> bool {
         self.bytes_of(object) == id.as_bytes()
     }
@@ -101,7 +99,6 @@ impl Ids {
         self.bytes = self.bytes + id.len() - removed;
     }
 
-    /// Returns the ID for an object key.
     pub(super) fn id(&self, object: u32) -> &str {
         str::from_utf8(self.bytes_of(object)).expect("INVARIANT: ids were text when they were added")
     }
@@ -134,7 +131,6 @@ pub(super) struct Names {
 }
 
 impl Names {
-    /// The number of a name.
     pub(super) fn key(&self, name: &str) -> Option<u32> {
         if self.names.len() <= SCAN_MAX {
             return (0..self.end()).find(|key| **self.name(*key) == *name);
@@ -142,7 +138,6 @@ impl Names {
         self.find(Hash::of(name), name)
     }
 
-    /// The name of a number.
     pub(super) fn name(&self, key: u32) -> &Arc<str> {
         self.names.get(key as usize).expect("INVARIANT: only interned names have keys")
     }
@@ -168,7 +163,6 @@ impl Names {
     }
 }
 
-/// The names of types, and those of relations and permissions.
 #[derive(Clone, Debug)]
 pub(super) struct SchemaNames {
     types: Names,

@@ -145,7 +145,6 @@ impl PendingOverlay {
         self.everything
     }
 
-    /// Returns the tenant's overlay, if any pending write affects the tenant.
     pub fn in_tenant(&self) -> Option<&TenantOverlay> {
         self.tenant.as_ref()
     }
@@ -169,7 +168,6 @@ impl TenantOverlay {
         self.given.has_disallowed && !self.is_pending
     }
 
-    /// Whether a pending write affects the tenant.
     pub fn is_pending(&self) -> bool {
         self.is_pending
     }
@@ -180,12 +178,10 @@ impl TenantOverlay {
         self.unknown || self.whole
     }
 
-    /// Whether pending writes may affect the route rules.
     pub fn touches_routes(&self) -> bool {
         self.routes
     }
 
-    /// Whether pending writes affect any role.
     pub fn touches_roles(&self) -> bool {
         !self.roles.is_empty()
     }
@@ -288,7 +284,7 @@ impl TenantOverlay {
 
 impl Names {
     /// Returns the offset of a name after the index's keys.
-    pub(crate) fn place(&self, name: &str) -> Option<u32> {
+    pub(crate) fn offset_of(&self, name: &str) -> Option<u32> {
         self.offsets.get(name).copied()
     }
 
@@ -302,7 +298,7 @@ impl Names {
 
     /// Returns the offset of a name, adding the name if it is new.
     pub(crate) fn add(&mut self, name: &str) -> u32 {
-        self.place(name).unwrap_or_else(|| {
+        self.offset_of(name).unwrap_or_else(|| {
             let name = Arc::<str>::from(name);
             let offset = number(self.names.len());
             self.names.push(Arc::clone(&name));
@@ -391,7 +387,6 @@ fn selected(index: &TenantIndex, filter: &GrantFilter) -> Result<Selected, NoneM
     })
 }
 
-/// Resolves an optional filter field to its key.
 fn key_of<T, K>(part: Option<&T>, key: impl Fn(&T) -> Option<K>) -> Result<Option<K>, NoneMatches> {
     part.map(|given| key(given).ok_or(NoneMatches)).transpose()
 }

@@ -12,7 +12,6 @@ use portcullis_model::{PermissionName, PermissionPattern, Role, RoleId, TypeName
 
 use super::Map;
 
-/// The roles of a tenant.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Roles {
     /// Interned role IDs. A role's key is its index here. IDs are never removed.

@@ -4,7 +4,6 @@ use portcullis_model::{EntitlementId, RoleId};
 
 use super::Map;
 
-/// The strict entitlements of a tenant, with their roles.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StrictRoles {
     by_entitlement: Map<EntitlementId, RoleId>,

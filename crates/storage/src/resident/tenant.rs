@@ -108,7 +108,6 @@ impl TenantIndex {
         self.relationships
     }
 
-    /// Whether the tenant's relationships are only on disk.
     pub fn is_spilled(&self) -> bool {
         self.spilled
     }
@@ -179,7 +178,6 @@ impl TenantIndex {
         self.handles.find(Hash::of(grant.as_str()), is_it).map(GrantHandle)
     }
 
-    /// Returns the handle of a lock, if it exists.
     pub(super) fn lock_handle(&self, lock: &LockId) -> Option<LockHandle> {
         let rows = self.locks.between([NodeKey::FIRST, NodeKey::LAST]);
         rows.map(|row| row.handle).find(|handle| self.locks.get(*handle).is_some_and(|known| known.id == *lock))
@@ -303,7 +301,6 @@ impl TenantIndex {
         self.relationships -= 1;
     }
 
-    /// Compiles a schema and replaces the current one.
     pub(super) fn put_schema(&mut self, schema: &Schema) {
         self.program = Some(Arc::new(Program::new(schema, &mut self.names)));
     }
@@ -413,7 +410,6 @@ impl TenantIndex {
     }
 }
 
-/// The key type of a map of sets.
 trait Key: Copy + Eq + std::hash::Hash {}
 
 impl Key for NodeKey {}

@@ -44,7 +44,6 @@ pub struct Segment {
 /// A change record in the archive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ArchivedChange {
-    /// The record.
     pub change: Change,
     /// The command's cluster version, if it may differ from the version that was active before it.
     pub version: Option<u32>,
@@ -103,13 +102,12 @@ impl Reader {
                 None => ArchivedChange { is_altered: record.change.is_altered(), change: record.change, version: None },
             });
         }
-        let upto = found.reached;
         let state_hash = self.state_hash(found.reached).map(Sum::to_bytes);
         Ok((!records.is_empty()).then_some(Segment {
             version: VERSION_SUPPORTED,
             cluster,
             after,
-            upto,
+            upto: found.reached,
             state_hash,
             records,
         }))

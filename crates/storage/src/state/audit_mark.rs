@@ -29,19 +29,17 @@ pub enum Continuity {
 }
 
 impl Reader {
-    /// Returns the point that the state has reached.
     pub fn audit_mark(&self) -> Result<AuditMark, StoreError> {
         let rows = self.present()?;
         let size = rows.tree_size()?;
-        Ok(AuditMark { size, root: tree::root(size, |place| rows.tree_hash(place))? })
+        Ok(AuditMark { size, root: tree::root(size, |position| rows.tree_hash(position))? })
     }
 
-    /// Compares the state's history with a point.
     pub fn continuity(&self, mark: &AuditMark) -> Result<Continuity, StoreError> {
         let rows = self.present()?;
         Ok(if rows.tree_size()? < mark.size {
             Continuity::Behind
-        } else if tree::root(mark.size, |place| rows.tree_hash(place))? == mark.root {
+        } else if tree::root(mark.size, |position| rows.tree_hash(position))? == mark.root {
             Continuity::Continues
         } else {
             Continuity::Forked

@@ -18,7 +18,6 @@ pub(super) use audit::is_listed_in_leaf;
 
 use super::audit_record::Previous;
 use super::keys::{HISTORY_TAG, Key, Keys};
-use super::moment::TimeResets;
 use super::reads::{Reads, StoreError, WriterState, decode};
 use super::row;
 use super::source::Source;
@@ -27,6 +26,7 @@ use super::table::{Global, KeyType, Meter, Scope, Single, Table, TableInfo};
 use super::tables::cluster::{CHANGE, STAMP, STATE_HASH, TIME_RESETS, VERSION};
 use super::tables::relationships::version_by_subject;
 use super::tables::tenants::TOTALS;
+use super::time_position::TimeResets;
 use crate::resident::UsageDelta;
 
 /// Running totals for one tenant, which allow it to be dropped without scanning its rows.

@@ -13,17 +13,14 @@ use super::tables::cluster::CHANGE;
 
 #[derive(Clone, Copy, Debug)]
 pub struct ReadLimits {
-    /// The maximum number of records.
     pub records: usize,
     /// The approximate maximum stored size in bytes. One record always fits.
     pub bytes: usize,
 }
 
-/// A change record and its size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub change: Change,
-    /// The stored size in bytes.
     pub bytes: usize,
 }
 

@@ -11,12 +11,12 @@ use portcullis_model::{Revision, Timestamp};
 
 use super::batch::Batch;
 use super::keys::{Key, lifetime};
-use super::moment::TimeResets;
 use super::reads::{Reads, StoreError};
 use super::source::Source;
 use super::table::Global;
 use super::tables::cluster::HISTORY_FLOOR;
 use super::tables::replaced;
+use super::time_position::TimeResets;
 
 /// The maximum number of changes examined in one step.
 const CHANGES_MAX: usize = 1_000;

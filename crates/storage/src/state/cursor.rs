@@ -19,7 +19,6 @@ const STEPS_BEFORE_SEEK: usize = 4;
 
 /// A consistent set of rows.
 pub trait Seekable {
-    /// Returns the key space of the rows.
     fn key_space(&self) -> Keys;
 
     /// Returns a cursor over the rows with `prefix` whose keys sort before the suffix `end`, if one is given.
@@ -59,7 +58,6 @@ pub(super) struct Range<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    /// Returns a cursor over stored rows.
     pub(super) fn stored(stored: Range<'a>) -> Self {
         Self { stored: Some(stored), overlay: Overlay::Nothing, current: Vec::new() }
     }

@@ -19,7 +19,7 @@ type Frozen<'a> = SnapshotWithThreadMode<'a, DB>;
 
 self_cell!(
     /// A database and a snapshot that borrows it.
-    struct Held {
+    struct OwnedSnapshot {
         owner: Arc<Database>,
         #[covariant]
         dependent: Frozen,
@@ -29,23 +29,20 @@ self_cell!(
 /// A point-in-time snapshot of the database. Later writes and compactions do not affect it, and the space that they
 /// would free stays in use until it is dropped.
 pub(crate) struct DbSnapshot {
-    held: Held,
+    owned: OwnedSnapshot,
     pub(super) keys: Keys,
 }
 
 impl DbSnapshot {
-    /// Takes a snapshot of the current contents.
     pub(super) fn now(copy: Arc<Database>, keys: Keys) -> Self {
-        Self { held: Held::new(copy, |copy| copy.snapshot()), keys }
+        Self { owned: OwnedSnapshot::new(copy, |copy| copy.snapshot()), keys }
     }
 
-    /// A row.
     pub(super) fn get(&self, key: &Key) -> Result<Option<DBPinnableSlice<'_>>, StoreError> {
         count_visit();
-        Ok(self.held.borrow_dependent().get_pinned(key.as_bytes())?)
+        Ok(self.owned.borrow_dependent().get_pinned(key.as_bytes())?)
     }
 
-    /// Reads and decodes a row.
     pub(super) fn read<V: DeserializeOwned>(&self, key: &Key) -> Result<Option<V>, StoreError> {
         self.get(key)?.map(|value| decode(key.as_bytes(), &value)).transpose()
     }
@@ -65,17 +62,15 @@ impl DbSnapshot {
 
     /// Returns the rows with `prefix` whose keys sort before the suffix `end`, if one is given.
     pub(super) fn range(&self, prefix: Key, end: Option<&[u8]>) -> Range<'_> {
-        Range::open(prefix, end, |options| self.held.borrow_dependent().raw_iterator_opt(options))
+        Range::open(prefix, end, |options| self.owned.borrow_dependent().raw_iterator_opt(options))
     }
 
-    /// Returns an iterator over the rows.
     pub(super) fn iterate(&self, from: IteratorMode<'_>, options: ReadOptions) -> DBIteratorWithThreadMode<'_, DB> {
-        self.held.borrow_dependent().iterator_opt(from, options)
+        self.owned.borrow_dependent().iterator_opt(from, options)
     }
 
-    /// Returns a seekable raw iterator over all rows.
     pub(super) fn rows(&self) -> DBRawIteratorWithThreadMode<'_, DB> {
-        self.held.borrow_dependent().raw_iterator()
+        self.owned.borrow_dependent().raw_iterator()
     }
 }
 

@@ -30,19 +30,15 @@ const CHUNK_BYTES: usize = 1_024 * 1_024;
 
 /// The state as of one entry. Space that later writes would free stays in use until the dump is dropped.
 pub struct Dump {
-    /// The position, membership and state hash.
     pub header: Header,
     /// The cluster, if it is initialised.
     pub cluster: Option<ClusterId>,
-    /// The active cluster version.
     pub cluster_version: u32,
     /// The time of the last command.
     pub changed_at: Timestamp,
     /// The number of leaves in the audit log.
     pub audit_size: u64,
-    /// The root of the audit log.
     pub audit_root: Hash,
-    /// RocksDB's estimate of the number of rows.
     pub rows_estimate: u64,
     // Field order matters: the snapshot must be released before erased rows are purged.
     rows: DbSnapshot,
@@ -55,11 +51,8 @@ pub struct OpenDump(Arc<Database>);
 /// Totals over rows that arrive in key order.
 #[derive(Debug, Default)]
 pub struct Tally {
-    /// The number of rows.
     pub rows: u64,
-    /// The number of relationships.
     pub relationships: u64,
-    /// The state hash.
     pub sum: Sum,
     leaves: tree::Span,
 }
@@ -79,8 +72,8 @@ impl Reader {
         let rows_estimate = db.property_int_value("rocksdb.estimate-num-keys")?.unwrap_or_default();
         let rows = DbSnapshot::now(db, keys);
         let audit_size = rows.read(&TREE_SIZE.key(keys, Global, ()))?.unwrap_or_default();
-        let audit_root = tree::root(audit_size, |place| {
-            let key = TREE_HASH.key(keys, Global, place);
+        let audit_root = tree::root(audit_size, |position| {
+            let key = TREE_HASH.key(keys, Global, position);
             rows.read::<Hash>(&key)?.ok_or_else(|| StoreError::malformed(key.as_bytes()))
         })?;
         Ok(Dump {
@@ -152,7 +145,6 @@ impl Drop for OpenDump {
 pub type BorrowedRow<'a> = (&'a [u8], &'a [u8]);
 
 impl Chunk {
-    /// Creates a chunk from rows that are already encoded.
     pub fn of_encoded(after: Option<Vec<u8>>, rows: Vec<u8>, last: bool) -> Self {
         Self { after, checksum: crc32c::crc32c(&rows), rows, last }
     }

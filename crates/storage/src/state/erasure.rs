@@ -26,7 +26,7 @@ use super::{review_reasons, row};
 use crate::sst;
 
 /// The approximate number of row bytes scanned in one batch.
-const LOOKED_AT_BYTES: usize = 64 * 1_024 * 1_024;
+const SCANNED_BYTES_MAX: usize = 64 * 1_024 * 1_024;
 
 /// Rows that mention a subject.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,7 +42,6 @@ pub struct SubjectRows {
     pub next: Option<Vec<u8>>,
 }
 
-/// What erasure does to a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ErasureAction {
     Stays,
@@ -85,7 +84,7 @@ impl Reader {
                 }
             }
             // A leaf may add three rows.
-            if found.rows.len() + 3 > limit::ERASED_ROWS_MAX || bytes > LOOKED_AT_BYTES {
+            if found.rows.len() + 3 > limit::ERASED_ROWS_MAX || bytes > SCANNED_BYTES_MAX {
                 found.next = Some(key.into_vec());
                 break;
             }
@@ -138,7 +137,6 @@ impl Reads {
         Ok(Erasure::new(subject.clone(), pseudonym, version.unwrap_or(1)))
     }
 
-    /// Decides what an erasure does to a row.
     pub(super) fn erasure_action(
         &self,
         erasure: &Erasure,
@@ -194,7 +192,6 @@ impl Row<'_> {
         texts(suffix(self.key), 0).first()?.parse().ok()
     }
 
-    /// Returns the tenant that owns the row.
     pub(super) fn tenant(&self) -> TenantId {
         let tenant = std::str::from_utf8(tenant_text(self.key)).ok().and_then(|tenant| tenant.parse().ok());
         tenant.expect("INVARIANT: the row belongs to a tenant")

@@ -34,7 +34,6 @@ impl Default for Erased {
 }
 
 impl Erased {
-    /// Returns whether an object may be among them.
     pub fn may_include(&self, object: &Object) -> bool {
         match self {
             Self::Subjects(subjects) => subjects.contains(object),
@@ -85,7 +84,6 @@ impl Reader {
         ErasureCount(self.shared.erasures.count.load(Ordering::SeqCst))
     }
 
-    /// Starts collecting the subjects that are erased.
     pub fn subscribe_to_erasures(&self) -> ErasureSubscription {
         let erased = Arc::default();
         lock(&self.shared.erasures.subscriptions).push(Arc::downgrade(&erased));

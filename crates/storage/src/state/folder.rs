@@ -28,14 +28,12 @@ const INCOMING: &str = "incoming";
 const GENERATION_PREFIX: &str = "gen-";
 const SNAPSHOT_PREFIX: &str = "snapshot-";
 
-/// The state directory.
 #[derive(Clone, Debug)]
 pub(super) struct Folder {
     root: PathBuf,
     points: Points,
 }
 
-/// `GENERATION` does not contain a generation number.
 #[derive(Debug, thiserror::Error)]
 #[error("`{text}` is not the number of a generation")]
 struct NotANumber {
@@ -77,9 +75,9 @@ impl Folder {
         self.root.join(format!("{GENERATION_PREFIX}{number}"))
     }
 
-    /// Returns the path for a checkpoint at `index`. `nth` distinguishes the checkpoints that this process creates.
-    pub(super) fn snapshot(&self, index: u64, nth: u64) -> PathBuf {
-        self.root.join(format!("{SNAPSHOT_PREFIX}{index}-{nth}"))
+    /// Returns the path for a checkpoint at `index`. `sequence` distinguishes the checkpoints that this process creates.
+    pub(super) fn snapshot(&self, index: u64, sequence: u64) -> PathBuf {
+        self.root.join(format!("{SNAPSHOT_PREFIX}{index}-{sequence}"))
     }
 
     pub(super) fn incoming(&self) -> PathBuf {

@@ -87,7 +87,7 @@ fn tenant_keys() -> Vec<(&'static str, Key)> {
         ("RequestList", requests::REQUEST_LIST.key(KEYS, tenant, (List::Of(subject), grant))),
         ("Terms", constraints::TERMS.key(KEYS, tenant, grant)),
         ("GrantByGroup", constraints::GRANT_BY_GROUP.key(KEYS, tenant, (session, grant))),
-        ("LastHeld", constraints::LAST_HELD.key(KEYS, tenant, ((entitlement, object), (AT, grant)))),
+        ("LastHeld", constraints::GRANT_END_BY_HOLDER.key(KEYS, tenant, ((entitlement, object), (AT, grant)))),
         ("Import", tables::imports::IMPORT.key(KEYS, tenant, ())),
         ("Separation", constraints::SEPARATION.key(KEYS, tenant, &"s".parse().unwrap())),
         ("ElevatedOnly", constraints::ELEVATED_ONLY.key(KEYS, tenant, role)),

@@ -19,7 +19,6 @@ use super::db_snapshot::DbSnapshot;
 use super::erasure::ErasureAction;
 use super::keys::{HISTORY_TAG, Key, Keys, lifetime, suffix, tag};
 use super::load::{self, Rows};
-use super::moment::TimeResets;
 use super::reader::View;
 use super::reads::{RawRow, Reads, StoreError, decode};
 use super::row;
@@ -31,16 +30,15 @@ use super::tables::audit::NAMED;
 use super::tables::cluster::{CHANGE, ERASED, ERASING, HISTORY_FLOOR};
 use super::tables::relationships::{TUPLE, TUPLE_BY_SUBJECT, VERSION_BY_SUBJECT};
 use super::tables::tenants::TENANT;
+use super::time_position::TimeResets;
 
 /// The maximum number of rows in a view that is rebuilt from history.
 const ROWS_MAX: usize = 1_000_000;
 /// How many rows are read between two deadline checks.
-const ROWS_BETWEEN_LOOKS: usize = 1_000;
+const ROWS_PER_DEADLINE_CHECK: usize = 1_000;
 
-/// Why an earlier state cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
-    /// The revision has been compacted.
     #[error(
         "revision {asked} is no longer kept: history begins at revision {floor}; request that revision or a later one"
     )]
@@ -49,7 +47,6 @@ pub enum HistoryError {
         /// The oldest available revision.
         floor: Revision,
     },
-    /// The historical state is too large to rebuild.
     #[error(
         "the tenant had more than {ROWS_MAX} roles and grants at that revision, or has changed more than \
          {ROWS_MAX} relationships since, which is too many for a check: list the data at that revision \
@@ -62,10 +59,8 @@ pub enum HistoryError {
          `audit erase` that was interrupted"
     )]
     PartlyErased(Object),
-    /// The caller's deadline has passed.
     #[error("the deadline passed before the historical state was rebuilt")]
     Late,
-    /// The store cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -174,7 +169,7 @@ impl Frozen {
 
     fn has_tenant(&self, tenant: &TenantId) -> Result<bool, StoreError> {
         let key = TENANT.key(self.keys(), Global, tenant);
-        self.snapshot.get(&key)?.map_or(Ok(false), |row| self.stands(key.as_bytes(), &row))
+        self.snapshot.get(&key)?.map_or(Ok(false), |row| self.existed(key.as_bytes(), &row))
     }
 
     /// Fails if an incomplete erasure has renamed only some of the tenant's rows at the revision. An erased subject has no
@@ -199,7 +194,7 @@ impl Frozen {
                 if is_late() {
                     return Err(HistoryError::Late);
                 }
-                if !self.lived(&key)? {
+                if !self.was_current(&key)? {
                     continue;
                 }
                 let has = |object: &Object| {
@@ -235,7 +230,7 @@ impl Frozen {
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = Result<RawRow, StoreError>> + use<'a> {
         let skip = prefix.as_bytes().len();
-        let now = self.iterate(prefix, after).filter_map(|row| counting(row, |key, value| self.stands(key, value)));
+        let now = self.iterate(prefix, after).filter_map(|row| counting(row, |key, value| self.existed(key, value)));
         let mut now = now.peekable();
         let mut before = self.gone(prefix, after).peekable();
         // At most one version of each row was current at the revision, so no key appears twice.
@@ -256,8 +251,9 @@ impl Frozen {
         prefix: &Key,
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = Result<RawRow, StoreError>> + use<'a> {
-        let lived = self.iterate(&prefix.history(), after).filter_map(|row| counting(row, |key, _| self.lived(key)));
-        lived.map(|row| {
+        let versions =
+            self.iterate(&prefix.history(), after).filter_map(|row| counting(row, |key, _| self.was_current(key)));
+        versions.map(|row| {
             let (version, value) = row?;
             let key = Key::of_version(&version).ok_or_else(|| StoreError::malformed(&version))?;
             Ok((key.into_bytes(), value))
@@ -284,13 +280,13 @@ impl Frozen {
     }
 
     /// Whether the current version of a row already existed at the revision.
-    fn stands(&self, key: &[u8], value: &[u8]) -> Result<bool, StoreError> {
+    fn existed(&self, key: &[u8], value: &[u8]) -> Result<bool, StoreError> {
         let made = row::revision(value).map_err(|source| StoreError::Damaged { key: key.to_vec(), source })?;
         Ok(made <= self.revision)
     }
 
     /// Whether a history row was the current version at the revision.
-    fn lived(&self, key: &[u8]) -> Result<bool, StoreError> {
+    fn was_current(&self, key: &[u8]) -> Result<bool, StoreError> {
         let (created, deleted) = lifetime(key).ok_or_else(|| StoreError::malformed(key))?;
         Ok((created..deleted).contains(&self.revision))
     }
@@ -320,7 +316,7 @@ impl Seekable for Frozen {
         }
         for version in self.iterate(&key.history(), None) {
             let (version, value) = version?;
-            if self.lived(&version)? {
+            if self.was_current(&version)? {
                 return Ok(Some(value.into_vec()));
             }
         }
@@ -367,7 +363,7 @@ impl Counted<'_> {
             if count > ROWS_MAX {
                 return Err(HistoryError::TooLarge);
             }
-            if count.is_multiple_of(ROWS_BETWEEN_LOOKS) && (self.is_late)() {
+            if count.is_multiple_of(ROWS_PER_DEADLINE_CHECK) && (self.is_late)() {
                 return Err(HistoryError::Late);
             }
             Ok(row?)

@@ -13,7 +13,6 @@ use super::source::Page;
 pub(super) enum IdList<'a> {
     /// The suffixes of an index.
     Index(Box<Cursor<'a>>),
-    /// The IDs that are in any of the lists.
     Any(Vec<Self>),
     /// The IDs that are in all of the lists, of which there is at least one.
     All(Vec<Self>),
@@ -69,12 +68,12 @@ impl<'a> IdList<'a> {
             Self::All(lists) => {
                 let mut candidate = target.to_vec();
                 let mut agreeing = 0;
-                let mut turn = 0;
+                let mut current = 0;
                 while agreeing < lists.len() {
-                    let Some(found) = lists[turn].first_from(&candidate)? else { return Ok(None) };
+                    let Some(found) = lists[current].first_from(&candidate)? else { return Ok(None) };
                     agreeing = if found == candidate { agreeing + 1 } else { 1 };
                     candidate = found;
-                    turn = (turn + 1) % lists.len();
+                    current = (current + 1) % lists.len();
                 }
                 Ok(Some(candidate))
             }

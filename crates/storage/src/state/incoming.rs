@@ -25,21 +25,17 @@ const MARK: &str = "incoming";
 /// The size at which [`Inbox::load`] begins the next SST file, in bytes.
 const SST_BYTES: u64 = 64 * 1_024 * 1_024;
 
-/// An error from receiving a snapshot chunk or verifying a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
     #[error("the folder for a snapshot cannot be used")]
     Io(#[from] io::Error),
-    /// The database cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The chunk was corrupted in transit and may be sent again.
     #[error("a snapshot chunk was corrupted in transit")]
     Damaged,
-    /// The chunk does not begin where the previous one ended.
     #[error("a snapshot chunk is out of order")]
     OutOfOrder,
-    /// The chunk does not decode to a list of rows.
     #[error("a snapshot chunk is malformed")]
     Malformed(#[from] DecodeError),
     /// The received rows do not match the announced state hash. They are discarded, so the snapshot must be sent again.
@@ -137,7 +133,6 @@ impl Inbox {
 }
 
 impl Received {
-    /// Returns the snapshot's header.
     pub fn header(&self) -> &Header {
         &self.header
     }
@@ -150,14 +145,14 @@ impl Incoming {
     }
 
     /// Writes a chunk. Blocks on disk I/O.
-    pub fn take(&mut self, piece: &Chunk) -> Result<(), ReceiveError> {
-        if crc32c::crc32c(&piece.rows) != piece.checksum {
+    pub fn take(&mut self, chunk: &Chunk) -> Result<(), ReceiveError> {
+        if crc32c::crc32c(&chunk.rows) != chunk.checksum {
             return Err(ReceiveError::Damaged);
         }
-        if piece.after != self.last_key {
+        if chunk.after != self.last_key {
             return Err(ReceiveError::OutOfOrder);
         }
-        let rows: Vec<Row> = codec::decode(&piece.rows)?;
+        let rows: Vec<Row> = codec::decode(&chunk.rows)?;
         let mut batch = WriteBatch::default();
         let mut last = self.last_key.as_ref();
         for (key, value) in &rows {

@@ -14,7 +14,6 @@ const GROUP_BYTES: usize = 4;
 const REVISION_BYTES: usize = 8;
 /// The length of the two revisions that end a history key.
 pub(super) const LIFETIME_BYTES: usize = 2 * REVISION_BYTES;
-/// The tag of the history table.
 pub(super) const HISTORY_TAG: u8 = 0x50;
 
 /// A key under construction.
@@ -78,7 +77,6 @@ impl Key {
         self
     }
 
-    /// Appends a number.
     #[must_use]
     pub fn number(mut self, number: u64) -> Self {
         self.0.extend_from_slice(&number.to_be_bytes());
@@ -124,12 +122,10 @@ impl Key {
         Self([&key[..tag_offset(key)], &[tag]].concat())
     }
 
-    /// Whether this key starts with `beginning`.
     pub(super) fn begins_with(&self, beginning: &Self) -> bool {
         self.0.starts_with(&beginning.0)
     }
 
-    /// Creates a key from stored bytes.
     pub(super) fn read(bytes: &[u8]) -> Self {
         Self(bytes.to_vec())
     }
@@ -173,7 +169,6 @@ pub struct Keys {
     pub group: GroupId,
 }
 
-/// Returns the tag of a key's table.
 pub(super) fn tag(key: &[u8]) -> Option<u8> {
     key.get(tag_offset(key)).copied()
 }

@@ -21,12 +21,10 @@ use super::tables::cluster::APPLIED;
 
 /// The minimum number of index entries scanned at a time, however small the page. Few entries may match, and each round
 /// has to seek in every index again.
-const LOOKED_AT_MIN: usize = 100;
+const BATCH_KEYS_MIN: usize = 100;
 
-/// A reader over a snapshot of the latest rows.
 pub type LatestReader = TableReader<Latest>;
 
-/// A snapshot of the latest rows.
 #[derive(Debug)]
 pub struct Latest {
     snapshot: DbSnapshot,
@@ -62,10 +60,10 @@ impl LatestReader {
         let mut last = None;
         let mut after = after.map(<[u8]>::to_vec);
         // One extra entry shows whether there is another page.
-        let looked_at = max.max(LOOKED_AT_MIN) + 1;
+        let batch_keys = max.max(BATCH_KEYS_MIN) + 1;
         loop {
-            let ends = self.first_ends(lists, after.as_deref(), looked_at)?;
-            let is_all = ends.len() < looked_at;
+            let ends = self.first_ends(lists, after.as_deref(), batch_keys)?;
+            let is_all = ends.len() < batch_keys;
             for end in ends {
                 let id = texts(&end, 0).first().and_then(|id| id.parse().ok());
                 let id = id.ok_or_else(|| StoreError::malformed(&end))?;

@@ -38,9 +38,9 @@ impl Lineage {
 
     /// Looks for the lineage in the next chunk of a dump. Returns `None` if it may be in a later one.
     pub fn in_chunk(chunk: &Chunk) -> Result<Option<Self>, DecodeError> {
-        let wanted = LINEAGE.key(Keys { group: ROOT_GROUP }, Global, ());
-        match chunk.decode_rows()?.into_iter().find(|(key, _)| *key >= wanted.as_bytes()) {
-            Some((key, value)) if key == wanted.as_bytes() => row::decode(value).map(Some),
+        let lineage_key = LINEAGE.key(Keys { group: ROOT_GROUP }, Global, ());
+        match chunk.decode_rows()?.into_iter().find(|(key, _)| *key >= lineage_key.as_bytes()) {
+            Some((key, value)) if key == lineage_key.as_bytes() => row::decode(value).map(Some),
             found => Ok((found.is_some() || chunk.last).then(Self::default)),
         }
     }
@@ -60,7 +60,6 @@ impl Lineage {
 }
 
 impl Reader {
-    /// Returns the cluster's successions.
     pub fn lineage(&self) -> Result<Lineage, StoreError> {
         Lineage::read(&self.reads())
     }

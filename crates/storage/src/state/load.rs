@@ -30,7 +30,6 @@ const BATCHES_QUEUED: usize = 4;
 
 /// A source of tenant rows, either current or historical.
 pub(super) trait Rows {
-    /// The error from reading rows.
     type Error: From<StoreError>;
 
     /// Returns the rows of a tenant's table, in order.
@@ -63,7 +62,6 @@ pub(super) fn everything(reads: &Reads, budget: u64, progress: Progress<'_>) -> 
     Ok(loader.resident)
 }
 
-/// Loads one tenant from rows.
 pub(super) fn one<R: Rows>(rows: &R, tenant: &TenantId) -> Result<Resident, R::Error> {
     let mut nobody = |_| {};
     let mut loader = Loader::of_one(rows, &mut nobody);

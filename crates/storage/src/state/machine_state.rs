@@ -155,9 +155,9 @@ impl State for Reads {
         tenant: &TenantId,
         subject: &Subject,
         max: usize,
-        is_wanted: &dyn Fn(&AccessRequest) -> bool,
+        predicate: &dyn Fn(&AccessRequest) -> bool,
     ) -> Read<Vec<AccessRequest>> {
-        Ok(self.open_matching(tenant, subject, max, is_wanted)?)
+        Ok(self.open_matching(tenant, subject, max, predicate)?)
     }
 
     fn risk(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Risk>> {
@@ -185,9 +185,9 @@ impl State for Reads {
         tenant: &TenantId,
         filter: &TupleFilter,
         max: usize,
-        is_wanted: &dyn Fn(&Tuple) -> bool,
+        predicate: &dyn Fn(&Tuple) -> bool,
     ) -> Read<Vec<Tuple>> {
-        Ok(self.matching(tenant, filter, max, is_wanted, false)?)
+        Ok(self.matching(tenant, filter, max, predicate, false)?)
     }
 
     fn tuples_by_shape(
@@ -195,9 +195,9 @@ impl State for Reads {
         tenant: &TenantId,
         filter: &TupleFilter,
         max: usize,
-        is_wanted: &dyn Fn(&Tuple) -> bool,
+        predicate: &dyn Fn(&Tuple) -> bool,
     ) -> Read<Vec<Tuple>> {
-        Ok(self.matching(tenant, filter, max, is_wanted, true)?)
+        Ok(self.matching(tenant, filter, max, predicate, true)?)
     }
 
     fn relationships(&self, tenant: &TenantId, filter: &TupleFilter, max: usize) -> Read<Vec<Relationship>> {
@@ -308,7 +308,7 @@ impl State for Reads {
     }
 
     fn last_held(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>> {
-        Ok(self.held_until(tenant, entitlement, who)?)
+        Ok(self.last_grant_end(tenant, entitlement, who)?)
     }
 
     fn unreviewed_emergency(&self, tenant: &TenantId, who: &Object) -> Read<Option<RequestId>> {

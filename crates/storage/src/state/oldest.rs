@@ -29,7 +29,6 @@ impl Oldest {
         }
     }
 
-    /// Invalidates the cache for a dropped tenant.
     pub(super) fn drop_tenant(&self, tenant: &TenantId) {
         self.read.lock().expect("INVARIANT: nothing panics while holding it").remove(tenant);
     }

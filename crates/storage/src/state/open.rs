@@ -41,14 +41,11 @@ const FRESH_TABLES: i32 = 8;
 /// The load factor of a data block's hash index.
 const BLOCK_HASH_RATIO: f64 = 0.75;
 
-/// State store options.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The Raft group that the state belongs to.
     pub group: GroupId,
     /// Memory for rows that are not yet on disk, in bytes.
     pub write_buffer_bytes: usize,
-    /// The size of the block cache, in bytes.
     pub block_cache_bytes: usize,
     /// The disk space preallocated for the write-ahead log, in bytes. It is never more than for the write buffer.
     pub wal_bytes: u64,
@@ -92,7 +89,6 @@ pub enum OpenError {
         #[source]
         source: std::io::Error,
     },
-    /// RocksDB failed to open the database.
     #[error(
         "the state in `{}` does not open: if it is damaged, wipe the node's data folder and let it join again under a \
          new node id",
@@ -103,22 +99,18 @@ pub enum OpenError {
         #[source]
         source: rocksdb::Error,
     },
-    /// RocksDB's manifest is corrupt.
     #[error(
         "the state is damaged: the record at byte {at} of `{}` is corrupt; wipe the node's data folder and \
          let it join again under a new node id",
         path.display()
     )]
     Damaged {
-        /// The file.
         path: PathBuf,
         /// The byte offset of the corrupt record.
         at: u64,
     },
-    /// A row cannot be read.
     #[error("the state in `{}` cannot be read", path.display())]
     Store {
-        /// The folder.
         path: PathBuf,
         #[source]
         source: StoreError,
@@ -162,7 +154,6 @@ impl Store {
     }
 }
 
-/// The state loaded from a database.
 pub(super) struct Loaded {
     pub(super) reads: Reads,
     pub(super) resident: Resident,

@@ -18,15 +18,12 @@ use super::reads::{RawRow, StoreError};
 /// The result of looking up a row in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Known<T> {
-    /// The row has this value.
     Row(T),
-    /// The row does not exist.
     Absent,
     /// The row is not known in memory.
     Unknown,
 }
 
-/// The pending writes.
 #[derive(Default)]
 pub(super) struct Pending {
     /// `None` marks a deletion.
@@ -37,7 +34,6 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    /// Looks up the pending value of a row.
     pub(super) fn get(&self, key: &Key) -> Known<&[u8]> {
         match self.rows.get(key) {
             Some(Some(value)) => Known::Row(value),

@@ -34,7 +34,6 @@ use crate::stats::Stats;
 /// An immutable published version of the data that checks read.
 #[derive(Debug)]
 pub struct View {
-    /// The in-memory index.
     pub resident: Resident,
     /// The last entry that it includes.
     pub revision: Revision,
@@ -100,7 +99,6 @@ pub struct Due {
     pub locks: Vec<DueLock>,
 }
 
-/// A handle for readers.
 #[derive(Clone)]
 pub struct Reader {
     pub(super) shared: Arc<Shared>,
@@ -134,7 +132,7 @@ impl Reader {
             // The database and its versions are replaced together, under this lock.
             let versions = self.shared.versions.lock().expect("INVARIANT: nothing panics while holding the versions");
             let after = versions.partition_point(|version| version.revision <= revision);
-            let kept = after.checked_sub(1).and_then(|nth| versions.get(nth)).map(Arc::clone);
+            let kept = after.checked_sub(1).and_then(|position| versions.get(position)).map(Arc::clone);
             (kept, self.shared.reads.load_full())
         };
         let Some(kept) = kept else { return Ok(None) };
@@ -165,8 +163,8 @@ impl Reader {
     /// The state hash at a revision, if it is one of the last 10,000 since this process started.
     pub fn state_hash(&self, revision: Revision) -> Option<Sum> {
         let hashes = self.shared.hashes.lock().expect("INVARIANT: nothing panics while holding the hashes");
-        let nth = hashes.binary_search_by_key(&revision, |(revision, _)| *revision).ok()?;
-        Some(hashes[nth].1)
+        let position = hashes.binary_search_by_key(&revision, |(revision, _)| *revision).ok()?;
+        Some(hashes[position].1)
     }
 
     /// The identity of the cluster, once it is initialised.
@@ -279,9 +277,9 @@ impl Reader {
         tenant: &TenantId,
         (actor, reason): (&Actor, Option<&Reason>),
         clock: Clock,
-        asked: &RequestAccess,
+        request: &RequestAccess,
     ) -> Read<Preview> {
-        elevation::preview(&**self.reads(), tenant, actor, clock, reason, asked)
+        elevation::preview(&**self.reads(), tenant, actor, clock, reason, request)
     }
 
     /// Returns the first of the grants that a subject may hold through the groups in its token.

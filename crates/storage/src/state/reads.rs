@@ -33,14 +33,11 @@ const OWN_ROWS_FIRST: usize = 100;
 /// An error from reading or writing a row. The node must stop, because its replica cannot be trusted.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// RocksDB returned an error.
     #[error("the state store failed")]
     RocksDb(#[from] rocksdb::Error),
-    /// A row cannot be decoded.
     #[error("the row `{}` of the state {}", key.escape_ascii(), remedy(source))]
     Damaged {
         key: Vec<u8>,
-        /// What is wrong with its value.
         #[source]
         source: DecodeError,
     },
@@ -52,7 +49,6 @@ pub enum StoreError {
     },
 }
 
-/// Describes an undecodable row and the remedy.
 fn remedy(source: &DecodeError) -> &'static str {
     match source {
         DecodeError::Version { .. } => "was written by a newer version: upgrade this node's binary",

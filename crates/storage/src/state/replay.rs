@@ -28,13 +28,10 @@ pub enum ReapplyError {
     /// Something that names an erased subject cannot be ended.
     #[error("the erased subject remains in use: {0}")]
     InUse(InUse),
-    /// The change cannot be written.
     #[error(transparent)]
     Apply(#[from] ApplyError),
-    /// The store cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The state machine cannot read the state.
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
 }

@@ -16,7 +16,6 @@ pub(super) fn encode<T: Serialize>(revision: Revision, value: &T) -> Vec<u8> {
     bytes
 }
 
-/// Reads the value of a row.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
     codec::decode(bytes.get(REVISION_BYTES..).unwrap_or_default())
 }

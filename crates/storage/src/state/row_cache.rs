@@ -20,7 +20,6 @@ use super::tables;
 /// The size limit of each cache, in bytes. When it is exceeded, that cache is cleared and refilled by later reads.
 const BYTES_MAX: usize = 4 * 1_024 * 1_024;
 
-/// Rows by key.
 #[derive(Default)]
 pub(super) struct RowCache {
     rows: Mutex<Rows>,
@@ -42,7 +41,6 @@ struct Kept {
 }
 
 impl RowCache {
-    /// Looks up a row in the cache.
     pub(super) fn get(&self, key: &Key) -> Known<Vec<u8>> {
         match self.lock().of(key).by_key.get(key) {
             Some(Some(value)) => Known::Row(value.clone()),
@@ -51,7 +49,6 @@ impl RowCache {
         }
     }
 
-    /// Caches the result of a read.
     pub(super) fn put(&self, key: &Key, value: Option<&[u8]>) {
         self.lock().of(key).put(key, value);
     }

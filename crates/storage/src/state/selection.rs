@@ -44,8 +44,8 @@ pub(super) struct Selection<'a> {
     pub(super) tenant: &'a TenantId,
     pub(super) filter: &'a TupleFilter,
     /// A further condition on the matches.
-    pub(super) is_wanted: &'a dyn Fn(&Tuple) -> bool,
-    /// Whether `is_wanted` ignores the IDs of the resource and the subject.
+    pub(super) predicate: &'a dyn Fn(&Tuple) -> bool,
+    /// Whether `predicate` ignores the IDs of the resource and the subject.
     pub(super) ignores_ids: bool,
     /// Returns the tenant's in-memory index as of the same revision as `rows`, if there is one.
     pub(super) index: &'a dyn Fn() -> Option<Arc<TenantIndex>>,
@@ -122,7 +122,7 @@ impl Selection<'_> {
         found: &mut Vec<Tuple>,
         max: usize,
     ) -> Result<(), StoreError> {
-        let resources = index.resources_matching(self.filter, self.ignores_ids.then_some(self.is_wanted));
+        let resources = index.resources_matching(self.filter, self.ignores_ids.then_some(self.predicate));
         let mut resources: BinaryHeap<_> = resources.into_iter().map(Reverse).collect();
         while let Some(Reverse((object_type, id))) = resources.pop() {
             let first = format!("{object_type}\0{id}\0").into_bytes();
@@ -189,7 +189,7 @@ impl Selection<'_> {
                 None => return Ok(None),
             },
         };
-        Ok(Some(Tuple { relationship, qualifier }).filter(self.is_wanted))
+        Ok(Some(Tuple { relationship, qualifier }).filter(self.predicate))
     }
 
     fn scan(&self, order: Order, from: &[u8]) -> Scan<'_> {

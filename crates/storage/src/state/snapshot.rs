@@ -26,9 +26,8 @@ use crate::codec;
 use crate::log::LogId;
 
 /// The approximate size of a chunk, in bytes. One row always fits.
-const PIECE_BYTES: usize = 1_024 * 1_024;
+const CHUNK_BYTES: usize = 1_024 * 1_024;
 
-/// Snapshot metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     /// The term and index of the last included entry, or `None` before the first entry.
@@ -50,7 +49,6 @@ impl Header {
     }
 }
 
-/// A chunk of snapshot rows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Chunk {
     /// The key after which the rows begin, or `None` for the first chunk.
@@ -117,7 +115,7 @@ impl Snapshot {
                 continue;
             }
             bytes += key.len() + value.len();
-            if bytes > PIECE_BYTES && !rows.is_empty() {
+            if bytes > CHUNK_BYTES && !rows.is_empty() {
                 return Ok(Chunk::new(after, &rows, false));
             }
             rows.push((key.into_vec(), value.into_vec()));

@@ -28,13 +28,10 @@ pub struct Page<T> {
 
 /// A source of rows. A historical source is accurate only for tables that keep history.
 pub trait Source {
-    /// The error from reading rows.
     type Error: From<StoreError>;
 
-    /// Returns the key space of the rows.
     fn keys(&self) -> Keys;
 
-    /// Reads a row.
     fn read<V: DeserializeOwned>(&self, key: &Key) -> Result<Option<V>, Self::Error>;
 
     /// Runs a read that combines several ranges, on one consistent set of rows.
@@ -49,7 +46,6 @@ pub trait Source {
         item: impl Fn(&[u8], &[u8]) -> Result<Option<T>, StoreError>,
     ) -> Result<Page<T>, Self::Error>;
 
-    /// Reads a row of a table.
     fn get<S: Scope, K: KeyType, V: Serialize + DeserializeOwned>(
         &self,
         table: &Table<S, K, V>,
@@ -81,17 +77,17 @@ pub trait Source {
         self.page_where(table, scope, after, max, |_| true)
     }
 
-    /// Returns a page of the values that satisfy `is_wanted`, in key order.
+    /// Returns a page of the values that satisfy `predicate`, in key order.
     fn page_where<S: Scope, K: KeyType, V: Serialize + DeserializeOwned>(
         &self,
         table: &Table<S, K, V>,
         scope: S::Ref<'_>,
         after: Option<&[u8]>,
         max: usize,
-        is_wanted: impl Fn(&V) -> bool,
+        predicate: impl Fn(&V) -> bool,
     ) -> Result<Page<V>, Self::Error> {
         let prefix = table.prefix(self.keys(), scope);
-        self.scan(&prefix, after, max, |key, value| Ok(Some(decode(key, value)?).filter(&is_wanted)))
+        self.scan(&prefix, after, max, |key, value| Ok(Some(decode(key, value)?).filter(&predicate)))
     }
 
     /// Returns a page of the values that share the first part of their key, in key order.

@@ -23,9 +23,7 @@ use crate::resident::{TenantIndex, TenantOverlay};
 /// A tenant at one version, with its relationships either in memory or on disk.
 #[derive(Clone, Copy, Debug)]
 pub enum Stored<'a> {
-    /// In memory.
     Resident(&'a TenantIndex),
-    /// On disk.
     Spilled(Spilled<'a>),
 }
 

@@ -41,7 +41,7 @@ const VERSIONS_APART: u64 = 16;
 /// The most effects since the oldest retained version. Each makes the versions before it keep about 1 KiB alive.
 const EFFECTS_KEPT: usize = 20_000;
 /// The interval for polling whether a spilled index still has readers.
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+const READER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The size up to which the index of a deleted tenant is freed by its last user.
 const FREED_INLINE_BYTES: u64 = 16 * 1_024 * 1_024;
 /// The size in bytes at which pending writes are flushed within one batch of entries.
@@ -50,10 +50,8 @@ const PENDING_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 /// An error from applying an entry. The node must stop.
 #[derive(Debug, thiserror::Error)]
 pub enum ApplyError {
-    /// The state machine cannot apply the command.
     #[error(transparent)]
     Fault(#[from] Fault),
-    /// The store cannot be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -61,15 +59,12 @@ pub enum ApplyError {
 /// An error from installing a snapshot. The node must stop, and restarts with its previous state.
 #[derive(Debug, thiserror::Error)]
 pub enum InstallError {
-    /// The folder cannot be changed.
     #[error("the snapshot cannot be installed as `{}`", path.display())]
     Folder {
-        /// The destination directory.
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    /// The received snapshot cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
 }
@@ -135,7 +130,6 @@ impl Shared {
 }
 
 impl Store {
-    /// The last entry that was applied.
     pub fn applied(&self) -> Option<LogId> {
         self.applied
     }
@@ -423,7 +417,7 @@ fn free_in_background(spilled: Vec<Arc<TenantIndex>>, versions: VecDeque<Arc<Vie
         drop(versions);
         for index in spilled {
             while Arc::strong_count(&index) > 1 {
-                std::thread::sleep(LOOK_AGAIN);
+                std::thread::sleep(READER_POLL_INTERVAL);
             }
         }
     };

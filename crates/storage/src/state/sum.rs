@@ -22,13 +22,11 @@ impl Sum {
         Self::from_bytes(digest)
     }
 
-    /// Adds rows.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self(std::array::from_fn(|lane| self.0[lane].wrapping_add(other.0[lane])))
     }
 
-    /// Subtracts rows.
     #[must_use]
     pub fn minus(self, other: Self) -> Self {
         Self(std::array::from_fn(|lane| self.0[lane].wrapping_sub(other.0[lane])))
@@ -43,7 +41,6 @@ impl Sum {
         bytes
     }
 
-    /// The sum from its stored form.
     pub fn from_bytes(bytes: [u8; 32]) -> Self {
         let (lanes, _) = bytes.as_chunks::<8>();
         Self(std::array::from_fn(|lane| u64::from_be_bytes(lanes[lane])))

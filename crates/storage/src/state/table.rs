@@ -197,7 +197,6 @@ impl<S: Scope, K: KeyType, V: Serialize + DeserializeOwned> Table<S, K, V> {
         }
     }
 
-    /// Returns the key of a row.
     pub(super) fn key(&self, keys: Keys, scope: S::Ref<'_>, key: K::Ref<'_>) -> Key {
         K::append(self.prefix(keys, scope), key)
     }
@@ -226,7 +225,6 @@ impl TableInfo {
         self.kind == Kind::Versioned
     }
 
-    /// Returns the storage usage of a row.
     pub(super) fn measure(&self, key: &[u8], value: &[u8]) -> Usage {
         let bytes = (key.len() + value.len()) as u64;
         match self.meter {
@@ -240,12 +238,10 @@ impl TableInfo {
 
 /// The owner of a table's rows.
 pub trait Scope {
-    /// Whether the owner is a tenant.
     #[cfg(test)]
     const IS_TENANT: bool;
     /// The argument that selects the owner.
     type Ref<'a>: Copy;
-    /// Returns the tenant, if the owner is one.
     fn tenant(scope: Self::Ref<'_>) -> Option<&TenantId>;
 }
 
@@ -275,7 +271,6 @@ impl Scope for TenantId {
 pub trait KeyType {
     /// The form in which it is passed.
     type Ref<'a>;
-    /// Appends the encoding to a key.
     fn append(key: Key, part: Self::Ref<'_>) -> Key;
 }
 

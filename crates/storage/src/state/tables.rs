@@ -79,7 +79,6 @@ static BY_TAG: [Option<&TableInfo>; 256] = {
     by_tag
 };
 
-/// Returns every table.
 pub(super) fn all() -> impl Iterator<Item = &'static TableInfo> {
     FEATURES.iter().copied().flatten().copied()
 }
@@ -107,13 +106,11 @@ pub enum InUse {
     Request(TenantId, RequestId),
     #[error("access review `{1}` of tenant `{0}` is open: complete or cancel it")]
     AccessReview(TenantId, AccessReviewId),
-    /// The subject is external, or sponsors an external subject.
     #[error(
         "external subject `{1}` of tenant `{0}` is the subject or is sponsored by it: delete or update the \
      external subject"
     )]
     External(TenantId, Object),
-    /// The subject is another name of a SCIM user, which has this object.
     #[error("the subject is an alias of the SCIM user `{2}` of tenant `{0}`: erase or delete that user first")]
     Alias(TenantId, Box<portcullis_machine::idp::Alias>, Object),
     /// The subject has a not-before time that invalidates its earlier credentials.
@@ -122,13 +119,11 @@ pub enum InUse {
          those certificates and tokens have expired, then confirm that they have"
     )]
     NotBefore(Timestamp),
-    /// The subject is an active user or a group of SCIM.
     #[error("the subject is SCIM {1} `{2}` of tenant `{0}`: deactivate or delete it in the identity provider")]
     Provisioned(TenantId, portcullis_machine::idp::Kind, portcullis_model::Label),
 }
 
 impl Batch<'_> {
-    /// Writes the rows of an effect.
     pub(super) fn effect(&mut self, effect: &Effect) -> Result<(), StoreError> {
         match effect {
             Effect::Cluster(id) => self.set(&cluster::ID, id),

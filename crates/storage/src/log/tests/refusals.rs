@@ -22,7 +22,7 @@ fn wrong_owner_error_names_both_nodes() {
     append(&open(folder.path()).unwrap(), entries(1, 0..3)).unwrap();
     for wanted in [Owner { node: 4, ..OWNER }, Owner { group: 2, ..OWNER }] {
         let error = refusal(folder.path(), wanted);
-        assert!(matches!(error, OpenError::OtherOwner { found: OWNER, wanted: w, .. } if w == wanted), "{error}");
+        assert!(matches!(error, OpenError::OtherOwner { found: OWNER, expected: w, .. } if w == wanted), "{error}");
         let named = format!("belongs to node 3 of group 1, and this is node {} of group {}", wanted.node, wanted.group);
         assert!(error.to_string().contains(&named), "{error}");
     }

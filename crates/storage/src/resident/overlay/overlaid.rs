@@ -31,7 +31,6 @@ impl IndexedSnapshot for TenantIndex {
     }
 }
 
-/// A tenant combined with its pending-write overlay.
 #[derive(Clone, Copy, Debug)]
 pub struct Overlaid<'a, S> {
     rows: &'a S,
@@ -70,7 +69,7 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         if self.overlay.added.objects.len() == 0 {
             return None;
         }
-        let offset = self.overlay.added.objects.place(&name.to_string())?;
+        let offset = self.overlay.added.objects.offset_of(&name.to_string())?;
         Some(ObjectKey(self.index().objects_end() + offset))
     }
 
@@ -183,7 +182,7 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
 
     fn relation(&self, relation: &str) -> Option<RelationKey> {
         self.rows.relation(relation).or_else(|| {
-            let offset = self.overlay.added.relations.place(relation)?;
+            let offset = self.overlay.added.relations.offset_of(relation)?;
             Some(RelationKey(self.index().relations_end() + offset))
         })
     }

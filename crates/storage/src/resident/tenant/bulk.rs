@@ -13,7 +13,6 @@ use crate::resident::names::WILDCARD;
 /// The most rows that wait to be inserted. A relationship has two.
 const WAITING_MAX: usize = 512 * 1_024;
 
-/// The state of one tenant's load.
 #[derive(Default)]
 pub(crate) struct BulkLoad {
     last_resource: Option<ObjectKey>,

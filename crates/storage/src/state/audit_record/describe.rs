@@ -62,8 +62,8 @@ impl AuditRecord {
         let mut text = header.to_string();
         text.pop();
         text.push_str(r#","changes":["#);
-        for (nth, (_, item)) in self.items(tenant).enumerate() {
-            text.push_str(if nth == 0 { "" } else { "," });
+        for (index, (_, item)) in self.items(tenant).enumerate() {
+            text.push_str(if index == 0 { "" } else { "," });
             text.push_str(&serde_json::to_string(&item).expect("INVARIANT: an item has only string keys"));
         }
         text + "]}"
@@ -95,12 +95,12 @@ impl AuditRecord {
         let previous = self.previous.as_deref().unwrap_or_default();
         let is_whole = self.is_whole_for(tenant);
         let listed = (0_u64..).zip(&self.change.effects).filter(|(_, effect)| is_listed_in_leaf(effect));
-        listed.enumerate().filter_map(move |(position, (nth, effect))| {
+        listed.enumerate().filter_map(move |(position, (index, effect))| {
             let mut item = describe(effect);
             if !is_whole && !tenant.is_some_and(|tenant| belongs_to(tenant, effect, &item)) {
                 return None;
             }
-            if let Ok(found) = previous.binary_search_by_key(&nth, |(nth, _)| *nth) {
+            if let Ok(found) = previous.binary_search_by_key(&index, |(index, _)| *index) {
                 item.before = describe(&previous[found].1).after;
             }
             Some((position, item))

@@ -24,9 +24,9 @@ impl Batch<'_> {
         let index = self.reads.get(&TREE_SIZE, Global, ())?.unwrap_or_default();
         let record = self.commit_to_record(change, version)?;
         let leaf = self.leaf(index, change, &record, version)?.to_bytes();
-        let kept = |place| self.reads.require(&TREE_HASH, Global, place);
-        for (place, hash) in tree::append(index, tree::leaf_hash(&leaf), kept)? {
-            self.put(&TREE_HASH, Global, place, &hash)?;
+        let kept = |position| self.reads.require(&TREE_HASH, Global, position);
+        for (position, hash) in tree::append(index, tree::leaf_hash(&leaf), kept)? {
+            self.put(&TREE_HASH, Global, position, &hash)?;
         }
         self.put(&LEAF, Global, index, &leaf)?;
         self.set(&TREE_SIZE, &(index + 1))
@@ -156,7 +156,7 @@ fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreEr
                 format!("webhook {id} may have discarded the grants of revisions {first} to {last}")
             }
             WebhookEffect::PutLetter(letter) => dead_letter(id, letter.place),
-            WebhookEffect::DeleteLetter(place) => format!("{} deleted", dead_letter(id, *place)),
+            WebhookEffect::DeleteLetter(position) => format!("{} deleted", dead_letter(id, *position)),
         },
         Effect::Idp { put, .. } => put.text(),
         Effect::Elevation { put, .. } => elevated(put, names)?,

@@ -97,10 +97,10 @@ impl Batch<'_> {
             return Ok(erasure.stand_in().clone());
         }
         if let Some(salt) = self.reads.get(&SALT, Global, object)? {
-            return Ok(standing(object, &salt));
+            return Ok(salted_pseudonym(object, &salt));
         }
         let salt = salt(drawn, &object.to_string());
-        let stand_in = standing(object, &salt);
+        let stand_in = salted_pseudonym(object, &salt);
         self.put(&SALT, Global, object, &salt)?;
         self.put(&NAMED, Global, &stand_in.to_string(), &object.to_string())?;
         Ok(stand_in)
@@ -113,7 +113,7 @@ pub(super) fn salt(drawn: Salt, value: &str) -> Salt {
     *digest.first_chunk().expect("INVARIANT: SHA-256 has 32 bytes")
 }
 
-fn standing(object: &Object, salt: &Salt) -> Object {
+fn salted_pseudonym(object: &Object, salt: &Salt) -> Object {
     let key = ObjectKey::stand_in(&commit(salt, &object.to_string()));
     Object { object_type: object.object_type.clone(), key }
 }

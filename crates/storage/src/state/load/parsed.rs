@@ -33,9 +33,9 @@ impl Parsed {
         let rest = str::from_utf8(suffix(key)).map_err(|_| malformed())?;
         let start = self.text.len();
         let mut starts = [start; 5];
-        for nth in 1..starts.len() {
-            let part = rest.as_bytes()[starts[nth - 1] - start..].iter().position(|byte| *byte == 0);
-            starts[nth] = starts[nth - 1] + part.ok_or_else(malformed)? + 1;
+        for field in 1..starts.len() {
+            let part = rest.as_bytes()[starts[field - 1] - start..].iter().position(|byte| *byte == 0);
+            starts[field] = starts[field - 1] + part.ok_or_else(malformed)? + 1;
         }
         if starts[4] != start + rest.len() {
             return Err(malformed());
@@ -49,7 +49,7 @@ impl Parsed {
     }
 
     pub(super) fn add_to(&self, index: &mut TenantIndex, load: &mut BulkLoad) -> Result<(), StoreError> {
-        let parts = |starts: &[usize; 5]| std::array::from_fn(|nth| &self.text[starts[nth]..starts[nth + 1] - 1]);
+        let parts = |starts: &[usize; 5]| std::array::from_fn(|field| &self.text[starts[field]..starts[field + 1] - 1]);
         let mut relationships = Vec::new();
         for rows in self.rows.chunks(PREFETCH / 2) {
             relationships.extend(rows.iter().map(|(starts, _)| parts(starts)));

@@ -15,15 +15,12 @@ pub(in crate::state) enum Order {
     Subject,
 }
 
-/// The result of one step of a scan.
 pub(super) enum Step {
-    /// The current key matches the filter.
     Match,
     Miss,
     End,
 }
 
-/// A scan in progress.
 pub(super) struct Scan<'a> {
     pub(super) order: Order,
     /// The number of keys examined.
@@ -62,7 +59,6 @@ impl Order {
         }
     }
 
-    /// Returns the key suffix of a relationship.
     pub(in crate::state) fn suffix(self, relationship: &Relationship) -> Vec<u8> {
         let Relationship { resource, relation, subject } = relationship;
         match self {
@@ -73,7 +69,6 @@ impl Order {
 }
 
 impl<'a> Scan<'a> {
-    /// Starts a scan at the suffix `from`.
     pub(super) fn new(
         rows: &'a dyn Seekable,
         tenant: &TenantId,
@@ -151,9 +146,9 @@ fn next_possible(fields: &[Field], suffix: &[u8]) -> Option<Vec<u8>> {
     let mut start = 0;
     for field in fields {
         let (before, rest) = suffix.split_at(start);
-        if !field.starts.is_empty() && !field.starts.iter().any(|wanted| rest.starts_with(wanted)) {
-            let later = field.starts.iter().find(|wanted| wanted.as_slice() > rest);
-            return Some(later.map_or_else(|| after_all(before), |wanted| [before, wanted].concat()));
+        if !field.starts.is_empty() && !field.starts.iter().any(|expected| rest.starts_with(expected)) {
+            let later = field.starts.iter().find(|expected| expected.as_slice() > rest);
+            return Some(later.map_or_else(|| after_all(before), |expected| [before, expected].concat()));
         }
         // A malformed key is reported when it is parsed.
         let text = &rest[..memchr::memchr(field.terminator, rest)?];
@@ -198,7 +193,7 @@ impl Userset {
         match self {
             Self::Any => true,
             Self::Never => relation().is_none(),
-            Self::Of(wanted) => relation() == Some(wanted.as_str().as_bytes()),
+            Self::Of(expected) => relation() == Some(expected.as_str().as_bytes()),
         }
     }
 }

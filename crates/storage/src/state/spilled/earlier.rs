@@ -23,15 +23,15 @@ impl Earlier {
     }
 
     /// Adds a relationship's row under its by-resource key suffix.
-    pub(in crate::state) fn add(&mut self, place: &[u8], value: &[u8]) {
-        if let Some(by_subject) = by_subject(place) {
+    pub(in crate::state) fn add(&mut self, suffix: &[u8], value: &[u8]) {
+        if let Some(by_subject) = by_subject(suffix) {
             self.by_subject.insert(by_subject.into(), value.into());
         }
-        self.gone.insert(place.into(), value.into());
+        self.gone.insert(suffix.into(), value.into());
     }
 
-    pub(super) fn get(&self, place: &[u8]) -> Option<&[u8]> {
-        self.gone.get(place).map(|value| &**value)
+    pub(super) fn get(&self, suffix: &[u8]) -> Option<&[u8]> {
+        self.gone.get(suffix).map(|value| &**value)
     }
 
     /// Returns the rows with a by-resource or by-subject key suffix that starts with `prefix`.

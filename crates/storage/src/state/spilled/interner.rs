@@ -52,15 +52,15 @@ impl<'a> Interner<'a> {
         if known.is_some() {
             return known;
         }
-        if let Some(place) = self.overlay.and_then(|overlay| overlay.added.objects.place(name)) {
-            return Some(ObjectKey(self.index.objects_end() + place));
+        if let Some(offset) = self.overlay.and_then(|overlay| overlay.added.objects.offset_of(name)) {
+            return Some(ObjectKey(self.index.objects_end() + offset));
         }
-        let place = self.objects.borrow_mut().add(name);
+        let offset = self.objects.borrow_mut().add(name);
         let mut types_of = self.types_of.borrow_mut();
-        if place as usize == types_of.len() {
+        if offset as usize == types_of.len() {
             types_of.push(self.object_type(object_type));
         }
-        Some(ObjectKey(self.first.object + place))
+        Some(ObjectKey(self.first.object + offset))
     }
 
     /// Returns the key of `type:id`, `type:*` or `type:id#relation`, or `None` for any other form.
@@ -77,8 +77,8 @@ impl<'a> Interner<'a> {
         if let Some(known) = self.index.type_named(name) {
             return known;
         }
-        if let Some(place) = self.overlay.and_then(|overlay| overlay.added.types.place(name)) {
-            return TypeKey(self.index.types_end() + place);
+        if let Some(offset) = self.overlay.and_then(|overlay| overlay.added.types.offset_of(name)) {
+            return TypeKey(self.index.types_end() + offset);
         }
         TypeKey(self.first.object_type + self.types.borrow_mut().add(name))
     }
@@ -87,28 +87,28 @@ impl<'a> Interner<'a> {
         if let Some(known) = self.index.relation(name) {
             return known;
         }
-        if let Some(place) = self.overlay.and_then(|overlay| overlay.added.relations.place(name)) {
-            return RelationKey(self.index.relations_end() + place);
+        if let Some(offset) = self.overlay.and_then(|overlay| overlay.added.relations.offset_of(name)) {
+            return RelationKey(self.index.relations_end() + offset);
         }
         RelationKey(self.first.relation + self.relations.borrow_mut().add(name))
     }
 
     pub(super) fn type_of(&self, object: ObjectKey) -> TypeKey {
-        if let Some(place) = object.0.checked_sub(self.first.object) {
-            return self.types_of.borrow()[place as usize];
+        if let Some(offset) = object.0.checked_sub(self.first.object) {
+            return self.types_of.borrow()[offset as usize];
         }
-        let place = object.0.checked_sub(self.index.objects_end());
-        let in_doubt = self.overlay.zip(place).and_then(|(overlay, place)| overlay.added.type_of(place));
-        in_doubt.unwrap_or_else(|| self.index.type_of(object))
+        let offset = object.0.checked_sub(self.index.objects_end());
+        let pending = self.overlay.zip(offset).and_then(|(overlay, offset)| overlay.added.type_of(offset));
+        pending.unwrap_or_else(|| self.index.type_of(object))
     }
 
     pub(super) fn relation_name(&self, relation: RelationKey) -> Arc<str> {
-        if let Some(place) = relation.0.checked_sub(self.first.relation) {
-            return met(&self.relations, place);
+        if let Some(offset) = relation.0.checked_sub(self.first.relation) {
+            return interned_name(&self.relations, offset);
         }
-        let place = relation.0.checked_sub(self.index.relations_end());
-        let in_doubt = self.overlay.zip(place).and_then(|(overlay, place)| overlay.added.relations.name(place));
-        in_doubt.map_or_else(|| self.index.relation_name(relation), Arc::clone)
+        let offset = relation.0.checked_sub(self.index.relations_end());
+        let pending = self.overlay.zip(offset).and_then(|(overlay, offset)| overlay.added.relations.name(offset));
+        pending.map_or_else(|| self.index.relation_name(relation), Arc::clone)
     }
 
     pub(super) fn name(&self, node: NodeKey) -> Arc<str> {
@@ -120,15 +120,15 @@ impl<'a> Interner<'a> {
     }
 
     pub(super) fn object_name(&self, object: ObjectKey) -> Arc<str> {
-        if let Some(place) = object.0.checked_sub(self.first.object) {
-            return met(&self.objects, place);
+        if let Some(offset) = object.0.checked_sub(self.first.object) {
+            return interned_name(&self.objects, offset);
         }
-        let place = object.0.checked_sub(self.index.objects_end());
-        let in_doubt = self.overlay.zip(place).and_then(|(overlay, place)| overlay.added.objects.name(place));
-        in_doubt.map_or_else(|| self.index.name(NodeKey::object(object)), Arc::clone)
+        let offset = object.0.checked_sub(self.index.objects_end());
+        let pending = self.overlay.zip(offset).and_then(|(overlay, offset)| overlay.added.objects.name(offset));
+        pending.map_or_else(|| self.index.name(NodeKey::object(object)), Arc::clone)
     }
 }
 
-fn met(names: &RefCell<Names>, place: u32) -> Arc<str> {
-    Arc::clone(names.borrow().name(place).expect("INVARIANT: only interned names have keys"))
+fn interned_name(names: &RefCell<Names>, offset: u32) -> Arc<str> {
+    Arc::clone(names.borrow().name(offset).expect("INVARIANT: only interned names have keys"))
 }

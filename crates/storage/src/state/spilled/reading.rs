@@ -37,7 +37,7 @@ pub struct Reading<'a> {
     /// The key prefixes of the by-resource and by-subject relationship tables.
     by_resource: Key,
     by_subject: Key,
-    met: Interner<'a>,
+    interner: Interner<'a>,
     qualifiers: FrozenVec<Box<Qualifier>>,
     iterators: Iterators<'a>,
     /// Cached schema lookups, by relation.
@@ -51,7 +51,7 @@ impl<'a> Reading<'a> {
         Self {
             by_resource: TUPLE.prefix(keys, of.tenant),
             by_subject: TUPLE_BY_SUBJECT.prefix(keys, of.tenant),
-            met: Interner::new(of.index, overlay),
+            interner: Interner::new(of.index, overlay),
             qualifiers: FrozenVec::new(),
             iterators: Iterators::new(of.snapshot),
             allowed: RefCell::default(),
@@ -72,23 +72,23 @@ impl<'a> Reading<'a> {
     /// Which subjects a relation may have, if there is a schema.
     fn allowed(&self, userset: NodeKey) -> Allowed<'a> {
         let schema = self.schema()?;
-        let asked = (self.met.type_of(userset.object), userset.relation);
-        if let Some((_, known)) = self.allowed.borrow().iter().find(|(of, _)| *of == asked) {
+        let cache_key = (self.interner.type_of(userset.object), userset.relation);
+        if let Some((_, known)) = self.allowed.borrow().iter().find(|(of, _)| *of == cache_key) {
             return *known;
         }
-        let name = self.met.object_name(userset.object);
+        let name = self.interner.object_name(userset.object);
         let object_type = name.split_once(':').map_or("", |(object_type, _)| object_type);
-        let allowed = kinds::allowed(Some(schema), object_type, &self.met.relation_name(userset.relation));
-        self.allowed.borrow_mut().push((asked, allowed));
+        let allowed = kinds::allowed(Some(schema), object_type, &self.interner.relation_name(userset.relation));
+        self.allowed.borrow_mut().push((cache_key, allowed));
         allowed
     }
 
     /// Returns the key prefix of a userset's relationships.
-    fn place_of(&self, userset: NodeKey) -> Key {
-        let object = self.met.object_name(userset.object);
+    fn prefix_of(&self, userset: NodeKey) -> Key {
+        let object = self.interner.object_name(userset.object);
         let (object_type, id) = object.split_once(':').unwrap_or_default();
         let key = self.by_resource.clone().text(object_type).text(id);
-        key.text(&self.met.relation_name(userset.relation))
+        key.text(&self.interner.relation_name(userset.relation))
     }
 
     /// Maps `read` over the rows in a range, including those that existed at the version and have since changed.
@@ -101,7 +101,7 @@ impl<'a> Reading<'a> {
             let of_tenant = if range.by_subject { &self.by_subject } else { &self.by_resource }.as_bytes().len();
             let beginning = &range.prefix.as_bytes()[of_tenant..];
             let skip = range.skip - of_tenant;
-            earlier.beginning(range.by_subject, beginning.to_vec()).map(move |(place, value)| (&place[skip..], value))
+            earlier.beginning(range.by_subject, beginning.to_vec()).map(move |(suffix, value)| (&suffix[skip..], value))
         });
         let mut cursor = self.iterators.cursor(range);
         std::iter::from_fn(move || {
@@ -128,8 +128,8 @@ impl<'a> Reading<'a> {
 
     /// Converts a by-resource row to an edge. Returns `None` if the row was written after the version.
     fn downward(&self, rest: &[u8], row: Row<'_>) -> Result<Option<Edge>, StoreError> {
-        let Some(value) = self.standing(rest, row)? else { return Ok(None) };
-        let subject = text(rest).and_then(|subject| self.met.subject(subject));
+        let Some(value) = self.visible_value(rest, row)? else { return Ok(None) };
+        let subject = text(rest).and_then(|subject| self.interner.subject(subject));
         let node = subject.ok_or_else(|| damaged(rest))?;
         Ok(Some(Edge { node, certainty: Bounds::YES, qualifier: self.qualifier_in(rest, value)? }))
     }
@@ -142,7 +142,7 @@ impl<'a> Reading<'a> {
         rest: &[u8],
         row: Row<'_>,
     ) -> Result<Option<Edge>, StoreError> {
-        let object = text(rest).and_then(|object| self.met.object(object));
+        let object = text(rest).and_then(|object| self.interner.object(object));
         let node = NodeKey { relation, object: object.ok_or_else(|| damaged(rest))? };
         let edge = |qualifier| Edge { node, certainty: Bounds::YES, qualifier };
         match row {
@@ -152,21 +152,21 @@ impl<'a> Reading<'a> {
             }
             // Only the by-resource row holds the qualifier and the revision.
             Row::Now(_) => {
-                let key = self.place_of(node).text(&self.met.name(subject));
+                let key = self.prefix_of(node).text(&self.interner.name(subject));
                 let now = self.of.snapshot.get(&key)?;
                 let value = now.as_deref().ok_or_else(|| damaged(key.as_bytes()))?;
-                let standing = self.standing(key.as_bytes(), Row::Now(value))?;
-                standing.map(|value| Ok(edge(self.qualifier_in(key.as_bytes(), value)?))).transpose()
+                let visible = self.visible_value(key.as_bytes(), Row::Now(value))?;
+                visible.map(|value| Ok(edge(self.qualifier_in(key.as_bytes(), value)?))).transpose()
             }
         }
     }
 
     fn joining(&self, userset: NodeKey, subject: NodeKey) -> Result<Option<Edge>, StoreError> {
-        let key = self.place_of(userset).text(&self.met.name(subject));
+        let key = self.prefix_of(userset).text(&self.interner.name(subject));
         let now = self.of.snapshot.get(&key)?;
         let mut found = None;
         if let Some(value) = &now {
-            found = self.standing(key.as_bytes(), Row::Now(value))?;
+            found = self.visible_value(key.as_bytes(), Row::Now(value))?;
         }
         let gone = || self.of.earlier?.get(&key.as_bytes()[self.by_resource.as_bytes().len()..]);
         let Some(value) = found.or_else(gone) else { return Ok(None) };
@@ -175,7 +175,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Returns a row's value if it was current at the version.
-    fn standing<'r>(&self, key: &[u8], row: Row<'r>) -> Result<Option<&'r [u8]>, StoreError> {
+    fn visible_value<'r>(&self, key: &[u8], row: Row<'r>) -> Result<Option<&'r [u8]>, StoreError> {
         match (row, self.of.earlier) {
             (Row::Gone(value), _) | (Row::Now(value), None) => Ok(Some(value)),
             (Row::Now(value), Some(earlier)) => {
@@ -196,7 +196,6 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// The value of a row.
 #[derive(Clone, Copy)]
 enum Row<'r> {
     /// The value in the database snapshot.
@@ -222,19 +221,19 @@ impl IndexedSnapshot for Reading<'_> {
 
 impl Snapshot for Reading<'_> {
     fn object(&self, object: &Object) -> Option<ObjectKey> {
-        self.met.object(&object.to_string())
+        self.interner.object(&object.to_string())
     }
 
     fn wildcard(&self, object_type: &TypeName) -> Option<ObjectKey> {
-        self.met.object(&format!("{object_type}:*"))
+        self.interner.object(&format!("{object_type}:*"))
     }
 
     fn relation(&self, relation: &str) -> Option<RelationKey> {
-        Some(self.met.relation(relation))
+        Some(self.interner.relation(relation))
     }
 
     fn type_of(&self, object: ObjectKey) -> TypeKey {
-        self.met.type_of(object)
+        self.interner.type_of(object)
     }
 
     fn program(&self) -> Option<&Program> {
@@ -242,8 +241,8 @@ impl Snapshot for Reading<'_> {
     }
 
     fn usersets_of(&self, subject: NodeKey, relation: RelationKey) -> impl Iterator<Item = Edge> {
-        let name = self.met.name(subject);
-        let relation_name = self.met.relation_name(relation);
+        let name = self.interner.name(subject);
+        let relation_name = self.interner.relation_name(relation);
         let may_be = self.schema().is_none_or(|schema| kinds::may_be_in_any(schema, &relation_name, &name));
         let rows = may_be.then(|| {
             let prefix = self.by_subject.clone().text(&name).text(&relation_name);
@@ -253,11 +252,11 @@ impl Snapshot for Reading<'_> {
     }
 
     fn subjects_of(&self, userset: NodeKey) -> impl Iterator<Item = Edge> {
-        self.scan(Range::by_resource(self.place_of(userset)), |rest, row| self.downward(rest, row))
+        self.scan(Range::by_resource(self.prefix_of(userset)), |rest, row| self.downward(rest, row))
     }
 
     fn usersets_in(&self, userset: NodeKey) -> impl Iterator<Item = Edge> {
-        let all = Range::by_resource(self.place_of(userset));
+        let all = Range::by_resource(self.prefix_of(userset));
         let ranges: Vec<Range> = match self.allowed(userset) {
             None => vec![all],
             Some(allowed) => {
@@ -270,14 +269,14 @@ impl Snapshot for Reading<'_> {
     }
 
     fn between(&self, userset: NodeKey, subject: NodeKey) -> impl Iterator<Item = Edge> {
-        let may_be = self.allowed(userset).is_none_or(|allowed| kinds::may_be(allowed, &self.met.name(subject)));
+        let may_be = self.allowed(userset).is_none_or(|allowed| kinds::may_be(allowed, &self.interner.name(subject)));
         let found = if may_be { self.joining(userset, subject) } else { Ok(None) };
         found.unwrap_or_else(|error| self.fail(error)).into_iter()
     }
 
     fn qualifier(&self, qualifier: QualifierKey) -> &Qualifier {
-        let place = qualifier.0.get() as usize - 1;
-        self.qualifiers.get(place).expect("INVARIANT: a row's qualifier key refers to a qualifier that was read")
+        let position = qualifier.0.get() as usize - 1;
+        self.qualifiers.get(position).expect("INVARIANT: a row's qualifier key refers to a qualifier that was read")
     }
 
     fn has_grants(&self) -> bool {
@@ -353,11 +352,11 @@ impl Snapshot for Reading<'_> {
     }
 
     fn relation_name(&self, relation: RelationKey) -> Arc<str> {
-        self.met.relation_name(relation)
+        self.interner.relation_name(relation)
     }
 
     fn name(&self, node: NodeKey) -> Arc<str> {
-        self.met.name(node)
+        self.interner.name(node)
     }
 
     fn grant_id(&self, grant: GrantHandle) -> GrantId {

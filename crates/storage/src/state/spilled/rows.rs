@@ -21,7 +21,6 @@ impl<'a> Iterators<'a> {
         Self { snapshot, idle: RefCell::default() }
     }
 
-    /// The rows of a range.
     pub(super) fn cursor(&self, range: Range) -> Cursor<'_, 'a> {
         Cursor { iterators: self, range, rows: None, begun: false }
     }
@@ -32,7 +31,6 @@ pub(super) struct Range {
     pub(super) prefix: Key,
     /// The number of leading key bytes to omit from results.
     pub(super) skip: usize,
-    /// Whether the rows are in the by-subject table.
     pub(super) by_subject: bool,
 }
 
@@ -56,7 +54,6 @@ impl Range {
 /// A row's key suffix and value.
 type EndAndValue<'r> = (&'r [u8], &'r [u8]);
 
-/// A cursor over the rows of a range.
 pub(super) struct Cursor<'s, 'a> {
     iterators: &'s Iterators<'a>,
     range: Range,
@@ -66,7 +63,6 @@ pub(super) struct Cursor<'s, 'a> {
 }
 
 impl Cursor<'_, '_> {
-    /// The next row.
     pub(super) fn next(&mut self) -> Result<Option<EndAndValue<'_>>, StoreError> {
         if self.begun {
             let Some(rows) = &mut self.rows else { return Ok(None) };

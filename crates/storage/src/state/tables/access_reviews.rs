@@ -13,12 +13,9 @@ use crate::state::source::{Page, Source, TableReader};
 use crate::state::table::{DueIndex, Erase, Global, Index, Kind, Table, tables};
 
 tables! {
-    /// Access reviews by ID.
     ACCESS_REVIEW: Table<TenantId, AccessReviewId, AccessReview> =
         Table::new(0x6c, Kind::Versioned, Erase::With(erase));
-    /// Open access reviews.
     OPEN_ACCESS_REVIEW: Index<AccessReviewId> = Table::index(0x6d);
-    /// Open access reviews, by due time.
     ACCESS_REVIEW_DUE: DueIndex<AccessReviewId> = Table::index(0x0e);
     /// The grants that access reviews cover, by review.
     REVIEWED_GRANT: Table<TenantId, (AccessReviewId, GrantId), ReviewedGrant> =
@@ -30,15 +27,15 @@ impl<R: Source> TableReader<R> {
         self.rows.get(&ACCESS_REVIEW, tenant, id)
     }
 
-    /// Lists a tenant's access reviews that satisfy `is_wanted`, ordered by ID.
+    /// Lists a tenant's access reviews that satisfy `predicate`, ordered by ID.
     pub fn access_reviews(
         &self,
         tenant: &TenantId,
-        is_wanted: &dyn Fn(&AccessReview) -> bool,
+        predicate: &dyn Fn(&AccessReview) -> bool,
         after: Option<&[u8]>,
         max: usize,
     ) -> Result<Page<AccessReview>, R::Error> {
-        self.rows.page_where(&ACCESS_REVIEW, tenant, after, max, is_wanted)
+        self.rows.page_where(&ACCESS_REVIEW, tenant, after, max, predicate)
     }
 
     /// Lists the grants that an access review covers, ordered by ID.
@@ -62,7 +59,6 @@ impl Reads {
         })
     }
 
-    /// Returns the due-index keys of a tenant's open access reviews.
     pub(super) fn access_review_dues(&self, tenant: &TenantId) -> Result<Vec<Key>, StoreError> {
         let mut dues = Vec::new();
         for id in self.last_texts(&OPEN_ACCESS_REVIEW.prefix(self.keys, tenant)) {

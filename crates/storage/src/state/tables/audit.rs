@@ -44,7 +44,6 @@ impl LatestReader {
         Ok(self.rows.get(&TREE_SIZE, Global, ())?.unwrap_or_default())
     }
 
-    /// Returns the keys that sign audit log heads.
     pub fn signing_keys(&self) -> Result<SigningKeys, StoreError> {
         Ok(self.rows.get(&SIGNING_KEYS, Global, ())?.unwrap_or_default())
     }
@@ -55,8 +54,8 @@ impl LatestReader {
     }
 
     /// Returns the hash stored at a position of the audit log's Merkle tree.
-    pub fn tree_hash(&self, place: u64) -> Result<Hash, StoreError> {
-        self.rows.require(&TREE_HASH, Global, place)
+    pub fn tree_hash(&self, position: u64) -> Result<Hash, StoreError> {
+        self.rows.require(&TREE_HASH, Global, position)
     }
 
     /// Returns up to `max` audit log leaves starting at `from`, as the exact bytes that were hashed.

@@ -10,23 +10,21 @@ use super::InUse;
 use crate::state::erasure::{self, ErasureAction, Row};
 use crate::state::keys::{HISTORY_TAG, suffix};
 use crate::state::lineage::Lineage;
-use crate::state::moment::TimeResets;
 use crate::state::reader::Reader;
 use crate::state::reads::{RawRow, Reads, StoreError, decode};
 use crate::state::review_reasons;
 use crate::state::table::{Erase, Global, Kind, Single, Table, tables};
+use crate::state::time_position::TimeResets;
 
 tables! {
     /// This replica's position and local metadata, by name. These are the only rows that differ between nodes.
     META: Table<Global, String, ()> = Table::new(0x01, Kind::Unhashed, Erase::Skip);
     /// Retired node IDs, which cannot be reused.
     RETIRED_NODE: Table<Global, NodeId, ()> = Table::new(0x03, Kind::Hashed, Erase::Skip);
-    /// Change records by revision.
     CHANGE: Table<Global, Revision, Change> =
         Table::new(0x04, Kind::Hashed, Erase::With(review_reasons::erase_change)).written_once();
     /// Replicated single values for the cluster or for a tenant, by name.
     CLUSTER: Table<Global, String, ()> = Table::new(0x05, Kind::Hashed, Erase::Skip).cached();
-    /// The IDs of admitted nodes.
     ADMITTED_NODE: Table<Global, NodeId, ()> = Table::new(0x08, Kind::Hashed, Erase::Skip);
     /// Not-before times, which invalidate earlier credentials, by caller.
     NOT_BEFORE: Table<Global, Object, Timestamp> = Table::new(0x0a, Kind::Hashed, Erase::With(erase_not_before));

@@ -20,9 +20,8 @@ tables! {
     /// Live grants by entitlement, session and tag.
     GRANT_BY_GROUP: Index<(Group, GrantId)> = Table::index(0x66);
     /// End times of grants from an entitlement, by holder, latest first.
-    LAST_HELD: Index<((EntitlementId, Object), (LatestFirst, GrantId))> =
-        Table::new(0x67, Kind::Unhashed, Erase::With(erase_last_held));
-    /// Separations of duty by ID.
+    GRANT_END_BY_HOLDER: Index<((EntitlementId, Object), (LatestFirst, GrantId))> =
+        Table::new(0x67, Kind::Unhashed, Erase::With(erase_grant_end));
     SEPARATION: Table<TenantId, SeparationId, Separation> = Table::new(0x68, Kind::Versioned, Erase::Skip);
     /// Roles that apply only when granted through an access request.
     ELEVATED_ONLY: Table<TenantId, RoleId, ()> = Table::new(0x69, Kind::Versioned, Erase::Skip);
@@ -57,13 +56,13 @@ impl<R: Source> TableReader<R> {
 
 impl Reads {
     /// Returns when `who` last stopped holding a grant from the entitlement.
-    pub(crate) fn held_until(
+    pub(crate) fn last_grant_end(
         &self,
         tenant: &TenantId,
         entitlement: &EntitlementId,
         who: &Object,
     ) -> Result<Option<Timestamp>, StoreError> {
-        let prefix = LAST_HELD.under(self.keys, tenant, (entitlement, who));
+        let prefix = GRANT_END_BY_HOLDER.under(self.keys, tenant, (entitlement, who));
         let Some((key, _)) = self.rows(&prefix).next().transpose()? else { return Ok(None) };
         let at = key.get(prefix.as_bytes().len()..).and_then(<[u8]>::first_chunk);
         let at = at.ok_or_else(|| StoreError::malformed(&key))?;
@@ -94,7 +93,7 @@ impl Batch<'_> {
         if let (Some(entitlement), Subject::Object(holder), Some(at)) =
             (&terms.entitlement, &grant.subject, grant.state.ended_at())
         {
-            self.index(LAST_HELD.key(self.keys, tenant, ((entitlement, holder), (at, &grant.id))), true);
+            self.index(GRANT_END_BY_HOLDER.key(self.keys, tenant, ((entitlement, holder), (at, &grant.id))), true);
         }
         Ok(())
     }
@@ -106,7 +105,7 @@ impl Batch<'_> {
     }
 }
 
-fn erase_last_held(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
+fn erase_grant_end(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
     let malformed = || StoreError::malformed(row.key);
     let mut parts = suffix(row.key).splitn(3, |byte| *byte == 0);
     let (Some(entitlement), Some(who), Some(when)) = (parts.next(), parts.next(), parts.next()) else {
@@ -116,6 +115,6 @@ fn erase_last_held(row: &Row<'_>) -> Result<ErasureAction, StoreError> {
     let entitlement: EntitlementId = parsed(entitlement)?.parse().map_err(|_| malformed())?;
     let who: Object = parsed(who)?.parse().map_err(|_| malformed())?;
     let Some(who) = row.erasure.of(&who) else { return Ok(ErasureAction::Stays) };
-    let key = LAST_HELD.under(row.reads.keys, &row.tenant(), (&entitlement, &who)).bytes(when);
+    let key = GRANT_END_BY_HOLDER.under(row.reads.keys, &row.tenant(), (&entitlement, &who)).bytes(when);
     Ok(ErasureAction::Becomes(key, row.value.to_vec()))
 }

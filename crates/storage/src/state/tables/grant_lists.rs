@@ -27,14 +27,11 @@ tables! {
 /// The number of roles up to which all live grants are listed by merging the index of each role.
 const MERGED_ROLES_MAX: usize = 256;
 
-/// A query for grants.
 #[derive(Clone, Copy, Debug)]
 pub struct GrantSelection<'a> {
-    /// The subject, role and scope.
     pub filter: &'a GrantFilter,
     /// The session and tag, all of which a grant must have.
     pub labels: &'a [Group],
-    /// Whether to leave out ended grants.
     pub live_only: bool,
     /// Whether to leave out ended grants and those that came from an access request.
     pub standing_only: bool,

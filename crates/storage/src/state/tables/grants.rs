@@ -15,7 +15,6 @@ use crate::state::source::{Source, TableReader};
 use crate::state::table::{DueIndex, Erase, Global, Index, Kind, Meter, Table, tables};
 
 tables! {
-    /// Grants by ID.
     GRANT: Table<TenantId, GrantId, Grant> =
         Table::new(0x20, Kind::Versioned, Erase::With(erase)).metered(Meter::LiveGrant).on_rename(renamed);
     /// Live grants by subject.
@@ -69,7 +68,6 @@ impl Reads {
         })
     }
 
-    /// Returns the due-index keys of a tenant's live grants.
     pub(super) fn grant_dues(&self, tenant: &TenantId) -> Result<Vec<Key>, StoreError> {
         let granted = GRANT_BY_ROLE.prefix(self.keys, tenant);
         let mut own = self.last_texts(&granted).map(|id| {

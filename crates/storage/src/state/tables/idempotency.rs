@@ -16,7 +16,6 @@ use crate::state::source::Source;
 use crate::state::table::{Erase, Global, Index, Kind, Table, tables};
 
 tables! {
-    /// Idempotency records by caller and key.
     IDEMPOTENCY_RECORDS: Table<TenantId, (Subject, IdempotencyKey), IdempotencyRecord> =
         Table::new(0x40, Kind::Hashed, Erase::With(erase)).on_rename(invalidate_oldest);
     /// Idempotency records by revision.

@@ -38,7 +38,6 @@ tables! {
     SCIM_POSITION: Table<TenantId, (EntryKind, Label), u64> = Table::new(0xa4, Kind::Hashed, Erase::Skip);
     /// The number of users and of groups.
     SCIM_COUNT: Table<TenantId, EntryKind, u64> = Table::new(0xa5, Kind::Hashed, Erase::Skip);
-    /// Transmitters by ID.
     TRANSMITTER: Table<TenantId, Label, Transmitter> = Table::new(0xa6, Kind::Hashed, Erase::Skip);
     /// Applied events. They are not metered, because they must be accepted when a tenant is over its quota.
     RECEIVED: Table<TenantId, EventHash, ()> = Table::new(0xa7, Kind::Hashed, Erase::Skip);
@@ -69,12 +68,10 @@ impl LatestReader {
         self.rows.get(&SCIM_SETTINGS, tenant, ())
     }
 
-    /// Returns a user or a group.
     pub fn scim_entry(&self, tenant: &TenantId, kind: EntryKind, id: &Label) -> Result<Option<Entry>, StoreError> {
         self.rows.get(&SCIM_ENTRY, tenant, (kind, id))
     }
 
-    /// Returns the alias with this name.
     pub fn scim_alias(&self, tenant: &TenantId, object: &Object) -> Result<Option<Alias>, StoreError> {
         self.rows.get(&SCIM_ALIAS, tenant, object)
     }
@@ -85,7 +82,6 @@ impl LatestReader {
         Ok(aliases.into_iter().map(|alias| alias.object).collect())
     }
 
-    /// Returns the number of users or groups.
     pub fn scim_count(&self, tenant: &TenantId, kind: EntryKind) -> Result<u64, StoreError> {
         Ok(self.rows.get(&SCIM_COUNT, tenant, kind)?.unwrap_or_default())
     }
@@ -141,8 +137,12 @@ impl LatestReader {
         })
     }
 
-    pub fn is_stored(&self, tenant: &TenantId, wanted: &portcullis_model::Relationship) -> Result<bool, StoreError> {
-        Ok(self.rows.raw(&TUPLE.key(self.rows.keys(), tenant, wanted))?.is_some())
+    pub fn is_stored(
+        &self,
+        tenant: &TenantId,
+        relationship: &portcullis_model::Relationship,
+    ) -> Result<bool, StoreError> {
+        Ok(self.rows.raw(&TUPLE.key(self.rows.keys(), tenant, relationship))?.is_some())
     }
 
     /// Returns a tenant's transmitters, ordered by ID.
@@ -265,13 +265,13 @@ impl Batch<'_> {
         if old.is_some() != new.is_some() {
             let count = self.reads.get(&SCIM_COUNT, tenant, kind)?.unwrap_or_default();
             if new.is_some() {
-                self.place(tenant, kind, id, count)?;
+                self.set_position(tenant, kind, id, count)?;
                 self.put(&SCIM_COUNT, tenant, kind, &(count + 1))?;
             } else {
                 let hole = self.reads.require(&SCIM_POSITION, tenant, (kind, id))?;
                 let end = count.saturating_sub(1);
                 let last = self.reads.require(&SCIM_ORDER, tenant, (kind, end))?;
-                self.place(tenant, kind, &last, hole)?;
+                self.set_position(tenant, kind, &last, hole)?;
                 self.delete(&SCIM_ORDER, tenant, (kind, end))?;
                 self.delete(&SCIM_POSITION, tenant, (kind, id))?;
                 self.put(&SCIM_COUNT, tenant, kind, &end)?;
@@ -280,7 +280,13 @@ impl Batch<'_> {
         self.put_or_delete(&SCIM_ENTRY, tenant, (kind, id), new)
     }
 
-    fn place(&mut self, tenant: &TenantId, kind: EntryKind, id: &Label, position: u64) -> Result<(), StoreError> {
+    fn set_position(
+        &mut self,
+        tenant: &TenantId,
+        kind: EntryKind,
+        id: &Label,
+        position: u64,
+    ) -> Result<(), StoreError> {
         self.put(&SCIM_ORDER, tenant, (kind, position), id)?;
         self.put(&SCIM_POSITION, tenant, (kind, id), &position)
     }

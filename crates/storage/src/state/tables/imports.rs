@@ -14,7 +14,6 @@ tables! {
 }
 
 impl<R: Source> TableReader<R> {
-    /// Returns whether a tenant's import is incomplete.
     pub fn is_importing(&self, tenant: &TenantId) -> Result<bool, R::Error> {
         Ok(self.rows.get(&IMPORT, tenant, ())?.is_some_and(|progress| progress.is_incomplete()))
     }

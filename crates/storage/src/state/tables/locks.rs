@@ -41,7 +41,6 @@ impl Reads {
         })
     }
 
-    /// Returns the due-index keys of a tenant's locks.
     pub(super) fn lock_dues(&self, tenant: &TenantId) -> Result<Vec<Key>, StoreError> {
         Ok(self.all(&LOCK, tenant)?.iter().filter_map(|lock| due_key(self.keys, tenant, lock)).collect())
     }

@@ -25,13 +25,11 @@ tables! {
     /// Relationships by resource. The value of an unconditional relationship is empty, so [`qualifier`] decodes it.
     TUPLE: Table<TenantId, ByResource, Qualifier> =
         Table::new(0x30, Kind::Versioned, Erase::With(erase)).key_renamed_by(rename_key).metered(Meter::Relationship);
-    /// Relationships by subject.
     TUPLE_BY_SUBJECT: Index<BySubject> = Table::index(0x31);
     /// Earlier versions of relationships by subject. Each key ends with the lifetime of its history row.
     VERSION_BY_SUBJECT: Index<BySubject> = Table::index(0x90);
     /// Relationships that expire, by expiry time.
     TUPLE_DUE: DueIndex<Relationship> = Table::index(0x09);
-    /// A tenant's schema.
     SCHEMA: Table<TenantId, (), StoredSchema> =
         Table::new(0x32, Kind::Versioned, Erase::Skip).metered(Meter::Bytes).cached();
 }
@@ -85,7 +83,7 @@ impl<R: Source> TableReader<R> {
         max: usize,
     ) -> Result<Page<Tuple>, R::Error> {
         let mut items = self.rows.seekable(|rows| {
-            let selection = Selection { rows, tenant, filter, is_wanted: &|_| true, ignores_ids: false, index };
+            let selection = Selection { rows, tenant, filter, predicate: &|_| true, ignores_ids: false, index };
             selection.first(Order::Resource, &resume_after(after), max.saturating_add(1))
         })?;
         let has_more = items.len() > max;
@@ -112,18 +110,18 @@ impl Reads {
         Ok(Some(schema))
     }
 
-    /// Returns up to `max` tuples that match both `filter` and `is_wanted`, in order. `ignores_ids` says that
-    /// `is_wanted` ignores the IDs of the resource and the subject.
+    /// Returns up to `max` tuples that match both `filter` and `predicate`, in order. `ignores_ids` says that
+    /// `predicate` ignores the IDs of the resource and the subject.
     pub(crate) fn matching(
         &self,
         tenant: &TenantId,
         filter: &TupleFilter,
         max: usize,
-        is_wanted: &dyn Fn(&Tuple) -> bool,
+        predicate: &dyn Fn(&Tuple) -> bool,
         ignores_ids: bool,
     ) -> Result<Vec<Tuple>, StoreError> {
         let index = &|| self.index_of(tenant);
-        let selection = Selection { rows: self, tenant, filter, is_wanted, ignores_ids, index };
+        let selection = Selection { rows: self, tenant, filter, predicate, ignores_ids, index };
         let mut tuples = selection.first(Order::of_commands(filter), &[], max)?;
         tuples.sort();
         Ok(tuples)
@@ -140,7 +138,7 @@ impl Reads {
         let floors = self.ahead.as_ref().filter(|ahead| ahead.resident.is_some()).map(|ahead| &ahead.floors);
         let from = floors.map(|floors| floors.get(tenant, filter)).unwrap_or_default();
         let index = &|| self.index_of(tenant);
-        let selection = Selection { rows: self, tenant, filter, is_wanted: &|_| true, ignores_ids: false, index };
+        let selection = Selection { rows: self, tenant, filter, predicate: &|_| true, ignores_ids: false, index };
         let tuples = selection.first(Order::of_commands(filter), &from, max)?;
         let mut found: Vec<Relationship> = tuples.into_iter().map(|tuple| tuple.relationship).collect();
         let is_named = filter.resource_key.is_some() || filter.subject.as_ref().is_some_and(|one| one.which.is_some());
@@ -179,7 +177,6 @@ impl Reads {
         })
     }
 
-    /// Returns the due-index keys of a tenant's relationships.
     pub(super) fn tuple_dues(&self, tenant: &TenantId) -> Result<Vec<Key>, StoreError> {
         if !self.has(&SCHEMA, tenant, ())? {
             // Without a schema no relationship can expire, so the scan is unnecessary.
@@ -290,8 +287,8 @@ pub(in crate::state) fn parse_suffix(suffix: &[u8], order: Order) -> Option<Rela
 }
 
 /// Converts a key suffix of [`TUPLE`] to that of [`TUPLE_BY_SUBJECT`].
-pub(in crate::state) fn by_subject(place: &[u8]) -> Option<Vec<u8>> {
-    let parts: Vec<&[u8]> = place.split(|byte| *byte == 0).collect();
+pub(in crate::state) fn by_subject(tuple_suffix: &[u8]) -> Option<Vec<u8>> {
+    let parts: Vec<&[u8]> = tuple_suffix.split(|byte| *byte == 0).collect();
     let [object_type, id, relation, subject, []] = parts[..] else { return None };
     let parts: [&[u8]; 8] = [subject, &[0], relation, &[0], object_type, b":", id, &[0]];
     Some(parts.concat())
@@ -299,8 +296,9 @@ pub(in crate::state) fn by_subject(place: &[u8]) -> Option<Vec<u8>> {
 
 /// Returns the key in [`VERSION_BY_SUBJECT`] for a history key, if that holds a relationship.
 pub(in crate::state) fn version_by_subject(version: &[u8]) -> Option<Key> {
-    let (place, lifetime) = suffix(version).strip_prefix(&[TUPLE.info.tag])?.split_last_chunk::<LIFETIME_BYTES>()?;
-    Some(Key::beside(version, VERSION_BY_SUBJECT.info.tag).bytes(&by_subject(place)?).bytes(lifetime))
+    let (tuple_suffix, lifetime) =
+        suffix(version).strip_prefix(&[TUPLE.info.tag])?.split_last_chunk::<LIFETIME_BYTES>()?;
+    Some(Key::beside(version, VERSION_BY_SUBJECT.info.tag).bytes(&by_subject(tuple_suffix)?).bytes(lifetime))
 }
 
 fn erase(row: &Row<'_>) -> Result<ErasureAction, StoreError> {

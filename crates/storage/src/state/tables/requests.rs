@@ -32,7 +32,6 @@ tables! {
     REQUEST_KEEP_ALIVE: Table<TenantId, RequestId, u64> = Table::new(0xb2, Kind::Versioned, Erase::Skip);
     /// The terms that requests keep after a review was removed or their entitlement was changed.
     REQUEST_TERMS: Table<TenantId, RequestId, RequestTerms> = Table::new(0x5c, Kind::Versioned, Erase::With(erase_terms));
-    /// Access requests by ID.
     ACCESS_REQUEST: Table<TenantId, RequestId, AccessRequest> =
         Table::new(0x62, Kind::Versioned, Erase::With(erase)).on_rename(relist);
     /// Access requests that await approval, or review of their emergency use.
@@ -82,53 +81,52 @@ impl<R: Source> TableReader<R> {
         self.rows.get(&ACCESS_REQUEST, tenant, id)
     }
 
-    /// Returns the terms that a request keeps.
     pub fn request_terms(&self, tenant: &TenantId, id: &RequestId) -> Result<Option<RequestTerms>, R::Error> {
         self.rows.get(&REQUEST_TERMS, tenant, id)
     }
 }
 
 impl HistoricalReader {
-    /// Lists a tenant's requests that match `filter` and satisfy `is_wanted`, ordered by ID.
+    /// Lists a tenant's requests that match `filter` and satisfy `predicate`, ordered by ID.
     pub fn access_requests(
         &self,
         tenant: &TenantId,
         filter: &RequestFilter,
-        is_wanted: &dyn Fn(&AccessRequest) -> bool,
+        predicate: &dyn Fn(&AccessRequest) -> bool,
         after: Option<&[u8]>,
         max: usize,
     ) -> Result<Page<AccessRequest>, HistoryError> {
-        self.rows.seekable(|rows| page(rows, tenant, filter, is_wanted, after, max))
+        self.rows.seekable(|rows| page(rows, tenant, filter, predicate, after, max))
     }
 }
 
 impl LatestReader {
-    /// Lists a tenant's requests that match `filter` and satisfy `is_wanted`, ordered by ID. If only open requests that
+    /// Lists a tenant's requests that match `filter` and satisfy `predicate`, ordered by ID. If only open requests that
     /// await certain reviewers can match, passing those as `reviewers` avoids scanning the others.
     pub fn access_requests(
         &self,
         tenant: &TenantId,
         (filter, reviewers): (&RequestFilter, Option<&BTreeSet<Subject>>),
-        is_wanted: &dyn Fn(&AccessRequest) -> bool,
+        predicate: &dyn Fn(&AccessRequest) -> bool,
         after: Option<&[u8]>,
         max: usize,
     ) -> Result<Page<AccessRequest>, StoreError> {
         let Some(reviewers) = reviewers.filter(|_| filter.of.is_none()) else {
-            return page(&self.rows, tenant, filter, is_wanted, after, max);
+            return page(&self.rows, tenant, filter, predicate, after, max);
         };
         let lists = reviewers.iter().map(List::WaitingFor).chain([List::WaitingForMany]);
         let lists: Vec<Key> = lists.map(|list| REQUEST_LIST.under(self.rows.keys(), tenant, list)).collect();
-        let wanted = |request: &AccessRequest| filter.matches(request) && is_wanted(request);
-        self.page_of_lists(&lists, after, max, |id: &RequestId| Ok(self.access_request(tenant, id)?.filter(wanted)))
+        let is_match = |request: &AccessRequest| filter.matches(request) && predicate(request);
+        self.page_of_lists(&lists, after, max, |id: &RequestId| Ok(self.access_request(tenant, id)?.filter(is_match)))
     }
 }
 
-/// Returns a page of the requests that match `filter` and satisfy `is_wanted`, from the indexes that the filter allows.
+/// Returns a page of the requests that match `filter` and satisfy `predicate`, from the indexes that the filter allows.
 fn page(
     rows: &dyn Seekable,
     tenant: &TenantId,
     filter: &RequestFilter,
-    is_wanted: &dyn Fn(&AccessRequest) -> bool,
+    predicate: &dyn Fn(&AccessRequest) -> bool,
     after: Option<&[u8]>,
     max: usize,
 ) -> Result<Page<AccessRequest>, StoreError> {
@@ -151,7 +149,7 @@ fn page(
     let find = |id: &RequestId| -> Result<Option<AccessRequest>, StoreError> {
         let key = ACCESS_REQUEST.key(keys, tenant, id);
         let request: Option<AccessRequest> = rows.row(&key)?.map(|row| decode(key.as_bytes(), &row)).transpose()?;
-        Ok(request.filter(|request| filter.matches(request) && is_wanted(request)))
+        Ok(request.filter(|request| filter.matches(request) && predicate(request)))
     };
     let candidates = if lists.is_empty() { index(table) } else { IdList::All(lists) };
     candidates.page(after, max, &find)
@@ -166,18 +164,18 @@ impl Reads {
         })
     }
 
-    /// Returns up to `max` open requests that satisfy `is_wanted` and that a subject made in any name, benefits from or has approved,
+    /// Returns up to `max` open requests that satisfy `predicate` and that a subject made in any name, benefits from or has approved,
     /// ordered by ID.
     pub(crate) fn open_matching(
         &self,
         tenant: &TenantId,
         subject: &Subject,
         max: usize,
-        is_wanted: &dyn Fn(&AccessRequest) -> bool,
+        predicate: &dyn Fn(&AccessRequest) -> bool,
     ) -> Result<Vec<AccessRequest>, StoreError> {
         let index = |list| IdList::of(self.cursor(&REQUEST_LIST.under(self.keys, tenant, list), None));
         let find = |id: &RequestId| -> Result<Option<AccessRequest>, StoreError> {
-            Ok(self.get(&ACCESS_REQUEST, tenant, id)?.filter(is_wanted))
+            Ok(self.get(&ACCESS_REQUEST, tenant, id)?.filter(predicate))
         };
         let lists = [List::OpenOf(subject), List::ApprovedBy(subject), List::SubmittedBy(subject)];
         Ok(IdList::Any(lists.map(index).into()).page(None, max, &find)?.items)
@@ -206,11 +204,10 @@ impl Reads {
         max: usize,
     ) -> Result<Vec<AccessRequest>, StoreError> {
         let open = RequestFilter { open: true, ..RequestFilter::default() };
-        let is_wanted = |request: &AccessRequest| is_pending(request) && request.scope == *scope;
-        Ok(page(self, tenant, &open, &is_wanted, None, max)?.items)
+        let predicate = |request: &AccessRequest| is_pending(request) && request.scope == *scope;
+        Ok(page(self, tenant, &open, &predicate, None, max)?.items)
     }
 
-    /// Returns the due-index keys of a tenant's pending requests.
     pub(super) fn request_dues(&self, tenant: &TenantId) -> Result<Vec<Key>, StoreError> {
         let mut dues = Vec::new();
         for id in self.last_texts(&OPEN_REQUEST.prefix(self.keys, tenant)) {

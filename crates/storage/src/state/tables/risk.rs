@@ -10,7 +10,6 @@ use crate::state::source::{Page, Source, TableReader};
 use crate::state::table::{Erase, Kind, Meter, Table, tables};
 
 tables! {
-    /// Risk scores by subject.
     RISK: Table<TenantId, Object, Risk> = Table::new(0x25, Kind::Versioned, Erase::With(erase))
         .key_renamed_by(rename_object_key)
         .metered(Meter::Bytes)
@@ -18,7 +17,6 @@ tables! {
 }
 
 impl<R: Source> TableReader<R> {
-    /// Returns a subject's risk score.
     pub fn risk(&self, tenant: &TenantId, subject: &Object) -> Result<Option<Risk>, R::Error> {
         self.rows.get(&RISK, tenant, subject)
     }

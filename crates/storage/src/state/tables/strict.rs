@@ -20,7 +20,6 @@ impl<R: Source> TableReader<R> {
         Ok(self.rows.get(&STRICT, tenant, entitlement)?.is_some())
     }
 
-    /// Returns the additional state of a request under a strict entitlement.
     pub fn strict_request(&self, tenant: &TenantId, request: &RequestId) -> Result<Option<StrictRequest>, R::Error> {
         self.rows.get(&STRICT_REQUEST, tenant, request)
     }

@@ -9,7 +9,6 @@ use crate::state::source::{Page, Source, TableReader};
 use crate::state::table::{Erase, Kind, Table, key_type, tables};
 
 tables! {
-    /// Targets by ID.
     TARGET: Table<TenantId, Label, Target> =
         Table::new(0xb0, Kind::Versioned, Erase::With(rename_value::<Target>)).erased_since(DECLARED_ERASURE);
     /// The progress of grants, by target and grant.

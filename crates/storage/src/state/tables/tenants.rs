@@ -12,11 +12,8 @@ use crate::state::sum::Sum;
 use crate::state::table::{Erase, Global, Kind, Table, tables};
 
 tables! {
-    /// Tenants by ID.
     TENANT: Table<Global, TenantId, Tenant> = Table::new(0x02, Kind::Hashed, Erase::Skip).cached();
-    /// A tenant's running totals.
     TOTALS: Table<TenantId, (), Totals> = Table::opaque(0x42, Kind::Unhashed, Erase::Skip).cached();
-    /// A tenant's quotas.
     QUOTAS: Table<TenantId, (), Quotas> = Table::new(0x43, Kind::Hashed, Erase::Skip).loaded_by(load_quotas);
 }
 

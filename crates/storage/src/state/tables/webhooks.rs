@@ -11,9 +11,7 @@ use crate::state::source::{Page, Source};
 use crate::state::table::{Erase, Kind, Table, key_type, tables};
 
 tables! {
-    /// Webhooks by ID.
     WEBHOOK: Table<TenantId, WebhookId, Webhook> = Table::new(0x70, Kind::Hashed, Erase::Skip).loaded_by(load);
-    /// Delivery progress, by webhook.
     WEBHOOK_PROGRESS: Table<TenantId, WebhookId, WebhookProgress> = Table::new(0x71, Kind::Hashed, Erase::Skip);
     /// Dead-lettered events, by webhook and event position.
     DEAD_LETTER: Table<TenantId, (WebhookId, EventPlace), DeadLetter> = Table::new(0x72, Kind::Hashed, Erase::Skip);
@@ -21,10 +19,9 @@ tables! {
     DISCARDED: Table<TenantId, (WebhookId, Revision), (Revision, Revision)> = Table::new(0x73, Kind::Hashed, Erase::Skip);
 }
 
-key_type!(EventPlace, EventPlace, |key, place| key.number(place.revision.0).number(place.effect.into()));
+key_type!(EventPlace, EventPlace, |key, event| key.number(event.revision.0).number(event.effect.into()));
 
 impl LatestReader {
-    /// Returns a webhook and its delivery progress.
     pub fn webhook(&self, tenant: &TenantId, id: &WebhookId) -> Result<Option<(Webhook, WebhookProgress)>, StoreError> {
         Ok(self.rows.get(&WEBHOOK, tenant, id)?.zip(self.rows.get(&WEBHOOK_PROGRESS, tenant, id)?))
     }
@@ -46,7 +43,6 @@ impl LatestReader {
         self.rows.all(&WEBHOOK, tenant)
     }
 
-    /// Returns the IDs of the webhooks of all tenants.
     pub fn all_webhooks(&self) -> Result<Vec<(TenantId, WebhookId)>, StoreError> {
         let mut all = Vec::new();
         for tenant in self.tenants(None, usize::MAX)?.items {
@@ -78,7 +74,7 @@ impl Batch<'_> {
             WebhookEffect::Put(webhook) => self.put(&WEBHOOK, tenant, id, webhook),
             WebhookEffect::Told(progress) => self.put(&WEBHOOK_PROGRESS, tenant, id, progress),
             WebhookEffect::PutLetter(letter) => self.put(&DEAD_LETTER, tenant, (id, letter.place), letter),
-            WebhookEffect::DeleteLetter(place) => self.delete(&DEAD_LETTER, tenant, (id, *place)),
+            WebhookEffect::DeleteLetter(position) => self.delete(&DEAD_LETTER, tenant, (id, *position)),
             WebhookEffect::Discarded { first, last } => self.put(&DISCARDED, tenant, (id, *first), &(*first, *last)),
             WebhookEffect::Delete => {
                 for (first, _) in self.reads.page_under(&DISCARDED, tenant, id, None, usize::MAX)?.items {

@@ -66,8 +66,7 @@ impl Reader {
                 Some(_) | None => high = middle,
             }
         }
-        let is_over = next(&reads, Revision(high), upto)?.is_some();
-        Ok(Moment { last: Revision(high), is_over })
+        Ok(Moment { last: Revision(high), is_over: next(&reads, Revision(high), upto)?.is_some() })
     }
 
     /// Returns the revision and time of the oldest change at which the state can be read, or `None` before the first
