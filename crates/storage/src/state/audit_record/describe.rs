@@ -62,8 +62,8 @@ impl AuditRecord {
         let mut text = header.to_string();
         text.pop();
         text.push_str(r#","changes":["#);
-        for (index, (_, item)) in self.items(tenant).enumerate() {
-            text.push_str(if index == 0 { "" } else { "," });
+        for (position, (_, item)) in self.items(tenant).enumerate() {
+            text.push_str(if position == 0 { "" } else { "," });
             text.push_str(&serde_json::to_string(&item).expect("INVARIANT: an item has only string keys"));
         }
         text + "]}"
