@@ -11,7 +11,6 @@ use crate::{
 /// Maximum number of idempotency records that one command evicts, which bounds its latency.
 const EVICTIONS_MAX: usize = 16;
 
-/// The result of applying a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
     /// The revision that decided the outcome: the command's own, or the original's for a retry.
@@ -25,10 +24,8 @@ pub struct Applied {
 /// A fatal error while applying. The node must stop, or its replica would diverge.
 #[derive(Debug, thiserror::Error)]
 pub enum Fault {
-    /// The state cannot be read.
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
-    /// The cluster version is newer than this build supports.
     #[error(
         "the log holds a command of version {version}, and this build knows versions up to {VERSION_SUPPORTED}: \
          upgrade this node's binary"
@@ -38,18 +35,25 @@ pub enum Fault {
 
 /// Applies the command at `revision` to `state`. The result is the same on every node.
 pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Result<Applied, Fault> {
+    // This comes first, and stops the node: a refusal would diverge from the newer builds that apply the command.
     if envelope.version > VERSION_SUPPORTED {
         return Err(Fault::VersionUnsupported { version: envelope.version });
     }
     let mut clock = Clock::from(envelope.stamp);
+    // A new leader's clock may lag. Clamping it before anything reads it keeps what has expired from becoming valid
+    // again.
     clock.reading = clock.reading.max(state.last_stamp()?);
 
-    let memory_key = envelope.idempotency.as_ref().map(|idempotency| memory_key(&envelope, idempotency));
-    let repeated = match &memory_key {
+    // The lookup precedes the decision, because a retry must get the original result even if the state has changed.
+    // Eviction is lazy, so an expired record may still be stored.
+    let key = envelope.idempotency.as_ref().map(|idempotency| record_key(&envelope, idempotency));
+    let repeated = match &key {
         Some(key) => state.idempotency_record(key)?.filter(|old| !is_expired(old, clock)),
         None => None,
     };
-    let mut effects = forget(state, &envelope.tenant, clock)?;
+    // Evictions are the first effects, so that evicting an expired record cannot delete a new one with the same key.
+    // They also accompany refusals, which add records too.
+    let mut effects = evictions(state, &envelope.tenant, clock)?;
     let mut repeats = None;
     let mut decided_at = revision;
     let Envelope { version, tenant, actor, reason, .. } = &envelope;
@@ -60,10 +64,13 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
             decided_at = old.revision;
             match &old.result {
                 Ok(_) => (old.result.clone(), old.result),
+                // Only the reply gets the diagnostic text back. The change record is hashed, and repeats what is
+                // stored.
                 Err(stored) => (Err(diagnostics::restored(&context, &envelope, stored)?), old.result),
             }
         }
         (Some(_), Some(idempotency)) => {
+            // The existing record is not replaced, so the original request can still be retried.
             let reused = Err(Refusal::IdempotencyKeyReused(idempotency.key.clone()));
             (reused.clone(), reused)
         }
@@ -74,14 +81,17 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
                     Ok(outcome)
                 }
                 Err(Stop::Refused(refusal)) => Err(refusal),
+                // A read error is local to this node, so it must not become a replicated refusal.
                 Err(Stop::Unreadable(unreadable)) => return Err(unreadable.into()),
             };
+            // Both records are hashed, so the stored form of a refusal is derived before either is built.
             let stored = match &result {
                 Ok(outcome) => Ok(outcome.clone()),
                 Err(refusal) => Err(diagnostics::stored(&context, &envelope, refusal)?),
             };
             // Not recorded, because the request is authorized again and retried under the same key.
             let is_final = !matches!(result, Err(Refusal::RightsChanged(_)));
+            // The record follows the command's effects, which may create or delete the tenant that stores it.
             if let (Some(idempotency), true) =
                 (idempotency, is_final && can_store_record(state, &envelope.tenant, &effects)?)
             {
@@ -95,6 +105,8 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
     let at = clock.reading;
     let mut change =
         Change { revision, tenant, actor, reason, at, salt, metadata, command, result: stored, repeats, effects };
+    // A reset undoes the clamp above. It comes last, because a refused or repeated reset must not move the time back.
+    // Older versions ignored a reset with metadata, and their entries must replay the same way.
     if change.is_accepted_reset() && (change.metadata.is_none() || version >= since::RESET_WITH_METADATA) {
         change.at = Clock::from(stamp).reading;
     }
@@ -106,6 +118,7 @@ pub fn dry_run<S: State>(state: &S, revision: Revision, envelope: &Envelope) -> 
     let Envelope { version, tenant, actor, reason, stamp, .. } = envelope;
     let clock = Clock::from(*stamp);
     let context = Context { state, version: *version, tenant, actor, reason: reason.as_ref(), revision, clock };
+    // Some refusals depend on the effects, so they are computed in full and then discarded.
     match decide(&context, envelope) {
         Ok((outcome, _)) => Ok(Ok(outcome)),
         Err(Stop::Refused(refusal)) => Ok(Err(refusal)),
@@ -116,33 +129,45 @@ pub fn dry_run<S: State>(state: &S, revision: Revision, envelope: &Envelope) -> 
 fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Outcome, Vec<Effect>), Stop> {
     let Context { state, revision, .. } = *context;
     let Envelope { version, tenant, actor, command, .. } = envelope;
+    // The first refusal is stored and hashed, so reordering these checks needs a new cluster version. The tenant comes
+    // first, because later checks would take a missing tenant for an empty one.
     if !command.creates_its_tenant() && !state.has_tenant(tenant)? {
         return Err(Stop::Refused(match state.cluster()? {
             Some(_) => Refusal::TenantMissing(tenant.clone()),
             None => Refusal::NotInitialised,
         }));
     }
+    // `Head::only_tenant` relies on this: outside `system`, a command changes no other tenant.
     if envelope.version >= since::SYSTEM_ONLY && command.is_system_command() && *tenant != TenantId::system() {
         return Err(Stop::Refused(Refusal::TenantNotSystem(tenant.clone())));
     }
+    // This precedes the preconditions, which would otherwise be evaluated on partly imported data.
     import::check_complete(context, command)?;
+    // Preconditions precede the command, so that a request with outdated authorization is authorized again instead of
+    // receiving the command's own refusal.
     for precondition in &envelope.preconditions {
         precondition.check(context, command)?;
     }
     let (outcome, mut effects) = command.decide(context)?;
+    // Readers rely on the write sets of pending commands. Every replica finds the same violation, so it refuses the
+    // command instead of stopping the node.
     let write_set = command.write_set(tenant);
     if write_set.first_not_covered(&effects).is_some() {
         return Err(Refusal::InvariantBroken(Invariant::UndeclaredEffect).into());
     }
+    // Restrictions are checked on the effects, so that one rule covers every command that could weaken them.
     // An imported tenant had no restrictions before its import.
     if !matches!(command, crate::Command::ImportRecords(_)) {
         restriction::check(context, &effects)?;
     }
+    // These revocations are consequences and not the caller's own changes, so they follow the checks above. They
+    // precede the next step, which must see every loss of access.
     let ineligible = crate::elevation::end_ineligible(context, &write_set, &effects)?;
     effects.extend(ineligible);
     if *version >= since::CALLERS {
         for reduced in rights::reduced_in(state, tenant, &effects)? {
             if reduced != TenantId::system() {
+                // A deleted tenant must keep no rows, and `Precondition::HoldingsSince` notices the deletion by itself.
                 let is_dropped =
                     effects.iter().any(|effect| matches!(effect, Effect::DropTenant(gone) if *gone == reduced));
                 if *version >= since::HOLDINGS && !is_dropped {
@@ -150,17 +175,20 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
                 }
                 continue;
             }
+            // A lockout shows only in the complete effects. The cluster's own commands, such as expiry, are exempt.
             if actor.verified != Verified::Internal {
                 rights::check_last_administrator(context, &effects)?;
                 administrators::check_command(context, command, &effects)?;
             }
+            // This commits with the reduction, so any later write that was authorized before it fails
+            // `Precondition::RightsSince`.
             effects.push(Effect::RightsReduced(revision));
         }
     }
     Ok((outcome, effects))
 }
 
-fn memory_key(envelope: &Envelope, idempotency: &Idempotency) -> IdempotencyRecordKey {
+fn record_key(envelope: &Envelope, idempotency: &Idempotency) -> IdempotencyRecordKey {
     IdempotencyRecordKey {
         tenant: envelope.tenant.clone(),
         caller: envelope.actor.caller.clone(),
@@ -170,6 +198,7 @@ fn memory_key(envelope: &Envelope, idempotency: &Idempotency) -> IdempotencyReco
 
 /// Returns whether the tenant can store an idempotency record: it exists after this command.
 fn can_store_record<S: State>(state: &S, tenant: &TenantId, effects: &[Effect]) -> Read<bool> {
+    // The effects are not applied yet, so the state alone does not show this.
     let dropped = effects.iter().any(|effect| matches!(effect, Effect::DropTenant(gone) if gone == tenant));
     let created = effects.iter().any(|effect| matches!(effect, Effect::PutTenant(new) if new.id == *tenant));
     Ok(!dropped && (created || state.has_tenant(tenant)?))
@@ -196,21 +225,19 @@ pub(crate) fn is_expired(old: &IdempotencyRecord, clock: Clock) -> bool {
 }
 
 /// Evicts expired and excess idempotency records, oldest first.
-fn forget<S: State>(state: &S, tenant: &TenantId, clock: Clock) -> Read<Vec<Effect>> {
+fn evictions<S: State>(state: &S, tenant: &TenantId, clock: Clock) -> Read<Vec<Effect>> {
+    // The extra one leaves room for the record that this command may add.
     let too_many = (state.idempotency_record_count(tenant)? + 1).saturating_sub(limit::IDEMPOTENCY_KEYS_MAX);
     // Most commands have nothing to evict, so check only the oldest record first.
-    let has_to =
+    let must_evict =
         state.oldest_idempotency_records(tenant, 1)?.iter().any(|(_, old)| too_many > 0 || is_expired(old, clock));
-    let oldest = if has_to { state.oldest_idempotency_records(tenant, EVICTIONS_MAX)? } else { Vec::new() };
-    let outdated = oldest
-        .into_iter()
-        .enumerate()
-        .take_while(|(nth, (_, old))| is_expired(old, clock) || u64::try_from(*nth).is_ok_and(|nth| nth < too_many));
-    let forget = |(_, (key, old)): (usize, (IdempotencyRecordKey, IdempotencyRecord))| Effect::Forget {
+    let oldest = if must_evict { state.oldest_idempotency_records(tenant, EVICTIONS_MAX)? } else { Vec::new() };
+    let outdated = (0_u64..).zip(oldest).take_while(|(index, (_, old))| is_expired(old, clock) || *index < too_many);
+    let effects = outdated.map(|(_, (key, old))| Effect::Forget {
         tenant: key.tenant,
         caller: key.caller,
         key: key.key,
         revision: old.revision,
-    };
-    Ok(outdated.map(forget).collect())
+    });
+    Ok(effects.collect())
 }

@@ -10,11 +10,8 @@ use crate::{Command, Effect, Outcome, Refusal};
 pub struct Change {
     /// The position in the log.
     pub revision: Revision,
-    /// The command's tenant.
     pub tenant: TenantId,
-    /// The caller.
     pub actor: Actor,
-    /// The caller's reason.
     pub reason: Option<Reason>,
     /// The leader's timestamp. Never earlier than the previous change's, unless this change [resets the
     /// time](Self::resets_time).
@@ -46,7 +43,6 @@ impl Change {
         self.effects.iter_mut().for_each(Effect::blank_secrets);
     }
 
-    /// Returns whether the change deletes a tenant.
     pub fn drops(&self, tenant: &TenantId) -> bool {
         self.effects.iter().any(|effect| matches!(effect, Effect::DropTenant(gone) if gone == tenant))
     }

@@ -73,7 +73,6 @@ pub use crate::webhooks::redeliver_events::RedeliverEvents;
 pub use crate::webhooks::rotate_secret::RotateWebhookSecret;
 
 commands! {
-    /// A command of the state machine.
     pub enum Command as it in std::convert::identity {
         Initialise(Initialise) -> () = cluster(FIRST, AddsNot, Stamps, Writes);
         RaiseVersion(RaiseVersion) -> () = cluster(FIRST, AddsNot, Stamps, Writes);
@@ -258,7 +257,6 @@ impl Command {
         names.filter(|name| !matches!(*name, "Annotated" | "Elevate" | "Idp")).collect()
     }
 
-    /// Returns whether the command creates the tenant that it runs in.
     pub(crate) fn creates_its_tenant(&self) -> bool {
         matches!(self, Self::Initialise(_))
     }

@@ -16,11 +16,9 @@ use crate::{Effect, Envelope, Outcome, Read, State, dry_run};
 /// What a command would add to the data that quotas measure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Demand {
-    /// Whether it adds a live grant.
     pub adds_grant: bool,
     /// How many more relationships it adds than it deletes, not counting those that only take access away.
     pub relationships: u64,
-    /// Whether it adds to the measured storage.
     pub adds_bytes: bool,
     /// Whether it may do nothing but narrow access. It then adds nothing that counts.
     pub narrows: bool,

@@ -16,9 +16,7 @@ use crate::{Outcome, Refusal};
 /// One change to the state. A command's effects are applied atomically and in order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Effect {
-    /// Sets the cluster id.
     Cluster(ClusterId),
-    /// Sets the active cluster version.
     ActiveVersion(u32),
     AdmitNode(NodeId),
     RetireNode(NodeId),
@@ -60,7 +58,6 @@ pub enum Effect {
         key: IdempotencyKey,
         revision: Revision,
     },
-    /// Sets the lease configuration.
     Leases(Box<Configuration>),
     /// Sets the start of history: versions replaced at or before this revision are removed.
     HistoryFloor(Revision),
@@ -69,7 +66,6 @@ pub enum Effect {
         tenant: TenantId,
         tuple: Box<Tuple>,
     },
-    /// Creates or replaces a tenant's schema.
     PutSchema {
         tenant: TenantId,
         schema: Box<StoredSchema>,
@@ -78,7 +74,6 @@ pub enum Effect {
     Trust(Box<Trust>),
     /// Records that a caller lost a right at this revision, which invalidates earlier authorization results.
     RightsReduced(Revision),
-    /// Sets a tenant's quotas.
     PutQuotas {
         tenant: TenantId,
         /// All of the tenant's quotas.
@@ -126,12 +121,10 @@ pub enum Effect {
     },
     /// Stores the latest witnessed head of another log.
     WitnessHead(Box<WitnessedHead>),
-    /// Sets a subject's risk score.
     PutRisk {
         tenant: TenantId,
         risk: Box<Risk>,
     },
-    /// Clears a subject's risk score.
     DeleteRisk {
         tenant: TenantId,
         subject: Object,
@@ -141,17 +134,14 @@ pub enum Effect {
     HoldingsReduced(TenantId, Revision),
     /// The regions in which the leader should be, best first.
     LeaderPreference(Vec<Region>),
-    /// Deactivates a subject.
     PutDeactivation {
         tenant: TenantId,
         deactivation: Box<Deactivation>,
     },
-    /// Lifts a subject's deactivation.
     DeleteDeactivation {
         tenant: TenantId,
         subject: Object,
     },
-    /// Records the progress of a tenant's import.
     Import {
         tenant: TenantId,
         progress: Box<crate::import::Progress>,
@@ -163,12 +153,10 @@ pub enum Effect {
         /// The records that are not deleted.
         kept: Vec<Revision>,
     },
-    /// Creates or replaces a route rule.
     PutRoute {
         tenant: TenantId,
         route: Box<Route>,
     },
-    /// Deletes a route rule.
     DeleteRoute {
         tenant: TenantId,
         id: RouteId,
@@ -198,7 +186,6 @@ impl Effect {
     }
 }
 
-/// A change to a webhook.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WebhookEffect {
     Put(Box<Webhook>),

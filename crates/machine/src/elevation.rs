@@ -160,7 +160,6 @@ commands! {
     }
 }
 
-/// A change to elevation state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Put {
     Entitlement(Box<Entitlement>),
@@ -168,17 +167,12 @@ pub enum Put {
     Request(Box<AccessRequest>),
     /// Sets a grant's constraints.
     Terms(Box<Terms>),
-    /// Creates a separation-of-duty constraint.
     Separation(Box<Separation>),
-    /// Deletes a separation-of-duty constraint.
     NoSeparation(SeparationId),
-    /// Marks a role as elevated-only.
     ElevatedOnly(RoleId),
     /// Removes the elevated-only mark from an updated or deleted role.
     NotElevatedOnly(RoleId),
-    /// Creates or updates an external subject.
     External(Box<External>),
-    /// Unregisters an external subject.
     NoExternal(Object),
     AccessReview(Box<AccessReview>),
     /// Adds a grant to an access review, or records the decision on it.

@@ -150,11 +150,8 @@ pub mod since {
 pub struct Envelope {
     /// The cluster's active version when the leader stamped the command.
     pub version: u32,
-    /// The command's tenant.
     pub tenant: TenantId,
-    /// The caller.
     pub actor: Actor,
-    /// The caller's reason.
     pub reason: Option<Reason>,
     /// Identifies retries of the same call.
     pub idempotency: Option<Idempotency>,

@@ -59,12 +59,10 @@ impl Erasure {
         Self::new(subject, stand_in, VERSION_SUPPORTED)
     }
 
-    /// Returns the erased subject.
     pub fn subject(&self) -> &Object {
         &self.subject
     }
 
-    /// Returns the pseudonym.
     pub fn stand_in(&self) -> &Object {
         &self.stand_in
     }

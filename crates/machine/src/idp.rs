@@ -67,9 +67,7 @@ pub enum Put {
     ScimSettings(Box<ScimSettings>),
     /// Disables SCIM.
     NoScimSettings,
-    /// Creates or replaces a user or a group.
     ScimResource(Box<Entry>),
-    /// Deletes a user or a group.
     NoScimResource {
         kind: Kind,
         id: Label,
@@ -91,13 +89,10 @@ pub enum Put {
 pub trait Records {
     /// A tenant's SCIM settings, if SCIM is enabled.
     fn scim_settings(&self, tenant: &TenantId) -> Read<Option<ScimSettings>>;
-    /// A user or a group.
     fn scim_entry(&self, tenant: &TenantId, kind: Kind, id: &Label) -> Read<Option<Entry>>;
     /// The smallest ID of the users or groups that a lookup finds.
     fn scim_id(&self, tenant: &TenantId, kind: Kind, lookup: &Lookup) -> Read<Option<Label>>;
-    /// The alias with this name.
     fn scim_alias(&self, tenant: &TenantId, object: &Object) -> Read<Option<Alias>>;
-    /// The recorded owner of a subject's deactivation.
     fn recorded_owner(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Owner>>;
 
     /// A tenant's transmitters, in the order of their IDs.
@@ -138,7 +133,6 @@ impl Put {
         }
     }
 
-    /// Returns the effect that makes this change in a tenant.
     pub fn in_tenant(self, tenant: &TenantId) -> Effect {
         Effect::Idp { tenant: tenant.clone(), put: self }
     }

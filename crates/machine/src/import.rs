@@ -29,14 +29,12 @@ use crate::{Command, State, since};
 pub struct Content {
     /// The checksum of the export.
     pub checksum: [u8; 32],
-    /// The number of records.
     pub records: u64,
 }
 
 /// The progress of a tenant's import. It is kept after the import, so that a retry of the last command succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// What is imported.
     pub content: Content,
     /// The number of records imported so far.
     pub imported: u64,
@@ -46,7 +44,6 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Returns whether records are missing.
     pub fn is_incomplete(&self) -> bool {
         self.imported < self.content.records
     }

@@ -90,7 +90,6 @@ pub struct Graph<'a, S> {
 }
 
 impl<'a, S: GraphSource> Graph<'a, S> {
-    /// Returns a tenant's graph at the given time.
     pub fn new(state: &'a S, tenant: &'a TenantId, clock: Clock) -> Read<Self> {
         let relationships = Relationships { state, tenant, clock, changes: Changes::default() };
         Ok(Self { relationships, schema: state.schema_of(tenant)?, has_new_schema: false })

@@ -18,7 +18,6 @@ use portcullis_schema::{Schema, compile};
 use crate::elevation::{Mirror, Put, RequestTerms, StrictRequest, Target};
 use crate::{Change, Effect, IdempotencyRecord, IdempotencyRecordKey, StoredSchema, WebhookEffect};
 
-/// The state of a machine, in memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
     active_version: Option<u32>,
@@ -74,7 +73,6 @@ struct Contents {
 }
 
 impl Memory {
-    /// Applies the effects of a change.
     pub fn apply_change(&mut self, change: &Change) {
         self.last_stamp = change.at;
         for effect in &change.effects {
@@ -164,7 +162,6 @@ impl Memory {
         }
     }
 
-    /// Returns all roles of a tenant.
     pub fn roles(&self, tenant: &TenantId) -> Vec<Role> {
         self.contents(tenant).into_iter().flat_map(|contents| contents.roles.values().cloned()).collect()
     }

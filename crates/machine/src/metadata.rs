@@ -21,7 +21,6 @@ pub enum Reserved {}
 
 /// An enum with a variant `Annotated(Reserved)`.
 pub trait Annotatable {
-    /// The name of the enum.
     const NAME: &'static str;
     /// The position of that variant.
     const POSITION: u32;

@@ -20,7 +20,6 @@ use crate::{Read, State};
 /// The maximum number of members or scopes that are followed. Beyond it, an administrator is assumed to be among them.
 const REACHED_MAX: usize = 10_000;
 
-/// A fact about a tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observed {
     pub tenant: TenantId,
@@ -33,7 +32,6 @@ pub enum Fact {
     /// The revision at which a grant was last changed, or `None` if it does not exist.
     Grant(GrantId, Option<Revision>),
     ScimSettings(Option<ScimSettings>),
-    /// A subject's risk score.
     Risk(Object, Option<RiskScore>),
     /// A lock on this target would suspend no administrator of the tenant.
     NoAdministrator(Subject),

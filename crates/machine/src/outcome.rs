@@ -11,7 +11,6 @@ use crate::command::Offboarded;
 /// The outcome of a successful command, as returned to the caller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// Success, with no further data.
     Done,
     Tenant(Tenant),
     Role(Role),
@@ -25,7 +24,6 @@ pub enum Outcome {
         deleted: u64,
     },
     Leases(Box<Configuration>),
-    /// Relationships were deleted.
     Deleted {
         deleted: u64,
         more: bool,
@@ -48,11 +46,8 @@ pub enum Outcome {
         capped: u64,
     },
     AccessReview(Box<AccessReview>),
-    /// The subject's deactivation.
     Deactivation(Box<Deactivation>),
-    /// What was ended in offboarding a subject.
     Offboarded(Box<Offboarded>),
-    /// The progress of an import.
     Imported {
         records: u64,
         added: u64,
@@ -67,7 +62,6 @@ pub trait Output: Sized + Send + 'static {
     fn from_outcome(outcome: Outcome) -> Option<Self>;
 }
 
-/// A role after a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WrittenRole {
     pub role: Role,
@@ -75,7 +69,6 @@ pub struct WrittenRole {
     pub dormant: Option<u64>,
 }
 
-/// An external subject after a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WrittenExternal {
     pub external: Box<External>,
@@ -90,7 +83,6 @@ pub enum GrantOrRequest {
     Request(Box<AccessRequest>),
 }
 
-/// The numbers of changed relationships.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counts {
     pub created: u64,

@@ -27,7 +27,6 @@ pub enum Precondition {
     TenantCreatedBy(Revision),
 }
 
-/// The target of a precondition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
     Role(RoleId),
@@ -86,12 +85,12 @@ impl Precondition {
         let Context { state, tenant, .. } = *context;
         let (target, expected) = match self {
             Self::OnlyAdds => return command.check_only_adds(state, tenant),
-            Self::RightsSince(looked) => return check_reduced(state.rights_reduced()?, *looked),
+            Self::RightsSince(authorized_at) => return check_reduced(state.rights_reduced()?, *authorized_at),
             Self::NotSuspended(condition) => return condition.check(context),
-            Self::HoldingsSince(of, looked) => {
+            Self::HoldingsSince(of, authorized_at) => {
                 // A tenant that was deleted and recreated has lost all earlier access.
                 let made = state.tenant(of)?.map(|tenant| tenant.created).unwrap_or_default();
-                return check_reduced(state.holdings_reduced(of)?.max(made), *looked);
+                return check_reduced(state.holdings_reduced(of)?.max(made), *authorized_at);
             }
             Self::Observed(observed) if observed.holds(state)? => return Ok(()),
             Self::Observed(_) => return Err(Refusal::RightsChanged(state.rights_reduced()?).into()),
@@ -117,8 +116,8 @@ impl Precondition {
     }
 }
 
-fn check_reduced(reduced: Revision, looked: Revision) -> Result<(), Stop> {
-    if reduced > looked { Err(Refusal::RightsChanged(reduced).into()) } else { Ok(()) }
+fn check_reduced(reduced: Revision, authorized_at: Revision) -> Result<(), Stop> {
+    if reduced > authorized_at { Err(Refusal::RightsChanged(reduced).into()) } else { Ok(()) }
 }
 
 impl Target {

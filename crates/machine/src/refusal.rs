@@ -21,82 +21,56 @@ pub enum Refusal {
     TenantMissing(TenantId),
     #[error("tenant `{0}` already exists")]
     TenantExists(TenantId),
-    /// The tenant is needed by the cluster itself.
     #[error("tenant `{0}` is built in and cannot be deleted")]
     TenantBuiltIn(TenantId),
     #[error("role `{0}` does not exist: create it first, or see `role list`")]
     RoleMissing(RoleId),
     #[error("role `{0}` already exists: update it, or choose another id")]
     RoleExists(RoleId),
-    /// Grants of the role are live.
     #[error("role `{role}` is in use by grant `{grant}`: revoke its grants first")]
     RoleGranted { role: RoleId, grant: GrantId },
-    /// Another role inherits it.
     #[error("role `{role}` is inherited by role `{heir}`: update that role first")]
     RoleInherited { role: RoleId, heir: RoleId },
-    /// The role would inherit itself.
     #[error("role inheritance would form a cycle: {}: remove one of these links", arrows(.0))]
     InheritanceCycle(
         /// The cycle, its first role repeated at its end.
         Vec<RoleId>,
     ),
-    /// The chain of inherited roles is too long.
     #[error("role `{role}` would inherit through more than {max} roles: flatten the hierarchy")]
-    InheritanceTooDeep {
-        role: RoleId,
-        /// The limit.
-        max: u32,
-    },
+    InheritanceTooDeep { role: RoleId, max: u32 },
     #[error("grant `{0}` does not exist: see `grants list`")]
     GrantMissing(GrantId),
     #[error("grant `{0}` already exists: choose another id, or omit it to generate one")]
     GrantExists(GrantId),
-    /// The grant would end before it begins.
     #[error("the grant would end at {end}, which is not after its start at {start}: use a later end")]
     EndsBeforeStart { start: Timestamp, end: Timestamp },
-    /// The grant would have ended already.
     #[error("the grant would end at {end}, which is not after the cluster's time {now}: use a later end")]
-    EndsInThePast {
-        end: Timestamp,
-        /// The leader's time.
-        now: Timestamp,
-    },
+    EndsInThePast { end: Timestamp, now: Timestamp },
     #[error("subject `{0}` can have no members without a schema: use its `member` relation")]
     UsersetNeedsSchema(Subject),
     #[error("relation `{0}` requires a schema: without one, use `member` for groups and `parent` for scopes")]
     RelationNeedsSchema(RelationName),
-    /// A parent must be a single object.
     #[error("invalid relationship `{0}`: a parent must be an object, not a userset or a wildcard")]
     ParentNotObject(Box<Relationship>),
     #[error("relationship `{0}` already exists: use `touch` to create or replace it")]
     RelationshipExists(Box<Relationship>),
-    /// A precondition does not hold.
     #[error("precondition failed: {what} {expected}")]
     PreconditionFailed {
         /// A description of the target.
         what: String,
-        /// The expectation that failed.
         expected: Expected,
     },
-    /// A call exceeds a size limit.
     #[error("too many {what}: got {given}, the limit is {max}: split the call")]
     TooMany {
         /// The kind of item.
         what: String,
-        /// The number given.
         given: u64,
         max: u64,
     },
-    /// A filter matches too many items for one call.
     #[error("the filter matches more than {max} items: narrow it")]
-    FilterTooWide {
-        /// The limit.
-        max: u64,
-    },
-    /// The key was used for another request.
+    FilterTooWide { max: u64 },
     #[error("idempotency key `{0}` was used for a different request: use a new key for each request")]
     IdempotencyKeyReused(IdempotencyKey),
-    /// The leader's copy of the grant differs from the stored one.
     #[error("grant `{0}` does not match the command: the command is out of date")]
     GrantDiffers(GrantId),
     #[error("the cluster is already initialised")]
@@ -104,12 +78,7 @@ pub enum Refusal {
     #[error("the cluster is not initialised: run `cluster init` on one node")]
     NotInitialised,
     #[error("version {asked} is not above the active version {active}")]
-    VersionNotAbove {
-        /// The requested version.
-        asked: u32,
-        active: u32,
-    },
-    /// A node has this id already.
+    VersionNotAbove { asked: u32, active: u32 },
     #[error(
         "a node already joined with id {0}: if it lost its data folder, remove it with `cluster remove-node \
          {0}` and start it with an unused id"
@@ -117,7 +86,6 @@ pub enum Refusal {
     NodeAdmitted(NodeId),
     #[error("node id {0} was used before and is retired: give the node a new id")]
     NodeRetired(NodeId),
-    /// The lease parameters are invalid.
     #[error("{0}")]
     LeaseParameters(ParametersError),
     #[error("the roster is empty: list the nodes that may hold leases, or use `all`")]
@@ -126,7 +94,6 @@ pub enum Refusal {
     RosterNodeUnknown(NodeId),
     #[error("node {0} cannot be on the roster because it was removed: omit it")]
     RosterNodeRetired(NodeId),
-    /// The lease configuration changed while the leader was waiting.
     #[error(
         "the lease configuration changed at revision {changed_at}, while the leader was waiting for that of \
          revision {waited_for}"
@@ -137,10 +104,8 @@ pub enum Refusal {
         /// The log index of the current configuration.
         changed_at: u64,
     },
-    /// A cluster management command was issued outside the `system` tenant.
     #[error("cluster and tenant management commands must run in tenant `system`, not `{0}`")]
     TenantNotSystem(TenantId),
-    /// The new start of history is out of range.
     #[error(
         "cannot compact history to revision {asked}: it must be after the current start {floor} and before \
      revision {revision}"
@@ -166,38 +131,25 @@ pub enum Refusal {
     SchemaInUse {
         /// Some of them.
         in_the_way: Vec<Tuple>,
-        /// Whether there are more.
         more: bool,
     },
-    /// The schema has no such type.
     #[error("the schema has no definition `{0}`: correct the type, or add a definition")]
     TypeUnknown(TypeName),
-    /// The type has no such relation.
     #[error("the schema has no relation `{relation}` in `{object_type}`: correct the name, or add the relation")]
     RelationUnknown { object_type: TypeName, relation: RelationName },
-    /// Relationships cannot be written to a permission.
     #[error(
         "`{object_type}#{permission}` is a permission, not a relation: use a relation that it is computed \
          from"
     )]
     NotARelation { object_type: TypeName, permission: RelationName },
-    /// The relation does not allow this subject, caveat or expiration.
     #[error("the schema does not allow `{tuple}`: the relation allows {allowed}")]
     SubjectNotAllowed {
-        /// The rejected tuple.
         tuple: Box<Tuple>,
         /// What the relation allows.
         allowed: String,
     },
-    /// The relationship's context does not match the caveat's parameters.
     #[error("the context of `{relationship}` is invalid for caveat `{caveat}`: {problem}")]
-    CaveatContext {
-        /// The rejected relationship.
-        relationship: Box<Relationship>,
-        caveat: CaveatName,
-        /// The diagnostic.
-        problem: String,
-    },
+    CaveatContext { relationship: Box<Relationship>, caveat: CaveatName, problem: String },
     #[error("`{0}` has a caveat or an expiration, which requires a schema: write one, or omit them")]
     QualifierNeedsSchema(Box<Tuple>),
     /// A write with early acknowledgement may remove access.
@@ -222,7 +174,6 @@ pub enum Refusal {
      first"
     )]
     AuthoritiesFull { oldest: Fingerprint },
-    /// The id is taken.
     #[error("join token `{0}` already exists: choose another id, or omit it to generate one")]
     JoinTokenExists(JoinTokenId),
     /// The token does not exist, or the secret is wrong.
@@ -233,34 +184,28 @@ pub enum Refusal {
     JoinTokenMissing(JoinTokenId),
     #[error("join token `{id}` expired at {expires}: create another with `cluster join-token create`")]
     JoinTokenExpired { id: JoinTokenId, expires: Timestamp },
-    /// The token was already used.
     #[error(
         "join token `{id}` is single-use and was used by node {node}: create another with `cluster join-token \
          create`"
     )]
     JoinTokenUsed { id: JoinTokenId, node: NodeId },
-    /// The token's expiry is in the past or too far in the future.
     #[error("join token expiry {expires} is out of range: use a time after {now} and no later than {latest}")]
     JoinTokenExpiry {
         expires: Timestamp,
-        /// The leader's time.
         now: Timestamp,
         /// The latest end that is possible now.
         latest: Timestamp,
     },
-    /// There are too many unexpired join tokens.
     #[error(
         "the limit of {max} join tokens is reached: revoke some with `cluster join-token revoke`, or wait \
          until they expire"
     )]
     JoinTokensFull { max: u64 },
-    /// The cluster authenticates nodes, and this node has no join token.
     #[error(
         "node {0} needs a join token: create one with `cluster join-token create`, and start the node with \
          `--join-token-file FILE`"
     )]
     JoinTokenRequired(NodeId),
-    /// Rights were reduced after the request was authorized.
     #[error("rights were revoked at revision {0}, after the request was authorized: retry the request")]
     RightsChanged(
         /// The revision of the reduction.
@@ -287,33 +232,20 @@ pub enum Refusal {
         "not-before time {time} is after the cluster's time {now} and would reject new credentials: use an \
          earlier time, or omit it"
     )]
-    NotBeforeAhead {
-        time: Timestamp,
-        /// The leader's time.
-        now: Timestamp,
-    },
-    /// An elevation command was refused.
+    NotBeforeAhead { time: Timestamp, now: Timestamp },
     #[error(transparent)]
     Elevation(Box<elevation::Refusal>),
-    /// There is no such lock.
     #[error("lock `{0}` does not exist, or has ended: see `lock list`")]
     LockMissing(LockId),
-    /// The id is taken.
     #[error("lock `{0}` already exists: choose another id, or omit it to generate one")]
     LockExists(LockId),
-    /// The tenant has the maximum number of locks.
     #[error(
         "the tenant has reached its limit of {max} locks: remove some with `lock remove`, or lock a group \
          instead of its members"
     )]
     LocksFull { max: u64 },
-    /// The lock would have ended already.
     #[error("the lock would end at {end}, which is not after the cluster's time {now}: use a later end")]
-    LockEndsInThePast {
-        end: Timestamp,
-        /// The leader's time.
-        now: Timestamp,
-    },
+    LockEndsInThePast { end: Timestamp, now: Timestamp },
     /// Locks would cover every administrator of the cluster.
     #[error(
         "this would lock out every permanent holder of `admin` on `tenant:system`: grant it to another \
@@ -323,19 +255,15 @@ pub enum Refusal {
     /// A write with early acknowledgement may extend what a lock covers.
     #[error("`{0}` may bring a subject or object under a lock, which removes access: omit `ack = quorum`")]
     MayBeLocked(Box<Relationship>),
-    /// A lock targets a userset that the new schema does not define.
     #[error(
         "lock `{id}` targets `{target}`, which the schema does not define: remove the lock first, or keep the \
          relation"
     )]
     SchemaLocked { id: LockId, target: LockTarget },
-    /// The id is taken.
     #[error("webhook `{0}` already exists: choose another id, or delete it first")]
     WebhookExists(WebhookId),
-    /// There is no such webhook.
     #[error("webhook `{0}` does not exist: see `webhook list`")]
     WebhookMissing(WebhookId),
-    /// The tenant has the maximum number of webhooks.
     #[error("the tenant has reached its limit of {max} webhooks: delete one first")]
     WebhooksFull { max: u64 },
     #[error("webhook `{webhook}` has no dead letter for revision {revision}: see `webhook dead-letters {webhook}`")]
@@ -347,13 +275,10 @@ pub enum Refusal {
     /// The list of signing keys is full. Earlier keys are never removed from it.
     #[error("the limit of {max} audit signing keys is reached: keep using the current key")]
     SigningKeysFull { max: u64 },
-    /// The head of another audit log was rejected.
     #[error(transparent)]
     Witnessed(witnessed::Refusal),
-    /// The subject has no risk score.
     #[error("`{0}` has no risk score: see `risk list`")]
     RiskMissing(Object),
-    /// The caller would lift or weaken a restriction on itself.
     #[error("`{who}` cannot lift or weaken {restriction}, a restriction on itself: ask another administrator")]
     OwnRestriction {
         /// The caller, or the subject that it acts for.
@@ -366,7 +291,6 @@ pub enum Refusal {
          with `key create` first"
     )]
     LastAdministratorKey,
-    /// The subject is not deactivated.
     #[error("`{0}` is not deactivated: see `deactivation list`")]
     DeactivationMissing(Object),
     /// A deactivated subject cannot request, approve or receive elevated access.
@@ -377,10 +301,8 @@ pub enum Refusal {
         "a lock cannot target `{0}`, which the schema computes from `granted`: lock a relation, a subject or an object"
     )]
     LockOnGrants(LockTarget),
-    /// An import, or a write during one, was refused.
     #[error(transparent)]
     Import(crate::import::Refusal),
-    /// There is no such route rule.
     #[error("route rule `{0}` does not exist: see `route list`")]
     RouteMissing(RouteId),
     /// Two route rules would be equally specific for some request.
@@ -390,13 +312,8 @@ pub enum Refusal {
         id: RouteId,
         other: RouteId,
     },
-    /// The tenant would have too many route rules.
     #[error("a tenant has at most {max} route rules: delete some, or combine them with variables")]
-    RoutesFull {
-        /// The limit.
-        max: u64,
-    },
-    /// A command about an identity provider was refused.
+    RoutesFull { max: u64 },
     #[error(transparent)]
     Idp(crate::idp::Refusal),
     #[error("the command was refused because of a defect in Portcullis, and changed nothing: {0}; report the command")]

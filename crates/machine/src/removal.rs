@@ -63,7 +63,6 @@ pub struct Removals {
 }
 
 impl Survey {
-    /// Takes note of the next change.
     pub fn add(&mut self, change: &Change) {
         let is_ignored = is_left_out(&change.command);
         for effect in &change.effects {

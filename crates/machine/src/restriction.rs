@@ -18,13 +18,11 @@ pub enum Restriction {
     Lock(LockId),
     /// The contract of an external subject.
     Contract,
-    /// The subject's risk score.
     RiskScore,
     /// The time before which the subject's credentials are invalid.
     NotBefore,
     /// A separation of duty over a role that the subject holds.
     Separation(SeparationId),
-    /// The subject's deactivation.
     Deactivation,
 }
 

@@ -64,6 +64,7 @@
 mod access_review;
 mod alert;
 mod answer;
+mod arguments;
 mod elevation;
 mod idp;
 mod import;
@@ -77,6 +78,10 @@ use crate::memory::Memory;
 use crate::{Applied, Envelope, Fault, Stamp, State, Unreadable, VERSION_SUPPORTED, apply};
 use request::{Own, Request};
 
+/// Longer lists are abbreviated to their first and last items.
+const LISTED_MAX: usize = 20;
+/// The result for an object that does not exist.
+const MISSING: &str = "missing";
 /// Separates a command or query from its result.
 const ARROW: &str = "->";
 /// Starts each continuation line of a result.
@@ -338,6 +343,16 @@ fn actor(words: &[&str]) -> Result<Actor, LineError> {
 
 fn number<T: std::str::FromStr>(word: &str) -> Result<T, LineError> {
     word.parse().map_err(|_| LineError::Unclear)
+}
+
+/// Joins names with `separator`. An empty list is `nothing`, and a long one is abbreviated.
+fn listed<T: std::fmt::Display>(names: impl IntoIterator<Item = T>, separator: &str) -> String {
+    let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
+    match names.as_slice() {
+        [] => "nothing".to_owned(),
+        [first, .., last] if names.len() > LISTED_MAX => format!("{first} … {last}, {} in all", names.len()),
+        names => names.join(separator),
+    }
 }
 
 /// Substitutes the counter into a repeated line.

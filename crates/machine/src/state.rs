@@ -12,7 +12,6 @@ use portcullis_schema::Schema;
 use crate::IdempotencyRecord;
 use crate::elevation::{Group, Mirror, RequestTerms, StrictRequest, Target};
 
-/// The result of reading the state.
 pub type Read<T> = Result<T, Unreadable>;
 
 /// The state could not be read. The replica is unusable, and the node must stop.
@@ -23,7 +22,6 @@ pub struct Unreadable(#[source] pub Box<dyn std::error::Error + Send + Sync>);
 /// The key of an idempotency record. Idempotency keys are scoped to a tenant and a caller.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct IdempotencyRecordKey {
-    /// The command's tenant.
     pub tenant: TenantId,
     pub caller: Subject,
     /// The key that the caller chose.
@@ -63,11 +61,9 @@ pub trait State: crate::idp::Records {
     fn not_before(&self, subject: &Object) -> Read<Option<Timestamp>>;
     /// The oldest revision that can still be read; 0 before history was ever compacted.
     fn history_floor(&self) -> Read<Revision>;
-    /// Whether a node was admitted with this id.
     fn is_admitted(&self, node: NodeId) -> Read<bool>;
     fn is_retired(&self, node: NodeId) -> Read<bool>;
     fn tenant(&self, tenant: &TenantId) -> Read<Option<Tenant>>;
-    /// Whether a tenant exists.
     fn has_tenant(&self, tenant: &TenantId) -> Read<bool> {
         Ok(self.tenant(tenant)?.is_some())
     }
@@ -77,7 +73,6 @@ pub trait State: crate::idp::Records {
     fn import(&self, tenant: &TenantId) -> Read<Option<crate::import::Progress>>;
     fn quotas(&self, tenant: &TenantId) -> Read<Quotas>;
     fn role(&self, tenant: &TenantId, role: &RoleId) -> Read<Option<Role>>;
-    /// Whether a role exists.
     fn has_role(&self, tenant: &TenantId, role: &RoleId) -> Read<bool> {
         Ok(self.role(tenant, role)?.is_some())
     }
@@ -94,18 +89,16 @@ pub trait State: crate::idp::Records {
     fn lock(&self, tenant: &TenantId, lock: &LockId) -> Read<Option<Lock>>;
     /// The locks of a tenant, in the order of their ids. There are few.
     fn locks(&self, tenant: &TenantId) -> Read<Vec<Lock>>;
-    /// A subject's deactivation, if it is deactivated.
     fn deactivation(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Deactivation>>;
-    /// Up to `max` open requests that satisfy `is_wanted`, in the order of their ids. `is_wanted` must hold only for
+    /// Up to `max` open requests that satisfy `predicate`, in the order of their ids. `predicate` must hold only for
     /// requests that `subject` made in any name, benefits from or has approved.
     fn open_requests_where(
         &self,
         tenant: &TenantId,
         subject: &Subject,
         max: usize,
-        is_wanted: &dyn Fn(&AccessRequest) -> bool,
+        predicate: &dyn Fn(&AccessRequest) -> bool,
     ) -> Read<Vec<AccessRequest>>;
-    /// A subject's risk score, if it has one.
     fn risk(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Risk>>;
     /// The route rules of a tenant, in the order of their ids.
     fn routes(&self, tenant: &TenantId) -> Read<Vec<Route>>;
@@ -116,24 +109,24 @@ pub trait State: crate::idp::Records {
     fn has_relationship(&self, tenant: &TenantId, relationship: &Relationship) -> Read<bool> {
         Ok(self.qualifier(tenant, relationship)?.is_some())
     }
-    /// Up to `max` tuples that match both `filter` and `is_wanted`, in order.
+    /// Up to `max` tuples that match both `filter` and `predicate`, in order.
     fn tuples_where(
         &self,
         tenant: &TenantId,
         filter: &TupleFilter,
         max: usize,
-        is_wanted: &dyn Fn(&Tuple) -> bool,
+        predicate: &dyn Fn(&Tuple) -> bool,
     ) -> Read<Vec<Tuple>>;
-    /// Like [`State::tuples_where`], for an `is_wanted` that ignores the ids of the resource and the subject. It may be
+    /// Like [`State::tuples_where`], for a `predicate` that ignores the ids of the resource and the subject. It may be
     /// called for only one of the tuples that differ in nothing else.
     fn tuples_by_shape(
         &self,
         tenant: &TenantId,
         filter: &TupleFilter,
         max: usize,
-        is_wanted: &dyn Fn(&Tuple) -> bool,
+        predicate: &dyn Fn(&Tuple) -> bool,
     ) -> Read<Vec<Tuple>> {
-        self.tuples_where(tenant, filter, max, is_wanted)
+        self.tuples_where(tenant, filter, max, predicate)
     }
     /// Up to `max` relationships that match, in their order.
     fn relationships(&self, tenant: &TenantId, filter: &TupleFilter, max: usize) -> Read<Vec<Relationship>> {
@@ -152,11 +145,9 @@ pub trait State: crate::idp::Records {
     fn strict_entitlements(&self, tenant: &TenantId) -> Read<Vec<EntitlementId>>;
     /// The additional state of a request under a strict entitlement, if it has any.
     fn strict_request(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<StrictRequest>>;
-    /// The terms that a request keeps, if it has any.
     fn request_terms(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<RequestTerms>>;
     /// The keep-alive interval that a request asked for while it was pending.
     fn request_keep_alive_ms(&self, tenant: &TenantId, request: &RequestId) -> Read<Option<u64>>;
-    /// A broker's target.
     fn target(&self, tenant: &TenantId, target: &Label) -> Read<Option<Target>>;
     /// The progress of a grant in a target.
     fn mirror(&self, tenant: &TenantId, target: &Label, grant: &GrantId) -> Read<Option<Mirror>>;
@@ -176,13 +167,11 @@ pub trait State: crate::idp::Records {
     fn unreviewed_emergencies(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Vec<RequestId>>;
     /// The registration of an external subject.
     fn external(&self, tenant: &TenantId, subject: &Object) -> Read<Option<External>>;
-    /// Whether `who` sponsors an external subject.
     fn is_sponsor(&self, tenant: &TenantId, who: &Object) -> Read<bool>;
     /// The separations of duty of a tenant, in the order of their ids.
     fn separations(&self, tenant: &TenantId) -> Read<Vec<Separation>>;
     /// An access review, open or not.
     fn access_review(&self, tenant: &TenantId, review: &AccessReviewId) -> Read<Option<AccessReview>>;
-    /// How many access reviews of a tenant are open.
     fn open_access_reviews(&self, tenant: &TenantId) -> Read<usize>;
     /// An access review's entry for a grant, if it includes the grant.
     fn reviewed_grant(
@@ -196,7 +185,6 @@ pub trait State: crate::idp::Records {
     fn webhook(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Option<Webhook>>;
     /// The webhooks of a tenant, in the order of their ids.
     fn webhooks(&self, tenant: &TenantId) -> Read<Vec<Webhook>>;
-    /// A webhook's delivery progress, if it exists.
     fn webhook_progress(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Option<WebhookProgress>>;
     /// A webhook's dead letters, in log order.
     fn dead_letters(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Vec<DeadLetter>>;

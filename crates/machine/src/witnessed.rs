@@ -22,12 +22,8 @@ pub enum Refusal {
         "the last head of `{0}` that was witnessed is signed by a key that is not given: if the key was rotated, also give the earlier keys"
     )]
     KeyMissing(String),
-    /// Too many logs are witnessed.
     #[error("heads of {max} other logs are witnessed here, which is the maximum: use another cluster as the witness")]
-    Full {
-        /// The limit.
-        max: u64,
-    },
+    Full { max: u64 },
 }
 
 impl Refusal {

@@ -64,7 +64,6 @@ pub enum Touch {
 /// The holders of grants under strict entitlements that a removal may affect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StrictHolders<'a> {
-    /// No holder.
     None,
     One(&'a Object),
     /// Any holder in the tenant.
@@ -72,7 +71,6 @@ pub enum StrictHolders<'a> {
 }
 
 impl Touch {
-    /// Returns the affected tenant.
     pub fn tenant(&self) -> &TenantId {
         match self {
             Self::Tenant(tenant)
@@ -165,8 +163,8 @@ impl Touch {
         matches!(self, Self::Schema(tenant) | Self::Tenant(tenant) if tenant == owner)
     }
 
-    fn covers_tenant(&self, wanted: &TenantId) -> bool {
-        matches!(self, Self::Tenant(tenant) if tenant == wanted)
+    fn covers_tenant(&self, target: &TenantId) -> bool {
+        matches!(self, Self::Tenant(tenant) if tenant == target)
     }
 }
 

@@ -11,7 +11,6 @@ use crate::{Effect, State, WriteSet};
 /// not replicated, so they are not verified again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WitnessHead {
-    /// The name of the log.
     pub log: String,
     /// The key that signed the head.
     pub key: [u8; 32],
@@ -59,8 +58,7 @@ impl WitnessHead {
                 return Ok(((), Vec::new()));
             }
             None if all.len() >= limit::WITNESSED_LOGS_MAX => {
-                let max = limit::WITNESSED_LOGS_MAX as u64;
-                return Err(crate::Refusal::Witnessed(Refusal::Full { max }).into());
+                return Err(crate::Refusal::Witnessed(Refusal::Full { max: limit::WITNESSED_LOGS_MAX as u64 }).into());
             }
             Some(_) | None => {}
         }

@@ -19,11 +19,10 @@ impl CompactHistory {
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
-        let asked = self.floor;
         let floor = context.state.history_floor()?;
-        if asked <= floor || asked >= context.revision {
-            return Err(Refusal::HistoryFloorOutOfRange { asked, floor, revision: context.revision }.into());
+        if self.floor <= floor || self.floor >= context.revision {
+            return Err(Refusal::HistoryFloorOutOfRange { asked: self.floor, floor, revision: context.revision }.into());
         }
-        Ok(((), vec![Effect::HistoryFloor(asked)]))
+        Ok(((), vec![Effect::HistoryFloor(self.floor)]))
     }
 }

@@ -10,13 +10,10 @@ use crate::{Effect, Refusal, State, WriteSet};
 /// Changes the lease parameters and roster. Omitted fields are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigureLeases {
-    /// How long a lease lasts.
     pub length: Option<Duration>,
-    /// How often a holder renews its lease.
     pub renewal: Option<Duration>,
     /// How long a holder may leave an entry unacknowledged.
     pub lag: Option<Duration>,
-    /// How far clocks may drift apart, in parts per million.
     pub drift_ppm: Option<u32>,
     /// The nodes that may hold leases.
     pub roster: Option<Roster>,
@@ -56,7 +53,6 @@ impl ConfigureLeases {
     }
 }
 
-/// Checks that the roster names only admitted nodes.
 fn check<S: State>(roster: &Roster, context: &Context<'_, S>) -> Result<(), Stop> {
     let Roster::Only(nodes) = roster else { return Ok(()) };
     if nodes.is_empty() {

@@ -7,7 +7,6 @@ use crate::{Effect, Refusal, State, WriteSet};
 /// Maximum number of preferred regions.
 const REGIONS_MAX: usize = 16;
 
-/// Sets the regions in which the leader should be.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetLeaderPreference {
     /// The regions, best first. Empty means no preference. A region need not have a node yet.

@@ -7,7 +7,6 @@ use crate::{Effect, Refusal, State, WriteSet};
 /// Removes a certificate authority from the trust bundle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DropAuthority {
-    /// The authority to remove.
     pub fingerprint: Fingerprint,
 }
 
@@ -23,10 +22,10 @@ impl DropAuthority {
         match trust.authorities.iter().position(is_meant) {
             None => return Err(Refusal::AuthorityMissing(self.fingerprint).into()),
             // The newest authority signs certificates, so it cannot be removed.
-            Some(nth) if nth + 1 == trust.authorities.len() => {
+            Some(index) if index + 1 == trust.authorities.len() => {
                 return Err(Refusal::AuthoritySigns(self.fingerprint).into());
             }
-            Some(nth) => trust.authorities.remove(nth),
+            Some(index) => trust.authorities.remove(index),
         };
         Ok(((), vec![Effect::Trust(Box::new(trust))]))
     }

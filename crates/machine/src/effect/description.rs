@@ -161,7 +161,6 @@ impl Effect {
         tenant.zip(item)
     }
 
-    /// Returns the relationship that the effect writes or deletes.
     pub(crate) fn relationship(&self) -> Option<(&TenantId, &Relationship, Stored<'_>)> {
         let (tenant, Item::Relationship(relationship, stored)) = self.item()? else { return None };
         Some((tenant, relationship, stored))

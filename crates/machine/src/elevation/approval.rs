@@ -4,7 +4,6 @@ use portcullis_model::{AccessRequest, Entitlement, Review, Step, Subject, Verdic
 
 use super::RequestTerms;
 
-/// The approval status of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ApprovalStatus {
     /// Waiting at this zero-based step.
@@ -17,10 +16,10 @@ pub(super) enum ApprovalStatus {
 
 /// Evaluates the steps in order. A review applies only to the step at which it was given. Reaching the denial threshold
 /// of any approval rule denies the request, regardless of the other rules.
-pub(super) fn standing(steps: &[Step], reviews: &[Review]) -> ApprovalStatus {
+pub(super) fn approval_status(steps: &[Step], reviews: &[Review]) -> ApprovalStatus {
     let waits = unapproved_step(steps, reviews);
-    let mut reached = steps.iter().enumerate().take(waits.map_or(steps.len(), |nth| nth + 1));
-    if reached.any(|(nth, step)| has_enough(nth, step, reviews, Verdict::Deny)) {
+    let mut reached = steps.iter().enumerate().take(waits.map_or(steps.len(), |index| index + 1));
+    if reached.any(|(index, step)| has_enough(index, step, reviews, Verdict::Deny)) {
         return ApprovalStatus::Refused;
     }
     waits.map_or(ApprovalStatus::Agreed, ApprovalStatus::Waits)
@@ -28,19 +27,18 @@ pub(super) fn standing(steps: &[Step], reviews: &[Review]) -> ApprovalStatus {
 
 /// Returns the first step that lacks approvals, whatever the denials.
 pub(super) fn unapproved_step(steps: &[Step], reviews: &[Review]) -> Option<usize> {
-    steps.iter().enumerate().position(|(nth, step)| !has_enough(nth, step, reviews, Verdict::Approve))
+    steps.iter().enumerate().position(|(index, step)| !has_enough(index, step, reviews, Verdict::Approve))
 }
 
-/// Returns whether the reviews neither approve nor deny a request.
 pub(crate) fn is_undecided(steps: &[Step], reviews: &[Review]) -> bool {
-    matches!(standing(steps, reviews), ApprovalStatus::Waits(_))
+    matches!(approval_status(steps, reviews), ApprovalStatus::Waits(_))
 }
 
-/// Returns whether the reviews with a verdict reach the threshold of any approval rule of the step at position `nth`.
-fn has_enough(nth: usize, step: &Step, reviews: &[Review], verdict: Verdict) -> bool {
+/// Returns whether the reviews with a verdict reach the threshold of any approval rule of the step at position `index`.
+fn has_enough(index: usize, step: &Step, reviews: &[Review], verdict: Verdict) -> bool {
     (0..).zip(&step.alternatives).any(|(position, rule)| {
         let counts = |review: &&Review| {
-            review.verdict == verdict && review.step as usize == nth && review.counts_for.contains(&position)
+            review.verdict == verdict && review.step as usize == index && review.counts_for.contains(&position)
         };
         let threshold = match verdict {
             Verdict::Approve => rule.approvals,
@@ -69,8 +67,8 @@ pub fn asked<'a>(
     terms: Option<&'a RequestTerms>,
 ) -> impl Iterator<Item = &'a Subject> + use<'a> {
     let steps = steps_of(request, entitlement, terms);
-    let step = match standing(steps, &request.reviews) {
-        ApprovalStatus::Waits(nth) if request.is_open() => steps.get(nth),
+    let step = match approval_status(steps, &request.reviews) {
+        ApprovalStatus::Waits(index) if request.is_open() => steps.get(index),
         ApprovalStatus::Waits(_) | ApprovalStatus::Agreed | ApprovalStatus::Refused => None,
     };
     step.into_iter().flat_map(|step| &step.alternatives).flat_map(|one| &one.reviewers)
@@ -93,7 +91,7 @@ mod tests {
                 verdict: if verdict == "a" { Verdict::Approve } else { Verdict::Deny },
                 reason: None,
                 step: step.parse().unwrap(),
-                counts_for: counts_for.split(',').map(|nth| nth.parse().unwrap()).collect(),
+                counts_for: counts_for.split(',').map(|index| index.parse().unwrap()).collect(),
                 shortened: false,
             }
         };
@@ -117,8 +115,8 @@ mod tests {
             ("a0:1 a1:0", ApprovalStatus::Agreed),
             ("a0:1 a1:0 d1:0 d1:0", ApprovalStatus::Refused),
         ] {
-            assert_eq!(standing(&steps, &reviews(text)), expected, "{text}");
+            assert_eq!(approval_status(&steps, &reviews(text)), expected, "{text}");
         }
-        assert_eq!(standing(&[], &[]), ApprovalStatus::Agreed);
+        assert_eq!(approval_status(&[], &[]), ApprovalStatus::Agreed);
     }
 }

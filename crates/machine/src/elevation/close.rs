@@ -11,7 +11,6 @@ use crate::{State, WriteSet};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CloseRequest {
     pub request: RequestId,
-    /// Whether it is withdrawn or cancelled.
     pub how: Close,
 }
 

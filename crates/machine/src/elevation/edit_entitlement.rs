@@ -14,7 +14,6 @@ use crate::{State, WriteSet};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EditEntitlement {
     pub id: EntitlementId,
-    /// The new values.
     pub settings: Vec<Setting>,
 }
 

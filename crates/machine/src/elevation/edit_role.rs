@@ -15,18 +15,14 @@ pub struct EditRole {
     pub id: RoleId,
     /// The change to the permissions that it lists directly.
     pub permissions: SetEdit<PermissionPattern>,
-    /// The change to the inherited roles.
     pub inherits: SetEdit<RoleId>,
     /// Whether the role can be held only through an access request; `None` keeps the setting.
     pub elevated_only: Option<bool>,
 }
 
-/// A change to a set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SetEdit<T: Ord> {
-    /// Replaces all entries.
     Replace(BTreeSet<T>),
-    /// Adds and removes entries.
     Change {
         add: BTreeSet<T>,
         /// The entries to remove, which must exist.

@@ -19,13 +19,11 @@ use crate::{Effect, State, Touch, WriteSet};
 /// Creates or updates a role, and sets whether it is elevated-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteRole {
-    /// The role's definition.
     pub role: RoleContents,
     /// Whether the role can be held only through an access request.
     pub elevated_only: bool,
 }
 
-/// The definition of a role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RoleContents {
     New(CreateRole),
@@ -50,8 +48,8 @@ impl WriteRole {
         match &self.role {
             RoleContents::New(role) => {
                 check_inheritance(context, &role.id, &role.inherits, self.elevated_only)?;
-                let made = role.make(context)?;
-                Ok(if self.elevated_only { marked(context, made, 0) } else { made })
+                let (outcome, effects) = role.make(context)?;
+                Ok(if self.elevated_only { marked(context, outcome, effects, 0) } else { (outcome, effects) })
             }
             RoleContents::Changed(role) => self.change(context, role),
         }
@@ -63,11 +61,11 @@ impl WriteRole {
         }
         let (outcome, mut effects) = role.change(context)?;
         check_inheritance(context, &role.id, &role.inherits, self.elevated_only)?;
-        let turned = self.turned(context, &role.id)?;
-        let count = turned.len() as u64;
-        effects.extend(turned);
+        let changes = self.state_changes(context, &role.id)?;
+        let count = changes.len() as u64;
+        effects.extend(changes);
         if self.elevated_only {
-            return Ok(marked(context, (outcome, effects), count));
+            return Ok(marked(context, outcome, effects, count));
         }
         let put = Put::NotElevatedOnly(role.id.clone());
         effects.push(Effect::Elevation { tenant: context.tenant.clone(), put });
@@ -75,7 +73,7 @@ impl WriteRole {
     }
 
     /// Returns the effects that make the role's standing grants dormant, or reactivate them.
-    fn turned<S: State>(&self, context: &Context<'_, S>, role: &RoleId) -> Result<Vec<Effect>, Stop> {
+    fn state_changes<S: State>(&self, context: &Context<'_, S>, role: &RoleId) -> Result<Vec<Effect>, Stop> {
         let Context { state, tenant, .. } = context;
         let filter = GrantFilter { role: Some(role.clone()), ..GrantFilter::default() };
         let max = limit::ENDED_BY_FILTER_MAX;
@@ -83,16 +81,16 @@ impl WriteRole {
         if live.len() > max {
             return Err(Refusal::TooManyGrants { of: role.to_string(), max: max as u64 }.into());
         }
-        let mut turned = Vec::new();
+        let mut changes = Vec::new();
         for grant in live {
             if state.terms(tenant, &grant.id)?.is_some_and(|terms| terms.entitlement.is_some()) {
                 continue;
             }
             let state = if self.elevated_only { GrantState::Dormant } else { state_from_window(&grant, context.clock) };
             let grant = Box::new(Grant { state, modified: context.revision, ..grant });
-            turned.push(Effect::PutGrant { tenant: (*tenant).clone(), grant });
+            changes.push(Effect::PutGrant { tenant: (*tenant).clone(), grant });
         }
-        Ok(turned)
+        Ok(changes)
     }
 }
 
@@ -104,17 +102,18 @@ fn state_from_window(grant: &Grant, clock: Clock) -> GrantState {
 
 /// Updates a role without changing whether it is elevated-only.
 pub(crate) fn kept<S: State>(context: &Context<'_, S>, role: &UpdateRole) -> Result<Decided<WrittenRole>, Stop> {
-    let changed = role.change(context)?;
+    let (outcome, effects) = role.change(context)?;
     let is_marked = context.state.is_elevated_only(context.tenant, &role.id)?;
     check_inheritance(context, &role.id, &role.inherits, is_marked)?;
-    Ok(if is_marked { marked(context, changed, 0) } else { changed })
+    Ok(if is_marked { marked(context, outcome, effects, 0) } else { (outcome, effects) })
 }
 
 /// Marks the result of a role write as elevated-only. Every write repeats the mark, for readers that see only that
 /// change.
 fn marked<S>(
     context: &Context<'_, S>,
-    (outcome, mut effects): Decided<WrittenRole>,
+    outcome: WrittenRole,
+    mut effects: Vec<Effect>,
     dormant: u64,
 ) -> Decided<WrittenRole> {
     let role = outcome.role;

@@ -11,7 +11,6 @@ use crate::{Effect, State, Touch, WriteSet};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndGrant {
     pub grant: GrantId,
-    /// Whether to relinquish or consume it.
     pub how: Ending,
     /// Whether the caller may do this for other subjects.
     pub by_right: bool,
@@ -52,7 +51,7 @@ impl EndGrant {
             }
             Ending::Consume => {
                 may(context, &grant, self.by_right)?;
-                locked::check_held(context, &grant.subject, &grant.scope)?;
+                locked::check_holder_and_scope(context, &grant.subject, &grant.scope)?;
                 let uses = terms.and_then(|terms| Some((terms.uses_left?, terms)));
                 let Some((left, mut terms)) = uses else {
                     let what = wording::NO_USE_LIMIT.text(context.version);
@@ -74,7 +73,6 @@ impl EndGrant {
     }
 }
 
-/// Returns a live grant and its constraints.
 pub(super) fn live<S: State>(context: &Context<'_, S>, id: &GrantId) -> Result<(Grant, Option<Terms>), Stop> {
     let grant = context.state.grant(context.tenant, id)?;
     let grant = grant.ok_or_else(|| crate::Refusal::GrantMissing(id.clone()))?;

@@ -12,7 +12,6 @@ pub struct ExpireRequests {
     pub due: Vec<DueRequest>,
 }
 
-/// A request that is due to expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DueRequest {
     pub tenant: TenantId,

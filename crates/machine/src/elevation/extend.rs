@@ -15,7 +15,6 @@ pub struct ExtendGrant {
     pub grant: GrantId,
     /// The grant's subject, role and scope.
     pub sight: Sight,
-    /// The kind of extension.
     pub how: Extension,
     /// The caller's verified claims.
     pub identity: Identity,
@@ -23,7 +22,6 @@ pub struct ExtendGrant {
     pub by_right: bool,
 }
 
-/// How a grant is extended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Extension {
     /// Renews it for this many milliseconds from now; `None` means the maximum for one renewal.
@@ -53,10 +51,10 @@ impl ExtendGrant {
         if (subject, role, scope) != (&self.sight.subject, &self.sight.role, &self.sight.scope) {
             return Err(crate::Refusal::GrantDiffers(grant.id).into());
         }
-        locked::check_held(context, subject, scope)?;
+        locked::check_holder_and_scope(context, subject, scope)?;
         let Some(mut terms) = terms else { return Err(lacks(context.version, &grant, wording::NOT_RENEWABLE)) };
-        if let Extension::Renew(asked_ms) = self.how {
-            let allowance = self.renewed(context, &grant, &terms, asked_ms, approved)?;
+        if let Extension::Renew(requested_ms) = self.how {
+            let allowance = self.renewed(context, &grant, &terms, requested_ms, approved)?;
             let agreed = allowance.ends;
             if approved.is_none()
                 && let Some((request, effects)) =
@@ -100,7 +98,7 @@ impl ExtendGrant {
         context: &Context<'_, S>,
         grant: &Grant,
         terms: &Terms,
-        asked_ms: Option<u64>,
+        requested_ms: Option<u64>,
         approved: Option<&AccessRequest>,
     ) -> Result<Allowance, Stop> {
         let (Some(renewal), Some(entitlement)) = (terms.renewal, &terms.entitlement) else {
@@ -122,8 +120,8 @@ impl ExtendGrant {
             request.reason = request.reason.or(approved.map_or(context.reason, |one| one.reason.as_ref()).cloned());
         }
         let most_ms = renewal.most_ms.min(found.policy.duration.most_ms);
-        let wanted = clock.earliest().plus_ms(asked_ms.unwrap_or(most_ms).min(most_ms)).min(renewal.latest);
-        period.ends = if is_v9 { wanted } else { wanted.max(period.ends) };
+        let requested_end = clock.earliest().plus_ms(requested_ms.unwrap_or(most_ms).min(most_ms)).min(renewal.latest);
+        period.ends = if is_v9 { requested_end } else { requested_end.max(period.ends) };
         let case = Case { context, entitlement: &found, request: &request, period, occasion: Occasion::Renewal(grant) };
         let allowance = case.assess()?.allowed()?;
         let begins = grant.window.start.unwrap_or(grant.granted_at).max(grant.granted_at);

@@ -11,7 +11,6 @@ use crate::command::{Context, Decided, Stop, revoke};
 use crate::outcome::WrittenExternal;
 use crate::{Effect, State, Touch, WriteSet};
 
-/// Registers a subject as external.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RegisterExternal {
     pub subject: Object,

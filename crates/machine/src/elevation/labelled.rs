@@ -13,7 +13,6 @@ use crate::{Effect, State, Touch, WriteSet};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantLabelled {
     pub grant: CreateGrant,
-    /// The session that it belongs to.
     pub session: Option<Label>,
     pub tags: BTreeSet<Label>,
 }
@@ -21,11 +20,8 @@ pub struct GrantLabelled {
 /// Atomically revokes all live grants that match.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeLabelled {
-    /// Selects grants by subject, role and scope.
     pub filter: GrantFilter,
-    /// Selects grants by session.
     pub session: Option<Label>,
-    /// Selects grants by tag.
     pub tag: Option<Label>,
 }
 

@@ -21,7 +21,11 @@ pub(super) fn check_party<S: State>(context: &Context<'_, S>) -> Result<(), Stop
 }
 
 /// Refuses to grant or extend access if a lock covers its holder or scope.
-pub(super) fn check_held<S: State>(context: &Context<'_, S>, holder: &Subject, scope: &Object) -> Result<(), Stop> {
+pub(super) fn check_holder_and_scope<S: State>(
+    context: &Context<'_, S>,
+    holder: &Subject,
+    scope: &Object,
+) -> Result<(), Stop> {
     let Context { state, tenant, clock, .. } = context;
     let locks = state.locks(tenant)?;
     if locks.is_empty() {

@@ -61,8 +61,7 @@ impl Memberships {
                 }
             }
             if known.len() > limit::MEMBERSHIPS_MAX {
-                let max = limit::MEMBERSHIPS_MAX as u64;
-                return Err(Refusal::TooManyGroups { who: who.clone(), max }.into());
+                return Err(Refusal::TooManyGroups { who: who.clone(), max: limit::MEMBERSHIPS_MAX as u64 }.into());
             }
         }
         Ok(Self(known))

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{Entitlement, Grant, Narrowed, Subject, Terms, Timestamp, limit};
 
-use super::period::{Period, without_place};
+use super::period::{Period, over_capacity};
 use super::rules::{Allowance, Case, Occasion, request_of};
 use super::{Group, Put, eligibility};
 use crate::command::{Context, Stop, revoke};
@@ -117,7 +117,7 @@ fn surplus<S>(context: &Context<'_, S>, entitlement: &Entitlement, kept: &[Kept]
         .enumerate()
         .filter_map(|(position, one)| Some((position, (&one.grant.subject, rest(one)?))))
         .unzip();
-    without_place(&periods, max as usize).into_iter().filter_map(|nth| positions.get(nth).copied()).collect()
+    over_capacity(&periods, max as usize).into_iter().filter_map(|index| positions.get(index).copied()).collect()
 }
 
 /// Shortens a live grant, and its renewals, to a total duration in milliseconds.

@@ -39,9 +39,9 @@ impl Period {
     }
 }
 
-/// Returns the positions of the periods that find all `max` places taken by other subjects. A place goes to the period that begins
+/// Returns the positions of the periods that find all `max` slots taken by other subjects. A slot goes to the period that begins
 /// first, and then to the one that is listed first.
-pub(super) fn without_place(periods: &[(&Subject, Period)], max: usize) -> Vec<usize> {
+pub(super) fn over_capacity(periods: &[(&Subject, Period)], max: usize) -> Vec<usize> {
     let mut in_order: Vec<_> = periods.iter().enumerate().collect();
     in_order.sort_by_key(|(_, (_, period))| period.begins);
     let mut holders = BTreeMap::new();
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_go_to_subjects_and_not_to_periods() {
+    fn slots_go_to_subjects_and_not_to_periods() {
         let [a, b, c] = &["user:a", "user:b", "user:c"].map(|name| name.parse::<Subject>().unwrap());
         for (periods, max, expected) in [
             (vec![(a, 0, 5), (a, 1, 9), (b, 2, 3), (c, 2, 3)], 2, vec![3]),
@@ -82,7 +82,7 @@ mod tests {
         ] {
             let period = |(who, begins, ends)| (who, Period { begins: Timestamp(begins), ends: Timestamp(ends) });
             let periods: Vec<_> = periods.into_iter().map(period).collect();
-            assert_eq!(without_place(&periods, max), expected, "{periods:?}");
+            assert_eq!(over_capacity(&periods, max), expected, "{periods:?}");
         }
     }
 }

@@ -27,16 +27,15 @@ pub fn preview<S: State>(
     actor: &Actor,
     clock: Clock,
     reason: Option<&Reason>,
-    asked: &RequestAccess,
+    command: &RequestAccess,
 ) -> Read<Preview> {
     let version = state.active_version()?;
-    let revision = Revision(0);
-    let context = Context { state, version, tenant, actor, reason, revision, clock };
+    let context = Context { state, version, tenant, actor, reason, revision: Revision(0), clock };
     let mut objections = Vec::new();
-    let Some(entitlement) = note(asked.entitlement(&context), &mut objections)? else {
+    let Some(entitlement) = note(command.entitlement(&context), &mut objections)? else {
         return Ok(Preview { objections, ..Preview::default() });
     };
-    let (request, _) = asked.attempt(&context, &entitlement, None, &mut objections)?;
+    let (request, _) = command.attempt(&context, &entitlement, None, &mut objections)?;
     let is_denied = matches!(request.state, RequestState::Denied { .. });
     // Alone, the condition has the request recorded as denied. Beside other objections, it would go unmentioned.
     if let Some(condition) = entitlement.policy.deny_if.as_ref().filter(|_| is_denied && !objections.is_empty()) {

@@ -12,7 +12,6 @@ use super::{ExtendGrant, Extension, Refusal, ReviewRequest, Sight, StrictRequest
 use crate::command::{Context, Decided, Stop};
 use crate::{Effect, State, WriteSet};
 
-/// Approves or denies a request to renew a grant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReviewRenewal {
     pub review: ReviewRequest,
@@ -51,18 +50,18 @@ pub(super) fn approved<S: State>(
     Ok(extension.extend(context, Some(request))?.1)
 }
 
-/// Creates a request if renewing the grant until `wanted` needs approval.
+/// Creates a request if renewing the grant until `requested_end` needs approval.
 pub(super) fn request_if_needed<S: State>(
     context: &Context<'_, S>,
     extension: &ExtendGrant,
     grant: &Grant,
     terms: &Terms,
-    wanted: Timestamp,
+    requested_end: Timestamp,
 ) -> Result<Option<Decided<Box<AccessRequest>>>, Stop> {
     let Context { state, tenant, clock, revision, .. } = context;
     let approved_end = terms.agreed_end.or(grant.window.end).unwrap_or(Timestamp::MAX);
     let Some(id) = &terms.entitlement else { return Ok(None) };
-    if wanted <= approved_end || !state.is_strict(tenant, id)? {
+    if requested_end <= approved_end || !state.is_strict(tenant, id)? {
         return Ok(None);
     }
     let entitlement = state.entitlement(tenant, id)?.ok_or_else(|| Refusal::EntitlementMissing(id.clone()))?;
@@ -74,7 +73,7 @@ pub(super) fn request_if_needed<S: State>(
         id: RequestId::new(&format!("renewal-{}", revision.0)).expect("INVARIANT: the id matches the grammar"),
         entitlement_version: entitlement.modified,
         // The automatic approval applies to the whole lifetime, or short renewals would add up past it.
-        duration_ms: wanted.0.abs_diff(begins.0),
+        duration_ms: requested_end.0.abs_diff(begins.0),
         start: None,
         reason: context.reason.cloned().or(first.reason.clone()),
         identity: extension.identity.clone(),
@@ -108,7 +107,7 @@ pub(super) fn request_if_needed<S: State>(
     {
         return Err(Refusal::RenewalPending { grant: grant.id.clone(), request: earlier.id }.into());
     }
-    request.duration_ms = wanted.0.abs_diff(clock.earliest().0);
+    request.duration_ms = requested_end.0.abs_diff(clock.earliest().0);
     let effects = vec![
         StrictRequest { renewal: Some(request.id.clone()), ..renewed }.put(context),
         StrictRequest { renews: Some(grant.id.clone()), ..StrictRequest::of(context, &request.id)? }.put(context),

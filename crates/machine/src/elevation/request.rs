@@ -27,11 +27,9 @@ pub struct RequestAccess {
     pub duration_ms: Option<u64>,
     /// The start time; `None` starts immediately.
     pub start: Option<Timestamp>,
-    /// The ticket that justifies the request.
     pub ticket: Option<Reason>,
     /// The caller's verified claims.
     pub identity: Identity,
-    /// The session that the grant belongs to.
     pub session: Option<Label>,
 }
 
@@ -117,7 +115,6 @@ impl RequestAccess {
         Ok((AccessRequest { state, ..request }, effects))
     }
 
-    /// Returns the new, pending request.
     fn request<S: State>(
         &self,
         context: &Context<'_, S>,
@@ -133,8 +130,8 @@ impl RequestAccess {
         }
         note(super::contract_end(context, context.actor.person()), objections)?;
         let begins = self.start.unwrap_or(clock.earliest()).max(clock.earliest());
-        let asked_ms = self.duration_ms.unwrap_or(entitlement.policy.duration.usual_ms);
-        let duration_ms = note(remaining_ms(context, &self.beneficiary, begins, asked_ms), objections)?;
+        let requested_ms = self.duration_ms.unwrap_or(entitlement.policy.duration.usual_ms);
+        let duration_ms = note(remaining_ms(context, &self.beneficiary, begins, requested_ms), objections)?;
         Ok(AccessRequest {
             id: self.id.clone(),
             entitlement: self.entitlement.clone(),
@@ -142,7 +139,7 @@ impl RequestAccess {
             beneficiary: self.beneficiary.clone(),
             role: self.role.clone(),
             scope: self.scope.clone(),
-            duration_ms: duration_ms.unwrap_or(asked_ms),
+            duration_ms: duration_ms.unwrap_or(requested_ms),
             start: self.start,
             reason: context.reason.cloned(),
             ticket: self.ticket.clone(),

@@ -19,11 +19,9 @@ pub struct RequestTerms {
     pub approval: Option<ApprovalRules>,
 }
 
-/// The rules by which a request is reviewed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApprovalRules {
     pub steps: Vec<Step>,
-    /// Whether the rules of a strict entitlement apply.
     pub is_strict: bool,
 }
 

@@ -35,10 +35,10 @@ impl RetractReview {
                 super::contract_end(context, who)?;
             }
             let caller = &context.actor.caller;
-            let asked_by = &request.requested_by;
+            let requested_by = &request.requested_by;
             let is_own = *caller == Subject::Object(request.beneficiary.clone())
-                || caller == asked_by.person()
-                || *caller == asked_by.caller && !is_relay(context, caller, &request)?;
+                || caller == requested_by.person()
+                || *caller == requested_by.caller && !is_relay(context, caller, &request)?;
             if is_own && restriction::applies(context) {
                 return Err(Refusal::OwnRequest { who: caller.clone(), request: request.id }.into());
             }

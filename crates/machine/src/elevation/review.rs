@@ -4,7 +4,7 @@ use portcullis_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::approval::{ApprovalStatus, standing, steps_of, unapproved_step};
+use super::approval::{ApprovalStatus, approval_status, steps_of, unapproved_step};
 use super::request::decided;
 use super::rules::check_impersonator;
 use super::{Memberships, Refusal, RequestTerms, Sight, StrictRequest, holding, locked, narrowing, renewal, strict};
@@ -26,7 +26,6 @@ pub struct ReviewRequest {
     pub role: RoleId,
     /// The scope, copied from the request.
     pub scope: Object,
-    /// The reviewer's verdict.
     pub verdict: Verdict,
     /// A shorter duration than requested, in milliseconds.
     pub shorter_ms: Option<u64>,
@@ -117,7 +116,7 @@ impl ReviewRequest {
         steps: &[Step],
     ) -> Result<(RequestState, Vec<Effect>), Stop> {
         let Conclusion { context, request, .. } = *conclusion;
-        let status = self.standing(steps, request);
+        let status = self.approval_status(steps, request);
         let corrected = match (self.verdict, status) {
             (Verdict::Deny, ApprovalStatus::Agreed) => ApprovalStatus::Waits(0),
             (Verdict::Approve, ApprovalStatus::Refused) if request.awaits_judgement() => {
@@ -150,11 +149,11 @@ impl ReviewRequest {
 
     /// Returns the request's approval status after this review. With no steps left for an emergency access, any
     /// permitted review decides it.
-    fn standing(&self, steps: &[Step], request: &AccessRequest) -> ApprovalStatus {
+    fn approval_status(&self, steps: &[Step], request: &AccessRequest) -> ApprovalStatus {
         match self.verdict {
             Verdict::Approve if steps.is_empty() => ApprovalStatus::Agreed,
             Verdict::Deny if steps.is_empty() => ApprovalStatus::Refused,
-            Verdict::Approve | Verdict::Deny => standing(steps, &request.reviews),
+            Verdict::Approve | Verdict::Deny => approval_status(steps, &request.reviews),
         }
     }
 
@@ -170,15 +169,15 @@ impl ReviewRequest {
         let Context { clock, actor, .. } = context;
         let who = actor.person().clone();
         let id = || request.id.clone();
-        let asked_by = &request.requested_by;
+        let requested_by = &request.requested_by;
         let beneficiary = Subject::Object(request.beneficiary.clone());
         // Self-review is refused whether the request or the review is made directly or on behalf of another subject.
-        let is_own = [&beneficiary, asked_by.person()].into_iter().any(|own| *own == who || *own == actor.caller)
-            || asked_by.caller == who;
+        let is_own = [&beneficiary, requested_by.person()].into_iter().any(|own| *own == who || *own == actor.caller)
+            || requested_by.caller == who;
         if is_own {
             return Err(Refusal::OwnRequest { who, request: id() }.into());
         }
-        let approves_own = self.verdict == Verdict::Approve && asked_by.caller == actor.caller;
+        let approves_own = self.verdict == Verdict::Approve && requested_by.caller == actor.caller;
         if approves_own && restriction::applies(context) && !is_relay(context, &actor.caller, request)? {
             return Err(Refusal::OwnRequest { who: actor.caller.clone(), request: id() }.into());
         }
@@ -189,10 +188,10 @@ impl ReviewRequest {
         super::contract_end(context, &who)?;
         check_impersonator(context)?;
         let current = current_step(steps, request);
-        let mut nth = current;
+        let mut step_index = current;
         let mut counts_for = matching_rules(context, &who, steps.get(current))?;
         if counts_for.is_empty() && awaited != current {
-            (nth, counts_for) = (awaited, matching_rules(context, &who, steps.get(awaited))?);
+            (step_index, counts_for) = (awaited, matching_rules(context, &who, steps.get(awaited))?);
         }
         if let Some(step) = steps.get(current)
             && counts_for.is_empty()
@@ -204,7 +203,7 @@ impl ReviewRequest {
             at: clock.reading,
             verdict: self.verdict,
             reason: context.reason.cloned(),
-            step: u32::try_from(nth).expect("INVARIANT: there are few steps"),
+            step: u32::try_from(step_index).expect("INVARIANT: there are few steps"),
             counts_for,
             shortened: self.shorter_ms.is_some_and(|shorter| shorter < request.duration_ms),
         })
@@ -266,8 +265,8 @@ pub(crate) fn is_for(request: &AccessRequest, grant: &Grant) -> bool {
 }
 
 fn current_step(steps: &[Step], request: &AccessRequest) -> usize {
-    match standing(steps, &request.reviews) {
-        ApprovalStatus::Waits(nth) => nth,
+    match approval_status(steps, &request.reviews) {
+        ApprovalStatus::Waits(step_index) => step_index,
         ApprovalStatus::Agreed | ApprovalStatus::Refused => 0,
     }
 }

@@ -15,7 +15,7 @@ use portcullis_model::{
 use super::approval::unapproved_step;
 use super::condition::{self, Answer};
 use super::eligibility::is_under;
-use super::period::{Period, without_place};
+use super::period::{Period, over_capacity};
 use super::review::matching_rules;
 use super::{Group, Refusal, locked, weakening};
 use crate::command::{Context, Stop};
@@ -37,11 +37,9 @@ pub(super) struct Case<'a, 'b, S> {
 /// Why a [`Case`] is assessed.
 #[derive(Clone, Copy)]
 pub(super) enum Occasion<'a> {
-    /// A request is made.
     Request(Route),
     /// A request receives its last approval.
     Approval,
-    /// A grant is renewed.
     Renewal(&'a Grant),
     /// The entitlement of a live grant is changed.
     Narrowing {
@@ -229,12 +227,16 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
     /// Returns the duration that conditions see. For a grant it is the whole lifetime, or short renewals would add up past them.
     fn duration_ms(&self, period: Period) -> u64 {
         let lifetime_ms = period.duration_ms();
-        let asked_ms = self.request.duration_ms;
+        let requested_ms = self.request.duration_ms;
         match self.occasion {
-            Occasion::Request(_) | Occasion::Approval => asked_ms,
+            Occasion::Request(_) | Occasion::Approval => requested_ms,
             // The start of a grant is known only within the clock's error.
             Occasion::Renewal(_) | Occasion::Narrowing { .. } => {
-                if lifetime_ms.abs_diff(asked_ms) <= self.context.clock.error_ms { asked_ms } else { lifetime_ms }
+                if lifetime_ms.abs_diff(requested_ms) <= self.context.clock.error_ms {
+                    requested_ms
+                } else {
+                    lifetime_ms
+                }
             }
         }
     }
@@ -288,26 +290,27 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
 
     fn are_parties_unlocked(&self) -> Result<(), Stop> {
         locked::check_person(self.context, self.context.actor.person())?;
-        locked::check_held(self.context, &self.beneficiary(), &self.request.scope)
+        locked::check_holder_and_scope(self.context, &self.beneficiary(), &self.request.scope)
     }
 
     fn is_narrow(&self) -> Result<(), Stop> {
-        let asked = &self.request.scope;
+        let requested = &self.request.scope;
         let entitled = &self.entitlement.policy.scope;
-        if lies_within(self.context, asked, entitled)? {
+        if lies_within(self.context, requested, entitled)? {
             return Ok(());
         }
-        Err(Refusal::ScopeTooWide { asked: asked.clone(), entitled: entitled.clone() }.into())
+        Err(Refusal::ScopeTooWide { asked: requested.clone(), entitled: entitled.clone() }.into())
     }
 
     /// After the request, a period that is too long is shortened, and one that is too short is harmless.
     fn has_valid_duration(&self) -> Result<(), Stop> {
-        let asked_ms = self.request.duration_ms;
+        let requested_ms = self.request.duration_ms;
         let span = self.entitlement.policy.duration;
-        if !matches!(self.occasion, Occasion::Request(_)) || (span.least_ms..=span.most_ms).contains(&asked_ms) {
+        if !matches!(self.occasion, Occasion::Request(_)) || (span.least_ms..=span.most_ms).contains(&requested_ms) {
             return Ok(());
         }
-        Err(Refusal::DurationOutOfRange { asked_ms, least_ms: span.least_ms, most_ms: span.most_ms }.into())
+        Err(Refusal::DurationOutOfRange { asked_ms: requested_ms, least_ms: span.least_ms, most_ms: span.most_ms }
+            .into())
     }
 
     /// After the request, its start may have passed.
@@ -432,10 +435,8 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         let Some(schedule) = self.entitlement.policy.schedule.as_ref().filter(|_| self.closes().is_none()) else {
             return Ok(());
         };
-        let entitlement = self.entitlement.id.clone();
-        let schedule = schedule.clone();
         let at = self.period.begins.max(self.context.clock.reading);
-        Err(Refusal::ScheduleClosed { entitlement, schedule, at }.into())
+        Err(Refusal::ScheduleClosed { entitlement: self.entitlement.id.clone(), schedule: schedule.clone(), at }.into())
     }
 
     /// Checks that a request can get the approval that it needs, and that a grant has had it.
@@ -461,9 +462,10 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         let steps = &self.entitlement.policy.steps;
         let mut counted = Vec::new();
         for review in self.request.reviews.iter().filter(|review| review.verdict == Verdict::Approve) {
-            if let Some((nth, step)) = unapproved_step(steps, &counted).and_then(|nth| (0..).zip(steps).nth(nth)) {
+            if let Some((index, step)) = unapproved_step(steps, &counted).and_then(|index| (0..).zip(steps).nth(index))
+            {
                 let counts_for = matching_rules(self.context, review.by.person(), Some(step))?;
-                counted.push(Review { step: nth, counts_for, ..review.clone() });
+                counted.push(Review { step: index, counts_for, ..review.clone() });
             }
         }
         Ok(!steps.is_empty() && unapproved_step(steps, &counted).is_none())
@@ -497,7 +499,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
             );
         }
         let holders: Vec<_> = holders.iter().map(|(subject, period)| (subject, *period)).collect();
-        if without_place(&holders, max as usize).is_empty() {
+        if over_capacity(&holders, max as usize).is_empty() {
             return Ok(());
         }
         Err(Refusal::HoldersFull { entitlement: self.entitlement.id.clone(), max: max.into() }.into())

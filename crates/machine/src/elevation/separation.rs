@@ -23,11 +23,9 @@ pub struct CreateSeparation {
     pub roles: BTreeSet<RoleId>,
     /// The number of these roles that one subject may hold.
     pub max: u32,
-    /// Whether the constraint is static or dynamic.
     pub kind: SeparationKind,
 }
 
-/// Deletes a separation-of-duty constraint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteSeparation {
     pub id: SeparationId,
@@ -117,8 +115,8 @@ pub(crate) fn check_role<S: State>(context: &Context<'_, S>, role: &Role) -> Res
         gained = &gained - &included(context, [role.id.clone()])?;
     }
     let Some(set) = sets.into_iter().find(|set| !set.roles.is_disjoint(&gained)) else { return Ok(()) };
-    for held in with_heirs(context, [role.id.clone()])? {
-        let filter = GrantFilter { role: Some(held), ..GrantFilter::default() };
+    for affected_role in with_heirs(context, [role.id.clone()])? {
+        let filter = GrantFilter { role: Some(affected_role), ..GrantFilter::default() };
         if let Some(grant) = context.state.live_grants(context.tenant, &filter, 1)?.pop() {
             return Err(Refusal::SeparatedRoleHeld { set: set.id, role: role.id.clone(), grant: grant.id }.into());
         }
@@ -129,8 +127,12 @@ pub(crate) fn check_role<S: State>(context: &Context<'_, S>, role: &Role) -> Res
 /// Returns whether a subject holds a role of a separation, and so is limited by it.
 pub(crate) fn separates<S: State>(context: &Context<'_, S>, id: &SeparationId, who: &Object) -> Result<bool, Stop> {
     let filter = GrantFilter { subject: Some(Subject::Object(who.clone())), ..GrantFilter::default() };
-    let held = included(context, granted(context, &filter)?.into_iter().map(|grant| grant.role))?;
-    Ok(context.state.separations(context.tenant)?.iter().any(|set| set.id == *id && !set.roles.is_disjoint(&held)))
+    let granted_roles = included(context, granted(context, &filter)?.into_iter().map(|grant| grant.role))?;
+    Ok(context
+        .state
+        .separations(context.tenant)?
+        .iter()
+        .any(|set| set.id == *id && !set.roles.is_disjoint(&granted_roles)))
 }
 
 fn enforce<S: State>(
@@ -150,24 +152,25 @@ fn enforce<S: State>(
         let who = grant.subject.clone();
         return Err(Refusal::SeparatedFromGroups { set, role, who }.into());
     }
-    let mut held = vec![(grant.clone(), given)];
+    let mut grant_roles = vec![(grant.clone(), given)];
     let stored = granted(context, &GrantFilter { subject: Some(grant.subject.clone()), ..GrantFilter::default() })?;
     let beside = beside.iter().filter(|other| other.subject == grant.subject && !is_over(other, context.clock));
     for other in stored.into_iter().chain(beside.cloned()) {
         if other.id != grant.id {
             let roles = included(context, [other.role.clone()])?;
-            held.push((other, roles));
+            grant_roles.push((other, roles));
         }
     }
     for set in sets {
-        let together =
-            held.iter().filter(|(grant, _)| set.kind == SeparationKind::Static || begins_with(grant, &held[0].0));
-        let moments: Vec<Option<Timestamp>> = match set.kind {
+        let together = grant_roles
+            .iter()
+            .filter(|(grant, _)| set.kind == SeparationKind::Static || begins_with(grant, &grant_roles[0].0));
+        let instants: Vec<Option<Timestamp>> = match set.kind {
             SeparationKind::Static => vec![None],
             SeparationKind::Dynamic => together.map(|(grant, _)| Some(begin(grant))).collect(),
         };
-        for moment in moments {
-            let counts = held.iter().filter(|(grant, _)| moment.is_none_or(|moment| holds_at(grant, moment)));
+        for instant in instants {
+            let counts = grant_roles.iter().filter(|(grant, _)| instant.is_none_or(|instant| holds_at(grant, instant)));
             let roles: BTreeSet<&RoleId> = counts.flat_map(|(_, roles)| roles.intersection(&set.roles)).collect();
             if roles.len() > set.most as usize {
                 let roles = roles.into_iter().cloned().collect();
@@ -198,8 +201,8 @@ fn begin(grant: &Grant) -> Timestamp {
     grant.window.start.unwrap_or(Timestamp::MIN)
 }
 
-fn holds_at(grant: &Grant, moment: Timestamp) -> bool {
-    begin(grant) <= moment && grant.window.end.is_none_or(|end| moment < end)
+fn holds_at(grant: &Grant, instant: Timestamp) -> bool {
+    begin(grant) <= instant && grant.window.end.is_none_or(|end| instant < end)
 }
 
 /// Returns whether `grant` starts while `other` is valid. In any set of overlapping grants, the last to start does so

@@ -36,7 +36,6 @@ impl StrictRequest {
         }))
     }
 
-    /// Returns the effect that stores the state.
     pub(super) fn put<S>(self, context: &Context<'_, S>) -> Effect {
         Effect::Elevation { tenant: context.tenant.clone(), put: Put::StrictRequest(Box::new(self)) }
     }

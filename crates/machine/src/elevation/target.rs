@@ -29,7 +29,6 @@ pub struct Target {
 pub struct Mirror {
     pub target: Label,
     pub grant: GrantId,
-    /// The broker's last report.
     pub progress: Progress,
 }
 
@@ -49,9 +48,7 @@ pub enum Progress {
 pub struct ReportTarget {
     /// The target, which is created if it does not exist.
     pub id: Label,
-    /// See [`Target::selectors`].
     pub selectors: BTreeSet<(RoleId, Object)>,
-    /// See [`Target::error`].
     pub error: Option<String>,
     /// The progress of grants; `None` for those that were removed.
     pub grants: BTreeMap<GrantId, Option<Progress>>,
@@ -125,7 +122,7 @@ fn is_in_effect<S: State>(context: &Context<'_, S>, grant: &Grant) -> Result<boo
     if grant.state != GrantState::Active {
         return Ok(false);
     }
-    match locked::check_held(context, &grant.subject, &grant.scope) {
+    match locked::check_holder_and_scope(context, &grant.subject, &grant.scope) {
         Ok(()) => Ok(true),
         Err(Stop::Refused(_)) => Ok(false),
         Err(unreadable) => Err(unreadable),

@@ -47,17 +47,17 @@ pub(super) mod kind {
 
     /// A value that a field always has, or may have.
     pub(in crate::erasure) trait Holds<T> {
-        fn held(&mut self) -> Option<&mut T>;
+        fn value_mut(&mut self) -> Option<&mut T>;
     }
 
     impl<T> Holds<T> for T {
-        fn held(&mut self) -> Option<&mut T> {
+        fn value_mut(&mut self) -> Option<&mut T> {
             Some(self)
         }
     }
 
     impl<T> Holds<T> for Option<T> {
-        fn held(&mut self) -> Option<&mut T> {
+        fn value_mut(&mut self) -> Option<&mut T> {
             self.as_mut()
         }
     }
@@ -69,13 +69,13 @@ pub(super) mod kind {
     }
 
     pub(in crate::erasure) fn quoted(text: &mut impl Holds<String>, visitor: &mut Visitor<'_>) {
-        if let Some(text) = text.held() {
+        if let Some(text) = text.value_mut() {
             visitor(Field::Quoted(text));
         }
     }
 
     pub(in crate::erasure) fn claims(claims: &mut impl Holds<Context>, visitor: &mut Visitor<'_>) {
-        if let Some(claims) = claims.held() {
+        if let Some(claims) = claims.value_mut() {
             visitor(Field::Claims(claims));
         }
     }

@@ -20,7 +20,6 @@ use crate::{Effect, Read, State, WriteSet};
 /// Another name of a user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alias {
-    /// The name.
     pub object: Object,
     /// The SCIM ID of the user. An erasure or a restore may have deleted that user.
     pub user: Label,
@@ -50,8 +49,8 @@ impl ProvisionWithAliases {
         for object in self.aliases.iter().filter(|object| **object != self.user.object) {
             let old = state.scim_alias(tenant, object)?;
             if old.as_ref().is_none_or(|old| old.user != self.user.id) {
-                let is_held = old.is_some() && self.is_held(context, object)?;
-                if is_held || state.scim_id(tenant, Kind::User, &Lookup::Object(object.clone()))?.is_some() {
+                let is_retained = old.is_some() && self.is_retained(context, object)?;
+                if is_retained || state.scim_id(tenant, Kind::User, &Lookup::Object(object.clone()))?.is_some() {
                     continue;
                 }
                 effects.push(
@@ -65,7 +64,7 @@ impl ProvisionWithAliases {
 
     /// Returns whether another user's alias stays with that user. A locked one does, so that its lock is not taken for this user's,
     /// unless this user has to deactivate it.
-    fn is_held<S: State>(&self, context: &Context<'_, S>, alias: &Object) -> Read<bool> {
+    fn is_retained<S: State>(&self, context: &Context<'_, S>, alias: &Object) -> Read<bool> {
         let Context { state, tenant, .. } = *context;
         let target = Subject::Object(alias.clone());
         Ok(state.deactivation(tenant, alias)?.is_some()

@@ -7,7 +7,6 @@ use super::{Put, Refusal, require_scim};
 use crate::command::{Context, Decided, Stop};
 use crate::{State, WriteSet, since};
 
-/// The maximum number of transmitters in a tenant.
 pub const TRANSMITTERS_MAX: usize = 20;
 /// Precedes the accepted issuers of subjects in [`Transmitter::subject`].
 pub const SUBJECT_ISSUERS: &str = " from ";

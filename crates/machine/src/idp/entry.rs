@@ -19,7 +19,6 @@ pub struct Entry {
     pub profile: Option<Profile>,
     /// Whether the identity provider allows the user access. A group is always active.
     pub is_active: bool,
-    /// When it was created.
     pub created_at: Timestamp,
     /// When it or its members were last changed through SCIM.
     pub modified_at: Timestamp,
@@ -27,7 +26,6 @@ pub struct Entry {
     pub modified: Revision,
 }
 
-/// The kind of an [`Entry`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Kind {
     User,
@@ -61,7 +59,6 @@ pub enum Lookup {
 }
 
 impl Entry {
-    /// Returns whether it is a user or a group.
     pub fn kind(&self) -> Kind {
         Kind::of(self.relation.as_ref())
     }

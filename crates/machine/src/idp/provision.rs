@@ -20,10 +20,8 @@ pub struct Provision {
     pub expected: Expected,
     /// The new attributes, or `None` to keep them.
     pub profile: Option<Profile>,
-    /// Whether the user is active.
     pub is_active: bool,
     pub add: Vec<Member>,
-    /// The members to remove.
     pub remove: Vec<Subject>,
     /// Whether the change deactivates a user or only removes members, so that it must succeed when space is low.
     pub only_restricts: bool,
@@ -32,9 +30,7 @@ pub struct Provision {
 /// The version of an entry that a change requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expected {
-    /// The entry is new.
     Absent,
-    /// Any version.
     Any,
     /// The entry was last changed at this revision.
     At(Revision),

@@ -7,34 +7,27 @@ use super::Kind;
 use crate::RefusalKind;
 use crate::command::Stop;
 
-/// Why a command about an identity provider was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// The tenant is `system`.
     #[error(
         "`system` holds the rights over every tenant, and no identity provider can change it: select another tenant"
     )]
     System,
     #[error("SCIM is not enabled in tenant `{0}`: enable it with `scim enable`")]
     ScimDisabled(TenantId),
-    /// The user or group does not exist.
     #[error("the {0} `{1}` does not exist: list them to find its id")]
     EntryMissing(Kind, Label),
     /// Another user or group has the name.
     #[error("another {0} has this name, ignoring case: rename or delete that one, or choose another name")]
     NameTaken(Kind),
-    /// What the command was computed from has changed.
     #[error("a concurrent request changed what this one depends on: retry the request")]
     Outdated,
-    /// The identity provider has deactivated the subject.
     #[error("`{0}` is inactive in the identity provider: reactivate it there, or first run `scim disable`")]
     Inactive(Object),
     #[error("transmitter `{0}` does not exist: see `transmitter list`")]
     TransmitterMissing(Label),
-    /// The tenant has too many transmitters.
     #[error("the tenant has {max} transmitters, which is the limit: delete one")]
     TransmittersFull { max: u64 },
-    /// The event is too old to tell whether it has been applied.
     #[error("the event was issued at {0}, more than 30 days ago: send a new one")]
     SignalTooOld(Timestamp),
 }

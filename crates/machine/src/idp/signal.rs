@@ -23,7 +23,6 @@ const PERMANENT_LOCKS_MAX: usize = limit::LOCKS_MAX / 2;
 /// The record of an applied event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Received {
-    /// When the event was issued.
     pub issued: Timestamp,
     /// A hash of its issuer and its `jti`.
     pub event: [u8; 32],
@@ -36,7 +35,6 @@ pub struct Reaction {
     pub ends_elevation: bool,
     /// The end of a lock, if the subject is locked.
     pub lock: Option<End>,
-    /// Whether the subject is deactivated.
     pub deactivates: bool,
     pub risk: Option<RiskScore>,
 }
@@ -47,18 +45,14 @@ pub struct ReceiveSignal {
     pub transmitter: Label,
     /// The version of the transmitter against which the event was verified.
     pub version: Revision,
-    /// The event.
     pub received: Received,
-    /// The subject of the event.
     pub subject: Object,
-    /// What it does.
     pub reaction: Reaction,
 }
 
 /// Like [`ReceiveSignal`], but a risk score is lowered only by an event that is known to have happened after it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiveDatedSignal {
-    /// The event.
     pub signal: ReceiveSignal,
     /// When it happened, by the transmitter's clock; `None` if that is unknown.
     pub happened: Option<Timestamp>,

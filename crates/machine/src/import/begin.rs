@@ -10,7 +10,6 @@ use crate::{Effect, State, Touch, WriteSet};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BeginImport {
     pub id: TenantId,
-    /// What is imported.
     pub content: Content,
 }
 

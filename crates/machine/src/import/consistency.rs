@@ -97,11 +97,11 @@ impl<S: State> Importer<'_, S> {
             renews.is_some() || (request.role == policy.role && request.is_emergency() == policy.emergency);
         let is_short = (1..=policy.duration.most_ms).contains(&request.duration_ms);
         self.require_consistent(is_offered && is_short, Defect::RequestMismatch)?;
-        let are_placed = request.reviews.iter().all(|review| {
+        let have_valid_rules = request.reviews.iter().all(|review| {
             let rules = policy.steps.get(review.step as usize).map_or(0, |step| step.alternatives.len());
             !review.counts_for.is_empty() && review.counts_for.iter().all(|rule| (*rule as usize) < rules)
         });
-        self.require_consistent(are_placed && is_undecided(&policy.steps, &request.reviews), Defect::Reviews)
+        self.require_consistent(have_valid_rules && is_undecided(&policy.steps, &request.reviews), Defect::Reviews)
     }
 
     pub(super) fn request_terms(&mut self, terms: &RequestTerms) -> Result<(), Stop> {

@@ -26,15 +26,12 @@ pub enum Record {
     Schema(WriteSchema),
     /// A role, and whether it is elevated-only.
     Role(Box<Role>, bool),
-    /// A separation of duty.
     Separation(Box<Separation>),
     /// An entitlement, and whether it is strict.
     Entitlement(Box<Entitlement>, bool),
     Lock(Box<Lock>),
     Deactivation(Box<Deactivation>),
-    /// An external subject.
     External(Box<External>),
-    /// A risk score.
     Risk(Box<Risk>),
     Relationship(Box<Tuple>),
     /// A grant, live or not.
@@ -49,31 +46,25 @@ pub enum Record {
     Quotas(Quotas),
     /// A webhook. Webhooks come last, so that they deliver no event of an import that is abandoned.
     Webhook(Box<CreateWebhook>),
-    /// A route rule.
     Route(Box<Route>),
     ScimSettings(Box<ScimSettings>),
     /// A provisioned user or group.
     ScimResource(Box<Entry>),
-    /// A transmitter of security events.
     Transmitter(Box<Transmitter>),
-    /// The terms that an access request keeps.
     RequestTerms(Box<RequestTerms>),
     /// Another name of a provisioned user.
     ScimAlias(Box<Alias>),
     DeactivationOwner(Ownership),
 }
 
-/// A grant and its constraints.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GrantRecord {
     pub grant: Grant,
-    /// Its constraints, if it has any.
     pub terms: Option<Terms>,
     /// Whether it was made under an entitlement that has been deleted, although another may have the same ID.
     pub entitlement_deleted: bool,
 }
 
-/// An access request and its additional state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestRecord {
     pub request: AccessRequest,
@@ -189,8 +180,8 @@ impl RecordKind {
 /// The order of declaration, except that quotas and webhooks follow the kinds that were added after them.
 impl Ord for RecordKind {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        let place = |kind: Self| (kind == Self::Webhook, kind == Self::Quotas, kind as u8);
-        place(*self).cmp(&place(*other))
+        let rank = |kind: Self| (kind == Self::Webhook, kind == Self::Quotas, kind as u8);
+        rank(*self).cmp(&rank(*other))
     }
 }
 

@@ -12,7 +12,6 @@ use crate::{Effect, State, Touch, WriteSet, since};
 /// Adds the next records of an import. They are of one kind, and do not depend on each other.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportRecords {
-    /// What is imported.
     pub content: Content,
     /// The number of records before these.
     pub offset: u64,
@@ -61,9 +60,9 @@ impl ImportRecords {
         let mut importer = Importer::new(context, progress)?;
         let mut keys = BTreeSet::new();
         let mut weight = 0;
-        for (nth, record) in self.records.iter().enumerate() {
+        for (index, record) in self.records.iter().enumerate() {
             let kind = record.kind();
-            let earlier = &self.records[..nth];
+            let earlier = &self.records[..index];
             let is_ordered = importer.progress.last_kind <= Some(kind)
                 && record.can_follow(earlier)
                 && (kind != RecordKind::Webhook || end == self.content.records);

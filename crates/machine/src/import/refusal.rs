@@ -4,16 +4,12 @@ use serde::{Deserialize, Serialize};
 use crate::RefusalKind;
 use crate::command::Stop;
 
-/// Why an import, or a write during one, was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// The tenant holds data.
     #[error("tenant `{0}` exists and is not empty: import under another name with `--name`, or delete it first")]
     NotEmpty(TenantId),
-    /// The tenant accepts no other write until its import is complete.
     #[error("the import of tenant `{0}` is incomplete: repeat `tenant import`, or discard it with `tenant delete {0}`")]
     Incomplete(TenantId),
-    /// Another import has begun.
     #[error(
         "tenant `{0}` holds an incomplete import of other content: repeat that import, or discard it with \
          `tenant delete {0}`"
@@ -25,7 +21,6 @@ pub enum Refusal {
     Invalid {
         /// The position of the record, from 1.
         number: u64,
-        /// What is wrong with it.
         defect: Defect,
     },
 }

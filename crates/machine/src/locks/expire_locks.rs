@@ -7,11 +7,9 @@ use crate::{Effect, State, Touch, WriteSet};
 /// Deletes locks that have certainly expired. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireLocks {
-    /// The locks to delete.
     pub due: Vec<DueLock>,
 }
 
-/// A lock that is due to expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DueLock {
     pub tenant: TenantId,

@@ -296,9 +296,9 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
         })
     }
 
-    /// Evaluates an arrow from its `nth` step on.
-    fn arrow(&mut self, object: &Object, arrow: &Arrow, nth: usize) -> Read<Truth> {
-        let Some(step) = arrow.steps.get(nth) else { return self.member(object, &arrow.target) };
+    /// Evaluates an arrow from the step at `step_index` on.
+    fn arrow(&mut self, object: &Object, arrow: &Arrow, step_index: usize) -> Read<Truth> {
+        let Some(step) = arrow.steps.get(step_index) else { return self.member(object, &arrow.target) };
         let Some(edges) = self.subjects(object, &step.relation, None)? else { return Ok(Truth::Maybe) };
         let mut any = Truth::No;
         let mut all = Truth::Yes;
@@ -308,7 +308,7 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
                 continue;
             };
             if holds != Truth::No {
-                let rest = holds.min(self.deeper(|search| search.arrow(next, arrow, nth + 1))?);
+                let rest = holds.min(self.deeper(|search| search.arrow(next, arrow, step_index + 1))?);
                 // An uncertain relationship may be absent, and then does not make `all` fail.
                 any = any.max(rest);
                 all = all.min(rest.max(holds.negated()));

@@ -151,10 +151,10 @@ impl State for Memory {
         tenant: &TenantId,
         _: &portcullis_model::Subject,
         max: usize,
-        is_wanted: &dyn Fn(&AccessRequest) -> bool,
+        predicate: &dyn Fn(&AccessRequest) -> bool,
     ) -> Read<Vec<AccessRequest>> {
         let all = self.contents(tenant).into_iter().flat_map(|contents| contents.requests.values());
-        Ok(all.filter(|request| request.is_open() && is_wanted(request)).take(max).cloned().collect())
+        Ok(all.filter(|request| request.is_open() && predicate(request)).take(max).cloned().collect())
     }
 
     fn risk(&self, tenant: &TenantId, subject: &Object) -> Read<Option<Risk>> {
@@ -178,7 +178,7 @@ impl State for Memory {
         tenant: &TenantId,
         filter: &TupleFilter,
         max: usize,
-        is_wanted: &dyn Fn(&Tuple) -> bool,
+        predicate: &dyn Fn(&Tuple) -> bool,
     ) -> Read<Vec<Tuple>> {
         let Some(contents) = self.contents(tenant) else {
             return Ok(Vec::new());
@@ -194,7 +194,7 @@ impl State for Memory {
             relationship: relationship.clone(),
             qualifier: qualifier.clone(),
         };
-        let mut first: Vec<_> = selected.into_iter().map(tuple).filter(|tuple| is_wanted(tuple)).take(max).collect();
+        let mut first: Vec<_> = selected.into_iter().map(tuple).filter(|tuple| predicate(tuple)).take(max).collect();
         first.sort_by(|a, b| a.relationship.cmp(&b.relationship));
         Ok(first)
     }

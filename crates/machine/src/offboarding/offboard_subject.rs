@@ -34,7 +34,6 @@ pub struct Offboarded {
     pub grants: Vec<GrantId>,
     /// The deleted relationships.
     pub relationships: Vec<Relationship>,
-    /// Whether more remain.
     pub more: bool,
 }
 

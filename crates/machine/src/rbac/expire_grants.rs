@@ -10,10 +10,8 @@ pub struct ExpireGrants {
     pub due: Vec<DueEnd>,
 }
 
-/// A grant that is due to expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DueEnd {
-    /// The grant's tenant.
     pub tenant: TenantId,
     pub id: GrantId,
     /// The grant's modification revision as the leader read it. A grant modified since is skipped.

@@ -8,7 +8,6 @@ use crate::{Refusal, State, Touch, WriteSet};
 /// Atomically revokes all live grants that match a filter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RevokeByFilter {
-    /// Selects the grants.
     pub filter: GrantFilter,
 }
 

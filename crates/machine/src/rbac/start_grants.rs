@@ -7,7 +7,6 @@ use crate::{Effect, Refusal, State, Touch, WriteSet};
 /// Activates grants whose start time has certainly passed. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartGrants {
-    /// The grants to activate.
     pub due: Vec<DueStart>,
 }
 
@@ -15,7 +14,6 @@ pub struct StartGrants {
 /// add.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DueStart {
-    /// The grant's tenant.
     pub tenant: TenantId,
     pub id: GrantId,
     /// The grant's modification revision as the leader read it.

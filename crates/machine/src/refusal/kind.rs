@@ -2,18 +2,14 @@
 
 use super::Refusal;
 
-/// The category of a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalKind {
-    /// A named object does not exist.
     NotFound,
-    /// An object already exists.
     AlreadyExists,
     /// The state does not allow it now.
     FailedPrecondition,
     /// The request is invalid in any state.
     InvalidArgument,
-    /// A limit is exceeded.
     ResourceExhausted,
     /// The caller is not permitted to do this.
     NotAllowed,
@@ -22,7 +18,6 @@ pub enum RefusalKind {
 }
 
 impl Refusal {
-    /// The kind of the refusal, for callers to branch on.
     pub fn kind(&self) -> RefusalKind {
         match self {
             Self::TenantMissing(_)

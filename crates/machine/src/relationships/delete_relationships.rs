@@ -8,7 +8,6 @@ use crate::{Effect, Refusal, State, Touch, WriteSet};
 /// Atomically deletes all relationships that match a filter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteRelationships {
-    /// Selects the relationships.
     pub filter: RelationshipFilter,
 }
 

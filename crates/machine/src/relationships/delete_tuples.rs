@@ -8,7 +8,6 @@ use crate::{Effect, Refusal, State, Touch, WriteSet};
 /// Deletes relationships that match a filter, up to a limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteTuples {
-    /// Selects the relationships.
     pub filter: TupleFilter,
     /// The maximum number to delete, capped at [`limit::ENDED_BY_FILTER_MAX`].
     pub max: u64,

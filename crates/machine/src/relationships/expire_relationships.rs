@@ -10,11 +10,9 @@ use crate::{Effect, State, Touch, WriteSet};
 /// Deletes relationships that may have expired. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpireRelationships {
-    /// The relationships to delete.
     pub due: Vec<DueRelationship>,
 }
 
-/// A relationship that is due to expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DueRelationship {
     pub tenant: TenantId,
@@ -49,9 +47,7 @@ impl ExpireRelationships {
             }
             let qualifier = context.state.qualifier(tenant, relationship)?;
             if qualifier.is_some_and(|qualifier| qualifier.expires == Some(*expires)) {
-                let tenant = tenant.clone();
-                let relationship = relationship.clone();
-                effects.push(Effect::DeleteRelationship { tenant, relationship });
+                effects.push(Effect::DeleteRelationship { tenant: tenant.clone(), relationship: relationship.clone() });
             }
         }
         Ok((Counts { created: 0, deleted: effects.len() as u64 }, effects))

@@ -16,7 +16,6 @@ pub struct WriteRelationships {
     pub updates: Vec<Update>,
 }
 
-/// One update of a relationship.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Update {
     /// Creates the relationship, which must not exist.
@@ -43,7 +42,6 @@ impl Update {
         }
     }
 
-    /// Returns an update that creates or replaces the tuple.
     pub fn touch(tuple: Tuple) -> Self {
         if tuple.qualifier.is_none() { Self::Touch(tuple.relationship) } else { Self::TouchQualified(Box::new(tuple)) }
     }

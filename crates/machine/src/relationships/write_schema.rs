@@ -94,11 +94,11 @@ fn disallowed<S: State>(context: &Context<'_, S>, old: Option<&Schema>, new: &Sc
         for relations in narrowed.chunks(per_scan) {
             let relations: BTreeSet<&RelationName> = relations.iter().copied().collect();
             let is_empty = Cell::new(true);
-            let is_wanted = |tuple: &Tuple| {
+            let predicate = |tuple: &Tuple| {
                 is_empty.set(false);
                 relations.contains(&tuple.relationship.relation) && is_disallowed(tuple)
             };
-            found.extend(state.tuples_by_shape(tenant, &filter, NAMED_MAX + 1 - found.len(), &is_wanted)?);
+            found.extend(state.tuples_by_shape(tenant, &filter, NAMED_MAX + 1 - found.len(), &predicate)?);
             if found.len() > NAMED_MAX {
                 return Ok(found);
             }

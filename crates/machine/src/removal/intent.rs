@@ -50,7 +50,7 @@ pub(super) fn unmet<S: State>(state: &S, change: &Change) -> Read<Vec<Effect>> {
 
 /// A refusal counts only if the caller asked for a removal, and was told that there was nothing to remove.
 fn has_intent(change: &Change) -> bool {
-    let is_wanted = match &change.result {
+    let is_intended = match &change.result {
         Ok(_) => !matches!(change.command, Command::CreateGrant(_) | Command::EraseSubject(_)),
         Err(refusal) => {
             found_nothing(refusal)
@@ -59,7 +59,7 @@ fn has_intent(change: &Change) -> bool {
     };
     let is_about_access = !change.command.is_system_command()
         || matches!(change.command, Command::SetNotBefore(_) | Command::DeleteTenant(_));
-    is_wanted && is_about_access && change.repeats.is_none() && !is_left_out(&change.command)
+    is_intended && is_about_access && change.repeats.is_none() && !is_left_out(&change.command)
 }
 
 fn found_nothing(refusal: &Refusal) -> bool {
@@ -148,8 +148,8 @@ fn decided_again<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Ve
         Err(Stop::Refused(_)) => return Ok(Vec::new()),
         Err(Stop::Unreadable(unreadable)) => return Err(unreadable),
     };
-    let has = |wanted: &Effect| {
-        change.effects.iter().any(|had| std::mem::discriminant(had) == std::mem::discriminant(wanted))
+    let has = |expected: &Effect| {
+        change.effects.iter().any(|had| std::mem::discriminant(had) == std::mem::discriminant(expected))
     };
     let had_effect =
         change.effects.iter().any(|effect| !matches!(effect, Effect::Remember { .. } | Effect::Forget { .. }));

@@ -34,7 +34,6 @@ pub enum Conflict {
     /// The restored state does not allow it.
     #[error(transparent)]
     Refused(Box<Refusal>),
-    /// The state cannot be read.
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
 }
@@ -255,7 +254,7 @@ impl Reapplication {
             if role.permissions.remove(lost) {
                 role.permissions.extend(after.permissions.iter().filter(|kept| is_covered(kept)).cloned());
             }
-            role.permissions.retain(|held| !is_covered(held) || after.permissions.contains(held));
+            role.permissions.retain(|pattern| !is_covered(pattern) || after.permissions.contains(pattern));
             // The restored role may have the lost permission through a wildcard that a skipped change removed.
             let wildcard = PermissionPattern::All(lost.object_type().clone());
             if !after.permissions.contains(&wildcard) && role.permissions.remove(&wildcard) {

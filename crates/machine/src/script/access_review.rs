@@ -6,9 +6,8 @@
 
 use portcullis_model::{AccessReview, Fate, ReviewedGrant, Revision, TenantId};
 
-use super::answer::listed;
-use super::request::{grant_filter, milliseconds};
-use super::{LineError, number};
+use super::arguments::{grant_filter, milliseconds};
+use super::{LineError, listed, number};
 use crate::State;
 use crate::elevation::Elevation;
 use crate::elevation::access_review::{CompleteReview, CreateReview, DecideReview, Due, EndReview, ReviewEnd};

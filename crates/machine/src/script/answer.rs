@@ -1,17 +1,12 @@
 //! Formats results, effects and state for scripts.
 
-use std::fmt::Display;
-
 use portcullis_lease::{Configuration, Roster};
 use portcullis_model::{
     Actor, Grant, GrantState, Lock, Quotas, Reason, Risk, Role, Tenant, Trust, Verified, Window, WitnessedHead,
 };
 
-use super::elevation;
+use super::{elevation, listed};
 use crate::{Applied, Effect, Outcome, Refusal};
-
-/// Longer lists are abbreviated to their first and last items.
-const LISTED_MAX: usize = 20;
 
 /// Formats a command's result. The written data appears in its effects and in the state.
 pub(super) fn applied(applied: &Applied) -> String {
@@ -226,14 +221,4 @@ fn actor(actor: &Actor) -> String {
 
 fn because(reason: Option<&Reason>) -> String {
     reason.map(|reason| format!(" because {reason}")).unwrap_or_default()
-}
-
-/// Joins names with `separator`. An empty list is `nothing`, and a long one is abbreviated.
-pub(super) fn listed<T: Display>(names: impl IntoIterator<Item = T>, separator: &str) -> String {
-    let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
-    match names.as_slice() {
-        [] => "nothing".to_owned(),
-        [first, .., last] if names.len() > LISTED_MAX => format!("{first} … {last}, {} in all", names.len()),
-        names => names.join(separator),
-    }
 }

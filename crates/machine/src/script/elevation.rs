@@ -29,7 +29,7 @@ use portcullis_model::{
     RequestState, Revision, SeparationKind, Span, Terms, Verdict,
 };
 
-use super::request::{create_grant, grant_filter, milliseconds, role};
+use super::arguments::{create_grant, grant_filter, milliseconds, role};
 use super::{LineError, number};
 use crate::Command;
 use crate::elevation::{

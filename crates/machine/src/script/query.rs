@@ -4,13 +4,9 @@ use portcullis_model::{NodeId, TenantId, Tuple, limit};
 
 use portcullis_schema::Definition;
 
-use super::answer::{self, listed};
-use super::{LineError, access_review, elevation, number, request};
+use super::{LineError, MISSING, access_review, answer, arguments, elevation, listed, number};
 use crate::State;
 use crate::elevation::Group;
-
-/// The result for an object that does not exist.
-pub(super) const MISSING: &str = "missing";
 
 /// Runs a query about a tenant or the cluster.
 pub(super) fn ask<S: State>(state: &S, tenant: &TenantId, question: &[&str]) -> Result<String, LineError> {
@@ -52,7 +48,7 @@ pub(super) fn ask<S: State>(state: &S, tenant: &TenantId, question: &[&str]) -> 
         }
         ["locks"] => listed(state.locks(tenant)?.iter().map(|lock| &lock.id), ", "),
         ["live", filter @ ..] => {
-            let live = state.live_grants(tenant, &request::grant_filter(filter)?, max)?;
+            let live = state.live_grants(tenant, &arguments::grant_filter(filter)?, max)?;
             listed(live.iter().map(|grant| &grant.id), ", ")
         }
         ["relationships", filter] => {

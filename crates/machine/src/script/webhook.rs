@@ -2,9 +2,7 @@
 
 use portcullis_model::{DeadLetter, EventPlace, Revision, TenantId, Timestamp, WebhookId};
 
-use super::answer::listed;
-use super::query::MISSING;
-use super::{LineError, number};
+use super::{LineError, MISSING, listed, number};
 use crate::command::{CreateWebhook, DeleteWebhook, Deliveries, NoteDeliveries, RedeliverEvents, RotateWebhookSecret};
 use crate::{Command, State, WebhookEffect};
 

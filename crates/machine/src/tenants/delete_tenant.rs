@@ -115,8 +115,8 @@ impl DeleteTenant {
             effects = revoke(&Context { tenant: &self.id, ..*context }, live).1;
         }
         let taken: Vec<WebhookId> = state.webhooks(system)?.into_iter().map(|webhook| webhook.id).collect();
-        let id = |nth: u64| {
-            format!("deleted-tenant-{revision}-{nth}").parse().expect("INVARIANT: the id matches the grammar")
+        let id = |index: u64| {
+            format!("deleted-tenant-{revision}-{index}").parse().expect("INVARIANT: the id matches the grammar")
         };
         for (webhook, id) in webhooks.into_iter().zip((1..).map(id).filter(|id: &WebhookId| !taken.contains(id))) {
             let progress = state.webhook_progress(&self.id, &webhook.id)?;

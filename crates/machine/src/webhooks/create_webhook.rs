@@ -12,7 +12,6 @@ use crate::{Effect, Refusal, State, WebhookEffect, WriteSet};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateWebhook {
     pub id: WebhookId,
-    /// The endpoint.
     pub url: WebhookUrl,
     /// The event kinds to deliver; empty means all.
     pub events: BTreeSet<EventKind>,

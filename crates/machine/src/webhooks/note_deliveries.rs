@@ -9,7 +9,6 @@ use crate::{Effect, State, WebhookEffect, WriteSet, since};
 /// Records the delivery progress of webhooks. Proposed by the leader in the `system` tenant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NoteDeliveries {
-    /// The progress of each webhook.
     pub webhooks: BTreeMap<(TenantId, WebhookId), Deliveries>,
 }
 

@@ -11,11 +11,9 @@ use crate::{Effect, State, Touch, WriteSet, administrators, rights};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndReview {
     pub review: AccessReviewId,
-    /// Whether to complete or cancel it.
     pub how: ReviewEnd,
 }
 
-/// How a caller ends an access review.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReviewEnd {
     /// Completes it as if it were due now.

@@ -20,16 +20,13 @@ pub struct CreateReview {
     /// Selects the grants to review. An empty filter selects all.
     pub filter: GrantFilter,
     pub reviewers: BTreeSet<Subject>,
-    /// The deadline.
     pub due: Due,
     /// The outcome for grants that are undecided at the deadline.
     pub unanswered: Fate,
 }
 
-/// When an access review is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Due {
-    /// At a point in time.
     At(Timestamp),
     /// This many milliseconds after its creation.
     After(u64),

@@ -24,7 +24,6 @@ pub struct DecideReview {
     pub fate: Fate,
 }
 
-/// A party to a decision.
 struct Party {
     who: Subject,
     /// Its groups, before [`since::MEMBERSHIP_BOUNDS`].

@@ -8,61 +8,40 @@ use crate::RefusalKind;
 /// Why an access review command was refused. Only its change record is written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
-    /// There is no such review.
     #[error("access review `{0}` does not exist: see `access-review list`")]
     Missing(AccessReviewId),
-    /// The id is taken.
     #[error("access review `{0}` already exists: choose another id, or omit it to generate one")]
     Exists(AccessReviewId),
     /// The list of reviewers is empty, too long, or includes a wildcard.
     #[error("invalid reviewers: {0}")]
     ReviewersInvalid(String),
-    /// The deadline is in the past or too far in the future.
     #[error("due time {due} is out of range: use a time after {now} and no later than {latest}")]
     DueOutOfRange {
         due: Timestamp,
         /// The leader's time.
         now: Timestamp,
-        /// The latest allowed time.
         latest: Timestamp,
     },
     /// No grant matches. An empty review would look like a successful one.
     #[error("no live grant matches, so there is nothing to review: see `grants list`")]
     NothingToReview,
-    /// Too many reviews are open.
     #[error("the limit of {max} open access reviews is reached: complete or cancel one first")]
     Full { max: u64 },
     /// The review was completed or cancelled.
     #[error("access review `{review}` is already {state}")]
-    Over {
-        review: AccessReviewId,
-        /// The current state.
-        state: String,
-    },
-    /// The deadline has passed.
+    Over { review: AccessReviewId, state: String },
     #[error("access review `{review}` was due at {due} and can no longer be decided or ended")]
     PastDue { review: AccessReviewId, due: Timestamp },
-    /// The caller is not a reviewer.
     #[error("`{who}` is not a reviewer of access review `{review}`: see `access-review get {review}`")]
     NotReviewer { who: Subject, review: AccessReviewId },
-    /// Reviewers cannot decide on their own access.
     #[error("`{who}` benefits from grant `{grant}` and cannot review it: ask another reviewer")]
     OwnGrant { who: Subject, grant: GrantId },
     #[error("grant `{grant}` is not part of access review `{review}`: see `access-review get {review}`")]
     NotReviewed { review: AccessReviewId, grant: GrantId },
     #[error("grant `{grant}` was already certified by `{by}`: it can now only be revoked")]
-    CertifiedAlready {
-        grant: GrantId,
-        /// The reviewer who decided.
-        by: Subject,
-    },
-    /// A revocation is final.
+    CertifiedAlready { grant: GrantId, by: Subject },
     #[error("grant `{grant}` was already revoked by `{by}` and cannot be restored: create a new grant")]
-    RevokedAlready {
-        grant: GrantId,
-        /// The reviewer who decided.
-        by: Subject,
-    },
+    RevokedAlready { grant: GrantId, by: Subject },
     /// The grant ended outside the review.
     #[error("grant `{0}` has already ended and needs no decision: omit it")]
     GrantOver(GrantId),
