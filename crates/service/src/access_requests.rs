@@ -112,13 +112,12 @@ impl Service {
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let reviewer = message.to_review.then(|| call.node.reads().reviewer(&tenant, who)).transpose();
-        let reviewer = reviewer?;
-        let is_wanted =
+        let reviewer = message.to_review.then(|| call.node.reads().reviewer(&tenant, who)).transpose()?;
+        let is_selected =
             |request: &AccessRequest| state.is_none_or(|state| wire::wire_access_request(request).state() == state);
-        let wanted = (&filter, reviewer.as_ref());
-        let read = call.node.reads().access_requests(&source, &tenant, wanted, &is_wanted, after.as_deref(), max);
-        let read = read?;
+        let selection = (&filter, reviewer.as_ref());
+        let read =
+            call.node.reads().access_requests(&source, &tenant, selection, &is_selected, after.as_deref(), max)?;
         let show = |request: &AccessRequest| {
             if message.to_review {
                 detailed(&call.node, &source, &tenant, request)
@@ -153,8 +152,7 @@ impl Service {
             None => review.proposal(),
             Some(grant) => Box::new(ReviewRenewal { review, grant }).proposal(),
         };
-        let options = call.message.options.clone();
-        let written = call.write(tenant.clone(), options.as_ref(), step).await?;
+        let written = call.write(tenant.clone(), call.message.options.as_ref(), step).await?;
         let usable_for = usable_for(&call.with(()), &tenant, &written).await;
         // A retry is answered with the first outcome, which may be older than the reviews that were read.
         let is_newer = modified < written.outcome.modified;
@@ -189,8 +187,7 @@ impl Service {
             call.check_token_locks(&tenant).await?;
         }
         let step = close(id, Close::Withdraw);
-        let options = call.message.options.clone();
-        match call.write(tenant.clone(), options.as_ref(), step).await {
+        match call.write(tenant.clone(), call.message.options.as_ref(), step).await {
             Ok(written) => {
                 let (request, position) = decided(&call, &written);
                 Ok(v1::WithdrawAccessRequestResponse { request, position })
@@ -206,8 +203,8 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let id: RequestId = wire::field("id", &call.message.id)?;
-        let options = call.message.options.clone();
-        let written = call.write(tenant.clone(), options.as_ref(), close(id.clone(), Close::Cancel)).await?;
+        let written =
+            call.write(tenant.clone(), call.message.options.as_ref(), close(id.clone(), Close::Cancel)).await?;
         let (request, position) = decided(&call, &written);
         let request = if call.may_see(&tenant, &id).await { request } else { request.map(state_only) };
         Ok(v1::CancelAccessRequestResponse { request, position })
@@ -221,15 +218,15 @@ async fn create(
     keep_alive_ms: Option<NonZeroU64>,
 ) -> Result<v1::CreateAccessRequestResponse, Error> {
     let message = &call.message;
-    let asked = asked(call, tenant).await?;
+    let request_access = parse_request(call, tenant).await?;
     if message.validate_only {
         check_dry_run(message.options.as_ref())?;
-        return preview(call, tenant, &asked).await;
+        return preview(call, tenant, &request_access).await;
     }
     let is_named = !message.id.is_empty();
     let step = match keep_alive_ms {
-        None => Box::new(asked).proposal(),
-        Some(keep_alive_ms) => Box::new(RequestWithKeepAlive { request: asked, keep_alive_ms }).proposal(),
+        None => Box::new(request_access).proposal(),
+        Some(keep_alive_ms) => Box::new(RequestWithKeepAlive { request: request_access, keep_alive_ms }).proposal(),
     };
     let command = step.proposal().generating_id(!is_named);
     let written = call.write(tenant.clone(), message.options.as_ref(), command).await?;
@@ -239,7 +236,7 @@ async fn create(
 }
 
 /// Parses the request and fills in the role and default scope from the entitlement.
-async fn asked(call: &Call<v1::CreateAccessRequestRequest>, tenant: &TenantId) -> Result<RequestAccess, Error> {
+async fn parse_request(call: &Call<v1::CreateAccessRequestRequest>, tenant: &TenantId) -> Result<RequestAccess, Error> {
     let message = &call.message;
     let id = if message.id.is_empty() { PLACEHOLDER_ID } else { &message.id };
     let id: RequestId = wire::field("id", id)?;
@@ -294,11 +291,11 @@ async fn role_and_scope(
 async fn preview(
     call: &Call<v1::CreateAccessRequestRequest>,
     tenant: &TenantId,
-    asked: &RequestAccess,
+    request_access: &RequestAccess,
 ) -> Result<v1::CreateAccessRequestResponse, Error> {
     let reason = wire::reason(call.message.options.as_ref())?;
     let by = (&call.admission.actor, reason.as_ref());
-    let preview = call.node.reads().preview(tenant, by, asked)?;
+    let preview = call.node.reads().preview(tenant, by, request_access)?;
     let sees_all = call.has(&[Right::Read], tenant).await?;
     let objection = |refusal: &portcullis_machine::Refusal| {
         let (locked, unnamed) = LOCKED;

@@ -22,8 +22,8 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant)?;
         let step = Box::new(create(&call.message)?);
         let command = step.proposal().generating_id(call.message.id.is_empty());
-        let options = call.message.options.clone();
-        let (review, position) = decided(&self.node, &call.write(tenant, options.as_ref(), command).await?);
+        let (review, position) =
+            decided(&self.node, &call.write(tenant, call.message.options.as_ref(), command).await?);
         Ok(v1::CreateAccessReviewResponse { review, position })
     }
 
@@ -43,8 +43,7 @@ impl Service {
             let problem = format!("access review `{id}` does not exist: see `access-review list`");
             error::not_found("ACCESS_REVIEW_NOT_FOUND", problem)
         })?;
-        let page = call.node.reads().reviewed_grants(&source, &tenant, &id, after.as_deref(), max);
-        let page = page?;
+        let page = call.node.reads().reviewed_grants(&source, &tenant, &id, after.as_deref(), max)?;
         let (items, grants): (Vec<_>, Vec<_>) = page.items.into_iter().unzip();
         let grants = grants::shown(&call, &source, &tenant, &grants).await?;
         Ok(v1::GetAccessReviewResponse {
@@ -69,14 +68,12 @@ impl Service {
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
         let person = call.admission.actor.person();
-        let certifies = message.to_review.then(|| call.node.reads().certifies(&tenant, person)).transpose();
-        let certifies = certifies?;
-        let is_wanted = |review: &AccessReview| {
+        let certifies = message.to_review.then(|| call.node.reads().certifies(&tenant, person)).transpose()?;
+        let is_selected = |review: &AccessReview| {
             state.is_none_or(|state| wire::wire_access_review(review).state() == state)
                 && certifies.as_ref().is_none_or(|certifies| certifies(review))
         };
-        let read = call.node.reads().access_reviews(&source, &tenant, &is_wanted, after.as_deref(), max);
-        let read = read?;
+        let read = call.node.reads().access_reviews(&source, &tenant, &is_selected, after.as_deref(), max)?;
         Ok(v1::ListAccessReviewsResponse {
             reviews: read.found.items.iter().map(wire::wire_access_review).collect(),
             next_page_token: paging::token(&call, &list, read.found.next.as_deref()),
@@ -92,9 +89,8 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant)?;
         let decision = decide(&call.message)?;
         check_token_groups(&call, &tenant, &decision.grants).await?;
-        let step = decision;
-        let options = call.message.options.clone();
-        let (review, position) = decided(&self.node, &call.write(tenant, options.as_ref(), step).await?);
+        let (review, position) =
+            decided(&self.node, &call.write(tenant, call.message.options.as_ref(), decision).await?);
         Ok(v1::DecideAccessReviewResponse { review, position })
     }
 
@@ -105,8 +101,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let command = end(&call.message.id, ReviewEnd::Complete)?;
-        let options = call.message.options.clone();
-        let (review, position) = ended(&call.with(()), &tenant, options.as_ref(), command).await?;
+        let (review, position) = ended(&call.with(()), &tenant, call.message.options.as_ref(), command).await?;
         Ok(v1::CompleteAccessReviewResponse { review, position })
     }
 
@@ -117,8 +112,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let command = end(&call.message.id, ReviewEnd::Cancel)?;
-        let options = call.message.options.clone();
-        let (review, position) = ended(&call.with(()), &tenant, options.as_ref(), command).await?;
+        let (review, position) = ended(&call.with(()), &tenant, call.message.options.as_ref(), command).await?;
         Ok(v1::CancelAccessReviewResponse { review, position })
     }
 }
@@ -176,8 +170,8 @@ async fn check_token_groups<T>(call: &Call<T>, tenant: &TenantId, grants: &BTree
     }
     // This node must have the grants and the nesting of groups that the command will meet.
     call.source(None).await?;
-    let held = call.node.reads().held_through_token(tenant, (who, groups), grants)?;
-    held.map_or(Ok(()), |grant| {
+    let own_grant = call.node.reads().held_through_token(tenant, (who, groups), grants)?;
+    own_grant.map_or(Ok(()), |grant| {
         let own = Refusal::OwnGrant { who: caller.clone(), grant: grant.clone() };
         Err(error::refused(&elevation::Refusal::from(own).into()))
     })

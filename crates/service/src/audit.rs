@@ -20,7 +20,6 @@ use signing::Signing;
 
 /// The number of leaves that one call searches for a name.
 const SEARCHED_MAX: usize = 10_000;
-/// Maximum number of leaves per message.
 const LEAVES: usize = 500;
 
 /// A snapshot of the audit log and the signer of its tree heads.
@@ -54,8 +53,7 @@ impl Service {
             Some(From::Revision(revision)) => Since::Revision(Revision(revision)),
             Some(From::Time(time)) => Since::Time(wire::timestamp("time", &time)?),
         };
-        let range = log.evidence.size_of(call.message.to).and_then(|to| Ok((log.evidence.first(since)?, to)));
-        let (from, to) = range?;
+        let (from, to) = log.evidence.size_of(call.message.to).and_then(|to| Ok((log.evidence.first(since)?, to)))?;
         if from > to {
             return Err(error::invalid(
                 "to",
@@ -65,9 +63,9 @@ impl Service {
         let mut next = Some(from);
         let messages = stream::iter(std::iter::from_fn(move || {
             let at = next?;
-            let piece = log.piece(from, at, to).map_err(Error::from);
-            next = piece.as_ref().ok().filter(|_| at < to).map(|piece| piece.next_index);
-            Some(piece)
+            let page = log.leaves_page(from, at, to).map_err(Error::from);
+            next = page.as_ref().ok().filter(|_| at < to).map(|page| page.next_index);
+            Some(page)
         }));
         Ok(call.while_admitted(messages.boxed()))
     }
@@ -108,13 +106,11 @@ impl Service {
         let call = Call::new(self, request).await?;
         let Signed { signing, .. } = self.log(&call, None).await?;
         let seed = call.node.process().secret();
-        let node = call.node.clone();
-        let options = call.message.options.clone();
         let command = signing.rotation(&seed);
-        let written = call.write(TenantId::system(), options.as_ref(), command).await?;
+        let written = call.write(TenantId::system(), call.message.options.as_ref(), command).await?;
         Ok(v1::RotateSigningKeyResponse {
             public_key: signing.public_key(&seed).to_string(),
-            position: Some(position(&node, &written)),
+            position: Some(position(&call.node, &written)),
         })
     }
 
@@ -158,10 +154,8 @@ impl Service {
         if !witnessing::is_news(&command, &kept)? {
             return Ok(v1::WitnessHeadResponse { position: None });
         }
-        let node = call.node.clone();
-        let options = call.message.options.clone();
-        let written = call.write(TenantId::system(), options.as_ref(), command).await?;
-        Ok(v1::WitnessHeadResponse { position: Some(position(&node, &written)) })
+        let written = call.write(TenantId::system(), call.message.options.as_ref(), command).await?;
+        Ok(v1::WitnessHeadResponse { position: Some(position(&call.node, &written)) })
     }
 
     pub async fn list_witnessed_heads(
@@ -219,7 +213,7 @@ impl Signed {
 
     /// Returns a batch of leaves starting at `at`. Once `at` reaches `to`, returns the tree head at `to` and the hashes
     /// that cover the leaves before `from`.
-    fn piece(&self, from: u64, at: u64, to: u64) -> Result<v1::ReadLeavesResponse, AuditLogError> {
+    fn leaves_page(&self, from: u64, at: u64, to: u64) -> Result<v1::ReadLeavesResponse, AuditLogError> {
         if at == to {
             let before = self.evidence.before(from)?.into_iter().map(|hash| hash.to_vec()).collect();
             return Ok(v1::ReadLeavesResponse {
@@ -235,11 +229,11 @@ impl Signed {
         loop {
             let openings = self.evidence.openings(at, &leaves)?.into_iter().map(opening).collect();
             let next_index = at + leaves.len() as u64;
-            let piece = v1::ReadLeavesResponse { next_index, leaves, openings, head: None, before: Vec::new() };
-            if piece.leaves.len() == 1 || size::fits(&piece) {
-                return Ok(piece);
+            let page = v1::ReadLeavesResponse { next_index, leaves, openings, head: None, before: Vec::new() };
+            if page.leaves.len() == 1 || size::fits(&page) {
+                return Ok(page);
             }
-            leaves = piece.leaves;
+            leaves = page.leaves;
             leaves.truncate(leaves.len() / 2);
         }
     }

@@ -18,9 +18,7 @@ const OPENED_MAX: usize = 100_000;
 /// Number of leaves that are held in memory while their records are read.
 const BATCH_LEAVES: u64 = 2_000;
 
-/// The messages of a streamed response.
 pub type Messages<T, E> = BoxStream<'static, Result<T, E>>;
-/// A call in progress.
 pub type Pending<'a, T, E> = BoxFuture<'a, Result<T, E>>;
 
 /// The calls that an export makes, and its destination.
@@ -36,10 +34,8 @@ pub trait Io<E>: Send + Sync {
 /// A node's response is incomplete or malformed.
 #[derive(Debug, thiserror::Error)]
 pub enum ResponseError {
-    /// A stream ended early.
     #[error("the stream ended before the last {0}: retry")]
     Ended(&'static str),
-    /// A part of the response cannot be used.
     #[error("the node returned {0}")]
     Malformed(&'static str),
     /// A record has a verification state of a later version.
@@ -97,13 +93,11 @@ pub fn join_parts<E: From<ResponseError> + Send + 'static>(
     joined.boxed()
 }
 
-/// Parses the hashes of a proof.
 pub fn hashes(hashes: &[Vec<u8>]) -> Result<Vec<Hash>, ResponseError> {
     let hash = |hash: &Vec<u8>| hash.as_slice().try_into().map_err(|_| ResponseError::Malformed("an invalid hash"));
     hashes.iter().map(hash).collect()
 }
 
-/// Parses a leaf.
 pub fn leaf(json: &str) -> Result<Leaf, ResponseError> {
     Leaf::from_bytes(json.as_bytes()).map_err(|_| ResponseError::Malformed("an invalid leaf"))
 }
@@ -116,12 +110,12 @@ struct Writer<'a, E> {
 }
 
 impl<E: From<ResponseError> + Send + 'static> Writer<'_, E> {
-    /// Writes a range of leaves, or collects them in `held`. Returns their head and the hashes before them.
+    /// Writes a range of leaves, or collects them in `buffer`. Returns their head and the hashes before them.
     async fn leaves(
         &mut self,
         from: u64,
         to: Option<u64>,
-        mut held: Option<&mut Vec<String>>,
+        mut buffer: Option<&mut Vec<String>>,
     ) -> Result<(v1::TreeHead, Vec<Vec<u8>>), E> {
         let from = Some(read_leaves_request::From::Index(from));
         let mut messages = self.io.read_leaves(v1::ReadLeavesRequest { from, to, consistency: None }).await?;
@@ -137,8 +131,8 @@ impl<E: From<ResponseError> + Send + 'static> Writer<'_, E> {
                 }
             }
             for leaf in message.leaves {
-                match &mut held {
-                    Some(held) => held.push(leaf),
+                match &mut buffer {
+                    Some(buffer) => buffer.push(leaf),
                     None => self.line(export::leaf_line(leaf.as_bytes())).await?,
                 }
             }
@@ -158,12 +152,12 @@ impl<E: From<ResponseError> + Send + 'static> Writer<'_, E> {
         while signed.tree_size < to {
             let start = signed.tree_size;
             let end = to.min(signed.tree_size + BATCH_LEAVES);
-            let mut held = Vec::new();
-            signed = self.leaves(start, Some(end), Some(&mut held)).await?.0;
+            let mut buffer = Vec::new();
+            signed = self.leaves(start, Some(end), Some(&mut buffer)).await?.0;
             let from = Some(read_records_request::From::Index(start));
             let request = v1::ReadRecordsRequest { from, to: Some(end), evidence: true, ..Default::default() };
             let mut messages = join_parts(self.io.read_records(request).await?);
-            let mut leaves = held.into_iter();
+            let mut leaves = buffer.into_iter();
             while let Some(message) = messages.try_next().await? {
                 for record in message.records {
                     let leaf = leaves.next().ok_or(ResponseError::Malformed("too many records"))?;

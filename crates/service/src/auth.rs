@@ -43,9 +43,7 @@ use tokens::Unverified;
 pub(crate) const AS: &str = "portcullis-as";
 /// Metadata key for an API key or a token.
 pub(crate) const AUTHORIZATION: &str = "authorization";
-/// The identity of a caller that does not name itself.
 const DEFAULT: &str = "user:admin";
-/// The error message for a caller without a credential.
 const NO_CREDENTIAL: &str = "no credential was presented: send an API key or a token as a bearer token, or connect with a client \
  certificate; on the command line, pass a key file with `--api-key-file`";
 
@@ -53,9 +51,7 @@ const NO_CREDENTIAL: &str = "no credential was presented: send an API key or a t
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
 pub struct Trusted {
-    /// Trusted token issuers.
     pub issuers: Issuers,
-    /// Rules that map client certificates to subjects.
     pub certificates: Rules,
     /// PEM file of the certificate authorities that sign client certificates.
     pub client_ca_file: Option<PathBuf>,
@@ -80,7 +76,6 @@ pub enum TrustedError {
     Issuer { issuer: String, source: Box<FetchError> },
 }
 
-/// How callers are authenticated.
 #[derive(Clone, Default)]
 pub struct Callers(Option<Arc<ArcSwap<Authentication>>>);
 
@@ -96,13 +91,10 @@ struct Authentication {
     begun: Instant,
 }
 
-/// The type-erased node handle that calls use.
 pub(crate) type Handle = TypeErased<Arc<Node>>;
 
-/// Returns the permissions that a call requires.
 type Needed<'a> = dyn Fn() -> Result<RequiredPermissions, Error> + Sync + 'a;
 
-/// The permissions that a call requires.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct RequiredPermissions {
     pub(crate) rights: &'static [Right],
@@ -129,7 +121,6 @@ impl Callers {
         Ok(())
     }
 
-    /// Returns the certificate authorities that sign client certificates.
     pub fn authorities(&self) -> Vec<CertificateDer<'static>> {
         self.current().map(|authentication| authentication.authorities.clone()).unwrap_or_default()
     }
@@ -141,7 +132,6 @@ impl Callers {
         }
     }
 
-    /// Returns whether authentication is enabled.
     pub fn are_authenticated(&self) -> bool {
         self.0.is_some()
     }
@@ -162,7 +152,8 @@ impl Service {
     /// authentication is disabled. It is not generic, so that it is compiled once for all methods.
     pub(crate) async fn admit(
         &self,
-        (request, origin): (&Request<()>, refusals::Origin),
+        request: &Request<()>,
+        origin: refusals::Origin,
         needed: &Needed<'_>,
         deadline: Instant,
     ) -> Result<Admission, Error> {
@@ -201,8 +192,8 @@ impl Service {
         };
         let needed = needed()?;
         let RequiredPermissions { rights, tenant } = needed.clone();
-        let asked = portcullis_node::Request { claim, on_behalf_of: named, needs: rights, tenant };
-        match self.node.auth().admit(asked.clone(), deadline).await {
+        let auth_request = portcullis_node::Request { claim, on_behalf_of: named, needs: rights, tenant };
+        match self.node.auth().admit(auth_request.clone(), deadline).await {
             Ok(admission) => {
                 if let Some(auth_cache) = auth_cache {
                     auth_cache.remember(presented, needed, &admission);
@@ -214,7 +205,7 @@ impl Service {
             }
             Err(problem) => {
                 let error = error::rights(&problem);
-                origin.not_admitted(&self.node, asked, problem, &error, deadline).await;
+                origin.not_admitted(&self.node, auth_request, problem, &error, deadline).await;
                 Err(error)
             }
         }
@@ -223,7 +214,7 @@ impl Service {
     /// Authorizes a request for the node's metrics, which requires `read` on the `system` tenant.
     pub async fn authorize_monitoring(&self, request: &Request<()>, deadline: Instant) -> Result<(), Error> {
         let needed = || Ok(RequiredPermissions { rights: &[Right::Read], tenant: TenantId::system() });
-        self.admit((request, refusals::Origin::of(request)), &needed, deadline).await.map(drop)
+        self.admit(request, refusals::Origin::of(request), &needed, deadline).await.map(drop)
     }
 
     /// With authentication enabled, only local callers may initialize a cluster, because no caller can be authorized
@@ -288,7 +279,6 @@ impl Authentication {
             || bearer(headers).is_some_and(|token| self.tokens.verify(token, clock, |_| None).is_ok())
     }
 
-    /// Extracts the call's credential, if any.
     async fn claim(
         &self,
         headers: &HeaderMap,
@@ -386,7 +376,6 @@ fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, TrustedError
     if usable == 0 || malformed > 0 { Err(TrustedError::NoAuthority(path.to_owned())) } else { Ok(found) }
 }
 
-/// Formats an error with its chain of sources.
 pub(crate) fn describe(error: &dyn std::error::Error) -> String {
     let sources = std::iter::successors(error.source(), |error| error.source());
     sources.fold(error.to_string(), |describe, source| format!("{describe}: {source}"))

@@ -70,7 +70,6 @@ impl Service {
 }
 
 impl Service {
-    /// Decides the check of an authorized call.
     pub(crate) async fn check_admitted(
         &self,
         call: &Call<v1::CheckRequest>,
@@ -100,7 +99,7 @@ async fn permissions(
     let pair = pair(&call.message, contextual)?;
     let freshness = call::freshness(call.message.consistency.as_ref())?;
     let found = call.node.checks().permissions(freshness, &tenant, &pair, call.deadline).await;
-    let (found, served) = found.map_err(|error| call.hinted(error::decide(&error)))?;
+    let (found, served) = found.map_err(|error| call.record_failure(error::decide(&error)))?;
     let response = v1::LookupPermissionsResponse {
         permissions: found.names.iter().map(ToString::to_string).collect(),
         conditional: found.conditional.iter().map(conditional).collect(),
@@ -120,7 +119,7 @@ async fn explain(
     let question = CheckQuery { contextual, ..question(call.message.item.as_ref())? };
     let freshness = call::freshness(call.message.consistency.as_ref())?;
     let why = call.node.checks().explain(freshness, &tenant, &question, call.deadline).await;
-    let (mut why, served) = why.map_err(|error| call.hinted(error::decide(&error)))?;
+    let (mut why, served) = why.map_err(|error| call.record_failure(error::decide(&error)))?;
     call.confirm_rights_at(served.view.revision).await?;
     why.truncated |= size::truncate(&mut why.steps, size::PART_BYTES_MAX) > 0;
     let response = v1::ExplainResponse {
@@ -136,7 +135,6 @@ async fn explain(
     Ok(call.record_and_guard(response, tenant, question, why.answer, served))
 }
 
-/// Evaluates a batch of checks.
 async fn batch(
     call: Call<v1::BatchCheckRequest>,
     tenant: TenantId,
@@ -144,8 +142,8 @@ async fn batch(
 ) -> Result<Guarded<v1::BatchCheckResponse>, Error> {
     let items = &call.message.items;
     let mut questions = Vec::with_capacity(items.len());
-    for (nth, item) in items.iter().enumerate() {
-        let question = question(Some(item)).map_err(|error| error::field(error.within(&format!("items[{nth}]"))))?;
+    for (index, item) in items.iter().enumerate() {
+        let question = question(Some(item)).map_err(|error| error::field(error.within(&format!("items[{index}]"))))?;
         questions.push(CheckQuery { contextual: contextual.clone(), ..question });
     }
     let freshness = call::freshness(call.message.consistency.as_ref())?;
@@ -214,7 +212,6 @@ fn decision(answer: &Answer) -> Decision {
     }
 }
 
-/// Returns the missing caveat parameters of a conditional decision.
 fn missing(answer: &Answer) -> Vec<String> {
     match &answer.decision {
         node::Decision::Conditional(missing) => missing.iter().map(ToString::to_string).collect(),

@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use portcullis_backup::archive::Archive;
-use portcullis_backup::{Depth, Recipients, Store, Totals, WriteError, catalog};
+use portcullis_backup::{Depth, Recipients, Store, StoreError, Totals, WriteError, catalog};
 use portcullis_machine::since;
 use portcullis_model::{Revision, Timestamp};
-use portcullis_node::{Alarm, Node};
+use portcullis_node::{Alarm, Node, ViewError};
 use portcullis_wire::{self as wire, v1};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -27,7 +27,6 @@ use crate::call::Call;
 use crate::relay::relay;
 use crate::{Code, Error, Request, Service, Stream, error};
 
-/// The maximum number of bytes of the file in one message.
 const MESSAGE_BYTES: usize = 256 * 1_024;
 /// The maximum number of backups that a node streams at once.
 const STREAMS_MAX: usize = 2;
@@ -51,11 +50,8 @@ pub struct Backups {
 /// Where and how often the leader backs up.
 #[derive(Clone, Debug)]
 pub struct BackupSchedule {
-    /// The destination.
     pub store: Store,
-    /// The time between backups.
     pub every: Duration,
-    /// How many backups are kept.
     pub keep: NonZeroUsize,
     /// Whether changes are archived beside the backups.
     pub archives: bool,
@@ -70,7 +66,6 @@ struct PartWriter<'a> {
 }
 
 impl Backups {
-    /// Creates the settings.
     pub fn new(recipients: Recipients, schedule: Option<BackupSchedule>) -> Self {
         Self {
             recipients,
@@ -101,7 +96,7 @@ impl Service {
             Error::new(Code::ResourceExhausted, "TOO_MANY_BACKUPS", message)
         })?;
         let job = BackupJob::open(&call.node, self.credentials.as_ref(), recipients, call.deadline).await;
-        let job = job.map_err(|error| call.hinted(error))?;
+        let job = job.map_err(|error| call.record_failure(error))?;
         let caller = &call.admission.actor.caller;
         let revision = job.manifest.revision.0;
         tracing::info!(%caller, revision, recipients = ?job.recipients, "a backup was requested");
@@ -155,7 +150,7 @@ impl Service {
             }
         }
         let archive = archive.unwrap_or_else(|problem| {
-            problems.push(problem);
+            problems.push(problem.to_string());
             None
         });
         if archive.is_some_and(|(_, lag)| lag > ARCHIVE_LAG_MAX) {
@@ -199,22 +194,34 @@ impl Service {
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+enum ArchiveError {
+    #[error("`{location}` was not read in time")]
+    Timeout { location: String },
+    #[error(transparent)]
+    Spawn(#[from] Error),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    View(#[from] ViewError),
+}
+
 /// Returns the end of the change archive and the age of the first change after it, if this node archives changes.
 async fn archive_progress(
     node: &Node,
     archive: Option<Archive>,
     deadline: tokio::time::Instant,
-) -> Result<Option<(Revision, Duration)>, String> {
+) -> Result<Option<(Revision, Duration)>, ArchiveError> {
     let Some(archive) = archive else { return Ok(None) };
-    let late = format!("`{}` was not read in time", archive.location());
-    let head = in_background(move || archive.head()).map_err(|problem| problem.to_string())?;
+    let late = ArchiveError::Timeout { location: archive.location() };
+    let head = in_background(move || archive.head())?;
     let Ok(Ok(head)) = tokio::time::timeout_at(deadline, head).await else { return Err(late) };
-    let head = head.map_err(|problem| problem.to_string())?.unwrap_or_default().revision;
+    let head = head?.unwrap_or_default().revision;
     let visible = node.visible();
     let mut after = head;
     while after < visible {
         // A batch may be empty although more changes follow.
-        let (waiting, reached) = node.watches().changes(after).await.map_err(|problem| problem.to_string())?;
+        let (waiting, reached) = node.watches().changes(after).await?;
         if let Some(first) = waiting.front() {
             // Only an archive that is complete has no lag.
             let lag_ms = u64::try_from(node.wall().reading.0 - first.at.0).unwrap_or_default().max(1);

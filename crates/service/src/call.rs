@@ -27,11 +27,9 @@ pub(crate) use caller::Caller;
 pub(crate) use premises::Premise;
 use premises::Premises;
 
-/// The header in which a caller sets its timeout.
 const TIMEOUT_HEADER: &str = "grpc-timeout";
 /// Divisor that gives the share of a call's timeout reserved for sending the response, up to [`ANSWER_TIME_MAX`].
 const ANSWER_SHARE: u32 = 10;
-/// Maximum time reserved for sending the response.
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// An authorized request with its deadline and message.
@@ -39,7 +37,6 @@ pub struct Call<T> {
     pub(crate) node: Handle,
     pub(crate) admission: Admission,
     pub(crate) deadline: Instant,
-    /// The request message.
     pub message: T,
     premises: Premises,
     pub(crate) decisions: Log,
@@ -68,8 +65,10 @@ impl<T: RequiresPermissions> Call<T> {
         }
         let needed = || required_permissions::needed(&message, &request.headers);
         let origin = Origin::of(request).with_message::<T>();
-        let admission =
-            service.admit((request, origin), &needed, deadline).await.map_err(|error| hinted(&service.node, error))?;
+        let admission = service
+            .admit(request, origin, &needed, deadline)
+            .await
+            .map_err(|error| with_leader_hint(&service.node, error))?;
         let node = service.node.clone();
         let decisions = service.decisions.clone();
         let denials = service.denials.clone();
@@ -99,31 +98,24 @@ impl<T> Call<T> {
     pub(crate) fn unauthenticated(node: &Handle, request: Request<T>, caller: Subject) -> Result<Self, Error> {
         check_serves(node)?;
         let deadline = deadline(&request);
-        let admission = Admission::assumed(caller);
-        let node = node.clone();
-        let decisions = Log::default();
         let origin = Origin::of(&request);
         Ok(Self {
-            node,
-            admission,
+            node: node.clone(),
+            admission: Admission::assumed(caller),
             deadline,
             message: request.message,
             premises: Premises::default(),
             denials: None,
             origin,
-            decisions,
+            decisions: Log::default(),
         })
     }
 
-    /// Returns a copy of the call with a different message.
     pub(crate) fn with<U>(&self, message: U) -> Call<U> {
-        let node = self.node.clone();
-        let admission = self.admission.clone();
-        let deadline = self.deadline;
         Call {
-            node,
-            admission,
-            deadline,
+            node: self.node.clone(),
+            admission: self.admission.clone(),
+            deadline: self.deadline,
             message,
             premises: self.premises.clone(),
             decisions: self.decisions.clone(),
@@ -132,7 +124,6 @@ impl<T> Call<T> {
         }
     }
 
-    /// Separates the call context from its message.
     pub fn split(self) -> (Call<()>, T) {
         (self.with(()), self.message)
     }
@@ -150,7 +141,7 @@ impl<T> Call<T> {
     /// Waits for a read source that satisfies `freshness`, and that the caller may still read.
     pub(crate) async fn fresh_source(&self, freshness: Freshness) -> Result<Source, Error> {
         let source = self.node.reads().source(freshness, self.deadline).await;
-        let source = source.map_err(|error| self.hinted(error::view(&error)))?;
+        let source = source.map_err(|error| self.record_failure(error::view(&error)))?;
         self.confirm_rights_at(source.revision()).await?;
         Ok(source)
     }
@@ -193,7 +184,7 @@ impl<T> Call<T> {
         self.admission = admitted.map_err(|problem| {
             let error = error::rights(&problem);
             self.origin.refused(&self.node, &self.admission.actor, Some(tenant), &error);
-            hinted(&self.node, error)
+            with_leader_hint(&self.node, error)
         })?;
         Ok(self)
     }
@@ -272,7 +263,7 @@ impl<T> Call<T> {
     ) -> Result<Written<C::Output>, Error> {
         let write_request = self.write_request(tenant, options, command).await?;
         let to_error = if write_request.idempotency_key.is_some() { error::keyed_write } else { error::write };
-        self.execute(write_request).await.map_err(|error| self.hinted(to_error(&error)))
+        self.execute(write_request).await.map_err(|error| self.record_failure(to_error(&error)))
     }
 
     /// Executes a write with a generated idempotency key, so that it can be retried during a leader election.
@@ -293,15 +284,13 @@ impl<T> Call<T> {
             proposal: command.proposal(),
         };
         self.check_may_require(&write_request).await?;
-        self.execute(write_request).await.map_err(|error| self.hinted(error::write(&error)))
+        self.execute(write_request).await.map_err(|error| self.record_failure(error::write(&error)))
     }
 
-    /// Returns the consistency token of `revision`.
     pub(crate) fn token(&self, revision: Revision) -> Token {
         Token { group: self.node.group_id(), revision }
     }
 
-    /// Builds the write request from the caller's options.
     pub(crate) async fn write_request<C: Operation>(
         &self,
         tenant: TenantId,
@@ -336,13 +325,13 @@ impl<T> Call<T> {
 
     /// Records that the caller lacks a right, and returns the error.
     pub(crate) fn denied(&self, message: String) -> Error {
-        self.hinted(error::denied(message))
+        self.record_failure(error::denied(message))
     }
 
     /// Adds the leader's address to an `UNAVAILABLE` error, and records a refusal for lack of rights.
-    pub(crate) fn hinted(&self, error: Error) -> Error {
+    pub(crate) fn record_failure(&self, error: Error) -> Error {
         self.origin.refused(&self.node, &self.admission.actor, self.admission.tenant(), &error);
-        hinted(&self.node, error)
+        with_leader_hint(&self.node, error)
     }
 }
 
@@ -359,7 +348,6 @@ impl Call<()> {
     }
 }
 
-/// Ends a stream after its first error.
 pub(crate) fn until_error<M>(
     messages: impl futures::Stream<Item = Result<M, Error>>,
 ) -> impl futures::Stream<Item = Result<M, Error>> {
@@ -370,7 +358,6 @@ pub(crate) fn until_error<M>(
     })
 }
 
-/// Returns the deadline for processing a request.
 pub(crate) fn deadline<T>(request: &Request<T>) -> Instant {
     let timeout = timeout(request.headers.get(TIMEOUT_HEADER).and_then(|value| value.to_str().ok()));
     Instant::now() + working_time(timeout)
@@ -382,7 +369,7 @@ pub fn asked_deadline<T>(request: &Request<T>) -> Option<Instant> {
     Instant::now().checked_add(working_time(timeout))
 }
 
-pub(crate) fn hinted(node: &Node, error: Error) -> Error {
+pub(crate) fn with_leader_hint(node: &Node, error: Error) -> Error {
     if error.details().code == Code::Unavailable {
         error.with(|details| details.leader = node.leader_address())
     } else {
@@ -390,12 +377,10 @@ pub(crate) fn hinted(node: &Node, error: Error) -> Error {
     }
 }
 
-/// Parses the requested consistency.
 pub(crate) fn freshness(consistency: Option<&v1::Consistency>) -> Result<Freshness, Error> {
     Ok(node_freshness(wire::freshness(consistency)?))
 }
 
-/// Converts the wire crate's `Freshness` to the node's.
 pub fn node_freshness(freshness: wire::Freshness) -> Freshness {
     match freshness {
         wire::Freshness::Linearizable => Freshness::Linearizable,
@@ -444,8 +429,8 @@ fn preconditions(options: Option<&v1::WriteOptions>) -> Result<Vec<Precondition>
         let problem = format!("{} preconditions exceed the limit of {}", given.len(), limit::UPDATES_MAX);
         return Err(FieldError::new("options.preconditions", problem));
     }
-    let parse = |(nth, precondition)| {
-        precondition_of(precondition).map_err(|error| error.within(&format!("options.preconditions[{nth}]")))
+    let parse = |(index, precondition)| {
+        precondition_of(precondition).map_err(|error| error.within(&format!("options.preconditions[{index}]")))
     };
     given.iter().enumerate().map(parse).collect()
 }
@@ -488,8 +473,8 @@ fn working_time(timeout: Duration) -> Duration {
 
 /// Returns a call's timeout from its `grpc-timeout` header, applying the default and the cap.
 fn timeout(header: Option<&str>) -> Duration {
-    let asked = header.and_then(asked_timeout);
-    asked.unwrap_or(Duration::from_millis(limit::CHECK_DEADLINE_MS)).min(DEADLINE_MAX)
+    let requested = header.and_then(asked_timeout);
+    requested.unwrap_or(Duration::from_millis(limit::CHECK_DEADLINE_MS)).min(DEADLINE_MAX)
 }
 
 #[cfg(test)]

@@ -32,12 +32,10 @@ impl<'a> Basis<'a> {
         Token { group: self.node.group_id(), revision: self.served.token }
     }
 
-    /// Returns the tenant's schema in this state.
     pub fn schema(self) -> Option<&'a Schema> {
         self.served.schema(self.tenant)
     }
 
-    /// Converts the error of one check of a batch.
     pub fn error(self, error: &CheckError) -> Error {
         check_error(self.node, self.tenant, error)
     }
@@ -225,9 +223,8 @@ impl<T> Call<T> {
         Basis { node: &self.node, tenant, served }
     }
 
-    /// Converts the error of the caller's query.
     pub(crate) fn undecided(&self, tenant: &TenantId, error: &DecideError) -> Error {
-        self.hinted(match error {
+        self.record_failure(match error {
             DecideError::Check(error) => check_error(&self.node, tenant, error),
             DecideError::View(_) | DecideError::OverQuota(_) | DecideError::Crowded(_) => error::decide(error),
         })

@@ -33,8 +33,7 @@ impl Service {
         let node_credentials = self.credentials.as_ref().map(Credentials::node_credentials);
         let founded = node_credentials
             .and_then(|node_credentials| Some((node_credentials.name.cluster, node_credentials.founding?)));
-        let cluster = call.node.admin().initialise(founded, admin.clone(), call.deadline).await;
-        let cluster = cluster?;
+        let cluster = call.node.admin().initialise(founded, admin.clone(), call.deadline).await?;
         // The cluster exists by now, and failing the call would lose its first API key.
         if let Err(error) = call.node.admin().configure_wide_area_leases(call.deadline).await {
             tracing::warn!(%error, "the wide-area lease settings were not stored: set them with `cluster lease-config set`");
@@ -92,8 +91,7 @@ impl Service {
         }
         let command_version = call.message.command_version;
         let newcomer = Newcomer { id, addresses, region, command_version, key, admission };
-        let cluster = call.node.admin().join(newcomer, call.deadline).await;
-        let cluster = cluster?;
+        let cluster = call.node.admin().join(newcomer, call.deadline).await?;
         let answer = v1::JoinResponse { cluster_id: cluster.to_string(), ..v1::JoinResponse::default() };
         match &self.credentials {
             Some(credentials) if proves => Ok(join_tokens::admit(&call, credentials, answer).await?),
@@ -138,8 +136,7 @@ impl Service {
     ) -> Result<v1::TransferLeaderResponse, Error> {
         let call = Call::new(self, request).await?;
         let to = Some(NodeId(call.message.to)).filter(|to| to.0 != 0);
-        let leader = call.node.admin().transfer_leader(to, call.deadline).await;
-        let leader = leader?;
+        let leader = call.node.admin().transfer_leader(to, call.deadline).await?;
         Ok(v1::TransferLeaderResponse { leader: leader.0 })
     }
 
@@ -147,7 +144,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let revision = match call.message.revision {
             0 => call.node.visible(),
-            asked => Revision(asked),
+            requested => Revision(requested),
         };
         let hash = call.node.state_hash(revision).ok_or_else(|| {
             let message = format!(
@@ -177,11 +174,9 @@ impl Service {
     ) -> Result<v1::SetLeaseConfigResponse, Error> {
         let call = Call::new(self, request).await?;
         let change = lease_config::change(&call.message)?;
-        let options = call.message.options.clone();
-        let written = call.write(TenantId::system(), options.as_ref(), change).await?;
+        let written = call.write(TenantId::system(), call.message.options.as_ref(), change).await?;
         let position = Some(position(&self.node, &written));
-        let leases = written.outcome;
-        Ok(v1::SetLeaseConfigResponse { config: Some(lease_config::wire(&leases)), position })
+        Ok(v1::SetLeaseConfigResponse { config: Some(lease_config::wire(&written.outcome)), position })
     }
 
     pub async fn get_leader_preference(
@@ -260,7 +255,6 @@ fn node_id(id: u64) -> Result<NodeId, Error> {
     }
 }
 
-/// Validates a node's peer and client addresses.
 fn addresses(peer: &str, client: &str) -> Result<(String, String), Error> {
     for (name, address) in [("peer", peer), ("client", client)] {
         if !is_address(address) {

@@ -4,7 +4,7 @@
 //! key, its scope is the subject that the key acts for, and its role limits the key's permissions. Secrets are
 //! therefore listed, expired and revoked like any other grant, on all nodes at once.
 
-mod secrets;
+pub(crate) mod secrets;
 
 use portcullis_identity::api_key::{ApiKey, OBJECT_TYPE, RANDOM_BYTES};
 use portcullis_machine::command::{CreateGrant, End, RevokeGrants, SetNotBefore};
@@ -18,7 +18,7 @@ use v1::create_api_key_request::Until;
 use crate::auth::default_tenant;
 use crate::call::{Call, position};
 use crate::{Code, Error, Request, Service, error, paging};
-use secrets::Secrets;
+use secrets::{Secrets, grant_id, key_of, number};
 
 /// Maximum number of valid secrets per key.
 const SECRETS_MAX: usize = 2;
@@ -63,8 +63,7 @@ impl Service {
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(None).await?;
         let filter = GrantFilter { scope, ..GrantFilter::default() };
-        let read = call.node.reads().grants(&source, &TenantId::system(), (&filter, true), after.as_deref(), max);
-        let read = read?;
+        let read = call.node.reads().grants(&source, &TenantId::system(), (&filter, true), after.as_deref(), max)?;
         let uses = call.node.auth().key_uses().await;
         let mut api_keys: Vec<v1::ApiKey> = read.found.items.iter().filter_map(to_message).collect();
         for key in &mut api_keys {
@@ -177,10 +176,9 @@ async fn revoke(call: Call<()>, message: &v1::RevokeApiKeyRequest) -> Result<v1:
     // A secret that is created meanwhile would stay valid.
     secrets.rely_on_no_rotation(&call);
     let written = write(&call, RevokeGrants { ids }, message.options.as_ref()).await?;
-    let revoked = &written.outcome;
-    let number = |id: &GrantId| id.as_str().rsplit('.').next().and_then(|nth| nth.parse().ok());
+    let number = |id: &GrantId| id.as_str().rsplit('.').next().and_then(|suffix| suffix.parse().ok());
     Ok(v1::RevokeApiKeyResponse {
-        secrets: revoked.iter().filter_map(number).collect(),
+        secrets: written.outcome.iter().filter_map(number).collect(),
         position: Some(position(&call.node, &written)),
     })
 }
@@ -267,16 +265,15 @@ pub(crate) async fn first<T>(call: &Call<T>, admin: Object) -> Result<String, Er
     Ok(key.reveal())
 }
 
-/// Creates the `nth` secret of a key.
 async fn make<T>(
     call: &Call<T>,
     key: &ApiKey,
-    nth: usize,
+    secret_number: usize,
     subject: Object,
     (role, end, default_tenant): (RoleId, End, Option<TenantId>),
     options: Option<&v1::WriteOptions>,
 ) -> Result<(v1::ApiKey, v1::Position), Error> {
-    let id = grant_id(key.id(), nth);
+    let id = grant_id(key.id(), secret_number);
     let scope = subject;
     let subject = Subject::Object(key.object());
     let command = match &default_tenant {
@@ -288,8 +285,7 @@ async fn make<T>(
         }
     };
     let written = write(call, command, options).await?;
-    let grant = &written.outcome;
-    let message = to_message(grant).ok_or_else(|| error::write(&WriteError::UnexpectedOutcome))?;
+    let message = to_message(&written.outcome).ok_or_else(|| error::write(&WriteError::UnexpectedOutcome))?;
     let message = v1::ApiKey { default_tenant: default_tenant.map(String::from).unwrap_or_default(), ..message };
     Ok((message, position(&call.node, &written)))
 }
@@ -303,24 +299,7 @@ async fn write<T, C: Operation>(
 ) -> Result<Written<C::Output>, Error> {
     let mut write_request = call.write_request(TenantId::system(), options, command).await?;
     write_request.idempotency_key.get_or_insert_with(|| call.node.process().new_key());
-    call.execute(write_request).await.map_err(|problem| call.hinted(error::write(&problem)))
-}
-
-/// Returns the id of the grant that stores a key's `nth` secret.
-pub(crate) fn grant_id(id: KeyId, nth: usize) -> GrantId {
-    GrantId::new(&format!("{OBJECT_TYPE}.{id}.{nth}"))
-        .expect("INVARIANT: letters, digits and dots form a valid grant id")
-}
-
-/// Returns the number of the secret that a grant stores.
-fn number(grant: Option<&Grant>) -> Option<u32> {
-    grant?.id.as_str().strip_prefix(OBJECT_TYPE)?.rsplit('.').next()?.parse().ok()
-}
-
-/// Returns the id of the key whose secret a grant stores.
-fn key_of(grant: &Grant) -> Option<&str> {
-    let Subject::Object(key) = &grant.subject else { return None };
-    Some(key.key.as_str().split_once('.').filter(|_| key.object_type.as_str() == OBJECT_TYPE)?.0)
+    call.execute(write_request).await.map_err(|problem| call.record_failure(error::write(&problem)))
 }
 
 /// Converts a grant to an `ApiKey` message, or returns `None` if it does not store a key's secret.

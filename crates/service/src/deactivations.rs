@@ -73,8 +73,7 @@ impl Service {
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let read = call.node.reads().deactivations(&source, &tenant, after.as_deref(), max);
-        let read = read?;
+        let read = call.node.reads().deactivations(&source, &tenant, after.as_deref(), max)?;
         Ok(v1::ListDeactivationsResponse {
             deactivations: read.found.items.iter().map(wire::wire_deactivation).collect(),
             next_page_token: paging::token(&call, &list, read.found.next.as_deref()),

@@ -120,8 +120,7 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant)?;
         let id = wire::field("id", &call.message.id)?;
         let step = DeleteEntitlement { id };
-        let options = call.message.options.clone();
-        let written = call.write(tenant, options.as_ref(), step).await?;
+        let written = call.write(tenant, call.message.options.as_ref(), step).await?;
         Ok(v1::DeleteEntitlementResponse { position: Some(position(&self.node, &written)) })
     }
 }
@@ -139,7 +138,6 @@ fn put(call: &Call<()>, given: Option<&v1::Entitlement>, replaces: bool) -> Resu
     })
 }
 
-/// The response to a write of an entitlement.
 struct Stored {
     entitlement: Option<v1::Entitlement>,
     position: Option<v1::Position>,
@@ -184,7 +182,6 @@ async fn write(
     Ok(Stored { entitlement, position, warnings })
 }
 
-/// Converts an entitlement read from `source` to its wire form.
 fn to_message<T>(
     call: &Call<T>,
     source: &Source,

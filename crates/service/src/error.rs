@@ -13,13 +13,11 @@ use portcullis_node::{
 use portcullis_webhook::send::SendError;
 use portcullis_wire::{Domain, FieldError};
 
-/// The suggested retry delay after `UNAVAILABLE`.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The metadata key that holds the token from which to resume a watch.
 const TOKEN: &str = "token";
 
-/// A failed call.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", .0.message)]
 pub struct Error(Box<Details>);
@@ -27,7 +25,6 @@ pub struct Error(Box<Details>);
 /// The contents of an [`Error`], which an adapter encodes for its protocol.
 #[derive(Debug)]
 pub struct Details {
-    /// The class of the error.
     pub code: Code,
     /// The reason, as listed in `docs/reference/errors.md`. Internal errors have none.
     pub reason: Option<String>,
@@ -37,11 +34,9 @@ pub struct Details {
     pub message: String,
     /// Machine-readable values that belong to the reason.
     pub metadata: HashMap<String, String>,
-    /// The suggested delay before a retry.
     pub retry_after: Option<Duration>,
     /// Whether an automatic retry could apply a write a second time.
     pub is_retry_unsafe: bool,
-    /// The invalid request field.
     pub field: Option<FieldError>,
     /// The leader's client address, where a retry is most likely to succeed.
     pub leader: Option<String>,
@@ -70,13 +65,9 @@ pub enum Code {
 pub enum Cause {
     /// The state machine refused the write, or would have.
     Refused(Refusal),
-    /// The schema does not define the type of the resource.
     TypeUnknown(TypeName),
-    /// The schema defines the type, but not this permission.
     PermissionUnknown(TypeName, String),
-    /// The evaluation exceeded a depth limit.
     TooDeep,
-    /// A caveat could not be evaluated.
     Caveat,
     /// The requested time is before this one, at which the retained history begins.
     HistoryBegins(portcullis_model::Timestamp),
@@ -92,7 +83,6 @@ impl Error {
         })
     }
 
-    /// Creates an error that has only a code and a message.
     pub fn without_reason(code: Code, message: impl Into<String>) -> Self {
         Self(Box::new(Details {
             code,
@@ -121,7 +111,6 @@ impl Error {
         &self.0
     }
 
-    /// Consumes the error and returns its details.
     pub fn into_details(self) -> Details {
         *self.0
     }
@@ -154,7 +143,6 @@ convert! {
     WatchError => watch,
 }
 
-/// The tenant has exhausted a quota.
 fn over_quota(over: &OverQuota) -> Error {
     let about =
         [("tenant", over.tenant.to_string()), ("quota", over.quota.to_string()), ("most", over.max.to_string())];
@@ -170,50 +158,41 @@ pub(crate) fn crowded(crowded: &Overloaded) -> Error {
     error.with(|details| details.retry_after = Some(RETRY_AFTER))
 }
 
-/// A request field is invalid.
 pub fn field(error: FieldError) -> Error {
     Error::new(Code::InvalidArgument, "INVALID_FIELD", error.to_string()).with(|details| details.field = Some(error))
 }
 
-/// The request field `name` is invalid.
 pub fn invalid(name: &str, problem: &str) -> Error {
     field(FieldError::new(name, problem))
 }
 
-/// A request has too many items.
 pub(crate) fn too_many(what: &str, given: usize, max: usize) -> Error {
     let message = format!("{given} {what} exceed the limit of {max}: split the request");
     Error::new(Code::ResourceExhausted, "TOO_MANY", message)
 }
 
-/// The named resource does not exist.
 pub(crate) fn not_found(reason: &str, message: String) -> Error {
     Error::new(Code::NotFound, reason, message)
 }
 
-/// The operation requires a cluster with TLS.
 pub(crate) fn tls_required(so: &str) -> Error {
     let message = format!("this cluster does not use TLS, so {so}: create a cluster with `--tls`");
     Error::new(Code::FailedPrecondition, "TLS_REQUIRED", message)
 }
 
-/// The webhook URL is not a permitted destination.
 pub(crate) fn webhook_url(problem: &SendError) -> Error {
     Error::new(Code::InvalidArgument, "WEBHOOK_URL_FORBIDDEN", problem.to_string())
 }
 
-/// The caller is not authenticated.
 pub(crate) fn unauthenticated(why: String) -> Error {
     Error::new(Code::Unauthenticated, "UNAUTHENTICATED", why)
 }
 
-/// An address has had too many authentication failures.
 pub(crate) fn too_many_failures(problem: &TooMany) -> Error {
     let error = Error::new(Code::ResourceExhausted, "TOO_MANY_FAILURES", problem.to_string());
     error.with(|details| details.retry_after = Some(problem.wait))
 }
 
-/// Converts an authentication or authorization failure.
 pub(crate) fn rights(error: &RightsError) -> Error {
     let message = error.to_string();
     match error {
@@ -236,7 +215,6 @@ pub(crate) fn type_unknown(object_type: &TypeName) -> Error {
     Error::new(Code::FailedPrecondition, "TYPE_NOT_FOUND", message)
 }
 
-/// The caller lacks a required permission.
 pub(crate) fn denied(message: String) -> Error {
     Error::new(Code::PermissionDenied, "PERMISSION_DENIED", message)
 }
@@ -293,7 +271,6 @@ pub(crate) fn refused(refusal: &Refusal) -> Error {
     Error::new(code, refusal.reason(), refusal.to_string())
 }
 
-/// Converts the error of a read that this node cannot serve.
 pub(crate) fn view(error: &ViewError) -> Error {
     let message = error.to_string();
     match error {
@@ -314,7 +291,6 @@ pub(crate) fn view(error: &ViewError) -> Error {
     }
 }
 
-/// Converts the error of a failed check request.
 pub(crate) fn decide(error: &DecideError) -> Error {
     match error {
         DecideError::View(error) => view(error),
@@ -324,7 +300,6 @@ pub(crate) fn decide(error: &DecideError) -> Error {
     }
 }
 
-/// Converts the error of a historical subject lookup.
 pub(crate) fn lookback(error: &LookbackError) -> Error {
     match error {
         LookbackError::Decide(error) => decide(error),
@@ -334,7 +309,6 @@ pub(crate) fn lookback(error: &LookbackError) -> Error {
     }
 }
 
-/// Converts an evaluation error.
 pub(crate) fn check(error: &CheckError) -> Error {
     Error::new(check_code(error), error.reason(), error.to_string())
 }
@@ -355,7 +329,6 @@ fn check_code(error: &CheckError) -> Code {
     }
 }
 
-/// Converts the error of a watch that fails to start.
 pub(crate) fn watch(error: &WatchError) -> Error {
     let message = error.to_string();
     match error {
@@ -372,13 +345,11 @@ pub(crate) fn watch_ended(error: &WatchError, delivered: Token) -> Error {
     resumable(watch(error), delivered)
 }
 
-/// Ends a watch because the node is stopping.
 pub(crate) fn watch_stopped(delivered: Token) -> Error {
     let message = "the node is stopping: resume the watch on another node".to_owned();
     resumable(Error::new(Code::Unavailable, "NODE_STOPPING", message), delivered)
 }
 
-/// Ends a watch because the client has stopped reading.
 pub(crate) fn watcher_too_slow(patience: Duration, delivered: Token) -> Error {
     let message = format!(
         "the client read no events for {patience:?}: resume the watch from `{delivered}`, and read faster or use a \
@@ -387,7 +358,6 @@ pub(crate) fn watcher_too_slow(patience: Duration, delivered: Token) -> Error {
     resumable(Error::new(Code::ResourceExhausted, "WATCHER_TOO_SLOW", message), delivered)
 }
 
-/// Adds the resume token to an error.
 fn resumable(error: Error, delivered: Token) -> Error {
     error.with(|details| details.metadata = HashMap::from([(TOKEN.to_owned(), delivered.to_string())]))
 }
@@ -406,7 +376,6 @@ pub(crate) fn administer(error: &AdministerError) -> Error {
 
 #[cfg(test)]
 mod tests {
-    /// The source files that define error reasons.
     const SOURCES: [&str; 8] = [
         include_str!("error.rs"),
         include_str!("../../transport/src/serving/answer.rs"),

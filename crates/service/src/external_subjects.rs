@@ -60,8 +60,7 @@ impl Service {
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let read = call.node.reads().externals(&source, &tenant, after.as_deref(), max);
-        let read = read?;
+        let read = call.node.reads().externals(&source, &tenant, after.as_deref(), max)?;
         Ok(v1::ListExternalSubjectsResponse {
             external_subjects: read.found.items.iter().map(wire::wire_external).collect(),
             next_page_token: paging::token(&call, &list, read.found.next.as_deref()),
@@ -98,9 +97,8 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let subject = wire::field("subject", &call.message.subject)?;
-        let options = call.message.options.clone();
         let step = RemoveExternal { subject };
-        let written = call.write(tenant, options.as_ref(), step).await?;
+        let written = call.write(tenant, call.message.options.as_ref(), step).await?;
         Ok(v1::DeleteExternalSubjectResponse { position: Some(position(&self.node, &written)) })
     }
 }

@@ -36,9 +36,9 @@ impl Service {
         credentials::check_is_no_key(&tenant, (!generates_id).then_some(&command.id), "subject", &command.subject)?;
         let labels = labels(&call.message)?;
         let call = may_give(call, &tenant, &command).await?;
-        let options = call.message.options.clone();
-        let written =
-            call.write(tenant.clone(), options.as_ref(), labels.labelled(command).generating_id(generates_id)).await?;
+        let written = call
+            .write(tenant.clone(), call.message.options.as_ref(), labels.labelled(command).generating_id(generates_id))
+            .await?;
         let position = Some(position(&self.node, &written));
         let grant = written.outcome;
         // Tags are a set, and are returned in the order in which they are stored.
@@ -154,9 +154,9 @@ impl Service {
 
     pub async fn renew_grant(&self, request: Request<v1::RenewGrantRequest>) -> Result<v1::RenewGrantResponse, Error> {
         let call = Call::new(self, request).await?;
-        let asked_ms = wire::optional_ms("duration", call.message.duration.as_ref())?;
+        let requested_ms = wire::optional_ms("duration", call.message.duration.as_ref())?;
         let message = &call.message;
-        let how = Change::Extend(Extension::Renew(asked_ms));
+        let how = Change::Extend(Extension::Renew(requested_ms));
         let Changed { grant, position, request } =
             grant_holder::change(&call, &message.tenant, &message.id, message.options.as_ref(), how).await?;
         Ok(v1::RenewGrantResponse { grant, position, request })
@@ -199,7 +199,6 @@ impl Service {
     }
 }
 
-/// The session and tags of a grant.
 struct Labels {
     session: Option<Label>,
     tags: BTreeSet<Label>,
@@ -210,7 +209,6 @@ fn labels(message: &v1::CreateGrantRequest) -> Result<Labels, FieldError> {
 }
 
 impl Labels {
-    /// Attaches the labels to a grant creation.
     fn labelled(self, grant: CreateGrant) -> Proposal<Box<Grant>> {
         let Self { session, tags } = self;
         if session.is_none() && tags.is_empty() {
@@ -259,7 +257,7 @@ pub(crate) async fn shown<T: Send + Sync>(
     grants: &[Grant],
 ) -> Result<Vec<v1::Grant>, Error> {
     let derived = Derived::read(&call.node, source, tenant, grants, call.deadline).await;
-    let derived = derived.map_err(|problem| call.hinted(error::decide(&problem)))?;
+    let derived = derived.map_err(|problem| call.record_failure(error::decide(&problem)))?;
     let show = |grant: &Grant| {
         let terms = call.node.reads().terms(source, tenant, &grant.id)?.found;
         Ok(derived.add_to(grant, wire::wire_grant_under(grant, terms.as_ref())))

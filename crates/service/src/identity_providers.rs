@@ -112,7 +112,7 @@ pub(crate) async fn read<T: Send + 'static>(
         None => Err(error::refused(&portcullis_machine::Refusal::TenantMissing(tenant))),
     };
     let found = call.node.reads().read_present(Freshness::Linearizable, call.deadline, in_tenant).await;
-    found.map_err(|problem| call.hinted(error::view(&problem)))?
+    found.map_err(|problem| call.record_failure(error::view(&problem)))?
 }
 
 pub(crate) fn refused(refusal: Refusal) -> Error {

@@ -58,7 +58,7 @@ use portcullis_decisions::Log;
 use portcullis_node::Node;
 use portcullis_pki::tls::Credentials;
 
-pub use audit::tls_migration::complete_tls_migration;
+pub use audit::tls_migration::{TlsMigrationError, complete_tls_migration};
 pub use auth::gateway_users::UserCredential;
 pub use auth::required_permissions::{RequiresPermissions, TENANT_HEADER};
 pub use auth::{Callers, Trusted, TrustedError, bearer};
@@ -86,6 +86,7 @@ pub use sessions::SessionUser;
 pub use signals::{SIGNAL_ERROR, SignalRequest};
 pub use tenant_export::RECORD_BYTES_MAX;
 pub use tenant_export::format::from_line as parse_record;
+pub use tenant_export::json::RecordError;
 pub use webhooks::event::{About, Event, event, events};
 pub use webhooks::post::{Destination, EventSender, Webhooks};
 
@@ -104,20 +105,14 @@ pub struct Service {
     stopped: tokio::sync::watch::Receiver<bool>,
 }
 
-/// What a [`Service`] needs besides the node.
 pub struct Dependencies {
-    /// The backup settings.
     pub backups: Backups,
-    /// How callers are authenticated.
     pub callers: Callers,
-    /// How the users of gateways are authenticated.
     pub gateway_users: Callers,
-    /// The node's TLS credentials, if TLS is enabled.
     pub credentials: Option<Credentials>,
     pub decisions: Log,
     /// The queue that the detection rules read, if there are any.
     pub denials: Option<Arc<Denials>>,
-    /// The sender of webhook events.
     pub post: EventSender,
     /// Whether the listener has stopped. A watch would otherwise keep it open.
     pub stopped: tokio::sync::watch::Receiver<bool>,

@@ -25,8 +25,7 @@ impl Service {
         }
         let written = written?;
         let position = Some(position(&self.node, &written));
-        let lock = written.outcome;
-        Ok(v1::CreateLockResponse { lock: Some(wire::wire_lock(&lock)), position })
+        Ok(v1::CreateLockResponse { lock: Some(wire::wire_lock(&written.outcome)), position })
     }
 
     pub async fn get_lock(&self, request: Request<v1::GetLockRequest>) -> Result<v1::GetLockResponse, Error> {

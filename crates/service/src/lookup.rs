@@ -38,7 +38,6 @@ pub(crate) enum LastToken {
 }
 
 impl Service {
-    /// `portcullis.v1.Lookups/ListResources`.
     pub async fn list_resources(
         &self,
         request: Request<v1::ListResourcesRequest>,
@@ -46,7 +45,6 @@ impl Service {
         resources(self, Call::streamed(self, request).await?, LastToken::Empty).await
     }
 
-    /// `portcullis.v1.Lookups/ListSubjects`.
     pub async fn list_subjects(
         &self,
         request: Request<v1::ListSubjectsRequest>,
@@ -54,7 +52,6 @@ impl Service {
         subjects(self, Call::streamed(self, request).await?, LastToken::Empty).await
     }
 
-    /// Returns the key of this cluster's lookup cursors.
     pub fn cursor_key(&self) -> CursorKey {
         // A node outside a cluster has nothing to look up, and must accept no cursor.
         let Some(cluster) = self.node.history().original_cluster() else {
@@ -80,10 +77,19 @@ pub(crate) async fn resources(
         context: wire::context("context", &message.context)?,
         contextual: contextual::parse(&message.relationships)?,
     };
-    let from = (message.consistency.as_ref(), message.page_token.as_str());
-    let under = ActiveLookup::begin(&call, service.cursor_key(), tenant, sought, from, message.page_size).await?;
+    let consistency = message.consistency.as_ref();
+    let active = ActiveLookup::begin(
+        &call,
+        service.cursor_key(),
+        tenant,
+        sought,
+        consistency,
+        &message.page_token,
+        message.page_size,
+    )
+    .await?;
     if message.strict {
-        under.require_known_types()?;
+        active.require_known_types()?;
     }
     let prefix = format!("{object_type}:");
     let resource = move |found: &Found, id: &str| {
@@ -93,15 +99,15 @@ pub(crate) async fn resources(
         let missing = if found.missing.is_empty() { Vec::new() } else { names(found.missing.iter()) };
         v1::FoundResource { resource, missing }
     };
-    Ok(under.messages(move |under, found| {
+    Ok(active.messages(move |active, found| {
         let mut resources = Vec::with_capacity(found.len());
         for found in found {
             if let Who::One(id) = &found.who {
                 resources.push(resource(found, id.as_str()));
             }
         }
-        let evaluation = Some(evaluation(under.basis()));
-        let next_page_token = under.cursor(found, last_token);
+        let evaluation = Some(evaluation(active.basis()));
+        let next_page_token = active.cursor(found, last_token);
         v1::LookupResourcesResponse { resources, evaluation, next_page_token }
     }))
 }
@@ -122,10 +128,19 @@ pub(crate) async fn subjects(
         context: wire::context("context", &message.context)?,
         contextual: contextual::parse(&message.relationships)?,
     };
-    let from = (message.consistency.as_ref(), message.page_token.as_str());
-    let under = ActiveLookup::begin(&call, service.cursor_key(), tenant, sought, from, message.page_size).await?;
+    let consistency = message.consistency.as_ref();
+    let active = ActiveLookup::begin(
+        &call,
+        service.cursor_key(),
+        tenant,
+        sought,
+        consistency,
+        &message.page_token,
+        message.page_size,
+    )
+    .await?;
     if message.strict {
-        under.require_known_types()?;
+        active.require_known_types()?;
     }
     let relation = subject_relation.map(|relation| format!("#{relation}")).unwrap_or_default();
     let one = move |id: &str, missing: Vec<String>, excluded: Vec<v1::FoundSubject>| v1::FoundSubject {
@@ -140,10 +155,10 @@ pub(crate) async fn subjects(
             one("*", names(found.missing.iter()), excluded.collect())
         }
     };
-    Ok(under.messages(move |under, found| v1::LookupSubjectsResponse {
+    Ok(active.messages(move |active, found| v1::LookupSubjectsResponse {
         subjects: found.iter().map(&subject).collect(),
-        evaluation: Some(evaluation(under.basis())),
-        next_page_token: under.cursor(found, last_token),
+        evaluation: Some(evaluation(active.basis())),
+        next_page_token: active.cursor(found, last_token),
     }))
 }
 
@@ -153,7 +168,8 @@ impl ActiveLookup {
         key: CursorKey,
         tenant: TenantId,
         sought: LookupQuery,
-        (consistency, page_token): (Option<&v1::Consistency>, &str),
+        consistency: Option<&v1::Consistency>,
+        page_token: &str,
         page_size: u32,
     ) -> Result<Self, Error> {
         let freshness = call::freshness(consistency)?;
@@ -171,7 +187,6 @@ impl ActiveLookup {
         Self::begin_at(call, key, tenant, sought, beginning, page_size).await
     }
 
-    /// Fails if the schema lacks a type or the subject relation of the query.
     fn require_known_types(&self) -> Result<(), Error> {
         let Some(schema) = self.lookup.served().schema(&self.tenant) else {
             let message =
@@ -223,7 +238,6 @@ impl ActiveLookup {
         self.lookup.sought()
     }
 
-    /// Returns the state that the lookup is evaluated on.
     pub fn basis(&self) -> Basis<'_> {
         self.call.basis(&self.tenant, self.lookup.served())
     }
@@ -269,7 +283,6 @@ impl ActiveLookup {
         last.map(|id| self.cursor_after(id)).unwrap_or_default()
     }
 
-    /// Returns the cursor that resumes the lookup after `id`.
     pub fn cursor_after(&self, id: &ObjectKey) -> String {
         self.lookup.cursor_after(id, &self.key)
     }
@@ -280,10 +293,10 @@ impl ActiveLookup {
         F: Fn(&Self, &[Found]) -> T + Send + 'static,
     {
         let caller = self.call.with(());
-        let next = async |(mut under, message): (Box<Self>, F)| {
-            let Some((found, guard)) = under.found().await? else { return Ok(None) };
-            let text = under.guard(message(&under, &found), found, guard);
-            Ok(Some((text, (under, message))))
+        let next = async |(mut active, message): (Box<Self>, F)| {
+            let Some((found, guard)) = active.found().await? else { return Ok(None) };
+            let text = active.guard(message(&active, &found), found, guard);
+            Ok(Some((text, (active, message))))
         };
         caller.while_admitted(stream::try_unfold((Box::new(self), message), next).boxed())
     }

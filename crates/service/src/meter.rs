@@ -83,17 +83,14 @@ fn group() -> String {
     ROOT_GROUP.to_string()
 }
 
-/// Counts a call with an invalid or missing credential.
 pub(crate) fn not_authenticated() {
     counter!("portcullis_authentication_failures_total").increment(1);
 }
 
-/// Counts a call that was refused for lack of rights.
 pub(crate) fn not_authorized(method: &'static str) {
     counter!("portcullis_authorization_failures_total", "method" => method).increment(1);
 }
 
-/// Counts a check and how it was served.
 pub(crate) fn decided(answered: &Result<(Answer, Served), DecideError>) {
     match answered {
         Ok((answer, served)) => {
@@ -130,7 +127,6 @@ fn decided_as(decision: &Decision) {
     }
 }
 
-/// Records the result and latency of a client write.
 pub(crate) fn wrote(written: &Result<Written, WriteError>, took: Duration) {
     match written {
         Ok(written) => {
@@ -158,7 +154,6 @@ pub(crate) fn wrote(written: &Result<Written, WriteError>, took: Duration) {
     WRITES.seconds.record(took);
 }
 
-/// Counts an event delivered to a watcher.
 pub(crate) fn event_sent() {
     WATCHES.event_sent.increment(1);
 }

@@ -28,7 +28,6 @@ const IN_SYSTEM: &[Right] = &[Right::Read, Right::Revoke, Right::Write, Right::A
 /// The rights over `system` needed to end another subject's credentials.
 const OVER_CREDENTIALS: &[Right] = &[Right::Administer, Right::Escalate];
 
-/// One write of an offboarding.
 struct Step {
     /// The call, authorized for this write.
     call: Call<()>,
@@ -181,7 +180,7 @@ impl Step {
         request.idempotency_key.get_or_insert_with(|| call.node.process().new_key());
         // Earlier steps reduced rights, so the call's first authorization is out of date.
         let written = call.reauthorize_and_execute(request).await;
-        let written = written.map_err(|problem| call.hinted(error::keyed_write(&problem)))?;
+        let written = written.map_err(|problem| call.record_failure(error::keyed_write(&problem)))?;
         report.response.position = Some(position(&call.node, &written));
         report.add(self, written.outcome);
         Ok(())

@@ -60,11 +60,10 @@ impl Service {
         if given.len() > limit::UPDATES_MAX {
             return Err(error::too_many("updates", given.len(), limit::UPDATES_MAX));
         }
-        let parse = |(nth, given)| update(given).map_err(|error| error.within(&format!("updates[{nth}]")));
+        let parse = |(index, given)| update(given).map_err(|error| error.within(&format!("updates[{index}]")));
         let updates = given.iter().enumerate().map(parse).collect::<Result<Vec<_>, _>>()?;
         call.check_deletions(&tenant, &updates).await?;
-        let options = call.message.options.clone();
-        let written = call.write(tenant, options.as_ref(), WriteRelationships { updates }).await?;
+        let written = call.write(tenant, call.message.options.as_ref(), WriteRelationships { updates }).await?;
         let position = Some(position(&self.node, &written));
         let Counts { created, deleted } = written.outcome;
         Ok(v1::WriteRelationshipsResponse { position, created, deleted })
@@ -81,17 +80,16 @@ impl Service {
             return Err(error::invalid("filter", "the filter matches every relationship: set at least one field"));
         }
         call.check_deletion_filter(&tenant, &filter).await?;
-        let options = call.message.options.clone();
         let v1::DeleteRelationshipsRequest { limit: max, allow_partial: partly, .. } = call.message;
         // The oldest command that can express the deletion keeps the digest of a retry across an upgrade.
         if let Some(filter) = filter.simple().filter(|_| max == 0 && !partly) {
-            let written = call.write(tenant, options.as_ref(), DeleteRelationships { filter }).await?;
+            let written = call.write(tenant, call.message.options.as_ref(), DeleteRelationships { filter }).await?;
             let position = Some(position(&self.node, &written));
             return Ok(v1::DeleteRelationshipsResponse { position, deleted: written.outcome.deleted, more: false });
         }
         let max = if max == 0 { limit::ENDED_BY_FILTER_MAX as u64 } else { u64::from(max) };
         let command = DeleteTuples { filter, max, partly };
-        let written = call.write(tenant, options.as_ref(), command).await?;
+        let written = call.write(tenant, call.message.options.as_ref(), command).await?;
         let position = Some(position(&self.node, &written));
         let Deleted { deleted, more } = written.outcome;
         Ok(v1::DeleteRelationshipsResponse { position, deleted, more })
@@ -109,8 +107,7 @@ impl Service {
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let read = call.node.reads().relationships(&source, &tenant, &filter, after.as_deref(), max);
-        let mut read = read?;
+        let mut read = call.node.reads().relationships(&source, &tenant, &filter, after.as_deref(), max)?;
         reading::fit_message(&mut read.found.items, &mut read.found.next);
         Ok(v1::ReadRelationshipsResponse {
             relationships: read.found.items.iter().map(ToString::to_string).collect(),
@@ -150,8 +147,7 @@ impl<T> Call<T> {
         transaction: Transaction,
     ) -> Result<(Token, u64, bool), Error> {
         self.check_deletion_filter(&tenant, &delete.filter).await?;
-        let command = delete;
-        let written = self.write_with_new_key(tenant, transaction, command).await?;
+        let written = self.write_with_new_key(tenant, transaction, delete).await?;
         let Deleted { deleted, more } = written.outcome;
         Ok((self.token(written.revision), deleted, more))
     }

@@ -8,7 +8,6 @@ use portcullis_call::ConnectionInfo;
 
 use crate::Error;
 
-/// A stream of messages.
 pub type Stream<T> = BoxStream<'static, Result<T, Error>>;
 
 /// A request in any protocol.
@@ -26,12 +25,10 @@ pub struct Request<T> {
 pub struct Streamed<M>(Mutex<Stream<M>>);
 
 impl<M> Streamed<M> {
-    /// Wraps the messages.
     pub fn new(messages: Stream<M>) -> Self {
         Self(Mutex::new(messages))
     }
 
-    /// Returns the messages.
     pub fn into_stream(self) -> Stream<M> {
         self.0.into_inner().unwrap_or_else(PoisonError::into_inner)
     }

@@ -25,8 +25,7 @@ impl Service {
         } else {
             CreateRole { id, permissions, inherits }.proposal()
         };
-        let options = call.message.options.clone();
-        let written = call.write(tenant, options.as_ref(), command).await?;
+        let written = call.write(tenant, call.message.options.as_ref(), command).await?;
         let position = Some(position(&self.node, &written));
         let (role, _) = role(&written.outcome);
         Ok(v1::CreateRoleResponse { role: Some(role), position })
@@ -75,8 +74,7 @@ impl Service {
                 write(RoleContents::Changed(UpdateRole { id, permissions, inherits }), elevated_only)
             }
         };
-        let options = call.message.options.clone();
-        let written = call.write(tenant.clone(), options.as_ref(), command).await?;
+        let written = call.write(tenant.clone(), call.message.options.as_ref(), command).await?;
         let position = Some(position(&self.node, &written));
         let (role, dormant_grants) = role(&written.outcome);
         // The write has committed, so it must not be reported as failed.
@@ -107,8 +105,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let command = DeleteRole { id: wire::field("id", &call.message.id)? };
-        let options = call.message.options.clone();
-        let written = call.write(tenant, options.as_ref(), command).await?;
+        let written = call.write(tenant, call.message.options.as_ref(), command).await?;
         Ok(v1::DeleteRoleResponse { position: Some(position(&self.node, &written)) })
     }
 }
@@ -201,7 +198,6 @@ fn write(role: RoleContents, elevated_only: bool) -> Proposal<WrittenRole> {
     WriteRole { role, elevated_only }.proposal()
 }
 
-/// Converts a role read from `source` to its wire form.
 fn to_message<T>(call: &Call<T>, source: &Source, tenant: &TenantId, role: &Role) -> Result<v1::Role, Error> {
     let elevated_only = call.node.reads().is_elevated_only(source, tenant, &role.id)?;
     Ok(wire::wire_role(role, elevated_only.found))

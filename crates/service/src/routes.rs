@@ -46,8 +46,8 @@ fn command(routes: Vec<v1::Route>, delete_ids: &[String], replaces_all: bool) ->
     let delete: BTreeSet<RouteId> = wire::fields("delete_ids", delete_ids)?;
     let mut ids = delete.clone();
     let mut put = Vec::new();
-    for (nth, route) in routes.into_iter().enumerate() {
-        let within = |error: FieldError| error.within(&format!("routes[{nth}]"));
+    for (index, route) in routes.into_iter().enumerate() {
+        let within = |error: FieldError| error.within(&format!("routes[{index}]"));
         let route = wire::route(route).map_err(within)?;
         if !ids.insert(route.id().clone()) {
             return Err(within(FieldError::new("id", format!("`{}` occurs twice: name each rule once", route.id()))));

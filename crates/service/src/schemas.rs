@@ -16,9 +16,8 @@ impl Service {
     ) -> Result<v1::WriteSchemaResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
-        let options = call.message.options.clone();
         let command = WriteSchema { text: call.message.schema.clone() };
-        let written = call.write(tenant, options.as_ref(), command).await?;
+        let written = call.write(tenant, call.message.options.as_ref(), command).await?;
         Ok(v1::WriteSchemaResponse { position: Some(position(&self.node, &written)) })
     }
 

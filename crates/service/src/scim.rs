@@ -45,15 +45,12 @@ const REFUSALS: [Code; 5] = [
 /// How long a request is computed again while others change what it read, or searches without an index.
 const WORK_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A request of a SCIM client.
 pub struct ScimRequest {
     /// The tenant; empty for the caller's default.
     pub tenant: String,
     /// The URL that ends in `/scim/v2`.
     pub base: String,
-    /// What to do.
     pub operation: ScimOperation,
-    /// The parameters.
     pub query: Query,
     pub body: Bytes,
 }
@@ -65,22 +62,15 @@ pub enum ScimOperation {
     Authorize,
     /// Lists one kind, or both.
     List(Option<protocol::Kind>),
-    /// Creates a resource.
     Create(protocol::Kind),
-    /// Returns a resource.
     Get(protocol::Kind, String),
-    /// Replaces a resource.
     Replace(protocol::Kind, String),
-    /// Changes a resource.
     Patch(protocol::Kind, String),
-    /// Deletes a resource.
     Delete(protocol::Kind, String),
 }
 
-/// The result of an operation.
 #[derive(Debug, Default)]
 pub struct ScimResponse {
-    /// The URL of the resource.
     pub location: Option<String>,
     /// The JSON of the resource or the list.
     pub body: Option<String>,
@@ -234,7 +224,7 @@ impl Session {
         self.edit(protocol::Kind::User, id.as_str(), || Ok(Edit::Remove(Removals::deactivation()))).await?;
         // Such a name cannot be offboarded, because its grants may be the other user's.
         let user = user.clone();
-        for name in self.read(move |directory| directory.held_by_others(&user)).await? {
+        for name in self.read(move |directory| directory.claimed_by_others(&user)).await? {
             restrictions::deactivate(&self.call, &self.tenant, name, Owner::DeletedUser).await?;
         }
         loop {

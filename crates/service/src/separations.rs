@@ -15,8 +15,7 @@ impl Service {
         let tenant = wire::tenant(&call.message.tenant)?;
         let (id, roles, max, kind) = wire::separation(call.message.separation.as_ref())?;
         let step = CreateSeparation { id, roles, max, kind };
-        let options = call.message.options.clone();
-        let written = call.write(tenant, options.as_ref(), step).await?;
+        let written = call.write(tenant, call.message.options.as_ref(), step).await?;
         Ok(v1::CreateSeparationResponse { position: Some(position(&self.node, &written)) })
     }
 
@@ -42,9 +41,8 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let id = wire::field("id", &call.message.id)?;
-        let options = call.message.options.clone();
         let step = DeleteSeparation { id };
-        let written = call.write(tenant, options.as_ref(), step).await?;
+        let written = call.write(tenant, call.message.options.as_ref(), step).await?;
         Ok(v1::DeleteSeparationResponse { position: Some(position(&self.node, &written)) })
     }
 }

@@ -30,7 +30,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let checked = call.node.auth().check_session(&call.admission, &tenant, began, call.deadline).await;
-        checked.map_err(|problem| call.hinted(error::rights(&problem)))?;
+        checked.map_err(|problem| call.record_failure(error::rights(&problem)))?;
         let mut rights = Vec::new();
         for right in Right::ALL {
             if call.has(std::slice::from_ref(right), &tenant).await? {
@@ -51,12 +51,10 @@ impl Service {
         self.callers.sign_in_clients()
     }
 
-    /// Returns whether callers must present a credential.
     pub fn requires_credentials(&self) -> bool {
         self.callers.are_authenticated()
     }
 
-    /// Returns the node's wall-clock time.
     pub fn wall_time(&self) -> Timestamp {
         self.node.wall().reading
     }

@@ -36,7 +36,6 @@ const SECOND_MS: u64 = 1_000;
 pub struct SignalRequest {
     /// The tenant; empty for the caller's default.
     pub tenant: String,
-    /// The name of the transmitter.
     pub transmitter: String,
     pub token: String,
 }
@@ -204,7 +203,7 @@ async fn write(call: &Call<()>, tenant: TenantId, reason: Option<Reason>, step: 
         .execute(WriteRequest { tenant, actor, reason, idempotency_key, preconditions, ack, metadata: None, proposal })
         .await;
     written.map(drop).map_err(|problem| {
-        let error = call.hinted(error::keyed_write(&problem));
+        let error = call.record_failure(error::keyed_write(&problem));
         // The transmitter was changed meanwhile. It repeats an event only after a server error.
         if is_outdated(&error) { error.with(|details| details.code = Code::Unavailable) } else { error }
     })

@@ -12,9 +12,7 @@ use crate::call::{Call, position};
 use crate::grants::{Derived, delegation};
 use crate::{Error, Request, Service, error, paging};
 
-/// The maximum number of targets in a tenant.
 const TARGETS_MAX: usize = 100;
-/// The maximum length of a reported error.
 const ERROR_BYTES_MAX: usize = 1_024;
 
 impl Service {
@@ -83,7 +81,7 @@ impl Service {
         }
         let page = call.node.reads().mirrored_grants(&source, &tenant, &id, after.as_deref(), max)?;
         let derived = Derived::read(&call.node, &source, &tenant, &page.items, call.deadline).await;
-        let derived = derived.map_err(|problem| call.hinted(error::decide(&problem)))?;
+        let derived = derived.map_err(|problem| call.record_failure(error::decide(&problem)))?;
         let mut grants = Vec::new();
         for grant in &page.items {
             let terms = call.node.reads().terms(&source, &tenant, &grant.id)?.found;
@@ -116,7 +114,7 @@ impl Service {
             error::not_found("GRANT_NOT_FOUND", format!("grant `{id}` does not exist: see `grants list`"))
         })?;
         let derived = Derived::read(&call.node, &source, &tenant, &[grant], call.deadline).await;
-        let derived = derived.map_err(|problem| call.hinted(error::decide(&problem)))?;
+        let derived = derived.map_err(|problem| call.record_failure(error::decide(&problem)))?;
         let position = Some(wire::position(call.node.group_id(), source.revision()));
         Ok(v1::GetGrantTargetsResponse { targets: derived.targets(&id).to_vec(), position })
     }

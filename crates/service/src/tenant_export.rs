@@ -2,7 +2,7 @@
 
 pub(crate) mod format;
 mod idp;
-mod json;
+pub(crate) mod json;
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ impl Service {
             Error::new(Code::ResourceExhausted, "TOO_MANY_EXPORTS", message)
         })?;
         let export = call.node.reads().export_tenant(id, call.deadline).await;
-        let export = export.map_err(|problem| call.hinted(error::decide(&problem)))?;
+        let export = export.map_err(|problem| call.record_failure(error::decide(&problem)))?;
         let position = Some(wire::position(call.node.group_id(), export.revision()));
         let first = v1::ExportTenantResponse { records: Vec::new(), position };
         let pages = stream::try_unfold((export, permit), |(export, permit)| async move {
@@ -122,7 +122,7 @@ async fn write(
     let mut request = call.write_request(tenant, Some(options), command).await?;
     // The key covers a leader change.
     request.idempotency_key = Some(call.node.process().new_key());
-    let written = call.execute(request).await.map_err(|problem| call.hinted(error::write(&problem)))?;
+    let written = call.execute(request).await.map_err(|problem| call.record_failure(error::write(&problem)))?;
     let Imported { records, added } = written.outcome;
     let position = Some(position(&call.node, &written));
     Ok((v1::ImportTenantResponse { imported_records: records, webhook_secrets: Vec::new(), position }, added > 0))
@@ -134,10 +134,11 @@ fn batches(lines: &[String]) -> Result<Vec<Vec<Record>>, Error> {
     let mut batch = Vec::new();
     let mut weight = 0;
     let mut bytes = 0;
-    for (nth, line) in lines.iter().enumerate() {
-        let record = format::from_line(line).map_err(|problem| error::invalid(&format!("records[{nth}]"), &problem))?;
+    for (index, line) in lines.iter().enumerate() {
+        let record = format::from_line(line)
+            .map_err(|problem| error::invalid(&format!("records[{index}]"), &problem.to_string()))?;
         weight = weight + record.weight();
-        bytes = bytes + line.len();
+        bytes += line.len();
         if !batch.is_empty() && (weight > WEIGHT_MAX || bytes > BATCH_BYTES || !record.can_follow(&batch)) {
             batches.push(std::mem::take(&mut batch));
             weight = record.weight();
@@ -149,7 +150,6 @@ fn batches(lines: &[String]) -> Result<Vec<Vec<Record>>, Error> {
     Ok(batches)
 }
 
-/// Packs records into messages.
 fn messages(records: &[Record]) -> Result<Vec<v1::ExportTenantResponse>, Error> {
     let mut messages = Vec::<v1::ExportTenantResponse>::new();
     let mut bytes = 0;

@@ -16,11 +16,9 @@ impl Service {
     ) -> Result<v1::CreateTenantResponse, Error> {
         let call = Call::new(self, request).await?;
         let id: TenantId = wire::field("id", &call.message.id)?;
-        let options = call.message.options.clone();
-        let written = call.write(TenantId::system(), options.as_ref(), CreateTenant { id }).await?;
+        let written = call.write(TenantId::system(), call.message.options.as_ref(), CreateTenant { id }).await?;
         let position = Some(position(&self.node, &written));
-        let tenant = written.outcome;
-        Ok(v1::CreateTenantResponse { tenant: Some(wire::wire_tenant(&tenant)), position })
+        Ok(v1::CreateTenantResponse { tenant: Some(wire::wire_tenant(&written.outcome)), position })
     }
 
     pub async fn list_tenants(
@@ -62,9 +60,8 @@ impl Service {
         let id: TenantId = wire::field("id", &call.message.id)?;
         call.require_unlocked(&id).await?;
         let quotas = wire::quotas(call.message.quotas.as_ref(), &call.message.lifted)?;
-        let options = call.message.options.clone();
         let command = ConfigureTenant { id, quotas };
-        let written = call.write(TenantId::system(), options.as_ref(), command).await?;
+        let written = call.write(TenantId::system(), call.message.options.as_ref(), command).await?;
         Ok(v1::ConfigureTenantResponse { position: Some(position(&self.node, &written)) })
     }
 
@@ -75,8 +72,7 @@ impl Service {
         let call = Call::new(self, request).await?;
         let id: TenantId = wire::field("id", &call.message.id)?;
         call.require_unlocked(&id).await?;
-        let options = call.message.options.clone();
-        let written = call.write(TenantId::system(), options.as_ref(), DeleteTenant { id }).await?;
+        let written = call.write(TenantId::system(), call.message.options.as_ref(), DeleteTenant { id }).await?;
         Ok(v1::DeleteTenantResponse { position: Some(position(&self.node, &written)) })
     }
 }

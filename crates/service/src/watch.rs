@@ -56,7 +56,7 @@ impl Service {
     ) -> Result<Stream<M>, Error> {
         let tenant = watched.tenant.clone();
         let begun = call.node.watches().watch(watched, since, call.deadline).await;
-        let begun = begun.map_err(|error| call.hinted(error::watch(&error)))?;
+        let begun = begun.map_err(|error| call.record_failure(error::watch(&error)))?;
         // Rights over a name that no tenant has are meant for the next one.
         if begun.is_of_deleted_tenant() && !call.has(&[Right::Read], &TenantId::system()).await? {
             return Err(error::watch(&WatchError::TenantMissing(tenant)));
@@ -134,11 +134,11 @@ fn token(group: GroupId, revision: Revision) -> Token {
 
 fn watched(request: &v1::WatchRequest) -> Result<Watched, FieldError> {
     let kinds = request.kinds.iter().enumerate();
-    let kinds = kinds.map(|(nth, given)| kind(nth, *given)).collect::<Result<BTreeSet<_>, _>>()?;
+    let kinds = kinds.map(|(index, given)| kind(index, *given)).collect::<Result<BTreeSet<_>, _>>()?;
     check_count("object_types", request.object_types.len())?;
     check_count("relationships", request.relationships.len())?;
-    let filter = |(nth, filter)| {
-        wire::relationship_filter(Some(filter)).map_err(|error| error.within(&format!("relationships[{nth}]")))
+    let filter = |(index, filter)| {
+        wire::relationship_filter(Some(filter)).map_err(|error| error.within(&format!("relationships[{index}]")))
     };
     Ok(Watched {
         tenant: wire::tenant(&request.tenant)?,
@@ -151,7 +151,7 @@ fn watched(request: &v1::WatchRequest) -> Result<Watched, FieldError> {
     })
 }
 
-fn kind(nth: usize, given: i32) -> Result<ChangeKind, FieldError> {
+fn kind(index: usize, given: i32) -> Result<ChangeKind, FieldError> {
     match v1::ChangeKind::try_from(given) {
         Ok(v1::ChangeKind::Relationship) => Ok(ChangeKind::Relationship),
         Ok(v1::ChangeKind::Grant) => Ok(ChangeKind::Grant),
@@ -161,7 +161,7 @@ fn kind(nth: usize, given: i32) -> Result<ChangeKind, FieldError> {
         Ok(v1::ChangeKind::Lock) => Ok(ChangeKind::Lock),
         Ok(v1::ChangeKind::RiskScore) => Ok(ChangeKind::RiskScore),
         Ok(v1::ChangeKind::Unspecified) | Err(_) => Err(FieldError::new(
-            format!("kinds[{nth}]"),
+            format!("kinds[{index}]"),
             format!("`{given}` is not a valid change kind: see `ChangeKind`"),
         )),
     }
@@ -227,7 +227,6 @@ async fn response(node: Weak<Node>, tenant: TenantId, event: WatchEvent) -> Resu
     })
 }
 
-/// Returns the grants that an event changes.
 fn grants(event: &WatchEvent) -> Vec<Grant> {
     let WatchEvent::Commit(commit) = event else { return Vec::new() };
     let grant =

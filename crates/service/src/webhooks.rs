@@ -60,7 +60,8 @@ impl Service {
         let id: WebhookId = wire::field("id", &message.id)?;
         let url: WebhookUrl = wire::field("url", &message.url)?;
         let kinds = message.events.iter().enumerate();
-        let events = kinds.map(|(nth, kind)| wire::field(&format!("events[{nth}]"), kind)).collect::<Result<_, _>>();
+        let events =
+            kinds.map(|(index, kind)| wire::field(&format!("events[{index}]"), kind)).collect::<Result<_, _>>();
         let events: BTreeSet<EventKind> = events?;
         let confirms = message.confirms;
         if confirms && !events.is_empty() && !events.contains(&EventKind::GrantCreated) {
@@ -84,7 +85,8 @@ impl Service {
         // as a reuse of that key, because the encrypted secret differs.
         let mut write_request = call.write_request(tenant, message.options.as_ref(), command).await?;
         write_request.idempotency_key.get_or_insert_with(|| call.node.process().new_key());
-        let written = call.execute(write_request).await.map_err(|problem| call.hinted(error::write(&problem)))?;
+        let written =
+            call.execute(write_request).await.map_err(|problem| call.record_failure(error::write(&problem)))?;
         Ok(v1::CreateWebhookResponse {
             webhook: Some(v1::Webhook {
                 id: id.to_string(),
@@ -102,7 +104,7 @@ impl Service {
 
     pub async fn get_webhook(&self, request: Request<v1::GetWebhookRequest>) -> Result<v1::GetWebhookResponse, Error> {
         let call = Call::new(self, request).await?;
-        let read = standing(&call, &call.message.tenant, &call.message.id).await?;
+        let read = read_status(&call, &call.message.tenant, &call.message.id).await?;
         let position = Some(wire::position(call.node.group_id(), read.revision));
         Ok(v1::GetWebhookResponse { webhook: Some(to_message(&read.found)), position })
     }
@@ -146,12 +148,12 @@ impl Service {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
         let Listed { found: WebhookStatus { webhook, .. }, revision } =
-            standing(&call, &call.message.tenant, &call.message.id).await?;
+            read_status(&call, &call.message.tenant, &call.message.id).await?;
         let secret = self.post.open(cluster(&call)?, &webhook);
         let secret =
             secret.ok_or_else(|| Error::internal("the webhook's secret was encrypted with a different cluster key"))?;
-        let nth = call.node.process().new_key().to_string();
-        let tested = self.post.test(&tenant, &webhook, &secret, &call.admission.actor, &nth, revision);
+        let unique_key = call.node.process().new_key().to_string();
+        let tested = self.post.test(&tenant, &webhook, &secret, &call.admission.actor, &unique_key, revision);
         let (event_id, result) = match tokio::time::timeout_at(call.deadline, tested).await {
             Ok(tested) => tested,
             Err(_) => (String::new(), Err(SendError::Late)),
@@ -169,10 +171,9 @@ impl Service {
         let tenant = wire::tenant(&message.tenant)?;
         let list = paging::list("dead-letters", &[tenant.as_str(), &message.id]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
-        let webhook = standing(&call, &message.tenant, &message.id).await?.found.webhook.id;
+        let webhook = read_status(&call, &message.tenant, &message.id).await?.found.webhook.id;
         let source = call.source(None).await?;
-        let read = call.node.events().dead_letters(&source, &tenant, &webhook, after.as_deref(), max);
-        let read = read?;
+        let read = call.node.events().dead_letters(&source, &tenant, &webhook, after.as_deref(), max)?;
         let cluster = cluster(&call)?;
         let letters = read.found.items.iter().map(|letter| wire::wire_dead_letter(letter, id(cluster, letter.place)));
         Ok(v1::ListDeadLettersResponse {
@@ -209,7 +210,7 @@ fn given_or_generated<T>(call: &Call<T>, given: &str) -> Result<(Secret, String)
 }
 
 /// Returns a webhook and its delivery state, or a not-found error.
-async fn standing<T>(call: &Call<T>, tenant: &str, id: &str) -> Result<Listed<WebhookStatus>, Error> {
+async fn read_status<T>(call: &Call<T>, tenant: &str, id: &str) -> Result<Listed<WebhookStatus>, Error> {
     let tenant: TenantId = wire::tenant(tenant)?;
     let id: WebhookId = wire::field("id", id)?;
     let source = call.source(None).await?;
@@ -219,8 +220,8 @@ async fn standing<T>(call: &Call<T>, tenant: &str, id: &str) -> Result<Listed<We
     Ok(Listed { found: read.found.ok_or_else(missing)?, revision: read.revision })
 }
 
-fn to_message(standing: &WebhookStatus) -> v1::Webhook {
-    wire::wire_webhook(&standing.webhook, standing.progress, standing.letters.len())
+fn to_message(status: &WebhookStatus) -> v1::Webhook {
+    wire::wire_webhook(&status.webhook, status.progress, status.letters.len())
 }
 
 /// Returns the original cluster id, which exists whenever tenants do.

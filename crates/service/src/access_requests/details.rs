@@ -52,10 +52,10 @@ fn total_ms(
     }
     let Some(grant) = renews else { return Ok(Some(request.duration_ms)) };
     // A renewal runs from its approval, which may come as late as the request's deadline.
-    let held_ms =
+    let elapsed_ms =
         node.reads().grant(source, tenant, grant)?.found.map(|grant| request.expires.0.abs_diff(grant.granted_at.0));
-    Ok(held_ms.map(|held_ms| {
-        held_ms.saturating_add(request.duration_ms).min(policy.total_ms).next_multiple_of(1_000).min(policy.total_ms)
+    Ok(elapsed_ms.map(|elapsed_ms| {
+        elapsed_ms.saturating_add(request.duration_ms).min(policy.total_ms).next_multiple_of(1_000).min(policy.total_ms)
     }))
 }
 

@@ -28,7 +28,7 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
     let ErasureStep { reactivate_in, command, next } = step.map_err(|problem| match &problem {
         ErasureError::InUse(..) => Error::new(Code::FailedPrecondition, "SUBJECT_IN_USE", problem.to_string()),
         ErasureError::NeedsUpgrade(_) => error::write(&WriteError::Failed(problem.to_string())),
-        ErasureError::View(problem) => call.hinted(error::view(problem)),
+        ErasureError::View(problem) => call.record_failure(error::view(problem)),
     })?;
     for tenant in reactivate_in {
         reactivate(&call, tenant, subject.clone()).await?;
@@ -51,7 +51,8 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
             metadata: None,
             proposal: command.proposal(),
         };
-        let written = call.execute(write_request).await.map_err(|problem| call.hinted(error::write(&problem)))?;
+        let written =
+            call.execute(write_request).await.map_err(|problem| call.record_failure(error::write(&problem)))?;
         answer.position = Some(position(&call.node, &written));
         if answer.next_cursor.is_empty() {
             // Half of the remaining time is left for the response.
@@ -76,7 +77,7 @@ async fn reactivate(call: &Call<v1::EraseSubjectRequest>, tenant: TenantId, subj
                 Refusal::DeactivationMissing(_) | Refusal::TenantMissing(_) | Refusal::Idp(idp::Refusal::Inactive(_)),
             ..
         }) => Ok(()),
-        Err(problem) => Err(call.hinted(error::write(&problem))),
+        Err(problem) => Err(call.record_failure(error::write(&problem))),
     }
 }
 

@@ -16,7 +16,6 @@ use crate::{Error, Request, Service, Stream, error};
 const PART_BYTES: usize = 512 * 1_024;
 /// The size that a message exceeds only if it has a single part.
 const MESSAGE_BYTES: usize = 2 * 1_024 * 1_024;
-/// The number of refused calls per message.
 const CALLS_PER_MESSAGE: usize = 200;
 
 impl Service {
@@ -123,8 +122,8 @@ fn command(given: &str) -> Result<Option<&'static str>, Error> {
         return Ok(None);
     }
     let names = Command::names();
-    let wanted = given.replace(['-', '_'], "");
-    if let Some(name) = names.iter().copied().find(|name| name.eq_ignore_ascii_case(&wanted)) {
+    let normalized = given.replace(['-', '_'], "");
+    if let Some(name) = names.iter().copied().find(|name| name.eq_ignore_ascii_case(&normalized)) {
         return Ok(Some(name));
     }
     let names = names.into_iter().collect::<Vec<_>>().join(", ");

@@ -13,7 +13,6 @@ use crate::Error;
 /// Key derivation context of the first key. Changing it changes the key.
 const PURPOSE: &str = "portcullis: heads of the change log";
 
-/// A node's access to the cluster's signing keys.
 pub(crate) struct Signing {
     cluster: ClusterId,
     key: ClusterKey,
@@ -25,7 +24,6 @@ impl Signing {
         Self { cluster, key: ClusterKey::of(credentials, cluster), name: format!("portcullis/{cluster}") }
     }
 
-    /// Returns the signer for the current key.
     pub(crate) fn signer(&self, keys: &SigningKeys) -> Result<Signer, Error> {
         if keys.keys.is_empty() {
             return Ok(self.first());
@@ -37,7 +35,6 @@ impl Signing {
         Ok(Signer::new(&self.name, seed))
     }
 
-    /// Builds the command that rotates to the key with this seed.
     pub(crate) fn rotation(&self, seed: &[u8; 32]) -> RotateSigningKey {
         RotateSigningKey {
             first: *self.first().public_key().bytes(),

@@ -25,7 +25,6 @@ pub(crate) fn is_news(command: &WitnessHead, kept: &[WitnessedHead]) -> Result<b
     }
 }
 
-/// Converts a witnessed head to its wire form.
 pub(crate) fn wire_head(head: &WitnessedHead) -> v1::WitnessedHead {
     let WitnessedHead { log, key, size, root, seen } = head;
     v1::WitnessedHead {
@@ -127,11 +126,14 @@ mod tests {
         assert_eq!(field(&request(&signer, 9, Some(5))), "path");
         assert_eq!(field(&request(&signer, 3, Some(5))), "path");
         let keys = |keys: &[&Signer]| keys.iter().map(|key| key.public_key().to_string()).collect::<Vec<_>>();
-        let asked = request(&signer, 5, None);
-        assert_eq!(field(&v1::WitnessHeadRequest { public_keys: keys(&[&other]), ..asked.clone() }), "checkpoint");
+        let witness_request = request(&signer, 5, None);
+        assert_eq!(
+            field(&v1::WitnessHeadRequest { public_keys: keys(&[&other]), ..witness_request.clone() }),
+            "checkpoint"
+        );
         let elsewhere = Signer::new("elsewhere", &[1; 32]);
         for given in [Vec::new(), keys(&[&signer, &elsewhere]), keys(&[&Signer::new("a\0", &[1; 32])])] {
-            assert_eq!(field(&v1::WitnessHeadRequest { public_keys: given, ..asked.clone() }), "public_keys");
+            assert_eq!(field(&v1::WitnessHeadRequest { public_keys: given, ..witness_request.clone() }), "public_keys");
         }
     }
 

@@ -59,7 +59,6 @@ impl AuthCache {
         Ok(admission)
     }
 
-    /// Caches a successful authorization.
     pub(crate) fn remember(&self, presented: Presented, needed: RequiredPermissions, admission: &Admission) {
         *self.last() = admission.cached().map(|found| Last { presented, needed, found });
     }

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use super::cache::AuthCache;
 use super::required_permissions::TENANT_HEADER;
 use super::{AUTHORIZATION, bearer};
-use crate::call::{self, hinted};
-use crate::credentials::grant_id;
+use crate::call::{self, with_leader_hint};
+use crate::credentials::secrets::grant_id;
 use crate::{Error, Request, Service, error};
 
 const TAG_PREFIX: &str = "default-tenant:";
@@ -79,7 +79,6 @@ impl Service {
     }
 }
 
-/// Returns the tag that stores a default tenant.
 pub(crate) fn tag(tenant: &TenantId) -> Result<Label, Error> {
     Label::new(&format!("{TAG_PREFIX}{tenant}")).map_err(|_| {
         let max = limit::ROLE_BYTES_MAX - TAG_PREFIX.len();
@@ -87,7 +86,6 @@ pub(crate) fn tag(tenant: &TenantId) -> Result<Label, Error> {
     })
 }
 
-/// Returns the default tenant of a key.
 pub(crate) fn of_key(node: &Node, source: &Source, id: KeyId) -> Result<Option<TenantId>, Error> {
     let terms = node.reads().terms(source, &TenantId::system(), &grant_id(id, 1))?;
     let tags = terms.found.map(|terms| terms.tags).unwrap_or_default();
@@ -98,8 +96,11 @@ pub(crate) fn of_key(node: &Node, source: &Source, id: KeyId) -> Result<Option<T
 /// tenant, so only the absence of the key has to be confirmed by a fresh read.
 async fn source_with_key(node: &Node, id: KeyId, deadline: Instant) -> Result<Option<Source>, Error> {
     for freshness in [Freshness::MinimizeLatency, Freshness::Linearizable] {
-        let source =
-            node.reads().source(freshness, deadline).await.map_err(|problem| hinted(node, error::view(&problem)))?;
+        let source = node
+            .reads()
+            .source(freshness, deadline)
+            .await
+            .map_err(|problem| with_leader_hint(node, error::view(&problem)))?;
         let first = node.reads().grant(&source, &TenantId::system(), &grant_id(id, 1));
         if first?.found.is_some() {
             return Ok(Some(source));

@@ -6,7 +6,6 @@ use portcullis_node::{Credential, DecideError, Holding, Right, WriteError};
 
 use crate::call::Call;
 
-/// A requested grant of a role on a scope.
 #[derive(Clone)]
 pub(crate) struct RequestedGrant {
     pub(crate) tenant: TenantId,
@@ -39,7 +38,7 @@ impl Call<()> {
             Subject::Userset { .. } | Subject::Wildcard(_) => false,
         };
         match self.holding(requested, Some(*end)).await.map_err(failed)? {
-            Holding::All(held) if keeps_right => return Ok(held),
+            Holding::All(precondition) if keeps_right => return Ok(precondition),
             Holding::All(_) | Holding::Less => {}
             Holding::NoRole(revision) => {
                 return Err(WriteError::Refused { revision, refusal: Refusal::RoleMissing(role.clone()) });

@@ -78,7 +78,7 @@ impl Service {
         };
         let identity = match credential {
             UserCredential::Token(header) => authentication.token_user(header, &self.node).await,
-            UserCredential::Certificate(text) => authentication.certificate_user(text).map_err(Unverified::Invalid),
+            UserCredential::Certificate(text) => authentication.certificate_user(text),
         };
         let identity = identity.map_err(|why| why.into_error(error::unauthenticated))?;
         let request = portcullis_node::Request {
@@ -105,7 +105,7 @@ impl Authentication {
     }
 
     /// The gateway has verified that its client holds the certificate's key. The node checks the expiry.
-    fn certificate_user(&self, text: &[u8]) -> Result<Arc<Identity>, String> {
+    fn certificate_user(&self, text: &[u8]) -> Result<Arc<Identity>, Unverified> {
         let digest: [u8; 32] = Sha256::digest(text).into();
         let cache = || self.user_certificates.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = cache().get(&digest) {
@@ -114,7 +114,7 @@ impl Authentication {
         let chain = chain(text).unwrap_or_default();
         let (leaf, intermediates) = chain.split_first().ok_or("connect with a client certificate")?;
         if !portcullis_pki::tls::is_signed_by(&self.authorities, leaf, intermediates) {
-            return Err("the certificate has expired or its CA is not trusted: connect with another one".to_owned());
+            return Err("the certificate has expired or its CA is not trusted: connect with another one".into());
         }
         let names = Names::of(leaf).map_err(|problem| problem.to_string())?;
         let identity = Arc::new(self.certificates.identify(&names).map_err(|problem| describe(&problem))?);

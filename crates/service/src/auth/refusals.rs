@@ -19,16 +19,12 @@ pub(crate) struct Origin {
     source: Option<IpAddr>,
 }
 
-/// A caller, the subject that it acts for, and how it was authenticated.
-type Caller = (String, Option<String>, Verified);
-
 impl Origin {
     pub(crate) fn of<T>(request: &Request<T>) -> Self {
         let source = request.connection.as_ref().and_then(|connection| connection.from);
         Self { message_type: std::any::type_name::<T>(), source }
     }
 
-    /// Returns the same origin for a message of type `T`.
     pub(crate) fn with_message<T>(self) -> Self {
         Self { message_type: std::any::type_name::<T>(), ..self }
     }
@@ -37,7 +33,7 @@ impl Origin {
     pub(crate) fn refused(self, node: &Node, actor: &Actor, tenant: Option<&TenantId>, error: &Error) {
         if let Some(tenant) = tenant.filter(|_| is_refusal(error)) {
             let on_behalf_of = actor.on_behalf_of.as_ref().map(ToString::to_string);
-            self.record(node, (actor.caller.to_string(), on_behalf_of, actor.verified), tenant, error);
+            self.record(node, actor.caller.to_string(), on_behalf_of, actor.verified, tenant, error);
         }
     }
 
@@ -45,7 +41,7 @@ impl Origin {
     pub(crate) async fn not_admitted(
         self,
         node: &Node,
-        asked: portcullis_node::Request,
+        request: portcullis_node::Request,
         problem: RightsError,
         error: &Error,
         deadline: Instant,
@@ -53,8 +49,8 @@ impl Origin {
         if !is_refusal(error) {
             return;
         }
-        let on_behalf_of = asked.on_behalf_of.as_ref().map(ToString::to_string);
-        let (caller, verified) = match (&asked.claim, problem) {
+        let on_behalf_of = request.on_behalf_of.as_ref().map(ToString::to_string);
+        let (caller, verified) = match (&request.claim, problem) {
             (Credential::Proven { subject, verified, .. }, _) => (subject.to_string(), *verified),
             (Credential::Key(id, _), RightsError::Missing { who, .. } | RightsError::Locked(who, _))
                 if on_behalf_of.is_none() =>
@@ -63,16 +59,24 @@ impl Origin {
             }
             (Credential::Key(id, _), _) => {
                 let id = *id;
-                let alone = portcullis_node::Request { on_behalf_of: None, needs: &[], ..asked.clone() };
+                let alone = portcullis_node::Request { on_behalf_of: None, needs: &[], ..request.clone() };
                 let owner =
                     node.auth().admit(alone, deadline).await.map(|admission| admission.actor.caller.to_string());
                 (owner.unwrap_or_else(|_| Verified::ApiKey(id).to_string()), Verified::ApiKey(id))
             }
         };
-        self.record(node, (caller, on_behalf_of, verified), &asked.tenant, error);
+        self.record(node, caller, on_behalf_of, verified, &request.tenant, error);
     }
 
-    fn record(self, node: &Node, (caller, on_behalf_of, verified): Caller, tenant: &TenantId, error: &Error) {
+    fn record(
+        self,
+        node: &Node,
+        caller: String,
+        on_behalf_of: Option<String>,
+        verified: Verified,
+        tenant: &TenantId,
+        error: &Error,
+    ) {
         let method = method(self.message_type);
         meter::not_authorized(method);
         let call = RefusedCall {

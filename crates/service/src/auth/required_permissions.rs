@@ -14,9 +14,7 @@ use crate::{Error, Streamed, error};
 /// Metadata key for the tenant of an `authzed.api.v1` call.
 pub const TENANT_HEADER: &str = "portcullis-tenant";
 
-/// A request type that requires permissions.
 pub trait RequiresPermissions: Sync {
-    /// Returns the rights that the caller must have.
     fn rights(&self) -> &'static [Right];
 
     /// Returns the tenant in which the permissions are required; empty for the default tenant.
@@ -26,7 +24,6 @@ pub trait RequiresPermissions: Sync {
     fn tenant_field(&mut self) -> Option<&mut String>;
 }
 
-/// Returns the permissions that a request requires, and their tenant.
 pub(crate) fn needed<T: RequiresPermissions>(message: &T, headers: &HeaderMap) -> Result<RequiredPermissions, Error> {
     let tenant = wire::tenant(&message.over(headers))?;
     Ok(RequiredPermissions { rights: over(message.rights(), &tenant), tenant })

@@ -76,9 +76,9 @@ pub(crate) fn parse(texts: &[String]) -> Result<Contextual, Error> {
         let problem = format!("{} exceed the limit of {}: store the others", texts.len(), Contextual::MAX);
         return Err(error::invalid("relationships", &problem));
     }
-    if let Some(nth) = texts.iter().position(|text| text.ends_with(']')) {
+    if let Some(index) = texts.iter().position(|text| text.ends_with(']')) {
         let problem = "a contextual relationship cannot have a caveat or an expiration: send it only while it holds";
-        return Err(error::invalid(&format!("relationships[{nth}]"), problem));
+        return Err(error::invalid(&format!("relationships[{index}]"), problem));
     }
     let relationships: Vec<Relationship> = wire::fields("relationships", texts)?;
     Ok(Contextual::new(relationships))

@@ -15,7 +15,6 @@ const NICENESS: i32 = 10;
 
 /// A backup whose revision is fixed.
 pub struct BackupJob {
-    /// What it will contain.
     pub manifest: Manifest,
     pub(super) recipients: Recipients,
     dump: Dump,
@@ -72,7 +71,6 @@ pub fn in_background<T: Send + 'static>(
         .map_err(|problem| Error::internal(format!("cannot start a thread for the backup: {problem}")))
 }
 
-/// Counts a finished attempt.
 pub fn count(trigger: &'static str, is_ok: bool) {
     for (result, happened) in [("ok", is_ok), ("failed", !is_ok)] {
         metrics::counter!("portcullis_backups_total", "trigger" => trigger, "result" => result)

@@ -23,13 +23,11 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct Location {
     pub cluster: ClusterId,
-    /// Its destination.
     pub schedule: BackupSchedule,
     /// A digest of the recipients, the cluster key, and whether the state needs that key.
     pub keys: [u8; 32],
 }
 
-/// The state of a location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
     /// The present state can be restored, apart from the archive's lag.
@@ -46,7 +44,6 @@ pub enum Finding {
 }
 
 impl Location {
-    /// Describes the location of a node's cluster, if it has one yet.
     pub fn of(
         node: &Node,
         schedule: &BackupSchedule,
@@ -69,7 +66,6 @@ impl Location {
         Archive::new(self.schedule.store.clone(), self.cluster)
     }
 
-    /// Returns the text of the alarm for a fork.
     pub fn forked(location: &str) -> String {
         format!(
             "`{location}` holds changes that this cluster lacks, as after a data folder was put back, so it may allow access \

@@ -6,7 +6,7 @@
 use portcullis_model::{Actor, Object, Subject, TenantId};
 use portcullis_node::{Right, RightsError};
 
-use super::{Call, hinted};
+use super::{Call, with_leader_hint};
 use crate::auth::required_permissions::RequiresPermissions;
 use crate::auth::{AS, named};
 use crate::{Error, Request, Service, error};
@@ -33,14 +33,13 @@ impl Caller {
         Ok((Self { own, on_behalf_of }, message))
     }
 
-    /// Authorizes the call for `rights` in `tenant`.
     pub(crate) async fn needing(&self, rights: &'static [Right], tenant: &TenantId) -> Result<Call<()>, Error> {
         self.admit(rights, tenant).await.map_err(|problem| {
             let Call { node, admission, origin, .. } = &self.own;
             let on_behalf_of = self.on_behalf_of.clone().map(Subject::Object);
             let error = error::rights(&problem);
             origin.refused(node, &Actor { on_behalf_of, ..admission.actor.clone() }, Some(tenant), &error);
-            hinted(node, error)
+            with_leader_hint(node, error)
         })
     }
 
@@ -49,7 +48,7 @@ impl Caller {
         match self.admit(rights, tenant).await {
             Ok(call) => Ok(Some(call)),
             Err(problem) if problem.is_denial() => Ok(None),
-            Err(problem) => Err(self.own.hinted(error::rights(&problem))),
+            Err(problem) => Err(self.own.record_failure(error::rights(&problem))),
         }
     }
 

@@ -74,11 +74,10 @@ impl<T> Call<T> {
                 Ok(true)
             }
             Err(problem) if problem.is_denial() => Ok(false),
-            Err(problem) => Err(self.hinted(error::rights(&problem))),
+            Err(problem) => Err(self.record_failure(error::rights(&problem))),
         }
     }
 
-    /// Requires `rights` in `tenant` as well.
     pub(crate) async fn require(&self, rights: &'static [Right], tenant: &TenantId) -> Result<(), Error> {
         self.assume(Premise::Rights(self.with(()).needing(rights, tenant).await?.admission));
         Ok(())
@@ -87,7 +86,7 @@ impl<T> Call<T> {
     /// Refuses a call that needs no right if a lock covers a group in the caller's token.
     pub(crate) async fn check_token_locks(&self, tenant: &TenantId) -> Result<(), Error> {
         let checked = self.node.auth().check_token_locks(&self.admission, tenant, self.deadline).await;
-        checked.map_err(|problem| self.hinted(error::rights(&problem)))
+        checked.map_err(|problem| self.record_failure(error::rights(&problem)))
     }
 
     /// Returns whether the response to a write may show more of a record than the caller sent. It cannot fail, because the write
@@ -98,7 +97,8 @@ impl<T> Call<T> {
 
     /// Returns whether the caller's credential covers all permissions of `role`. An API key may be restricted to fewer.
     pub(crate) async fn key_covers(&self, role: &RoleId) -> Result<bool, Error> {
-        let covers = self.with(()).key_holds(role).await.map_err(|problem| self.hinted(error::decide(&problem)))?;
+        let covers =
+            self.with(()).key_holds(role).await.map_err(|problem| self.record_failure(error::decide(&problem)))?;
         if covers {
             self.assume(Premise::KeyCovers(role.clone()));
         }
@@ -118,7 +118,7 @@ impl<T> Call<T> {
         let admissions: Vec<Admission> = further.chain([self.admission.clone()]).collect();
         for admission in &admissions {
             let again = self.node.auth().admit_again(admission, self.deadline).await;
-            again.map_err(|problem| self.hinted(error::rights(&problem)))?;
+            again.map_err(|problem| self.record_failure(error::rights(&problem)))?;
         }
         Ok(())
     }
@@ -135,15 +135,15 @@ impl<T> Call<T> {
                 done => return done,
             }
             let visible = call.node.visible();
-            call.reauthorize(visible).await.map_err(|problem| self.hinted(error::write(&problem)))?;
+            call.reauthorize(visible).await.map_err(|problem| self.record_failure(error::write(&problem)))?;
         }
     }
 
     /// Returns what a write would answer now, and changes nothing.
     pub(crate) async fn dry_run(&self, write_request: WriteRequest) -> Result<Outcome, Error> {
-        self.with(()).preconditions().await.map_err(|problem| self.hinted(error::write(&problem)))?;
+        self.with(()).preconditions().await.map_err(|problem| self.record_failure(error::write(&problem)))?;
         let decided = self.node.writes().dry_run(write_request, self.deadline).await;
-        decided.map_err(|problem| self.hinted(error::view(&problem)))?.map_err(|refusal| {
+        decided.map_err(|problem| self.record_failure(error::view(&problem)))?.map_err(|refusal| {
             error::refused(&refusal).with(|details| details.cause = Some(error::Cause::Refused(refusal)))
         })
     }

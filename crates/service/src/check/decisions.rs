@@ -10,7 +10,6 @@ use portcullis_node::{self as node, Answer, CheckError, CheckQuery, Served};
 use crate::call::Call;
 
 impl<T> Call<T> {
-    /// Records a decision made for the caller.
     pub(super) fn record(&self, tenant: &TenantId, question: &CheckQuery, answer: &Answer, served: &Served) {
         if !self.decisions.is_on() {
             return;

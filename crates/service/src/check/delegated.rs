@@ -8,7 +8,6 @@ use portcullis_wire as wire;
 use crate::call::Call;
 use crate::{Error, Guarded, Request, Service, error};
 
-/// The request for [`Service::check_delegated`].
 pub struct DelegatedCheck {
     /// The tenant, or an empty string for the caller's default.
     pub tenant: String,

@@ -19,7 +19,6 @@ const SLOTS: usize = 16_384;
 /// A denial: its tenant, revision, subject and resource.
 pub type Denied = (TenantId, Revision, Subject, Object);
 
-/// The denials queued since the last scan.
 pub struct Denials {
     /// The most denials, or objects, of one subject that a rule can use.
     max: u64,
@@ -87,7 +86,6 @@ impl Denials {
         u64::from(self.scan.load(Ordering::Relaxed)) << 32
     }
 
-    /// Takes the denials queued since the last scan.
     pub fn take(&self) -> Vec<Denied> {
         self.scan.fetch_add(1, Ordering::Relaxed);
         let waiting = self.waiting.lock().expect("INVARIANT: nothing panics while holding the denials");

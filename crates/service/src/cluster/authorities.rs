@@ -1,13 +1,12 @@
 //! Rotating, listing and dropping the certificate authorities that sign node certificates.
 
 use portcullis_machine::command::{DropAuthority, InstallAuthority};
-use portcullis_model::{Authority, Fingerprint, TenantId};
+use portcullis_model::{Authority, Fingerprint, TenantId, Trust};
 use portcullis_pki::authority;
 use portcullis_pki::tls::Credentials;
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
-use crate::cluster::join_tokens::trust;
 use crate::{Error, error};
 
 /// Keeps the chain that nodes present well within the size of a TLS handshake message.
@@ -29,11 +28,9 @@ pub(crate) async fn rotate(
         crate::cluster::time::confirmed(&call.node)?,
     );
     let made = made.map_err(|problem| Error::internal(problem.to_string()))?;
-    let node = call.node.clone();
-    let options = call.message.options.clone();
     let command = InstallAuthority { authority: made.clone() };
-    let written = call.write(TenantId::system(), options.as_ref(), command).await?;
-    let position = Some(position(&node, &written));
+    let written = call.write(TenantId::system(), call.message.options.as_ref(), command).await?;
+    let position = Some(position(&call.node, &written));
     Ok(v1::RotateAuthorityResponse { authority: Some(self::wire(&made)), position })
 }
 
@@ -53,11 +50,9 @@ pub(crate) async fn import(
     let now = crate::cluster::time::confirmed(&call.node)?;
     let given = authority::import(&call.message.pem, own.name.cluster, &own.cluster_key, Some(before), now);
     let given = given.map_err(|problem| error::invalid("pem", &problem.to_string()))?;
-    let node = call.node.clone();
-    let options = call.message.options.clone();
     let command = InstallAuthority { authority: given.clone() };
-    let written = call.write(TenantId::system(), options.as_ref(), command).await?;
-    let position = Some(position(&node, &written));
+    let written = call.write(TenantId::system(), call.message.options.as_ref(), command).await?;
+    let position = Some(position(&call.node, &written));
     Ok(v1::ImportAuthorityResponse { authority: Some(self::wire(&given)), position })
 }
 
@@ -68,10 +63,8 @@ pub(crate) async fn list(call: Call<v1::ListAuthoritiesRequest>) -> Result<v1::L
 
 pub(crate) async fn drop(call: Call<v1::DropAuthorityRequest>) -> Result<v1::DropAuthorityResponse, Error> {
     let fingerprint: Fingerprint = wire::field("fingerprint", &call.message.fingerprint)?;
-    let node = call.node.clone();
-    let options = call.message.options.clone();
-    let written = call.write(TenantId::system(), options.as_ref(), DropAuthority { fingerprint }).await?;
-    Ok(v1::DropAuthorityResponse { position: Some(position(&node, &written)) })
+    let written = call.write(TenantId::system(), call.message.options.as_ref(), DropAuthority { fingerprint }).await?;
+    Ok(v1::DropAuthorityResponse { position: Some(position(&call.node, &written)) })
 }
 
 /// Converts a certificate authority to its wire form, without the private key.
@@ -81,4 +74,9 @@ pub(crate) fn wire(authority: &Authority) -> v1::Authority {
         certificate: authority.certificate.clone(),
         cross_certificate: authority.cross_certificate.clone(),
     }
+}
+
+/// Reads the cluster's latest trust state: its certificate authorities and join tokens.
+pub(crate) async fn trust<T>(call: &Call<T>) -> Result<Trust, Error> {
+    call.node.admin().trust(call.deadline).await.map_err(|error| call.record_failure(error::view(&error)))
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use portcullis_machine::command::{AdmitByToken, CreateJoinToken, RevokeJoinToken};
-use portcullis_model::{JoinTokenId, NodeId, TenantId, Trust};
+use portcullis_model::{JoinTokenId, NodeId, TenantId};
 use portcullis_pki::tls::Credentials;
 use portcullis_pki::{JoinSecret, NodeName, authority};
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
-use crate::cluster::authorities;
+use crate::cluster::authorities::{self, trust};
 use crate::{Error, error};
 
 /// Default time to live of a join token.
@@ -38,13 +38,12 @@ pub(crate) async fn admit(
     let node_credentials = credentials.node_credentials();
     let name = NodeName { cluster: node_credentials.name.cluster, node: NodeId(call.message.id) };
     let hosts = hosts([call.message.peer.as_str(), &call.message.client]);
-    let request = &call.message.certificate_request;
     let certificate = authority::issue(
         signer,
         &node_credentials.cluster_key,
         name,
         &hosts,
-        request,
+        &call.message.certificate_request,
         crate::cluster::time::confirmed(&call.node)?,
     );
     Ok(v1::JoinResponse {
@@ -77,14 +76,12 @@ pub(crate) async fn create(call: Call<v1::CreateJoinTokenRequest>) -> Result<v1:
     let lasting_ms = u64::try_from(lasting.as_millis()).unwrap_or(u64::MAX);
     let expires = call.node.wall().reading.plus_ms(lasting_ms);
     let command = CreateJoinToken { id: secret.id(), proof: secret.proof(), expires };
-    let node = call.node.clone();
-    let options = call.message.options.clone();
-    let written = call.write(TenantId::system(), options.as_ref(), command).await?;
+    let written = call.write(TenantId::system(), call.message.options.as_ref(), command).await?;
     let expires = Some(wire::wire_timestamp(expires));
     Ok(v1::CreateJoinTokenResponse {
         token: secret.reveal(),
         join_token: Some(v1::JoinToken { id: secret.id().to_string(), expires, used_by: 0 }),
-        position: Some(position(&node, &written)),
+        position: Some(position(&call.node, &written)),
     })
 }
 
@@ -100,13 +97,6 @@ pub(crate) async fn list(call: Call<v1::ListJoinTokensRequest>) -> Result<v1::Li
 
 pub(crate) async fn revoke(call: Call<v1::RevokeJoinTokenRequest>) -> Result<v1::RevokeJoinTokenResponse, Error> {
     let id: JoinTokenId = wire::field("id", &call.message.id)?;
-    let node = call.node.clone();
-    let options = call.message.options.clone();
-    let written = call.write(TenantId::system(), options.as_ref(), RevokeJoinToken { id }).await?;
-    Ok(v1::RevokeJoinTokenResponse { position: Some(position(&node, &written)) })
-}
-
-/// Reads the cluster's latest trust state: its certificate authorities and join tokens.
-pub(crate) async fn trust<T>(call: &Call<T>) -> Result<Trust, Error> {
-    call.node.admin().trust(call.deadline).await.map_err(|error| call.hinted(error::view(&error)))
+    let written = call.write(TenantId::system(), call.message.options.as_ref(), RevokeJoinToken { id }).await?;
+    Ok(v1::RevokeJoinTokenResponse { position: Some(position(&call.node, &written)) })
 }

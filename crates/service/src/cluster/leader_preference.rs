@@ -30,8 +30,7 @@ pub(crate) async fn set(call: Call<v1::SetLeaderPreferenceRequest>) -> Result<v1
         );
         return Err(error::administer(&AdministerError::Refused(why)));
     }
-    let options = call.message.options.clone();
     let command = SetLeaderPreference { regions };
-    let written = call.write(TenantId::system(), options.as_ref(), command).await?;
+    let written = call.write(TenantId::system(), call.message.options.as_ref(), command).await?;
     Ok(v1::SetLeaderPreferenceResponse { position: Some(position(&call.node, &written)) })
 }

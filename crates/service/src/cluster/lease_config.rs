@@ -7,7 +7,6 @@ use portcullis_lease::{Configuration, Roster};
 use portcullis_machine::command::ConfigureLeases;
 use portcullis_wire::{FieldError, v1};
 
-/// Parses a requested configuration change.
 pub(crate) fn change(request: &v1::SetLeaseConfigRequest) -> Result<ConfigureLeases, FieldError> {
     Ok(ConfigureLeases {
         length: time("length", request.length)?,
@@ -18,7 +17,6 @@ pub(crate) fn change(request: &v1::SetLeaseConfigRequest) -> Result<ConfigureLea
     })
 }
 
-/// Converts the current configuration to its wire form.
 pub(crate) fn wire(configuration: &Configuration) -> v1::LeaseConfig {
     let parameters = configuration.parameters();
     let time = |time: Duration| portcullis_wire::Duration::try_from(time).ok();

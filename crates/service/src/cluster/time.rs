@@ -21,12 +21,11 @@ pub(crate) async fn reset(call: Call<v1::ResetTimeRequest>) -> Result<v1::ResetT
     if call.message.dry_run {
         check_dry_run(call.message.options.as_ref())?;
     }
-    let node = call.node.clone();
-    let report = node.admin().time_report(call.deadline).await?;
+    let report = call.node.admin().time_report(call.deadline).await?;
     let mut response = v1::ResetTimeResponse {
         time: Some(wire_timestamp(report.now)),
         log_time: Some(wire_timestamp(report.logged)),
-        last_correct: report.last_correct.map(|revision| wire::position(node.group_id(), revision)),
+        last_correct: report.last_correct.map(|revision| wire::position(call.node.group_id(), revision)),
         findings: report.findings.into_iter().map(finding).collect(),
         findings_omitted: report.omitted,
         position: None,
@@ -35,15 +34,14 @@ pub(crate) async fn reset(call: Call<v1::ResetTimeRequest>) -> Result<v1::ResetT
         return Ok(response);
     }
     // A leader on an older version could not decode the request, and the caller would get an unknown outcome.
-    if let Some(active) = node.active_version().filter(|active| *active < since::TIME_RESET) {
+    if let Some(active) = call.node.active_version().filter(|active| *active < since::TIME_RESET) {
         let needed = since::TIME_RESET;
         let why =
             format!("a reset needs cluster version {needed}, and the active version is {active}: upgrade every node");
         return Err(error::administer(&AdministerError::Refused(why)));
     }
-    let options = call.message.options.clone();
-    let written = call.write(TenantId::system(), options.as_ref(), ResetTime).await?;
-    response.position = Some(position(&node, &written));
+    let written = call.write(TenantId::system(), call.message.options.as_ref(), ResetTime).await?;
+    response.position = Some(position(&call.node, &written));
     Ok(response)
 }
 

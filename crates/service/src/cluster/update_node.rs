@@ -22,7 +22,7 @@ pub(super) async fn update(call: Call<v1::UpdateNodeRequest>) -> Result<v1::Upda
         ));
     }
     // Omitted fields keep their values, so those must be current.
-    call.node.prove_fresh(call.deadline).await.map_err(|problem| call.hinted(error::view(&problem)))?;
+    call.node.prove_fresh(call.deadline).await.map_err(|problem| call.record_failure(error::view(&problem)))?;
     let unknown = || error::administer(&AdministerError::Refused(MembershipError::NotMember(id).to_string()));
     let mut others = call.node.admin().members().await;
     let old = others.remove(&id).ok_or_else(unknown)?;

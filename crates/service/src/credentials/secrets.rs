@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use portcullis_identity::api_key::OBJECT_TYPE;
 use portcullis_machine::Fact;
-use portcullis_model::{Grant, GrantFilter, GrantId, KeyId, TenantId, limit};
+use portcullis_model::{Grant, GrantFilter, GrantId, KeyId, Subject, TenantId, limit};
 use portcullis_node::{Node, Source, ViewError};
 
-use super::{grant_id, key_of, number};
 use crate::call::Call;
 use crate::{Error, error};
 
@@ -26,7 +26,6 @@ pub(super) struct Secrets {
 }
 
 impl Secrets {
-    /// Reads a key, if it exists.
     pub(super) async fn read(call: &Call<()>, id: KeyId) -> Result<Option<Self>, Error> {
         Ok(Self::at(&call.node, call.source(None).await?, id)?)
     }
@@ -36,17 +35,17 @@ impl Secrets {
         call.rely_on(&TenantId::system(), Fact::Grant(grant_id(self.id, self.next), None));
     }
 
-    /// Returns the grants to revoke for one secret, or for all if `wanted` is 0.
-    pub(super) fn to_revoke(&self, node: &Node, wanted: usize) -> Result<BTreeSet<GrantId>, ViewError> {
-        let (mut ids, numbers) = match wanted {
+    /// Returns the grants to revoke for one secret, or for all if `selected` is 0.
+    pub(super) fn to_revoke(&self, node: &Node, selected: usize) -> Result<BTreeSet<GrantId>, ViewError> {
+        let (mut ids, numbers) = match selected {
             0 => (
                 self.live.iter().map(|grant| grant.id.clone()).collect(),
                 self.next.saturating_sub(NAMED_MAX).max(1)..=self.next,
             ),
-            nth => (BTreeSet::new(), nth..=nth),
+            number => (BTreeSet::new(), number..=number),
         };
-        for nth in numbers {
-            ids.extend(secret(node, &self.source, self.id, nth)?.map(|grant| grant.id));
+        for number in numbers {
+            ids.extend(secret(node, &self.source, self.id, number)?.map(|grant| grant.id));
         }
         Ok(ids)
     }
@@ -81,8 +80,8 @@ impl Secrets {
 fn next_number(node: &Node, source: &Source, id: KeyId) -> Result<usize, ViewError> {
     let system = TenantId::system();
     // Before 0.3.0, an access request could take such an id.
-    let is_taken = |nth| -> Result<bool, ViewError> {
-        let id = grant_id(id, nth);
+    let is_taken = |number| -> Result<bool, ViewError> {
+        let id = grant_id(id, number);
         Ok(node.reads().grant(source, &system, &id)?.found.is_some()
             || node.reads().access_request(source, &system, &id)?.found.is_some())
     };
@@ -90,7 +89,7 @@ fn next_number(node: &Node, source: &Source, id: KeyId) -> Result<usize, ViewErr
     let mut free = 2;
     while is_taken(free)? && free < 1 << 31 {
         taken = free;
-        free = 2 * free;
+        free *= 2;
     }
     while free - taken > 1 {
         let middle = usize::midpoint(taken, free);
@@ -99,10 +98,28 @@ fn next_number(node: &Node, source: &Source, id: KeyId) -> Result<usize, ViewErr
     Ok(free)
 }
 
-fn secret(node: &Node, source: &Source, id: KeyId, nth: usize) -> Result<Option<Grant>, ViewError> {
-    Ok(node.reads().grant(source, &TenantId::system(), &grant_id(id, nth))?.found.filter(|grant| is_secret(grant, id)))
+fn secret(node: &Node, source: &Source, id: KeyId, number: usize) -> Result<Option<Grant>, ViewError> {
+    Ok(node
+        .reads()
+        .grant(source, &TenantId::system(), &grant_id(id, number))?
+        .found
+        .filter(|grant| is_secret(grant, id)))
 }
 
 fn is_secret(grant: &Grant, id: KeyId) -> bool {
     key_of(grant).is_some_and(|key| key == id.to_string())
+}
+
+pub(crate) fn grant_id(id: KeyId, secret_number: usize) -> GrantId {
+    GrantId::new(&format!("{OBJECT_TYPE}.{id}.{secret_number}"))
+        .expect("INVARIANT: letters, digits and dots form a valid grant id")
+}
+
+pub(super) fn number(grant: Option<&Grant>) -> Option<u32> {
+    grant?.id.as_str().strip_prefix(OBJECT_TYPE)?.rsplit('.').next()?.parse().ok()
+}
+
+pub(super) fn key_of(grant: &Grant) -> Option<&str> {
+    let Subject::Object(key) = &grant.subject else { return None };
+    Some(key.key.as_str().split_once('.').filter(|_| key.object_type.as_str() == OBJECT_TYPE)?.0)
 }

@@ -80,7 +80,6 @@ pub(crate) async fn admit<T: RequiresPermissions + Clone>(
     Ok(Call::new(service, request).await?.split())
 }
 
-/// Authorizes reading the grants that have a subject and a scope.
 pub(super) async fn may_list(
     call: Call<()>,
     tenant: &TenantId,
@@ -102,7 +101,6 @@ pub(super) async fn may_list(
     Ok((call.needing(&[Right::Read], tenant).await?, Reader::Tenant))
 }
 
-/// Authorizes reading one grant.
 pub(crate) async fn may_get(call: Call<()>, tenant: &TenantId, id: &str) -> Result<(Call<()>, Reader), Error> {
     if !call.has(&[Right::Read], tenant).await?
         && let (Some(grant), revision) = find(&call, tenant, id).await?

@@ -9,7 +9,6 @@ use portcullis_node::{Confirmation, Confirmations, DecideError, Freshness, Node,
 use portcullis_wire::v1;
 use tokio::time::Instant;
 
-/// The derived fields of some grants of one tenant.
 #[derive(Default)]
 pub(crate) struct Derived {
     suspended: BTreeSet<GrantId>,
@@ -69,7 +68,6 @@ impl Derived {
         self.targets.get(grant).map_or(&[], Vec::as_slice)
     }
 
-    /// Adds the fields to the wire form of `grant`.
     pub(crate) fn add_to(&self, grant: &Grant, mut message: v1::Grant) -> v1::Grant {
         if self.suspended.contains(&grant.id) {
             message.set_state(v1::grant::State::Suspended);
@@ -105,10 +103,10 @@ fn targets(
             // A grant that is no longer selected stays in the target until the broker has removed it.
             let progress = node.reads().mirror(source, tenant, &target.id, &grant.id)?.map(|mirror| mirror.progress);
             let is_selected = target.selects(grant);
-            let is_wanted = is_selected
+            let is_included = is_selected
                 && matches!(grant.state, GrantState::Active | GrantState::Scheduled)
                 && !suspended.contains(&grant.id);
-            let (state, error) = match (is_wanted, progress) {
+            let (state, error) = match (is_included, progress) {
                 (false, None) if !is_selected => continue,
                 (false, None) => (State::Removed, None),
                 (false, Some(_)) => (State::NotYetRemoved, target.error.clone()),

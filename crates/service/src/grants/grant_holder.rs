@@ -12,13 +12,11 @@ use crate::access_requests::{detailed, state_only};
 use crate::call::{Call, position};
 use crate::{Error, error};
 
-/// The requested change to a grant.
 pub(crate) enum Change {
     Extend(Extension),
     End(Ending),
 }
 
-/// The result of a change.
 pub(crate) struct Changed {
     pub(crate) grant: Option<v1::Grant>,
     pub(crate) position: Option<v1::Position>,

@@ -20,7 +20,7 @@ pub(crate) async fn past_subjects(
     let message = &call.message;
     let tenant = wire::tenant(&message.tenant)?;
     let kind = (!message.subject_type.is_empty()).then(|| subject_kind(&message.subject_type));
-    let asked = Asked {
+    let query = Asked {
         permission: wire::field("permission", &message.permission)?,
         resource: wire::field("resource", &message.resource)?,
         kind: kind.transpose()?,
@@ -28,9 +28,9 @@ pub(crate) async fn past_subjects(
     };
     let first = message.first.as_ref().map(|first| when("first", Some(first))).transpose()?;
     let last = when("last", message.last.as_ref())?;
-    let unknown = unknown_kind(&call.node, &tenant, &asked);
-    let begun = call.node.checks().look_back(&tenant, asked, first, last, call.deadline).await;
-    let lookback = begun.map_err(|problem| call.hinted(error::lookback(&problem)))?;
+    let unknown = unknown_kind(&call.node, &tenant, &query);
+    let begun = call.node.checks().look_back(&tenant, query, first, last, call.deadline).await;
+    let lookback = begun.map_err(|problem| call.record_failure(error::lookback(&problem)))?;
     // History is immutable, so results need no revalidation before they are sent.
     let next = async |(node, mut lookback, unknown): (Handle, Lookback, Option<Error>)| {
         let found = node.checks().intervals(&mut lookback).await?;
@@ -48,8 +48,8 @@ pub(crate) async fn past_subjects(
 }
 
 /// Returns the error for a subject type or relation that the tenant's schema lacks.
-fn unknown_kind(node: &Handle, tenant: &TenantId, asked: &Asked) -> Option<Error> {
-    let (subject_type, relation) = asked.kind.as_ref()?;
+fn unknown_kind(node: &Handle, tenant: &TenantId, query: &Asked) -> Option<Error> {
+    let (subject_type, relation) = query.kind.as_ref()?;
     let schema = node.published_schema(tenant)?;
     let Some(definition) = schema.definition(subject_type) else { return Some(error::type_unknown(subject_type)) };
     let relation = relation.as_ref().filter(|relation| definition.member(relation.as_str()).is_none())?;
@@ -79,14 +79,14 @@ fn past_subject(group: GroupId, AccessInterval { subject, held, since, until }: 
     let Held { missing, excluded, mut steps, mut truncated } = held;
     truncated |= size::truncate(&mut steps, size::PART_BYTES_MAX) > 0;
     let excluded = excluded.iter().map(|(subject, missing)| found(subject, missing)).collect();
-    let moment = |point: Point| v1::Moment {
+    let wire_point = |point: Point| v1::Moment {
         time: Some(wire::wire_timestamp(point.time)),
         position: Some(wire::position(group, point.revision)),
     };
     v1::PastSubject {
         subject: Some(v1::FoundSubject { excluded, ..found(&subject, &missing) }),
-        since: since.map(moment),
-        until: until.map(moment),
+        since: since.map(wire_point),
+        until: until.map(wire_point),
         steps,
         truncated,
     }

@@ -24,7 +24,6 @@ use crate::{Error, Stream, error};
 const UNDER_WAY_MAX: usize = 32;
 /// An import fails when none of its writes has succeeded for this long.
 const PROGRESS_TIMEOUT: Duration = Duration::from_mins(1);
-/// How long a write of an import waits before it is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The name of the list in its cursors.
 const LIST: &str = "export";
@@ -77,16 +76,16 @@ impl Import {
         S: futures::Stream<Item = Result<Vec<Update>, Error>> + Send + 'static,
     {
         let numbered = stream::iter(0_u64..).map(Ok::<u64, Error>);
-        let written = writes.zip(numbered).map(|(updates, nth)| Ok::<_, Error>((updates?, nth?)));
+        let written = writes.zip(numbered).map(|(updates, sequence)| Ok::<_, Error>((updates?, sequence?)));
         let progressed_at = Arc::new(Mutex::new(Instant::now()));
-        let written = written.map_ok(move |(updates, nth)| {
+        let written = written.map_ok(move |(updates, sequence)| {
             let import = self.clone();
             let call = call.with(());
             let progressed_at = Arc::clone(&progressed_at);
             async move {
                 let count = updates.len();
-                let written = import.one(call.with(()), updates, nth, &progressed_at).await;
-                Ok((count, written.map_err(|problem| call.hinted(error::write(&problem)))?))
+                let written = import.one(call.with(()), updates, sequence, &progressed_at).await;
+                Ok((count, written.map_err(|problem| call.record_failure(error::write(&problem)))?))
             }
         });
         written.try_buffer_unordered(UNDER_WAY_MAX)
@@ -97,10 +96,10 @@ impl Import {
         self,
         mut call: Call<()>,
         updates: Vec<Update>,
-        nth: u64,
+        sequence: u64,
         progressed_at: &Mutex<Instant>,
     ) -> Result<Written<Counts>, WriteError> {
-        let key = self.key.map(|key| key_of_write(&key, nth));
+        let key = self.key.map(|key| key_of_write(&key, sequence));
         let write_request = WriteRequest {
             tenant: self.tenant,
             actor: call.admission.actor.clone(),
@@ -146,23 +145,22 @@ impl Call<()> {
         let deadline = Some(deadline);
         let import =
             Import { tenant, reason: None, metadata, key: None, ack: Ack::Everywhere, deadline, first: Arc::default() };
-        let writes = updates.map_ok(|updates| pieces(&updates)).try_flatten();
+        let writes = updates.map_ok(|updates| split_updates(&updates)).try_flatten();
         import.execute(self, writes).map_ok(|(count, _)| count).boxed()
     }
 }
 
-/// The idempotency key of an import's `nth` write. A key that leaves no room for the number is replaced by its digest.
-fn key_of_write(key: &IdempotencyKey, nth: u64) -> IdempotencyKey {
-    IdempotencyKey::new(&format!("{key}-{nth}")).unwrap_or_else(|_| {
-        let hashed = format!("sha256-{:x}-{nth}", Sha256::digest(key.to_string()));
+/// The idempotency key of an import's `sequence` write. A key that leaves no room for the number is replaced by its digest.
+fn key_of_write(key: &IdempotencyKey, sequence: u64) -> IdempotencyKey {
+    IdempotencyKey::new(&format!("{key}-{sequence}")).unwrap_or_else(|_| {
+        let hashed = format!("sha256-{:x}-{sequence}", Sha256::digest(key.to_string()));
         IdempotencyKey::new(&hashed).expect("INVARIANT: a digest and a number match the grammar")
     })
 }
 
-/// Splits updates into batches that each fit in one write.
-fn pieces(updates: &[Update]) -> impl futures::Stream<Item = Result<Vec<Update>, Error>> + use<> {
-    let pieces: Vec<_> = updates.chunks(limit::UPDATES_MAX).map(|piece| Ok(piece.to_vec())).collect();
-    stream::iter(pieces)
+fn split_updates(updates: &[Update]) -> impl futures::Stream<Item = Result<Vec<Update>, Error>> + use<> {
+    let batches: Vec<_> = updates.chunks(limit::UPDATES_MAX).map(|batch| Ok(batch.to_vec())).collect();
+    stream::iter(batches)
 }
 
 /// Writes, or only validates, all relationships of a stream.
@@ -200,7 +198,7 @@ pub(crate) async fn load(
         return validate(call, import.tenant, batches.boxed()).await;
     }
     let node = Arc::clone(&call.node);
-    let writes = batches.map_ok(move |tuples| pieces(&tuples.into_iter().map(update).collect::<Vec<_>>()));
+    let writes = batches.map_ok(move |tuples| split_updates(&tuples.into_iter().map(update).collect::<Vec<_>>()));
     let written = import.execute(call, writes.try_flatten());
     let progress = written.scan(v1::ImportRelationshipsResponse::default(), move |sum, written| {
         let progress = written.and_then(|(count, written)| {
@@ -258,10 +256,9 @@ fn relationships_of(
 }
 
 fn tuples(texts: &[String]) -> Result<Vec<Tuple>, FieldError> {
-    texts.iter().enumerate().map(|(nth, text)| wire::field(&format!("relationships[{nth}]"), text)).collect()
+    texts.iter().enumerate().map(|(index, text)| wire::field(&format!("relationships[{index}]"), text)).collect()
 }
 
-/// Streams all relationships that match the filter.
 pub(crate) async fn export(
     call: Call<v1::ExportRelationshipsRequest>,
 ) -> Result<Stream<v1::ExportRelationshipsResponse>, Error> {

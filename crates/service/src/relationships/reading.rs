@@ -9,9 +9,7 @@ use portcullis_wire::{page, page_token};
 use crate::call::Call;
 use crate::{Error, Stream, error, paging};
 
-/// The position at which a read starts.
 pub enum Place {
-    /// At the first relationship.
     First(Freshness),
     /// After a given relationship, at a given revision.
     Behind(Token, Vec<u8>),
@@ -31,17 +29,14 @@ impl Place {
     }
 }
 
-/// Issues the cursors of a read.
 #[derive(Clone)]
 pub struct Cursors {
-    /// The revision of the read.
     pub token: Token,
     /// The list that the cursors name, once every node reads such cursors.
     list: Option<String>,
 }
 
 impl Cursors {
-    /// Returns the cursor for the position after `tuple`.
     pub fn after(&self, tuple: &Tuple) -> String {
         let token = self.token;
         let after = page_token(Some(&Reads::behind(&tuple.relationship)));
@@ -52,7 +47,6 @@ impl Cursors {
     }
 }
 
-/// A read in progress.
 pub struct Reading {
     call: Call<()>,
     tenant: TenantId,
@@ -61,13 +55,12 @@ pub struct Reading {
     after: Option<Vec<u8>>,
     /// Number of relationships that may still be returned.
     left: usize,
-    /// Page size.
-    piece: usize,
+    page_size: usize,
     is_done: bool,
 }
 
 impl Reading {
-    /// Starts a read of at most `max` relationships, in pages of `piece`. Its cursors name `list`.
+    /// Starts a read of at most `max` relationships, in pages of `page_size`. Its cursors name `list`.
     pub async fn begin<T>(
         call: &Call<T>,
         list: &str,
@@ -75,7 +68,7 @@ impl Reading {
         filter: TupleFilter,
         from: Place,
         max: usize,
-        piece: usize,
+        page_size: usize,
     ) -> Result<Self, Error> {
         let (token, after) = match from {
             Place::First(freshness) => (call.standing(freshness).await?, None),
@@ -83,9 +76,9 @@ impl Reading {
         };
         // The tenant is looked up in the current state, once the node has reached the token's revision.
         let source = call.node.reads().source(Freshness::AtLeast(token), call.deadline).await;
-        call.require_tenant(&source.map_err(|problem| call.hinted(error::view(&problem)))?, &tenant).await?;
+        call.require_tenant(&source.map_err(|problem| call.record_failure(error::view(&problem)))?, &tenant).await?;
         let cursors = Cursors { token, list: paging::names_lists(call).then(|| list_name(list, &tenant, &filter)) };
-        Ok(Self { call: call.with(()), tenant, filter, cursors, after, left: max, piece, is_done: false })
+        Ok(Self { call: call.with(()), tenant, filter, cursors, after, left: max, page_size, is_done: false })
     }
 
     /// Streams one message per page. No page is empty.
@@ -113,8 +106,8 @@ impl Reading {
             return Ok(None);
         }
         let source = self.call.node.reads().source(Freshness::Exactly(self.cursors.token), self.call.deadline).await;
-        let source = source.map_err(|problem| self.call.hinted(error::view(&problem)))?;
-        let max = self.left.min(self.piece);
+        let source = source.map_err(|problem| self.call.record_failure(error::view(&problem)))?;
+        let max = self.left.min(self.page_size);
         let read =
             self.call.node.reads().relationships(&source, &self.tenant, &self.filter, self.after.as_deref(), max);
         let mut found = read?.found;

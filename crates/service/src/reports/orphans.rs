@@ -17,13 +17,11 @@ struct Holdings {
     grants: Vec<v1::Grant>,
     entitlements: Vec<v1::Entitlement>,
     external: Vec<v1::ExternalSubject>,
-    /// Groups without members.
     empty_groups: BTreeSet<String>,
     /// Objects that appear in no relationship.
     unnamed: BTreeSet<String>,
 }
 
-/// Returns the orphaned records.
 pub(super) async fn find(then: &TenantSnapshot) -> Result<Vec<v1::ReportFinding>, Error> {
     let schema = then.schema().await?;
     let mut holdings = Holdings {
@@ -129,9 +127,9 @@ impl Holdings {
                     format!("{} is empty, so no subject is eligible", entitlement.who.join(", ")),
                 );
             }
-            for (nth, step) in (1..).zip(&entitlement.steps) {
+            for (number, step) in (1..).zip(&entitlement.steps) {
                 if !step.alternatives.iter().any(|alternative| self.can_agree(alternative)) {
-                    report("entitlement", id, format!("too few approvers at step {nth}"));
+                    report("entitlement", id, format!("too few approvers at step {number}"));
                 }
             }
         }

@@ -12,7 +12,6 @@ use tokio::time::Instant;
 use crate::call::{Call, freshness};
 use crate::{Error, Freshness, Request, RequiresPermissions, Service, error};
 
-/// How long a report waits for its revision.
 const PIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The number of members read at a time to learn whether a group is empty.
@@ -160,12 +159,10 @@ impl TenantSnapshot {
         }
     }
 
-    /// Returns whether any relationship matches.
     pub(super) async fn has_relationship(&self, filter: v1::RelationshipFilter) -> Result<bool, Error> {
         Ok(!self.service.read_relationships(self.request(self.read(filter, 1))).await?.relationships.is_empty())
     }
 
-    /// Returns the schema, if there was one.
     pub(super) async fn schema(&self) -> Result<Option<Schema>, Error> {
         let (tenant, consistency) = self.scope();
         let call = Call::new(&self.service, self.request(v1::ReadSchemaRequest { tenant, consistency })).await?;

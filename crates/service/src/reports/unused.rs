@@ -61,13 +61,13 @@ fn entitlements_unused(
     requests: &[v1::AccessRequest],
     since: Timestamp,
 ) -> Vec<ReportFinding> {
-    let mut asked: BTreeMap<&str, Timestamp> = BTreeMap::new();
+    let mut last_requested: BTreeMap<&str, Timestamp> = BTreeMap::new();
     for request in requests {
         let at = request.requested_at.as_ref().and_then(|at| timestamp("requested_at", at).ok()).unwrap_or_default();
-        let last = asked.entry(&request.entitlement).or_default();
+        let last = last_requested.entry(&request.entitlement).or_default();
         *last = at.max(*last);
     }
-    let last = |entitlement: &v1::Entitlement| asked.get(entitlement.id.as_str()).copied();
+    let last = |entitlement: &v1::Entitlement| last_requested.get(entitlement.id.as_str()).copied();
     let unused = entitlements.iter().filter(|entitlement| last(entitlement).is_none_or(|last| last < since));
     unused
         .map(|entitlement| row("entitlement", &entitlement.id, last(entitlement), "it has never been requested"))
@@ -106,14 +106,14 @@ mod tests {
         let secrets = [secret("a", Some(1_000)), secret("a", Some(3_000)), secret("b", Some(1_000)), secret("c", None)];
         assert_eq!(described(keys_unused(&secrets, Timestamp(2_000))), ["key b 1970-01-01T00:00:01Z", "key c -"]);
 
-        let asked = |entitlement: &str, at| v1::AccessRequest {
+        let request = |entitlement: &str, at| v1::AccessRequest {
             entitlement: entitlement.to_owned(),
             requested_at: Some(wire_timestamp(Timestamp(at))),
             ..v1::AccessRequest::default()
         };
         let entitlement = |id: &str| v1::Entitlement { id: id.to_owned(), ..v1::Entitlement::default() };
         let entitlements = ["new", "old", "never"].map(entitlement);
-        let requests = [asked("new", 3_000), asked("new", 1_000), asked("old", 1_000)];
+        let requests = [request("new", 3_000), request("new", 1_000), request("old", 1_000)];
         let unused = entitlements_unused(&entitlements, &requests, Timestamp(2_000));
         assert_eq!(described(unused), ["entitlement old 1970-01-01T00:00:01Z", "entitlement never -"]);
     }

@@ -110,16 +110,16 @@ impl Directory<'_> {
     }
 
     /// Returns the present names of a user that another one holds as former names.
-    pub(super) fn held_by_others(&self, user: &Entry) -> Result<Vec<Object>, Error> {
-        let mut held = Vec::new();
+    pub(super) fn claimed_by_others(&self, user: &Entry) -> Result<Vec<Object>, Error> {
+        let mut claimed = Vec::new();
         for name in naming::user_names(&self.settings, &user.id, &document(user)) {
             if self.rows.scim_alias(self.tenant, &name)?.is_some_and(|alias| alias.user != user.id)
                 && self.users_named(&name)?.iter().all(|other| other.id == user.id)
             {
-                held.push(name);
+                claimed.push(name);
             }
         }
-        Ok(held)
+        Ok(claimed)
     }
 
     /// Returns whether SCIM has deactivated a subject.

@@ -44,7 +44,6 @@ impl<'a> Directory<'a> {
         })
     }
 
-    /// Returns the user or group with an ID.
     pub(super) fn member(&self, id: &str) -> Result<Option<Entry>, Error> {
         self.entry(Kind::User, id)?.map_or_else(|| self.entry(Kind::Group, id), |user| Ok(Some(user)))
     }
@@ -104,7 +103,6 @@ impl<'a> Directory<'a> {
         })
     }
 
-    /// Returns the group whose members are this userset.
     fn group(&self, userset: &Subject) -> Result<Option<Entry>, Error> {
         let Subject::Userset { object, .. } = userset else { return Ok(None) };
         let Some(id) = self.id(Kind::Group, &Lookup::Object(object.clone()))? else { return Ok(None) };

@@ -2,12 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_identity::template::{FillError, Template};
+use portcullis_identity::template::{FillError, Malformed, Template};
 use portcullis_machine::idp::{Kind, ScimSettings};
 use portcullis_model::{Label, Object, ObjectKey, TypeName, escape_id, limit};
 use portcullis_scim::{Document, ErrorType};
 
 use crate::{Error, error};
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TemplateError {
+    #[error("the template is longer than {} bytes: shorten it", limit::ID_BYTES_MAX)]
+    TooLong,
+    #[error("the template `{text}` needs a placeholder, and may have only {{{}}}", .allowed.join("}, {"))]
+    Placeholders { text: String, allowed: &'static [&'static str] },
+    #[error(transparent)]
+    Malformed(#[from] Malformed),
+}
 
 /// Refuses settings under which users or groups cannot be told apart.
 pub(crate) fn check(settings: &ScimSettings) -> Result<(), Error> {
@@ -22,7 +32,6 @@ pub(super) fn object_type(settings: &ScimSettings, kind: Kind) -> Result<TypeNam
     sample.map(|object| object.object_type).map_err(|problem| error::invalid(field(kind), &problem.to_string()))
 }
 
-/// Returns the object that the template gives a new user or group.
 pub(super) fn object(settings: &ScimSettings, kind: Kind, id: &str, document: &Document) -> Result<Object, Error> {
     let template = template(settings, kind)?;
     template.fill(|placeholder| value(id, document, placeholder)).map_err(|problem| {
@@ -65,11 +74,11 @@ fn value<'a>(id: &'a str, document: &'a Document, placeholder: &str) -> Option<&
 }
 
 fn template(settings: &ScimSettings, kind: Kind) -> Result<Template, Error> {
-    let (text, places): (_, &[&str]) = match kind {
+    let (text, allowed): (_, &[&str]) = match kind {
         Kind::User => (&settings.users, &["userName", "externalId", "email", "id"]),
         Kind::Group => (&settings.groups, &["displayName", "externalId", "id"]),
     };
-    parse(text, places).map_err(|problem| error::invalid(field(kind), &problem))
+    parse(text, allowed).map_err(|problem| error::invalid(field(kind), &problem.to_string()))
 }
 
 fn field(kind: Kind) -> &'static str {
@@ -77,18 +86,15 @@ fn field(kind: Kind) -> &'static str {
 }
 
 /// Parses a template that has a placeholder, and only the given ones.
-pub(crate) fn parse(text: &str, places: &[&str]) -> Result<Template, String> {
+pub(crate) fn parse(text: &str, allowed: &'static [&'static str]) -> Result<Template, TemplateError> {
     if text.len() > limit::ID_BYTES_MAX {
-        return Err(format!("the template is longer than {} bytes: shorten it", limit::ID_BYTES_MAX));
+        return Err(TemplateError::TooLong);
     }
-    let template = text.parse::<Template>().map_err(|problem| problem.to_string())?;
+    let template = text.parse::<Template>()?;
     if template.placeholders().next().is_none()
-        || template.placeholders().any(|placeholder| !places.contains(&placeholder))
+        || template.placeholders().any(|placeholder| !allowed.contains(&placeholder))
     {
-        return Err(format!(
-            "the template `{text}` needs a placeholder, and may have only {{{}}}",
-            places.join("}, {")
-        ));
+        return Err(TemplateError::Placeholders { text: text.to_owned(), allowed });
     }
     Ok(template)
 }

@@ -211,7 +211,7 @@ async fn write(
             refusal: Refusal::LockEndsInThePast { .. } | Refusal::LockMissing(_) | Refusal::DeactivationMissing(_),
             ..
         }) => Ok(()),
-        Err(problem) => Err(call.hinted(error::keyed_write(&problem))),
+        Err(problem) => Err(call.record_failure(error::keyed_write(&problem))),
     }
 }
 
@@ -239,7 +239,7 @@ async fn read_local<T: Default + Send + 'static>(
     let tenant = tenant.clone();
     let found =
         call.node.reads().read_present(Freshness::MinimizeLatency, call.deadline, move |rows| find(&rows, &tenant));
-    found.await.map_err(|problem| call.hinted(error::view(&problem)))?
+    found.await.map_err(|problem| call.record_failure(error::view(&problem)))?
 }
 
 /// Returns the call with time for one more step, because a user may have many names.

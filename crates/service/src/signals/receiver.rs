@@ -60,7 +60,6 @@ impl Receivers {
 }
 
 impl Receiver {
-    /// Validates a transmitter, without fetching its keys.
     pub(crate) fn new(transmitter: &Transmitter) -> Result<Self, Error> {
         let Transmitter { id, issuer, audiences, jwks_url, jwks, subject, rules, signature_only, .. } = transmitter;
         let invalid = |field: &str, problem: &str| error::invalid(&format!("transmitter.{field}"), problem);
@@ -86,7 +85,7 @@ impl Receiver {
             }
             (Some(_), Some(_)) => return Err(invalid("jwks", "the keys have a URL too: give only one of them")),
         };
-        let rules = Rules::parse(rules).map_err(|problem| invalid("rules", &problem))?;
+        let rules = Rules::parse(rules).map_err(|problem| invalid("rules", &problem.to_string()))?;
         if *signature_only && rules.set_not_before() {
             let problem = "`not-before` needs a caller with `signal` over `system`: require a credential";
             return Err(invalid("signature_only", problem));
@@ -94,7 +93,7 @@ impl Receiver {
         let (mapping, listed) = subject
             .split_once(SUBJECT_ISSUERS)
             .map_or((subject.as_str(), None), |(mapping, listed)| (mapping, Some(listed)));
-        let mapping = Mapping::parse(mapping).map_err(|problem| invalid("subject", &problem))?;
+        let mapping = Mapping::parse(mapping).map_err(|problem| invalid("subject", &problem.to_string()))?;
         if listed.is_some_and(|listed| listed.trim().is_empty() || listed.len() > ENTRIES_MAX * TEXT_BYTES_MAX) {
             let max = ENTRIES_MAX * TEXT_BYTES_MAX;
             return Err(invalid("subject", &format!("`from` needs issuers, of at most {max} bytes in all")));

@@ -54,7 +54,6 @@ const TYPES: [(&str, &[&str]); 2] = [
     ),
 ];
 
-/// The risk score of the lowest level.
 pub(super) const LOW_SCORE: u32 = 10;
 /// The risk scores of the levels of `risk-level-change`.
 const LEVELS: [(&str, u32); 3] = [("low", LOW_SCORE), ("medium", 50), ("high", 90)];
@@ -64,7 +63,6 @@ const MILLISECONDS_MIN: i64 = 100_000_000_000;
 /// How far an `event_timestamp` may be after the token's `iat`, in seconds. Different machines may set them.
 const EVENT_LEEWAY_S: i64 = 60;
 
-/// A transmitter's rules.
 pub(super) struct Rules(Vec<Rule>);
 
 struct Rule {
@@ -95,16 +93,27 @@ pub(super) struct Actions {
     pub(super) types: Vec<String>,
 }
 
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RuleError {
+    #[error("`{0}` is not a rule: write `EVENT=ACTION,ACTION`")]
+    Syntax(String),
+    #[error("`{0}` is not a type of event: give its URI, or one of {known}", known = event_names())]
+    UnknownEvent(String),
+    #[error(
+        "`{0}` is not an action: give end-elevation, not-before, lock, lock:DURATION, deactivate, risk, or risk:SCORE with 0 to 100"
+    )]
+    UnknownAction(String),
+}
+
 impl Rules {
     /// Parses rules of the form `EVENT=ACTION,ACTION`.
-    pub(super) fn parse(texts: &[String]) -> Result<Self, String> {
+    pub(super) fn parse(texts: &[String]) -> Result<Self, RuleError> {
         let rule = |text: &String| {
-            let (name, actions) =
-                text.rsplit_once('=').ok_or_else(|| format!("`{text}` is not a rule: write `EVENT=ACTION,ACTION`"))?;
+            let (name, actions) = text.rsplit_once('=').ok_or_else(|| RuleError::Syntax(text.clone()))?;
             let actions = actions.split(',').map(|one| action(one.trim())).collect::<Result<_, _>>()?;
             Ok(Rule { name: name.trim().to_owned(), uri: uri(name.trim())?, actions })
         };
-        texts.iter().map(rule).collect::<Result<_, String>>().map(Self)
+        texts.iter().map(rule).collect::<Result<_, RuleError>>().map(Self)
     }
 
     pub(super) fn set_not_before(&self) -> bool {
@@ -149,18 +158,19 @@ impl Rules {
     }
 }
 
-fn uri(name: &str) -> Result<String, String> {
+fn uri(name: &str) -> Result<String, RuleError> {
     if name.contains(':') {
         return Ok(name.to_owned());
     }
     let known = TYPES.iter().find(|(_, names)| names.contains(&name)).map(|(prefix, _)| format!("{prefix}{name}"));
-    known.ok_or_else(|| {
-        let names = TYPES.map(|(_, names)| names.join(", ")).join(", ");
-        format!("`{name}` is not a type of event: give its URI, or one of {names}")
-    })
+    known.ok_or_else(|| RuleError::UnknownEvent(name.to_owned()))
 }
 
-fn action(text: &str) -> Result<Action, String> {
+fn event_names() -> String {
+    TYPES.map(|(_, names)| names.join(", ")).join(", ")
+}
+
+fn action(text: &str) -> Result<Action, RuleError> {
     let parsed = match text.split_once(':') {
         None if text == "end-elevation" => Some(Action::EndElevation),
         None if text == "not-before" => Some(Action::NotBefore),
@@ -176,8 +186,7 @@ fn action(text: &str) -> Result<Action, String> {
         }
         None | Some(_) => None,
     };
-    let known = "end-elevation, not-before, lock, lock:DURATION, deactivate, risk, or risk:SCORE with 0 to 100";
-    parsed.ok_or_else(|| format!("`{text}` is not an action: give {known}"))
+    parsed.ok_or_else(|| RuleError::UnknownAction(text.to_owned()))
 }
 
 fn length(end: &End) -> u64 {
@@ -216,7 +225,7 @@ fn level(event: &Value) -> Result<Option<RiskScore>, Error> {
 mod tests {
     use super::*;
 
-    fn parsed(rules: &[&str]) -> Result<Rules, String> {
+    fn parsed(rules: &[&str]) -> Result<Rules, RuleError> {
         Rules::parse(&rules.iter().map(|rule| (*rule).to_owned()).collect::<Vec<_>>())
     }
 
@@ -231,7 +240,7 @@ mod tests {
         assert_eq!((reaction, not_before), (Reaction { lock, risk, ..Reaction::default() }, true));
         assert_eq!(parsed(&DEFAULT).unwrap().actions(&token).unwrap(), None);
         for (rule, named) in [("lock", "`lock`"), ("logout=lock", "`logout`"), ("urn:a=risk:101", "`risk:101`")] {
-            assert!(parsed(&[rule]).err().unwrap().starts_with(named), "{rule}");
+            assert!(parsed(&[rule]).err().unwrap().to_string().starts_with(named), "{rule}");
         }
     }
 

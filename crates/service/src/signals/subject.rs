@@ -17,7 +17,6 @@ use crate::{Error, scim};
 /// The fields of the formats of subject identifiers.
 const FIELDS: [&str; 7] = ["sub", "iss", "email", "id", "uri", "url", "phone_number"];
 
-/// How an event's subject is found.
 #[derive(Clone)]
 pub(super) enum Mapping {
     Template(Template),
@@ -25,7 +24,6 @@ pub(super) enum Mapping {
     Scim,
 }
 
-/// The subjects of an event.
 pub(super) struct Subjects {
     pub(super) names: Vec<Object>,
     /// Whether they are those of several users, of whom the event is about one.
@@ -33,13 +31,13 @@ pub(super) struct Subjects {
 }
 
 impl Mapping {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, scim::naming::TemplateError> {
         if text == "scim" { Ok(Self::Scim) } else { scim::naming::parse(text, &FIELDS).map(Self::Template) }
     }
 
     /// Returns whether the names contain the issuer, so that subjects of different issuers cannot be confused.
     pub(super) fn includes_issuer(&self) -> bool {
-        matches!(self, Self::Template(template) if template.placeholders().any(|place| place == "iss"))
+        matches!(self, Self::Template(template) if template.placeholders().any(|placeholder| placeholder == "iss"))
     }
 
     /// Returns the subjects. A template gives one, but any number of provisioned users may share an address or an external ID.
@@ -111,7 +109,6 @@ pub(super) fn member<'a>(object: &'a Value, name: &str) -> Option<&'a Value> {
     if let Value::Map(members) = object { members.get(name) } else { None }
 }
 
-/// Returns a member of an object, if it is a string.
 pub(super) fn text<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
     if let Value::Text(text) = member(object, name)? { Some(text) } else { None }
 }

@@ -13,7 +13,7 @@ use portcullis_model::{
 };
 use serde_json::Value;
 
-use super::json::{Fields, Json, Reader, Writer, objects, unknown, variants, write_text};
+use super::json::{Fields, Json, Reader, RecordError, Writer, objects, unknown, variants, write_text};
 
 /// Returns a record's line, without a line ending.
 pub(crate) fn to_line(record: &Record) -> String {
@@ -54,19 +54,18 @@ pub(crate) fn to_line(record: &Record) -> String {
     line
 }
 
-/// Parses the line of a record. The error says what is wrong with it.
-pub fn from_line(line: &str) -> Result<Record, String> {
-    let mut reader = Reader::new(serde_json::from_str(line).map_err(|error| format!("this is not JSON: {error}"))?)?;
+pub fn from_line(line: &str) -> Result<Record, RecordError> {
+    let mut reader = Reader::new(serde_json::from_str(line).map_err(RecordError::Syntax)?)?;
     let fields = &mut reader;
     let kind: String = fields.field("type")?;
-    let record = match kind.parse::<RecordKind>().map_err(|_| format!("`{kind}` is not a type of record"))? {
+    let record = match kind.parse::<RecordKind>().map_err(|_| RecordError::unknown(&kind, "a type of record"))? {
         RecordKind::Schema => Record::Schema(Fields::read_fields(fields)?),
         RecordKind::Role => Record::Role(boxed(fields)?, fields.field("elevated_only")?),
         RecordKind::Separation => Record::Separation(boxed(fields)?),
         RecordKind::Entitlement => Record::Entitlement(boxed(fields)?, fields.field("strict")?),
         RecordKind::Lock => Record::Lock(boxed(fields)?),
         RecordKind::Route => {
-            Record::Route(Route::try_from(RouteSpec::read_fields(fields)?).map_err(|error| error.to_string())?.into())
+            Record::Route(Route::try_from(RouteSpec::read_fields(fields)?).map_err(RecordError::invalid)?.into())
         }
         RecordKind::Deactivation => Record::Deactivation(boxed(fields)?),
         RecordKind::External => Record::External(boxed(fields)?),
@@ -94,7 +93,7 @@ pub fn from_line(line: &str) -> Result<Record, String> {
     reader.finish().map(|()| record)
 }
 
-fn boxed<T: Fields>(fields: &mut Reader) -> Result<Box<T>, String> {
+fn boxed<T: Fields>(fields: &mut Reader) -> Result<Box<T>, RecordError> {
     T::read_fields(fields).map(Box::new)
 }
 
@@ -194,7 +193,7 @@ impl Fields for RequestState {
         }
     }
 
-    fn read_fields(fields: &mut Reader) -> Result<Self, String> {
+    fn read_fields(fields: &mut Reader) -> Result<Self, RecordError> {
         Ok(match fields.field::<String>("state")?.as_str() {
             "pending" => Self::Pending,
             "denied" => Self::Denied { at: fields.field("ended_at")? },
@@ -243,7 +242,7 @@ impl Fields for GrantRecord {
         out.field("uses_left", uses_left);
     }
 
-    fn read_fields(fields: &mut Reader) -> Result<Self, String> {
+    fn read_fields(fields: &mut Reader) -> Result<Self, RecordError> {
         let grant = Grant::read_fields(fields)?;
         // Without `tags` there are no constraints, and their other fields are refused as unknown.
         let Some(tags) = fields.field("tags")? else {
@@ -276,7 +275,7 @@ impl Fields for RequestRecord {
         }
     }
 
-    fn read_fields(fields: &mut Reader) -> Result<Self, String> {
+    fn read_fields(fields: &mut Reader) -> Result<Self, RecordError> {
         let request = AccessRequest::read_fields(fields)?;
         let strict = match fields.field("approved_permissions")? {
             Some(permissions) => {
@@ -295,11 +294,13 @@ impl Json for Verified {
         write_text(&self.to_string(), out);
     }
 
-    fn read(value: Value) -> Result<Self, String> {
+    fn read(value: Value) -> Result<Self, RecordError> {
         let text = String::read(value)?;
         let key = text.strip_prefix("api-key:").and_then(|id| id.parse().ok()).map(Self::ApiKey);
         let mut known = [Self::Internal, Self::Assumed, Self::Certificate, Self::Token].into_iter().chain(key);
-        known.find(|known| known.to_string() == text).ok_or_else(|| format!("`{text}` is not a way to authenticate"))
+        known
+            .find(|known| known.to_string() == text)
+            .ok_or_else(|| RecordError::unknown(&text, "a way to authenticate"))
     }
 }
 
@@ -308,9 +309,9 @@ impl Json for Justification {
         write_text(&self.to_string(), out);
     }
 
-    fn read(value: Value) -> Result<Self, String> {
+    fn read(value: Value) -> Result<Self, RecordError> {
         let text = String::read(value)?;
-        Self::parse(&text).ok_or_else(|| format!("`{text}` is not one of none, text, ticket:PATTERN"))
+        Self::parse(&text).ok_or_else(|| RecordError::unknown(&text, "one of none, text, ticket:PATTERN"))
     }
 }
 
@@ -322,9 +323,9 @@ mod tests {
     #[test]
     fn the_lines_of_version_1_round_trip() {
         for line in include_str!("version_1.jsonl").lines() {
-            assert_eq!(from_line(line).map(|record| to_line(&record)).as_deref(), Ok(line));
+            assert_eq!(to_line(&from_line(line).unwrap()), line);
             let extended = line.replacen('{', r#"{"ned":1,"#, 1);
-            assert_eq!(from_line(&extended), Err("`ned` is not a known field".to_owned()));
+            assert_eq!(from_line(&extended).unwrap_err().to_string(), "`ned` is not a known field");
         }
     }
 }

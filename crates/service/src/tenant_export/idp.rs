@@ -5,7 +5,7 @@ use portcullis_machine::import::Record;
 use portcullis_model::{RelationName, Revision};
 use portcullis_scim::Document;
 
-use super::json::{Fields, Reader, Writer, objects, variants};
+use super::json::{Fields, Reader, RecordError, Writer, objects, variants};
 use crate::scim;
 use crate::signals::receiver::Receiver;
 
@@ -23,15 +23,15 @@ objects! {
     } reset(modified);
 }
 
-pub(super) fn scim_settings(fields: &mut Reader) -> Result<Record, String> {
+pub(super) fn scim_settings(fields: &mut Reader) -> Result<Record, RecordError> {
     let settings = ScimSettings::read_fields(fields)?;
-    scim::naming::check(&settings).map_err(|problem| problem.to_string())?;
+    scim::naming::check(&settings).map_err(RecordError::invalid)?;
     Ok(Record::ScimSettings(Box::new(settings)))
 }
 
-pub(super) fn transmitter(fields: &mut Reader) -> Result<Record, String> {
+pub(super) fn transmitter(fields: &mut Reader) -> Result<Record, RecordError> {
     let transmitter = Transmitter::read_fields(fields)?;
-    Receiver::new(&transmitter).map_err(|problem| problem.to_string())?;
+    Receiver::new(&transmitter).map_err(RecordError::invalid)?;
     Ok(Record::Transmitter(Box::new(transmitter)))
 }
 
@@ -46,14 +46,16 @@ impl Fields for Entry {
         out.field("modified_at", &self.modified_at);
     }
 
-    fn read_fields(fields: &mut Reader) -> Result<Self, String> {
+    fn read_fields(fields: &mut Reader) -> Result<Self, RecordError> {
         let relation: Option<RelationName> = fields.field("relation")?;
         let is_active: bool = fields.field("active")?;
         let kind = scim::protocol_kind(if relation.is_some() { Kind::Group } else { Kind::User });
         if relation.is_some() && !is_active {
-            return Err("`active`: a group is always active".to_owned());
+            return Err(RecordError::invalid("a group is always active").within("active"));
         }
-        let parse = |text: String| Document::parse(kind, text.as_bytes()).map_err(|why| format!("`attributes`: {why}"));
+        let parse = |text: String| {
+            Document::parse(kind, text.as_bytes()).map_err(|why| RecordError::invalid(why).within("attributes"))
+        };
         let parsed = fields.field::<Option<String>>("attributes")?.map(parse).transpose()?;
         Ok(Self {
             id: fields.field("id")?,

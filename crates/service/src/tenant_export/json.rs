@@ -11,22 +11,52 @@ use portcullis_model::{
 };
 use serde_json::{Map, Value};
 
+/// Why a line is not a valid record.
+#[derive(Debug, thiserror::Error)]
+pub enum RecordError {
+    #[error("this is not JSON: {0}")]
+    Syntax(serde_json::Error),
+    #[error("`{name}`: {problem}")]
+    Field { name: String, problem: Box<Self> },
+    #[error("{0} is required")]
+    Missing(&'static str),
+    #[error("expected {expected}, found `{found:.80}`")]
+    WrongType { expected: &'static str, found: String },
+    #[error("`{found}` is not {expected}")]
+    Unknown { found: String, expected: String },
+    /// The value's own type rejects it, with this message.
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl RecordError {
+    pub(super) fn invalid(problem: impl Display) -> Self {
+        Self::Invalid(format!("{problem}"))
+    }
+
+    pub(super) fn unknown(found: &str, expected: &str) -> Self {
+        Self::Unknown { found: found.to_owned(), expected: expected.to_owned() }
+    }
+
+    pub(super) fn within(self, name: &str) -> Self {
+        Self::Field { name: name.to_owned(), problem: Box::new(self) }
+    }
+}
+
 /// A value with a JSON form. An absent field is read as `null`. Errors describe the value.
 pub(super) trait Json: Sized {
     fn write(&self, out: &mut String);
-    fn read(value: Value) -> Result<Self, String>;
+    fn read(value: Value) -> Result<Self, RecordError>;
     fn is_absent(&self) -> bool {
         false
     }
 }
 
-/// A value that is written as fields of an object.
 pub(super) trait Fields: Sized {
     fn write_fields(&self, out: &mut Writer<'_>);
-    fn read_fields(fields: &mut Reader) -> Result<Self, String>;
+    fn read_fields(fields: &mut Reader) -> Result<Self, RecordError>;
 }
 
-/// Writes the fields of an object.
 pub(super) struct Writer<'a> {
     out: &'a mut String,
     is_empty: bool,
@@ -59,31 +89,27 @@ impl Writer<'_> {
 }
 
 impl Reader {
-    pub(super) fn new(value: Value) -> Result<Self, String> {
+    pub(super) fn new(value: Value) -> Result<Self, RecordError> {
         match value {
             Value::Object(fields) => Ok(Self(fields)),
             other => Err(expected("an object", &other)),
         }
     }
 
-    pub(super) fn field<T: Json>(&mut self, name: &str) -> Result<T, String> {
-        T::read(self.0.remove(name).unwrap_or_default()).map_err(|problem| within(name, &problem))
+    pub(super) fn field<T: Json>(&mut self, name: &str) -> Result<T, RecordError> {
+        T::read(self.0.remove(name).unwrap_or_default()).map_err(|problem| problem.within(name))
     }
 
     /// Refuses a field that was not read, because a misspelt `end` would make a grant permanent.
-    pub(super) fn finish(self) -> Result<(), String> {
-        self.0.keys().next().map_or(Ok(()), |name| Err(format!("`{name}` is not a known field")))
+    pub(super) fn finish(self) -> Result<(), RecordError> {
+        self.0.keys().next().map_or(Ok(()), |name| Err(RecordError::unknown(name, "a known field")))
     }
 }
 
-fn within(name: &str, problem: &str) -> String {
-    format!("`{name}`: {problem}")
-}
-
-fn expected(what: &str, found: &Value) -> String {
+fn expected(expected: &'static str, found: &Value) -> RecordError {
     match found {
-        Value::Null => format!("{what} is required"),
-        found => format!("expected {what}, found `{}`", found.to_string().chars().take(80).collect::<String>()),
+        Value::Null => RecordError::Missing(expected),
+        found => RecordError::WrongType { expected, found: found.to_string() },
     }
 }
 
@@ -91,8 +117,8 @@ pub(super) fn write_text(text: &str, out: &mut String) {
     out.push_str(&Value::from(text).to_string());
 }
 
-fn parsed<T: FromStr<Err: Display>>(value: Value) -> Result<T, String> {
-    String::read(value)?.parse().map_err(|error: T::Err| error.to_string())
+fn parsed<T: FromStr<Err: Display>>(value: Value) -> Result<T, RecordError> {
+    String::read(value)?.parse::<T>().map_err(RecordError::invalid)
 }
 
 /// Implements [`Json`] for types with a text form.
@@ -103,7 +129,7 @@ macro_rules! texts {
                 write_text(&self.to_string(), out);
             }
 
-            fn read(value: Value) -> Result<Self, String> {
+            fn read(value: Value) -> Result<Self, RecordError> {
                 parsed(value)
             }
         }
@@ -121,8 +147,8 @@ macro_rules! numbers {
                 out.push_str(&self.to_string());
             }
 
-            fn read(value: Value) -> Result<Self, String> {
-                Self::try_from(<$base>::read(value)?).map_err(|error| error.to_string())
+            fn read(value: Value) -> Result<Self, RecordError> {
+                Self::try_from(<$base>::read(value)?).map_err(RecordError::invalid)
             }
         }
     )+};
@@ -135,7 +161,7 @@ impl Json for u64 {
         out.push_str(&self.to_string());
     }
 
-    fn read(value: Value) -> Result<Self, String> {
+    fn read(value: Value) -> Result<Self, RecordError> {
         value.as_u64().ok_or_else(|| expected("a whole number", &value))
     }
 }
@@ -145,7 +171,7 @@ impl Json for bool {
         out.push_str(if *self { "true" } else { "false" });
     }
 
-    fn read(value: Value) -> Result<Self, String> {
+    fn read(value: Value) -> Result<Self, RecordError> {
         value.as_bool().ok_or_else(|| expected("`true` or `false`", &value))
     }
 }
@@ -155,7 +181,7 @@ impl Json for String {
         write_text(self, out);
     }
 
-    fn read(value: Value) -> Result<Self, String> {
+    fn read(value: Value) -> Result<Self, RecordError> {
         match value {
             Value::String(text) => Ok(text),
             other => Err(expected("a string", &other)),
@@ -168,8 +194,8 @@ impl Json for Context {
         out.push_str(&self.to_string());
     }
 
-    fn read(value: Value) -> Result<Self, String> {
-        value.to_string().parse::<Self>().map_err(|error| error.to_string())
+    fn read(value: Value) -> Result<Self, RecordError> {
+        value.to_string().parse::<Self>().map_err(RecordError::invalid)
     }
 }
 
@@ -181,7 +207,7 @@ impl<T: Json> Json for Option<T> {
         }
     }
 
-    fn read(value: Value) -> Result<Self, String> {
+    fn read(value: Value) -> Result<Self, RecordError> {
         if value.is_null() { Ok(None) } else { T::read(value).map(Some) }
     }
 
@@ -192,8 +218,8 @@ impl<T: Json> Json for Option<T> {
 
 fn write_list<'a, T: Json + 'a>(items: impl Iterator<Item = &'a T>, out: &mut String) {
     out.push('[');
-    for (nth, item) in items.enumerate() {
-        out.push_str(if nth == 0 { "" } else { "," });
+    for (index, item) in items.enumerate() {
+        out.push_str(if index == 0 { "" } else { "," });
         item.write(out);
     }
     out.push(']');
@@ -204,7 +230,7 @@ impl<T: Json> Json for Vec<T> {
         write_list(self.iter(), out);
     }
 
-    fn read(value: Value) -> Result<Self, String> {
+    fn read(value: Value) -> Result<Self, RecordError> {
         match value {
             Value::Array(items) => items.into_iter().map(T::read).collect(),
             other => Err(expected("a list", &other)),
@@ -217,7 +243,7 @@ impl<T: Json + Ord> Json for BTreeSet<T> {
         write_list(self.iter(), out);
     }
 
-    fn read(value: Value) -> Result<Self, String> {
+    fn read(value: Value) -> Result<Self, RecordError> {
         Ok(Vec::<T>::read(value)?.into_iter().collect())
     }
 }
@@ -227,7 +253,7 @@ impl<T: Fields> Json for T {
         Writer::object(out, &|fields| self.write_fields(fields));
     }
 
-    fn read(value: Value) -> Result<Self, String> {
+    fn read(value: Value) -> Result<Self, RecordError> {
         let mut fields = Reader::new(value)?;
         let read = Self::read_fields(&mut fields)?;
         fields.finish().map(|()| read)
@@ -244,7 +270,7 @@ macro_rules! objects {
                 $($(self.$flat.write_fields(out);)+)?
             }
 
-            fn read_fields(fields: &mut Reader) -> Result<Self, String> {
+            fn read_fields(fields: &mut Reader) -> Result<Self, RecordError> {
                 Ok(Self {
                     $($field: fields.field($name)?,)*
                     $($($flat: Fields::read_fields(fields)?,)+)?
@@ -269,7 +295,7 @@ macro_rules! variants {
                 }
             }
 
-            fn read_fields(fields: &mut Reader) -> Result<Self, String> {
+            fn read_fields(fields: &mut Reader) -> Result<Self, RecordError> {
                 match fields.field::<String>($tag)?.as_str() {
                     $($label => Ok(Self::$variant $({ $($field: fields.field($name)?),+ })?),)+
                     other => Err(super::json::unknown($tag, other, &[$($label),+])),
@@ -280,6 +306,6 @@ macro_rules! variants {
 }
 pub(super) use variants;
 
-pub(super) fn unknown(field: &str, found: &str, known: &[&str]) -> String {
-    within(field, &format!("`{found}` is not one of {}", known.join(", ")))
+pub(super) fn unknown(field: &str, found: &str, known: &[&str]) -> RecordError {
+    RecordError::unknown(found, &format!("one of {}", known.join(", "))).within(field)
 }

@@ -9,16 +9,12 @@ use portcullis_model::{
 use portcullis_wire as wire;
 use portcullis_wire::v1::event_data;
 
-/// A webhook event.
 pub struct Event<'a> {
     pub(super) tenant: &'a TenantId,
-    /// The type of the event.
     pub kind: EventKind,
-    /// The object that changed.
     pub about: About<'a>,
 }
 
-/// The object of an event.
 pub enum About<'a> {
     Grant(&'a Grant),
     /// A role, and whether it is elevated-only.
@@ -109,7 +105,7 @@ impl About<'_> {
 /// Returns a change's events for `tenant`, each with the index of its effect. The change may have been made in another
 /// tenant.
 pub fn events<'a>(change: &'a Change, tenant: &'a TenantId) -> impl Iterator<Item = (u32, Event<'a>)> {
-    let events = (0..).zip(&change.effects).filter_map(|(nth, _)| Some((nth, event(change, nth)?)));
+    let events = (0..).zip(&change.effects).filter_map(|(index, _)| Some((index, event(change, index)?)));
     events.filter(move |(_, event)| event.tenant == tenant)
 }
 

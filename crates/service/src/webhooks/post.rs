@@ -21,12 +21,9 @@ use super::event::{About, event};
 use super::slack;
 use crate::grants::Derived;
 
-/// Prefix of every event type.
 const TYPE: &str = "portcullis";
-/// The kind of a test event.
 const TEST: &str = "webhook.test";
 
-/// Webhook delivery settings.
 #[derive(Clone)]
 pub struct Webhooks {
     sender: Sender,
@@ -61,7 +58,6 @@ impl Default for Webhooks {
     }
 }
 
-/// The context needed to deliver events.
 #[derive(Clone)]
 pub struct EventSender {
     node: Weak<Node>,
@@ -91,7 +87,6 @@ impl EventSender {
         &self.webhooks.sender
     }
 
-    /// Returns the number of attempts after which an event is given up.
     pub fn attempts_max(&self) -> u32 {
         self.webhooks.attempts_max.max(1)
     }
@@ -149,10 +144,10 @@ impl EventSender {
         webhook: &Webhook,
         secret: &Destination,
         actor: &Actor,
-        nth: &str,
+        unique_key: &str,
         revision: Revision,
     ) -> (String, Result<(), SendError>) {
-        let id = format!("test-{nth}");
+        let id = format!("test-{unique_key}");
         let at = self.now();
         let letter =
             OutgoingEvent { tenant, id: id.clone(), kind: TEST, at, actor, reason: None, revision, object: None };

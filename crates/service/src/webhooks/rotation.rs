@@ -9,7 +9,7 @@ use portcullis_webhook::Secrets;
 use portcullis_wire::{self as wire, v1};
 
 use super::post::{Destination, EventSender};
-use super::{cluster, given_or_generated, slack, standing};
+use super::{cluster, given_or_generated, read_status, slack};
 use crate::call::{Call, position};
 use crate::{Error, error};
 
@@ -23,7 +23,7 @@ pub(super) async fn rotate(
 ) -> Result<v1::RotateWebhookSecretResponse, Error> {
     let message = &call.message;
     let tenant = wire::tenant(&message.tenant)?;
-    let webhook = standing(call, &message.tenant, &message.id).await?.found.webhook;
+    let webhook = read_status(call, &message.tenant, &message.id).await?.found.webhook;
     let (secret, made) = if slack::is_slack(&webhook) {
         (slack_url(post, message, &webhook.url)?, String::new())
     } else {
@@ -47,7 +47,7 @@ pub(super) async fn rotate(
     let mut request = call.write_request(tenant, message.options.as_ref(), command).await?;
     // As for a new webhook, the generated key covers a leader change.
     request.idempotency_key.get_or_insert_with(|| call.node.process().new_key());
-    let written = call.execute(request).await.map_err(|problem| call.hinted(error::write(&problem)))?;
+    let written = call.execute(request).await.map_err(|problem| call.record_failure(error::write(&problem)))?;
     Ok(v1::RotateWebhookSecretResponse { secret: made, position: Some(position(&call.node, &written)) })
 }
 
