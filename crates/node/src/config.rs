@@ -37,11 +37,9 @@ pub struct Config {
     pub watchers_max: usize,
     /// How long a watcher may leave an event unread before it is disconnected.
     pub watcher_patience: Duration,
-    /// Raft timing parameters.
     pub timing: Timing,
     /// The number of entries between snapshots, which is also the number retained before the last snapshot.
     pub snapshot_every: u64,
-    /// Database resource settings.
     pub databases: Databases,
 }
 

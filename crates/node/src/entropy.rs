@@ -2,13 +2,11 @@
 
 use rand::RngCore;
 
-/// A source of random bytes.
 pub trait Entropy: Send + Sync + 'static {
     /// Returns 16 unpredictable bytes.
     fn bytes(&self) -> [u8; 16];
 }
 
-/// The random generator of the system.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemEntropy;
 

@@ -15,7 +15,6 @@ use crate::tasks::health::{Alarm, LowDisk};
 use crate::tasks::replication::ReplicationReport;
 use crate::write::write_request::WriteRequest;
 
-/// A message from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Message {
     /// Asks the leader to propose a write. With a ticket, the sender may acknowledge the write directly.
@@ -102,14 +101,12 @@ pub(crate) enum Change {
     },
 }
 
-/// A response to a message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Answer {
     /// The write was applied or refused.
     Wrote(Proposed),
     /// The change succeeded. Carries the leader's id.
     Administered(NodeId),
-    /// This node's status.
     About(About),
     /// Rejected: a member's disk is nearly full, and the write adds data.
     LowDisk(LowDisk),
@@ -125,7 +122,6 @@ pub(crate) enum Answer {
     Failed(String),
     /// Whether this node takes part in elections.
     MayLead(bool),
-    /// This node's credential status.
     Proofs(CredentialStatus),
     /// Rejected: the tenant has exhausted a quota, and the write adds data.
     OverQuota(OverQuota),
@@ -141,7 +137,6 @@ pub(crate) enum Answer {
     SchemaCompiled,
     /// The random number of this process.
     Process(u64),
-    /// The reply to an announcement.
     Announced(Announced),
 }
 

@@ -44,10 +44,9 @@ pub struct Node {
     pub(crate) last_fresh: watch::Sender<Reading>,
     pub(crate) health: Health,
     pub(crate) time: Time,
-    pub(crate) remade: HistoricalViewCache,
+    pub(crate) historical_views: HistoricalViewCache,
     /// The lookups that may get another page.
     pub(crate) lookups: LookupCache,
-    /// The active watchers.
     pub(crate) watchers: Watchers,
     /// The calls that were recently refused for lack of rights.
     pub(crate) refused: RefusedCalls,
@@ -90,7 +89,6 @@ pub struct MemberStatus {
     pub alarms: Vec<Alarm>,
     /// Its read lease; `None` if it did not answer.
     pub lease: Option<Lease>,
-    /// When its certificate expires, if it has one.
     pub certificate_ends: Option<Timestamp>,
     /// Why the process at its address refused the query, such as that it belongs to another cluster.
     pub refusal: Option<String>,
@@ -123,12 +121,10 @@ impl Node {
         self.process.config.id
     }
 
-    /// The group that it belongs to.
     pub fn group_id(&self) -> GroupId {
         self.group_id
     }
 
-    /// The identity of its cluster, once it has one.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.process.identity.cluster()
     }
@@ -188,7 +184,6 @@ impl Node {
         self.group.lease_status()
     }
 
-    /// The read lease of this node.
     pub fn lease(&self) -> Lease {
         let LeaseStatus { epoch, left, refusal, visible, registered, .. } = self.lease_status();
         Lease { epoch, left, refusal, pending: registered.saturating_sub(visible) }

@@ -31,9 +31,7 @@ pub struct Process {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) gate: Gate,
-    /// Failpoints.
     pub(crate) points: Points,
-    /// A pending administrator recovery.
     pub(crate) recovery: Pending,
     /// When keys were last used.
     pub(crate) uses: Uses,
@@ -53,14 +51,10 @@ pub struct Process {
     pub(crate) issuers: OnceLock<IssuerAlarms>,
 }
 
-/// A node's injected dependencies.
 pub struct Dependencies {
-    /// The transport to other nodes.
     pub transport: Arc<dyn Transport>,
     pub clock: Arc<dyn Clock>,
-    /// Randomness.
     pub entropy: Arc<dyn Entropy>,
-    /// How the log is written.
     pub writing: log::Writing,
     /// The worker pool for expensive evaluations, with [`Process::worker_threads`] threads. Without one, they run on the
     /// caller's task.
@@ -120,7 +114,7 @@ impl Process {
     /// Returns unpredictable random bytes.
     pub fn secret<const BYTES: usize>(&self) -> [u8; BYTES] {
         let mut secret = [0; BYTES];
-        secret.chunks_mut(16).for_each(|piece| piece.copy_from_slice(&self.entropy.bytes()[..piece.len()]));
+        secret.chunks_mut(16).for_each(|chunk| chunk.copy_from_slice(&self.entropy.bytes()[..chunk.len()]));
         secret
     }
 
@@ -134,12 +128,10 @@ impl Process {
         self.gate.withheld()
     }
 
-    /// Returns when this node's certificate expires, if it has one.
     pub fn certificate_ends(&self) -> Option<Timestamp> {
         *self.certificate_ends.lock().expect("INVARIANT: nothing panics while holding it")
     }
 
-    /// Records when this node's certificate expires.
     pub fn set_certificate_ends(&self, ends: Timestamp) {
         *self.certificate_ends.lock().expect("INVARIANT: nothing panics while holding it") = Some(ends);
     }
@@ -154,7 +146,6 @@ impl Process {
         self.issuers.get_or_init(|| alarms);
     }
 
-    /// Returns the number of threads that the worker pool needs.
     pub fn worker_threads() -> usize {
         WorkerPool::threads()
     }

@@ -17,7 +17,6 @@ tokio::task_local! {
     static CURRENT: Context;
 }
 
-/// How this process traces.
 pub struct Tracer {
     /// The share of calls without a `traceparent` that start a trace, from 0 to 1.
     pub sample_ratio: f64,
@@ -28,9 +27,7 @@ pub struct Tracer {
 /// Identifies a sampled span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Context {
-    /// The trace's id.
     pub trace: [u8; 16],
-    /// The span's id.
     pub span: [u8; 8],
 }
 
@@ -45,7 +42,6 @@ pub enum Kind {
     Internal,
 }
 
-/// The value of an attribute.
 #[derive(Clone, Copy, Debug)]
 pub enum Value {
     /// A fixed text, which cannot hold a caller's data.
@@ -56,16 +52,13 @@ pub enum Value {
 /// What is known about a sampled span.
 #[derive(Debug)]
 pub struct Record {
-    /// Its identity.
     pub context: Context,
     /// Its parent's id, unless it is the root.
     pub parent: Option<[u8; 8]>,
     pub name: &'static str,
     pub kind: Kind,
-    /// When it was opened.
     pub start: SystemTime,
     pub attributes: Vec<(&'static str, Value)>,
-    /// Why the operation failed, if it did.
     pub error: Option<&'static str>,
 }
 
@@ -113,14 +106,12 @@ impl Span {
         self.0.as_ref().map(|record| record.context)
     }
 
-    /// Adds an attribute.
     pub fn set(&mut self, key: &'static str, value: Value) {
         if let Some(record) = &mut self.0 {
             record.attributes.push((key, value));
         }
     }
 
-    /// Marks the operation as failed.
     pub fn fail(&mut self, why: &'static str) {
         if let Some(record) = &mut self.0 {
             record.error = Some(why);

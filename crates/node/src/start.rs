@@ -60,10 +60,8 @@ pub struct ReplicaConfig {
     pub transport: Arc<dyn Transport>,
 }
 
-/// Why a node failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The data folder cannot be created.
     #[error("the data folder `{}` cannot be used", path.display())]
     Folder {
         path: PathBuf,
@@ -73,16 +71,13 @@ pub enum StartError {
     /// A database cannot be opened, for a reason other than corruption.
     #[error("the database in `{}` does not open ({cause}): {remedy}", path.display())]
     Inaccessible {
-        /// Its folder.
         path: PathBuf,
         /// RocksDB's message.
         cause: String,
         remedy: &'static str,
     },
-    /// The log cannot be opened.
     #[error(transparent)]
     Log(#[from] log::OpenError),
-    /// The state cannot be opened.
     #[error(transparent)]
     State(#[from] state::OpenError),
     /// The log no longer has entries that the state has not applied.
@@ -112,7 +107,6 @@ pub enum StartError {
     },
     #[error(transparent)]
     Identity(#[from] AdoptError),
-    /// The consensus layer failed to start.
     #[error(transparent)]
     Consensus(#[from] portcullis_consensus::StartError),
 }
@@ -158,7 +152,7 @@ impl Node {
             };
             let group = Group::start(options, parts).await?;
             let (last_fresh, _) = watch::channel(clock.read());
-            let writers = FairQueue::new(propose::places(config.timing));
+            let writers = FairQueue::new(propose::slot_limits(config.timing));
             let node = Arc::new_cyclic(|this| Self {
                 process: Arc::clone(&process),
                 group_id: replica.group,
@@ -172,7 +166,7 @@ impl Node {
                 health: Health::default(),
                 time: Time::new(config.max_clock_error_ms),
                 lookups: LookupCache::new(config.databases.lookup_cache_bytes),
-                remade: HistoricalViewCache::default(),
+                historical_views: HistoricalViewCache::default(),
                 watchers: Watchers::default(),
                 accounts: Accounts::new(),
                 writers,

@@ -30,7 +30,7 @@ pub use reset::{TimeFinding, TimeReport};
 /// How often the clocks are compared while the time is confirmed.
 const COMPARE_EVERY: Duration = Duration::from_secs(2);
 /// How often the node checks for a step, and compares the clocks while the time is unconfirmed.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_EVERY: Duration = Duration::from_millis(200);
 /// How long a write waits for the first comparison after a start or a step.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(2);
 /// How far a clock or the log may be from the confirmed time without an alarm, in milliseconds.
@@ -295,7 +295,7 @@ pub(crate) async fn confirm_time(node: Weak<Node>) {
         }
         was_disputed = is_disputed;
         // Timing out is the normal case.
-        let _ = tokio::time::timeout(LOOK_EVERY, node.time.compare_now.notified()).await;
+        let _ = tokio::time::timeout(POLL_EVERY, node.time.compare_now.notified()).await;
     }
 }
 
@@ -322,10 +322,10 @@ async fn compare(node: &Node) {
 }
 
 async fn sample(node: &Node, peer: &NodeStatus) -> Option<Sample> {
-    let asked = node.boot_ms();
+    let sent_ms = node.boot_ms();
     let about = node.fetch_status(peer).await?;
     let wall = about.wall_ms.clamp(0, Timestamp::MAX.0);
-    let offset = Range::at(wall - node.boot_ms()).with(Range::at(wall - asked));
+    let offset = Range::at(wall - node.boot_ms()).with(Range::at(wall - sent_ms));
     let is_unsteady = |alarm: &Alarm| matches!(alarm, Alarm::ClockDeviates { .. } | Alarm::TimeUnconfirmed { .. });
     Some(Sample { offset, is_steady_peer: !about.alarms.iter().any(is_unsteady) })
 }

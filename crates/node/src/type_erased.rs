@@ -12,11 +12,11 @@ use std::sync::Arc;
 pub struct TypeErased<T>(Arc<dyn Holds<T>>);
 
 trait Holds<T>: Send + Sync {
-    fn held(&self) -> &T;
+    fn value(&self) -> &T;
 }
 
 impl<T: Send + Sync> Holds<T> for T {
-    fn held(&self) -> &T {
+    fn value(&self) -> &T {
         self
     }
 }
@@ -37,7 +37,7 @@ impl<T> Deref for TypeErased<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        Holds::held(&*self.0)
+        Holds::value(&*self.0)
     }
 }
 

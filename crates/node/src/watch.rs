@@ -40,14 +40,12 @@ use tail::Tail;
 /// silently miss changes.
 const STALE_AFTER: Duration = Duration::from_secs(10);
 /// How often an idle watcher advances its position, so that it never lags far behind.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_EVERY: Duration = Duration::from_secs(1);
 
-/// The parameters of a watch.
 #[derive(Clone, Debug)]
 pub struct Watched {
     pub tenant: TenantId,
     pub wanted: WatchFilter,
-    /// The interval between checkpoints.
     pub checkpoint_every: Duration,
 }
 
@@ -65,9 +63,7 @@ pub struct Commit {
     pub revision: Revision,
     /// Its time, by the leader's clock.
     pub at: Timestamp,
-    /// Its caller.
     pub actor: Actor,
-    /// The caller's reason.
     pub reason: Option<Reason>,
     /// The caller's metadata for watchers.
     pub metadata: Option<Context>,
@@ -85,13 +81,11 @@ impl WatchEvent {
     }
 }
 
-/// Why a watch failed to start, or ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchError {
     /// This node cannot read the changes.
     #[error(transparent)]
     View(#[from] ViewError),
-    /// The tenant does not exist, or was deleted.
     #[error("tenant `{0}` does not exist: create it, or use another tenant")]
     TenantMissing(TenantId),
     /// The watch began in a deleted tenant whose name another has now.
@@ -112,7 +106,6 @@ pub enum WatchError {
     },
     #[error("this node has reached its limit of {max} watchers: watch on another node")]
     TooMany { max: usize },
-    /// The tenant has exhausted its watcher quota.
     #[error(transparent)]
     OverQuota(#[from] OverQuota),
 }
@@ -127,7 +120,6 @@ pub(crate) struct Watchers {
 }
 
 impl Watches<'_> {
-    /// How many watchers this node has.
     pub fn watchers(self) -> usize {
         self.node.watchers.count.load(Ordering::Relaxed)
     }
@@ -140,10 +132,10 @@ impl Watches<'_> {
     /// Starts a watch after a token, or after every write acknowledged anywhere before the call. Waits until `deadline`
     /// for this node to reach that revision.
     pub async fn watch(self, watched: Watched, since: Option<Token>, deadline: Instant) -> Result<Watcher, WatchError> {
-        let place = Place::take(&self.node.shared(), &watched.tenant)?;
+        let permit = Permit::take(&self.node.shared(), &watched.tenant)?;
         self.node.process.points.wait(Point::WatchBegun).await;
         // Subscribe first, so that every later change wakes the watcher.
-        let ear = notifier::hear(&self.node.shared(), &watched.tenant);
+        let subscription = notifier::subscribe(&self.node.shared(), &watched.tenant);
         let served = match since {
             Some(token) => self.node.at_least(token, deadline).await?,
             None => self.node.prove_fresh(deadline).await?,
@@ -167,9 +159,9 @@ impl Watches<'_> {
             reached: position,
             created,
             exists,
-            ear,
+            subscription,
             next_checkpoint: Instant::now(),
-            place,
+            permit,
         })
     }
 
@@ -180,13 +172,13 @@ impl Watches<'_> {
 }
 
 /// A permit for one of the node's watchers.
-struct Place {
+struct Permit {
     node: Arc<Node>,
     /// Also counts against the tenant's quota.
     _watching: Option<Watching>,
 }
 
-impl Place {
+impl Permit {
     fn take(node: &Arc<Node>, tenant: &TenantId) -> Result<Self, WatchError> {
         let watching = node.metering().admit_watcher(tenant)?;
         let max = node.process.config.watchers_max;
@@ -198,13 +190,12 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         self.node.watchers.count.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// An open watch.
 pub struct Watcher {
     watched: Watched,
     /// All changes up to this revision have been delivered.
@@ -219,9 +210,9 @@ pub struct Watcher {
     created: Option<Revision>,
     /// Whether the tenant was seen to exist.
     exists: bool,
-    ear: Subscription,
+    subscription: Subscription,
     next_checkpoint: Instant,
-    place: Place,
+    permit: Permit,
 }
 
 impl Watcher {
@@ -238,23 +229,23 @@ impl Watcher {
     /// Waits for the next event. The first event is a checkpoint. Cancel-safe.
     pub async fn next(&mut self) -> Result<WatchEvent, WatchError> {
         loop {
-            if let Some(commit) = self.look_at_read()? {
-                self.place.node.process.points.pass(Point::WatchBeforeCommit);
+            if let Some(commit) = self.next_buffered()? {
+                self.permit.node.process.points.pass(Point::WatchBeforeCommit);
                 return Ok(WatchEvent::Commit(commit));
             }
-            let quiet = self.place.node.watchers.notifier.quiet();
-            if self.ear.is_quiet().map_err(|_| ViewError::from(ReadError::Stopped))? {
+            let quiet = self.permit.node.watchers.notifier.quiet();
+            if self.subscription.is_quiet().map_err(|_| ViewError::from(ReadError::Stopped))? {
                 self.reached = self.reached.max(quiet);
                 self.position = self.reached;
             }
             if Instant::now() >= self.next_checkpoint {
-                self.place.node.watches().check_not_stale()?;
+                self.permit.node.watches().check_not_stale()?;
                 self.next_checkpoint = Instant::now() + self.watched.checkpoint_every;
-                self.place.node.process.points.pass(Point::WatchBeforeCheckpoint);
+                self.permit.node.process.points.pass(Point::WatchBeforeCheckpoint);
                 return Ok(WatchEvent::Checkpoint(self.position));
             }
-            if self.ear.is_caught_up() {
-                self.ear.wait(self.next_checkpoint.min(Instant::now() + LOOK_EVERY)).await;
+            if self.subscription.is_caught_up() {
+                self.subscription.wait(self.next_checkpoint.min(Instant::now() + POLL_EVERY)).await;
             } else {
                 self.read_on().await?;
             }
@@ -263,31 +254,31 @@ impl Watcher {
 
     /// Reads the next published records after the position, or marks the watcher as caught up.
     async fn read_on(&mut self) -> Result<(), WatchError> {
-        self.ear.forget();
-        let Node { watchers, reader, .. } = &*self.place.node;
+        self.subscription.forget();
+        let Node { watchers, reader, .. } = &*self.permit.node;
         let view = Arc::clone(&reader.view());
         if self.position < view.revision {
-            let piece = watchers.tail.read(reader, self.position, view.revision).await?;
-            self.place.node.process.points.wait(Point::WatchRecordsRead).await;
-            self.read = piece.changes;
-            self.reached = piece.reached;
-            self.erasures = piece.erasures;
+            let batch = watchers.tail.read(reader, self.position, view.revision).await?;
+            self.permit.node.process.points.wait(Point::WatchRecordsRead).await;
+            self.read = batch.changes;
+            self.reached = batch.reached;
+            self.erasures = batch.erasures;
             return Ok(());
         }
-        self.ear.catch_up();
+        self.subscription.catch_up();
         self.exists |= view.resident.tenant(&self.watched.tenant).is_some();
         if self.exists { Ok(()) } else { Err(WatchError::TenantMissing(self.watched.tenant.clone())) }
     }
 
     /// Processes buffered records until one matches the filter.
-    fn look_at_read(&mut self) -> Result<Option<Commit>, WatchError> {
-        if !self.read.is_empty() && self.erasures != self.place.node.reader.erasure_count() {
+    fn next_buffered(&mut self) -> Result<Option<Commit>, WatchError> {
+        if !self.read.is_empty() && self.erasures != self.permit.node.reader.erasure_count() {
             (self.read, self.reached) = (VecDeque::new(), self.position);
         }
         while let Some(change) = self.read.pop_front() {
             let follows = change.revision.0 == self.position.0 + 1;
             self.position = change.revision;
-            if !follows && self.place.node.process.faults.has(Fault::WatchSkipsFailover) {
+            if !follows && self.permit.node.process.faults.has(Fault::WatchSkipsFailover) {
                 continue;
             }
             let successor = self.created.filter(|created| change.revision <= *created);

@@ -82,6 +82,16 @@ pub struct Replies {
     replies: BTreeMap<NodeId, Announced>,
 }
 
+#[derive(Debug, thiserror::Error)]
+enum MoveError {
+    #[error("two processes answer as node {id}, at `{old}` and at `{new}`: stop the one on a copy of the data folder")]
+    TwoProcesses { id: NodeId, old: String, new: String },
+    #[error("node {id} is running, and does not answer at `{new}`: correct the address, or stop the node first")]
+    Unreachable { id: NodeId, new: String },
+    #[error("node {id} does not answer at `{old}` but may hold a lease: stop it first")]
+    MayHoldLease { id: NodeId, old: String },
+}
+
 impl<'n> Admin<'n> {
     /// Returns the members according to this node's log. Unlike the status, it is accurate right after the start.
     pub async fn members(self) -> BTreeMap<NodeId, Peer> {
@@ -196,14 +206,15 @@ impl<'n> Admin<'n> {
             return Answer::Failed(MembershipError::NotMember(id).to_string());
         };
         let checked = self.check_move(id, &self.node.group.route(id, &registered), &peer.peer).await;
-        match checked.and(self.check_quorum(None).await) {
-            Ok(()) => self.administered(self.node.group.update(id, peer).await),
-            Err(why) => Answer::Failed(why),
+        match (checked, self.check_quorum(None).await) {
+            (Ok(()), Ok(())) => self.administered(self.node.group.update(id, peer).await),
+            (Err(why), _) => Answer::Failed(why.to_string()),
+            (_, Err(why)) => Answer::Failed(why.to_string()),
         }
     }
 
     /// Refuses a peer address that would cut off a running node, or give its id to another process.
-    async fn check_move(self, id: NodeId, old: &str, new: &str) -> Result<(), String> {
+    async fn check_move(self, id: NodeId, old: &str, new: &str) -> Result<(), MoveError> {
         // A sole voter has no member that could confirm its move.
         let is_sole_voter = id == self.node.id() && is_quorum(&self.node.group.voters().await, &[id].into());
         if old == new || is_sole_voter && new == self.node.process.config.peer {
@@ -215,18 +226,14 @@ impl<'n> Admin<'n> {
             match (if id == self.node.id() { Some(self.node.process.instance) } else { at_old }, at_new) {
                 (Some(old), Some(new)) if old == new => return Ok(()),
                 (Some(_), Some(_)) => {
-                    return Err(format!(
-                        "two processes answer as node {id}, at `{old}` and at `{new}`: stop the one on a copy of the data folder"
-                    ));
+                    return Err(MoveError::TwoProcesses { id, old: old.to_owned(), new: new.to_owned() });
                 }
                 (Some(_), None) => {
-                    return Err(format!(
-                        "node {id} is running, and does not answer at `{new}`: correct the address, or stop the node first"
-                    ));
+                    return Err(MoveError::Unreachable { id, new: new.to_owned() });
                 }
                 (None, _) if !self.node.group.may_hold_lease(id) => return Ok(()),
                 (None, _) if Instant::now() >= deadline => {
-                    return Err(format!("node {id} does not answer at `{old}` but may hold a lease: stop it first"));
+                    return Err(MoveError::MayHoldLease { id, old: old.to_owned() });
                 }
                 (None, _) => tokio::time::sleep(LEADER_PAUSE).await,
             }

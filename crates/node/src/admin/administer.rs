@@ -29,7 +29,6 @@ pub(crate) const LEADER_PAUSE: Duration = Duration::from_millis(50);
 /// How long a join waits for another membership change to finish.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Why a cluster change failed or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdministerError {
     /// There is no cluster yet. A retry is safe, and helps once there is one.
@@ -40,13 +39,11 @@ pub enum AdministerError {
     /// The change is invalid in the current state.
     #[error("{0}")]
     Refused(String),
-    /// No leader was found in time.
     #[error("no leader was found before the deadline: the cluster has lost its majority or is electing a leader")]
     NoLeader,
     /// There is no leader because this node belongs to no cluster.
     #[error("{}", WriteError::NoCluster)]
     NoCluster,
-    /// The change may or may not have been applied.
     #[error("the outcome is unknown: see `cluster status`; {0}")]
     Unknown(String),
 }
@@ -143,7 +140,6 @@ impl Admin<'_> {
         }
     }
 
-    /// Returns whether the cluster has an administrator.
     async fn is_administered(self, deadline: Instant) -> Result<bool, AdministerError> {
         let unknown = |error: ViewError| AdministerError::Unknown(error.to_string());
         let source = self.node.reads().source(Freshness::Linearizable, deadline).await.map_err(unknown)?;
@@ -173,7 +169,7 @@ impl Admin<'_> {
         self.trust_here()
     }
 
-    /// Like [`Node::trust`], but reads the local state.
+    /// Like [`Admin::trust`], but reads the local state.
     pub fn trust_here(self) -> Result<Trust, ViewError> {
         self.node.reader.trust().map_err(|error| ViewError::failed(&error))
     }
@@ -206,7 +202,6 @@ impl Admin<'_> {
         self.administer(Change::AddNode { id, peer, client, region }, deadline).await.map(|_| ())
     }
 
-    /// Promotes a learner to voter.
     pub async fn promote(self, id: NodeId, deadline: Instant) -> Result<(), AdministerError> {
         self.administer(Change::Promote { id }, deadline).await.map(|_| ())
     }
@@ -294,8 +289,11 @@ impl Admin<'_> {
 
     pub(crate) async fn promote_as_leader(self, id: NodeId) -> Answer {
         let (quorum, promotable) = futures::future::join(self.check_quorum(None), self.check_promotable(id)).await;
-        if let Err(why) = quorum.and(promotable) {
-            return Answer::Failed(why);
+        if let Err(why) = quorum {
+            return Answer::Failed(why.to_string());
+        }
+        if let Err(why) = promotable {
+            return Answer::Failed(why.to_string());
         }
         let promoted = self.node.group.promote(id).await;
         self.node.process.points.wait(Point::MembershipPromoted).await;
@@ -314,7 +312,7 @@ impl Admin<'_> {
     #[expect(clippy::wildcard_enum_match_arm, reason = "every other failure is passed on")]
     async fn join_as_leader(self, id: NodeId, peer: Peer, version: u32, write_request: WriteRequest) -> Answer {
         if let Err(why) = self.node.check_version(id, version) {
-            return Answer::Failed(why);
+            return Answer::Failed(why.to_string());
         }
         match self.node.writes().write_as_leader(write_request, None).await {
             Answer::Wrote(proposed) => match proposed.reply.result {
@@ -377,7 +375,7 @@ impl Admin<'_> {
             return Answer::Failed(MembershipError::NotMember(id).to_string());
         }
         if let Err(why) = self.check_quorum(Some(id)).await {
-            return Answer::Failed(why);
+            return Answer::Failed(why.to_string());
         }
         if id == self.node.id() {
             return self.transfer_before_removal().await;

@@ -135,7 +135,7 @@ impl<'n> Admin<'n> {
             }
             // No member is removed before its replacement is ready to vote.
             if let Err(why) = self.check_promotable(id).await {
-                return Answer::Failed(why);
+                return Answer::Failed(why.to_string());
             }
             let step = match self.others(id).await {
                 Some(others) => next_step(&others, voters as usize, replace_after),

@@ -50,21 +50,21 @@ impl<'n> Admin<'n> {
     /// because a voter that has just restarted does not take part in elections yet and ignores it.
     pub async fn transfer_leader(self, to: Option<NodeId>, deadline: Instant) -> Result<NodeId, AdministerError> {
         let before = self.node.leader();
-        let asked = self.administer(Change::TransferLeader { to }, deadline).await?;
+        let successor = self.administer(Change::TransferLeader { to }, deadline).await?;
         let mut ask_again = Instant::now() + TRANSFER_PAUSE;
         loop {
             let leader = self.node.leader();
             match leader {
-                Some(leader) if leader == asked => return Ok(leader),
+                Some(leader) if leader == successor => return Ok(leader),
                 // No target was specified, so any new leader is a success.
                 Some(leader) if to.is_none() && before.is_some_and(|before| before != leader) => return Ok(leader),
                 Some(_) | None => {}
             }
             if Instant::now() >= deadline {
-                return Err(AdministerError::Unknown(format!("node {asked} has not become the leader yet")));
+                return Err(AdministerError::Unknown(format!("node {successor} has not become the leader yet")));
             }
             if leader.is_some() && Instant::now() >= ask_again {
-                self.administer(Change::TransferLeader { to: Some(asked) }, deadline).await?;
+                self.administer(Change::TransferLeader { to: Some(successor) }, deadline).await?;
                 ask_again = Instant::now() + TRANSFER_PAUSE;
             }
             tokio::time::sleep(LEADER_PAUSE).await;
@@ -102,11 +102,14 @@ impl<'n> Admin<'n> {
     /// Returns the requested follower, or else the most up-to-date one, provided that it and a majority take part in
     /// elections. Writes pause during a transfer, so none is started if the election would fail. A voter that is being
     /// removed may vote, but is never chosen.
-    async fn electable(self, mut followers: Vec<NodeStatus>, wanted: Option<NodeId>) -> Option<NodeId> {
+    async fn electable(self, mut followers: Vec<NodeStatus>, requested: Option<NodeId>) -> Option<NodeId> {
         // The preference only breaks ties, so a handover does not depend on reading it.
         let preference = self.node.reader.leader_preference().unwrap_or_default();
         followers.sort_by_key(|node| {
-            (std::cmp::Reverse((Some(node.id) == wanted, node.matched)), rank(&preference, node.peer.region.as_ref()))
+            (
+                std::cmp::Reverse((Some(node.id) == requested, node.matched)),
+                rank(&preference, node.peer.region.as_ref()),
+            )
         });
         let voters = self.node.group.status().voters;
         let is_retired = |id| self.node.reader.is_retired(id).unwrap_or(true);
@@ -116,11 +119,11 @@ impl<'n> Admin<'n> {
                 able.push(follower.id);
             }
             // The wanted follower is first in the list.
-            if wanted.is_some() && able.first().copied() != wanted {
+            if requested.is_some() && able.first().copied() != requested {
                 return None;
             }
             if let Some(chosen) = successor(self.node.id(), &voters, &able, is_retired) {
-                return Some(chosen).filter(|chosen| wanted.is_none_or(|wanted| wanted == *chosen));
+                return Some(chosen).filter(|chosen| requested.is_none_or(|requested| requested == *chosen));
             }
         }
         None

@@ -5,7 +5,6 @@ use std::sync::{Mutex, OnceLock};
 use portcullis_model::ClusterId;
 use portcullis_storage::log::{ClusterBinder, Log};
 
-/// Why a process cannot belong to a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum AdoptError {
     #[error("this node belongs to cluster {own} and cannot join cluster {other}")]

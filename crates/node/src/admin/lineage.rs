@@ -8,7 +8,8 @@ use crate::facets::History;
 use crate::read::view::ViewError;
 
 impl<'n> History<'n> {
-    /// Returns the id under which the cluster was first initialised. Unlike [`Node::cluster`], it survives a restore, and
+    /// Returns the id under which the cluster was first initialised. Unlike [`Node::cluster`](crate::Node::cluster),
+    /// it survives a restore, and
     /// so do the audit log's name and keys, and the secrets and event ids of webhooks. `None` until the node has a state.
     pub fn original_cluster(self) -> Option<ClusterId> {
         self.lineage().ok()??.origin().or_else(|| self.node.cluster())
@@ -42,6 +43,6 @@ impl<'n> History<'n> {
     }
 }
 
-fn refuse(asked: Revision, succession: Option<&Succession>) -> Result<(), ViewError> {
-    succession.map_or(Ok(()), |succession| Err(ViewError::Lost { asked, kept: succession.committed }))
+fn refuse(requested: Revision, succession: Option<&Succession>) -> Result<(), ViewError> {
+    succession.map_or(Ok(()), |succession| Err(ViewError::Lost { asked: requested, kept: succession.committed }))
 }

@@ -19,6 +19,21 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Voters = BTreeSet<NodeId>;
 
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum QuorumError {
+    #[error(
+        "removing node {removed} would leave the voters without an available majority (unavailable: {}): start \
+         node {first}, or remove it first with `cluster remove-node {first}`",
+        names(.missing)
+    )]
+    LostByRemoval { removed: NodeId, first: NodeId, missing: Voters },
+    #[error(
+        "the voters have no available majority (unavailable: {}): restore one before changing members",
+        names(.missing)
+    )]
+    Unavailable { missing: Voters },
+}
+
 /// Whether `nodes` are a majority of every set. A joint membership has two sets.
 pub(crate) fn is_quorum(sets: &[Voters], nodes: &Voters) -> bool {
     sets.iter().all(|voters| voters.intersection(nodes).count() * 2 > voters.len())
@@ -27,7 +42,7 @@ pub(crate) fn is_quorum(sets: &[Voters], nodes: &Voters) -> bool {
 impl Admin<'_> {
     /// Checks that a majority of the voters is available now, and still is without `removed`. Adding an available voter never
     /// costs a majority. A node that does not lead passes, and is refused by the membership change.
-    pub(crate) async fn check_quorum(self, removed: Option<NodeId>) -> Result<(), String> {
+    pub(crate) async fn check_quorum(self, removed: Option<NodeId>) -> Result<(), QuorumError> {
         let deadline = Instant::now() + PROBE_TIMEOUT;
         loop {
             let status = self.node.group.status();
@@ -72,18 +87,18 @@ fn with_removal(current: &[Voters], removed: Option<NodeId>) -> Vec<Voters> {
     current.iter().cloned().chain((!remaining.is_empty()).then_some(remaining)).collect()
 }
 
-fn refusal(current: &[Voters], available: &Voters, removed: Option<NodeId>) -> String {
+fn refusal(current: &[Voters], available: &Voters, removed: Option<NodeId>) -> QuorumError {
     let missing: Voters = current.iter().flatten().copied().filter(|id| !available.contains(id)).collect();
-    let names = missing.iter().map(|id| format!("node {id}")).collect::<Vec<_>>().join(", ");
-    match (removed, missing.first()) {
-        (Some(removed), Some(first)) if is_quorum(current, available) => format!(
-            "removing node {removed} would leave the voters without an available majority (unavailable: {names}): start \
-             node {first}, or remove it first with `cluster remove-node {first}`"
-        ),
-        _ => {
-            format!("the voters have no available majority (unavailable: {names}): restore one before changing members")
+    match (removed, missing.first().copied()) {
+        (Some(removed), Some(first)) if is_quorum(current, available) => {
+            QuorumError::LostByRemoval { removed, first, missing }
         }
+        _ => QuorumError::Unavailable { missing },
     }
+}
+
+fn names(voters: &Voters) -> String {
+    voters.iter().map(|id| format!("node {id}")).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

@@ -34,7 +34,6 @@ const SKIPPED_WITHOUT_CLOCK: u64 = 1 << 40;
 /// The assumed error of this machine's clock, in milliseconds.
 const CLOCK_ERROR_MS: u64 = 1_000;
 
-/// A data folder that is being built.
 pub struct Rebuild {
     // Field order matters: the databases must be closed before the staging folder is deleted.
     store: Store,
@@ -66,14 +65,12 @@ pub struct Contents {
 
 #[derive(Debug, thiserror::Error)]
 pub enum RebuildError {
-    /// A file or folder cannot be used.
     #[error("the data folder `{}` cannot be used", path.display())]
     Folder {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    /// The target of a restore has contents.
     #[error("the data folder `{}` is not empty (it holds `{}`): restore into a new or empty folder", path.display(), found.display())]
     NotEmpty {
         path: PathBuf,
@@ -85,16 +82,12 @@ pub enum RebuildError {
     /// The folder holds only part of a restore.
     #[error("a restore into `{}` was interrupted: run `backup restore` again, or empty the folder", .0.display())]
     Interrupted(PathBuf),
-    /// The folder has no log.
     #[error("`{}` is not a node's data folder: specify the one that `serve` uses", .0.display())]
     NoNode(PathBuf),
-    /// The state belongs to no cluster.
     #[error("there is nothing to recover: this node has not received the state of any cluster")]
     NoCluster,
-    /// A database cannot be opened.
     #[error(transparent)]
     Open(#[from] StartError),
-    /// The state cannot be read or changed.
     #[error("the state cannot be rebuilt")]
     State(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
@@ -131,7 +124,6 @@ impl Rebuild {
         staging::abandon(status.into())
     }
 
-    /// Returns the node that the folder is for.
     pub fn node(&self) -> NodeId {
         self.node
     }
@@ -141,7 +133,6 @@ impl Rebuild {
         self.staging.path()
     }
 
-    /// Returns the staged state.
     pub fn store(&mut self) -> &mut Store {
         &mut self.store
     }
@@ -151,7 +142,6 @@ impl Rebuild {
         self.diverges_after = Some(revision);
     }
 
-    /// Describes the staged state.
     pub fn contents(&mut self) -> Result<Contents, RebuildError> {
         self.store.publish().map_err(failed)?;
         let reader = self.store.reader();

@@ -23,15 +23,12 @@ use crate::admin::administer::administrator;
 use crate::node::Node;
 use crate::write::write_request::WriteRequest;
 
-/// The file in the data folder of each node.
 const FILE: &str = "recovery.json";
 /// Timeout for a recovery write, which is retried at the next health check.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A request to recover an administrator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
-    /// The new administrator.
     pub admin: Object,
     /// The object that represents its API key.
     pub key: Object,
@@ -113,7 +110,6 @@ impl Pending {
     }
 }
 
-/// Advances the pending recovery, if any.
 pub(crate) async fn go_on(node: &Arc<Node>) {
     let Some(recovery) = node.process.recovery.get() else { return };
     let status = node.group_status();

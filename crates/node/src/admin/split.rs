@@ -3,10 +3,8 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Why a node serves no client, and does nothing outside its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Withheld {
-    /// The node does not know yet which clusters its peers belong to.
     #[error("this node is asking its peers whether another cluster has taken its place: try another node")]
     Asking,
     /// Another cluster runs. The text names it and the remedy.
@@ -24,9 +22,9 @@ pub(crate) struct Gate {
 impl Gate {
     /// Stops serving for a reason, or serves again.
     pub(crate) fn withhold(&self, reason: Option<Withheld>) {
-        let mut held = self.reason.lock().expect("INVARIANT: nothing panics while holding the reason");
+        let mut current = self.reason.lock().expect("INVARIANT: nothing panics while holding the reason");
         self.is_closed.store(reason.is_some(), Ordering::SeqCst);
-        *held = reason;
+        *current = reason;
     }
 
     /// Returns why the node does not serve.

@@ -6,6 +6,7 @@ use portcullis_model::{Authority, Reason};
 use tokio::time::Instant;
 
 use crate::facets::Admin;
+use crate::write::propose::WriteError;
 use crate::write::write_request::WriteRequest;
 
 impl Admin<'_> {
@@ -15,13 +16,13 @@ impl Admin<'_> {
         rotation: Option<RotateSigningKey>,
         authority: Authority,
         deadline: Instant,
-    ) -> Result<(), String> {
+    ) -> Result<(), WriteError> {
         // The CA comes last, because nodes use it to detect completion.
         let install = InstallAuthority { authority }.proposal();
         for command in rotation.map(Operation::proposal).into_iter().chain([install]) {
             let reason = Reason::new("the cluster migrated to TLS").ok();
             let write_request = WriteRequest { reason, ..self.node.writes().internal_write_request(command) };
-            self.node.writes().write(write_request, deadline).await.map_err(|error| error.to_string())?;
+            self.node.writes().write(write_request, deadline).await?;
         }
         Ok(())
     }

@@ -4,10 +4,10 @@
 
 use std::cell::Cell;
 use std::collections::HashMap;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::{fs, io};
 
 use foldhash::fast::FixedState;
 use futures::future::join_all;
@@ -24,7 +24,6 @@ use crate::internal::{Answer, Message};
 const FILE: &str = "key-uses";
 /// The resolution of last-use times, and the minimum interval between file writes, in milliseconds.
 const MINUTE_MS: i64 = 60_000;
-/// The maximum number of keys tracked.
 const KEYS_MAX: usize = 100_000;
 
 thread_local! {
@@ -32,7 +31,6 @@ thread_local! {
     static LAST: Cell<Option<(KeyId, i64)>> = const { Cell::new(None) };
 }
 
-/// A node's credential status.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CredentialStatus {
     pub(crate) certificate_ends: Option<Timestamp>,
@@ -46,7 +44,6 @@ pub(crate) struct CredentialStatus {
 pub(crate) struct Uses {
     path: PathBuf,
     by_key: RwLock<HashMap<KeyId, AtomicI64, FixedState>>,
-    /// When the file was last written.
     written_ms: AtomicI64,
     newest_ms: AtomicI64,
 }
@@ -55,13 +52,13 @@ impl Uses {
     /// Loads the file from a data folder. An unreadable file is logged and ignored.
     pub(crate) fn read(data_dir: &Path) -> Self {
         let path = data_dir.join(FILE);
-        let known: Result<Vec<(KeyId, Timestamp)>, String> = match fs::read(&path) {
-            Ok(bytes) => codec::decode(&bytes).map_err(|error| error.to_string()),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
-            Err(error) => Err(error.to_string()),
+        let known: io::Result<Vec<(KeyId, Timestamp)>> = match fs::read(&path) {
+            Ok(bytes) => codec::decode(&bytes).map_err(io::Error::other),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            Err(error) => Err(error),
         };
         let known = known.unwrap_or_else(|error| {
-            tracing::warn!(error, file = %path.display(), "cannot read when API keys were last used");
+            tracing::warn!(error = error.to_string(), file = %path.display(), "cannot read when API keys were last used");
             Vec::new()
         });
         let by_key = known.into_iter().map(|(key, at)| (key, AtomicI64::new(at.0))).collect();

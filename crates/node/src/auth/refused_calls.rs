@@ -36,9 +36,7 @@ pub struct RefusedCall {
     pub on_behalf_of: Option<String>,
     /// How the caller was authenticated.
     pub verified: String,
-    /// The caller's address.
     pub source: Option<IpAddr>,
-    /// The name of the method.
     pub method: &'static str,
     /// The error that the caller received.
     pub message: String,
@@ -75,9 +73,9 @@ impl<'n> Auth<'n> {
         self.recent_refusals().record(call)
     }
 
-    /// Returns the retained refused calls that satisfy `is_wanted`, oldest first.
-    pub fn refused_calls(self, is_wanted: impl Fn(&RefusedCall) -> bool) -> Vec<RefusedCall> {
-        self.recent_refusals().calls.iter().filter(|call| is_wanted(call)).cloned().collect()
+    /// Returns the retained refused calls that satisfy `predicate`, oldest first.
+    pub fn refused_calls(self, predicate: impl Fn(&RefusedCall) -> bool) -> Vec<RefusedCall> {
+        self.recent_refusals().calls.iter().filter(|call| predicate(call)).cloned().collect()
     }
 
     /// Removes the names of erased subjects from the refused calls.

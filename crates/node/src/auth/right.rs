@@ -14,10 +14,8 @@ macro_rules! rights {
         }
 
         impl Right {
-            /// All rights.
             pub const ALL: &[Self] = &[$(Self::$old,)+ $(Self::$new,)+];
 
-            /// Returns the name of the permission.
             pub fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$old => model::Right::$old.as_str(),)+
@@ -41,7 +39,6 @@ rights! {
 }
 
 impl Right {
-    /// Returns the corresponding permission name.
     pub fn permission(self) -> PermissionName {
         PermissionName::new(self.as_str()).expect("INVARIANT: the names of rights match the grammar")
     }

@@ -40,7 +40,6 @@ const NEVER: Timestamp = Timestamp(i64::MAX);
 /// The expiry of an authorization that may end at any time.
 const ANY_TIME: Timestamp = Timestamp(i64::MIN);
 
-/// A caller's credential.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Credential {
     /// A verified credential that identifies the caller.
@@ -50,9 +49,7 @@ pub enum Credential {
         groups: Vec<Object>,
         /// The kind of credential.
         verified: Verified,
-        /// When it was issued, if stated.
         issued: Option<Timestamp>,
-        /// When it expires, if stated.
         expires: Option<Timestamp>,
         /// Its other verified attributes, for conditions.
         context: Context,
@@ -64,9 +61,7 @@ pub enum Credential {
 /// An authorization request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// The caller's credential.
     pub claim: Credential,
-    /// The subject on whose behalf the caller acts, if any.
     pub on_behalf_of: Option<Object>,
     /// The required rights. The caller needs all of them.
     pub needs: &'static [Right],
@@ -77,7 +72,6 @@ pub struct Request {
 /// An authorized caller.
 #[derive(Clone, Debug)]
 pub struct Admission {
-    /// The acting identity.
     pub actor: Actor,
     /// The request and the version that authorized it; `None` on a listener without authentication.
     decided: Option<TypeErased<Decided>>,
@@ -114,10 +108,8 @@ pub enum Holding {
     NoRole(Revision),
 }
 
-/// Why a caller is not authorized.
 #[derive(Debug, thiserror::Error)]
 pub enum RightsError {
-    /// The API key is unknown, revoked or expired.
     #[error(
         "the API key `{0}` is unknown to this cluster, was revoked, or has expired: create another with `key \
      create`"
@@ -125,7 +117,6 @@ pub enum RightsError {
     KeyUnknown(KeyId),
     #[error("the credential for `{0}` was issued before the subject's not-before time: sign in again")]
     Outdated(Object),
-    /// The credential has expired since it was verified.
     #[error("the credential for `{0}` has expired: sign in again")]
     Expired(Object),
     #[error("{who} may not `{}` in tenant `{tenant}`: grant it a role that names `tenant#{}` on `tenant:{tenant}` in tenant `system`", .right.as_str(), .right.as_str())]
@@ -135,14 +126,8 @@ pub enum RightsError {
         right: Right,
         tenant: TenantId,
     },
-    /// The API key's scope does not include the right.
     #[error("the API key `{id}` may not be used to `{}`: use a key whose scope includes that right", .right.as_str())]
-    KeyNarrow {
-        id: KeyId,
-        /// The required right.
-        right: Right,
-    },
-    /// A lock blocks the caller, or all access to the tenant.
+    KeyNarrow { id: KeyId, right: Right },
     #[error(
         "{0} may not call: a lock in tenant `system` applies to it, one of its groups, or `tenant:{1}`, or it is \
          deactivated there; see `lock list` and `deactivation list` with `--tenant system`"
@@ -154,12 +139,10 @@ pub enum RightsError {
          administrator to remove it"
     )]
     Suspended(Object, TenantId),
-    /// The authorization check could not be completed.
     #[error(transparent)]
     Undecided(#[from] DecideError),
 }
 
-/// The result of evaluating an authorization request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Finding {
     Allowed(Actor),
@@ -197,7 +180,7 @@ impl Admission {
         Self { actor: Actor { caller, on_behalf_of: None, verified: Verified::Assumed }, decided: None }
     }
 
-    /// Returns a cache entry for [`Node::admit_cached`], or `None` if the result cannot be cached. The token
+    /// Returns a cache entry for [`Auth::admit_cached`], or `None` if the result cannot be cached. The token
     /// verifier must still check that a token is valid, because its issuer may have revoked a key.
     pub fn cached(&self) -> Option<CachedAdmission> {
         let Decided { request, served, until, .. } = &**self.decided.as_ref()?;
@@ -248,14 +231,13 @@ impl Admission {
 }
 
 impl CachedAdmission {
-    /// Moves the watermark to that of an admission that [`Node::admit_cached`] returned for this entry.
+    /// Moves the watermark to that of an admission that [`Auth::admit_cached`] returned for this entry.
     pub fn advance(&mut self, admission: &Admission) {
         self.counted = admission.decided.as_ref().and_then(|decided| decided.served.counted).unwrap_or(self.counted);
     }
 }
 
 impl<'n> Auth<'n> {
-    /// Authorizes a caller that has the required rights.
     pub fn admit(self, request: Request, deadline: Instant) -> BoxFuture<'n, Result<Admission, RightsError>> {
         // Boxed for the same reason as `write`.
         self.authorize(request, deadline).boxed()
@@ -311,7 +293,6 @@ impl<'n> Auth<'n> {
         }
     }
 
-    /// Re-authorizes the same request.
     pub async fn admit_again(self, admission: &Admission, deadline: Instant) -> Result<Admission, RightsError> {
         match &admission.decided {
             Some(decided) => self.admit((*decided.request).clone(), deadline).await,
@@ -343,7 +324,7 @@ impl<'n> Auth<'n> {
         self.admit_as(admission, on_behalf_of, needs, tenant, deadline).await
     }
 
-    /// Like [`Node::admit_to`], for the same caller acting for `on_behalf_of`.
+    /// Like [`Auth::admit_to`], for the same caller acting for `on_behalf_of`.
     pub async fn admit_as(
         self,
         admission: &Admission,
@@ -384,7 +365,7 @@ impl<'n> Auth<'n> {
             let ends = Cell::new(NEVER);
             let holds = |clock| {
                 over!(stored, overlay, |snapshot| {
-                    Asked { snapshot, clock, budget: &budget, until: &ends }.holds(who, groups, right, tenant)
+                    Authorizer { snapshot, clock, budget: &budget, until: &ends }.holds(who, groups, right, tenant)
                 })
             };
             let mut value = holds(read_context.now(self.node))?.decided().ok_or(CheckError::Undecided)?;
@@ -409,14 +390,15 @@ impl<'n> Auth<'n> {
         until: Option<Timestamp>,
         deadline: Instant,
     ) -> BoxFuture<'n, Result<Holding, DecideError>> {
-        self.covers(who, tenant, given, until, deadline).boxed()
+        self.covers(who, tenant, given.0, given.1, until, deadline).boxed()
     }
 
     async fn covers(
         self,
         who: &Subject,
         tenant: &TenantId,
-        (role, scope): (&RoleId, &Object),
+        role: &RoleId,
+        scope: &Object,
         until: Option<Timestamp>,
         deadline: Instant,
     ) -> Result<Holding, DecideError> {
@@ -434,11 +416,11 @@ impl<'n> Auth<'n> {
             let covers = |clock| {
                 over!(stored, overlay, |snapshot| {
                     eval::covers_by(snapshot, who, (role, scope), &is_unlimited, eval_context(clock, &nothing), &budget)
-                        .map(|held| (held, snapshot.role(role).is_some()))
+                        .map(|coverage| (coverage, snapshot.role(role).is_some()))
                 })
             };
-            let (held, exists) = covers(read_context.now(self.node))?;
-            let mut is_all = held.decided().ok_or(CheckError::Undecided)?;
+            let (coverage, exists) = covers(read_context.now(self.node))?;
+            let mut is_all = coverage.decided().ok_or(CheckError::Undecided)?;
             if let (true, Some(until)) = (is_all, until) {
                 is_all = covers(just_before(until))?.0.lower;
             }
@@ -446,12 +428,12 @@ impl<'n> Auth<'n> {
         };
         let ((exists, is_all), served) =
             self.node.checks().decide(Freshness::Linearizable, tenant, deadline, evaluate).await?;
-        let looked = served.view.revision;
+        let checked_at = served.view.revision;
         let is_guarded = is_noted && *tenant != TenantId::system();
         Ok(match (exists, is_all) {
-            (false, _) => Holding::NoRole(looked),
+            (false, _) => Holding::NoRole(checked_at),
             (true, false) => Holding::Less,
-            (true, true) => Holding::All(is_guarded.then(|| Precondition::HoldingsSince(tenant.clone(), looked))),
+            (true, true) => Holding::All(is_guarded.then(|| Precondition::HoldingsSince(tenant.clone(), checked_at))),
         })
     }
 
@@ -477,14 +459,14 @@ impl<'n> Auth<'n> {
             }
             until.set(expires.unwrap_or(NEVER));
         }
-        let found =
-            over!(stored, overlay, |snapshot| Asked { snapshot, clock, budget: &budget, until: &until }.find(request))?;
+        let found = over!(stored, overlay, |snapshot| Authorizer { snapshot, clock, budget: &budget, until: &until }
+            .find(request))?;
         Ok((found.ok_or(CheckError::Undecided)?, until.get()))
     }
 }
 
 /// Evaluates authorization against one snapshot of the `system` tenant.
-struct Asked<'a, S> {
+struct Authorizer<'a, S> {
     snapshot: &'a S,
     clock: Clock,
     budget: &'a Budget<'a>,
@@ -492,7 +474,7 @@ struct Asked<'a, S> {
     until: &'a Cell<Timestamp>,
 }
 
-impl<S: Snapshot> Asked<'_, S> {
+impl<S: Snapshot> Authorizer<'_, S> {
     /// Evaluates a request; `None` while the result is changing.
     fn find(&self, request: &Request) -> Result<Option<Finding>, eval::Error> {
         let (caller, groups, verified) = match &request.claim {
@@ -575,24 +557,24 @@ impl<S: Snapshot> Asked<'_, S> {
     fn holds(&self, who: &Object, groups: &[Object], right: Right, tenant: &TenantId) -> Result<Bounds, eval::Error> {
         let permission = right.permission();
         let nothing = Context::default();
-        let mut held = Bounds::NO;
+        let mut coverage = Bounds::NO;
         for subject in subjects(who, groups) {
             for scope in [Right::scope(tenant), Right::scope(&TenantId::system())] {
                 let query = Query { subject: &subject, permission: &permission, resource: &scope };
                 let now = eval_context(self.clock, &nothing);
                 let outcome = SCRATCH
                     .with_borrow_mut(|scratch| eval::check_with(scratch, self.snapshot, query, now, self.budget))?;
-                held = held.or(outcome.bounds);
+                coverage = coverage.or(outcome.bounds);
                 if outcome.ends {
                     // The expiring grant and its expiry time are unknown.
                     self.until.set(ANY_TIME);
                 }
-                if held.lower {
-                    return Ok(held);
+                if coverage.lower {
+                    return Ok(coverage);
                 }
             }
         }
-        Ok(held)
+        Ok(coverage)
     }
 }
 

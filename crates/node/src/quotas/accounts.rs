@@ -60,7 +60,12 @@ impl Accounts {
     }
 
     /// Calls `at` with the account of the tenant that was created at `created`, if it has one.
-    pub(crate) fn look<T>(&self, tenant: &TenantId, created: Revision, at: impl FnOnce(&Account) -> T) -> Option<T> {
+    pub(crate) fn with_account<T>(
+        &self,
+        tenant: &TenantId,
+        created: Revision,
+        at: impl FnOnce(&Account) -> T,
+    ) -> Option<T> {
         self.by_tenant.load().get(tenant).filter(|account| account.created == created).map(|account| at(account))
     }
 
@@ -107,7 +112,7 @@ mod tests {
                 scope.spawn(|| tenants.iter().for_each(|tenant| accounts.open(tenant, Revision(1)).checks.count(3)));
             }
         });
-        let checks = |tenant| accounts.look(tenant, Revision(1), |account| account.checks.total());
+        let checks = |tenant| accounts.with_account(tenant, Revision(1), |account| account.checks.total());
         assert!(tenants.iter().all(|tenant| checks(tenant) == Some(24)));
         accounts.close(|tenant| *tenant != tenants[7]);
         assert_eq!((checks(&tenants[7]), checks(&tenants[8])), (Some(24), None));

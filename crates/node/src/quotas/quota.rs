@@ -24,9 +24,7 @@ use crate::write::write_request::WriteRequest;
 #[error("tenant `{tenant}` has used up its quota of {max} {}: {}", self.what(), self.remedy())]
 pub struct OverQuota {
     pub tenant: TenantId,
-    /// The exhausted quota.
     pub quota: Quota,
-    /// Its limit.
     #[serde(rename = "most")]
     pub max: u64,
     /// How long to wait before retrying, if waiting helps.
@@ -61,9 +59,7 @@ impl OverQuota {
 /// The load that a request places on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Load {
-    /// A number of checks.
     Checks(u64),
-    /// A write, and whether it adds data.
     Write(Adds),
 }
 
@@ -71,7 +67,6 @@ pub(crate) enum Load {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Measured {
     pub quotas: Quotas,
-    /// Its storage usage.
     pub stored: Usage,
     /// Checks received by this node.
     pub checks: u64,
@@ -90,7 +85,7 @@ impl Metering<'_> {
         let Some(created) = view.resident.created(tenant) else { return Ok(()) };
         self.node
             .accounts
-            .look(tenant, created, |account| self.charge_to(tenant, account, quotas, load))
+            .with_account(tenant, created, |account| self.charge_to(tenant, account, quotas, load))
             .unwrap_or_else(|| self.charge_to(tenant, &self.node.accounts.open(tenant, created), quotas, load))
     }
 
@@ -150,10 +145,10 @@ impl Metering<'_> {
     pub fn measured(self, tenant: &TenantId) -> Option<Measured> {
         let view = self.node.reader.view();
         let (index, created) = view.resident.tenant(tenant).zip(view.resident.created(tenant))?;
-        let asked = |account: &Account| {
+        let counters = |account: &Account| {
             (account.checks.total(), account.writes.total(), account.watchers.load(Ordering::Relaxed))
         };
-        let (checks, writes, watchers) = self.node.accounts.look(tenant, created, asked).unwrap_or_default();
+        let (checks, writes, watchers) = self.node.accounts.with_account(tenant, created, counters).unwrap_or_default();
         let quotas = view.resident.quotas(tenant).cloned().unwrap_or_default();
         Some(Measured { quotas, stored: index.usage(), checks, writes, watchers })
     }

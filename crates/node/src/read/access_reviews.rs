@@ -19,18 +19,17 @@ impl Reads<'_> {
         source.read(|past| past.access_review(tenant, id), |present| present.access_review(tenant, id))
     }
 
-    /// Lists the access reviews that match `is_wanted`.
     pub fn access_reviews(
         self,
         source: &Source,
         tenant: &TenantId,
-        is_wanted: &dyn Fn(&AccessReview) -> bool,
+        predicate: &dyn Fn(&AccessReview) -> bool,
         after: Option<&[u8]>,
         max: usize,
     ) -> Result<Listed<Page<AccessReview>>, ViewError> {
         source.read(
-            |past| past.access_reviews(tenant, is_wanted, after, max),
-            |present| present.access_reviews(tenant, is_wanted, after, max),
+            |past| past.access_reviews(tenant, predicate, after, max),
+            |present| present.access_reviews(tenant, predicate, after, max),
         )
     }
 
@@ -80,8 +79,8 @@ impl Reads<'_> {
         };
         let now = self.node.wall().latest();
         Ok(move |review: &AccessReview| {
-            let is_asked = groups.as_ref().is_some_and(|groups| groups.is_among(&review.reviewers));
-            is_asked && review.is_open() && now < review.due && review.undecided() > 0
+            let is_reviewer = groups.as_ref().is_some_and(|groups| groups.is_among(&review.reviewers));
+            is_reviewer && review.is_open() && now < review.due && review.undecided() > 0
         })
     }
 }

@@ -30,17 +30,10 @@ pub enum Since {
     Time(Timestamp),
 }
 
-/// Why an audit log read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuditLogError {
-    /// There is no such leaf.
     #[error("there is no leaf {index}: the tree has {size}, numbered from 0")]
-    LeafMissing {
-        /// The requested index.
-        index: u64,
-        size: u64,
-    },
-    /// The read needs a change record that has been pruned.
+    LeafMissing { index: u64, size: u64 },
     #[error(
         "the whole records before leaf {first} have been pruned, and only their leaves remain: start at leaf {first} \
          (`audit tail --since`, `audit export --from`), and raise the setting `change-retention-s` to keep more in future"
@@ -49,17 +42,10 @@ pub enum AuditLogError {
         /// The first leaf from which all records remain.
         first: u64,
     },
-    /// The requested size exceeds the tree size.
     #[error("the tree has {size} leaves, fewer than the requested {asked}: request a smaller size")]
     TreeSmaller { asked: u64, size: u64 },
-    /// The later tree is the smaller one.
     #[error("a tree of {from} leaves is not a prefix of one of {to}: swap the two sizes")]
-    Backwards {
-        /// The earlier size.
-        from: u64,
-        to: u64,
-    },
-    /// The audit log cannot be read.
+    Backwards { from: u64, to: u64 },
     #[error(transparent)]
     View(#[from] ViewError),
 }
@@ -91,17 +77,18 @@ impl AuditLog {
     }
 
     /// Returns the requested size, or the current tree size by default.
-    pub fn size_of(&self, asked: Option<u64>) -> Result<u64, AuditLogError> {
-        match asked {
-            Some(asked) if asked > self.size => Err(AuditLogError::TreeSmaller { asked, size: self.size }),
-            Some(asked) => Ok(asked),
+    pub fn size_of(&self, requested: Option<u64>) -> Result<u64, AuditLogError> {
+        match requested {
+            Some(requested) if requested > self.size => {
+                Err(AuditLogError::TreeSmaller { asked: requested, size: self.size })
+            }
+            Some(requested) => Ok(requested),
             None => Ok(self.size),
         }
     }
 
-    /// The head of the tree of the first `size` leaves.
     pub fn head(&self, size: u64) -> Result<Head, AuditLogError> {
-        Ok(Head { size, root: tree::root(size, |place| self.rows.tree_hash(place))? })
+        Ok(Head { size, root: tree::root(size, |position| self.rows.tree_hash(position))? })
     }
 
     /// Returns the hashed bytes of `count` leaves, starting at `from`.
@@ -147,7 +134,6 @@ impl AuditLog {
         Ok((from..).zip(self.leaves(from, count)?).filter(|(_, leaf)| has_name(leaf)).map(|(index, _)| index).collect())
     }
 
-    /// Returns a leaf's timestamp.
     pub fn time(&self, index: u64) -> Result<Option<Timestamp>, AuditLogError> {
         Ok(read(&self.leaf(index)?).and_then(|leaf| leaf.time.parse().ok()))
     }
@@ -180,7 +166,7 @@ impl AuditLog {
 
     /// Returns the hashes of the largest complete subtrees before a leaf.
     pub fn before(&self, index: u64) -> Result<Vec<Hash>, AuditLogError> {
-        tree::largest(index).map(|place| Ok(self.rows.tree_hash(place)?)).collect()
+        tree::largest(index).map(|position| Ok(self.rows.tree_hash(position)?)).collect()
     }
 
     /// The proof that a leaf is in the tree of the first `size` leaves.
@@ -188,15 +174,14 @@ impl AuditLog {
         if index >= size {
             return Err(AuditLogError::LeafMissing { index, size });
         }
-        Ok(tree::prove_inclusion(index, size, |place| self.rows.tree_hash(place))?)
+        Ok(tree::prove_inclusion(index, size, |position| self.rows.tree_hash(position))?)
     }
 
-    /// Returns the consistency proof between two tree sizes.
     pub fn consistency(&self, from: u64, to: u64) -> Result<Vec<Hash>, AuditLogError> {
         if self.size_of(Some(from))? > to {
             return Err(AuditLogError::Backwards { from, to });
         }
-        Ok(tree::prove_consistency(from, to, |place| self.rows.tree_hash(place))?)
+        Ok(tree::prove_consistency(from, to, |position| self.rows.tree_hash(position))?)
     }
 }
 

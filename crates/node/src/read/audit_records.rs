@@ -26,7 +26,6 @@ pub struct RecordFilter {
     pub actor: Option<Subject>,
     /// A subject or object that the record names.
     pub subject: Option<Subject>,
-    /// The name of the command.
     pub command: Option<&'static str>,
 }
 

@@ -53,12 +53,9 @@ impl CheckQuery {
     }
 }
 
-/// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// The subject has the permission.
     Allow,
-    /// The subject does not have the permission.
     Deny,
     /// The result depends on these parameters, which the request did not supply.
     Conditional(BTreeSet<Arc<str>>),
@@ -116,50 +113,28 @@ pub struct ExplainedDecision {
     pub answer: Answer,
     /// The evaluation steps, as text.
     pub steps: Vec<String>,
-    /// Whether steps were left out.
     pub truncated: bool,
 }
 
-/// Why a check failed. An error is never an allow.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckError {
     #[error("tenant `{0}` does not exist: create it with `tenant create {0}`, or use another tenant")]
     TenantMissing(TenantId),
-    /// The tenant's import is incomplete.
     #[error(
         "the import of tenant `{0}` is incomplete at this revision: wait for it, repeat `tenant import`, or discard it \
          with `tenant delete {0}`"
     )]
     TenantImporting(TenantId),
-    /// A chain of groups or scopes is too long.
     #[error("the check exceeds the maximum depth of {max}: flatten the group or folder hierarchy")]
-    DepthExceeded {
-        /// The limit.
-        max: u32,
-    },
-    /// The check visits too many tuples.
+    DepthExceeded { max: u32 },
     #[error("the check visits more than {max} tuples: reduce the number of groups or grants involved")]
-    VisitedExceeded {
-        /// The limit.
-        max: u64,
-    },
-    /// The schema's permissions are nested too deeply.
+    VisitedExceeded { max: u64 },
     #[error("the check evaluates more than {max} nested expressions: simplify the permissions in the schema")]
-    NestingExceeded {
-        /// The limit.
-        max: u32,
-    },
+    NestingExceeded { max: u32 },
     #[error("`{object_type}#{permission}` is neither in the schema nor named by a role: correct the name, or add it")]
-    PermissionUnknown {
-        /// The type of the resource.
-        object_type: TypeName,
-        /// The requested permission.
-        permission: PermissionName,
-    },
-    /// The answer depends on its own negation.
+    PermissionUnknown { object_type: TypeName, permission: PermissionName },
     #[error("the check depends on a cycle through an exclusion: delete one of the relationships in the cycle")]
     ExclusionCycle,
-    /// A caveat cannot be evaluated with the given context.
     #[error("the caveat `{caveat}` cannot be evaluated: {problem}")]
     Caveat {
         caveat: CaveatName,
@@ -169,7 +144,6 @@ pub enum CheckError {
     /// The tenant could not store one of the contextual relationships.
     #[error("{0}")]
     Contextual(String),
-    /// The caller's deadline expired.
     #[error("the deadline expired before the check completed")]
     DeadlineExceeded,
     /// The decision is changing: a grant is expiring, and its expiry is not visible yet.
@@ -186,7 +160,6 @@ pub enum CheckError {
          cursor, or repeat the lookup"
     )]
     Overtaken,
-    /// The check of one of a lookup's candidates failed.
     #[error("cannot check `{candidate}`: {error}")]
     Candidate {
         /// The resource or subject.
@@ -428,7 +401,7 @@ impl Checks<'_> {
         })
     }
 
-    /// Like [`Node::revalidate_decisions`], for a list of permissions.
+    /// Like [`Checks::revalidate_decisions`], for a list of permissions.
     pub fn revalidate_permissions(
         self,
         served: &Served,
@@ -461,15 +434,15 @@ impl Checks<'_> {
         let overlay = extended.as_deref().or(overlay);
         let now = eval_context(read_context.now(self.node), context);
         let budget = Budget::new(&is_late);
-        let held = over!(stored, overlay, |snapshot| eval::permissions(snapshot, subject, resource, now, &budget))?;
-        let all = decided(read_context, held.all)?;
+        let granted = over!(stored, overlay, |snapshot| eval::permissions(snapshot, subject, resource, now, &budget))?;
+        let all = decided(read_context, granted.all)?;
         let mut names = Vec::new();
-        for (name, bounds) in held.permissions {
+        for (name, bounds) in granted.permissions {
             if decided(read_context, bounds)? {
                 names.push(name);
             }
         }
-        Ok(Permissions { names, conditional: held.conditional, all })
+        Ok(Permissions { names, conditional: granted.conditional, all })
     }
 
     pub(crate) fn evaluate_on(

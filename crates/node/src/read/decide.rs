@@ -34,21 +34,16 @@ pub enum DecideError {
     /// No sufficiently fresh state is available.
     #[error(transparent)]
     View(#[from] ViewError),
-    /// The evaluation failed.
     #[error(transparent)]
     Check(#[from] CheckError),
-    /// The tenant has exceeded a quota.
     #[error(transparent)]
     OverQuota(#[from] OverQuota),
-    /// The tenant has too many concurrent requests.
     #[error(transparent)]
     Crowded(#[from] Overloaded),
 }
 
-/// The read context of a decision.
 pub(crate) struct ReadContext<'a> {
     state: &'a state::View,
-    /// The pending-write overlay, if it applies.
     pending_overlay: Option<Arc<PendingOverlay>>,
     /// Whether an uncertain result is a denial.
     fail_closed: bool,
@@ -114,7 +109,6 @@ impl<'a> ReadContext<'a> {
         }
     }
 
-    /// Returns whether an uncertain result is a denial.
     pub(crate) fn fails_closed(&self) -> bool {
         self.fail_closed
     }

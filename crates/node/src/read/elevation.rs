@@ -20,7 +20,6 @@ use crate::read::view::ViewError;
 pub enum Origin {
     /// Granted directly, without a request.
     Given,
-    /// Granted through an access request.
     AskedFor,
     /// Emergency access, which is reviewed after use.
     Emergency,
@@ -104,7 +103,6 @@ impl Reads<'_> {
         source.read(|past| past.external(tenant, subject), |present| present.external(tenant, subject))
     }
 
-    /// Lists external subjects.
     pub fn externals(
         self,
         source: &Source,
@@ -115,7 +113,6 @@ impl Reads<'_> {
         source.read(|past| past.externals(tenant, after, max), |present| present.externals(tenant, after, max))
     }
 
-    /// Lists a tenant's separation-of-duty rules.
     pub fn separations(self, source: &Source, tenant: &TenantId) -> Result<Listed<Vec<Separation>>, ViewError> {
         source.read(|past| past.separations(tenant), |present| present.separations(tenant))
     }
@@ -145,7 +142,6 @@ impl Reads<'_> {
         Ok(state.and_then(|state| state.renews))
     }
 
-    /// Returns the terms that a request keeps, if it has any.
     pub fn request_terms(
         self,
         source: &Source,
@@ -203,22 +199,23 @@ impl Reads<'_> {
         })
     }
 
-    /// Lists the requests that match the filter and `is_wanted` and, if a reviewer is given, await its review.
+    /// Lists the requests that match the filter and `predicate` and, if a reviewer is given, await its review.
     pub fn access_requests(
         self,
         source: &Source,
         tenant: &TenantId,
         (filter, reviewer): (&RequestFilter, Option<&Reviewer>),
-        is_wanted: &dyn Fn(&AccessRequest) -> bool,
+        predicate: &dyn Fn(&AccessRequest) -> bool,
         after: Option<&[u8]>,
         max: usize,
     ) -> Result<Listed<Page<AccessRequest>>, ViewError> {
         let groups = reviewer.map(|reviewer| &reviewer.groups);
-        let is_wanted =
-            |request: &AccessRequest| is_wanted(request) && reviewer.is_none_or(|reviewer| reviewer.is_asked(request));
+        let predicate = |request: &AccessRequest| {
+            predicate(request) && reviewer.is_none_or(|reviewer| reviewer.is_awaited_by(request))
+        };
         source.read(
-            |past| past.access_requests(tenant, filter, &is_wanted, after, max),
-            |present| present.access_requests(tenant, (filter, groups), &is_wanted, after, max),
+            |past| past.access_requests(tenant, filter, &predicate, after, max),
+            |present| present.access_requests(tenant, (filter, groups), &predicate, after, max),
         )
     }
 
@@ -277,9 +274,9 @@ impl Reads<'_> {
         self,
         tenant: &TenantId,
         by: (&Actor, Option<&Reason>),
-        asked: &RequestAccess,
+        request: &RequestAccess,
     ) -> Result<Preview, ViewError> {
-        self.node.reader.preview(tenant, by, self.node.wall(), asked).map_err(|error| ViewError::failed(&error))
+        self.node.reader.preview(tenant, by, self.node.wall(), request).map_err(|error| ViewError::failed(&error))
     }
 
     pub(crate) fn memberships(self, tenant: &TenantId, who: &Object) -> Result<Memberships, ViewError> {
@@ -290,11 +287,11 @@ impl Reads<'_> {
 impl Reviewer {
     /// Returns whether this subject has a part in a request, or is asked to review it.
     pub fn may_read(&self, request: &AccessRequest) -> bool {
-        !self.is_deactivated && (has_part_in(request, &self.who) || self.is_asked(request))
+        !self.is_deactivated && (has_part_in(request, &self.who) || self.is_awaited_by(request))
     }
 
     /// Returns whether a request awaits this reviewer.
-    fn is_asked(&self, request: &AccessRequest) -> bool {
+    fn is_awaited_by(&self, request: &AccessRequest) -> bool {
         if self.is_deactivated || has_part_in(request, &self.who) {
             return false;
         }

@@ -21,7 +21,7 @@ impl Checks<'_> {
         deadline: Instant,
     ) -> Result<(Option<Expanded>, Served), DecideError> {
         self.node.metering().charge(tenant, Load::Checks(1))?;
-        let served = self.standing(freshness, tenant, deadline).await?;
+        let served = self.prove_fresh_with_watermark(freshness, tenant, deadline).await?;
         let missing = || CheckError::unusable(&served.view, tenant);
         let stored = served.view.tenant(tenant).ok_or_else(missing)?;
         let is_late = || Instant::now() >= deadline;

@@ -28,17 +28,14 @@ enum Rows {
     Present(LatestReader),
 }
 
-/// A read result and its revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed<T> {
     /// The result, which reflects every change up to `revision` and none after it.
     pub found: T,
-    /// The revision of the read.
     pub revision: Revision,
 }
 
 impl Source {
-    /// Returns the snapshot's revision.
     pub fn revision(&self) -> Revision {
         self.revision
     }
@@ -61,7 +58,7 @@ impl Source {
     }
 }
 
-/// Lists are read from the store after [`Node::source`] has waited for the requested freshness.
+/// Lists are read from the store after [`Reads::source`] has waited for the requested freshness.
 impl<'n> Reads<'n> {
     /// Waits for the requested freshness and returns a snapshot to read from.
     pub fn source(self, freshness: Freshness, deadline: Instant) -> BoxFuture<'n, Result<Source, ViewError>> {
@@ -153,7 +150,6 @@ impl<'n> Reads<'n> {
         source.read(|past| past.roles(tenant, after, max), |present| present.roles(tenant, after, max))
     }
 
-    /// Lists matching grants.
     pub fn grants(
         self,
         source: &Source,
@@ -197,12 +193,10 @@ impl<'n> Reads<'n> {
         source.read(|past| past.locks(tenant, after, max), |present| present.locks(tenant, after, max))
     }
 
-    /// Returns a subject's risk score.
     pub fn risk(self, source: &Source, tenant: &TenantId, subject: &Object) -> Result<Listed<Option<Risk>>, ViewError> {
         source.read(|past| past.risk(tenant, subject), |present| present.risk(tenant, subject))
     }
 
-    /// Lists risk scores.
     pub fn risks(
         self,
         source: &Source,

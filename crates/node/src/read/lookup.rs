@@ -34,7 +34,7 @@ use crate::read::decide::DecideError;
 use crate::read::past::blocking;
 use crate::read::view::{Freshness, Served, ServedBy, ViewError};
 use crate::read::worker_pool::WorkerPool;
-use prepared::{PIECE, Prepared};
+use prepared::{CHUNK_CANDIDATES, Prepared};
 use query::Request;
 
 pub(crate) use cache::{LookupCache, expire_cached_lookups};
@@ -45,7 +45,7 @@ pub use lookback::{Asked, Lookback, LookbackError, When};
 
 /// The maximum number of results that are revalidated together.
 const BATCH_MAX: usize = 256;
-/// How many pieces of candidates are checked while earlier results are sent.
+/// How many chunks of candidates are checked while earlier results are sent.
 const AHEAD_MAX: usize = 2;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,20 +76,16 @@ pub enum LookupQuery {
     },
 }
 
-/// Where a lookup starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Beginning {
-    /// At the first result.
     First(Freshness),
     /// After a cursor. The results must also hold at this freshness, which is linearizable by default unless the lookup is
     /// historical. An exact one counts as none, because the cursor fixes the revision.
     After(Cursor, Option<Freshness>),
 }
 
-/// A lookup result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// The subject or resource.
     pub who: Who,
     /// The missing caveat parameters; empty if the result is unconditional.
     pub missing: BTreeSet<Arc<str>>,
@@ -108,7 +104,6 @@ impl Found {
 /// The subject or resource of a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Who {
-    /// A single object, by id.
     One(ObjectKey),
     /// A wildcard: every object of the type that is not returned individually, with exceptions.
     Anyone {
@@ -168,7 +163,7 @@ impl Checks<'_> {
         let request = Request::new(tenant, sought);
         let lookup = match beginning {
             Beginning::First(freshness) => {
-                let served = self.standing(freshness, tenant, deadline).await?;
+                let served = self.prove_fresh_with_watermark(freshness, tenant, deadline).await?;
                 let now = served.then.unwrap_or_else(|| self.node.wall());
                 let lookup = self.lookup_on(served, now, request, deadline).await?;
                 if lookup.prepared.candidates.ids.len() >= max {
@@ -180,7 +175,7 @@ impl Checks<'_> {
                 let mut lookup = self.resume_lookup(&cursor, request, deadline).await?;
                 let freshness = freshness.filter(|freshness| !freshness.is_historical());
                 if let Some(freshness) = freshness.or((!cursor.is_historical).then_some(Freshness::Linearizable)) {
-                    let present = self.standing(freshness, tenant, deadline).await?;
+                    let present = self.prove_fresh_with_watermark(freshness, tenant, deadline).await?;
                     if present.view.resident.created(tenant).is_none_or(|created| created > cursor.token.revision) {
                         return Err(CheckError::TenantMissing(tenant.clone()).into());
                     }
@@ -225,7 +220,7 @@ impl Checks<'_> {
 
     /// Keeps a lookup for its next page. It reflects the erasures up to `erased`, and up to its own revision.
     fn keep_lookup(self, Lookup { prepared, served, .. }: &Lookup, erased: Revision) {
-        let is_rebuilt = served.then.is_some() && self.node.remade.may_hold(&served.view);
+        let is_rebuilt = served.then.is_some() && self.node.historical_views.may_hold(&served.view);
         let view_bytes = if is_rebuilt { served.view.resident.bytes_estimate() } else { 0 };
         self.node.lookups.put(prepared, erased, usize::try_from(view_bytes).unwrap_or(usize::MAX / 2));
     }
@@ -238,13 +233,12 @@ impl Checks<'_> {
         request: Arc<Request>,
         deadline: Instant,
     ) -> Result<Lookup, DecideError> {
-        let candidates = request.evaluate(
-            (&self.node.process.pool, deadline),
-            (&served.view, now),
-            |sought, stored, now, budget| sought.candidates((stored, None), now, budget),
-        );
+        let candidates =
+            request.evaluate(&self.node.process.pool, deadline, &served.view, now, |sought, stored, now, budget| {
+                sought.candidates((stored, None), now, budget)
+            });
         let candidates = candidates.await?;
-        let prepared = Prepared::new(request, (Arc::clone(&served.view), now), candidates);
+        let prepared = Prepared::new(request, Arc::clone(&served.view), now, candidates);
         Ok(self.begin_lookup(Arc::new(prepared), served, deadline))
     }
 
@@ -310,8 +304,9 @@ impl Checks<'_> {
         Err(CheckError::Overtaken.into())
     }
 
-    /// Like [`Node::prove_fresh`], but also records the read watermark if the read is served under the lease.
-    pub(crate) async fn standing(
+    /// Like [`Node::prove_fresh`](crate::Node::prove_fresh), but also records the read watermark if the read is
+    /// served under the lease.
+    pub(crate) async fn prove_fresh_with_watermark(
         self,
         freshness: Freshness,
         tenant: &TenantId,
@@ -354,7 +349,7 @@ impl Lookup {
     /// Returns the cursor that resumes after a result, as text.
     pub fn cursor_after(&self, id: &ObjectKey, key: &CursorKey) -> String {
         let key = self.served.then.map(|_| key);
-        cursor::text((self.token, self.prepared.now), id, &self.prepared.request.binding, key)
+        cursor::text(self.token, self.prepared.now, id, &self.prepared.request.binding, key)
     }
 
     /// Returns whether no result follows those that were returned, not even on a later page.
@@ -372,18 +367,18 @@ impl Lookup {
     }
 
     /// Evaluates candidates until a result is ready or there are no more. An error leaves the position as it was.
-    async fn fill(&mut self, wanted: usize) -> Result<(), DecideError> {
+    async fn fill(&mut self, needed: usize) -> Result<(), DecideError> {
         while self.ready.is_empty() && !self.is_done {
             if self.next < self.prepared.candidates.ids.len() {
                 let ahead = self.ahead.pop_front().filter(|(first, _)| *first == self.next).map(|(_, check)| check);
                 let (found, next) = match OptionFuture::from(ahead).await {
                     Some(Ok(checked)) => checked?,
                     // The steps double while results turn out to be revoked.
-                    Some(Err(_)) | None => self.check(self.next, wanted.saturating_add(self.dropped)).await?,
+                    Some(Err(_)) | None => self.check(self.next, needed.saturating_add(self.dropped)).await?,
                 };
                 self.ready = self.narrow(found).await?.into();
                 self.next = next;
-                self.check_ahead(wanted);
+                self.check_ahead(needed);
             } else {
                 let wildcard = self.wildcard().await?;
                 self.ready = self.narrow(Vec::from_iter(wildcard)).await?.into();
@@ -398,8 +393,10 @@ impl Lookup {
         let Some((view, now)) = self.present.as_ref().filter(|_| !found.is_empty()) else { return Ok(found) };
         let count = found.len();
         let kept = self.prepared.request.evaluate(
-            (&self.pool, self.deadline),
-            (view, *now),
+            &self.pool,
+            self.deadline,
+            view,
+            *now,
             move |sought, stored, now, budget| {
                 sought.narrow((stored, None), &found, now, budget, limit::LOOKUP_VISITED_MAX)
             },
@@ -410,20 +407,20 @@ impl Lookup {
     }
 
     /// Starts the checks of the next pieces, unless the earlier ones may have all the results that are wanted.
-    fn check_ahead(&mut self, wanted: usize) {
+    fn check_ahead(&mut self, needed: usize) {
         // A piece ends early once it has the results that were wanted of it.
         if self.ahead.front().is_some_and(|(first, _)| *first != self.next) {
             self.ahead.clear();
         }
         // The exclusions of a wildcard are recorded in order.
         let count = if self.prepared.candidates.wildcard { 1 } else { AHEAD_MAX };
-        for skipped in (self.ahead.len()..count).map(|pieces| pieces * PIECE) {
+        for skipped in (self.ahead.len()..count).map(|chunks| chunks * CHUNK_CANDIDATES) {
             let first = self.next + skipped;
-            let wanted = wanted.saturating_sub(self.ready.len() + skipped);
-            if first >= self.prepared.candidates.ids.len() || wanted == 0 {
+            let needed = needed.saturating_sub(self.ready.len() + skipped);
+            if first >= self.prepared.candidates.ids.len() || needed == 0 {
                 break;
             }
-            self.ahead.extend(self.pool.spawn(self.check(first, wanted)).map(|check| (first, check)));
+            self.ahead.extend(self.pool.spawn(self.check(first, needed)).map(|check| (first, check)));
         }
     }
 
@@ -444,9 +441,9 @@ impl Lookup {
         }
     }
 
-    fn check(&self, first: usize, wanted: usize) -> impl Future<Output = Checked> + Send + use<> {
+    fn check(&self, first: usize, needed: usize) -> impl Future<Output = Checked> + Send + use<> {
         let prepared = Arc::clone(&self.prepared);
-        self.evaluate(move |_, stored, _, budget| prepared.check(stored, first, wanted, budget))
+        self.evaluate(move |_, stored, _, budget| prepared.check(stored, first, needed, budget))
     }
 
     /// Runs an evaluation of the lookup's version on the worker pool.
@@ -460,7 +457,7 @@ impl Lookup {
         let deadline = self.deadline;
         async move {
             let Prepared { request, view, now, .. } = &*prepared;
-            request.evaluate((&pool, deadline), (view, *now), evaluate).await
+            request.evaluate(&pool, deadline, view, *now, evaluate).await
         }
     }
 }

@@ -32,7 +32,10 @@ pub(crate) struct HistoricalViewCache {
 impl HistoricalViewCache {
     /// Returns false if a version that was just obtained was not rebuilt from the history.
     pub(crate) fn may_hold(&self, view: &Arc<View>) -> bool {
-        self.versions.try_lock().ok().is_none_or(|versions| versions.iter().any(|(_, held, _)| Arc::ptr_eq(held, view)))
+        self.versions
+            .try_lock()
+            .ok()
+            .is_none_or(|versions| versions.iter().any(|(_, cached, _)| Arc::ptr_eq(cached, view)))
     }
 
     /// Drops every version, and with it any database snapshot that would keep erased rows on disk.
@@ -84,7 +87,7 @@ impl Node {
         let Some((stamp, view)) = found.await? else { return Err(CheckError::TenantMissing(tenant.clone()).into()) };
         let view = match view {
             Some(view) => view,
-            None => self.remade(past, revision, tenant, deadline).await?,
+            None => self.rebuild_view(past, revision, tenant, deadline).await?,
         };
         let then = Some(Clock { reading: time.unwrap_or(stamp), error_ms: 0 });
         Ok(Served { view, token: revision, by: ServedBy::Nothing, counted: None, then, age: None })
@@ -98,14 +101,14 @@ impl Node {
         Ok(self.reader.past(revision))
     }
 
-    async fn remade(
+    async fn rebuild_view(
         &self,
         past: HistoricalReader,
         revision: Revision,
         tenant: &TenantId,
         deadline: Instant,
     ) -> Result<Arc<View>, ViewError> {
-        let Ok(mut versions) = timeout_at(deadline, self.remade.versions.lock()).await else {
+        let Ok(mut versions) = timeout_at(deadline, self.historical_views.versions.lock()).await else {
             return Err(ViewError::Late);
         };
         let erasures = self.reader.erasure_count();

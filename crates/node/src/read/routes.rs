@@ -26,7 +26,7 @@ impl Checks<'_> {
         Ok(self.decide(Freshness::Linearizable, tenant, deadline, evaluate).await?.1)
     }
 
-    /// Returns whether the rules of a version from [`Node::current_routes`] are still in force.
+    /// Returns whether the rules of a version from [`Checks::current_routes`] are still in force.
     pub fn revalidate_routes(self, served: &Served, tenant: &TenantId) -> bool {
         self.revalidate(served, tenant, |read_context| {
             settled(read_context, tenant).is_ok_and(|routes| Some(routes) == served.routes(tenant))

@@ -35,7 +35,7 @@ impl Checks<'_> {
         let served = self.node.exactly(token, tenant, deadline).await?;
         let now = served.then.unwrap_or_else(|| self.node.wall());
         let of = tenant.clone();
-        let look = async move {
+        let evaluation = async move {
             let Some(stored) = served.view.tenant(&of) else { return Ok(BTreeSet::new()) };
             let is_late = || Instant::now() >= deadline;
             let budget = Budget::new(&is_late);
@@ -48,7 +48,8 @@ impl Checks<'_> {
                 suspended.collect::<Result<BTreeSet<GrantId>, eval::Error>>()
             })
         };
-        let found: Result<BTreeSet<GrantId>, CheckError> = self.node.process.pool.run(tenant, deadline, look).await?;
+        let found: Result<BTreeSet<GrantId>, CheckError> =
+            self.node.process.pool.run(tenant, deadline, evaluation).await?;
         Ok(found?)
     }
 }

@@ -14,19 +14,16 @@ use crate::read::view::{Freshness, Served};
 /// Maximum number of steps in all the traces of one batch.
 const BATCH_STEPS_MAX: usize = 50_000;
 
-/// A decision with its evaluation trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Traced {
-    /// The decision.
     pub answer: Answer,
     /// The root of the trace: the check, with its subchecks below it.
     pub step: Step,
-    /// Whether steps were left out.
     pub truncated: bool,
 }
 
 impl Checks<'_> {
-    /// Evaluates one check like [`Node::check`], and returns its trace.
+    /// Evaluates one check like [`Checks::check`], and returns its trace.
     pub async fn trace(
         self,
         freshness: Freshness,
@@ -42,7 +39,7 @@ impl Checks<'_> {
         self.decide(freshness, tenant, deadline, evaluate).await
     }
 
-    /// Evaluates a batch like [`Node::check_all`], and returns the trace of each check that succeeded. Returns `None`
+    /// Evaluates a batch like [`Checks::check_all`], and returns the trace of each check that succeeded. Returns `None`
     /// if a trace is incomplete, or if all together are too large.
     pub async fn trace_all(
         self,

@@ -16,7 +16,6 @@ use crate::node::Node;
 use crate::read::decide::DecideError;
 use crate::write::propose::WriteError;
 
-/// The freshness that a read requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
     /// Reflects every write acknowledged anywhere before the read began.
@@ -43,7 +42,6 @@ impl Freshness {
 /// A version that a read may be served from.
 #[derive(Clone, Debug)]
 pub struct Served {
-    /// The version.
     pub view: Arc<View>,
     /// The revision that later reads must reach to be at least as fresh as this one could have been.
     pub token: Revision,
@@ -71,7 +69,6 @@ impl Served {
         self.then.map(|then| then.reading)
     }
 
-    /// Returns a tenant's schema at this version, if it has one.
     pub fn schema(&self, tenant: &TenantId) -> Option<&Schema> {
         self.view.resident.tenant(tenant)?.program().map(Program::schema)
     }
@@ -104,13 +101,10 @@ impl std::fmt::Display for ServedBy {
 /// Why a read cannot be served. A retry, here or at another node, is safe.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ViewError {
-    /// This node cannot prove that its replica is fresh.
     #[error("this node cannot prove that its answer would be fresh: {0}")]
     NotFresh(#[from] ReadError),
-    /// The token belongs to another group.
     #[error("the token belongs to group {given}, and this is group {own}: use a token returned by this cluster")]
     OtherGroup { given: GroupId, own: GroupId },
-    /// The revision is no longer retained.
     #[error(
         "revision {asked} is no longer kept: history begins at revision {floor}; request that revision or a later \
          one, and raise the setting `history-retention-s` to keep more in future"
@@ -120,7 +114,6 @@ pub enum ViewError {
         /// The oldest retained revision.
         floor: Revision,
     },
-    /// The change records have been pruned.
     #[error(
         "the change records up to revision {upto} have been pruned: start after \
          that revision, and raise the setting `change-retention-s` to keep more in future"
@@ -129,7 +122,6 @@ pub enum ViewError {
         /// The last pruned revision.
         upto: Revision,
     },
-    /// The requested time has not passed yet.
     #[error(
         "the time {asked} has not passed yet: it is {now} on this node; request an earlier time, or the latest \
      state"
@@ -139,7 +131,6 @@ pub enum ViewError {
         /// This node's clock reading.
         now: Timestamp,
     },
-    /// The requested time is before the start of history.
     #[error(
         "the time {asked} is not retained: history begins at {begins}; request that time or a later one, and \
          raise the setting `history-retention-s` to keep more in future"
@@ -165,7 +156,6 @@ pub enum ViewError {
     /// An incomplete erasure has renamed only some of the rows of that revision.
     #[error("{0}")]
     PartlyErased(String),
-    /// The caller's deadline expired.
     #[error("the deadline expired before the historical state was rebuilt")]
     Late,
     #[error("this node cannot read its state: try another node")]
@@ -178,7 +168,6 @@ pub enum ViewError {
          read the current state without the token or cursor, and continue from there"
     )]
     Lost {
-        /// The requested revision.
         asked: Revision,
         /// The last revision that the restore is known to have kept.
         kept: Revision,
@@ -209,7 +198,8 @@ impl ViewError {
 impl Node {
     /// Chooses the version for a read of a tenant, waiting for it until `deadline`.
     ///
-    /// Every decision goes through here or through [`Node::decide`], and every list through [`Node::source`]. Only
+    /// Every decision goes through here or through [`Checks::decide`](crate::facets::Checks::decide), and every
+    /// list through [`Reads::source`](crate::facets::Reads::source). Only
     /// published state is ever served.
     pub(crate) async fn view(
         &self,
@@ -230,9 +220,9 @@ impl Node {
     pub async fn prove_fresh(&self, deadline: Instant) -> Result<Served, ViewError> {
         loop {
             let Ok((began, _)) = self.group.begin_read() else { return self.view_without_lease(deadline).await };
-            let asked = self.process.clock.read();
+            let requested_at = self.process.clock.read();
             if self.group.unless_cut_off(self.group.wait_registered(&began, deadline)).await?.is_some() {
-                self.was_fresh(asked);
+                self.was_fresh(requested_at);
                 return Ok(self.newest(ServedBy::Lease));
             }
         }
@@ -264,10 +254,10 @@ impl Node {
 
     /// Returns a version proven fresh by a read index from the leader, for a node without a lease.
     pub(crate) async fn view_without_lease(&self, deadline: Instant) -> Result<Served, ViewError> {
-        let asked = self.process.clock.read();
+        let requested_at = self.process.clock.read();
         let fresh = self.group.unless_cut_off(self.group.wait_fresh(deadline)).await;
         fresh.map_err(|error| if self.cluster().is_some() { error } else { ReadError::NoCluster })?;
-        self.was_fresh(asked);
+        self.was_fresh(requested_at);
         Ok(self.newest(ServedBy::Leader))
     }
 
@@ -283,13 +273,13 @@ impl Node {
 
     /// Records when the replica was known to be up to date. Proofs may finish out of order, so an older one never
     /// replaces a newer one.
-    fn was_fresh(&self, asked: Reading) {
+    fn was_fresh(&self, requested_at: Reading) {
         let now = self.process.clock.read();
         self.last_fresh.send_if_modified(|known| {
             // If the clock has gone backwards, the stored reading is meaningless.
-            let is_older = known.eager_since(&asked).is_some() && now.eager_since(known).is_some();
+            let is_older = known.eager_since(&requested_at).is_some() && now.eager_since(known).is_some();
             if !is_older {
-                *known = asked;
+                *known = requested_at;
             }
             !is_older
         });

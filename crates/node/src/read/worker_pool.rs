@@ -9,12 +9,12 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::write::fair_queue::{FairQueue, Overloaded, Places, Turn};
+use crate::write::fair_queue::{Cost, FairQueue, Overloaded, SlotLimits};
 
 /// The number of checks that justifies moving to another thread, which costs about as much as a few checks.
 pub(crate) const LONG: usize = 64;
 
-const ONE: Turn = Turn { places: 1, urgent: false };
+const ONE: Cost = Cost { slots: 1, urgent: false };
 
 /// A worker pool for expensive evaluations.
 pub(crate) struct WorkerPool {
@@ -31,8 +31,8 @@ impl WorkerPool {
 
     pub(crate) fn new(threads: Option<Handle>) -> Self {
         let alone = Self::threads() - 1;
-        let places = Places { all: alone + 1, alone, shared: alone.div_ceil(2) };
-        Self { fair_queue: FairQueue::new(places), threads }
+        let slots = SlotLimits { all: alone + 1, alone, shared: alone.div_ceil(2) };
+        Self { fair_queue: FairQueue::new(slots), threads }
     }
 
     /// Polls `work` in the background, if the pool has threads. It must pass its evaluations to [`WorkerPool::run`].
@@ -50,11 +50,11 @@ impl WorkerPool {
         deadline: Instant,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, Overloaded> {
-        let place = self.fair_queue.enter(tenant, ONE, deadline).await?;
+        let permit = self.fair_queue.acquire(tenant, ONE, deadline).await?;
         let Some(threads) = &self.threads else { return Ok(work.await) };
         let work = threads.spawn(async move {
             let done = work.await;
-            drop(place);
+            drop(permit);
             done
         });
         match work.await {

@@ -65,7 +65,6 @@ impl Events<'_> {
         }
     }
 
-    /// Returns whether the cluster version supports alerts.
     pub fn can_alert(self) -> bool {
         self.node.reader.active_version().is_ok_and(|version| version >= since::ALERTS)
     }

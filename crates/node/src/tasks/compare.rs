@@ -16,7 +16,6 @@ use portcullis_storage::state::Sum;
 use crate::internal::{Answer, Message};
 use crate::node::Node;
 
-/// Interval between comparisons.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
 
 /// The result of comparing this replica with the voters.
@@ -34,10 +33,10 @@ enum Verdict {
 
 /// Compares periodically until the node is dropped or has diverged.
 pub(crate) async fn keep_comparing(node: Weak<Node>) {
-    let mut looks = tokio::time::interval(COMPARE_EVERY);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = tokio::time::interval(COMPARE_EVERY);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        looks.tick().await;
+        ticks.tick().await;
         let Some(node) = node.upgrade() else { return };
         if let Some(why) = compare(&node).await {
             node.fail_permanently(why);

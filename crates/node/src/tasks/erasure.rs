@@ -20,7 +20,7 @@ use crate::read::view::{Freshness, ViewError};
 pub use blockers::Blockers;
 
 /// How often a node checks for erased data that may remain in its files.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_EVERY: Duration = Duration::from_secs(2);
 /// The interval between status requests to a member that has not applied an erasure yet.
 const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -50,13 +50,11 @@ pub struct ErasureStep {
 /// Why an erasure failed. Nothing further was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ErasureError {
-    /// The subject is still in use.
     #[error("`{0}` cannot be erased while it is in use:{1}")]
     InUse(Object, Blockers),
     /// Applying the erasure would stop the nodes of an earlier release.
     #[error("erasing `{0}` needs cluster version 10, because a key or an id contains the name: upgrade every node")]
     NeedsUpgrade(Object),
-    /// The latest state cannot be read.
     #[error(transparent)]
     View(#[from] ViewError),
 }
@@ -155,10 +153,10 @@ impl History<'_> {
 
 /// Purges erased subjects from this node's files until the node is dropped.
 pub(crate) async fn purge_erased_subjects(node: Weak<Node>) {
-    let mut looks = tokio::time::interval(LOOK_EVERY);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = tokio::time::interval(POLL_EVERY);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        looks.tick().await;
+        ticks.tick().await;
         let Some(node) = node.upgrade() else { return };
         node.auth().erase_refused_calls();
         match node.reader.unpurged_erasure() {
@@ -172,7 +170,7 @@ pub(crate) async fn purge_erased_subjects(node: Weak<Node>) {
 /// Rewrites the tables that may hold data erased up to a revision, and purges the log up to it.
 async fn clean(node: &Arc<Node>, erased: Revision) {
     // Cached versions contain the erased names, and their database snapshots would keep them in the tables.
-    node.remade.clear().await;
+    node.historical_views.clear().await;
     node.lookups.clear();
     let reader = node.reader.clone();
     let cleaned = async {

@@ -24,8 +24,7 @@ use crate::node::Node;
 use crate::tasks::issuer_alarms::IssuerAlarms;
 use crate::tasks::target_alarms::TargetScan;
 
-/// Interval between health checks.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_EVERY: Duration = Duration::from_secs(2);
 const HOUR_MS: i64 = 60 * 60 * 1_000;
 /// The remaining certificate lifetime below which renewal is overdue: 14 days. Renewal starts a day earlier.
 const CERTIFICATE_LEFT_MS_MIN: i64 = 14 * 24 * HOUR_MS;
@@ -37,46 +36,36 @@ const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A condition that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Alarm {
-    /// The disk is nearly full.
     #[error("DISK_RESERVE: {free_bytes} bytes are free on the disk, and {reserve_bytes} are kept in reserve")]
     DiskReserve {
-        /// Free space.
         free_bytes: u64,
         /// Space reserved for revocations.
         reserve_bytes: u64,
     },
-    /// The in-memory index exceeds its budget.
     #[error("MEMORY_BUDGET: the in-memory index uses about {used_bytes} bytes, and the budget is {budget_bytes}")]
     MemoryBudget {
         /// Estimated size.
         used_bytes: u64,
         budget_bytes: u64,
     },
-    /// The wall clock disagrees with those of most voters.
     #[error("CLOCK_DEVIATES: the clock is {by_ms} ms off the majority of voters")]
     ClockDeviates {
         /// The minimum deviation; negative if this clock is behind.
         by_ms: i64,
     },
-    /// The wall clock is not synchronised.
     #[error("CLOCK_UNSYNCHRONISED: this machine's clock is not synchronised: run a time daemon")]
     ClockUnsynchronised,
-    /// The wall clock's error may exceed the configured bound.
     #[error("CLOCK_ERROR: the clock may be off by {error_ms} ms, and `max-clock-error-ms` is {most_ms}")]
     ClockError {
         /// The error reported by the time daemon.
         error_ms: u64,
         most_ms: u64,
     },
-    /// The relationships of some tenants do not fit in memory.
     #[error(
         "TENANTS_SPILLED: checks in {tenants} tenants read relationships from disk because they do not fit in \
          memory"
     )]
-    TenantsSpilled {
-        /// The number of spilled tenants.
-        tenants: u64,
-    },
+    TenantsSpilled { tenants: u64 },
     /// The certificate is about to expire, so renewal is failing.
     #[error(
         "CERTIFICATE_ENDS: this node's certificate expires in {hours} hours and has not been renewed: see the \
@@ -86,7 +75,6 @@ pub enum Alarm {
         /// Hours until expiry; negative once expired.
         hours: i64,
     },
-    /// No majority of voters confirms the time.
     #[error(
         "TIME_UNCONFIRMED: the clocks disagree, leaving {by_ms} ms of uncertainty, so time-limited access may \
          be denied: correct them before restarting the node. If they agree, their time is accepted after 60 \
@@ -96,7 +84,6 @@ pub enum Alarm {
         /// The difference between the earliest and the latest time that may be right.
         by_ms: i64,
     },
-    /// The log has a later time than the clocks.
     #[error(
         "TIME_AHEAD: the time of the log is {by_ms} ms ahead of the clocks, so time-limited access cannot be \
          granted: if the clocks are right, run `cluster reset-time`"
@@ -121,10 +108,8 @@ pub enum Alarm {
          for the cause"
     )]
     JwksUnavailable { issuer: String },
-    /// The leader's last scheduled backup, or its retention, failed.
     #[error("BACKUP_FAILED: the scheduled backup failed: {cause}")]
     BackupFailed { cause: String },
-    /// The signing CA is about to expire.
     #[error(
         "AUTHORITY_ENDS: the certificate authority expires in {days} days, and clients then reject every node: run \
          `cluster authority rotate`"
@@ -133,13 +118,11 @@ pub enum Alarm {
         /// Days until expiry; negative once expired.
         days: i64,
     },
-    /// The operator's certificate for clients is about to expire.
     #[error("SERVING_CERTIFICATE_ENDS: the certificate in `tls-cert-file` expires in {hours} hours: replace it")]
     ServingCertificateEnds {
         /// Hours until expiry; negative once expired.
         hours: i64,
     },
-    /// The change archive cannot be read or written.
     #[error("ARCHIVE_FAILED: changes cannot be archived: {cause}")]
     ArchiveFailed { cause: String },
     /// A broker's target fails, or keeps access that has ended.
@@ -170,7 +153,6 @@ pub enum Alarm {
 /// A member whose disk is nearly full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LowDisk {
-    /// The member.
     pub node: NodeId,
     /// Its free space, in bytes.
     pub free_bytes: u64,
@@ -218,7 +200,6 @@ impl Monitor<'_> {
         self.node.health.seen().free_bytes
     }
 
-    /// Returns the estimated size of the in-memory index, in bytes.
     pub fn resident_bytes(self) -> u64 {
         self.node.reader.view().resident.bytes_estimate()
     }
@@ -228,17 +209,14 @@ impl Monitor<'_> {
         self.node.reader.view().resident.spilled() as u64
     }
 
-    /// Raises or clears the alarm about scheduled backups.
     pub fn set_backup_failure(self, cause: Option<String>) {
         *self.node.health.backup_failure.lock().expect("INVARIANT: nothing panics while holding it") = cause;
     }
 
-    /// Raises or clears the alarm about the change archive.
     pub fn set_archive_failure(self, cause: Option<String>) {
         *self.node.health.archive_failure.lock().expect("INVARIANT: nothing panics while holding it") = cause;
     }
 
-    /// Returns this node's active alarms.
     pub fn alarms(self) -> Vec<Alarm> {
         let seen = self.node.health.seen();
         let reserve_bytes = self.node.process.config.disk_reserve_bytes;
@@ -312,15 +290,15 @@ impl Monitor<'_> {
 
 /// Runs periodic health checks until the node is dropped.
 pub(crate) async fn monitor_health(node: Weak<Node>) {
-    let mut looks = tokio::time::interval(LOOK_EVERY);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = tokio::time::interval(CHECK_EVERY);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut targets = TargetScan::default();
     loop {
-        looks.tick().await;
+        ticks.tick().await;
         let Some(node) = node.upgrade() else { return };
         node.accounts.close(|tenant| node.reader.view().resident.tenant(tenant).is_none());
         let before = node.monitor().clock_alarm();
-        let seen = look(&node).await;
+        let seen = check_health(&node).await;
         node.health.see(seen);
         node.process.uses.keep(node.wall().reading);
         recovery::go_on(&node).await;
@@ -340,7 +318,7 @@ pub(crate) async fn monitor_health(node: Weak<Node>) {
     }
 }
 
-async fn look(node: &Arc<Node>) -> Seen {
+async fn check_health(node: &Arc<Node>) -> Seen {
     let free_bytes = free_bytes(&node.process.config.data_dir);
     let wall_error = node.process.clock.wall_error();
     let status = node.group_status();
@@ -348,14 +326,14 @@ async fn look(node: &Arc<Node>) -> Seen {
         return Seen { free_bytes, wall_error, ..Seen::default() };
     }
     let others = status.nodes.iter().filter(|member| member.id != node.id());
-    let heard = join_all(others.map(|member| hear(node, member))).await;
+    let reports = join_all(others.map(|member| fetch_report(node, member))).await;
     let own = free_bytes.map(|free_bytes| LowDisk {
         node: node.id(),
         free_bytes,
         reserve_bytes: node.process.config.disk_reserve_bytes,
     });
-    let disks = heard.iter().filter_map(|heard| heard.disk).chain(own);
-    node.raise_version(heard.iter().map(|heard| heard.command_version)).await;
+    let disks = reports.iter().filter_map(|report| report.disk).chain(own);
+    node.raise_version(reports.iter().map(|report| report.command_version)).await;
     Seen {
         free_bytes,
         low_disk: disks.filter(|disk| disk.free_bytes < disk.reserve_bytes).min_by_key(|disk| disk.free_bytes),
@@ -373,16 +351,16 @@ fn clock_alarm(wall_error: WallError, most_ms: u64) -> Option<Alarm> {
 }
 
 /// A member's reported status.
-struct Heard {
+struct MemberReport {
     /// Its disk, if it is a voter.
     disk: Option<LowDisk>,
     /// The newest command version that it supports.
     command_version: Option<u32>,
 }
 
-async fn hear(node: &Arc<Node>, member: &NodeStatus) -> Heard {
+async fn fetch_report(node: &Arc<Node>, member: &NodeStatus) -> MemberReport {
     let about = node.fetch_status(member).await;
-    Heard {
+    MemberReport {
         disk: about.as_ref().filter(|_| member.role != NodeRole::Learner).and_then(|about| {
             let free_bytes = about.disk_free_bytes?;
             let reserve_bytes = about.disk_reserve_bytes;

@@ -27,7 +27,6 @@ use policy::{Candidate, Policy};
 
 /// How often the leader probes the voters of better regions.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
-/// How long a handover may take.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How far the clock of a candidate may be from the leader's. A leader whose clock is 2 s off hands over again.
 const CLOCK_DIFFERENCE_MS_MAX: u64 = 1_500;
@@ -36,6 +35,19 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1_800);
 /// Long enough to bridge an election at wide-area timing.
 const WIDE_AREA_LEASE_LENGTH: Duration = Duration::from_secs(5);
 const WIDE_AREA_LEASE_RENEWAL: Duration = Duration::from_millis(250);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PromotionError {
+    #[error(
+        "node {id} has less free disk space than its reserve, so as a voter it would block all grants: \
+         free some space before promoting it"
+    )]
+    LowDisk { id: NodeId },
+    #[error("node {id} is behind the leader (missing entries: {behind}): promote it once it has caught up")]
+    Lagging { id: NodeId, behind: u64 },
+    #[error("node {id} is unreachable at {address}: start it, or check its address, before promoting it")]
+    Unreachable { id: NodeId, address: String },
+}
 
 impl Admin<'_> {
     /// Returns the regions in which the leader should be, best first.
@@ -57,7 +69,7 @@ impl Admin<'_> {
 
     /// Waits briefly for a learner to respond and catch up, and otherwise returns why it must not vote: commits would
     /// wait for it. A node that is not a learner of this leader passes, and is left to the membership change.
-    pub(crate) async fn check_promotable(self, id: NodeId) -> Result<(), String> {
+    pub(crate) async fn check_promotable(self, id: NodeId) -> Result<(), PromotionError> {
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         let needed = self.node.group.status().last_log;
         let mut has_answered = false;
@@ -70,10 +82,7 @@ impl Admin<'_> {
                 .as_ref()
                 .is_some_and(|about| about.disk_free_bytes.is_some_and(|free| free < about.disk_reserve_bytes))
             {
-                return Err(format!(
-                    "node {id} has less free disk space than its reserve, so as a voter it would block all grants: \
-                     free some space before promoting it"
-                ));
+                return Err(PromotionError::LowDisk { id });
             }
             let answers = about.is_some();
             has_answered |= answers;
@@ -83,14 +92,9 @@ impl Admin<'_> {
             if Instant::now() >= deadline {
                 let behind = needed.unwrap_or(0).saturating_sub(learner.matched.unwrap_or(0));
                 return Err(if has_answered && behind > 0 {
-                    format!(
-                        "node {id} is behind the leader (missing entries: {behind}): promote it once it has caught up"
-                    )
+                    PromotionError::Lagging { id, behind }
                 } else {
-                    format!(
-                        "node {id} is unreachable at {}: start it, or check its address, before promoting it",
-                        learner.peer.peer
-                    )
+                    PromotionError::Unreachable { id, address: learner.peer.peer.clone() }
                 });
             }
             tokio::time::sleep(LEADER_PAUSE).await;

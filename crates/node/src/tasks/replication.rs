@@ -18,7 +18,6 @@ use links::Links;
 pub(crate) use links::monitor_links;
 use monitor::Monitor;
 
-/// How often the leader evaluates the alarms.
 const EVALUATE_EVERY: Duration = Duration::from_secs(1);
 
 /// Replication as the leader sees it.
@@ -26,14 +25,12 @@ const EVALUATE_EVERY: Duration = Duration::from_secs(1);
 pub struct ReplicationReport {
     /// The progress of each member.
     pub progress: Replication,
-    /// The alarms that are raised.
     pub alarms: Vec<ReplicationAlarm>,
 }
 
 /// A replication problem. It is text, so that nodes can pass on alarms that a later version adds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicationAlarm {
-    /// The member that it concerns.
     pub node: NodeId,
     /// Such as `COMMITS_STALLED`.
     pub name: String,
@@ -59,8 +56,8 @@ impl RaisedAlarms {
     /// Replaces the alarms, and logs each that is new or gone.
     fn replace(&self, alarms: Vec<ReplicationAlarm>, leads: bool) {
         let mut raised = self.lock();
-        let lacks = |alarms: &[ReplicationAlarm], wanted: &ReplicationAlarm| {
-            !alarms.iter().any(|alarm| (alarm.node, &alarm.name) == (wanted.node, &wanted.name))
+        let lacks = |alarms: &[ReplicationAlarm], expected: &ReplicationAlarm| {
+            !alarms.iter().any(|alarm| (alarm.node, &alarm.name) == (expected.node, &expected.name))
         };
         for alarm in alarms.iter().filter(|alarm| lacks(&raised, alarm)) {
             tracing::warn!(alarm = alarm.name, member = alarm.node.0, description = alarm.description, "alarm raised");

@@ -13,18 +13,18 @@ use crate::node::Node;
 use crate::tasks::scheduler::propose;
 
 /// How often the leader checks for expired history.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_EVERY: Duration = Duration::from_secs(2);
 /// How many entries with nothing to compact may accumulate before the start of history advances anyway. This bounds the
 /// scan of the next compaction.
 const IDLE_ENTRIES_MAX: u64 = 1_000;
 
 /// Compacts history while this node leads. Ends when the node is dropped.
 pub(crate) async fn keep_history_short(node: Weak<Node>) {
-    let mut looks = tokio::time::interval(LOOK_EVERY);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = tokio::time::interval(POLL_EVERY);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut seen = Revision(0);
     loop {
-        looks.tick().await;
+        ticks.tick().await;
         let Some(node) = node.upgrade() else { return };
         store_retention(&node).await;
         while let Some(compactable) = compactable(&node, seen) {

@@ -20,14 +20,14 @@ use crate::node::Node;
 use failing::{Failing, Proposal};
 
 /// How often the leader polls for due items.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_EVERY: Duration = Duration::from_millis(100);
 /// How early an expiry is proposed at most, in milliseconds. Safety does not depend on it: a check of a grant that may have ended
 /// waits until the expiry is visible. The lead avoids that wait.
 const LEAD_MS: u64 = 300;
 /// The divisor that limits the lead to a share of a short grant's lifetime.
 const LEAD_SHARE: u64 = 20;
 /// The shortest time between two polls, which batches the expiries of grants that end close together.
-const LOOK_GAP_MIN: Duration = Duration::from_millis(10);
+const POLL_GAP_MIN: Duration = Duration::from_millis(10);
 /// The maximum number of activations or expiries per command.
 const BATCH_MAX: usize = 1_000;
 /// The maximum number of access reviews completed per poll, because each may revoke thousands of grants.
@@ -39,7 +39,7 @@ pub(crate) async fn run_scheduler(node: std::sync::Weak<Node>) {
     loop {
         let begun = Instant::now();
         let Some(node) = node.upgrade() else { return };
-        let wait = if node.leader() == Some(node.id()) { propose_due(&node, &mut failing).await } else { LOOK_EVERY };
+        let wait = if node.leader() == Some(node.id()) { propose_due(&node, &mut failing).await } else { POLL_EVERY };
         drop(node);
         tokio::time::sleep_until(begun + wait).await;
     }
@@ -70,7 +70,7 @@ fn expires_at(grant: &Grant, terms: Option<&Terms>) -> Option<Timestamp> {
 /// Removes the grants whose lead is shorter than their remaining time, and returns when to poll again. A grant that cannot be read
 /// expires now.
 fn defer_short_grants(node: &Node, ends: &mut Vec<DueEnd>, latest: Timestamp) -> Duration {
-    let mut wait = LOOK_EVERY;
+    let mut wait = POLL_EVERY;
     let Some(present) = (!ends.is_empty()).then(|| node.reader.present().ok()).flatten() else { return wait };
     ends.retain(|due| {
         let grant = present.grant(&due.tenant, &due.id).ok().flatten();
@@ -81,7 +81,7 @@ fn defer_short_grants(node: &Node, ends: &mut Vec<DueEnd>, latest: Timestamp) ->
         wait = wait.min(Duration::from_millis(at.0.abs_diff(latest.0)));
         false
     });
-    wait.max(LOOK_GAP_MIN)
+    wait.max(POLL_GAP_MIN)
 }
 
 /// Proposes the due items, and returns the time from the start of this poll to the next.
@@ -92,7 +92,7 @@ async fn propose_due(node: &Arc<Node>, failing: &mut Failing) -> Duration {
         Ok(due) => due,
         Err(error) => {
             tracing::error!(%error, "cannot read the due activations and expiries");
-            return LOOK_EVERY;
+            return POLL_EVERY;
         }
     };
     let wait = defer_short_grants(node, &mut due.ends, latest);

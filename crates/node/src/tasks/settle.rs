@@ -13,19 +13,19 @@ use crate::internal::Answer;
 use crate::node::Node;
 
 /// How often the leader polls. No request waits for settlement.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_EVERY: Duration = Duration::from_millis(250);
 
 /// Settles lease configuration changes while this node leads. Ends when the node is dropped.
 pub(crate) async fn settle_leases(node: Weak<Node>) {
-    let mut looks = tokio::time::interval(LOOK_EVERY);
-    looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = tokio::time::interval(POLL_EVERY);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut settling = None;
     loop {
-        looks.tick().await;
+        ticks.tick().await;
         let Some(node) = node.upgrade() else { return };
         // Read the clocks only after confirming that this node leads and grants leases under the new configuration.
         let seen = node.group.unsettled();
-        settling = look(settling, seen, node.process.clock.read());
+        settling = observe(settling, seen, node.process.clock.read());
         // The wait restarts if this node loses and regains leadership.
         let is_still_so = |seen: &Unsettled| node.group.unsettled().as_ref() == Some(seen);
         if let Some((seen, wait)) = settling
@@ -38,7 +38,7 @@ pub(crate) async fn settle_leases(node: Weak<Node>) {
 }
 
 /// Keeps the current wait if the unsettled change is the same, and otherwise starts a new one.
-fn look(before: Option<(Unsettled, Wait)>, seen: Option<Unsettled>, now: Reading) -> Option<(Unsettled, Wait)> {
+fn observe(before: Option<(Unsettled, Wait)>, seen: Option<Unsettled>, now: Reading) -> Option<(Unsettled, Wait)> {
     let seen = seen?;
     before.filter(|(waited_for, _)| *waited_for == seen).or_else(|| Some((seen, Wait::new(&now, seen.after))))
 }
@@ -72,8 +72,8 @@ mod tests {
 
     #[test]
     fn r8_the_wait_begins_at_a_leaders_first_poll() {
-        let settling = look(None, Some(unsettled(3, 7)), at(1_000));
-        let again = look(settling, Some(unsettled(3, 7)), at(2_900));
+        let settling = observe(None, Some(unsettled(3, 7)), at(1_000));
+        let again = observe(settling, Some(unsettled(3, 7)), at(2_900));
         assert_eq!(again, settling);
         let (_, wait) = again.unwrap();
         assert!(!wait.is_over(&at(2_999)) && wait.is_over(&at(3_000)));
@@ -81,12 +81,12 @@ mod tests {
 
     #[test]
     fn r8_a_new_leader_or_change_restarts_the_wait() {
-        let settling = look(None, Some(unsettled(3, 7)), at(1_000));
+        let settling = observe(None, Some(unsettled(3, 7)), at(1_000));
         for other in [unsettled(4, 7), unsettled(3, 8)] {
-            let (seen, wait) = look(settling, Some(other), at(2_000)).unwrap();
+            let (seen, wait) = observe(settling, Some(other), at(2_000)).unwrap();
             assert_eq!(seen, other);
             assert!(!wait.is_over(&at(3_999)) && wait.is_over(&at(4_000)));
         }
-        assert_eq!(look(settling, None, at(2_000)), None);
+        assert_eq!(observe(settling, None, at(2_000)), None);
     }
 }

@@ -17,7 +17,6 @@ use crate::tasks::health::Alarm;
 
 /// How long ended access may stay in a target without an alarm.
 const REMOVAL_TIME_MAX: Duration = Duration::from_secs(30);
-/// The time limit of one scan.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause after a scan, as a multiple of its duration.
 const PAUSE_FACTOR: u32 = 100;
@@ -52,8 +51,8 @@ impl TargetScan {
         let source = node.reads().source(Freshness::MinimizeLatency, now + SCAN_TIMEOUT).await?;
         let mut failing = 0;
         let mut unremoved = BTreeMap::new();
-        for (nth, tenant) in node.reads().tenants(&source, None, usize::MAX)?.found.items.into_iter().enumerate() {
-            if nth % PAGE_SIZE == PAGE_SIZE - 1 {
+        for (index, tenant) in node.reads().tenants(&source, None, usize::MAX)?.found.items.into_iter().enumerate() {
+            if index % PAGE_SIZE == PAGE_SIZE - 1 {
                 tokio::task::yield_now().await;
             }
             for target in node.reads().targets(&source, &tenant.id)? {

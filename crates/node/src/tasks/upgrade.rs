@@ -13,6 +13,17 @@ use crate::node::Node;
 /// Timeout for a version raise, which is retried at the next health check.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(1);
 
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum VersionError {
+    #[error(
+        "node {id} supports commands up to version {command_version}, and the cluster is at version \
+         {active}: upgrade the node's binary"
+    )]
+    TooOld { id: NodeId, command_version: u32, active: u32 },
+    #[error(transparent)]
+    Unreadable(#[from] Unreadable),
+}
+
 impl Node {
     /// Returns the newest command version that this node supports.
     pub fn command_version(&self) -> u32 {
@@ -63,9 +74,7 @@ impl Node {
             if !present.role(&TenantId::system(), &role.id()).is_ok_and(|found| found.is_none()) {
                 continue;
             }
-            let id = role.id();
-            let permissions = role.permissions();
-            let made = CreateRole { id, permissions, inherits: BTreeSet::new() };
+            let made = CreateRole { id: role.id(), permissions: role.permissions(), inherits: BTreeSet::new() };
             if let Err(error) =
                 self.writes().write(self.writes().internal_write_request(made), Instant::now() + RAISE_TIMEOUT).await
             {
@@ -76,15 +85,9 @@ impl Node {
     }
 
     /// Checks that a joining node supports the active version.
-    pub(crate) fn check_version(&self, id: NodeId, command_version: u32) -> Result<(), String> {
-        match self.reader.active_version() {
-            Ok(active) if command_version >= active => Ok(()),
-            Ok(active) => Err(format!(
-                "node {id} supports commands up to version {command_version}, and the cluster is at version \
-                 {active}: upgrade the node's binary"
-            )),
-            Err(error) => Err(error.to_string()),
-        }
+    pub(crate) fn check_version(&self, id: NodeId, command_version: u32) -> Result<(), VersionError> {
+        let active = self.reader.active_version()?;
+        if command_version >= active { Ok(()) } else { Err(VersionError::TooOld { id, command_version, active }) }
     }
 }
 

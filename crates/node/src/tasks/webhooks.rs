@@ -20,11 +20,9 @@ use crate::read::past::blocking;
 use crate::read::view::ViewError;
 use crate::tasks::scheduler::propose;
 
-/// A webhook and its delivery status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WebhookStatus {
     pub webhook: Webhook,
-    /// Its delivery progress.
     pub progress: WebhookProgress,
     pub letters: Vec<DeadLetter>,
 }
@@ -77,7 +75,7 @@ impl Events<'_> {
         let reader = self.node.reader.clone();
         let tenant = tenant.clone();
         let webhook = webhook.clone();
-        blocking(move || Ok(standing(&reader.present()?, &tenant, &webhook)?)).await
+        blocking(move || Ok(read_status(&reader.present()?, &tenant, &webhook)?)).await
     }
 
     /// Returns the change record at a revision, if it is visible and that entry was a command.
@@ -99,15 +97,15 @@ impl Events<'_> {
         tenant: &TenantId,
         webhook: &WebhookId,
     ) -> Result<Listed<Option<WebhookStatus>>, ViewError> {
-        self.as_of_now(source, |present| standing(present, tenant, webhook))
+        self.as_of_now(source, |present| read_status(present, tenant, webhook))
     }
 
     /// The webhooks of a tenant, in the order of their ids.
     pub fn webhooks(self, source: &Source, tenant: &TenantId) -> Result<Listed<Vec<WebhookStatus>>, ViewError> {
         self.as_of_now(source, |present| {
             let webhooks = present.webhooks(tenant)?;
-            let standing = webhooks.iter().map(|webhook| standing(present, tenant, &webhook.id));
-            Ok(standing.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
+            let statuses = webhooks.iter().map(|webhook| read_status(present, tenant, &webhook.id));
+            Ok(statuses.collect::<Result<Vec<_>, _>>()?.into_iter().flatten().collect())
         })
     }
 
@@ -127,7 +125,7 @@ impl Events<'_> {
             };
             let mut found = Confirmations::new();
             for webhook in confirming.filter(|webhook| !is_moved(webhook)) {
-                let Some(status) = standing(present, tenant, &webhook.id)? else { continue };
+                let Some(status) = read_status(present, tenant, &webhook.id)? else { continue };
                 for grant in grants.iter().filter(|grant| grant.created > webhook.created) {
                     let is_discarded = present.is_discarded(tenant, &webhook.id, grant.created)?;
                     let confirmation = status.confirmation(self.event_of(grant, status.progress.upto)?, is_discarded);
@@ -173,7 +171,7 @@ impl Events<'_> {
     }
 }
 
-fn standing(
+fn read_status(
     present: &LatestReader,
     tenant: &TenantId,
     webhook: &WebhookId,
@@ -199,7 +197,7 @@ mod tests {
             at: Timestamp(0),
             is_due: false,
         };
-        let standing = |forgotten| WebhookStatus {
+        let status = |forgotten| WebhookStatus {
             webhook: Webhook {
                 id: "w".parse().unwrap(),
                 url: "https://example.org/hook".parse().unwrap(),
@@ -221,12 +219,12 @@ mod tests {
             (event(9, 1), Confirmation::Pending),
             (event(10, 0), Confirmation::Pending),
         ] {
-            assert_eq!(standing(0).confirmation(created, None), expected, "{created:?}");
-            assert_eq!(standing(1).confirmation(created, Some(false)), expected, "{created:?}");
+            assert_eq!(status(0).confirmation(created, None), expected, "{created:?}");
+            assert_eq!(status(1).confirmation(created, Some(false)), expected, "{created:?}");
             // An event older than every retained dead letter may have failed and been discarded.
             let expected = if created.revision.0 == 4 { Confirmation::Unknown } else { expected };
-            assert_eq!(standing(1).confirmation(created, None), expected, "{created:?}, with some forgotten");
+            assert_eq!(status(1).confirmation(created, None), expected, "{created:?}, with some forgotten");
         }
-        assert_eq!(standing(1).confirmation(event(4, 0), Some(true)), Confirmation::Unknown);
+        assert_eq!(status(1).confirmation(event(4, 0), Some(true)), Confirmation::Unknown);
     }
 }

@@ -122,14 +122,15 @@ impl Estimate {
             return;
         }
         let is_vouched_for = round.samples.iter().any(|sample| sample.is_steady_peer && near.overlaps(sample.offset));
-        let held = self.dispute.filter(|dispute| near.contains(dispute.range.low) && near.contains(dispute.range.high));
-        let has_persisted = held.is_some_and(|dispute| round.boot_ms - dispute.since_boot_ms >= STEP_HOLD_MS);
+        let ongoing =
+            self.dispute.filter(|dispute| near.contains(dispute.range.low) && near.contains(dispute.range.high));
+        let has_persisted = ongoing.is_some_and(|dispute| round.boot_ms - dispute.since_boot_ms >= STEP_HOLD_MS);
         if self.confirmed.is_none() || continues || is_vouched_for || has_persisted {
             let slack_ms = if near.contains(round.local) { 0 } else { range.high - range.low };
             self.confirmed = Some(Confirmed { offset: round.local.clamp(range.low, range.high), slack_ms });
             self.dispute = None;
         } else {
-            self.dispute = held.or(Some(Dispute { range, since_boot_ms: round.boot_ms }));
+            self.dispute = ongoing.or(Some(Dispute { range, since_boot_ms: round.boot_ms }));
         }
     }
 
@@ -147,8 +148,8 @@ impl Round<'_> {
             self.samples.iter().map(|sample| (sample.offset.low, sample.offset.high)).unzip();
         lows.sort_unstable_by(|a, b| b.cmp(a));
         highs.sort_unstable();
-        let nth = self.voters / 2;
-        Some(Range::at(*lows.get(nth)?).with(Range::at(*highs.get(nth)?)))
+        let rank = self.voters / 2;
+        Some(Range::at(*lows.get(rank)?).with(Range::at(*highs.get(rank)?)))
     }
 }
 

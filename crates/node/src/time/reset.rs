@@ -16,7 +16,7 @@ use crate::node::Node;
 use crate::read::past::blocking;
 use crate::tasks::scheduler::propose;
 
-const PIECE: ReadLimits = ReadLimits { records: 1_000, bytes: 1_024 * 1_024 };
+const READ_LIMITS: ReadLimits = ReadLimits { records: 1_000, bytes: 1_024 * 1_024 };
 /// How many findings a report lists, so that it fits a message.
 const FINDINGS_MAX: usize = 1_000;
 /// How long after the start of a node a step back is taken for the machine's first time synchronisation.
@@ -51,7 +51,6 @@ pub struct TimeFinding {
     pub name: String,
     /// The start or end that it was given, if that is still known.
     pub due: Option<Timestamp>,
-    /// The revision of the change.
     pub revision: Revision,
 }
 
@@ -78,7 +77,8 @@ impl Admin<'_> {
     }
 
     fn is_log_younger_than(self, age: Duration) -> bool {
-        let first = self.node.reader.changes(Revision(0), self.node.visible(), ReadLimits { records: 1, ..PIECE }).ok();
+        let first =
+            self.node.reader.changes(Revision(0), self.node.visible(), ReadLimits { records: 1, ..READ_LIMITS }).ok();
         let first = first.and_then(|read| read.records.first().map(|record| record.change.at));
         first
             .zip(self.node.last_stamp())
@@ -125,7 +125,7 @@ impl TimeReport {
         let mut after = reader.moment(correct_until, upto)?.last;
         self.last_correct = Some(after);
         while after < upto {
-            let read = reader.changes(after, upto, PIECE)?;
+            let read = reader.changes(after, upto, READ_LIMITS)?;
             for change in read.records.iter().map(|record| &record.change).filter(|change| change.result.is_ok()) {
                 self.examine(reader, change);
             }

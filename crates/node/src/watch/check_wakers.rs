@@ -13,7 +13,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::affected::Affected;
-use super::{Place, Records, WatchError};
+use super::{Permit, Records, WatchError};
 use crate::facets::Watches;
 use crate::node::Node;
 use crate::read::check::CheckQuery;
@@ -52,13 +52,13 @@ pub struct CheckWaker {
     subject: Option<Object>,
     resource: Object,
     notify: Arc<Notify>,
-    _place: Place,
+    _permit: Permit,
 }
 
 impl Watches<'_> {
     /// Returns a waker that signals every change which is published after this call and may affect a check.
     pub fn check_waker(self, tenant: &TenantId, query: &CheckQuery) -> Result<CheckWaker, WatchError> {
-        let place = Place::take(&self.node.shared(), tenant)?;
+        let permit = Permit::take(&self.node.shared(), tenant)?;
         let group = self.waker_group(tenant);
         let subject = match &query.subject {
             Subject::Object(object) | Subject::Userset { object, .. } => Some(object.clone()),
@@ -73,7 +73,7 @@ impl Watches<'_> {
             registry.by_subject.entry(subject.clone()).or_default().insert(number, Arc::clone(&notify));
         }
         drop(registry);
-        Ok(CheckWaker { group, number, subject, resource: query.resource.clone(), notify, _place: place })
+        Ok(CheckWaker { group, number, subject, resource: query.resource.clone(), notify, _permit: permit })
     }
 
     fn waker_group(self, tenant: &TenantId) -> Arc<Group> {

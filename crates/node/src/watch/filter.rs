@@ -23,7 +23,6 @@ pub enum ChangeKind {
     Grant,
     Role,
     Schema,
-    /// Requests for access.
     Request,
     /// Locks and deactivations.
     Lock,

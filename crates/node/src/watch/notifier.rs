@@ -23,20 +23,20 @@ use crate::read::view::ViewError;
 /// The pause after a round of notifications, per woken watcher. Limits wake-ups to 50,000 per second.
 const PAUSE_PER_WOKEN: Duration = Duration::from_micros(20);
 /// How often channels without subscribers are removed.
-const TAKE_AWAY_EVERY: Duration = Duration::from_secs(1);
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
 /// A notification channel for each watched tenant.
 #[derive(Default)]
 pub(crate) struct WatchNotifier {
-    hung: Mutex<Hung>,
+    channels: Mutex<Channels>,
     quiet: AtomicU64,
 }
 
 #[derive(Default)]
-struct Hung {
+struct Channels {
     of: BTreeMap<TenantId, watch::Sender<()>>,
     /// Whether the notifier task is running.
-    is_rung: bool,
+    is_running: bool,
 }
 
 impl WatchNotifier {
@@ -45,24 +45,23 @@ impl WatchNotifier {
         Revision(self.quiet.load(Ordering::Acquire))
     }
 
-    fn hung(&self) -> MutexGuard<'_, Hung> {
-        self.hung.lock().expect("INVARIANT: nothing panics while holding the notifier lock")
+    fn channels(&self) -> MutexGuard<'_, Channels> {
+        self.channels.lock().expect("INVARIANT: nothing panics while holding the notifier lock")
     }
 }
 
 /// Subscribes to a tenant's changes that are published from now on.
-pub(super) fn hear(node: &Arc<Node>, tenant: &TenantId) -> Subscription {
+pub(super) fn subscribe(node: &Arc<Node>, tenant: &TenantId) -> Subscription {
     let notifier = &node.watchers.notifier;
-    let mut hung = notifier.hung();
-    if !hung.is_rung {
-        hung.is_rung = true;
+    let mut channels = notifier.channels();
+    if !channels.is_running {
+        channels.is_running = true;
         notifier.quiet.fetch_max(node.visible().0, Ordering::Release);
-        node.spawn_supervised("watch notifier", Box::pin(ring(Arc::clone(node))));
+        node.spawn_supervised("watch notifier", Box::pin(run(Arc::clone(node))));
     }
-    hung.ear(tenant)
+    channels.subscription(tenant)
 }
 
-/// A watcher's subscription.
 pub(super) struct Subscription {
     notified: watch::Receiver<()>,
     is_caught_up: bool,
@@ -70,13 +69,13 @@ pub(super) struct Subscription {
 
 /// The node has stopped.
 #[derive(Debug)]
-pub(super) struct Silenced;
+pub(super) struct Stopped;
 
 impl Subscription {
     /// Returns whether no notification has arrived since the subscriber caught up. If so, its tenant has no unread
     /// changes up to a `quiet` revision that was loaded before this call.
-    pub(super) fn is_quiet(&mut self) -> Result<bool, Silenced> {
-        self.is_caught_up &= !self.notified.has_changed().map_err(|_| Silenced)?;
+    pub(super) fn is_quiet(&mut self) -> Result<bool, Stopped> {
+        self.is_caught_up &= !self.notified.has_changed().map_err(|_| Stopped)?;
         Ok(self.is_caught_up)
     }
 
@@ -102,38 +101,38 @@ impl Subscription {
     }
 }
 
-impl Hung {
-    fn ear(&mut self, tenant: &TenantId) -> Subscription {
+impl Channels {
+    fn subscription(&mut self, tenant: &TenantId) -> Subscription {
         let notified = self.of.entry(tenant.clone()).or_insert_with(|| watch::channel(()).0);
         Subscription { notified: notified.subscribe(), is_caught_up: false }
     }
 }
 
 /// Runs the notifier until there are no subscribers or the node stops.
-async fn ring(node: Arc<Node>) {
+async fn run(node: Arc<Node>) {
     let notifier = &node.watchers.notifier;
     let mut published = node.group.published();
-    let mut take_away = Instant::now() + TAKE_AWAY_EVERY;
+    let mut next_sweep = Instant::now() + SWEEP_EVERY;
     loop {
-        if let Ok(Err(_)) = tokio::time::timeout_at(take_away, published.changed()).await {
-            *notifier.hung() = Hung::default();
+        if let Ok(Err(_)) = tokio::time::timeout_at(next_sweep, published.changed()).await {
+            *notifier.channels() = Channels::default();
             return;
         }
-        if Instant::now() >= take_away {
-            take_away = Instant::now() + TAKE_AWAY_EVERY;
-            let mut hung = notifier.hung();
-            hung.of.retain(|_, notified| notified.receiver_count() > 0);
-            if hung.of.is_empty() {
-                hung.is_rung = false;
+        if Instant::now() >= next_sweep {
+            next_sweep = Instant::now() + SWEEP_EVERY;
+            let mut channels = notifier.channels();
+            channels.of.retain(|_, notified| notified.receiver_count() > 0);
+            if channels.of.is_empty() {
+                channels.is_running = false;
                 return;
             }
         }
         let upto = node.visible();
         let concerned = concerned_until(&node, upto).await;
         let woken = match concerned {
-            Ok(tenants) => notifier.ring(|tenant| tenants.contains(tenant)),
+            Ok(tenants) => notifier.notify(|tenant| tenants.contains(tenant)),
             // Wake every watcher, so that each reads for itself.
-            Err(_) => notifier.ring(|_| true),
+            Err(_) => notifier.notify(|_| true),
         };
         notifier.quiet.store(upto.0, Ordering::Release);
         let pause = PAUSE_PER_WOKEN * u32::try_from(woken).unwrap_or(u32::MAX);
@@ -148,27 +147,28 @@ async fn concerned_until(node: &Node, upto: Revision) -> Result<BTreeSet<TenantI
     let mut at = node.watchers.notifier.quiet();
     let mut tenants = BTreeSet::new();
     while at < upto {
-        let piece = node.watchers.tail.read(&node.reader, at, upto).await?;
-        for effect in piece.changes.iter().flat_map(|change| &change.effects) {
+        let batch = node.watchers.tail.read(&node.reader, at, upto).await?;
+        for effect in batch.changes.iter().flat_map(|change| &change.effects) {
             if let Some(tenant) = concerned(effect).filter(|tenant| !tenants.contains(*tenant)) {
                 tenants.insert(tenant.clone());
             }
         }
-        at = piece.reached;
+        at = batch.reached;
     }
     Ok(tenants)
 }
 
 impl WatchNotifier {
     /// Notifies the matching tenants and returns the number of subscribers woken.
-    fn ring(&self, is_rung: impl Fn(&TenantId) -> bool) -> usize {
-        let hung = self.hung();
-        let rung = hung.of.iter().filter(|(tenant, _)| is_rung(tenant));
-        rung.map(|(_, notified)| {
-            notified.send_replace(());
-            notified.receiver_count()
-        })
-        .sum()
+    fn notify(&self, is_affected: impl Fn(&TenantId) -> bool) -> usize {
+        let channels = self.channels();
+        let matching = channels.of.iter().filter(|(tenant, _)| is_affected(tenant));
+        matching
+            .map(|(_, notified)| {
+                notified.send_replace(());
+                notified.receiver_count()
+            })
+            .sum()
     }
 }
 
@@ -180,30 +180,30 @@ mod tests {
     async fn a_subscriber_with_unread_changes_is_not_quiet() {
         let (here, there) = (TenantId::default_tenant(), TenantId::system());
         let notifier = WatchNotifier::default();
-        let mut ear = notifier.hung().ear(&here);
-        assert!(!ear.is_quiet().unwrap(), "it has read nothing yet");
+        let mut subscription = notifier.channels().subscription(&here);
+        assert!(!subscription.is_quiet().unwrap(), "it has read nothing yet");
         // Notified during a read, which may or may not include the change.
-        ear.forget();
-        assert_eq!(notifier.ring(|tenant| *tenant == here), 1);
-        ear.catch_up();
-        assert!(!ear.is_quiet().unwrap() && !ear.is_caught_up());
-        ear.forget();
-        ear.catch_up();
-        assert!(ear.is_quiet().unwrap());
+        subscription.forget();
+        assert_eq!(notifier.notify(|tenant| *tenant == here), 1);
+        subscription.catch_up();
+        assert!(!subscription.is_quiet().unwrap() && !subscription.is_caught_up());
+        subscription.forget();
+        subscription.catch_up();
+        assert!(subscription.is_quiet().unwrap());
         // Changes of other tenants do not notify it.
-        assert_eq!(notifier.ring(|tenant| *tenant == there), 0);
-        assert!(ear.is_quiet().unwrap());
+        assert_eq!(notifier.notify(|tenant| *tenant == there), 0);
+        assert!(subscription.is_quiet().unwrap());
         // Notified before waiting, and then while waiting.
         let late = Instant::now() + Duration::from_mins(1);
-        assert_eq!(notifier.ring(|_| true), 1);
-        ear.wait(late).await;
-        assert!(!ear.is_quiet().unwrap());
-        ear.forget();
-        ear.catch_up();
-        let (_, ()) = tokio::join!(async { notifier.ring(|_| true) }, ear.wait(late));
-        assert!(!ear.is_quiet().unwrap(), "it was woken, and has not read the changes");
+        assert_eq!(notifier.notify(|_| true), 1);
+        subscription.wait(late).await;
+        assert!(!subscription.is_quiet().unwrap());
+        subscription.forget();
+        subscription.catch_up();
+        let (_, ()) = tokio::join!(async { notifier.notify(|_| true) }, subscription.wait(late));
+        assert!(!subscription.is_quiet().unwrap(), "it was woken, and has not read the changes");
         // The notifier has stopped.
-        *notifier.hung() = Hung::default();
-        assert!(ear.is_quiet().is_err());
+        *notifier.channels() = Channels::default();
+        assert!(subscription.is_quiet().is_err());
     }
 }

@@ -11,7 +11,7 @@ use portcullis_machine::Change;
 use portcullis_model::{Revision, TenantId};
 use tokio::time::Instant;
 
-use super::LOOK_EVERY;
+use super::POLL_EVERY;
 use super::notifier::{self, Subscription};
 use crate::facets::Watches;
 use crate::node::Node;
@@ -20,14 +20,18 @@ use crate::read::view::ViewError;
 /// A reader of a tenant's change records.
 pub struct Records {
     node: Arc<Node>,
-    ear: Subscription,
+    subscription: Subscription,
     reached: Revision,
 }
 
 impl Watches<'_> {
     /// Starts reading a tenant's changes after a revision.
     pub fn records(self, tenant: &TenantId, after: Revision) -> Records {
-        Records { ear: notifier::hear(&self.node.shared(), tenant), node: self.node.shared(), reached: after }
+        Records {
+            subscription: notifier::subscribe(&self.node.shared(), tenant),
+            node: self.node.shared(),
+            reached: after,
+        }
     }
 
     /// Returns the next changes of all tenants after a revision, in order, and the revision up to which they are
@@ -38,8 +42,8 @@ impl Watches<'_> {
         if after >= upto {
             return Ok((VecDeque::new(), after));
         }
-        let piece = self.node.watchers.tail.read(&self.node.reader, after, upto).await?;
-        Ok((piece.changes, piece.reached))
+        let batch = self.node.watchers.tail.read(&self.node.reader, after, upto).await?;
+        Ok((batch.changes, batch.reached))
     }
 }
 
@@ -54,22 +58,22 @@ impl Records {
     pub async fn next(&mut self) -> Result<VecDeque<Arc<Change>>, ViewError> {
         let Node { watchers, reader, .. } = &*self.node;
         let quiet = watchers.notifier.quiet();
-        if self.ear.is_quiet().map_err(|_| ViewError::from(ReadError::Stopped))? {
+        if self.subscription.is_quiet().map_err(|_| ViewError::from(ReadError::Stopped))? {
             self.reached = self.reached.max(quiet);
         }
-        if self.ear.is_caught_up() {
-            self.ear.wait(Instant::now() + LOOK_EVERY).await;
+        if self.subscription.is_caught_up() {
+            self.subscription.wait(Instant::now() + POLL_EVERY).await;
             return Ok(VecDeque::new());
         }
-        self.ear.forget();
+        self.subscription.forget();
         let view = Arc::clone(&reader.view());
         self.reached = self.reached.max(self.node.history().pruned()?);
         if self.reached >= view.revision {
-            self.ear.catch_up();
+            self.subscription.catch_up();
             return Ok(VecDeque::new());
         }
-        let piece = watchers.tail.read(reader, self.reached, view.revision).await?;
-        self.reached = piece.reached;
-        Ok(piece.changes)
+        let batch = watchers.tail.read(reader, self.reached, view.revision).await?;
+        self.reached = batch.reached;
+        Ok(batch.changes)
     }
 }

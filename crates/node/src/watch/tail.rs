@@ -15,7 +15,7 @@ use crate::read::view::ViewError;
 /// The cache size, in stored bytes. The newest record is always kept, however large.
 const KEPT_BYTES_MAX: usize = 4 * 1_024 * 1_024;
 /// Limits on one read from storage, and on one batch for a watcher.
-const PIECE: ReadLimits = ReadLimits { records: 256, bytes: 1_024 * 1_024 };
+const READ_LIMITS: ReadLimits = ReadLimits { records: 256, bytes: 1_024 * 1_024 };
 /// The maximum number of concurrent uncached reads, so that threads remain for other work.
 const READERS_MAX: usize = 4;
 
@@ -28,7 +28,7 @@ pub(crate) struct Tail {
 }
 
 /// A contiguous batch of records.
-pub(super) struct Piece {
+pub(super) struct Batch {
     pub(super) changes: VecDeque<Arc<Change>>,
     /// The batch is complete up to this revision.
     pub(super) reached: Revision,
@@ -48,17 +48,17 @@ impl Default for Tail {
 
 impl Tail {
     /// Returns one batch of the records after `after`, up to the published revision `upto`.
-    pub(super) async fn read(&self, reader: &Reader, after: Revision, upto: Revision) -> Result<Piece, ViewError> {
-        if let Some(piece) = self.kept(reader).piece(after, upto) {
-            return Ok(piece);
+    pub(super) async fn read(&self, reader: &Reader, after: Revision, upto: Revision) -> Result<Batch, ViewError> {
+        if let Some(batch) = self.kept(reader).batch(after, upto) {
+            return Ok(batch);
         }
         if self.kept(reader).from <= after {
             let _reads = permit(&self.reads_on).await;
             // The previous permit holder may have cached them.
             let (end, erasures) = {
                 let mut kept = self.kept(reader);
-                if let Some(piece) = kept.piece(after, upto) {
-                    return Ok(piece);
+                if let Some(batch) = kept.batch(after, upto) {
+                    return Ok(batch);
                 }
                 if kept.upto < after {
                     *kept = Kept::behind(after, kept.erasures);
@@ -71,15 +71,15 @@ impl Tail {
                 if kept.erasures == erasures {
                     kept.append(records);
                 }
-                if let Some(piece) = kept.piece(after, upto) {
-                    return Ok(piece);
+                if let Some(batch) = kept.batch(after, upto) {
+                    return Ok(batch);
                 }
             }
         }
         let _reads = permit(&self.readers).await;
         let erasures = reader.erasure_count();
         let Records { records, reached } = read(reader, after, upto).await?;
-        Ok(Piece { changes: records.into_iter().map(|record| Arc::new(record.change)).collect(), reached, erasures })
+        Ok(Batch { changes: records.into_iter().map(|record| Arc::new(record.change)).collect(), reached, erasures })
     }
 
     /// Returns the cache, which is emptied first if an erasure may have rewritten its records.
@@ -99,7 +99,7 @@ async fn permit(of: &Semaphore) -> SemaphorePermit<'_> {
 
 async fn read(reader: &Reader, after: Revision, upto: Revision) -> Result<Records, ViewError> {
     let reader = reader.clone();
-    blocking(move || Ok(reader.changes(after, upto, PIECE)?)).await
+    blocking(move || Ok(reader.changes(after, upto, READ_LIMITS)?)).await
 }
 
 /// All records after `from`, up to `upto`.
@@ -130,18 +130,18 @@ impl Kept {
     }
 
     /// Returns a batch of the records after `after`; `None` if the next one is not cached.
-    fn piece(&self, after: Revision, upto: Revision) -> Option<Piece> {
+    fn batch(&self, after: Revision, upto: Revision) -> Option<Batch> {
         if after < self.from || after >= self.upto {
             return None;
         }
         let first = self.records.partition_point(|(change, _)| change.revision <= after);
-        let wanted = self.records.range(first..).take_while(|(change, _)| change.revision <= upto);
-        let changes: VecDeque<_> = wanted.take(PIECE.records).map(|(change, _)| Arc::clone(change)).collect();
+        let in_range = self.records.range(first..).take_while(|(change, _)| change.revision <= upto);
+        let changes: VecDeque<_> = in_range.take(READ_LIMITS.records).map(|(change, _)| Arc::clone(change)).collect();
         let reached = match changes.back() {
-            Some(last) if changes.len() == PIECE.records => last.revision,
+            Some(last) if changes.len() == READ_LIMITS.records => last.revision,
             _ => self.upto.min(upto),
         };
-        Some(Piece { changes, reached, erasures: self.erasures })
+        Some(Batch { changes, reached, erasures: self.erasures })
     }
 }
 
@@ -207,7 +207,7 @@ mod tests {
             let pauses = [150, 40, 7, 1, 1];
             for (nth, at) in at.iter_mut().enumerate().filter(|(nth, _)| index.is_multiple_of(pauses[*nth])) {
                 while *at < index {
-                    let Piece { changes, reached, .. } =
+                    let Batch { changes, reached, .. } =
                         tail.read(&reader, Revision(*at), Revision(index)).await.unwrap();
                     let found: Vec<u64> = changes.iter().map(|change| change.revision.0).collect();
                     let expected = (*at + 1..=reached.0).filter(|index| !index.is_multiple_of(3));

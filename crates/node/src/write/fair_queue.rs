@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use queue::Queue;
-pub(crate) use queue::{Places, Turn};
+pub(crate) use queue::{Cost, SlotLimits};
 
 /// A call was not admitted because its tenant has too many concurrent calls.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,71 +19,71 @@ pub struct Overloaded(pub TenantId);
 /// Limits concurrency, and admits tenants round-robin.
 pub(crate) struct FairQueue {
     started: Instant,
-    queue: Mutex<Queue<oneshot::Sender<Place>>>,
+    queue: Mutex<Queue<oneshot::Sender<Permit>>>,
 }
 
 /// A permit for some slots, which are released when it is dropped.
-pub(crate) struct Place {
+pub(crate) struct Permit {
     fair_queue: Arc<FairQueue>,
     tenant: TenantId,
-    turn: Turn,
+    cost: Cost,
     /// Whether the slots are released elsewhere, so that dropping must not release them.
     is_void: bool,
 }
 
 impl FairQueue {
-    pub(crate) fn new(places: Places) -> Arc<Self> {
-        Arc::new(Self { started: Instant::now(), queue: Mutex::new(Queue::new(places)) })
+    pub(crate) fn new(slots: SlotLimits) -> Arc<Self> {
+        Arc::new(Self { started: Instant::now(), queue: Mutex::new(Queue::new(slots)) })
     }
 
     /// Waits for a permit. An urgent call is refused only at the deadline.
-    pub(crate) async fn enter(
+    pub(crate) async fn acquire(
         self: &Arc<Self>,
         tenant: &TenantId,
-        turn: Turn,
+        cost: Cost,
         deadline: Instant,
-    ) -> Result<Place, Overloaded> {
+    ) -> Result<Permit, Overloaded> {
         let waits = {
             let mut queue = self.queue();
-            if queue.enter(self.started.elapsed(), tenant, turn) {
-                return Ok(self.place(tenant.clone(), turn));
+            if queue.acquire(self.started.elapsed(), tenant, cost) {
+                return Ok(self.permit(tenant.clone(), cost));
             }
-            let (its_turn, waits) = oneshot::channel();
-            queue.wait(tenant, turn, its_turn).map_err(|_| Overloaded(tenant.clone()))?;
+            let (waiter, waits) = oneshot::channel();
+            queue.wait(tenant, cost, waiter).map_err(|_| Overloaded(tenant.clone()))?;
             waits
         };
         match tokio::time::timeout_at(deadline, waits).await {
-            Ok(Ok(place)) => Ok(place),
+            Ok(Ok(permit)) => Ok(permit),
             Ok(Err(_)) | Err(_) => Err(Overloaded(tenant.clone())),
         }
     }
 
-    fn leave(self: &Arc<Self>, tenant: &TenantId, turn: Turn) {
-        self.queue().leave(tenant, turn);
+    fn release(self: &Arc<Self>, tenant: &TenantId, cost: Cost) {
+        self.queue().release(tenant, cost);
         loop {
             let next = self.queue().next(self.started.elapsed());
-            let Some((tenant, turn, its_turn)) = next else { return };
-            if let Err(mut place) = its_turn.send(self.place(tenant, turn)) {
+            let Some((tenant, cost, waiter)) = next else { return };
+            if let Err(mut permit) = waiter.send(self.permit(tenant, cost)) {
                 // The waiter has been cancelled.
-                place.is_void = true;
-                self.queue().leave(&place.tenant, place.turn);
+                permit.is_void = true;
+                self.queue().release(&permit.tenant, permit.cost);
             }
         }
     }
 
-    fn place(self: &Arc<Self>, tenant: TenantId, turn: Turn) -> Place {
-        Place { fair_queue: Arc::clone(self), tenant, turn, is_void: false }
+    fn permit(self: &Arc<Self>, tenant: TenantId, cost: Cost) -> Permit {
+        Permit { fair_queue: Arc::clone(self), tenant, cost, is_void: false }
     }
 
-    fn queue(&self) -> MutexGuard<'_, Queue<oneshot::Sender<Place>>> {
+    fn queue(&self) -> MutexGuard<'_, Queue<oneshot::Sender<Permit>>> {
         self.queue.lock().expect("INVARIANT: nothing panics while holding the queue")
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         if !self.is_void {
-            self.fair_queue.leave(&self.tenant, self.turn);
+            self.fair_queue.release(&self.tenant, self.cost);
         }
     }
 }
@@ -96,27 +96,27 @@ mod tests {
 
     use super::*;
 
-    const ONE: Turn = Turn { places: 1, urgent: false };
+    const ONE: Cost = Cost { slots: 1, urgent: false };
 
     #[tokio::test(start_paused = true)]
     async fn cancelled_waiters_block_nobody() {
-        let fair_queue = FairQueue::new(Places { all: 1, alone: 1, shared: 1 });
+        let fair_queue = FairQueue::new(SlotLimits { all: 1, alone: 1, shared: 1 });
         let tenant: TenantId = "t".parse().unwrap();
         let soon = Instant::now() + Duration::from_secs(1);
-        let enter = || fair_queue.enter(&tenant, ONE, soon);
-        let first = enter().await.unwrap();
-        let (mut gone, mut late) = (Box::pin(enter()), Box::pin(enter()));
+        let acquire = || fair_queue.acquire(&tenant, ONE, soon);
+        let first = acquire().await.unwrap();
+        let (mut gone, mut late) = (Box::pin(acquire()), Box::pin(acquire()));
         assert!((&mut gone).now_or_never().is_none() && (&mut late).now_or_never().is_none());
         drop(gone);
         drop(first);
-        let place = late.await.unwrap();
+        let permit = late.await.unwrap();
         // A waiter that is granted a permit and then dropped without being polled releases it.
-        let mut unasked = Box::pin(enter());
+        let mut unasked = Box::pin(acquire());
         assert!((&mut unasked).now_or_never().is_none());
-        drop(place);
+        drop(permit);
         drop(unasked);
-        let _held = enter().await.unwrap();
-        assert_eq!(enter().await.err(), Some(Overloaded(tenant.clone())));
+        let _held = acquire().await.unwrap();
+        assert_eq!(acquire().await.err(), Some(Overloaded(tenant.clone())));
         assert_eq!(Instant::now(), soon);
     }
 }

@@ -32,7 +32,7 @@ use crate::write::write_request::WriteRequest;
 const SLOW: Duration = Duration::from_millis(10);
 
 /// How long a schema write waits for the previous one of its tenant.
-const TURN_TIMEOUT: Duration = Duration::from_secs(30);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The leader waits for the other members for this long, plus [`PEER_SLOWNESS`] times as long as it took itself.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ struct Compiled {
 /// A compiled schema. The tenant's next schema write waits until this is dropped.
 pub(crate) struct Precompiled {
     compiled: Compiled,
-    _turn: OwnedMutexGuard<VecDeque<Compiled>>,
+    _guard: OwnedMutexGuard<VecDeque<Compiled>>,
 }
 
 impl Writes<'_> {
@@ -108,27 +108,27 @@ impl Precompiler {
     /// Compiles a schema on a separate thread. Returns `None` if the tenant's turn does not come, or the node is stopping.
     pub(crate) async fn compile(&self, tenant: &TenantId, version: u32, text: &str) -> Option<Precompiled> {
         let slot = self.slot(tenant);
-        let mut turn = timeout(TURN_TIMEOUT, Arc::clone(&slot).lock_owned()).await.ok()?;
-        let kept = turn.iter().find(|kept| kept.version == version && *kept.text == *text).cloned();
+        let mut guard = timeout(LOCK_TIMEOUT, Arc::clone(&slot).lock_owned()).await.ok()?;
+        let kept = guard.iter().find(|kept| kept.version == version && *kept.text == *text).cloned();
         if let Some(compiled) = kept {
             keep(&Handle::current(), slot, compiled.took);
-            return Some(Precompiled { compiled, _turn: turn });
+            return Some(Precompiled { compiled, _guard: guard });
         }
         let text = Arc::<str>::from(text);
         let runtime = Handle::current();
-        // The thread owns the turn, so callers that give up cannot start any number of compilations.
+        // The thread owns the guard, so callers that give up cannot start any number of compilations.
         let work = move || {
             let began = Instant::now();
             let results = WriteSchema::precompile(version, &text);
             let compiled = Compiled { version, text, took: began.elapsed(), _results: results };
             if compiled.took >= SLOW {
-                if turn.len() == KEPT_MAX {
-                    turn.pop_front();
+                if guard.len() == KEPT_MAX {
+                    guard.pop_front();
                 }
-                turn.push_back(compiled.clone());
+                guard.push_back(compiled.clone());
                 keep(&runtime, slot, compiled.took);
             }
-            Ok(Precompiled { compiled, _turn: turn })
+            Ok(Precompiled { compiled, _guard: guard })
         };
         blocking(work).await.ok()
     }

@@ -22,7 +22,7 @@ use crate::internal::Answer;
 use crate::quotas::quota::OverQuota;
 use crate::span::{Kind, Span, Value};
 use crate::tasks::health::LowDisk;
-use crate::write::fair_queue::{Overloaded, Place, Places};
+use crate::write::fair_queue::{self, Overloaded, SlotLimits};
 use crate::write::write_budget::{Permit, SMALL_WRITE_BYTES_MAX};
 use crate::write::write_request::WriteRequest;
 
@@ -33,7 +33,7 @@ const LEADER_PAUSE: Duration = Duration::from_millis(20);
 const PENDING_MAX: u64 = 10_000;
 
 /// How long an addition may wait in the leader's fair queue before it is refused.
-const TURN_TIMEOUT: Duration = Duration::from_secs(3);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a bulk deletion waits in the queue before it proceeds anyway. Other removals never wait.
 const URGENT_TIMEOUT: Duration = Duration::from_millis(100);
@@ -43,15 +43,15 @@ const VISIBLE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Limits on writes in flight (proposed and not yet visible). A new write waits behind all of them, so a tenant gets
 /// few slots while others are writing too.
-const WRITERS: Places = Places { all: 256, alone: 192, shared: 16 };
+const WRITERS: SlotLimits = SlotLimits { all: 256, alone: 192, shared: 16 };
 
 /// The multiplier for these limits in wide-area clusters, where network latency dominates.
 const WIDE_AREA: usize = 8;
 
 /// Returns the limits on writes in flight for a group's timing.
-pub(crate) fn places(timing: Timing) -> Places {
+pub(crate) fn slot_limits(timing: Timing) -> SlotLimits {
     let times = if timing.heartbeat > Timing::LAN.heartbeat { WIDE_AREA } else { 1 };
-    Places { all: WRITERS.all * times, alone: WRITERS.alone * times, shared: WRITERS.shared * times }
+    SlotLimits { all: WRITERS.all * times, alone: WRITERS.alone * times, shared: WRITERS.shared * times }
 }
 
 /// An applied write.
@@ -71,16 +71,11 @@ impl Written {
     }
 }
 
-/// Why a write failed or has an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
     /// The state machine refused it. Nothing was changed.
     #[error("{refusal}")]
-    Refused {
-        revision: Revision,
-        /// The reason.
-        refusal: Refusal,
-    },
+    Refused { revision: Revision, refusal: Refusal },
     /// No leader was found in time. Nothing was changed; a retry is safe.
     #[error("no leader was found before the deadline: the cluster has lost its majority or is electing a leader")]
     NoLeader,
@@ -141,7 +136,6 @@ pub enum WriteError {
     UnexpectedOutcome,
 }
 
-/// The result of one attempt.
 enum Attempt {
     Done(Proposed),
     /// It was not proposed, and may be tried again.
@@ -294,7 +288,7 @@ impl<'n> Writes<'n> {
         {
             return Answer::LowDisk(low);
         }
-        let (place, permit) = match self.admit_write(&write_request).await {
+        let (queue_permit, permit) = match self.admit_write(&write_request).await {
             Ok(admitted) => admitted,
             Err(Overloaded(tenant)) => return Answer::Crowded(tenant),
         };
@@ -339,7 +333,9 @@ impl<'n> Writes<'n> {
                 match proposed.acked {
                     Acked::Everywhere { .. } => permit.visible(),
                     // The write delays later ones until it is visible, even though it is acknowledged earlier.
-                    Acked::Quorum => hold_until_visible(&self.node.group, proposed.reply.revision.0, place, permit),
+                    Acked::Quorum => {
+                        hold_until_visible(&self.node.group, proposed.reply.revision.0, queue_permit, permit);
+                    }
                 }
                 Answer::Wrote(proposed)
             }
@@ -357,24 +353,27 @@ impl<'n> Writes<'n> {
     }
 
     /// Waits until a write may be proposed. Only writes that add can be refused.
-    async fn admit_write(self, write_request: &WriteRequest) -> Result<(Option<Place>, Permit), Overloaded> {
+    async fn admit_write(
+        self,
+        write_request: &WriteRequest,
+    ) -> Result<(Option<fair_queue::Permit>, Permit), Overloaded> {
         let _span = Span::child("write.queue", Kind::Internal);
         let tenant = &write_request.tenant;
-        let turn = write_request.turn();
+        let cost = write_request.cost();
         let bytes = codec::encode(write_request).len();
-        if !turn.urgent {
-            let deadline = Instant::now() + TURN_TIMEOUT;
-            let place = self.node.writers.enter(tenant, turn, deadline).await?;
+        if !cost.urgent {
+            let deadline = Instant::now() + QUEUE_TIMEOUT;
+            let queue_permit = self.node.writers.acquire(tenant, cost, deadline).await?;
             let permit = self.node.write_budget.acquire(tenant, bytes, deadline).await;
-            return Ok((Some(place), permit.ok_or_else(|| Overloaded(tenant.clone()))?));
+            return Ok((Some(queue_permit), permit.ok_or_else(|| Overloaded(tenant.clone()))?));
         }
-        let is_bulk = turn.places > 1;
-        let place = if is_bulk {
-            self.node.writers.enter(tenant, turn, Instant::now() + URGENT_TIMEOUT).await.ok()
+        let is_bulk = cost.slots > 1;
+        let queue_permit = if is_bulk {
+            self.node.writers.acquire(tenant, cost, Instant::now() + URGENT_TIMEOUT).await.ok()
         } else {
             None
         };
-        Ok((place, self.node.write_budget.take(bytes)))
+        Ok((queue_permit, self.node.write_budget.take(bytes)))
     }
 }
 
@@ -393,14 +392,14 @@ impl Drop for Proposing<'_> {
     }
 }
 
-fn hold_until_visible(group: &Arc<Group>, index: u64, place: Option<Place>, permit: Permit) {
+fn hold_until_visible(group: &Arc<Group>, index: u64, queue_permit: Option<fair_queue::Permit>, permit: Permit) {
     let group = Arc::clone(group);
     tokio::spawn(async move {
         // An error means a timeout, or that the node is stopping.
         if group.wait_published(index, Instant::now() + VISIBLE_TIMEOUT).await.is_ok() {
             permit.visible();
         }
-        drop(place);
+        drop(queue_permit);
     });
 }
 

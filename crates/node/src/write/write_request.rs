@@ -8,10 +8,10 @@ use portcullis_model::{Actor, Clock, Context, IdempotencyKey, Reason, TenantId, 
 use portcullis_storage::codec;
 use sha2::{Digest, Sha256};
 
-use crate::write::fair_queue::Turn;
+use crate::write::fair_queue::Cost;
 
 /// The number of updates that delay other writers about as much as one single-update write.
-const UPDATES_IN_PLACE: usize = 64;
+const UPDATES_PER_SLOT: usize = 64;
 
 /// The digest of every alert. The idempotency key fully identifies an alert, and nodes may report different counts.
 pub(crate) const ALERT_DIGEST: [u8; 32] = [0; 32];
@@ -20,9 +20,7 @@ pub(crate) const ALERT_DIGEST: [u8; 32] = [0; 32];
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteRequest<O = Outcome> {
     pub tenant: TenantId,
-    /// The caller.
     pub actor: Actor,
-    /// The caller's reason for the write.
     pub reason: Option<Reason>,
     /// The key that makes retries safe.
     pub idempotency_key: Option<IdempotencyKey>,
@@ -71,9 +69,9 @@ impl WriteRequest {
     }
 
     /// Returns the write's cost in the leader's fair queue: large writes weigh more, and revocations go first.
-    pub(crate) fn turn(&self) -> Turn {
+    pub(crate) fn cost(&self) -> Cost {
         let declaration = self.proposal.declaration();
-        Turn { places: 1 + declaration.quota.items() / UPDATES_IN_PLACE, urgent: declaration.adds == Adds::Not }
+        Cost { slots: 1 + declaration.quota.items() / UPDATES_PER_SLOT, urgent: declaration.adds == Adds::Not }
     }
 
     /// Builds the command envelope with the values that the leader chooses.

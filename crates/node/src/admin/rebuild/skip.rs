@@ -48,7 +48,6 @@ impl UnappliedEntry {
         Ok(envelope.map(|envelope| Self { log, revision, envelope }))
     }
 
-    /// Returns the command.
     pub fn envelope(&self) -> &Envelope {
         &self.envelope
     }

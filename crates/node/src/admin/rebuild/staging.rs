@@ -77,7 +77,7 @@ impl Staging {
             fs::rename(self.path(), self.data_dir.join(READY))?;
             *uncommitted = None;
             sync(&self.data_dir)?;
-            move_into_place(&self.data_dir)?;
+            install_staged(&self.data_dir)?;
             // The data folder may be new. Its parent need not be readable.
             let _ = sync(&self.data_dir.join(".."));
             Ok(())
@@ -119,7 +119,7 @@ pub(super) fn recover(data_dir: &Path) -> Result<(), RebuildError> {
         return Ok(());
     }
     let _lock = lock(data_dir)?;
-    move_into_place(data_dir).map_err(folder_error(data_dir))?;
+    install_staged(data_dir).map_err(folder_error(data_dir))?;
     // Starting empty would hide the failed restore, and might create a new cluster.
     if !data_dir.join("log").exists() {
         return Err(RebuildError::Interrupted(data_dir.to_owned()));
@@ -127,7 +127,7 @@ pub(super) fn recover(data_dir: &Path) -> Result<(), RebuildError> {
     remove(&data_dir.join(BUILDING)).map_err(folder_error(data_dir))
 }
 
-fn move_into_place(data_dir: &Path) -> io::Result<()> {
+fn install_staged(data_dir: &Path) -> io::Result<()> {
     let ready = data_dir.join(READY);
     for part in PARTS.into_iter().filter(|part| ready.join(part).exists()) {
         remove(&data_dir.join(part))?;

@@ -17,7 +17,6 @@ use super::query::Request;
 use crate::node::Node;
 use crate::read::past::blocking;
 
-/// The maximum number of lookups kept.
 const LOOKUPS_MAX: usize = 256;
 /// How long a lookup is kept for its second page, which many callers never request, and for each later one.
 const FIRST_IDLE_MAX: Duration = Duration::from_mins(1);
@@ -44,7 +43,7 @@ struct Entry {
 }
 
 impl Entry {
-    fn is_for(&self, request: &Request, (revision, now): (Revision, Clock)) -> bool {
+    fn is_for(&self, request: &Request, revision: Revision, now: Clock) -> bool {
         self.prepared.view.revision == revision && self.prepared.now == now && *self.prepared.request == *request
     }
 }
@@ -57,8 +56,8 @@ impl LookupCache {
     /// Returns a lookup, unless it predates the erasure at `erased`.
     pub(super) fn get(&self, request: &Request, at: (Revision, Clock), erased: Revision) -> Option<Arc<Prepared>> {
         let mut entries = self.lock();
-        let place = entries.iter().rposition(|entry| entry.is_for(request, at) && erased <= entry.erased)?;
-        let entry = entries.remove(place)?;
+        let index = entries.iter().rposition(|entry| entry.is_for(request, at.0, at.1) && erased <= entry.erased)?;
+        let entry = entries.remove(index)?;
         let prepared = Arc::clone(&entry.prepared);
         entries.push_back(Entry { expires: Instant::now() + IDLE_MAX, ..entry });
         Some(prepared)
@@ -66,14 +65,14 @@ impl LookupCache {
 
     /// Adds a lookup that reflects the erasures up to `erased`.
     pub(super) fn put(&self, prepared: &Arc<Prepared>, erased: Revision, view_bytes: usize) {
-        let at = (prepared.view.revision, prepared.now);
+        let revision = prepared.view.revision;
         // Declared before the lock, so that they are freed after it is released.
         let mut evicted = Vec::new();
         let mut entries = self.lock();
-        if let Some(place) = entries.iter().position(|entry| entry.is_for(&prepared.request, at)) {
-            evicted.extend(entries.remove(place));
+        if let Some(index) = entries.iter().position(|entry| entry.is_for(&prepared.request, revision, prepared.now)) {
+            evicted.extend(entries.remove(index));
         }
-        let erased = erased.max(at.0);
+        let erased = erased.max(revision);
         let expires = Instant::now() + FIRST_IDLE_MAX;
         entries.push_back(Entry { prepared: Arc::clone(prepared), erased, view_bytes, replaced_bytes: 0, expires });
         evicted.extend(take_excess(&mut entries, self.bytes_max));

@@ -3,6 +3,7 @@
 //! Applications pass cursors through browsers. An ordinary one gives only results that a check allows now, so a forged one gains no
 //! access, and a checksum suffices. That of a historical lookup gives the past, and is authenticated.
 
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use portcullis_model::{Clock, GroupId, ObjectKey, Revision, TenantId, Timestamp, Token};
 use ring::hmac;
 use sha2::{Digest, Sha256};
@@ -30,13 +31,10 @@ impl CursorKey {
     }
 }
 
-/// Why a string is not a valid lookup cursor.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CursorError {
-    /// It cannot be parsed.
     #[error("`{0}` is not a cursor: pass the cursor from an earlier response unchanged")]
     Malformed(String),
-    /// It belongs to another lookup.
     #[error(
         "`{0}` is a cursor of another lookup, or was modified: use it with the same tenant, query and context \
          as the request that returned it"
@@ -56,11 +54,7 @@ impl Cursor {
     /// Parses a cursor that a lookup with the same query returned.
     pub fn parse(text: &str, tenant: &TenantId, sought: &LookupQuery, key: &CursorKey) -> Result<Self, CursorError> {
         let malformed = || CursorError::Malformed(text.to_owned());
-        if !text.bytes().all(|byte| byte.is_ascii_hexdigit()) || !text.len().is_multiple_of(2) {
-            return Err(malformed());
-        }
-        let bytes = (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16));
-        let bytes: Vec<u8> = bytes.collect::<Result<_, _>>().map_err(|_| malformed())?;
+        let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).map_err(|_| malformed())?;
         let (head, rest) = bytes.split_at_checked(HEAD_BYTES).ok_or_else(malformed)?;
         let binding = binding(tenant, sought);
         let (after, is_valid) = match (head[0], rest.split_last_chunk(), rest.split_last_chunk::<TAG_BYTES>()) {
@@ -91,21 +85,16 @@ impl Cursor {
 
 /// Encodes a cursor, which is historical if there is a key. `authzed.api.v1` has one for every result, so this avoids
 /// formatting.
-pub(super) fn text((token, now): (Token, Clock), after: &ObjectKey, binding: &str, key: Option<&CursorKey>) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
+pub(super) fn text(token: Token, now: Clock, after: &ObjectKey, binding: &str, key: Option<&CursorKey>) -> String {
     let mut head = [if key.is_some() { HISTORICAL } else { ORDINARY }; HEAD_BYTES];
     let after = after.as_str().as_bytes();
     head[1..5].copy_from_slice(&token.group.0.to_be_bytes());
     head[5..13].copy_from_slice(&token.revision.0.to_be_bytes());
     head[13..21].copy_from_slice(&now.reading.0.to_be_bytes());
     head[21..].copy_from_slice(&now.error_ms.to_be_bytes());
-    let mut digits = Vec::with_capacity(HEAD_BYTES + after.len() + SUM_BYTES);
     let sum = sum(&head, after, binding);
     let tag = key.map(|key| hmac::sign(&key.0, &signed(&head, after, binding)));
-    for bytes in [&head[..], after, tag.as_ref().map_or(&sum[..], AsRef::as_ref)] {
-        digits.extend(bytes.iter().map(|byte| [byte >> 4, byte & 15].map(|digit| DIGITS[usize::from(digit)])));
-    }
-    String::from_utf8(digits.into_flattened()).expect("INVARIANT: digits are text")
+    HEXLOWER.encode(&[&head[..], after, tag.as_ref().map_or(&sum[..], AsRef::as_ref)].concat())
 }
 
 /// Returns the authenticated bytes. The separator keeps the end of an id from passing as the start of a tenant's name.
@@ -160,12 +149,13 @@ mod tests {
         };
         let key = CursorKey::new(b"secret");
         let (tenant, own) = (TenantId::default_tenant(), sought("user:a"));
-        let text = text((cursor.token, cursor.now), &cursor.after, &binding(&tenant, &own), None);
+        let text = text(cursor.token, cursor.now, &cursor.after, &binding(&tenant, &own), None);
         assert_eq!(
             text,
             "01000000010000000000000007fffffffffffffffe00000000000000fa706c616e".to_owned()
                 + &text[text.len() - 2 * SUM_BYTES..]
         );
+        assert_eq!(Cursor::parse(&text.to_uppercase(), &tenant, &own, &key), Ok(cursor.clone()));
         assert_eq!(Cursor::parse(&text, &tenant, &own, &key), Ok(cursor));
         let changed = text.replacen("0000000007", "0000000008", 1);
         for (text, tenant, sought) in
@@ -190,7 +180,7 @@ mod tests {
     fn a_historical_cursor_needs_the_key() {
         let at = (Token { group: GroupId(1), revision: Revision(7) }, Clock { reading: Timestamp(2), error_ms: 0 });
         let (tenant, query, key) = (TenantId::default_tenant(), sought("user:a"), CursorKey::new(b"secret"));
-        let issue = |key| text(at, &"plan".parse().unwrap(), &binding(&tenant, &query), Some(key));
+        let issue = |key| text(at.0, at.1, &"plan".parse().unwrap(), &binding(&tenant, &query), Some(key));
         assert!(Cursor::parse(&issue(&key), &tenant, &query, &key).unwrap().is_historical);
         let guess = CursorKey::new(b"guess");
         for forged in [issue(&guess), issue(&key).replacen("0000000007", "0000000006", 1)] {

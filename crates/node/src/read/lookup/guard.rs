@@ -19,7 +19,7 @@ use portcullis_model::{Object, Revision, TupleFilter, limit};
 use portcullis_storage::state::Stored;
 use tokio::time::Instant;
 
-use super::lookback::{PIECE, matters};
+use super::lookback::{READ_LIMITS, matters};
 use super::query::Request;
 use super::{Found, Lookup, LookupQuery, Who};
 use crate::facets::Checks;
@@ -53,7 +53,6 @@ pub struct LookupGuard {
     pub(super) deadline: Instant,
 }
 
-/// The result of a revalidation.
 enum Validity {
     Unaffected,
     /// The results were evaluated again, and hold at this watermark.
@@ -78,7 +77,7 @@ impl Checks<'_> {
         matches!(self.validity(guard, &[], 0), Validity::Unaffected)
     }
 
-    /// Like [`Node::revalidate_lookup`], but waits for pending writes, and removes revoked access from the results.
+    /// Like [`Checks::revalidate_lookup`], but waits for pending writes, and removes revoked access from the results.
     pub async fn confirm_lookup(
         self,
         lookup: &mut Lookup,
@@ -170,7 +169,7 @@ impl Checks<'_> {
             return Ok(false);
         }
         let until = guard.deadline.min(Instant::now() + WAIT_MAX);
-        let fresh = self.standing(Freshness::Linearizable, &guard.request.tenant, until).await;
+        let fresh = self.prove_fresh_with_watermark(Freshness::Linearizable, &guard.request.tenant, until).await;
         let Some(fresh) = fresh.ok().filter(|fresh| fresh.counted.is_some()) else { return Ok(false) };
         let earlier = found.clone();
         let visited = limit::VISITED_MAX + 4 * guard.candidates as u64;
@@ -184,7 +183,7 @@ impl Checks<'_> {
         };
         let (kept, dependencies) = guard
             .request
-            .evaluate((&self.node.process.pool, guard.deadline), (&fresh.view, self.node.wall()), evaluate)
+            .evaluate(&self.node.process.pool, guard.deadline, &fresh.view, self.node.wall(), evaluate)
             .await?;
         *found = kept;
         guard.counted = fresh.counted;
@@ -210,7 +209,7 @@ impl Checks<'_> {
             while reached < upto {
                 let reader = self.node.reader.clone();
                 let after = reached;
-                let read = blocking(move || Ok(reader.changes(after, upto, PIECE)?)).await?;
+                let read = blocking(move || Ok(reader.changes(after, upto, READ_LIMITS)?)).await?;
                 let mut effects = read.records.iter().flat_map(|record| &record.change.effects);
                 if effects.any(is_related) || Instant::now() >= guard.deadline {
                     return Ok(());

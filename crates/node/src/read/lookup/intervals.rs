@@ -23,7 +23,6 @@ pub struct Held {
     pub excluded: Vec<(Subject, BTreeSet<Arc<str>>)>,
     /// The path, as explanation steps.
     pub steps: Vec<String>,
-    /// Whether steps were left out.
     pub truncated: bool,
 }
 
@@ -47,7 +46,7 @@ pub(super) struct OpenIntervals {
 
 impl OpenIntervals {
     /// Records the subjects with access from `at` (`None` for the start), and returns the intervals that ended there.
-    pub(super) fn turn(&mut self, at: Option<Point>, mut now: BTreeMap<Subject, Held>) -> Vec<AccessInterval> {
+    pub(super) fn advance(&mut self, at: Option<Point>, mut now: BTreeMap<Subject, Held>) -> Vec<AccessInterval> {
         let mut ended = Vec::new();
         for (subject, (since, held)) in std::mem::take(&mut self.open) {
             if now.get(&subject) == Some(&held) {
@@ -86,7 +85,7 @@ mod tests {
             text.split_whitespace().map(one).collect()
         };
         let mut intervals = OpenIntervals::default();
-        let ended = moments.iter().enumerate().flat_map(|(nth, text)| intervals.turn(at(nth), holders(text)));
+        let ended = moments.iter().enumerate().flat_map(|(nth, text)| intervals.advance(at(nth), holders(text)));
         let mut all: Vec<AccessInterval> = ended.collect();
         all.extend(intervals.finish());
         let point = |point: Option<Point>| point.map(|point| point.revision.to_string()).unwrap_or_default();

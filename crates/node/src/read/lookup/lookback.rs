@@ -32,9 +32,9 @@ use crate::read::view::{Freshness, Served, ServedBy, ViewError};
 use crate::watch::concerned;
 
 /// Limits on one read of change records.
-pub(super) const PIECE: ReadLimits = ReadLimits { records: 1_000, bytes: 1_024 * 1_024 };
+pub(super) const READ_LIMITS: ReadLimits = ReadLimits { records: 1_000, bytes: 1_024 * 1_024 };
 /// The maximum number of access intervals per batch, since each may carry a long path.
-const INTERVALS_PER_PIECE: usize = 16;
+const INTERVALS_PER_BATCH: usize = 16;
 
 /// A historical lookup query.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,14 +50,12 @@ pub struct Asked {
 /// A requested point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum When {
-    /// The present.
     Now,
     /// The time of a revision.
     Revision(Token),
     Time(Timestamp),
 }
 
-/// Why a historical lookup failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LookbackError {
     /// One of its lookups failed.
@@ -65,16 +63,13 @@ pub enum LookbackError {
     Decide(#[from] DecideError),
     #[error("the end time, {until}, is before the start time, {since}: swap them")]
     Backwards { since: Timestamp, until: Timestamp },
-    /// The interval begins before the tenant was last deleted.
     #[error("tenant `{tenant}` was deleted at {deleted}, with its history: use a later start time")]
     TenantDeleted { tenant: TenantId, deleted: Timestamp },
-    /// The interval contains too many relevant changes.
     #[error(
         "more than {max} changes in the interval may affect the result: query from the start time until \
          {reached}, then continue from there"
     )]
     TooLong {
-        /// The limit.
         max: usize,
         /// The latest end time within the limit.
         reached: Timestamp,
@@ -96,7 +91,7 @@ impl From<CheckError> for LookbackError {
 /// A historical lookup in progress.
 pub struct Lookback {
     tenant: TenantId,
-    asked: Asked,
+    query: Asked,
     view: Arc<View>,
     now: Clock,
     basis: DependencySet,
@@ -108,7 +103,7 @@ pub struct Lookback {
     changes: VecDeque<Change>,
     /// The revision up to which changes were read.
     reached: Revision,
-    looks: usize,
+    evaluations: usize,
     intervals: OpenIntervals,
     /// Access intervals that have ended and were not yet returned.
     ended: VecDeque<AccessInterval>,
@@ -123,7 +118,7 @@ impl Checks<'_> {
     pub async fn look_back(
         self,
         tenant: &TenantId,
-        asked: Asked,
+        query: Asked,
         since: Option<When>,
         until: When,
         deadline: Instant,
@@ -140,7 +135,7 @@ impl Checks<'_> {
         }
         let mut lookback = Lookback {
             tenant: tenant.clone(),
-            asked,
+            query,
             view,
             now,
             basis: DependencySet::default(),
@@ -148,14 +143,14 @@ impl Checks<'_> {
             passed: begin.revision,
             changes: VecDeque::new(),
             reached: begin.revision,
-            looks: 0,
+            evaluations: 0,
             intervals: OpenIntervals::default(),
             ended: VecDeque::new(),
             unknown: None,
             is_done: false,
             deadline,
         };
-        self.look(&mut lookback, None).await?;
+        self.evaluate_point(&mut lookback, None).await?;
         Ok(lookback)
     }
 
@@ -163,7 +158,7 @@ impl Checks<'_> {
     pub async fn intervals(self, lookback: &mut Lookback) -> Result<Option<Vec<AccessInterval>>, LookbackError> {
         while lookback.ended.is_empty() && !lookback.is_done {
             if let Some(point) = self.next_point(lookback).await? {
-                self.look(lookback, Some(point)).await?;
+                self.evaluate_point(lookback, Some(point)).await?;
                 continue;
             }
             lookback.is_done = true;
@@ -173,7 +168,7 @@ impl Checks<'_> {
             let open = lookback.intervals.finish();
             lookback.ended.extend(open);
         }
-        let max = lookback.ended.len().min(INTERVALS_PER_PIECE);
+        let max = lookback.ended.len().min(INTERVALS_PER_BATCH);
         let intervals: Vec<AccessInterval> = lookback.ended.drain(..max).collect();
         Ok((!intervals.is_empty()).then_some(intervals))
     }
@@ -222,7 +217,7 @@ impl Checks<'_> {
                 return Err(CheckError::DeadlineExceeded.into());
             }
             let reader = self.node.reader.clone();
-            let read = blocking(move || Ok(reader.changes(after, upto, PIECE)?)).await?;
+            let read = blocking(move || Ok(reader.changes(after, upto, READ_LIMITS)?)).await?;
             let last = read.records.iter().rfind(|record| record.change.effects.iter().any(is_deletion));
             deleted = last.map(|record| record.change.at).or(deleted);
             after = read.reached;
@@ -233,7 +228,7 @@ impl Checks<'_> {
     /// Resolves `when` to a version and a time.
     async fn at(self, when: When, tenant: &TenantId, deadline: Instant) -> Result<(Arc<View>, Clock), DecideError> {
         let served = match when {
-            When::Now => self.standing(Freshness::Linearizable, tenant, deadline).await?,
+            When::Now => self.prove_fresh_with_watermark(Freshness::Linearizable, tenant, deadline).await?,
             When::Revision(token) => self.node.exactly(token, tenant, deadline).await?,
             When::Time(time) => self.node.exactly_at(time, tenant, deadline).await?,
         };
@@ -264,7 +259,7 @@ impl Checks<'_> {
                 let reader = self.node.reader.clone();
                 let after = lookback.reached;
                 let upto = lookback.end.revision;
-                let read = blocking(move || Ok((reader.changes(after, upto, PIECE)?, reader.time_resets()?)));
+                let read = blocking(move || Ok((reader.changes(after, upto, READ_LIMITS)?, reader.time_resets()?)));
                 let (read, resets) = read.await?;
                 lookback.reached = read.reached;
                 let changes = read.records.into_iter().map(|record| record.change);
@@ -314,17 +309,17 @@ impl Checks<'_> {
     }
 
     /// Evaluates the lookup at a point and updates the access intervals.
-    async fn look(self, lookback: &mut Lookback, at: Option<Point>) -> Result<(), LookbackError> {
-        if lookback.looks == limit::LOOKS_MAX {
+    async fn evaluate_point(self, lookback: &mut Lookback, at: Option<Point>) -> Result<(), LookbackError> {
+        if lookback.evaluations == limit::LOOKS_MAX {
             // Every point before this one has been evaluated.
             let reached = lookback.now.reading.minus_ms(1);
             return Err(LookbackError::TooLong { max: limit::LOOKS_MAX, reached });
         }
-        lookback.looks += 1;
+        lookback.evaluations += 1;
         let holders = match self.holders(lookback).await {
             // No subject has a permission before it is defined.
             Err(DecideError::Check(unknown @ CheckError::PermissionUnknown { .. })) => {
-                if lookback.looks == 1 {
+                if lookback.evaluations == 1 {
                     lookback.unknown = Some(unknown);
                 }
                 BTreeMap::new()
@@ -335,17 +330,17 @@ impl Checks<'_> {
                 holders?
             }
         };
-        lookback.ended.extend(lookback.intervals.turn(at, holders));
+        lookback.ended.extend(lookback.intervals.advance(at, holders));
         Ok(())
     }
 
     /// Returns the subjects with access, and their paths, at the current version and time.
     async fn holders(self, lookback: &mut Lookback) -> Result<BTreeMap<Subject, Held>, DecideError> {
-        let Lookback { tenant, asked, view, now, deadline, .. } = lookback;
+        let Lookback { tenant, query, view, now, deadline, .. } = lookback;
         let now = *now;
         let deadline = *deadline;
         let of = tenant.clone();
-        let resource = asked.resource.clone();
+        let resource = query.resource.clone();
         let seen = Arc::clone(view);
         let basis = async move {
             let Some(stored) = seen.tenant(&of) else { return Err(CheckError::unusable(&seen, &of)) };
@@ -354,18 +349,18 @@ impl Checks<'_> {
             over!(stored, None, |snapshot| DependencySet::of(snapshot, &resource, &budget))
         };
         lookback.basis = self.node.process.pool.run(tenant, deadline, basis).await??;
-        let kinds = match &asked.kind {
+        let kinds = match &query.kind {
             Some(kind) => vec![kind.clone()],
             None => lookback.basis.types().iter().map(|object_type| (object_type.clone(), None)).collect(),
         };
         let mut holders = BTreeMap::new();
         for (subject_type, subject_relation) in kinds {
             let sought = LookupQuery::Subjects {
-                permission: asked.permission.clone(),
-                resource: asked.resource.clone(),
+                permission: query.permission.clone(),
+                resource: query.resource.clone(),
                 subject_type: subject_type.clone(),
                 subject_relation: subject_relation.clone(),
-                context: asked.context.clone(),
+                context: query.context.clone(),
                 contextual: Contextual::default(),
             };
             let token = view.revision;
@@ -375,12 +370,12 @@ impl Checks<'_> {
             let mut lookup = self.lookup_on(served, now, Request::new(tenant, sought), deadline).await?;
             while let Some((found, _)) = self.found(&mut lookup).await? {
                 let found: Vec<_> =
-                    found.into_iter().map(|one| held(one, &subject_type, subject_relation.as_ref())).collect();
+                    found.into_iter().map(|one| access(one, &subject_type, subject_relation.as_ref())).collect();
                 let subjects: Vec<Subject> = found.iter().map(|(subject, _)| subject.clone()).collect();
                 let why =
                     lookup.evaluate(move |sought, stored, now, budget| explain(sought, stored, &subjects, now, budget));
-                for ((subject, held), why) in found.into_iter().zip(why.await?) {
-                    holders.insert(subject, Held { steps: why.steps, truncated: why.truncated, ..held });
+                for ((subject, access), why) in found.into_iter().zip(why.await?) {
+                    holders.insert(subject, Held { steps: why.steps, truncated: why.truncated, ..access });
                 }
             }
         }
@@ -405,7 +400,7 @@ pub(super) fn matters(basis: &DependencySet, effect: &Effect) -> bool {
 }
 
 /// Converts a lookup result to a subject and its access, without the path.
-fn held(found: Found, subject_type: &TypeName, relation: Option<&RelationName>) -> (Subject, Held) {
+fn access(found: Found, subject_type: &TypeName, relation: Option<&RelationName>) -> (Subject, Held) {
     let subject = |key| {
         let object = Object { object_type: subject_type.clone(), key };
         match relation {
@@ -423,7 +418,6 @@ fn held(found: Found, subject_type: &TypeName, relation: Option<&RelationName>) 
     }
 }
 
-/// Explains the access of each subject.
 fn explain(
     sought: &LookupQuery,
     stored: Stored<'_>,

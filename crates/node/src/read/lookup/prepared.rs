@@ -12,7 +12,7 @@ use super::{Found, Who};
 use crate::read::check::CheckError;
 
 /// The maximum number of candidates that one task of the worker pool checks.
-pub(super) const PIECE: usize = 4_096;
+pub(super) const CHUNK_CANDIDATES: usize = 4_096;
 /// The approximate memory used by an exclusion.
 const EXCLUSION_BYTES: usize = 96;
 
@@ -27,7 +27,6 @@ pub(super) struct Prepared {
     exclusions: Mutex<Exclusions>,
 }
 
-/// The candidates of a lookup.
 #[derive(Default)]
 pub(super) struct Candidates {
     /// Their IDs, sorted.
@@ -46,29 +45,29 @@ struct Exclusions {
 }
 
 impl Prepared {
-    pub(super) fn new(request: Arc<Request>, (view, now): (Arc<View>, Clock), candidates: Candidates) -> Self {
+    pub(super) fn new(request: Arc<Request>, view: Arc<View>, now: Clock, candidates: Candidates) -> Self {
         Self { request, view, now, stamp: OnceLock::new(), candidates, exclusions: Mutex::default() }
     }
 
-    /// Checks candidates from `first` on, until about `wanted` are results or a piece is done. Returns the results and
+    /// Checks candidates from `first` on, until about `needed` are results or a chunk is done. Returns the results and
     /// the first candidate that was not checked.
     pub(super) fn check(
         &self,
         stored: Stored<'_>,
         first: usize,
-        wanted: usize,
+        needed: usize,
         budget: &Budget<'_>,
     ) -> Result<(Vec<Found>, usize), CheckError> {
         let mut found = Vec::new();
         let mut next = first;
-        let last = self.candidates.ids.len().min(first + PIECE);
-        let mut step_max = PIECE;
-        while next < last && found.len() < wanted {
+        let last = self.candidates.ids.len().min(first + CHUNK_CANDIDATES);
+        let mut step_max = CHUNK_CANDIDATES;
+        while next < last && found.len() < needed {
             // The steps double while results are sparse, so that at most half of the checks are wasted.
-            let end = next + (wanted - found.len()).max(next - first).min(last - next).min(step_max);
+            let end = next + (needed - found.len()).max(next - first).min(last - next).min(step_max);
             let ids = self.candidates.ids.slice(next..end);
             let hints = self.candidates.hints.get(next..end).unwrap_or_default();
-            let verdicts = match self.request.sought.check((stored, None), (&ids, hints), self.now, budget) {
+            let verdicts = match self.request.sought.check((stored, None), &ids, hints, self.now, budget) {
                 // The results before a failing candidate may be all that the page needs.
                 Err(CheckError::Candidate { .. }) if !found.is_empty() => break,
                 Err(CheckError::Candidate { .. }) if ids.len() > 1 => {

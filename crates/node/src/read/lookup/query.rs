@@ -39,8 +39,10 @@ impl Request {
     /// Runs an evaluation of a version on the worker pool.
     pub(super) async fn evaluate<T: Send + 'static>(
         self: &Arc<Self>,
-        (pool, deadline): (&WorkerPool, Instant),
-        (view, now): (&Arc<View>, Clock),
+        pool: &WorkerPool,
+        deadline: Instant,
+        view: &Arc<View>,
+        now: Clock,
         evaluate: impl FnOnce(&LookupQuery, Stored<'_>, Clock, &Budget<'_>) -> Result<T, CheckError> + Send + 'static,
     ) -> Result<T, DecideError> {
         let view = Arc::clone(view);
@@ -86,7 +88,8 @@ impl LookupQuery {
     pub(super) fn check(
         &self,
         rows: Rows<'_>,
-        (ids, hints): (&[ObjectKey], &[eval::ObjectKey]),
+        ids: &[ObjectKey],
+        hints: &[eval::ObjectKey],
         now: Clock,
         budget: &Budget<'_>,
     ) -> Result<Vec<Verdict>, CheckError> {
@@ -153,7 +156,7 @@ impl LookupQuery {
         visited: u64,
     ) -> Result<Vec<Found>, CheckError> {
         let ids: Vec<ObjectKey> = found.iter().filter_map(|found| found.who.one().cloned()).collect();
-        let verdicts = self.check(rows, (&ids, &[]), now, budget)?;
+        let verdicts = self.check(rows, &ids, &[], now, budget)?;
         // The wildcard is always last, so the verdicts are in step with the results.
         let narrowed = |(found, verdict): (&Found, _)| {
             Some(Found { missing: lesser(verdict, &found.missing)?, who: found.who.clone() })
@@ -166,7 +169,7 @@ impl LookupQuery {
             let mut ids = self.wildcard_exceptions(rows, now, &Budget { visited, ..*budget })?;
             // Nothing can be taken from a subject that is excluded unconditionally.
             ids.retain(|id| excluded.get(id).is_none_or(|missing| !missing.is_empty()));
-            for (verdict, id) in self.check(rows, (&ids, &[]), now, budget)?.into_iter().zip(ids) {
+            for (verdict, id) in self.check(rows, &ids, &[], now, budget)?.into_iter().zip(ids) {
                 let before = excluded.get(&id).unwrap_or(&missing);
                 let after = lesser(verdict, before);
                 if after.as_ref() != Some(before) {

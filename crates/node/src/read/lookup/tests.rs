@@ -39,7 +39,7 @@ fn readers(rows: impl IntoIterator<Item = String>, revision: u64) -> Arc<Prepare
         contextual: portcullis_model::Contextual::default(),
     };
     let candidates = sought.candidates((view.tenant(&tenant).unwrap(), None), NOW, &Budget::new(&in_time)).unwrap();
-    Arc::new(Prepared::new(Request::new(&tenant, sought), (view, NOW), candidates))
+    Arc::new(Prepared::new(Request::new(&tenant, sought), view, NOW, candidates))
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn the_cache_counts_the_memory_that_only_its_versions_keep() {
         }
         let view = Arc::new(View::in_memory(latest.clone(), Revision(revision)));
         let candidates = Candidates::default();
-        let prepared = Prepared::new(Arc::clone(&first.request), (view, NOW), candidates);
+        let prepared = Prepared::new(Arc::clone(&first.request), view, NOW, candidates);
         cache.put(&Arc::new(prepared), Revision(0), 0);
     }
     let has = |revision| cache.get(&first.request, (Revision(revision), NOW), Revision(0)).is_some();

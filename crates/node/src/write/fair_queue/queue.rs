@@ -12,8 +12,7 @@ const WAITING_MAX: usize = 10_000;
 
 /// The slot limits of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Places {
-    /// The total number of slots.
+pub(crate) struct SlotLimits {
     pub(crate) all: usize,
     /// The limit for a tenant without competition. Below the total, so that another tenant finds a slot immediately.
     pub(crate) alone: usize,
@@ -23,9 +22,9 @@ pub(crate) struct Places {
 
 /// A request's weight and priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Turn {
+pub(crate) struct Cost {
     /// The number of slots that it takes, capped at the shared limit.
-    pub(crate) places: usize,
+    pub(crate) slots: usize,
     /// Whether it goes ahead of its tenant's other requests, and may use the uncontended limit.
     pub(crate) urgent: bool,
 }
@@ -33,11 +32,11 @@ pub(crate) struct Turn {
 /// Assigns slots to tenants round-robin, and in arrival order within a tenant.
 #[derive(Debug)]
 pub(crate) struct Queue<W> {
-    places: Places,
+    slots: SlotLimits,
     taken: usize,
     lines: HashMap<TenantId, Line<W>>,
     /// The tenants with waiters, in round-robin order.
-    turns: VecDeque<TenantId>,
+    round_robin: VecDeque<TenantId>,
     /// The tenant of the last arrival, and until when slots are shared.
     last: Option<TenantId>,
     shared_until: Duration,
@@ -47,8 +46,8 @@ pub(crate) struct Queue<W> {
 #[derive(Debug)]
 struct Line<W> {
     taken: usize,
-    urgent: VecDeque<(Turn, W)>,
-    others: VecDeque<(Turn, W)>,
+    urgent: VecDeque<(Cost, W)>,
+    others: VecDeque<(Cost, W)>,
 }
 
 impl<W> Default for Line<W> {
@@ -62,95 +61,95 @@ impl<W> Line<W> {
         self.urgent.len() + self.others.len()
     }
 
-    fn first(&self) -> Option<Turn> {
-        self.urgent.front().or(self.others.front()).map(|(turn, _)| *turn)
+    fn first(&self) -> Option<Cost> {
+        self.urgent.front().or(self.others.front()).map(|(cost, _)| *cost)
     }
 }
 
 impl<W> Queue<W> {
-    pub(crate) fn new(places: Places) -> Self {
+    pub(crate) fn new(slots: SlotLimits) -> Self {
         let lines = HashMap::new();
-        let turns = VecDeque::new();
+        let round_robin = VecDeque::new();
         let shared_until = Duration::ZERO;
-        Self { places, taken: 0, lines, turns, last: None, shared_until }
+        Self { slots, taken: 0, lines, round_robin, last: None, shared_until }
     }
 
     /// Takes slots for a request if enough are available and no waiter of its tenant is ahead of it.
-    pub(crate) fn enter(&mut self, now: Duration, tenant: &TenantId, turn: Turn) -> bool {
+    pub(crate) fn acquire(&mut self, now: Duration, tenant: &TenantId, cost: Cost) -> bool {
         if self.last.as_ref() != Some(tenant) && self.last.replace(tenant.clone()).is_some() {
             self.shared_until = now + SHARED_FOR;
         }
-        let (turn, places) = (self.fitted(turn), self.places_for(now, turn));
+        let (cost, slots) = (self.fitted(cost), self.slots_for(now, cost));
         let line = self.lines.entry(tenant.clone()).or_default();
-        let is_first = if turn.urgent { line.urgent.is_empty() } else { line.waiting() == 0 };
-        let fits = self.taken + turn.places <= self.places.all && line.taken + turn.places <= places;
+        let is_first = if cost.urgent { line.urgent.is_empty() } else { line.waiting() == 0 };
+        let fits = self.taken + cost.slots <= self.slots.all && line.taken + cost.slots <= slots;
         if is_first && fits {
-            line.taken += turn.places;
-            self.taken += turn.places;
+            line.taken += cost.slots;
+            self.taken += cost.slots;
         }
         is_first && fits
     }
 
     /// Enqueues a waiter, or returns it if the tenant has too many. Urgent waiters are always accepted.
-    pub(crate) fn wait(&mut self, tenant: &TenantId, turn: Turn, who: W) -> Result<(), W> {
-        let turn = self.fitted(turn);
+    pub(crate) fn wait(&mut self, tenant: &TenantId, cost: Cost, who: W) -> Result<(), W> {
+        let cost = self.fitted(cost);
         let line = self.lines.entry(tenant.clone()).or_default();
-        if !turn.urgent && line.waiting() >= WAITING_MAX {
+        if !cost.urgent && line.waiting() >= WAITING_MAX {
             return Err(who);
         }
         if line.waiting() == 0 {
-            self.turns.push_back(tenant.clone());
+            self.round_robin.push_back(tenant.clone());
         }
-        if turn.urgent { &mut line.urgent } else { &mut line.others }.push_back((turn, who));
+        if cost.urgent { &mut line.urgent } else { &mut line.others }.push_back((cost, who));
         Ok(())
     }
 
     /// Releases a request's slots.
-    pub(crate) fn leave(&mut self, tenant: &TenantId, turn: Turn) {
-        let places = self.fitted(turn).places;
-        self.taken -= places;
+    pub(crate) fn release(&mut self, tenant: &TenantId, cost: Cost) {
+        let slots = self.fitted(cost).slots;
+        self.taken -= slots;
         let line = self.lines.get_mut(tenant).expect("INVARIANT: a tenant that releases slots has taken them");
-        line.taken -= places;
+        line.taken -= slots;
         if line.taken == 0 && line.waiting() == 0 {
             self.lines.remove(tenant);
         }
     }
 
     /// Takes slots for the next waiter. Call this until it returns `None`.
-    pub(crate) fn next(&mut self, now: Duration) -> Option<(TenantId, Turn, W)> {
-        for _ in 0..self.turns.len() {
-            let tenant = self.turns.pop_front()?;
+    pub(crate) fn next(&mut self, now: Duration) -> Option<(TenantId, Cost, W)> {
+        for _ in 0..self.round_robin.len() {
+            let tenant = self.round_robin.pop_front()?;
             let line = self.lines.get(&tenant).expect("INVARIANT: the tenant has a waiter");
-            let turn = line.first().expect("INVARIANT: the tenant has a waiter");
-            let places = self.places_for(now, turn);
+            let cost = line.first().expect("INVARIANT: the tenant has a waiter");
+            let slots = self.slots_for(now, cost);
             // The tenant keeps its turn, so that smaller requests cannot starve it.
-            if self.taken + turn.places > self.places.all {
-                self.turns.push_front(tenant);
+            if self.taken + cost.slots > self.slots.all {
+                self.round_robin.push_front(tenant);
                 return None;
             }
             let line = self.lines.get_mut(&tenant).expect("INVARIANT: it was there just now");
-            if line.taken + turn.places > places {
-                self.turns.push_back(tenant);
+            if line.taken + cost.slots > slots {
+                self.round_robin.push_back(tenant);
                 continue;
             }
             let (_, who) = line.urgent.pop_front().or_else(|| line.others.pop_front())?;
-            line.taken += turn.places;
-            self.taken += turn.places;
+            line.taken += cost.slots;
+            self.taken += cost.slots;
             if line.waiting() > 0 {
-                self.turns.push_back(tenant.clone());
+                self.round_robin.push_back(tenant.clone());
             }
-            return Some((tenant, turn, who));
+            return Some((tenant, cost, who));
         }
         None
     }
 
     /// Caps a request's weight at the shared limit.
-    fn fitted(&self, turn: Turn) -> Turn {
-        Turn { places: turn.places.clamp(1, self.places.shared), ..turn }
+    fn fitted(&self, cost: Cost) -> Cost {
+        Cost { slots: cost.slots.clamp(1, self.slots.shared), ..cost }
     }
 
-    fn places_for(&self, now: Duration, turn: Turn) -> usize {
-        if turn.urgent || now >= self.shared_until { self.places.alone } else { self.places.shared }
+    fn slots_for(&self, now: Duration, cost: Cost) -> usize {
+        if cost.urgent || now >= self.shared_until { self.slots.alone } else { self.slots.shared }
     }
 }
 
@@ -158,9 +157,9 @@ impl<W> Queue<W> {
 mod tests {
     use super::*;
 
-    const PLACES: Places = Places { all: 10, alone: 8, shared: 3 };
-    const ONE: Turn = Turn { places: 1, urgent: false };
-    const URGENT: Turn = Turn { places: 1, urgent: true };
+    const LIMITS: SlotLimits = SlotLimits { all: 10, alone: 8, shared: 3 };
+    const ONE: Cost = Cost { slots: 1, urgent: false };
+    const URGENT: Cost = Cost { slots: 1, urgent: true };
     const START: Duration = Duration::from_secs(100);
 
     fn tenant(name: &str) -> TenantId {
@@ -171,7 +170,7 @@ mod tests {
     /// admitted immediately.
     fn come(queue: &mut Queue<usize>, now: Duration, name: &str, count: usize) -> usize {
         let waits = |nth: &usize| {
-            let entered = queue.enter(now, &tenant(name), ONE);
+            let entered = queue.acquire(now, &tenant(name), ONE);
             entered || queue.wait(&tenant(name), ONE, *nth).is_err()
         };
         (0..count).filter(waits).count()
@@ -183,16 +182,16 @@ mod tests {
 
     #[test]
     fn a_tenant_alone_leaves_room_for_another() {
-        let mut queue = Queue::new(PLACES);
+        let mut queue = Queue::new(LIMITS);
         assert_eq!(come(&mut queue, START, "loud", 100), 8);
         assert_eq!(come(&mut queue, START, "quiet", 1), 1, "it gets a slot immediately");
         assert_eq!(next(&mut queue, START), None);
         // From now on, both have a share.
         for _ in 0..5 {
-            queue.leave(&tenant("loud"), ONE);
+            queue.release(&tenant("loud"), ONE);
             assert_eq!(next(&mut queue, START), None);
         }
-        queue.leave(&tenant("loud"), ONE);
+        queue.release(&tenant("loud"), ONE);
         assert_eq!(next(&mut queue, START), Some(("loud".to_owned(), 8)), "in arrival order");
         assert_eq!(next(&mut queue, START), None);
         // Once the other tenant has been idle for a while, the uncontended limit applies again.
@@ -203,13 +202,13 @@ mod tests {
 
     #[test]
     fn tenants_take_turns() {
-        let mut queue = Queue::new(Places { all: 3, alone: 2, shared: 1 });
+        let mut queue = Queue::new(SlotLimits { all: 3, alone: 2, shared: 1 });
         let come = |queue: &mut _, name, count| come(queue, START, name, count);
         assert_eq!([come(&mut queue, "a", 9), come(&mut queue, "b", 3), come(&mut queue, "c", 2)], [2, 1, 0]);
         let mut order = Vec::new();
         let mut inside = VecDeque::from(["a", "a", "b"].map(str::to_owned));
         while let Some(gone) = inside.pop_front() {
-            queue.leave(&tenant(&gone), ONE);
+            queue.release(&tenant(&gone), ONE);
             while let Some((name, _)) = next(&mut queue, START) {
                 inside.push_back(name.clone());
                 order.push(name);
@@ -219,34 +218,34 @@ mod tests {
         // Light tenants finish soon, however much the heavy one requests.
         let last_of = |name: &str| order.iter().rposition(|one| one == name).unwrap();
         assert!(last_of("b") <= 6 && last_of("c") <= 6, "{order:?}");
-        assert_eq!((queue.taken, queue.lines.len(), queue.turns.len()), (0, 0, 0));
+        assert_eq!((queue.taken, queue.lines.len(), queue.round_robin.len()), (0, 0, 0));
     }
 
     #[test]
     fn urgent_requests_go_first_and_use_the_uncontended_limit() {
-        let mut queue = Queue::new(PLACES);
+        let mut queue = Queue::new(LIMITS);
         assert_eq!(come(&mut queue, START, "quiet", 1), 1);
         assert_eq!(come(&mut queue, START, "loud", 9), 3);
         let loud = tenant("loud");
-        let at_once = (0..9).filter(|_| queue.enter(START, &loud, URGENT)).count();
+        let at_once = (0..9).filter(|_| queue.acquire(START, &loud, URGENT)).count();
         assert_eq!(at_once, 5, "up to the uncontended limit");
         queue.wait(&loud, URGENT, 77).unwrap();
-        assert!(!queue.enter(START, &loud, URGENT), "an earlier urgent request is waiting");
-        queue.leave(&loud, URGENT);
+        assert!(!queue.acquire(START, &loud, URGENT), "an earlier urgent request is waiting");
+        queue.release(&loud, URGENT);
         assert_eq!(next(&mut queue, START), Some(("loud".to_owned(), 77)));
         assert_eq!(next(&mut queue, START), None);
     }
 
     #[test]
     fn a_large_request_is_not_starved() {
-        let mut queue = Queue::new(Places { all: 4, alone: 4, shared: 3 });
-        let large = Turn { places: 1_000, urgent: false };
+        let mut queue = Queue::new(SlotLimits { all: 4, alone: 4, shared: 3 });
+        let large = Cost { slots: 1_000, urgent: false };
         assert_eq!(come(&mut queue, START, "small", 9), 4);
-        assert!(!queue.enter(START, &tenant("large"), large));
+        assert!(!queue.acquire(START, &tenant("large"), large));
         queue.wait(&tenant("large"), large, 50).unwrap();
         let mut left = 0;
         let found = loop {
-            queue.leave(&tenant("small"), ONE);
+            queue.release(&tenant("small"), ONE);
             left += 1;
             match next(&mut queue, START) {
                 Some((name, who)) if name == "large" => break who,
@@ -259,7 +258,7 @@ mod tests {
 
     #[test]
     fn waiters_are_limited_except_urgent_ones() {
-        let mut queue = Queue::new(PLACES);
+        let mut queue = Queue::new(LIMITS);
         let loud = tenant("loud");
         for nth in 0..WAITING_MAX {
             queue.wait(&loud, ONE, nth).unwrap();

@@ -19,30 +19,29 @@ use crate::read::past::blocking;
 use crate::read::view::ViewError;
 
 impl Node {
-    /// Returns the consistency token for a timestamp.
     pub(crate) async fn token_at(&self, time: Timestamp, deadline: Instant) -> Result<Token, ViewError> {
         let now = self.wall();
         if time > now.latest() {
             return Err(ViewError::TimeNotOver { asked: time, now: now.reading });
         }
-        let mut moment = self.moment(time).await?;
-        if !moment.is_over {
+        let mut position = self.position_at(time).await?;
+        if !position.is_over {
             self.wait_for_write_after(time, deadline).await?;
-            moment = self.moment(time).await?;
+            position = self.position_at(time).await?;
         }
-        if !moment.is_over {
+        if !position.is_over {
             return Err(ViewError::TimeNotOver { asked: time, now: self.wall().reading });
         }
         let reader = self.reader.clone();
         let begins = blocking(move || Ok(reader.history_begins()?)).await?;
-        if let Some((_, begins)) = begins.filter(|(first, _)| moment.last < *first) {
+        if let Some((_, begins)) = begins.filter(|(first, _)| position.last < *first) {
             return Err(ViewError::TimeNotRetained { asked: time, begins });
         }
         let reader = self.reader.clone();
         let visible = self.visible();
         let next = blocking(move || {
-            let is_exact = reader.change(moment.last)?.is_some_and(|change| change.at >= time);
-            let next = reader.changes(moment.last, visible, ReadLimits { records: 1, bytes: 0 })?;
+            let is_exact = reader.change(position.last)?.is_some_and(|change| change.at >= time);
+            let next = reader.changes(position.last, visible, ReadLimits { records: 1, bytes: 0 })?;
             Ok(next.records.first().map(|record| record.change.revision).filter(|_| !is_exact))
         });
         // A time between the last restored change and the restore is unknown. A restore's first change follows its
@@ -50,10 +49,10 @@ impl Node {
         if let Some(next) = next.await? {
             self.history().check_not_skipped(Revision(next.0.saturating_sub(2)))?;
         }
-        Ok(Token { group: self.group_id(), revision: moment.last })
+        Ok(Token { group: self.group_id(), revision: position.last })
     }
 
-    async fn moment(&self, time: Timestamp) -> Result<Moment, ViewError> {
+    async fn position_at(&self, time: Timestamp) -> Result<Moment, ViewError> {
         let reader = self.reader.clone();
         blocking(move || Ok(reader.moment(time, reader.view().revision)?)).await
     }
