@@ -7,7 +7,6 @@ use std::sync::{Arc, OnceLock};
 use portcullis_model::NodeId;
 use rustls::pki_types::CertificateDer;
 
-/// Connection information that is available to each call.
 #[derive(Clone, Debug)]
 pub struct ConnectionInfo {
     /// The remote address.

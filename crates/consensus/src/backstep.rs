@@ -28,7 +28,6 @@ pub(crate) struct BackstepGuard {
 }
 
 impl BackstepGuard {
-    /// Starts watching a clock.
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let Reading { boot, raw, .. } = clock.read();
         Self { clock, boot_ns: nanos(boot).into(), raw_ns: nanos(raw).into(), added_ns: AtomicU64::new(0) }

@@ -32,22 +32,18 @@ const STEERED_FOR_S: u64 = 3 * 2_048;
 pub enum WallError {
     /// A time daemon keeps the error within this many milliseconds.
     Kept(u64),
-    /// The clock is not synchronised.
     Unsynchronised,
     /// The error is not available, for example in a container that forbids `adjtimex`.
     #[default]
     Unknown,
 }
 
-/// A source of time.
 pub trait Clock: Send + Sync + 'static {
     /// Reads the clocks that measure elapsed time.
     fn read(&self) -> Reading;
 
-    /// Reads the wall clock.
     fn wall(&self) -> Timestamp;
 
-    /// Returns the wall clock's error bound.
     fn wall_error(&self) -> WallError {
         WallError::Unknown
     }

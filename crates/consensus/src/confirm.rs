@@ -20,14 +20,14 @@ use portcullis_storage::codec;
 
 use crate::clock::Clock;
 use crate::convert::wire_vote;
+use crate::error::ReadError;
 use crate::leases::Leases;
 use crate::peer::{Confirm, ConfirmAnswer, Request, Response, WireVote};
 use crate::raft_read;
-use crate::read_index::ReadError;
+use crate::state_machine::Raft;
 use crate::transport::Transport;
-use crate::types::{Membership, Raft};
+use crate::types::Membership;
 
-/// Runs Confirm rounds for this node.
 pub(crate) struct Confirmer {
     pub(crate) me: u64,
     pub(crate) raft: Raft,
@@ -71,13 +71,13 @@ impl Confirmer {
     /// acknowledged before the call, if this leader has committed an entry in its own term.
     pub(crate) async fn prove(&self, timeout: Duration) -> Result<Option<u64>, ReadError> {
         // The clocks must be read before this node checks its own vote and before it sends any request.
-        let asked = self.clock.read();
+        let began_at = self.clock.read();
         let start = self.start().await?;
         let term = start.vote.term;
         if self.leases.verdict.is_silent(term) {
             return Err(ReadError::GivingWay);
         }
-        let number = self.leases.begin_round(asked, term, start.membership.get_joint_config().clone());
+        let number = self.leases.begin_round(began_at, term, start.membership.get_joint_config().clone());
         let count = |voter: u64| {
             if let Some(number) = number {
                 self.leases.confirmed(term, number, voter);
@@ -87,7 +87,7 @@ impl Confirmer {
         let confirm = Confirm { vote: start.vote, round: self.rounds.fetch_add(1, Ordering::Relaxed) };
         let message = codec::encode(&Request::Confirm(confirm));
         self.leases.points.pass(Point::TransportConfirmBeforeSend);
-        let mut said_yes = BTreeSet::from([self.me]);
+        let mut confirmed_by = BTreeSet::from([self.me]);
         let others = start.membership.voter_ids().filter(|voter| *voter != self.me);
         let mut answers: FuturesUnordered<_> = others
             .filter_map(|voter| {
@@ -97,7 +97,7 @@ impl Confirmer {
             })
             .collect();
         loop {
-            if is_majority(start.membership.get_joint_config(), &said_yes) {
+            if is_majority(start.membership.get_joint_config(), &confirmed_by) {
                 self.confirmed.fetch_add(1, Ordering::Relaxed);
                 // Let the calls to distant voters finish. Cancelling a call resets its stream, and a connection that
                 // receives replies on many reset streams is closed, along with all other calls in flight on it.
@@ -105,13 +105,13 @@ impl Confirmer {
                 return Ok(start.index);
             }
             let Some((voter, answer)) = answers.next().await else {
-                return Err(ReadError::NoQuorum { reached: said_yes.len() });
+                return Err(ReadError::NoQuorum { reached: confirmed_by.len() });
             };
             let answer = answer.ok().and_then(|bytes| codec::decode::<Response>(&bytes).ok());
             if let Some(Response::Confirm(ConfirmAnswer { round, confirmed: true, .. })) = answer
                 && round == confirm.round
             {
-                said_yes.insert(voter);
+                confirmed_by.insert(voter);
                 count(voter);
             }
         }

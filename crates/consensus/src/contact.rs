@@ -7,12 +7,9 @@
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use tokio::time::Instant;
 
-use crate::group::Group;
-use crate::read_index::ReadError;
+use crate::error::ReadError;
 use crate::timing::Timing;
 
 /// This node's latest contact with a leader.
@@ -35,7 +32,7 @@ impl Contact {
         *self.latest() = Latest { at: Instant::now(), waiting_since: None };
     }
 
-    async fn until_lost(&self, lease: Duration, timing: Timing) -> ReadError {
+    pub(crate) async fn until_lost(&self, lease: Duration, timing: Timing) -> ReadError {
         loop {
             let (at, waiting_since) = {
                 let mut latest = self.latest();
@@ -53,24 +50,6 @@ impl Contact {
 
     fn latest(&self) -> MutexGuard<'_, Latest> {
         self.0.lock().expect("INVARIANT: nothing panics while holding the contact")
-    }
-}
-
-impl Group {
-    /// Runs one wait of a read, and abandons it as soon as this node is cut off.
-    ///
-    /// The wait is always polled first, so that a node that is cut off still requests a read index and notices when it
-    /// is reconnected.
-    pub async fn unless_cut_off<T>(&self, wait: impl Future<Output = Result<T, ReadError>>) -> Result<T, ReadError> {
-        tokio::select! {
-            biased;
-            result = wait => result,
-            error = async { self.until_cut_off().await } => Err(error),
-        }
-    }
-
-    fn until_cut_off(&self) -> BoxFuture<'_, ReadError> {
-        self.leases.contact.until_lost(self.leases.length(), self.timing).boxed()
     }
 }
 

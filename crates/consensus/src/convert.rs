@@ -10,10 +10,8 @@ use portcullis_storage::codec::{self, DecodeError};
 use crate::peer::{Append, AppendAnswer, Ballot, BallotAnswer, Payload, Position, WireEntry, WireMembership, WireVote};
 use crate::types::{Entry, LogId, Membership, Proposal, Types, Vote};
 
-/// An error from converting a message or an entry.
 #[derive(Debug, thiserror::Error)]
 pub enum ConvertError {
-    /// The bytes cannot be decoded.
     #[error(transparent)]
     Decode(#[from] DecodeError),
     /// A membership names a voter that is not among its nodes.

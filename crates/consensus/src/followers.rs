@@ -32,7 +32,6 @@ pub(crate) struct Follower {
     pub(crate) is_reverted: bool,
     /// When the follower last replied to a heartbeat.
     pub(crate) replied_at: Option<Instant>,
-    /// The number of snapshot chunks that the follower has accepted.
     pub(crate) snapshot_pieces: u64,
     round_trips: VecDeque<Duration>,
 }
@@ -66,7 +65,7 @@ impl Follower {
     }
 
     /// When the heartbeat that it answered last was sent.
-    pub(crate) fn asked_at(&self) -> Option<Instant> {
+    pub(crate) fn answered_sent_at(&self) -> Option<Instant> {
         self.replied_at?.checked_sub(*self.round_trips.back()?)
     }
 

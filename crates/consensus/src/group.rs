@@ -27,25 +27,27 @@ use crate::candidacy::Candidacy;
 use crate::clock::{Clock, WallAsElapsed};
 use crate::confirm::Confirmer;
 use crate::convert::{self, log_id, position, vote, wire_vote};
+use crate::error::{AnswerError, CallError, ReadError};
 use crate::followers::Followers;
 use crate::hold_off::ElectionHoldOff;
 use crate::leases::{LeaseMessage, LeaseStatus, Leases, Origin, Unsettled, View, drive};
 use crate::log_sizes::LogSizes;
 use crate::log_store::{self, LogStore, leased};
 use crate::membership::{self, MembershipError};
-use crate::network::{self, Network};
+use crate::network::Network;
 use crate::peer::{ReadIndexAnswer, Request, Response, Transfer, TransferAnswer};
-use crate::read_index::{self, ReadError, ReadIndex};
+use crate::read_index::{self, ReadIndex};
 use crate::routes::Routes;
 use crate::snapshot::Receiver;
 use crate::speculate::Speculator;
-use crate::state_machine::{self, StateMachine};
+use crate::state_machine::{self, Raft, StateMachine};
 use crate::status::{self, Status};
 use crate::tiebreak::Tiebreak;
 use crate::timing::Timing;
 use crate::transport::{Traffic, Transport, TransportError};
-use crate::types::{Peer, Raft, Runtime, Types};
-use crate::watchdog::{self, Cause};
+use crate::types::{Peer, Runtime, Types};
+use crate::verdict::Cause;
+use crate::{link, watchdog};
 
 /// The pause before a failed read index request is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -53,7 +55,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const ASK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// How often a waiting read checks that its entries are still in the log.
 const CUT_OFF_EVERY: Duration = Duration::from_millis(100);
-/// The maximum number of entries purged at a time.
 const PURGE_ENTRIES: u64 = 1_024;
 /// The maximum number of commits waiting to be applied.
 const APPLIES_MAX: u64 = 1_000_000;
@@ -62,24 +63,19 @@ const PAYLOAD_ENTRIES_MAX: u64 = 4_096;
 /// The backoff before replication to an unreachable member is retried.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(50);
 
-/// The settings of a group.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub me: NodeId,
-    /// Heartbeat and election timing.
     pub timing: Timing,
     /// The number of entries between two snapshots, and the number of entries retained before the latest snapshot.
     pub snapshot_every: u64,
 }
 
-/// The components of a group.
 pub struct Parts {
     pub log: Log,
     /// How long this process has held the log's lock. It counts towards the election hold-off.
     pub locked_for: Duration,
-    /// The state store.
     pub store: Store,
-    /// The transport to other nodes.
     pub transport: Arc<dyn Transport>,
     pub clock: Arc<dyn Clock>,
     /// The seed for random election timeouts.
@@ -90,17 +86,14 @@ pub struct Parts {
     pub points: Points,
 }
 
-/// An error from starting a group.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The timing settings are inconsistent.
     #[error("invalid timing settings: {0}")]
     Timing(String),
     #[error("the stored membership cannot be read")]
     Stored(#[from] convert::ConvertError),
     #[error("the stored log or state cannot be read: {0}")]
     Unreadable(String),
-    /// openraft failed to start.
     #[error("consensus failed to start: {0}")]
     Raft(String),
 }
@@ -108,7 +101,6 @@ pub enum StartError {
 /// Handles application-layer messages.
 pub type Application = Arc<dyn Fn(NodeId, Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
 
-/// A running group.
 pub struct Group {
     pub(crate) me: u64,
     pub(crate) raft: Raft,
@@ -124,7 +116,6 @@ pub struct Group {
     pub(crate) speculator: Arc<Speculator>,
     pub(crate) followers: Arc<Followers>,
     pub(crate) log_sizes: Arc<LogSizes>,
-    /// The log store's tables.
     pub(crate) tables: SstFiles,
 }
 
@@ -175,7 +166,7 @@ impl Group {
             raft.run();
             let confirmer = Confirmer::new(me, raft.clone(), transport, clock, Arc::clone(&leases));
             watchdog::start(&confirmer, &followers, options.timing);
-            drive(&leases, &confirmer, options.timing.election_max);
+            drive::start(&leases, &confirmer, options.timing.election_max);
             let read_index = ReadIndex::start(Arc::clone(&confirmer), options.timing.election_max);
             Ok(Arc::new(Self {
                 me,
@@ -215,7 +206,6 @@ impl Group {
         .boxed()
     }
 
-    /// Waits until this node has published the entry at `index`.
     pub async fn wait_published(&self, index: u64, deadline: Instant) -> Result<(), ReadError> {
         if *self.published.borrow() >= index {
             return Ok(());
@@ -245,10 +235,10 @@ impl Group {
             if view.mark().registered.index < index {
                 return Ok(None);
             }
-            let look_again = (Instant::now() + CUT_OFF_EVERY).min(deadline);
-            match self.wait_published(index, look_again).await {
+            let recheck_at = (Instant::now() + CUT_OFF_EVERY).min(deadline);
+            match self.wait_published(index, recheck_at).await {
                 Err(error @ ReadError::Stopped) => return Err(error),
-                Err(error) if look_again == deadline => return Err(error),
+                Err(error) if recheck_at == deadline => return Err(error),
                 Ok(()) | Err(_) => {}
             }
         }
@@ -308,7 +298,7 @@ impl Group {
     ) -> BoxFuture<'a, Result<Vec<u8>, AnswerError>> {
         async move {
             let request: Request = codec::decode(message).map_err(convert::ConvertError::from)?;
-            self.leases.points.wait(network::received(&request)).await;
+            self.leases.points.wait(link::received(&request)).await;
             let response = match request {
                 Request::Append(append) => {
                     self.leases.helps();
@@ -377,7 +367,6 @@ impl Group {
         self.leases.newest()
     }
 
-    /// Returns this node's lease status.
     pub fn lease_status(&self) -> LeaseStatus {
         self.leases.status()
     }
@@ -419,7 +408,6 @@ impl Group {
         read_index::until_other_leader(self.confirmer.raft.clone(), than.0).boxed()
     }
 
-    /// Returns the group's status as seen by this node.
     pub fn status(&self) -> Status {
         status::status(&self.raft, &self.published)
     }
@@ -454,7 +442,6 @@ impl Group {
         async move { self.raft.trigger().transfer_leader(to.0).await.map_err(|_| MembershipError::Stopped) }.boxed()
     }
 
-    /// Stops the group on this node.
     pub fn stop(&self) -> BoxFuture<'_, ()> {
         async move {
             self.leases.release();
@@ -516,35 +503,6 @@ impl Group {
             },
         })
     }
-}
-
-/// An error from an application-layer call.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CallError {
-    /// No reply arrived.
-    #[error(transparent)]
-    Transport(#[from] TransportError),
-    #[error("invalid reply: {0}")]
-    Confused(String),
-}
-
-/// An error from handling another member's message.
-#[derive(Debug, thiserror::Error)]
-pub enum AnswerError {
-    /// The message cannot be decoded.
-    #[error("the message is malformed")]
-    Malformed(#[from] convert::ConvertError),
-    /// This node is in its election hold-off after a restart.
-    #[error("this node was restarted and will take part in elections in {remaining:?}")]
-    GateClosed {
-        /// The remaining hold-off time.
-        remaining: Duration,
-    },
-    /// A snapshot part was rejected. Resending it may help.
-    #[error("a snapshot part was rejected: {0}")]
-    Snapshot(String),
-    #[error("the node is stopping")]
-    Stopped,
 }
 
 /// Loads a node's initial lease state.

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::convert;
-use crate::network::Link;
+use crate::link::Link;
 use crate::peer::{AppendAnswer, Request, Response};
 use crate::types::Types;
 

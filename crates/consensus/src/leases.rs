@@ -8,7 +8,7 @@
 //! Entries are applied only once they are visible, so the state never contains anything that must not be served.
 
 mod direct;
-mod drive;
+pub(crate) mod drive;
 mod exchange;
 mod leading;
 mod message;
@@ -35,18 +35,17 @@ use tokio::sync::{Notify, watch};
 
 use crate::clock::Clock;
 use crate::contact::Contact;
-use crate::propose::Acked;
 use crate::transport::Transport;
-use crate::types::Peer;
-use crate::watchdog::Verdict;
+use crate::types::{Acked, Peer};
+use crate::verdict::Verdict;
 
-#[cfg(test)]
-pub(crate) use direct::Direct;
+pub use direct::Awaited;
 use direct::ForwardedWrites;
 pub(crate) use direct::Listing;
-pub use direct::{Awaited, Ticket};
-pub(crate) use drive::drive;
+#[cfg(test)]
+pub(crate) use message::Direct;
 pub(crate) use message::LeaseMessage;
+pub use message::Ticket;
 use pending::Pending;
 use published::PublishedReadState;
 pub use published::{ReadWatermark, View};
@@ -57,14 +56,12 @@ const APPLIED_KEPT: u64 = 256;
 /// The maximum number of commit times kept. Beyond it, the last one stands in for all later commits.
 const COMMITS_MAX: usize = 16_384;
 
-/// The lease state of a node.
 pub(crate) struct Leases {
     me: u64,
     clock: Arc<dyn Clock>,
     transport: Arc<dyn Transport>,
     /// Enabled mutants. Empty outside of test builds.
     faults: Faults,
-    /// The failpoint observer.
     pub(crate) points: Points,
     pub(crate) contact: Contact,
     pub(crate) verdict: Verdict,
@@ -79,7 +76,7 @@ pub(crate) struct Leases {
     /// Wakes the driver to request a lease immediately.
     ask_now: Notify,
     /// Wakes the driver when an entry is committed but not declared visible.
-    held_up: Notify,
+    stalled: Notify,
     counts: status::Counters,
 }
 
@@ -122,7 +119,7 @@ struct Core {
     /// Since when a committed entry has been waiting to be declared visible.
     stalled_since: Option<Reading>,
     /// The writes for which this node is the forwarder.
-    desk: ForwardedWrites,
+    forwarded: ForwardedWrites,
     /// The durable position that this node last reported.
     stored: Option<Stored>,
     /// Since when appended entries have been waiting for the disk, and how long the last ones waited.
@@ -158,7 +155,6 @@ pub(crate) struct Origin {
     pub(crate) entries: Vec<(Position, Option<Bytes>)>,
     pub(crate) state: Arc<state::View>,
     pub(crate) configured: Configured,
-    /// Enabled mutants.
     pub(crate) faults: Faults,
 }
 
@@ -203,7 +199,7 @@ impl Leases {
             disagreement: None,
             is_leaving: false,
             stalled_since: None,
-            desk: ForwardedWrites::new(faults),
+            forwarded: ForwardedWrites::new(faults),
             stored: None,
             syncs: (None, Duration::ZERO),
             watchers: BTreeMap::new(),
@@ -225,7 +221,7 @@ impl Leases {
             awaits_commit: watch::Sender::new(false),
             members: ArcSwap::default(),
             ask_now: Notify::new(),
-            held_up: Notify::new(),
+            stalled: Notify::new(),
             counts: status::Counters::default(),
         })
     }
@@ -313,7 +309,7 @@ impl Leases {
             }
             None => self.send_to_leader(leader, &LeaseMessage::Registered(registered)),
         }
-        core.desk.registered(registered);
+        core.forwarded.registered(registered);
         self.send_to_watchers(&mut core, &LeaseMessage::Registered(registered), leader);
         let newest = core.holder.registration().entry.epoch;
         if newest > core.dropped {
@@ -330,7 +326,7 @@ impl Leases {
         let Some(stored) = Stored::new(self.me, Some(Epoch(term)), last, self.faults) else { return };
         core.stored = Some(stored);
         self.points.pass(Point::LeaseStoredBeforeSend);
-        core.desk.stored(stored);
+        core.forwarded.stored(stored);
         self.send_to_watchers(&mut core, &LeaseMessage::Stored(stored), Some(leader));
     }
 
@@ -390,8 +386,8 @@ impl Leases {
         let core = self.core();
         let now = self.clock.read();
         for (index, acked) in answered {
-            let nth = core.commits.partition_point(|(upto, _)| *upto < index);
-            let after_commit = core.commits.get(nth).map(|(_, at)| now.lazy_since(at));
+            let offset = core.commits.partition_point(|(upto, _)| *upto < index);
+            let after_commit = core.commits.get(offset).map(|(_, at)| now.lazy_since(at));
             *acked = Acked::Everywhere { after_commit };
         }
     }
@@ -487,7 +483,6 @@ impl Leases {
         });
     }
 
-    /// Returns this node's region, if one is configured.
     pub(crate) fn region(&self) -> Option<Region> {
         self.members.load().peers.get(&self.me).and_then(|peer| peer.region.clone())
     }

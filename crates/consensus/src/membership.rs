@@ -6,9 +6,9 @@ use openraft::ChangeMembers;
 use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use portcullis_model::NodeId;
 
-use crate::types::{Peer, Raft, Types};
+use crate::state_machine::Raft;
+use crate::types::{Peer, Types};
 
-/// An error from a membership change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
     /// This node is not the leader; retry on the leader.
@@ -23,7 +23,6 @@ pub enum MembershipError {
     NotMember(NodeId),
     #[error("node {0} is a member already")]
     Member(NodeId),
-    /// The last voter cannot be removed.
     #[error("node {0} is the only voter: promote another node first")]
     OnlyVoter(NodeId),
     #[error("another membership change is in progress: try again when it is done")]
@@ -52,7 +51,6 @@ pub(crate) async fn add_learner(raft: &Raft, node: NodeId, peer: Peer) -> Result
     changed(raft.add_learner(node.0, peer, false).await)
 }
 
-/// Promotes a learner to voter.
 pub(crate) async fn promote(raft: &Raft, node: NodeId) -> Result<(), MembershipError> {
     if !nodes(raft).contains_key(&node.0) {
         return Err(MembershipError::NotMember(node));
@@ -84,7 +82,6 @@ pub(crate) async fn update(raft: &Raft, node: NodeId, peer: Peer) -> Result<(), 
     changed(raft.change_membership(ChangeMembers::SetNodes(BTreeMap::from([(node.0, peer)])), true).await)
 }
 
-/// Returns the members and their addresses.
 pub(crate) fn nodes(raft: &Raft) -> BTreeMap<u64, Peer> {
     let metrics = raft.server_metrics();
     let metrics = openraft::async_runtime::watch::WatchReceiver::borrow_watched(&metrics).clone();

@@ -15,7 +15,6 @@ use crate::peer::{Payload, Position, WireMembership};
 use crate::state_machine::envelope;
 use crate::types::Peer;
 
-/// The number of entries that are read at a time.
 const READ_ENTRIES: u64 = 64;
 
 /// Applies every entry of the log that the state lacks, whether or not it was committed. Calls `before` with each index.
@@ -38,7 +37,6 @@ pub fn apply_remaining(log: &Log, store: &mut Store, before: &mut dyn FnMut(u64)
     store.publish().map_err(io::Error::other)
 }
 
-/// Returns the command of an entry, if it has one.
 pub fn command_at(log: &Log, index: u64) -> io::Result<Option<Envelope>> {
     let Some(entry) = log.entries(index..index + 1)?.pop() else { return Ok(None) };
     match codec::decode(&entry.payload).map_err(io::Error::other)? {

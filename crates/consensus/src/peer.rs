@@ -17,7 +17,6 @@ use crate::types::Peer;
 pub(crate) enum Request {
     /// Entries from the leader.
     Append(Append),
-    /// A candidate requests a vote.
     Vote(Ballot),
     /// A node asks whether it would get a vote.
     PreVote(Ballot),
@@ -25,11 +24,9 @@ pub(crate) enum Request {
     TransferLeader(Transfer),
     /// The leader asks a voter to confirm its leadership.
     Confirm(Confirm),
-    /// A node requests a read index from the leader.
     ReadIndex,
     /// The leader sends a part of a snapshot.
     Snapshot(Box<SnapshotPart>),
-    /// An application-layer message.
     Application(#[serde(with = "serde_bytes")] Vec<u8>),
     /// Like `PreVote`, with bytes that only make the message large; see [`crate::candidacy`].
     PaddedPreVote(Ballot, #[serde(with = "serde_bytes")] Vec<u8>),
@@ -47,7 +44,6 @@ pub(crate) enum Response {
     Application(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
-/// The position of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Position {
     pub(crate) term: u64,
@@ -78,7 +74,6 @@ pub(crate) struct WireEntry {
     pub(crate) payload: Vec<u8>,
 }
 
-/// An entry's payload.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Payload {
     Blank,
@@ -140,7 +135,6 @@ pub(crate) struct Confirm {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ConfirmAnswer {
-    /// The round that this reply belongs to.
     pub(crate) round: u64,
     /// Whether the voter's vote matches the one in the request.
     pub(crate) confirmed: bool,

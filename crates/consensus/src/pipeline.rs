@@ -17,8 +17,8 @@ use portcullis_fault::Point;
 use portcullis_storage::codec;
 
 use crate::convert;
+use crate::link::Link;
 use crate::log_store::{LogStore, READ_BYTES_MAX};
-use crate::network::Link;
 use crate::peer::{Append, Request, Response};
 use crate::types::{Types, Vote};
 

@@ -15,7 +15,6 @@ use portcullis_lease::{Fault, Position};
 use portcullis_machine::Envelope;
 use portcullis_model::NodeId;
 use portcullis_storage::codec;
-use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
 
 use crate::convert::wire_vote;
@@ -23,7 +22,7 @@ use crate::group::Group;
 use crate::leases::{Awaited, Listing, Ticket};
 use crate::log_store::{leased, stored_id};
 use crate::peer::WireVote;
-use crate::types::{LogId, Peer, Proposal, Reply, Types};
+use crate::types::{Ack, Acked, LogId, Peer, Proposal, Proposed, Reply, Types};
 
 /// The delay between listing the sessions and appending the entry, in the mutant that reverses that order.
 const APPENDED_LATE: Duration = Duration::from_secs(3);
@@ -35,43 +34,8 @@ const LISTED_REPLY_BYTES_MAX: usize = 8 * 1_024;
 /// Lease holders, as pairs of node and incarnation.
 type Sessions = BTreeSet<(u64, u64)>;
 
-/// When a write is acknowledged.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ack {
-    /// Once no node can serve the state from before the write.
-    #[default]
-    Everywhere,
-    /// Once a majority has the write, so that it cannot be lost. Nodes may briefly still deny what it allows, so this
-    /// is only for writes that add access.
-    Quorum,
-}
-
-/// The guarantee that a write had reached when it was acknowledged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Acked {
-    /// No node can serve the state from before the write.
-    Everywhere {
-        /// The time from commit to visibility. `None` if the forwarder acknowledged the write, because it cannot measure
-        /// this.
-        after_commit: Option<Duration>,
-    },
-    /// A majority has the write.
-    Quorum,
-}
-
-/// The result of a proposal.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Proposed {
-    /// The command's outcome.
-    pub reply: Reply,
-    /// The guarantee reached at the time of the reply.
-    pub acked: Acked,
-}
-
-/// An error from a proposal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// The command was not proposed, because this node is not the leader.
     #[error("this node is not the leader")]
     NotLeader {
         /// The leader, if known.
@@ -85,29 +49,29 @@ pub enum ProposeError {
 }
 
 impl Group {
-    /// Proposes a stamped command and waits until it has reached the guarantee `ack`. Leader only. `taken_by` is the
+    /// Proposes a stamped command and waits until it has reached the guarantee `ack`. Leader only. `forwarder` is the
     /// forwarder, if it may acknowledge the write directly.
     pub fn propose<'a>(
         &'a self,
         envelope: &'a Envelope,
         ack: Ack,
-        taken_by: Option<(NodeId, Ticket)>,
+        forwarder: Option<(NodeId, Ticket)>,
     ) -> BoxFuture<'a, Result<Proposed, ProposeError>> {
         async move {
             if self.leases.verdict.is_giving_way() {
                 return Err(ProposeError::NotLeader { leader: None });
             }
-            let appended = taken_by.map(|_| Arc::new(SetOnce::new()));
+            let appended = forwarder.map(|_| Arc::new(SetOnce::new()));
             let proposal = Proposal { command: Bytes::from(codec::encode(envelope)), appended: appended.clone() };
             let tells_repeated = self.leases.faults().has(Fault::OutcomeBeforeVisible);
-            let (progress, committed, done) = if ack == Ack::Quorum || taken_by.is_some() || tells_repeated {
+            let (progress, committed, done) = if ack == Ack::Quorum || forwarder.is_some() || tells_repeated {
                 let (progress, committed, done) = ProgressResponder::new();
                 (progress, Some(committed), done)
             } else {
                 let (progress, done) = ProgressResponder::complete_only();
                 (progress, None, done)
             };
-            let sessions = if self.leases.faults().has(Fault::ListedBeforeAppend) && taken_by.is_some() {
+            let sessions = if self.leases.faults().has(Fault::ListedBeforeAppend) && forwarder.is_some() {
                 let listed = self.leases.live();
                 tokio::time::sleep(APPENDED_LATE).await;
                 Some(listed)
@@ -119,8 +83,9 @@ impl Group {
             }
             self.leases.points.wait(Point::WriteProposed).await;
             let Some(committed) = committed else { return decided(done.await) };
-            let (committed, is_notified) =
-                self.notify_meanwhile(committed, taken_by.map(|taken_by| (taken_by, sessions.clone())), appended).await;
+            let (committed, is_notified) = self
+                .notify_meanwhile(committed, forwarder.map(|forwarder| (forwarder, sessions.clone())), appended)
+                .await;
             // A failed proposal is never reported as committed, only through `done`.
             if let Some(id) = committed.filter(|_| done.is_empty()) {
                 let entry = leased(stored_id(&id));
@@ -134,14 +99,14 @@ impl Group {
                     tokio::spawn(async move { speculator.forget(decided(done.await).is_ok()) });
                     return Ok(Proposed { reply, acked: Acked::Quorum });
                 }
-                if let Some(taken_by) = taken_by
-                    && (is_notified || self.notify(taken_by, entry, sessions).await)
+                if let Some((to, ticket)) = forwarder
+                    && (is_notified || self.notify(to, ticket, entry, sessions).await)
                 {
-                    self.leases.send_committed(taken_by);
+                    self.leases.send_committed(to, ticket);
                 }
             }
             let decided = decided(done.await);
-            if taken_by.is_some() {
+            if forwarder.is_some() {
                 self.speculator.forget(decided.is_ok());
             }
             decided
@@ -154,15 +119,15 @@ impl Group {
     async fn notify_meanwhile(
         &self,
         committed: impl Future<Output = Result<LogId, impl Sized>>,
-        taken_by: Option<((NodeId, Ticket), Option<Sessions>)>,
+        forwarder: Option<((NodeId, Ticket), Option<Sessions>)>,
         appended: Option<Arc<SetOnce<Position>>>,
     ) -> (Option<LogId>, bool) {
-        let Some(((taken_by, sessions), appended)) = taken_by.zip(appended) else {
+        let Some((((to, ticket), sessions), appended)) = forwarder.zip(appended) else {
             return (committed.await.ok(), false);
         };
         let notify = async {
             let entry = *appended.wait().await;
-            self.notify(taken_by, entry, sessions).await
+            self.notify(to, ticket, entry, sessions).await
         };
         tokio::pin!(committed, notify);
         tokio::select! {
@@ -172,7 +137,7 @@ impl Group {
     }
 
     /// Sends the forwarder the listing and outcome of an appended write. Returns whether it was sent.
-    async fn notify(&self, taken_by: (NodeId, Ticket), entry: Position, sessions: Option<Sessions>) -> bool {
+    async fn notify(&self, to: NodeId, ticket: Ticket, entry: Position, sessions: Option<Sessions>) -> bool {
         if self.leases.is_fenced() {
             return false;
         }
@@ -187,7 +152,7 @@ impl Group {
         let Ok(Some(voters)) = voters.await else { return false };
         let is_small = |reply: &Reply| codec::encode(reply).len() <= LISTED_REPLY_BYTES_MAX;
         let Some(reply) = self.speculator.foresee(entry).filter(is_small) else { return false };
-        self.leases.send_listing(taken_by, Listing { entry, voters, sessions, reply })
+        self.leases.send_listing(to, ticket, Listing { entry, voters, sessions, reply })
     }
 
     /// Starts tracking a write that is about to be sent to `leader`, so that this node can acknowledge it directly.

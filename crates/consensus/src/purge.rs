@@ -14,13 +14,11 @@ use crate::types::RaftMetrics;
 /// The time allowed for the snapshot and the purge. After a timeout, the purge is retried.
 const TIMEOUT: Duration = Duration::from_mins(10);
 
-/// An error from purging the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PurgeError {
     /// The snapshot is taking too long, or the entries are still being replicated to a member.
     #[error("the log up to entry {0} is still needed")]
     Needed(u64),
-    /// The log's files cannot be rewritten.
     #[error("the log's tables cannot be rewritten: {0}")]
     Disk(String),
     #[error("the node is stopping")]

@@ -6,8 +6,8 @@
 use openraft::ReadPolicy;
 use portcullis_lease::{Fault, Faults};
 
-use crate::read_index::ReadError;
-use crate::types::Raft;
+use crate::error::ReadError;
+use crate::state_machine::Raft;
 
 /// Returns the openraft read policy that an enabled mutant selects; `None` on a correct node.
 pub(crate) fn policy(faults: Faults) -> Option<ReadPolicy> {

@@ -13,62 +13,10 @@ use portcullis_storage::codec;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::confirm::Confirmer;
+use crate::error::{ReadError, WAITING_MAX};
 use crate::peer::{ReadIndexAnswer, Request, Response};
-use crate::types::{Peer, Raft};
-
-/// The maximum number of reads waiting on one node.
-const WAITING_MAX: usize = 65_536;
-
-/// An error from obtaining a read index. Retrying is safe and may help.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ReadError {
-    #[error("no leader is known: the cluster has lost its majority or an election is in progress")]
-    NoLeader,
-    /// This node has neither been initialised nor joined a cluster.
-    #[error(
-        "it belongs to no cluster yet: check that its data folder is the right one, start it with `--join`, or run `cluster \
-         init` to create a cluster"
-    )]
-    NoCluster,
-    #[error("the contacted node is not the leader")]
-    NotLeader,
-    /// The leader has not yet committed an entry in its own term.
-    #[error("the leader has just been elected and has not committed yet")]
-    LeaderTooNew,
-    /// The leader did not reach a majority.
-    #[error("the leader reached only {reached} voters, itself included")]
-    NoQuorum {
-        /// The number of voters that confirmed.
-        reached: usize,
-    },
-    /// The leader has fallen silent so that another can be elected.
-    #[error("the leader has not reached a majority of the voters, and is giving way to another")]
-    GivingWay,
-    /// The leader did not reply with an index.
-    #[error("the leader did not confirm the read: {0}")]
-    Unproven(String),
-    /// The entry is not yet visible on this node, or does not exist.
-    #[error("entry {index} was not visible here by the deadline; this node is at entry {shown}")]
-    NotReached {
-        /// The awaited index.
-        index: u64,
-        shown: u64,
-    },
-    /// This node has been out of contact for longer than a lease.
-    #[error("it has not reached a leader with a majority for {silent_ms} ms: try another node")]
-    CutOff {
-        /// The time since the last contact.
-        silent_ms: u128,
-    },
-    /// Too many reads are already waiting.
-    #[error("{WAITING_MAX} reads are already waiting on this node")]
-    Overloaded,
-    #[error("the node is stopping")]
-    Stopped,
-    /// The caller's deadline expired.
-    #[error("the deadline expired before a leader could be confirmed; last error: {0}")]
-    DeadlineExceeded(Box<ReadError>),
-}
+use crate::state_machine::Raft;
+use crate::types::Peer;
 
 type Waiter = oneshot::Sender<Result<u64, ReadError>>;
 

@@ -14,9 +14,7 @@ use crate::group::Group;
 pub struct Replication {
     pub leader: NodeId,
     pub term: u64,
-    /// The last index of its log.
     pub last_log: u64,
-    /// The commit index.
     pub committed: u64,
     /// Every other member.
     pub peers: Vec<PeerProgress>,

@@ -7,23 +7,18 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use portcullis_model::NodeId;
-use portcullis_storage::codec;
 
-use crate::group::{CallError, Group, application_reply};
-use crate::membership::{self, MembershipError};
-use crate::peer::Request;
+use crate::state_machine::Raft;
 use crate::transport::{Traffic, Transport, TransportError};
-use crate::types::{Peer, Raft};
 
 type Reply = BoxFuture<'static, Result<Vec<u8>, TransportError>>;
 
 /// A transport that knows the members that have moved since this node started.
 pub(crate) struct Routes {
-    transport: Arc<dyn Transport>,
+    pub(crate) transport: Arc<dyn Transport>,
     moved: RwLock<BTreeMap<NodeId, Arc<str>>>,
 }
 
@@ -52,11 +47,11 @@ impl Routes {
         });
     }
 
-    fn set(&self, id: NodeId, address: &str) {
+    pub(crate) fn set(&self, id: NodeId, address: &str) {
         self.moved.write().expect("INVARIANT: nothing panics while holding the routes").insert(id, address.into());
     }
 
-    fn get(&self, id: NodeId) -> Option<Arc<str>> {
+    pub(crate) fn get(&self, id: NodeId) -> Option<Arc<str>> {
         self.moved.read().expect("INVARIANT: nothing panics while holding the routes").get(&id).cloned()
     }
 }
@@ -80,39 +75,5 @@ impl Transport for Routes {
 
     fn send(&self, to: NodeId, address: &str, note: Vec<u8>) {
         self.transport.send(to, self.get(to).as_deref().unwrap_or(address), note);
-    }
-}
-
-impl Group {
-    /// Returns the address to which this node sends the messages for a member.
-    pub fn route(&self, id: NodeId, registered: &Peer) -> String {
-        self.routes.get(id).map_or_else(|| registered.peer.clone(), |address| address.to_string())
-    }
-
-    /// Sends all messages for a member to `address`, until its registered address changes or this node restarts.
-    pub fn redirect(&self, id: NodeId, address: &str) {
-        self.routes.set(id, address);
-    }
-
-    /// Sends a small application-layer message to exactly this address; see [`Transport::probe`].
-    pub fn probe(
-        &self,
-        to: NodeId,
-        address: &str,
-        body: Vec<u8>,
-        timeout: Duration,
-    ) -> BoxFuture<'static, Result<Vec<u8>, CallError>> {
-        let message = codec::encode(&Request::Application(body));
-        self.routes.transport.probe(to, address, message, timeout).map(application_reply).boxed()
-    }
-
-    /// Replaces a member's addresses and region. Leader only.
-    pub fn update(&self, node: NodeId, peer: Peer) -> BoxFuture<'_, Result<(), MembershipError>> {
-        async move { membership::update(&self.raft, node, peer).await }.boxed()
-    }
-
-    /// Returns the longest time for which a lease that was granted now, or under the previous configuration, may be used.
-    pub fn lease_length_max(&self) -> Duration {
-        self.leases.length_max()
     }
 }

@@ -16,34 +16,15 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Mutex;
 use tokio::task::JoinError;
 
-use crate::convert::{self, ConvertError, log_id, vote, wire_vote};
-use crate::group::AnswerError;
+use crate::convert::{vote, wire_vote};
+use crate::error::AnswerError;
 use crate::leases::Leases;
-use crate::log_store::loaded_id;
-use crate::network::Link;
-use crate::peer::{Position, Request, Response, SnapshotAnswer, SnapshotPart, WireMembership, WireVote};
+use crate::link::Link;
+use crate::peer::{Request, Response, SnapshotAnswer, SnapshotPart, WireVote};
+use crate::snapshot_data::{SnapshotData, meta};
+use crate::state_machine::Raft;
 use crate::transport::TransportError;
-use crate::types::{Raft, SnapshotMeta, StoredMembership, Types, Vote};
-
-/// A snapshot as passed to openraft.
-pub(crate) enum SnapshotData {
-    /// A snapshot that this node built.
-    Built(Snapshot),
-    /// A snapshot that this node received.
-    Received(Received),
-}
-
-/// Returns openraft's metadata for a snapshot.
-pub(crate) fn meta(header: &Header) -> Result<SnapshotMeta, ConvertError> {
-    let last_membership = header.membership.as_deref().map(stored_membership).transpose()?.unwrap_or_default();
-    Ok(SnapshotMeta { last_log_id: header.applied().map(loaded_id), last_membership })
-}
-
-/// Decodes a membership from its stored form.
-pub(crate) fn stored_membership(bytes: &[u8]) -> Result<StoredMembership, ConvertError> {
-    let (position, wire): (Position, WireMembership) = codec::decode(bytes)?;
-    Ok(StoredMembership::new(Some(log_id(position)), convert::membership(wire)?))
-}
+use crate::types::{Types, Vote};
 
 /// Sends a snapshot to the peer, and returns the peer's vote.
 pub(crate) async fn send(
@@ -57,20 +38,20 @@ pub(crate) async fn send(
     };
     tokio::select! {
         closed = cancelled => Err(closed.into()),
-        sent = send_pieces(link, wire_vote(&leader), snapshot) => sent,
+        sent = send_chunks(link, wire_vote(&leader), snapshot) => sent,
     }
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "any other reply is an error")]
-async fn send_pieces(
+async fn send_chunks(
     link: &Link,
     leader: WireVote,
     snapshot: Snapshot,
 ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-    let mut piece = None;
+    let mut chunk = None;
     loop {
         link.leases.points.wait(Point::SnapshotSendBeforeChunk).await;
-        let part = SnapshotPart { vote: leader, header: snapshot.header().clone(), piece: piece.take() };
+        let part = SnapshotPart { vote: leader, header: snapshot.header().clone(), piece: chunk.take() };
         let carries_rows = part.piece.is_some();
         link.leases.points.wait(Point::TransportSnapshotBeforeSend).await;
         let answer = link.enqueue(codec::encode(&Request::Snapshot(Box::new(part)))).await;
@@ -83,11 +64,11 @@ async fn send_pieces(
             _ => return Err(interrupted(&io::Error::other("unexpected reply type from the peer"))),
         };
         link.follower(leader.term, |follower| follower.snapshot_pieces += u64::from(carries_rows));
-        piece = Some(read_piece(snapshot.clone(), after).await.map_err(|error| interrupted(&error))?);
+        chunk = Some(read_chunk(snapshot.clone(), after).await.map_err(|error| interrupted(&error))?);
     }
 }
 
-async fn read_piece(snapshot: Snapshot, after: Option<Vec<u8>>) -> io::Result<Chunk> {
+async fn read_chunk(snapshot: Snapshot, after: Option<Vec<u8>>) -> io::Result<Chunk> {
     let read = run_blocking(move || snapshot.piece(after)).await;
     read.map_err(io::Error::other)?.map_err(io::Error::other)
 }
@@ -106,7 +87,6 @@ fn interrupted(error: &(impl std::error::Error + 'static)) -> StreamingError<Typ
     StreamingError::Network(NetworkError::new(error))
 }
 
-/// Receives snapshots.
 pub(crate) struct Receiver {
     inbox: Inbox,
     leases: Arc<Leases>,
@@ -140,12 +120,12 @@ impl Receiver {
             Some((_, _, incoming)) => incoming,
             None => self.inbox.receive(sender, &part.header)?,
         };
-        let Some(piece) = part.piece else {
+        let Some(chunk) = part.piece else {
             let after = incoming.after().map(<[u8]>::to_vec);
             *current = Some((sender, part.header, incoming));
             return Ok(SnapshotAnswer::Continue { after });
         };
-        let taken = run_blocking(move || take_piece(incoming, &piece)).await;
+        let taken = run_blocking(move || take_chunk(incoming, &chunk)).await;
         match taken.map_err(|_| AnswerError::Stopped)?? {
             Taken::More(incoming) => {
                 let after = incoming.after().map(<[u8]>::to_vec);
@@ -174,9 +154,9 @@ enum Taken {
     All(Received),
 }
 
-fn take_piece(mut incoming: Incoming, piece: &Chunk) -> Result<Taken, ReceiveError> {
-    incoming.take(piece)?;
-    if piece.last { incoming.finish().map(Taken::All) } else { Ok(Taken::More(incoming)) }
+fn take_chunk(mut incoming: Incoming, chunk: &Chunk) -> Result<Taken, ReceiveError> {
+    incoming.take(chunk)?;
+    if chunk.last { incoming.finish().map(Taken::All) } else { Ok(Taken::More(incoming)) }
 }
 
 impl From<ReceiveError> for AnswerError {

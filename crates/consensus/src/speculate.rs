@@ -24,7 +24,7 @@ const TRIES: usize = 3;
 /// visible.
 const ENTRIES_MAX: u64 = 1_000;
 /// Speculation restarts after this many entries, which bounds its memory if the replica never catches up.
-const HELD_MAX: usize = 4_096;
+const RETAINED_MAX: usize = 4_096;
 
 /// Speculatively applies entries ahead of the replica. Uses memory only while writes are being acknowledged early.
 pub(crate) struct Speculator {
@@ -39,7 +39,7 @@ struct Speculation {
     replies: BTreeMap<u64, Reply>,
     /// The last entry that was speculatively applied, if any.
     last: Option<Position>,
-    held: usize,
+    retained: usize,
 }
 
 impl Speculator {
@@ -79,7 +79,8 @@ impl Speculator {
     }
 
     fn go_on(&self, kept: Option<Speculation>, entry: Position) -> io::Result<Option<Speculation>> {
-        let is_of_use = |kept: &Speculation| kept.held < HELD_MAX && kept.speculative.is_ahead().unwrap_or(false);
+        let is_of_use =
+            |kept: &Speculation| kept.retained < RETAINED_MAX && kept.speculative.is_ahead().unwrap_or(false);
         let mut speculation = match kept.filter(is_of_use) {
             Some(kept) => kept,
             None => Speculation::begin(&self.reader)?,
@@ -100,7 +101,7 @@ impl Speculator {
             let decided = speculation.speculative.decide(index, envelope);
             let Some(applied) = decided.map_err(|error: ApplyError| io::Error::other(error))? else { return Ok(None) };
             speculation.replies.insert(index, Reply { revision: applied.revision, result: applied.result });
-            speculation.held += 1;
+            speculation.retained += 1;
         }
         Ok(Some(speculation))
     }
@@ -109,6 +110,6 @@ impl Speculator {
 impl Speculation {
     fn begin(reader: &Reader) -> io::Result<Self> {
         let speculative = SpeculativeState::begin(reader).map_err(io::Error::other)?;
-        Ok(Self { speculative, replies: BTreeMap::new(), last: None, held: 0 })
+        Ok(Self { speculative, replies: BTreeMap::new(), last: None, retained: 0 })
     }
 }

@@ -27,16 +27,17 @@ use tokio::sync::watch;
 use crate::convert;
 use crate::leases::{Configured, Leases};
 use crate::log_store::{leased, loaded_id, stored_id};
-use crate::propose::{Acked, Proposed};
-use crate::snapshot::{self, SnapshotData};
-use crate::types::{Entry, LogId, Reply, SnapshotMeta, StoredMembership, Types};
+use crate::snapshot_data::{self, SnapshotData};
+use crate::types::{Acked, Entry, LogId, Proposed, Reply, SnapshotMeta, StoredMembership, Types};
 
 /// How long the mutant that snapshots above the visible index waits for an entry before it takes the snapshot.
-const HELD_UP: Duration = Duration::from_millis(50);
+const STALLED_AFTER: Duration = Duration::from_millis(50);
 
 /// A command of this size takes about 0.1 ms to apply, so earlier entries are published first instead of waiting for
 /// it.
 const LONG_BYTES: usize = 2_048;
+
+pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 
 /// The owner of the state store while the group runs.
 pub(crate) struct StateMachine {
@@ -61,7 +62,7 @@ impl StateMachine {
         leases: Arc<Leases>,
     ) -> Result<Self, convert::ConvertError> {
         let membership = match store.membership() {
-            Some(bytes) => snapshot::stored_membership(bytes)?,
+            Some(bytes) => snapshot_data::stored_membership(bytes)?,
             None => StoredMembership::default(),
         };
         Ok(Self { store, membership, current: None, unapplied: VecDeque::new(), published, leases, configured: false })
@@ -175,7 +176,7 @@ impl StateMachine {
             self.leases.points.wait(Point::StateEntryApplied).await;
             replies.extend(responder.map(|responder| Answered { index, responder, proposed }));
             if freezes_early {
-                self.freeze_held_up(index).await?;
+                self.freeze_if_stalled(index).await?;
             }
         }
         Ok(upto)
@@ -205,9 +206,9 @@ impl StateMachine {
         let mut incoming = self.store.inbox().receive(0, built.header()).map_err(io::Error::other)?;
         loop {
             let after = incoming.after().map(<[u8]>::to_vec);
-            let piece = built.piece(after).map_err(io::Error::other)?;
-            incoming.take(&piece).map_err(io::Error::other)?;
-            if piece.last {
+            let chunk = built.piece(after).map_err(io::Error::other)?;
+            incoming.take(&chunk).map_err(io::Error::other)?;
+            if chunk.last {
                 return incoming.finish().map_err(io::Error::other);
             }
         }
@@ -215,9 +216,9 @@ impl StateMachine {
 
     /// Waits until an already applied entry is visible, and takes a snapshot meanwhile if that takes long. Used only by
     /// a mutant.
-    async fn freeze_held_up(&mut self, index: u64) -> io::Result<()> {
+    async fn freeze_if_stalled(&mut self, index: u64) -> io::Result<()> {
         let leases = Arc::clone(&self.leases);
-        if tokio::time::timeout(HELD_UP, leases.until_visible(index)).await.is_err() {
+        if tokio::time::timeout(STALLED_AFTER, leases.until_visible(index)).await.is_err() {
             self.freeze()?;
             leases.until_visible(index).await;
         }
@@ -279,6 +280,6 @@ impl RaftSnapshotBuilder<Types> for BuiltSnapshot {
 }
 
 fn handed_out(snapshot: &Snapshot) -> io::Result<SnapshotOf<Types, SnapshotData>> {
-    let meta = snapshot::meta(snapshot.header()).map_err(io::Error::other)?;
+    let meta = snapshot_data::meta(snapshot.header()).map_err(io::Error::other)?;
     Ok(SnapshotOf::<Types, SnapshotData> { meta, snapshot: SnapshotData::Built(snapshot.clone()) })
 }

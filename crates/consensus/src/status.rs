@@ -1,19 +1,16 @@
 //! The group's status as seen by this node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use portcullis_model::NodeId;
 use tokio::sync::watch;
 
 use crate::convert::position;
-use crate::group::Group;
-use crate::types::{Peer, Raft};
+use crate::state_machine::Raft;
+use crate::types::Peer;
 
-/// A node's role in the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeRole {
     Leader,
@@ -34,47 +31,21 @@ pub struct Status {
     pub term: u64,
     /// The leader, if known.
     pub leader: Option<NodeId>,
-    /// The last entry of this node's log.
     pub last_log: Option<u64>,
-    /// The last entry that this node applied.
     pub applied: Option<u64>,
-    /// The last entry that this node has purged from its log.
     pub purged: Option<u64>,
-    /// The members.
     pub nodes: Vec<NodeStatus>,
     /// The voters: one set, or the old and the new one during a change.
     pub voters: Vec<BTreeSet<NodeId>>,
 }
 
-/// One member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStatus {
     pub id: NodeId,
-    /// Its addresses and region.
     pub peer: Peer,
     pub role: NodeRole,
     /// On the leader: the last entry that the member is known to have.
     pub matched: Option<u64>,
-}
-
-impl Group {
-    /// Returns the members according to the log, or none if the group has stopped. The status lags behind it at start-up.
-    pub fn members(&self) -> BoxFuture<'_, BTreeMap<NodeId, Peer>> {
-        let members = self.raft.with_raft_state(|state| {
-            let nodes = state.membership_state.effective().membership().nodes();
-            nodes.map(|(id, peer)| (NodeId(*id), peer.clone())).collect::<BTreeMap<_, _>>()
-        });
-        members.map(Result::unwrap_or_default).boxed()
-    }
-
-    /// Like [`Self::members`], for the voters: one set, or the old and the new one during a change.
-    pub fn voters(&self) -> BoxFuture<'_, Vec<BTreeSet<NodeId>>> {
-        let voters = self.raft.with_raft_state(|state| {
-            let sets = state.membership_state.effective().membership().get_joint_config();
-            sets.iter().map(|set| set.iter().copied().map(NodeId).collect()).collect::<Vec<BTreeSet<_>>>()
-        });
-        voters.map(Result::unwrap_or_default).boxed()
-    }
 }
 
 /// Whether the committed membership excludes a node. A membership that is only in the log may still be truncated.

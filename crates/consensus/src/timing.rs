@@ -5,7 +5,6 @@ use std::time::Duration;
 /// Heartbeat and election timeouts. All nodes of a cluster should use the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// The heartbeat interval.
     pub heartbeat: Duration,
     /// The shortest time without a leader after which a node campaigns.
     pub election_min: Duration,

@@ -10,29 +10,12 @@ use portcullis_model::NodeId;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransportError {
     #[error("node {to} at `{address}` cannot be reached: {why}")]
-    Unreachable {
-        /// The target node.
-        to: NodeId,
-        address: String,
-        /// The network error.
-        why: String,
-    },
-    /// The node did not reply in time.
+    Unreachable { to: NodeId, address: String, why: String },
     #[error("node {to} did not answer within {waited:?}")]
-    TimedOut {
-        /// The target node.
-        to: NodeId,
-        /// How long the caller waited.
-        waited: Duration,
-    },
+    TimedOut { to: NodeId, waited: Duration },
     /// The node rejected the call without acting on it.
     #[error("node {to} refuses the call: {why}")]
-    Refused {
-        /// The target node.
-        to: NodeId,
-        /// The reason that it gave.
-        why: String,
-    },
+    Refused { to: NodeId, why: String },
 }
 
 /// Kinds of traffic that must not wait for each other, nor delay heartbeats, votes and lease messages.

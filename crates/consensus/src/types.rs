@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::impls::{TokioRuntime, leader_id_std};
@@ -11,9 +12,6 @@ use portcullis_machine::{Outcome, Refusal};
 use portcullis_model::{Region, Revision};
 use serde::{Deserialize, Serialize};
 use tokio::sync::SetOnce;
-
-use crate::propose::Proposed;
-use crate::state_machine::StateMachine;
 
 openraft::declare_raft_types!(
     /// There is one leader per term, so a term identifies its leader.
@@ -30,7 +28,6 @@ openraft::declare_raft_types!(
 /// random choices, such as election timeouts, reproducible. It must be started within `Runtime::scope`.
 pub(crate) type Runtime = DeterministicRng<TokioRuntime>;
 
-pub(crate) type Raft = openraft::Raft<Types, StateMachine>;
 pub(crate) type RaftMetrics = openraft::RaftMetrics<Types>;
 pub(crate) type LogId = openraft::alias::LogIdOf<Types>;
 pub(crate) type Vote = openraft::alias::VoteOf<Types>;
@@ -39,14 +36,12 @@ pub(crate) type Membership = openraft::Membership<u64, Peer>;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<Types>;
 
-/// A node's addresses and region.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     /// `host:port` of its peer listener.
     pub peer: String,
     /// `host:port` of its client listener.
     pub client: String,
-    /// Its region, if one is configured.
     pub region: Option<Region>,
 }
 
@@ -90,6 +85,35 @@ impl fmt::Display for Proposal {
 pub struct Reply {
     /// The revision at which the command was decided.
     pub revision: Revision,
-    /// The command's outcome, or the reason for its refusal.
     pub result: Result<Outcome, Refusal>,
+}
+
+/// When a write is acknowledged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Ack {
+    /// Once no node can serve the state from before the write.
+    #[default]
+    Everywhere,
+    /// Once a majority has the write, so that it cannot be lost. Nodes may briefly still deny what it allows, so this
+    /// is only for writes that add access.
+    Quorum,
+}
+
+/// The guarantee that a write had reached when it was acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Acked {
+    /// No node can serve the state from before the write.
+    Everywhere {
+        /// The time from commit to visibility. `None` if the forwarder acknowledged the write, because it cannot measure
+        /// this.
+        after_commit: Option<Duration>,
+    },
+    /// A majority has the write.
+    Quorum,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Proposed {
+    pub reply: Reply,
+    pub acked: Acked,
 }

@@ -13,8 +13,8 @@
 //! depends on this module.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use openraft::ServerState;
@@ -29,47 +29,7 @@ use crate::confirm::Confirmer;
 use crate::followers::Followers;
 use crate::peer::Request;
 use crate::timing::Timing;
-
-/// How long a node that gave way lets others lead first.
-const DEMOTED_FOR: Duration = Duration::from_mins(1);
-
-/// The watchdog's verdict, which the rest of the group reads.
-#[derive(Debug, Default)]
-pub(crate) struct Verdict {
-    /// The term in which this node is a silent leader; 0 if it is not.
-    silent_in: AtomicU64,
-    gave_way: Mutex<Option<(Instant, Cause)>>,
-}
-
-/// Why a leader gives way.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
-    /// No majority answers its Confirm rounds.
-    Unconfirmed,
-    /// A majority answers, but does not accept its entries.
-    Stalled,
-}
-
-impl Verdict {
-    /// Whether this node leads in `term` and must send nothing that supports that.
-    pub(crate) fn is_silent(&self, term: u64) -> bool {
-        term != 0 && self.silent_in.load(Ordering::Relaxed) == term
-    }
-
-    /// Whether this node is a silent leader.
-    pub(crate) fn is_giving_way(&self) -> bool {
-        self.silent_in.load(Ordering::Relaxed) != 0
-    }
-
-    /// Returns why this node gave way, if it recently did.
-    pub(crate) fn demotion(&self) -> Option<Cause> {
-        self.gave_way().filter(|(at, _)| at.elapsed() < DEMOTED_FOR).map(|(_, cause)| cause)
-    }
-
-    fn gave_way(&self) -> MutexGuard<'_, Option<(Instant, Cause)>> {
-        self.gave_way.lock().expect("INVARIANT: nothing panics while holding the verdict")
-    }
-}
+use crate::verdict::Cause;
 
 /// Starts to watch this node whenever it leads, until the group ends.
 pub(crate) fn start(confirmer: &Arc<Confirmer>, followers: &Arc<Followers>, timing: Timing) {
@@ -144,10 +104,11 @@ fn sample(confirmer: &Confirmer, followers: &Followers, timing: Timing) -> Optio
         let matched = matched.get(&id).copied().flatten().map_or(0, |entry| entry.index);
         let chunks =
             membership.get_node(&id).map_or(0, |peer| confirmer.transport.chunks_delivered(NodeId(id), &peer.peer));
-        let (pieces, asked_at) = followers.with(term, id, |follower| (follower.snapshot_pieces, follower.asked_at()));
-        let answers =
-            id == confirmer.me || asked_at.is_some_and(|at| at.elapsed() <= timing.election_max + timing.heartbeat);
-        (id, Voter { matched, progress: matched + chunks + pieces, answers })
+        let (snapshot_chunks, answered_sent_at) =
+            followers.with(term, id, |follower| (follower.snapshot_pieces, follower.answered_sent_at()));
+        let answers = id == confirmer.me
+            || answered_sent_at.is_some_and(|at| at.elapsed() <= timing.election_max + timing.heartbeat);
+        (id, Voter { matched, progress: matched + chunks + snapshot_chunks, answers })
     };
     Some(Sample {
         me: confirmer.me,

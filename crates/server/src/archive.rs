@@ -20,7 +20,7 @@ use portcullis_service::BackupLocation;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::listen::Serving;
+use crate::serving::Serving;
 
 /// The pause between segments, unless there is a backlog. Each segment is a file.
 const WRITE_EVERY: Duration = Duration::from_secs(1);

@@ -22,7 +22,7 @@ use portcullis_service::{
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::listen::Serving;
+use crate::serving::Serving;
 
 /// How often a node checks whether it leads and a backup is due.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -61,12 +61,12 @@ struct Scheduler {
 struct Term {
     began: Instant,
     /// When the location is listed next, and when it is read.
-    look_at: Instant,
+    examine_at: Instant,
     read_at: Instant,
     /// The earliest time for another attempt to back up, and for one that is not due.
     retry_at: Instant,
     mend_at: Instant,
-    /// The keys at the last look.
+    /// The keys at the last listing.
     keys: Option<[u8; 32]>,
     /// Why the backup that is needed has failed.
     failure: Option<String>,
@@ -77,7 +77,6 @@ struct Term {
 /// Passes bytes on, and computes their checksum.
 struct Summed<'a>(&'a mut dyn Write, Checksum);
 
-/// Starts the schedule, if there is one.
 pub(crate) fn start(node: &Arc<Node>, serving: &Serving, stopping: watch::Receiver<bool>) {
     let Some(schedule) = serving.backups.schedule.clone() else { return };
     metrics::gauge!("portcullis_backup_interval_seconds").set(schedule.every);
@@ -108,11 +107,12 @@ impl Scheduler {
             let awaits_archive = self.schedule.archives
                 && node.history().archived().is_none_or(|revision| revision.0 == 0)
                 && term.began.elapsed() < FIRST_SEGMENT_TIMEOUT;
-            if awaits_archive || (Instant::now() < term.look_at && term.keys == Some(location.keys)) {
+            if awaits_archive || (Instant::now() < term.examine_at && term.keys == Some(location.keys)) {
                 continue;
             }
             term.keys = Some(location.keys);
-            let problem = Box::pin(self.look(&node, &location, &mut term)).await.err().map(|error| error.to_string());
+            let problem =
+                Box::pin(self.reconcile(&node, &location, &mut term)).await.err().map(|error| error.to_string());
             if self.is_responsible(&node) {
                 if let Some(problem) = &problem {
                     tracing::warn!(problem, "the cluster cannot be restored from its backup location");
@@ -128,11 +128,11 @@ impl Scheduler {
     }
 
     /// Examines the location, and backs up if that is due or would mend it. Fails if it is not known to be restorable.
-    async fn look(&self, node: &Node, location: &BackupLocation, term: &mut Term) -> Result<(), Failure> {
+    async fn reconcile(&self, node: &Node, location: &BackupLocation, term: &mut Term) -> Result<(), Failure> {
         let began = Instant::now();
         let every = self.schedule.every;
         let finding = self.examine(node, location, Depth::Names).await;
-        term.look_at =
+        term.examine_at =
             self.next_examination((began.elapsed() * LIST_PAUSE_FACTOR).min(LIST_EVERY_MAX), finding.is_ok());
         let finding = match finding {
             Ok(LocationFinding::Restorable) if began >= term.read_at => {
@@ -155,7 +155,7 @@ impl Scheduler {
         let mends = matches!(finding, Ok(LocationFinding::Defect(_))) && began >= term.mend_at;
         term.failure.take_if(|_| !(is_due || mends));
         if !(is_due || mends) || began < term.retry_at {
-            term.look_at = term.look_at.min((began + left).max(term.retry_at));
+            term.examine_at = term.examine_at.min((began + left).max(term.retry_at));
             return restorable(finding?);
         }
         if let (false, Ok(LocationFinding::Defect(defect))) = (is_due, &finding) {
@@ -171,12 +171,12 @@ impl Scheduler {
                 }
                 term.failure = Some(error.to_string());
                 term.retry_at = Instant::now() + RETRY_AFTER.min(every);
-                term.look_at = term.look_at.min(term.retry_at);
+                term.examine_at = term.examine_at.min(term.retry_at);
                 return Ok(());
             }
         };
         count_backup("schedule", true);
-        (term.failure, term.look_at) = (None, term.look_at.min(began + every));
+        (term.failure, term.examine_at) = (None, term.examine_at.min(began + every));
         let finding = self.examine(node, location, if is_due { Depth::Names } else { Depth::Contents }).await?;
         if finding != LocationFinding::Restorable {
             term.mend_at = Instant::now() + MEND_AGAIN_AFTER;
@@ -313,7 +313,7 @@ impl Term {
         let now = Instant::now();
         Self {
             began: now,
-            look_at: now,
+            examine_at: now,
             read_at: now,
             retry_at: now,
             mend_at: now,

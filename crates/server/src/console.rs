@@ -26,7 +26,7 @@ impl Listener for HttpListener {
     fn health(&self, headers: Option<HeaderMap>) -> BoxFuture<'_, Health> {
         Box::pin(async move {
             let Watched { node, stopping, .. } = &self.watched;
-            let unready = ready::look(node, stopping).await.err();
+            let unready = ready::check(node, stopping).await.err().map(|why| why.to_string());
             let mut status = None;
             if let Some(headers) = headers
                 && self.watched.admits(headers).await

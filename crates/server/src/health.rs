@@ -10,7 +10,6 @@ use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_server};
 
-/// The health of this node.
 #[derive(Clone)]
 pub(crate) struct Health {
     /// The result of the latest readiness check. It is false before the first.

@@ -23,7 +23,6 @@ use crate::{ready, replication, tenant_metrics};
 /// Timeout for authorizing a request.
 const ADMITTED_WITHIN: Duration = Duration::from_secs(1);
 
-/// A node under observation.
 #[derive(Clone)]
 pub(crate) struct Watched {
     pub(crate) node: TypeErased<Arc<Node>>,
@@ -57,7 +56,7 @@ pub(crate) fn router(watched: Watched) -> Router {
 }
 
 async fn ready(State(watched): State<Watched>) -> (StatusCode, String) {
-    match ready::look(&watched.node, &watched.stopping).await {
+    match ready::check(&watched.node, &watched.stopping).await {
         Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
     }
@@ -116,7 +115,7 @@ impl Watched {
 
     /// Returns the node's status as JSON.
     pub(crate) async fn status(&self) -> String {
-        let unready = ready::look(&self.node, &self.stopping).await.err();
+        let unready = ready::check(&self.node, &self.stopping).await.err().map(|why| why.to_string());
         status::json(&self.node, unready.as_deref())
     }
 

@@ -17,15 +17,17 @@ mod pruning;
 mod ready;
 pub mod renew;
 mod replication;
+mod serving;
 mod tenant_metrics;
 pub mod tls_migration;
 pub mod traces;
 mod webhook_delivery;
 
 pub use detection::Detection;
-pub use listen::{ListenError, Listeners, Running, Serving, check_insecure};
+pub use listen::{ListenError, Listeners, Running, check_insecure};
 pub use meter::{set_dropped_log_lines, set_reload_successful};
 pub use portcullis_service::{
     BackupSchedule, Backups, Callers, RECORD_BYTES_MAX, Trusted, TrustedError, Webhooks, parse_record,
 };
 pub use portcullis_transport::{Connection, Dial, GrpcTransport, bootstrap, empty, serve_peers};
+pub use serving::Serving;

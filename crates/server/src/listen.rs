@@ -1,16 +1,14 @@
 //! Starting and stopping the listeners.
 
 use std::net::SocketAddr;
-use std::num::NonZeroUsize;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use metrics_exporter_prometheus::PrometheusHandle;
 use portcullis_api_http::Hosts;
-use portcullis_decisions::Log;
 use portcullis_node::Node;
-use portcullis_pki::tls::{Credentials, Members};
-use portcullis_service::{Backups, Callers, Dependencies, EventSender, Service, Trusted, Webhooks};
+use portcullis_pki::tls::Members;
+use portcullis_service::{Dependencies, EventSender, Service, Trusted};
 use portcullis_transport::{Services, require_own_cluster, serve_clients, serve_http, serve_peer_listener};
 use rustls::ServerConfig;
 use tokio::net::TcpListener;
@@ -20,29 +18,25 @@ use tokio::task::JoinHandle;
 use tonic::service::Routes;
 use tonic_health::pb::health_server::HealthServer;
 
-use crate::detection::Detection;
 use crate::health::Health;
-use crate::monitoring::{Monitoring, local};
+use crate::monitoring::local;
+use crate::serving::Serving;
 use crate::{http, ready, webhook_delivery};
 
 /// Grace period for in-flight calls at shutdown. Clients retry aborted calls on another node.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often to check whether a listener has exited.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// A failure to open a listener. The node must not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
-    /// The address cannot be bound.
     #[error("the {name} listener cannot open `{address}`: {}", bind_remedy(source))]
     Bind {
         name: &'static str,
         address: SocketAddr,
-        /// The operating system's error.
         #[source]
         source: std::io::Error,
     },
-    /// The address is reachable from other machines and is unprotected.
     #[error(
         "the {name} listener `{address}` is not on loopback, and {lacks}: listen on 127.0.0.1, pass `--tls`, \
          or pass `--insecure` if the network is trusted"
@@ -71,7 +65,6 @@ pub struct Listeners {
     http: TcpListener,
 }
 
-/// Listeners that are serving.
 pub struct Running {
     /// In shutdown order.
     served: [Served; 3],
@@ -82,7 +75,6 @@ pub struct Running {
     client_tls: Option<[watch::Sender<Arc<ServerConfig>>; 2]>,
 }
 
-/// One running listener.
 struct Served {
     name: &'static str,
     stop: watch::Sender<bool>,
@@ -100,34 +92,6 @@ pub fn check_insecure(
         Some(lacks) if !insecure && !address.ip().is_loopback() => Err(ListenError::Insecure { name, address, lacks }),
         Some(_) | None => Ok(()),
     }
-}
-
-/// Configuration of the listeners.
-#[derive(Clone)]
-pub struct Serving {
-    /// The preshared key for `authzed.api.v1`, if any.
-    pub authzed_key: Option<String>,
-    /// The node's TLS credentials. If they are set, all listeners use TLS.
-    pub credentials: Option<Credentials>,
-    /// How callers are authenticated.
-    pub callers: Callers,
-    /// How the users of gateways are authenticated.
-    pub gateway_users: Callers,
-    /// Webhook delivery settings.
-    pub webhooks: Webhooks,
-    /// Maximum number of client connections per IPv4 address or IPv6 network.
-    pub source_connections: NonZeroUsize,
-    /// The host names under which the HTTP listener serves the APIs.
-    pub http_api_hosts: Vec<String>,
-    /// Backup settings.
-    pub backups: Backups,
-    /// How long change records are kept once they are archived; `None` keeps them for ever.
-    pub change_retention: Option<std::time::Duration>,
-    pub decisions: Log,
-    /// The detection rules that raise alerts.
-    pub signals: Detection,
-    /// Access to health and metrics that needs no majority.
-    pub monitoring: Monitoring,
 }
 
 impl Listeners {

@@ -16,12 +16,10 @@ pub fn set_dropped_log_lines(total: u64) {
     counter!("portcullis_log_lines_dropped_total", "group" => group()).absolute(total);
 }
 
-/// Exports whether the last reload of the settings succeeded.
 pub fn set_reload_successful(is_successful: bool) {
     gauge!("portcullis_config_last_reload_successful").set(f64::from(u8::from(is_successful)));
 }
 
-/// Records the result and latency of a webhook delivery attempt.
 pub(crate) fn webhook_delivered(settled: Settled, took: Duration) {
     let result = match settled {
         Settled::Delivered => "told",
@@ -37,7 +35,6 @@ pub(crate) fn webhooks_behind(ms: u64) {
     gauge!("portcullis_webhook_lag_seconds", "group" => group()).set(Duration::from_millis(ms).as_secs_f64());
 }
 
-/// Counts an alert that this node has raised.
 pub(crate) fn alert_raised(rule: AlertRule) {
     counter!("portcullis_alerts_total", "group" => group(), "rule" => rule.name()).increment(1);
 }

@@ -15,7 +15,6 @@ use std::time::SystemTime;
 
 pub use token::{TokenError, TokenFile};
 
-/// The settings of monitoring.
 #[derive(Clone, Debug)]
 pub struct Monitoring {
     /// The file with the token that scrapers present, if there is one.

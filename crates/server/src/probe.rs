@@ -23,7 +23,6 @@ pub enum Error {
     Unready(String),
     #[error(transparent)]
     Connection(#[from] io::Error),
-    /// Nothing responded in time.
     #[error("no response within {0:?}")]
     Timeout(Duration),
     /// Something other than `/readyz` responded.

@@ -10,7 +10,7 @@ use portcullis_node::Node;
 use portcullis_service::events;
 
 /// How often the leader looks for records to prune.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_EVERY: Duration = Duration::from_secs(2);
 /// The pause between two commands, which leaves the log to other writes while a backlog is pruned.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -20,7 +20,7 @@ pub(crate) fn start(node: &Arc<Node>, retention: Duration) {
 }
 
 async fn run(node: Weak<Node>, retention: Duration) {
-    let mut pause = LOOK_EVERY;
+    let mut pause = POLL_EVERY;
     loop {
         tokio::time::sleep(pause).await;
         let Some(node) = node.upgrade() else { return };
@@ -28,7 +28,7 @@ async fn run(node: Weak<Node>, retention: Duration) {
         if let Err(error) = &pruned {
             tracing::warn!(%error, "failed to prune change records, will retry");
         }
-        pause = if pruned == Ok(true) { PAUSE } else { LOOK_EVERY };
+        pause = if pruned == Ok(true) { PAUSE } else { POLL_EVERY };
         if let Ok(upto) = node.history().pruned() {
             #[expect(clippy::cast_precision_loss, reason = "revisions are far below 2^53")]
             let upto = upto.0 as f64;

@@ -5,16 +5,26 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use portcullis_model::Timestamp;
-use portcullis_node::{CertificateTimes, Node};
-use portcullis_pki::Validity;
-use portcullis_pki::tls::Credentials;
+use portcullis_node::{CertificateTimes, Node, ViewError};
+use portcullis_pki::tls::{Credentials, CredentialsError};
+use portcullis_pki::{NodeCredentialsError, Validity};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
 pub use portcullis_service::hosts;
 
 /// How often the node checks the trusted certificate authorities and its certificate's expiry.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_EVERY: Duration = Duration::from_secs(2);
+
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error(transparent)]
+    Trust(#[from] ViewError),
+    #[error(transparent)]
+    Issue(#[from] NodeCredentialsError),
+    #[error(transparent)]
+    Install(#[from] CredentialsError),
+}
 
 /// Keeps renewing a node's credentials until the node is dropped. New credentials are written to the data folder before
 /// any connection uses them. The certificate is valid for `hosts` and the current `names`.
@@ -37,12 +47,12 @@ pub fn keep(
     }
     let node = Arc::downgrade(node);
     tokio::spawn(async move {
-        let mut looks = tokio::time::interval(LOOK_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = tokio::time::interval(POLL_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut had_serving = false;
         let mut has_caught_up = false;
         loop {
-            looks.tick().await;
+            ticks.tick().await;
             let Some(node) = node.upgrade() else { return };
             if let Some(ends) = ends(&credentials) {
                 node.process().set_certificate_ends(ends);
@@ -57,7 +67,7 @@ pub fn keep(
                 tracing::error!(%why, "failed to renew this node's certificate");
             }
             // Once is enough, because the state only advances. A later change may itself cut this node off until it renews.
-            has_caught_up = has_caught_up || node.admin().trust(Instant::now() + LOOK_EVERY).await.is_ok();
+            has_caught_up = has_caught_up || node.admin().trust(Instant::now() + POLL_EVERY).await.is_ok();
         }
     });
 }
@@ -68,8 +78,8 @@ fn renew(
     data_dir: &Path,
     hosts: &[String],
     has_caught_up: bool,
-) -> Result<(), String> {
-    let trust = node.admin().trust_here().map_err(|error| error.to_string())?;
+) -> Result<(), Error> {
+    let trust = node.admin().trust_here()?;
     // A node that replays the log passes through states that are older than its credentials, and that trust dropped CAs.
     let certificates = trust.authorities.iter().map(|authority| &authority.certificate);
     let is_same = trust.authorities.is_empty() || certificates.eq(&credentials.node_credentials().authorities);
@@ -82,10 +92,10 @@ fn renew(
     let is_invalid = is_invalid || credentials.node_credentials().lacks_hosts();
     let Some(now) = confirmed.or_else(|| is_invalid.then(SystemTime::now)) else { return Ok(()) };
     let renewed = credentials.node_credentials().renewed(&trust.authorities, hosts, now);
-    let Some(renewed) = renewed.map_err(|error| error.to_string())? else { return Ok(()) };
-    renewed.write(data_dir).map_err(|error| error.to_string())?;
+    let Some(renewed) = renewed? else { return Ok(()) };
+    renewed.write(data_dir)?;
     tracing::info!(authorities = renewed.authorities.len(), "renewed this node's certificates");
-    credentials.replace(renewed).map_err(|error| error.to_string())
+    Ok(credentials.replace(renewed)?)
 }
 
 /// Reports when the CA and the operator's certificate expire, and returns whether there is such a certificate.

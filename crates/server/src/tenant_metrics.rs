@@ -50,9 +50,9 @@ mod tests {
 
     #[test]
     fn only_the_busiest_tenants_get_their_own_label() {
-        let tenant = |nth: u64| {
-            let measured = Measured { checks: nth, writes: 1, watchers: 2, ..Measured::default() };
-            (format!("t{nth}").parse().unwrap(), measured)
+        let tenant = |number: u64| {
+            let measured = Measured { checks: number, writes: 1, watchers: 2, ..Measured::default() };
+            (format!("t{number}").parse().unwrap(), measured)
         };
         let text = render("1", (0..100).map(tenant).collect());
         let checks: Vec<&str> =

@@ -8,7 +8,7 @@ use portcullis_pki::tls::Credentials;
 use tokio::time::Instant;
 
 /// The audit log cannot be read until the migration is complete, so this is short.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_EVERY: Duration = Duration::from_millis(500);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs until the replicated state has a CA, which this node installs if it leads.
@@ -20,7 +20,7 @@ pub fn start(node: &Arc<Node>, credentials: Credentials) {
     let node = Arc::downgrade(node);
     tokio::spawn(async move {
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
             let Some(node) = node.upgrade() else { return };
             if node.admin().trust_here().is_ok_and(|trust| !trust.authorities.is_empty()) {
                 return tracing::info!(

@@ -18,7 +18,6 @@ use tonic::transport::Uri;
 
 /// Maximum number of spans that wait to be exported.
 const QUEUED_MAX: usize = 8_192;
-/// Maximum number of spans in one request.
 const BATCH_MAX: usize = 512;
 /// How long spans accumulate after a batch that was not full.
 const BATCH_EVERY: Duration = Duration::from_millis(200);
@@ -33,7 +32,6 @@ type Finished = (Box<Record>, SystemTime);
 #[derive(Clone, Debug)]
 pub struct Collector(String);
 
-/// An unusable address of a collector.
 #[derive(Debug, thiserror::Error)]
 pub enum CollectorError {
     /// It asks for TLS.

@@ -27,7 +27,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use crate::meter;
 
 /// How often to check whether this node is the leader and which webhooks exist.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_EVERY: Duration = Duration::from_millis(100);
 /// How often delivery progress is stored. A new leader redelivers the events sent since then.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
 /// Retry delay for a webhook whose change records cannot be read.
@@ -37,7 +37,6 @@ const UNDECRYPTABLE_RETRY: Duration = Duration::from_secs(10);
 /// Maximum number of concurrent deliveries across all webhooks. Each uses a connection.
 const UNDER_WAY_MAX: usize = 4_096;
 
-/// Identifies a webhook by tenant and id.
 type Key = (TenantId, WebhookId);
 
 /// Delivery progress that has not been stored yet.
@@ -64,7 +63,10 @@ impl Drop for DeliveryHandle {
 /// Starts the tasks that deliver events whenever the node is the leader, until it is dropped.
 pub(crate) fn start_delivery(node: &Arc<Node>, post: &EventSender) {
     let noted = Noted::default();
-    node.spawn_essential("webhook delivery", Box::pin(look(Arc::downgrade(node), post.clone(), Arc::clone(&noted))));
+    node.spawn_essential(
+        "webhook delivery",
+        Box::pin(supervise(Arc::downgrade(node), post.clone(), Arc::clone(&noted))),
+    );
     node.spawn_essential("webhook progress", Box::pin(note(Arc::downgrade(node), noted)));
 }
 
@@ -75,25 +77,25 @@ fn every(period: Duration) -> tokio::time::Interval {
 }
 
 /// Keeps one delivery task running per webhook.
-async fn look(node: Weak<Node>, post: EventSender, noted: Noted) {
-    let mut looks = every(LOOK_EVERY);
+async fn supervise(node: Weak<Node>, post: EventSender, noted: Noted) {
+    let mut ticks = every(POLL_EVERY);
     let mut deliveries: BTreeMap<Key, DeliveryHandle> = BTreeMap::new();
     let under_way = Arc::new(Semaphore::new(UNDER_WAY_MAX));
     loop {
-        looks.tick().await;
+        ticks.tick().await;
         let Some(node) = node.upgrade() else { return };
-        let wanted = node.events().webhooks_to_deliver();
-        if wanted.is_empty() && !deliveries.is_empty() {
+        let subscribed = node.events().webhooks_to_deliver();
+        if subscribed.is_empty() && !deliveries.is_empty() {
             // The next leader redelivers events whose progress was not stored.
             lock(&noted).clear();
         }
         deliveries
-            .retain(|key, deliveries| wanted.get(key).is_some_and(|webhook| webhook.created == deliveries.created));
-        for (key, webhook) in &*wanted {
+            .retain(|key, deliveries| subscribed.get(key).is_some_and(|webhook| webhook.created == deliveries.created));
+        for (key, webhook) in &*subscribed {
             let deliveries = deliveries.entry(key.clone()).or_insert_with(|| {
-                let (redelivered, asked) = watch::channel(webhook.redelivered);
+                let (redelivered, redeliveries) = watch::channel(webhook.redelivered);
                 let waits_since = Arc::new(AtomicI64::new(0));
-                let teller = DeliveryWorker {
+                let worker = DeliveryWorker {
                     node: Arc::clone(&node),
                     post: post.clone(),
                     tenant: key.0.clone(),
@@ -106,7 +108,7 @@ async fn look(node: Weak<Node>, post: EventSender, noted: Noted) {
                     created: webhook.created,
                     redelivered,
                     waits_since,
-                    task: tokio::spawn(teller.run(asked)),
+                    task: tokio::spawn(worker.run(redeliveries)),
                 }
             });
             deliveries.redelivered.send_if_modified(|known| std::mem::replace(known, webhook.redelivered) != *known);
@@ -161,7 +163,6 @@ fn add(noted: &mut BTreeMap<Key, Deliveries>, key: Key, deliveries: Deliveries, 
     noted.insert(key, Deliveries { created: later.created, upto: both.upto, letters: both.letters });
 }
 
-/// Delivers the events of one webhook.
 struct DeliveryWorker {
     node: Arc<Node>,
     post: EventSender,
@@ -179,12 +180,12 @@ struct Source {
 }
 
 impl DeliveryWorker {
-    async fn run(self, mut asked: watch::Receiver<Revision>) {
+    async fn run(self, mut redeliveries: watch::Receiver<Revision>) {
         loop {
             // Delivery restarts from the stored position. Stopping the node would let one event stop each leader in turn.
             let tenant = &self.tenant;
             let webhook = &self.webhook.id;
-            match AssertUnwindSafe(self.deliver(&mut asked)).catch_unwind().await {
+            match AssertUnwindSafe(self.deliver(&mut redeliveries)).catch_unwind().await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => tracing::warn!(%error, %tenant, %webhook, "webhook delivery failed, will retry"),
                 Err(_) => tracing::error!(%tenant, %webhook, "webhook delivery panicked and restarts: report the log"),
@@ -194,24 +195,24 @@ impl DeliveryWorker {
     }
 
     /// Delivers the events after the stored position, then follows new ones. Returns when the webhook no longer exists.
-    async fn deliver(&self, asked: &mut watch::Receiver<Revision>) -> Result<(), ViewError> {
-        let (Some(standing), Some(cluster)) = (self.status().await?, self.node.history().original_cluster()) else {
+    async fn deliver(&self, redeliveries: &mut watch::Receiver<Revision>) -> Result<(), ViewError> {
+        let (Some(status), Some(cluster)) = (self.status().await?, self.node.history().original_cluster()) else {
             return Ok(());
         };
         let source = self.source().await?;
         let begun = Instant::now();
-        let upto = standing.progress.upto;
+        let upto = status.progress.upto;
         let mut outbox: Outbox<Event> = Outbox::new(upto, self.post.attempts_max());
         // The change at the stored position may have undelivered events.
         let mut records =
             self.node.watches().records(&source.tenant, Revision(upto.revision.0 - u64::from(upto.effect != u32::MAX)));
-        asked.mark_changed();
+        redeliveries.mark_changed();
         loop {
             let since = outbox.first().map_or(0, |event| event.at.0);
             self.waits_since.store(since, Ordering::Relaxed);
             match outbox.next(begun.elapsed()) {
                 Next::Deliver(waiting) => {
-                    let place = waiting.place;
+                    let position = waiting.place;
                     let secret = match self.secret(cluster) {
                         Ok(secret) => secret,
                         Err(retry_in) => {
@@ -224,17 +225,17 @@ impl DeliveryWorker {
                     let failed = result.clone().err().map(|failure| failure.error);
                     let settled = outbox.settle(result, begun.elapsed(), random, self.node.wall().reading);
                     meter::webhook_delivered(settled, took);
-                    self.log(place, settled, failed);
+                    self.log(position, settled, failed);
                 }
                 Next::Wait(until) => {
                     tokio::select! {
                         () = tokio::time::sleep_until(begun + until) => {}
-                        Ok(()) = asked.changed() => outbox.enqueue_redeliveries(self.due().await?),
+                        Ok(()) = redeliveries.changed() => outbox.enqueue_redeliveries(self.due().await?),
                     }
                 }
                 Next::Read if source.deleted.is_some_and(|deleted| records.reached() >= deleted) => {
                     self.note(Progress { upto: EventPlace::end_of(self.webhook.created), letters: BTreeMap::new() });
-                    if asked.changed().await.is_err() {
+                    if redeliveries.changed().await.is_err() {
                         return Ok(());
                     }
                     outbox.enqueue_redeliveries(self.due().await?);
@@ -248,9 +249,9 @@ impl DeliveryWorker {
                             if source.deleted.is_none() && changes.iter().any(|change| change.drops(&source.tenant)) {
                                 return Ok(());
                             }
-                            outbox.take(changes.iter().flat_map(|change| self.wanted(&source, change, erasures)), records.reached());
+                            outbox.take(changes.iter().flat_map(|change| self.subscribed(&source, change, erasures)), records.reached());
                         }
-                        Ok(()) = asked.changed() => outbox.enqueue_redeliveries(self.due().await?),
+                        Ok(()) = redeliveries.changed() => outbox.enqueue_redeliveries(self.due().await?),
                     }
                 }
             }
@@ -266,19 +267,19 @@ impl DeliveryWorker {
         source: &Source,
         cluster: ClusterId,
         secret: &Destination,
-        Waiting { place, event: (change, erasures), .. }: &Waiting<Event>,
+        Waiting { place: position, event: (change, erasures), .. }: &Waiting<Event>,
     ) -> Result<(Result<(), Failure>, Duration), ViewError> {
         let _permit = self.under_way.acquire().await;
         let is_current = *erasures == self.node.history().erasure_count();
-        let erased = if is_current { None } else { self.node.events().change(place.revision).await? };
+        let erased = if is_current { None } else { self.node.events().change(position.revision).await? };
         let change = erased.as_ref().unwrap_or(change);
-        let terms = match event(change, place.effect).map(|event| event.about) {
+        let terms = match event(change, position.effect).map(|event| event.about) {
             Some(About::Grant(grant)) if source.deleted.is_none() => self.node.reads().terms_of(&self.tenant, grant)?,
             _ => None,
         };
         let to = (&source.tenant, &*self.webhook);
         let started = Instant::now();
-        let sent = self.post.deliver(to, secret, cluster, change, place.effect, terms.as_ref()).await;
+        let sent = self.post.deliver(to, secret, cluster, change, position.effect, terms.as_ref()).await;
         Ok((sent.map_err(Failure::from), started.elapsed()))
     }
 
@@ -287,7 +288,7 @@ impl DeliveryWorker {
         let webhooks = self.node.events().webhooks_to_deliver();
         let current = webhooks.get(&(self.tenant.clone(), self.webhook.id.clone()));
         // The webhook is deleted or this node does not lead. Unless that is brief, this task is about to be stopped.
-        let current = current.filter(|current| current.created == self.webhook.created).ok_or(LOOK_EVERY)?;
+        let current = current.filter(|current| current.created == self.webhook.created).ok_or(POLL_EVERY)?;
         self.post.open(cluster, current).ok_or_else(|| {
             tracing::error!(tenant = %self.tenant, webhook = %self.webhook.id, "cannot decrypt a webhook secret: wrong cluster key; run `webhook rotate-secret`");
             UNDECRYPTABLE_RETRY
@@ -316,7 +317,7 @@ impl DeliveryWorker {
     }
 
     /// Returns the events of a change that the webhook subscribes to.
-    fn wanted<'a>(
+    fn subscribed<'a>(
         &'a self,
         source: &'a Source,
         change: &'a Arc<Change>,
@@ -324,8 +325,9 @@ impl DeliveryWorker {
     ) -> impl Iterator<Item = Waiting<Event>> + 'a {
         // Later events belong to another tenant of the same name.
         let is_own = source.deleted.is_none_or(|deleted| change.revision <= deleted);
-        let wanted = events(change, &source.tenant).filter(move |(_, event)| is_own && self.webhook.wants(event.kind));
-        wanted.map(move |(effect, event)| Waiting {
+        let subscribed =
+            events(change, &source.tenant).filter(move |(_, event)| is_own && self.webhook.wants(event.kind));
+        subscribed.map(move |(effect, event)| Waiting {
             place: EventPlace { revision: change.revision, effect },
             kind: event.kind,
             at: change.at,
@@ -336,10 +338,10 @@ impl DeliveryWorker {
 
     /// Returns the dead letters that are marked for redelivery.
     async fn due(&self) -> Result<Vec<Waiting<Event>>, ViewError> {
-        let standing = self.status().await?;
+        let status = self.status().await?;
         let mut due = Vec::new();
         let erasures = self.node.history().erasure_count();
-        for letter in standing.into_iter().flat_map(|standing| standing.letters).filter(|letter| letter.is_due) {
+        for letter in status.into_iter().flat_map(|status| status.letters).filter(|letter| letter.is_due) {
             let DeadLetter { place, kind, attempts, .. } = letter;
             if let Some(change) = self.node.events().change(place.revision).await? {
                 due.push(Waiting { place, kind, at: change.at, attempts, event: (Arc::new(change), erasures) });
@@ -348,10 +350,10 @@ impl DeliveryWorker {
         Ok(due)
     }
 
-    fn log(&self, place: EventPlace, settled: Settled, error: Option<String>) {
+    fn log(&self, position: EventPlace, settled: Settled, error: Option<String>) {
         let tenant = &self.tenant;
         let webhook = &self.webhook.id;
-        let revision = place.revision.0;
+        let revision = position.revision.0;
         match (settled, error) {
             (Settled::GivenUp, Some(error)) => {
                 tracing::warn!(%tenant, %webhook, revision, error, "giving up on a webhook event after its last delivery attempt");

@@ -43,7 +43,6 @@ pub fn serve(listener: TcpListener, secured: &BootstrapTls, handler: Handler) {
     });
 }
 
-/// Sends a request and returns the reply.
 pub fn call(
     address: SocketAddr,
     secured: &BootstrapTls,

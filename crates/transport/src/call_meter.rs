@@ -47,14 +47,12 @@ const CODES: [&str; 17] = [
 
 static METHODS: OnceLock<Methods> = OnceLock::new();
 
-/// The counters of all methods.
 struct Methods {
     by_path: HashMap<String, Method>,
     /// Counts every other path, so that callers cannot create labels.
     unknown: Method,
 }
 
-/// The counters of one method.
 struct Method {
     /// `service/method`.
     name: String,
@@ -143,7 +141,6 @@ impl Method {
         Self { name, streams, codes: <_>::default(), buckets: <_>::default(), sum_us: AtomicU64::new(0) }
     }
 
-    /// Counts a call that has ended.
     fn record(&self, code: Code, took: Duration) {
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         let bucket = BOUNDS_US.iter().take_while(|bound| u64::from(**bound) < took_us).count();

@@ -5,16 +5,34 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::Uri;
 use hyper_util::rt::TokioIo;
+use portcullis_model::NodeId;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 use tower::Service;
 
 use crate::ConnectionInfo;
+
+/// Timeout for establishing a TCP connection.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why no connection to a peer is attempted.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ConnectError {
+    #[error("node {0} does not contact its peers until they have accepted its address: see its log")]
+    Muted(NodeId),
+    #[error(transparent)]
+    Address(#[from] tonic::transport::Error),
+    #[error(transparent)]
+    Credentials(#[from] portcullis_pki::tls::CredentialsError),
+    #[error(transparent)]
+    ServerName(#[from] rustls::pki_types::InvalidDnsNameError),
+}
 
 /// An ordered, bidirectional byte stream.
 pub trait Connection: AsyncRead + AsyncWrite + Unpin + Send + 'static {}

@@ -13,8 +13,7 @@ use tokio::task::JoinHandle;
 use tonic::service::Routes;
 
 use crate::connection::{Accepted, Connection};
-use crate::peer_transport::PEER_MESSAGE_BYTES_MAX;
-use crate::serving::{self, HttpHandler, Limits, Services, Sources};
+use crate::serving::{self, HttpHandler, Limits, PEER_MESSAGE_BYTES_MAX, Services, Sources};
 use crate::tls::TlsConfig;
 use crate::{peer, tls};
 

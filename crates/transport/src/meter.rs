@@ -25,7 +25,6 @@ pub(crate) fn handshake(listener: &'static str, what: &'static str) {
     counter!("portcullis_handshakes_failed_total", "listener" => listener, "why" => what).increment(1);
 }
 
-/// Sets the number of open connections of a listener.
 pub(crate) fn connections(listener: &'static str, count: usize) {
     #[expect(clippy::cast_precision_loss, reason = "a gauge is a float, and exact up to 2^53")]
     gauge!("portcullis_connections", "listener" => listener).set(count as f64);

@@ -48,7 +48,7 @@ impl Peer for Service {
 
     async fn post(&self, request: Request<Streaming<CallRequest>>) -> Result<Response<PostResponse>, Status> {
         let peer_of = peer_of(&request);
-        let mut last_words = RetirementGrace::default();
+        let mut grace = RetirementGrace::default();
         let mut notes = request.into_inner();
         let mut stopped = self.stopped.clone();
         loop {
@@ -57,11 +57,11 @@ impl Peer for Service {
                 _ = stopped.wait_for(|stopped| *stopped) => return Err(Status::unavailable("the node is stopping")),
             };
             let Some(note) = note else { return Ok(Response::new(PostResponse {})) };
-            self.check_certificate(peer_of, note.from).map_err(Status::permission_denied)?;
-            if last_words.are_over(Instant::now(), || self.check_sender(note.from).is_err()) {
+            self.check_certificate(peer_of, note.from)?;
+            if grace.are_over(Instant::now(), || self.check_sender(note.from).is_err()) {
                 return Err(Status::failed_precondition(format!("node id {} is retired", note.from)));
             }
-            self.check_addressee(&note).map_err(Status::failed_precondition)?;
+            self.check_addressee(&note)?;
             let received = self.node.receive(NodeId(note.from), &note.body);
             received.map_err(|error| Status::invalid_argument(error.to_string()))?;
         }
@@ -72,20 +72,20 @@ impl Peer for Service {
 /// registrations still matter.
 const RETIREMENT_GRACE: Duration = Duration::from_secs(90);
 /// How often to check whether the sender of a one-way stream has been retired.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// The grace period of a one-way stream that was open when its sender was retired.
 #[derive(Default)]
 struct RetirementGrace {
-    looked: Option<Instant>,
+    checked_at: Option<Instant>,
     retired: Option<Instant>,
 }
 
 impl RetirementGrace {
     /// Returns whether the sender is retired and its grace period has ended.
     fn are_over(&mut self, now: Instant, is_retired: impl FnOnce() -> bool) -> bool {
-        if self.looked.is_none_or(|looked| now >= looked + LOOK_EVERY) {
-            self.looked = Some(now);
+        if self.checked_at.is_none_or(|checked_at| now >= checked_at + CHECK_EVERY) {
+            self.checked_at = Some(now);
             self.retired = is_retired().then(|| self.retired.unwrap_or(now));
         }
         self.retired.is_some_and(|retired| now >= retired + RETIREMENT_GRACE)
@@ -94,8 +94,8 @@ impl RetirementGrace {
 
 impl Service {
     async fn answer(&self, peer: Option<NodeId>, request: CallRequest) -> Result<Vec<u8>, Status> {
-        self.check_certificate(peer, request.from).map_err(Status::permission_denied)?;
-        self.check_addressee(&request).map_err(Status::failed_precondition)?;
+        self.check_certificate(peer, request.from)?;
+        self.check_addressee(&request)?;
         self.check_sender(request.from)?;
         self.node.answer(NodeId(request.from), &request.body).await.map_err(|error| match error {
             AnswerError::GateClosed { .. } => Status::failed_precondition(error.to_string()),
@@ -105,38 +105,42 @@ impl Service {
     }
 
     /// Rejects calls addressed to another cluster, group or node.
-    fn check_addressee(&self, request: &CallRequest) -> Result<(), String> {
+    fn check_addressee(&self, request: &CallRequest) -> Result<(), Status> {
         let own = self.node.cluster();
         let theirs = <[u8; 16]>::try_from(request.cluster.as_slice()).ok().map(ClusterId);
         match (own, theirs) {
             (Some(own), Some(theirs)) if own == theirs => {}
             (Some(own), Some(theirs)) => {
-                return Err(format!(
+                return Err(Status::failed_precondition(format!(
                     "the cluster identities differ: this is a node of cluster {own}, and the call is from cluster {theirs}"
-                ));
+                )));
             }
             // A node must not vote or follow before the cluster has admitted it under its id.
-            (None, _) => return Err("this node belongs to no cluster yet".to_owned()),
-            (_, None) => return Err("the call has no cluster id".to_owned()),
+            (None, _) => return Err(Status::failed_precondition("this node belongs to no cluster yet")),
+            (_, None) => return Err(Status::failed_precondition("the call has no cluster id")),
         }
         if request.group != ROOT_GROUP.0 {
-            return Err(format!("this node has no group {}", request.group));
+            return Err(Status::failed_precondition(format!("this node has no group {}", request.group)));
         }
         if request.to != self.node.id().0 {
-            return Err(format!("this is node {}, and the call is for node {}", self.node.id(), request.to));
+            return Err(Status::failed_precondition(format!(
+                "this is node {}, and the call is for node {}",
+                self.node.id(),
+                request.to
+            )));
         }
         Ok(())
     }
 
     /// Rejects calls from a node that presented no certificate, or that of another node.
-    fn check_certificate(&self, peer: Option<NodeId>, from: u64) -> Result<(), String> {
+    fn check_certificate(&self, peer: Option<NodeId>, from: u64) -> Result<(), Status> {
         match peer {
             _ if !self.proves => Ok(()),
             Some(peer) if peer.0 == from => Ok(()),
-            Some(peer) => {
-                Err(format!("the call claims to be from node {from}, but the certificate belongs to node {peer}"))
-            }
-            None => Err("the peer presented no certificate".to_owned()),
+            Some(peer) => Err(Status::permission_denied(format!(
+                "the call claims to be from node {from}, but the certificate belongs to node {peer}"
+            ))),
+            None => Err(Status::permission_denied("the peer presented no certificate")),
         }
     }
 
@@ -157,7 +161,6 @@ impl Service {
     }
 }
 
-/// Returns whether a status says that this node was removed.
 pub(crate) fn says_removed(status: &Status) -> bool {
     status.get_details_error_info().is_some_and(|info| info.reason == REMOVED)
 }
@@ -173,12 +176,12 @@ mod tests {
 
     #[test]
     fn a_retired_node_is_accepted_until_its_lease_must_have_expired() {
-        let (mut last_words, begun) = (RetirementGrace::default(), Instant::now());
-        assert!(!last_words.are_over(begun, || false));
-        assert!(!last_words.are_over(begun, || unreachable!("the result is cached")));
-        let retired = begun + LOOK_EVERY;
-        assert!(!last_words.are_over(retired, || true));
-        assert!(!last_words.are_over(retired + RETIREMENT_GRACE - LOOK_EVERY, || true));
-        assert!(last_words.are_over(retired + RETIREMENT_GRACE, || true));
+        let (mut grace, begun) = (RetirementGrace::default(), Instant::now());
+        assert!(!grace.are_over(begun, || false));
+        assert!(!grace.are_over(begun, || unreachable!("the result is cached")));
+        let retired = begun + CHECK_EVERY;
+        assert!(!grace.are_over(retired, || true));
+        assert!(!grace.are_over(retired + RETIREMENT_GRACE - CHECK_EVERY, || true));
+        assert!(grace.are_over(retired + RETIREMENT_GRACE, || true));
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_consensus::{Traffic, Transport, TransportError};
-use portcullis_model::{NodeId, limit};
+use portcullis_model::NodeId;
 use portcullis_node::{Node, ROOT_GROUP};
 use portcullis_pki::tls::{CLUSTERS_DIFFER, Credentials};
 use portcullis_wire::peer::CallRequest;
@@ -26,15 +26,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-use crate::connection::{Dial, Dialler};
+use crate::connection::{CONNECT_TIMEOUT, ConnectError, Dial, Dialler};
+use crate::serving::PEER_MESSAGE_BYTES_MAX;
 use crate::{meter, peer, tls};
 use queue::{Channels, Queue};
 
-/// Timeout for establishing a TCP connection.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Keepalive interval, which detects idle connections that died in a partition.
 const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(2);
-/// Timeout of a keepalive probe.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Keepalive timeout for a connection whose probes queue behind unpaced data: enough for 4 MiB, the window of older
 /// nodes, at 2 Mbit/s.
@@ -45,15 +43,12 @@ const REMEMBERED_FOR: Duration = Duration::from_hours(1);
 const NOTES_MAX: usize = 1_024;
 /// Minimum interval between attempts to open a one-way stream.
 const POST_AGAIN_AFTER: Duration = Duration::from_millis(50);
-/// Messages between nodes may be larger than those of clients: a batch of entries is one message.
-pub(crate) const PEER_MESSAGE_BYTES_MAX: usize = 64 * limit::MESSAGE_BYTES_MAX;
 
 /// A node's connections to its peers, opened on first use.
 pub struct GrpcTransport {
     me: NodeId,
     /// The runtime that the transport was created in. It owns all connections, whichever runtime makes a call.
     runtime: Handle,
-    /// How to connect.
     way: Connector,
     node: OnceLock<Weak<Node>>,
     is_muted: AtomicBool,
@@ -63,7 +58,6 @@ pub struct GrpcTransport {
     queues: Mutex<HashMap<(NodeId, String, Traffic), Arc<Queue>>>,
 }
 
-/// How nodes connect to each other.
 enum Connector {
     /// TCP without authentication.
     Plain,
@@ -98,7 +92,6 @@ impl GrpcTransport {
         Self::make(me, Connector::Proven(credentials))
     }
 
-    /// Creates a transport that connects through `dial`.
     pub fn dialling(me: NodeId, dial: Dial) -> Arc<Self> {
         Self::make(me, Connector::Dialled(dial))
     }
@@ -127,12 +120,9 @@ impl GrpcTransport {
         self.is_muted.store(is_muted, Ordering::Release);
     }
 
-    fn check_unmuted(&self, to: NodeId) -> Result<(), String> {
+    fn check_unmuted(&self, to: NodeId) -> Result<(), ConnectError> {
         if to != self.me && self.is_muted.load(Ordering::Acquire) {
-            return Err(format!(
-                "node {} does not contact its peers until they have accepted its address: see its log",
-                self.me
-            ));
+            return Err(ConnectError::Muted(self.me));
         }
         Ok(())
     }
@@ -143,12 +133,12 @@ impl GrpcTransport {
     }
 
     /// Returns the control connection to a node.
-    fn channel(&self, node: NodeId, address: &str) -> Result<Channel, String> {
+    fn channel(&self, node: NodeId, address: &str) -> Result<Channel, ConnectError> {
         self.check_unmuted(node)?;
         self.channel_for_probes(node, address)
     }
 
-    fn channel_for_probes(&self, node: NodeId, address: &str) -> Result<Channel, String> {
+    fn channel_for_probes(&self, node: NodeId, address: &str) -> Result<Channel, ConnectError> {
         let key = (node, address.to_owned());
         let mut channels = self.channels.lock().expect("INVARIANT: nothing panics while holding the channels");
         if let Some(channel) = channels.get(&key) {
@@ -159,7 +149,7 @@ impl GrpcTransport {
         Ok(channel)
     }
 
-    fn queue(&self, node: NodeId, address: &str, traffic: Traffic) -> Result<Arc<Queue>, String> {
+    fn queue(&self, node: NodeId, address: &str, traffic: Traffic) -> Result<Arc<Queue>, ConnectError> {
         self.check_unmuted(node)?;
         let key = (node, address.to_owned(), traffic);
         let mut queues = self.queues.lock().expect("INVARIANT: nothing panics while holding the queues");
@@ -176,8 +166,8 @@ impl GrpcTransport {
         Ok(queue)
     }
 
-    fn new_channel(&self, node: NodeId, address: &str, keep_alive_timeout: Duration) -> Result<Channel, String> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
+    fn new_channel(&self, node: NodeId, address: &str, keep_alive_timeout: Duration) -> Result<Channel, ConnectError> {
+        let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
         let endpoint = endpoint
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEP_ALIVE_EVERY)
@@ -197,16 +187,14 @@ impl GrpcTransport {
             }
         })
     }
-}
 
-impl GrpcTransport {
     fn request(&self, to: NodeId, body: Vec<u8>) -> CallRequest {
         CallRequest { cluster: self.cluster(), group: ROOT_GROUP.0, from: self.me.0, to: to.0, body }
     }
 
     fn call_on(
         &self,
-        channel: Result<Channel, String>,
+        channel: Result<Channel, ConnectError>,
         to: NodeId,
         address: &str,
         message: Vec<u8>,
@@ -217,7 +205,7 @@ impl GrpcTransport {
         let request = self.request(to, message);
         let node = self.node.get().cloned();
         async move {
-            let channel = channel.map_err(|why| TransportError::Unreachable { to, address: address.clone(), why })?;
+            let channel = channel.map_err(|error| not_connected(to, &address, &error))?;
             let mut request = Request::new(request);
             request.set_timeout(timeout);
             match tokio::time::timeout(timeout, client(channel).call(request)).await {
@@ -293,7 +281,7 @@ impl Transport for GrpcTransport {
         let address = address.to_owned();
         let node = self.node.get().cloned();
         async move {
-            let reply = reply.map_err(|why| TransportError::Unreachable { to, address: address.clone(), why })?;
+            let reply = reply.map_err(|error| not_connected(to, &address, &error))?;
             let reply = reply.await.unwrap_or_else(|_| Err(Status::unavailable("this node is stopping")));
             reply.map_err(|status| failure(node, to, address, &status))
         }
@@ -318,6 +306,10 @@ impl Transport for GrpcTransport {
         // One-way messages are best effort, so drop this one if the queue is full.
         let _ = post.try_send(self.request(to, note));
     }
+}
+
+fn not_connected(to: NodeId, address: &str, error: &ConnectError) -> TransportError {
+    TransportError::Unreachable { to, address: address.to_owned(), why: error.to_string() }
 }
 
 fn client(channel: Channel) -> PeerClient<Channel> {

@@ -8,6 +8,7 @@
 mod account;
 mod answer;
 mod connection_table;
+mod deadline;
 mod guarded_io;
 mod gzip;
 mod http1;
@@ -41,9 +42,8 @@ use crate::{ConnectionInfo, meter};
 pub use http1::HttpHandler;
 pub(crate) use http1::serve as serve_http;
 pub(crate) use http2::serve as serve_grpc;
-pub use inline::{Encoded, InlineMethod, InlineRequest};
-pub(crate) use limits::Limits;
-pub use services::Services;
+pub(crate) use limits::{Limits, PEER_MESSAGE_BYTES_MAX};
+pub use services::{Encoded, InlineMethod, InlineRequest, Services};
 pub(crate) use sources::{Arrival, Counted, Sources};
 
 /// Returns the endless stream of a listener's accepted connections.
@@ -83,8 +83,8 @@ where
             let Some(connection) = connection else { break };
             // Skip connections that failed before they were served.
             let Ok(connection) = connection else { continue };
-            let Some(place) = table.admit(Account::open(Arc::clone(&limits))) else { continue };
-            let served = one(connection, place, stopped.clone());
+            let Some(slot) = table.admit(Account::open(Arc::clone(&limits))) else { continue };
+            let served = one(connection, slot, stopped.clone());
             let alive = alive.clone();
             tokio::spawn(async move {
                 served.await;
@@ -101,18 +101,17 @@ fn connection_info(connection: &impl Connected) -> Option<ConnectionInfo> {
     (&connection.connect_info() as &dyn Any).downcast_ref().cloned()
 }
 
-/// Waits until the listener is stopped.
 async fn until_stopped(stopped: &mut watch::Receiver<bool>) {
     // An error means that the sender is gone, which stops the listener as well.
     let _ = stopped.wait_for(|stopped| *stopped).await;
 }
 
 /// Waits until a connection must be closed, even if calls are in flight.
-async fn overdue(place: &Slot) {
+async fn overdue(slot: &Slot) {
     let mut progress = Progress::begin();
-    let looks = async {
+    let expired = async {
         loop {
-            match place.account.look(tokio::time::Instant::now(), &mut progress) {
+            match slot.account.check_timeouts(tokio::time::Instant::now(), &mut progress) {
                 Ok(next) => tokio::time::sleep_until(next).await,
                 Err(Overdue::Idle) => return "idle",
                 Err(Overdue::Unread) => return "untaken",
@@ -120,8 +119,8 @@ async fn overdue(place: &Slot) {
         }
     };
     let why = tokio::select! {
-        why = looks => why,
-        () = place.account.close_requested() => "crowded_out",
+        why = expired => why,
+        () = slot.account.close_requested() => "crowded_out",
     };
-    meter::connection_closed(place.listener(), why);
+    meter::connection_closed(slot.listener(), why);
 }

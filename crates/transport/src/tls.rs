@@ -25,14 +25,12 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::server::Connected;
 
-use crate::connection::{Connection, Dial};
+use crate::connection::{CONNECT_TIMEOUT, ConnectError, Connection, Dial};
 use crate::log_limiter::LogLimiter;
 use crate::meter;
 use crate::peer_connection::PeerConnection;
-use crate::peer_transport::CONNECT_TIMEOUT;
 use crate::serving::{Arrival, Counted, Sources};
 
-/// Timeout of a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of concurrent handshakes per listener. A new one evicts the oldest, so stalled handshakes cannot lock
 /// other clients out for long.
@@ -122,10 +120,10 @@ fn explained(error: &io::Error) -> String {
 }
 
 /// Returns a dialer that connects with TLS and verifies that the peer is `node`.
-pub(crate) fn dial(credentials: &Credentials, node: NodeId) -> Result<Dial, String> {
-    let config = credentials.connect_peer(node).map_err(|error| error.to_string())?;
+pub(crate) fn dial(credentials: &Credentials, node: NodeId) -> Result<Dial, ConnectError> {
+    let config = credentials.connect_peer(node)?;
     let connector = TlsConnector::from(config);
-    let name = ServerName::try_from(PEER_NAME).map_err(|error| error.to_string())?;
+    let name = ServerName::try_from(PEER_NAME)?;
     let credentials = credentials.clone();
     Ok(Arc::new(move |address: String| {
         let connector = connector.clone();

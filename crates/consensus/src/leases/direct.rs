@@ -12,33 +12,18 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use portcullis_fault::Point;
-use portcullis_lease::{DirectAck, Faults, Listed, Position, Reading, Registered, Stored};
+use portcullis_lease::{DirectAck, Faults, Position, Reading, Registered, Stored};
 use portcullis_model::NodeId;
-use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use super::message::LeaseMessage;
+use super::message::{Direct, LeaseMessage, Ticket};
 use super::{Core, Leases};
-use crate::propose::{Acked, Proposed};
-use crate::types::Reply;
+use crate::types::{Acked, Proposed, Reply};
 
 /// How long after a watch request a node keeps reporting its registered and durable positions.
 const WATCHED_FOR: Duration = Duration::from_secs(10);
 /// How often a forwarder renews its watch request.
 const WATCH_AGAIN: Duration = Duration::from_secs(3);
-
-/// A write's ID. The forwarder picks it at random so that no other incarnation reuses it.
-pub type Ticket = [u8; 16];
-
-/// Notifies the forwarder that its write is in the leader's log.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Direct {
-    pub(crate) ticket: Ticket,
-    /// The sessions and voters whose acknowledgements are required.
-    pub(crate) listed: Listed,
-    /// The write's outcome if it commits.
-    pub(crate) reply: Reply,
-}
 
 /// The leader's information about a write that it has appended.
 pub(crate) struct Listing {
@@ -56,11 +41,11 @@ pub(crate) struct Listing {
 pub(super) struct ForwardedWrites {
     writes: BTreeMap<Ticket, Write>,
     /// The latest registration from each holder incarnation. Cleared when no write is waiting.
-    heard: BTreeMap<(u64, u64), Position>,
+    reported: BTreeMap<(u64, u64), Position>,
     /// The latest durable position from each node. Cleared when no write is waiting.
     stored: BTreeMap<u64, Position>,
     /// When the last watch request was sent.
-    asked: Option<Reading>,
+    watch_sent_at: Option<Reading>,
     faults: Faults,
 }
 
@@ -89,8 +74,8 @@ impl ForwardedWrites {
         }
         let Registered { node, incarnation, entry } = registered;
         // Keyed by incarnation, because a report from one run of a node says nothing about the reads of another.
-        let heard = self.heard.entry((node, incarnation)).or_default();
-        *heard = (*heard).max(entry);
+        let reported = self.reported.entry((node, incarnation)).or_default();
+        *reported = (*reported).max(entry);
         self.direct_acks().for_each(|direct_ack| direct_ack.registered(registered));
         self.answer();
     }
@@ -101,8 +86,8 @@ impl ForwardedWrites {
             return;
         }
         let Stored { node, entry } = stored;
-        let heard = self.stored.entry(node).or_default();
-        *heard = (*heard).max(entry);
+        let reported = self.stored.entry(node).or_default();
+        *reported = (*reported).max(entry);
         self.direct_acks().for_each(|direct_ack| direct_ack.stored(stored));
         self.answer();
     }
@@ -114,7 +99,7 @@ impl ForwardedWrites {
         let mut direct_ack = DirectAck::new(listed).with_mutants(self.faults);
         // Reports come directly from other nodes and can overtake the listing. Without replaying them, the write would
         // wait for later reports or for the leader's reply.
-        for ((node, incarnation), entry) in &self.heard {
+        for ((node, incarnation), entry) in &self.reported {
             direct_ack.registered(Registered { node: *node, incarnation: *incarnation, entry: *entry });
         }
         for (node, entry) in &self.stored {
@@ -150,7 +135,7 @@ impl ForwardedWrites {
 
     fn forget(&mut self) {
         if self.writes.is_empty() {
-            self.heard.clear();
+            self.reported.clear();
             self.stored.clear();
         }
     }
@@ -178,8 +163,8 @@ impl Drop for Awaited {
     fn drop(&mut self) {
         if let Some(leases) = self.leases.upgrade() {
             let mut core = leases.core();
-            core.desk.writes.remove(&self.ticket);
-            core.desk.forget();
+            core.forwarded.writes.remove(&self.ticket);
+            core.forwarded.forget();
         }
     }
 }
@@ -190,16 +175,16 @@ impl Leases {
         let (answer, answered) = oneshot::channel();
         let mut core = self.core();
         let now = self.clock.read();
-        core.desk.writes.insert(ticket, Write { answer, listed: None });
+        core.forwarded.writes.insert(ticket, Write { answer, listed: None });
         // This node sends no messages to itself, and its positions were not recorded while no write was waiting.
         let own = core.holder.registration();
-        core.desk.registered(own);
+        core.forwarded.registered(own);
         if let Some(stored) = core.stored {
-            core.desk.stored(stored);
+            core.forwarded.stored(stored);
         }
         // Renewed well within `WATCHED_FOR`, so that one lost request does not interrupt the reports.
-        if core.desk.asked.is_none_or(|asked| now.lazy_since(&asked) >= WATCH_AGAIN) {
-            core.desk.asked = Some(now);
+        if core.forwarded.watch_sent_at.is_none_or(|watch_sent_at| now.lazy_since(&watch_sent_at) >= WATCH_AGAIN) {
+            core.forwarded.watch_sent_at = Some(now);
             self.broadcast(&LeaseMessage::Watch { node: self.me });
         }
         Awaited { ticket, leases: Arc::downgrade(self), answer: answered }
@@ -208,7 +193,7 @@ impl Leases {
     /// Sends the forwarder the listing for an appended write: its position, the voters as read after the append, and its
     /// outcome. Returns whether it was sent. A fenced leader sends none, because it does not know the leases of older
     /// epochs.
-    pub(crate) fn send_listing(&self, (to, ticket): (NodeId, Ticket), listing: Listing) -> bool {
+    pub(crate) fn send_listing(&self, to: NodeId, ticket: Ticket, listing: Listing) -> bool {
         let Listing { entry, voters, sessions, reply } = listing;
         let mut core = self.core();
         let now = self.clock.read();
@@ -231,14 +216,14 @@ impl Leases {
     }
 
     /// Notifies the forwarder that its write is committed.
-    pub(crate) fn send_committed(&self, (to, ticket): (NodeId, Ticket)) {
+    pub(crate) fn send_committed(&self, to: NodeId, ticket: Ticket) {
         self.notify(to.0, &LeaseMessage::Committed(ticket));
     }
 
     /// Reports this node's registered and durable positions to another node, now and for `WATCHED_FOR`.
     pub(super) fn watch(&self, core: &mut Core, node: u64) {
         core.watchers.insert(node, self.clock.read());
-        // The gateway's entry may have arrived before its watch request, and no later append need follow.
+        // The forwarder's entry may have arrived before its watch request, and no later append need follow.
         self.notify(node, &LeaseMessage::Registered(core.holder.registration()));
         if let Some(stored) = core.stored {
             self.notify(node, &LeaseMessage::Stored(stored));
@@ -260,6 +245,7 @@ impl Leases {
 
 #[cfg(test)]
 mod tests {
+    use portcullis_lease::Listed;
     use portcullis_machine::Outcome;
     use portcullis_model::Revision;
 
@@ -278,11 +264,11 @@ mod tests {
         Direct { ticket, listed, reply: Reply { revision: Revision(5), result: Ok(Outcome::Done) } }
     }
 
-    fn desk() -> (ForwardedWrites, oneshot::Receiver<Proposed>) {
+    fn forwarded() -> (ForwardedWrites, oneshot::Receiver<Proposed>) {
         let (answer, answered) = oneshot::channel();
-        let mut desk = ForwardedWrites::default();
-        desk.writes.insert(TICKET, Write { answer, listed: None });
-        (desk, answered)
+        let mut forwarded = ForwardedWrites::default();
+        forwarded.writes.insert(TICKET, Write { answer, listed: None });
+        (forwarded, answered)
     }
 
     fn stored(node: u64, index: u64) -> Stored {
@@ -291,33 +277,33 @@ mod tests {
 
     #[test]
     fn r5b_acknowledgements_apply_whether_they_arrive_before_or_after_the_listing() {
-        let (mut desk, mut answered) = desk();
-        desk.registered(registered(1, 1, 5));
-        desk.stored(stored(1, 5));
-        desk.listed(direct(TICKET));
-        desk.stored(stored(2, 5));
+        let (mut forwarded, mut answered) = forwarded();
+        forwarded.registered(registered(1, 1, 5));
+        forwarded.stored(stored(1, 5));
+        forwarded.listed(direct(TICKET));
+        forwarded.stored(stored(2, 5));
         assert!(answered.try_recv().is_err(), "node 3 may not have it");
-        desk.registered(registered(3, 1, 4));
-        desk.registered(registered(3, 2, 9));
+        forwarded.registered(registered(3, 1, 4));
+        forwarded.registered(registered(3, 2, 9));
         assert!(answered.try_recv().is_err(), "the registration is from another incarnation of node 3");
-        desk.registered(registered(3, 1, 6));
+        forwarded.registered(registered(3, 1, 6));
         assert_eq!(answered.try_recv().unwrap().reply.revision, Revision(5));
-        assert!(desk.writes.is_empty() && desk.heard.is_empty() && desk.stored.is_empty());
+        assert!(forwarded.writes.is_empty() && forwarded.reported.is_empty() && forwarded.stored.is_empty());
     }
 
     #[test]
     fn r5b_a_write_is_committed_once_a_majority_or_the_leader_reports_it() {
         for by_leader in [false, true] {
-            let (mut desk, mut answered) = desk();
-            desk.registered(registered(1, 1, 5));
-            desk.registered(registered(3, 1, 5));
-            desk.stored(stored(3, 5));
-            desk.listed(direct(TICKET));
+            let (mut forwarded, mut answered) = forwarded();
+            forwarded.registered(registered(1, 1, 5));
+            forwarded.registered(registered(3, 1, 5));
+            forwarded.stored(stored(3, 5));
+            forwarded.listed(direct(TICKET));
             assert!(answered.try_recv().is_err(), "one of three has it on disk");
             if by_leader {
-                desk.committed(TICKET);
+                forwarded.committed(TICKET);
             } else {
-                desk.stored(stored(1, 5));
+                forwarded.stored(stored(1, 5));
             }
             assert!(answered.try_recv().is_ok());
         }
@@ -325,15 +311,15 @@ mod tests {
 
     #[test]
     fn r5b_a_listing_for_another_write_acknowledges_nothing() {
-        let (mut desk, mut answered) = desk();
+        let (mut forwarded, mut answered) = forwarded();
         for node in [1, 3] {
-            desk.registered(registered(node, 1, 9));
-            desk.stored(stored(node, 9));
+            forwarded.registered(registered(node, 1, 9));
+            forwarded.stored(stored(node, 9));
         }
-        desk.listed(direct([8; 16]));
-        desk.committed(TICKET);
+        forwarded.listed(direct([8; 16]));
+        forwarded.committed(TICKET);
         assert!(answered.try_recv().is_err());
-        desk.listed(direct(TICKET));
+        forwarded.listed(direct(TICKET));
         assert!(answered.try_recv().is_ok());
     }
 }

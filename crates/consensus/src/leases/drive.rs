@@ -11,19 +11,20 @@ use portcullis_model::NodeId;
 
 use super::{Leases, Members};
 use crate::confirm::Confirmer;
-use crate::types::{Peer, Raft};
+use crate::state_machine::Raft;
+use crate::types::Peer;
 
 /// How often the leader checks whether the sessions that block a commit have expired.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_EVERY: Duration = Duration::from_millis(5);
 /// How often the clocks are compared with each other.
-const LOOK_AT_CLOCKS_EVERY: Duration = Duration::from_millis(100);
+const COMPARE_CLOCKS_EVERY: Duration = Duration::from_millis(100);
 /// How often missing connections to other members are opened.
 const CONNECT_EVERY: Duration = Duration::from_secs(2);
 /// How often a waiting task checks that the group still exists.
 const ALIVE_EVERY: Duration = Duration::from_secs(1);
 
 /// Starts the background tasks. They end with the group.
-pub(crate) fn drive(leases: &Arc<Leases>, confirmer: &Arc<Confirmer>, round_timeout: Duration) {
+pub(crate) fn start(leases: &Arc<Leases>, confirmer: &Arc<Confirmer>, round_timeout: Duration) {
     let raft = confirmer.raft.clone();
     tokio::spawn(follow_leadership(Arc::downgrade(leases), raft, Arc::downgrade(confirmer), round_timeout));
     tokio::spawn(renew(Arc::downgrade(leases)));
@@ -65,12 +66,12 @@ async fn follow_leadership(leases: Weak<Leases>, raft: Raft, confirmer: Weak<Con
 /// Requests a lease periodically, often enough to tolerate a lost request.
 async fn renew(leases: Weak<Leases>) {
     loop {
-        let Some(held) = leases.upgrade() else { return };
-        held.ask();
-        let every = held.core().configuration.parameters().renewal();
+        let Some(strong) = leases.upgrade() else { return };
+        strong.ask();
+        let every = strong.core().configuration.parameters().renewal();
         // The leases must not be kept alive by this task beyond one wait.
         let woken = {
-            let leases = held;
+            let leases = strong;
             async move { leases.ask_now.notified().await }
         };
         let _ = tokio::time::timeout(every, woken).await;
@@ -82,7 +83,7 @@ async fn watch_clocks(leases: Weak<Leases>) {
     while let Some(leases) = leases.upgrade() {
         leases.check_clocks();
         drop(leases);
-        tokio::time::sleep(LOOK_AT_CLOCKS_EVERY).await;
+        tokio::time::sleep(COMPARE_CLOCKS_EVERY).await;
     }
 }
 
@@ -126,13 +127,13 @@ fn spawn_round(confirmer: &Weak<Confirmer>, timeout: Duration) {
 async fn declare_late(leases: Weak<Leases>) {
     let mut answer = None;
     loop {
-        let Some(held) = leases.upgrade() else { return };
-        let woken = async move { held.held_up.notified().await };
+        let Some(strong) = leases.upgrade() else { return };
+        let woken = async move { strong.stalled.notified().await };
         if tokio::time::timeout(ALIVE_EVERY, woken).await.is_err() {
             continue;
         }
         // `declare` notifies again while it is blocked, so without this pause the loop would spin.
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_EVERY).await;
         let Some(leases) = leases.upgrade() else { return };
         answer = leases.declare_or_log(answer);
     }

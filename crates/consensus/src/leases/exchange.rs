@@ -90,7 +90,7 @@ impl Leases {
             LeaseMessage::Registered(registered) => {
                 self.points.pass(Point::LeaseRegistrationReceived);
                 // Followers receive registrations too, for the writes that they acknowledge directly (R5b).
-                core.desk.registered(registered);
+                core.forwarded.registered(registered);
                 let Registered { node, incarnation, entry } = registered;
                 if let Some(leader) = &mut core.leader {
                     leader.registered(node, incarnation, entry);
@@ -118,10 +118,10 @@ impl Leases {
             LeaseMessage::Watch { node } => self.watch(&mut core, node),
             LeaseMessage::Direct(direct) => {
                 self.points.pass(Point::LeaseListingReceived);
-                core.desk.listed(*direct);
+                core.forwarded.listed(*direct);
             }
-            LeaseMessage::Committed(ticket) => core.desk.committed(ticket),
-            LeaseMessage::Stored(stored) => core.desk.stored(stored),
+            LeaseMessage::Committed(ticket) => core.forwarded.committed(ticket),
+            LeaseMessage::Stored(stored) => core.forwarded.stored(stored),
             // This node is not the leader. The holder will ask the current leader at its next renewal.
             LeaseMessage::Request(_) => {}
         }
@@ -179,7 +179,7 @@ impl Leases {
                 }
                 // The new leader's fence waits for this node's older lease. Replacing it now instead of at the next
                 // renewal lets writes resume sooner.
-                if core.holder.epoch().is_none_or(|held| held < epoch) {
+                if core.holder.epoch().is_none_or(|current| current < epoch) {
                     self.ask_now.notify_one();
                 }
             }

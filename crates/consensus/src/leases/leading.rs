@@ -10,7 +10,7 @@ use super::message::LeaseMessage;
 use super::{Configured, Core, Leases, Promises};
 
 /// How often the leader logs that a holder is blocking writes.
-const SAY_EVERY: Duration = Duration::from_secs(1);
+const LOG_EVERY: Duration = Duration::from_secs(1);
 
 impl Leases {
     /// Records the promise that came with a vote for this node (R8).
@@ -85,7 +85,6 @@ impl Leases {
         core.leader.as_ref().filter(|leader| leader.epoch() == Epoch(term)).map(Leader::answerable)
     }
 
-    /// Discards the leader state, if any.
     pub(super) fn step_down(&self) {
         let mut core = self.core();
         let now = self.clock.read();
@@ -95,11 +94,11 @@ impl Leases {
         core.stalled_since = None;
     }
 
-    /// Begins a Confirm round. `asked` must have been read before this node checked its own vote (R2).
-    pub(crate) fn begin_round(&self, asked: Reading, term: u64, voters: Vec<BTreeSet<u64>>) -> Option<u64> {
+    /// Begins a Confirm round. `began_at` must have been read before this node checked its own vote (R2).
+    pub(crate) fn begin_round(&self, began_at: Reading, term: u64, voters: Vec<BTreeSet<u64>>) -> Option<u64> {
         let mut core = self.core();
         let leader = core.leader.as_mut().filter(|leader| leader.epoch() == Epoch(term))?;
-        let number = leader.begin_round(asked, voters);
+        let number = leader.begin_round(began_at, voters);
         self.points.pass(Point::LeaseRoundBegun);
         Some(number)
     }
@@ -138,7 +137,7 @@ impl Leases {
         if leader.is_blocked() {
             core.stalled_since.get_or_insert(now);
             // No message announces that a session or the fence has expired, so `declare_late` has to poll.
-            self.held_up.notify_one();
+            self.stalled.notify_one();
         } else {
             core.stalled_since = None;
         }
@@ -152,18 +151,19 @@ impl Leases {
         self.points.pass(Point::LeaseVisibleSent);
     }
 
-    /// Declares visible whatever the rules now allow, and logs what blocks the rest. `said` is the time of the last
+    /// Declares visible whatever the rules now allow, and logs what blocks the rest. `logged_at` is the time of the last
     /// such log message.
-    pub(super) fn declare_or_log(&self, said: Option<Reading>) -> Option<Reading> {
+    pub(super) fn declare_or_log(&self, logged_at: Option<Reading>) -> Option<Reading> {
         let mut core = self.core();
         let now = self.clock.read();
         self.declare(&mut core);
-        let (Some(leader), Some(since)) = (&core.leader, core.stalled_since) else { return said };
+        let (Some(leader), Some(since)) = (&core.leader, core.stalled_since) else { return logged_at };
         let waited = now.lazy_since(&since);
         // Every write waits briefly for the holders. Only a wait beyond the allowed lag is worth a warning.
-        if waited < core.configuration.parameters().lag() || said.is_some_and(|said| now.lazy_since(&said) < SAY_EVERY)
+        if waited < core.configuration.parameters().lag()
+            || logged_at.is_some_and(|logged_at| now.lazy_since(&logged_at) < LOG_EVERY)
         {
-            return said;
+            return logged_at;
         }
         for (node, left) in leader.blocked_by(&now, leader.visible() + 1) {
             self.counts.stalled_by(node);

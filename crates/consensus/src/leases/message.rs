@@ -1,11 +1,10 @@
 //! One-way lease messages between nodes. They need no reply, may be lost, and may arrive in any order.
 
-use portcullis_lease::{Epoch, Grant, Refusal, Registered, Release, Request, Stored};
+use portcullis_lease::{Epoch, Grant, Listed, Refusal, Registered, Release, Request, Stored};
 use serde::{Deserialize, Serialize};
 
-use super::direct::{Direct, Ticket};
+use crate::types::Reply;
 
-/// A one-way message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum LeaseMessage {
     /// To the leader: requests a lease.
@@ -14,9 +13,7 @@ pub(crate) enum LeaseMessage {
     Granted(Grant),
     /// To a holder: the lease is refused.
     Refused {
-        /// The leader's epoch.
         epoch: Epoch,
-        /// The reason.
         refusal: Refusal,
         /// The highest index declared visible.
         visible: u64,
@@ -25,7 +22,6 @@ pub(crate) enum LeaseMessage {
     Registered(Registered),
     /// To all nodes: entries up to this index are visible.
     Visible {
-        /// The leader's epoch.
         epoch: Epoch,
         /// The highest index declared visible.
         visible: u64,
@@ -42,6 +38,19 @@ pub(crate) enum LeaseMessage {
     Committed(Ticket),
     /// To watchers: the sender's durable log position.
     Stored(Stored),
+}
+
+/// A write's ID. The forwarder picks it at random so that no other incarnation reuses it.
+pub type Ticket = [u8; 16];
+
+/// Notifies the forwarder that its write is in the leader's log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Direct {
+    pub(crate) ticket: Ticket,
+    /// The sessions and voters whose acknowledgements are required.
+    pub(crate) listed: Listed,
+    /// The write's outcome if it commits.
+    pub(crate) reply: Reply,
 }
 
 impl LeaseMessage {

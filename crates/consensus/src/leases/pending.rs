@@ -11,7 +11,6 @@ use portcullis_storage::codec;
 /// The empty write set, for tenants that an entry does not affect.
 static NOTHING: WriteSet = WriteSet { may_add: Vec::new(), may_remove: Vec::new() };
 
-/// A log entry.
 #[derive(Debug)]
 pub(super) struct Pending {
     position: Position,
@@ -32,7 +31,6 @@ enum Content {
 }
 
 impl Pending {
-    /// Wraps a log entry, with its command if it has one.
     pub(super) fn new(position: Position, command: Option<Bytes>) -> Arc<Self> {
         let content = command.map_or(Content::Nothing, Content::Command);
         Arc::new(Self { position, content, only: OnceLock::new(), write_set: OnceLock::new() })
@@ -47,12 +45,10 @@ impl Pending {
         self.position
     }
 
-    /// Whether the entry's contents are known.
     pub(super) fn is_known(&self) -> bool {
         !matches!(self.content, Content::Unknown)
     }
 
-    /// Returns the entry's command, if it is known to have one.
     pub(super) fn command(&self) -> Option<Bytes> {
         match &self.content {
             Content::Nothing | Content::Unknown => None,

@@ -28,7 +28,6 @@ pub struct View {
 }
 
 impl View {
-    /// Returns the View's position in the log.
     pub fn mark(&self) -> &Mark {
         &self.mark
     }

@@ -119,7 +119,6 @@ fn refusal(core: &Core) -> Option<String> {
 }
 
 impl Leases {
-    /// Returns the current lease status.
     pub(crate) fn status(&self) -> LeaseStatus {
         let core = self.core();
         let now = self.clock.read();
@@ -150,7 +149,6 @@ impl Leases {
         since.map_or(last, |since| last.max(self.clock.read().lazy_since(&since)))
     }
 
-    /// Returns the configured lease length.
     pub(crate) fn length(&self) -> Duration {
         self.core().configuration.parameters().length()
     }

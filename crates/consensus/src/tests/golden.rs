@@ -10,8 +10,7 @@ use portcullis_storage::state::{Chunk, Header};
 
 use crate::leases::{Direct, LeaseMessage};
 use crate::peer::*;
-use crate::propose::{Ack, Acked, Proposed};
-use crate::types::{Peer, Reply};
+use crate::types::{Ack, Acked, Peer, Proposed, Reply};
 
 const VOTE: WireVote = WireVote { term: 4, node: 300, committed: true };
 const POSITION: Position = Position { term: 3, index: 70_000 };

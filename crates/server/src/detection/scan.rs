@@ -14,8 +14,7 @@ use super::Shared;
 use super::activity::activities;
 use crate::meter;
 
-/// Interval between scans.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_EVERY: Duration = Duration::from_millis(250);
 /// Number of past changes that a new leader replays to rebuild the detector's state.
 const BACK_MAX: u64 = 50_000;
 /// Maximum age of a change that can raise an alert, in milliseconds. Older alerts were raised by an earlier leader, or
@@ -24,9 +23,8 @@ const AGE_MS_MAX: u64 = 60 * 60 * 1_000;
 /// Maximum number of alerts queued while there is no leader. The oldest are dropped first.
 const WAITING_MAX: usize = 1_000;
 /// Timeout for raising one alert.
-const SAY_TIMEOUT: Duration = Duration::from_secs(5);
+const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// State kept between scans.
 struct Scanner {
     detector: Detector,
     erasures: ErasureSubscription,
@@ -40,14 +38,14 @@ struct Scanner {
 
 /// Scans periodically until the node is dropped.
 pub(super) async fn run_scanner(node: Weak<Node>, shared: Arc<Shared>) {
-    let mut looks = tokio::time::interval(LOOK_EVERY);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = tokio::time::interval(POLL_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let detector = Detector::new(&shared.rules);
     let Some(erasures) = node.upgrade().map(|node| node.history().subscribe_to_erasures()) else { return };
     let mut looking =
         Scanner { detector, erasures, reached: Revision(0), tenants: BTreeMap::new(), waiting: VecDeque::new() };
     loop {
-        looks.tick().await;
+        ticks.tick().await;
         let Some(node) = node.upgrade() else { return };
         let at = node.wall().reading;
         for (tenant, revision, subject, resource) in shared.denials.take() {
@@ -69,7 +67,7 @@ pub(super) async fn run_scanner(node: Weak<Node>, shared: Arc<Shared>) {
         {
             tracing::warn!(%error, "failed to scan changes for alerts, will retry");
         }
-        looking.say(&node).await;
+        looking.raise_queued(&node).await;
     }
 }
 
@@ -115,7 +113,7 @@ impl Scanner {
     }
 
     /// Raises the queued alerts. Those that cannot be raised yet stay queued.
-    async fn say(&mut self, node: &Node) {
+    async fn raise_queued(&mut self, node: &Node) {
         while self.waiting.len() > WAITING_MAX {
             self.waiting.pop_front();
         }
@@ -123,7 +121,7 @@ impl Scanner {
         while let Some((Raised { tenant, alert }, created)) = self.waiting.front().filter(|_| node.events().can_alert())
         {
             let rule = alert.rule;
-            match node.events().raise(tenant, *created, alert.clone(), Instant::now() + SAY_TIMEOUT).await {
+            match node.events().raise(tenant, *created, alert.clone(), Instant::now() + RAISE_TIMEOUT).await {
                 Ok(true) => {
                     meter::alert_raised(rule);
                     tracing::info!(%tenant, %rule, "an alert was raised");

@@ -1,8 +1,10 @@
 //! Bounds the allocations of a check, from the bytes of the request to those of the response.
 
 use portcullis_consensus::Timing;
+use portcullis_decisions::Log;
 use portcullis_model::{NodeId, limit};
 use portcullis_node::{ClockSync, Config, Databases};
+use portcullis_service::{Backups, Callers, Webhooks};
 use portcullis_transport::GrpcTransport;
 use portcullis_wire::v1;
 use portcullis_wire::v1::authorization_client::AuthorizationClient;

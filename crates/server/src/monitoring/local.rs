@@ -19,12 +19,10 @@ use crate::http::Watched;
 /// A file that keeps its inode for as long as the node runs.
 const ANCHOR: &str = "log/ACKED";
 const ROOT: u32 = 0;
-/// Timeout of one exchange.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Ends a reply, so that one that was cut off is not mistaken for a whole one.
 const END: char = '\0';
 
-/// What a client asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Query {
     /// The node's status, as JSON.
@@ -33,7 +31,6 @@ pub enum Query {
     Metrics = 2,
 }
 
-/// Queries the node that runs in `data_dir`.
 pub async fn query(data_dir: &Path, query: Query) -> io::Result<String> {
     let (address, owner) = address(data_dir)?;
     let stream = net::UnixStream::connect_addr(&address)?;

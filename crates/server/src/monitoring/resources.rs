@@ -23,7 +23,6 @@ const DATABASE: [Metric; 8] = [
 
 const INFALLIBLE: &str = "INVARIANT: writing to a string never fails";
 
-/// Renders the statistics of the log and the state.
 pub(crate) fn render_databases(node: &Node, group: &str) -> String {
     let databases = node.database_stats();
     let mut text = String::new();

@@ -16,7 +16,6 @@ pub struct TokenFile(PathBuf);
 /// An unusable token file. No message contains the file's contents.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
-    /// The file cannot be read.
     #[error("cannot read `{}`", .0.display())]
     Unreadable(PathBuf, #[source] std::io::Error),
     /// The file holds an API key.

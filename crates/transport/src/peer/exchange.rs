@@ -9,7 +9,7 @@ use portcullis_wire::peer::{Answer, CallRequest, ExchangeRequest, ExchangeRespon
 use tonic::{Code, Status, Streaming};
 
 use super::Service;
-use crate::peer_transport::PEER_MESSAGE_BYTES_MAX;
+use crate::serving::PEER_MESSAGE_BYTES_MAX;
 
 /// How many messages of one stream may be in progress before no more are read.
 const IN_PROGRESS_MAX: usize = 4_096;
@@ -56,7 +56,7 @@ impl Exchange {
                 continue;
             };
             let chunk = chunk.unwrap_or_default();
-            self.service.check_certificate(self.certified, chunk.from).map_err(Status::permission_denied)?;
+            self.service.check_certificate(self.certified, chunk.from)?;
             if self.body.len() + chunk.body.len() > PEER_MESSAGE_BYTES_MAX {
                 return Err(Status::resource_exhausted(format!("a message exceeds {PEER_MESSAGE_BYTES_MAX} bytes")));
             }

@@ -32,7 +32,6 @@ const QUEUED_MAX: usize = 16_384;
 /// How long a node that lacks the RPC gets unary calls before it is asked again.
 const UNARY_FOR: Duration = Duration::from_mins(1);
 
-/// The reply to a call.
 pub(super) type Reply = Result<Vec<u8>, Status>;
 
 /// The connections that a queue may use. None is opened before it is needed.
@@ -79,7 +78,6 @@ impl Queue {
         replied
     }
 
-    /// Opens the stream if it is not open.
     pub(super) fn connect(&self) {
         // A queue that is full is already connecting.
         let _ = self.calls.try_send(None);
@@ -141,7 +139,6 @@ fn fail(call: Option<Call>, status: &Status) {
     }
 }
 
-/// One open stream.
 struct Stream {
     chunks: mpsc::UnboundedSender<ExchangeRequest>,
     window: Window,

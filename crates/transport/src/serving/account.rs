@@ -21,7 +21,7 @@ pub(crate) struct Account {
     /// When bytes last arrived, in milliseconds since the connection was opened.
     last_read_ms: AtomicU64,
     /// Total size of the request messages of in-flight calls, in bytes.
-    asked: AtomicUsize,
+    request_size: AtomicUsize,
     /// Response bytes that the remote end has not read.
     unread: AtomicUsize,
     /// Total response bytes that the remote end has read.
@@ -62,7 +62,7 @@ impl Account {
             calls: AtomicUsize::new(0),
             rested_ms: AtomicU64::new(0),
             last_read_ms: AtomicU64::new(0),
-            asked: AtomicUsize::new(0),
+            request_size: AtomicUsize::new(0),
             unread: AtomicUsize::new(0),
             taken: AtomicU64::new(0),
             written: Mutex::default(),
@@ -78,7 +78,7 @@ impl Account {
     /// Registers a call, which ends when the returned value is dropped.
     pub(crate) fn begin_call(self: &Arc<Self>) -> InFlightCall {
         self.calls.fetch_add(1, Ordering::Relaxed);
-        InFlightCall { account: Arc::clone(self), asked: AtomicUsize::new(0) }
+        InFlightCall { account: Arc::clone(self), request_size: AtomicUsize::new(0) }
     }
 
     /// Returns whether the connection has ever had a call and how long it has been idle, or `None` while a call is in
@@ -93,7 +93,7 @@ impl Account {
     }
 
     /// Returns the reason to close the connection as an error, or else the time of the next check.
-    pub(crate) fn look(&self, now: Instant, progress: &mut Progress) -> Result<Instant, Overdue> {
+    pub(crate) fn check_timeouts(&self, now: Instant, progress: &mut Progress) -> Result<Instant, Overdue> {
         let taken = self.taken.load(Ordering::Relaxed);
         let patience = self.limits.unread_timeout;
         if self.unread.load(Ordering::Relaxed) == 0 || taken != progress.taken {
@@ -109,12 +109,10 @@ impl Account {
         }
     }
 
-    /// Records that bytes have arrived.
     pub(crate) fn record_read(&self) {
         self.last_read_ms.store(self.open_for_ms(), Ordering::Relaxed);
     }
 
-    /// Returns when bytes last arrived.
     pub(crate) fn last_read(&self) -> Instant {
         self.opened + Duration::from_millis(self.last_read_ms.load(Ordering::Relaxed))
     }
@@ -157,7 +155,6 @@ impl Account {
         self.poisoned.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the unread response bytes exceed the limit.
     pub(crate) fn exceeds_unread_limit(&self) -> bool {
         self.unread.load(Ordering::Relaxed) > self.limits.unread_bytes
     }
@@ -182,22 +179,22 @@ impl Account {
 pub(crate) struct InFlightCall {
     pub(crate) account: Arc<Account>,
     /// Size of the request message in bytes; for a stream, of the latest message.
-    asked: AtomicUsize,
+    request_size: AtomicUsize,
 }
 
 impl InFlightCall {
     /// Accounts for a new request message. Returns `false` if it exceeds the connection's limit.
     pub(crate) fn ask(&self, bytes: usize) -> bool {
-        let before = self.asked.swap(bytes, Ordering::Relaxed);
-        let all = self.account.asked.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        self.account.asked.fetch_sub(before, Ordering::Relaxed);
-        all - before <= self.account.limits.asked_bytes
+        let before = self.request_size.swap(bytes, Ordering::Relaxed);
+        let all = self.account.request_size.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        self.account.request_size.fetch_sub(before, Ordering::Relaxed);
+        all - before <= self.account.limits.request_bytes
     }
 }
 
 impl Drop for InFlightCall {
     fn drop(&mut self) {
-        self.account.asked.fetch_sub(self.asked.load(Ordering::Relaxed), Ordering::Relaxed);
+        self.account.request_size.fetch_sub(self.request_size.load(Ordering::Relaxed), Ordering::Relaxed);
         self.account.rested_ms.store(self.account.open_for_ms().max(1), Ordering::Relaxed);
         self.account.calls.fetch_sub(1, Ordering::Relaxed);
     }
@@ -215,18 +212,18 @@ mod tests {
     async fn a_connection_without_calls_is_closed() {
         let (account, mut progress) = account();
         let first = account.limits.first_call_within;
-        assert_eq!(account.look(Instant::now(), &mut progress), Ok(account.opened + first));
+        assert_eq!(account.check_timeouts(Instant::now(), &mut progress), Ok(account.opened + first));
         tokio::time::advance(first).await;
-        assert_eq!(account.look(Instant::now(), &mut progress), Err(Overdue::Idle), "no call was ever made");
+        assert_eq!(account.check_timeouts(Instant::now(), &mut progress), Err(Overdue::Idle), "no call was ever made");
 
         let call = account.begin_call();
         tokio::time::advance(account.limits.idle * 2).await;
-        assert!(account.look(Instant::now(), &mut progress).is_ok(), "a call is in flight");
+        assert!(account.check_timeouts(Instant::now(), &mut progress).is_ok(), "a call is in flight");
         drop(call);
         tokio::time::advance(account.limits.idle / 2).await;
-        assert!(account.look(Instant::now(), &mut progress).is_ok());
+        assert!(account.check_timeouts(Instant::now(), &mut progress).is_ok());
         tokio::time::advance(account.limits.idle).await;
-        assert_eq!(account.look(Instant::now(), &mut progress), Err(Overdue::Idle));
+        assert_eq!(account.check_timeouts(Instant::now(), &mut progress), Err(Overdue::Idle));
     }
 
     #[tokio::test(start_paused = true)]
@@ -234,14 +231,14 @@ mod tests {
         let (account, mut progress) = account();
         let _call = account.begin_call();
         account.wait(10);
-        assert!(account.look(Instant::now(), &mut progress).is_ok());
+        assert!(account.check_timeouts(Instant::now(), &mut progress).is_ok());
         tokio::time::advance(account.limits.unread_timeout).await;
         account.take(1);
-        assert!(account.look(Instant::now(), &mut progress).is_ok(), "the client is reading");
+        assert!(account.check_timeouts(Instant::now(), &mut progress).is_ok(), "the client is reading");
         tokio::time::advance(account.limits.unread_timeout).await;
-        assert_eq!(account.look(Instant::now(), &mut progress), Err(Overdue::Unread));
+        assert_eq!(account.check_timeouts(Instant::now(), &mut progress), Err(Overdue::Unread));
         account.take(9);
-        assert!(account.look(Instant::now(), &mut progress).is_ok(), "nothing waits");
+        assert!(account.check_timeouts(Instant::now(), &mut progress).is_ok(), "nothing waits");
     }
 
     #[test]
@@ -249,7 +246,7 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let _within = runtime.enter();
         let (account, _) = account();
-        let max = account.limits.asked_bytes;
+        let max = account.limits.request_bytes;
         let (one, other) = (account.begin_call(), account.begin_call());
         assert!(one.ask(max / 2) && other.ask(max / 2));
         assert!(one.ask(max / 2), "only a stream's latest message is included");
@@ -257,6 +254,6 @@ mod tests {
         drop(one);
         assert!(other.ask(max));
         drop(other);
-        assert_eq!(account.asked.load(Ordering::Relaxed), 0);
+        assert_eq!(account.request_size.load(Ordering::Relaxed), 0);
     }
 }

@@ -53,7 +53,6 @@ enum Stage {
 }
 
 impl Answer {
-    /// Wraps the response of a call.
     pub(crate) fn to(call: Arc<InFlightCall>, protocol: Protocol, mut response: Response<Body>) -> Response<Self> {
         let response_guard = response.extensions_mut().remove::<ResponseGuard>();
         let emissions = response.extensions_mut().remove::<StreamGuards>();
@@ -61,8 +60,8 @@ impl Answer {
     }
 
     /// Returns a chunk without bytes, which can end the stream.
-    pub(crate) fn empty_piece(&self) -> Piece {
-        Piece::new(Bytes::new(), None, Instant::now(), &self.call.account)
+    pub(crate) fn empty_chunk(&self) -> Chunk {
+        Chunk::new(Bytes::new(), None, Instant::now(), &self.call.account)
     }
 
     /// Returns the error that ends the response, if too much is unread or revalidation fails.
@@ -77,13 +76,13 @@ impl Answer {
 }
 
 impl http_body::Body for Answer {
-    type Data = Piece;
+    type Data = Chunk;
     type Error = Status;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Piece>, Self::Error>>> {
+    ) -> Poll<Option<Result<Frame<Chunk>, Self::Error>>> {
         if self.stage == Stage::Refused {
             return Poll::Ready(None);
         }
@@ -99,12 +98,12 @@ impl http_body::Body for Answer {
         let began = Instant::now();
         let frame = std::task::ready!(Pin::new(&mut self.body).poll_frame(context));
         let response_guard = self.response_guard.clone().or_else(|| self.emissions.as_ref()?.take());
-        // HTTP/1 queues a chunk behind earlier bytes without reading it, so `Piece::chunk` may come too late.
+        // HTTP/1 queues a chunk behind earlier bytes without reading it, so `Buf::chunk` may come too late.
         if let (Protocol::Http1, Some(response_guard)) = (self.protocol, &response_guard) {
             self.call.account.write(response_guard);
         }
-        let piece = |bytes| Piece::new(bytes, response_guard, began, &self.call.account);
-        Poll::Ready(frame.map(|frame| frame.map(|frame| frame.map_data(piece))))
+        let chunk = |bytes| Chunk::new(bytes, response_guard, began, &self.call.account);
+        Poll::Ready(frame.map(|frame| frame.map(|frame| frame.map_data(chunk))))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -121,24 +120,29 @@ impl http_body::Body for Answer {
 }
 
 /// A chunk of a response. A slow reader may delay it, so it is revalidated when it is written.
-pub(crate) struct Piece {
+pub(crate) struct Chunk {
     bytes: Bytes,
     response_guard: Option<ResponseGuard>,
     /// Whether any of it has been written.
     is_written: Cell<bool>,
     /// When it was last revalidated.
-    looked: Cell<Instant>,
+    revalidated_at: Cell<Instant>,
     account: Arc<Account>,
 }
 
-impl Piece {
-    fn new(bytes: Bytes, response_guard: Option<ResponseGuard>, looked: Instant, account: &Arc<Account>) -> Self {
+impl Chunk {
+    fn new(
+        bytes: Bytes,
+        response_guard: Option<ResponseGuard>,
+        revalidated_at: Instant,
+        account: &Arc<Account>,
+    ) -> Self {
         account.wait(bytes.len());
         Self {
             bytes,
             response_guard,
             is_written: Cell::new(false),
-            looked: Cell::new(looked),
+            revalidated_at: Cell::new(revalidated_at),
             account: Arc::clone(account),
         }
     }
@@ -162,13 +166,13 @@ impl Piece {
 
     /// Returns whether the chunk is guarded and its last revalidation is too old to rely on.
     pub(crate) fn is_stale(&self) -> bool {
-        self.is_guarded() && self.looked.get().elapsed() > REVALIDATE_AFTER
+        self.is_guarded() && self.revalidated_at.get().elapsed() > REVALIDATE_AFTER
     }
 
     /// Returns whether the chunk may still be sent.
     pub(crate) fn revalidate(&self) -> bool {
         let may_send = self.response_guard.as_ref().is_none_or(ResponseGuard::may_send);
-        self.looked.set(Instant::now());
+        self.revalidated_at.set(Instant::now());
         may_send
     }
 
@@ -178,32 +182,32 @@ impl Piece {
             bytes: self.bytes.split_to(count),
             response_guard: self.response_guard.clone(),
             is_written: Cell::new(false),
-            looked: self.looked.clone(),
+            revalidated_at: self.revalidated_at.clone(),
             account: Arc::clone(&self.account),
         }
     }
 
-    fn look(&self) {
+    fn register_write(&self) {
         let Some(response_guard) = &self.response_guard else { return };
         let now = Instant::now();
-        let is_held_up = now.saturating_duration_since(self.looked.get()) > REVALIDATE_AFTER;
-        if is_held_up || !self.is_written.replace(true) {
+        let is_delayed = now.saturating_duration_since(self.revalidated_at.get()) > REVALIDATE_AFTER;
+        if is_delayed || !self.is_written.replace(true) {
             self.account.write(response_guard);
         }
-        if is_held_up {
-            self.looked.set(now);
+        if is_delayed {
+            self.revalidated_at.set(now);
             self.account.revalidate();
         }
     }
 }
 
-impl Buf for Piece {
+impl Buf for Chunk {
     fn remaining(&self) -> usize {
         self.bytes.len()
     }
 
     fn chunk(&self) -> &[u8] {
-        self.look();
+        self.register_write();
         &self.bytes
     }
 
@@ -213,7 +217,7 @@ impl Buf for Piece {
     }
 }
 
-impl Drop for Piece {
+impl Drop for Chunk {
     fn drop(&mut self) {
         self.account.forget(self.bytes.len());
     }
@@ -246,7 +250,7 @@ mod tests {
         Account::open(Arc::new(Limits::of_clients()))
     }
 
-    async fn first_frame(account: &Arc<Account>, response_guard: ResponseGuard) -> Frame<Piece> {
+    async fn first_frame(account: &Arc<Account>, response_guard: ResponseGuard) -> Frame<Chunk> {
         let mut response = Response::new(Body::new("allow".to_owned()));
         response.extensions_mut().insert(response_guard);
         let mut body = Answer::to(Arc::new(account.begin_call()), Protocol::Grpc, response).into_body();
@@ -262,7 +266,7 @@ mod tests {
     async fn a_revoked_allow_is_sent_as_an_error() {
         let account = account();
         let allowed = first_frame(&account, ResponseGuard::new(|| true)).await.into_data().ok();
-        assert_eq!(allowed.map(|piece| piece.chunk().to_vec()).as_deref(), Some(b"allow".as_slice()));
+        assert_eq!(allowed.map(|chunk| chunk.chunk().to_vec()).as_deref(), Some(b"allow".as_slice()));
         let trailers = first_frame(&account, ResponseGuard::new(|| false)).await.into_trailers();
         assert_eq!(trailers.ok().expect("no data may be sent")["grpc-status"], "14");
         assert!(!account.is_poisoned());
@@ -276,23 +280,23 @@ mod tests {
             let holds = Arc::clone(&holds);
             move || holds.load(Ordering::Relaxed)
         });
-        let piece = first_frame(&account, response_guard).await.into_data().ok().expect("the allow is still valid");
+        let chunk = first_frame(&account, response_guard).await.into_data().ok().expect("the allow is still valid");
         holds.store(false, Ordering::Relaxed);
-        let _ = piece.chunk();
+        let _ = chunk.chunk();
         assert!(!account.is_poisoned(), "it was just revalidated");
         tokio::time::advance(REVALIDATE_AFTER * 2).await;
-        let _ = piece.chunk();
+        let _ = chunk.chunk();
         assert!(account.is_poisoned(), "the connection must not write it");
     }
 
     #[tokio::test]
     async fn responses_over_the_unread_limit_become_errors() {
         let account = account();
-        let piece = first_frame(&account, ResponseGuard::new(|| true)).await;
+        let chunk = first_frame(&account, ResponseGuard::new(|| true)).await;
         account.wait(account.limits().unread_bytes);
         let trailers = first_frame(&account, ResponseGuard::new(|| true)).await.into_trailers();
         assert_eq!(trailers.ok().expect("the unread limit is exceeded")["grpc-status"], "8");
-        drop(piece);
+        drop(chunk);
         assert!(!account.exceeds_unread_limit());
     }
 }

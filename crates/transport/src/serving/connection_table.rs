@@ -12,7 +12,6 @@ use crate::meter;
 /// One in this many connections is evicted at a time, because finding the longest idle ones scans the whole table.
 const MAKES_ROOM: usize = 64;
 
-/// All connections of a listener.
 pub(crate) struct ConnectionTable {
     listener: &'static str,
     max: usize,
@@ -58,17 +57,17 @@ impl ConnectionTable {
 }
 
 impl Inside {
-    /// Evicts up to `wanted` idle connections and returns how many it evicted.
-    fn evict_idle(&mut self, wanted: usize) -> usize {
+    /// Evicts up to `count_max` idle connections and returns how many it evicted.
+    fn evict_idle(&mut self, count_max: usize) -> usize {
         let now = Instant::now();
         let resting = |(id, account): (&u64, &Arc<Account>)| {
             let (has_called, rested) = account.rests(now)?;
             Some((has_called, Reverse(rested), *id))
         };
         let mut resting: Vec<_> = self.accounts.iter().filter_map(resting).collect();
-        if resting.len() > wanted {
-            resting.select_nth_unstable(wanted);
-            resting.truncate(wanted);
+        if resting.len() > count_max {
+            resting.select_nth_unstable(count_max);
+            resting.truncate(count_max);
         }
         for (_, _, id) in &resting {
             if let Some(account) = self.accounts.remove(id) {
@@ -107,7 +106,7 @@ mod tests {
         let limits = Arc::new(Limits::of_clients());
         let table = ConnectionTable::new("test", 3);
         let admit = || table.admit(Account::open(Arc::clone(&limits)));
-        let leaves = |place: &Slot| place.account.close_requested().now_or_never().is_some();
+        let leaves = |slot: &Slot| slot.account.close_requested().now_or_never().is_some();
         let (busy, rested, new) = (admit().unwrap(), admit().unwrap(), admit().unwrap());
         let _call = busy.account.begin_call();
         drop(rested.account.begin_call());

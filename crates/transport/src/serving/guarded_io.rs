@@ -14,17 +14,17 @@ pub(crate) struct GuardedIo<I> {
     inner: I,
     account: Arc<Account>,
     /// Whether a write has blocked since the last flush.
-    held_up: bool,
+    has_blocked: bool,
 }
 
 impl<I> GuardedIo<I> {
     pub(crate) fn new(inner: I, account: Arc<Account>) -> Self {
-        Self { inner, account, held_up: false }
+        Self { inner, account, has_blocked: false }
     }
 
     /// Revalidates delayed responses, then performs the write.
     fn let_out<T>(&mut self, write: impl FnOnce(&mut I) -> Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        if self.held_up {
+        if self.has_blocked {
             self.account.revalidate();
         }
         if self.account.is_poisoned() {
@@ -34,7 +34,7 @@ impl<I> GuardedIo<I> {
             )));
         }
         let written = write(&mut self.inner);
-        self.held_up |= written.is_pending();
+        self.has_blocked |= written.is_pending();
         written
     }
 }
@@ -59,9 +59,9 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for GuardedIo<I> {
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
+        buffers: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.let_out(|inner| Pin::new(inner).poll_write_vectored(context, pieces))
+        self.let_out(|inner| Pin::new(inner).poll_write_vectored(context, buffers))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -72,7 +72,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for GuardedIo<I> {
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let flushed = self.let_out(|inner| Pin::new(inner).poll_flush(context));
         if let Poll::Ready(Ok(())) = flushed {
-            self.held_up = false;
+            self.has_blocked = false;
             self.account.wrote();
         }
         flushed

@@ -10,7 +10,7 @@ use flate2::bufread::MultiGzDecoder;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use tonic::{Code, Status};
 
-use super::request::PREFIX_BYTES;
+use super::limits::PREFIX_BYTES;
 use crate::error;
 
 static ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");

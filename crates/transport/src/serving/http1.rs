@@ -30,9 +30,7 @@ use super::limits::Limits;
 use crate::DEADLINE_MAX;
 use crate::response_guard::{self, Replacement, ResponseGuard};
 
-/// Answers the requests of an HTTP listener.
 pub trait HttpHandler: Send + Sync {
-    /// Answers one request.
     fn call(&self, request: axum::extract::Request) -> BoxFuture<'_, axum::response::Response>;
 }
 
@@ -53,16 +51,16 @@ where
     C: Stream<Item = io::Result<I>> + Send + 'static,
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    super::serve(name, connections, Limits::of_http(), stopped, move |connection, place, stopped| {
-        serve_one(connection, place, Arc::clone(&handler), stopped)
+    super::serve(name, connections, Limits::of_http(), stopped, move |connection, slot, stopped| {
+        serve_one(connection, slot, Arc::clone(&handler), stopped)
     })
 }
 
-async fn serve_one<I>(connection: I, place: Slot, handler: Arc<dyn HttpHandler>, mut stopped: watch::Receiver<bool>)
+async fn serve_one<I>(connection: I, slot: Slot, handler: Arc<dyn HttpHandler>, mut stopped: watch::Receiver<bool>)
 where
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let account = Arc::clone(&place.account);
+    let account = Arc::clone(&slot.account);
     let arrived = super::connection_info(&connection);
     let connection = TokioIo::new(GuardedIo::new(connection, Arc::clone(&account)));
     let service = service_fn(move |mut request: Request<Incoming>| {
@@ -74,19 +72,19 @@ where
     let mut served = pin!(Limits::http1().serve_connection(connection, service));
     let is_overdue = async {
         tokio::select! {
-            () = super::overdue(&place) => true,
+            () = super::overdue(&slot) => true,
             () = super::until_stopped(&mut stopped) => false,
         }
     };
     // The set polls its member only when that was woken, and not for every request.
     let mut is_overdue = FuturesUnordered::from_iter([is_overdue]);
     tokio::select! {
-        served = &mut served => return ended(&place, served),
+        served = &mut served => return ended(&slot, served),
         is_overdue = is_overdue.next() => if is_overdue == Some(true) { return },
     }
     served.as_mut().graceful_shutdown();
-    if let Ok(served) = tokio::time::timeout(place.account.limits().unread_timeout, served).await {
-        ended(&place, served);
+    if let Ok(served) = tokio::time::timeout(slot.account.limits().unread_timeout, served).await {
+        ended(&slot, served);
     }
 }
 
@@ -114,9 +112,9 @@ async fn answer(
     Ok(Answer::to(call, Protocol::Http1, response.map(Body::new)))
 }
 
-fn ended(place: &Slot, served: hyper::Result<()>) {
+fn ended(slot: &Slot, served: hyper::Result<()>) {
     if let Err(error) = served {
-        tracing::debug!(?error, listener = place.listener(), "connection failed");
+        tracing::debug!(?error, listener = slot.listener(), "connection failed");
     }
 }
 

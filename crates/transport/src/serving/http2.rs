@@ -2,39 +2,38 @@
 
 use std::future::{pending, poll_fn};
 use std::io;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, poll_immediate};
+use futures::future::BoxFuture;
 use futures::{FutureExt, Stream};
 use h2::server::{Connection, SendResponse};
 use h2::{Ping, PingPong, RecvStream};
-use http::{HeaderMap, HeaderName, Request, Response};
+use http::{Request, Response};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use tonic::Code;
 use tonic::body::Body;
 use tonic::service::Routes;
 use tonic::transport::server::Connected;
-use tonic::{Code, Status};
 use tower::Service;
 
 use super::account::{Account, InFlightCall};
-use super::answer::{Answer, Piece, Protocol};
+use super::answer::{Answer, Chunk, Protocol};
 use super::connection_table::Slot;
+use super::deadline::{timeout, within};
 use super::guarded_io::GuardedIo;
 use super::inline::InlineCall;
 use super::limits::Limits;
 use super::services::Services;
 use super::{gzip, request, respond};
-use crate::asked_timeout;
+use crate::ConnectionInfo;
 use crate::call_meter::MeasuredCall;
-use crate::{ConnectionInfo, error};
 
-static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// The most calls that a connection runs itself before it lets other tasks run. Further ones get tasks of their own, which
 /// other threads may take.
 const INLINE_CALLS_MAX: usize = 32;
@@ -55,24 +54,24 @@ where
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let services = Arc::new(services);
-    super::serve(name, connections, limits, stopped, move |connection, place, stopped| {
-        serve_one(connection, place, Arc::clone(&services), stopped)
+    super::serve(name, connections, limits, stopped, move |connection, slot, stopped| {
+        serve_one(connection, slot, Arc::clone(&services), stopped)
     })
 }
 
-async fn serve_one<I>(connection: I, place: Slot, services: Arc<Services>, mut stopped: watch::Receiver<bool>)
+async fn serve_one<I>(connection: I, slot: Slot, services: Arc<Services>, mut stopped: watch::Receiver<bool>)
 where
     I: Connected + AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let account = &place.account;
+    let account = &slot.account;
     let mut calls = Calls { services, account, arrived: super::connection_info(&connection), inline: Vec::new() };
-    let mut overdue = pin!(super::overdue(&place));
+    let mut overdue = pin!(super::overdue(&slot));
     let mut stop = pin!(super::until_stopped(&mut stopped));
-    let handshake = account.limits().http2().handshake::<_, Piece>(GuardedIo::new(connection, Arc::clone(account)));
+    let handshake = account.limits().http2().handshake::<_, Chunk>(GuardedIo::new(connection, Arc::clone(account)));
     let mut connection = tokio::select! {
         connection = handshake => match connection {
             Ok(connection) => connection,
-            Err(error) => return failed(&place, &error),
+            Err(error) => return failed(&slot, &error),
         },
         () = &mut overdue => return,
         () = &mut stop => return,
@@ -82,7 +81,7 @@ where
     loop {
         tokio::select! {
             served = poll_fn(|context| calls.poll(&mut connection, context)) => {
-                return served.unwrap_or_else(|error| failed(&place, &error));
+                return served.unwrap_or_else(|error| failed(&slot, &error));
             }
             () = &mut overdue => break,
             () = &mut dead => break,
@@ -109,7 +108,7 @@ impl Calls<'_> {
     /// Drives the connection until it has ended.
     fn poll<I: AsyncRead + AsyncWrite + Unpin>(
         &mut self,
-        connection: &mut Connection<I, Piece>,
+        connection: &mut Connection<I, Chunk>,
         context: &mut Context<'_>,
     ) -> Poll<Result<(), h2::Error>> {
         // A response wakes the connection's last waker. The connection is polled again anyway, so that waker does nothing.
@@ -118,7 +117,8 @@ impl Calls<'_> {
         let mut will_repeat = !self.services.inline.is_empty();
         loop {
             match if will_repeat { connection.poll_accept(&mut unwoken) } else { connection.poll_accept(context) } {
-                Poll::Ready(Some(accepted)) => self.accept(accepted?, &mut room),
+                Poll::Ready(Some(Ok((request, respond)))) => self.accept(request, respond, &mut room),
+                Poll::Ready(Some(Err(error))) => return Poll::Ready(Err(error)),
                 Poll::Ready(None) => return Poll::Ready(Ok(())),
                 Poll::Pending if self.inline.is_empty() && !will_repeat => return Poll::Pending,
                 Poll::Pending => {
@@ -137,9 +137,9 @@ impl Calls<'_> {
         }
     }
 
-    fn accept(&mut self, (mut request, respond): (Request<RecvStream>, SendResponse<Piece>), room: &mut usize) {
+    fn accept(&mut self, mut request: Request<RecvStream>, respond: SendResponse<Chunk>, room: &mut usize) {
         let call = Arc::new(self.account.begin_call());
-        let Some(nth) = self.services.find_inline(request.uri().path(), request.headers()) else {
+        let Some(index) = self.services.find_inline(request.uri().path(), request.headers()) else {
             if let Some(arrived) = &self.arrived {
                 request.extensions_mut().insert(arrived.clone());
             }
@@ -148,7 +148,7 @@ impl Calls<'_> {
             tokio::spawn(serve_call(routes, is_measured, call, request, respond));
             return;
         };
-        let call = InlineCall { services: Arc::clone(&self.services), nth, connection: self.arrived.clone(), call };
+        let call = InlineCall { services: Arc::clone(&self.services), index, connection: self.arrived.clone(), call };
         let call = call.serve(request, respond).boxed();
         if *room == 0 {
             tokio::spawn(call);
@@ -159,8 +159,8 @@ impl Calls<'_> {
     }
 }
 
-fn failed(place: &Slot, error: &h2::Error) {
-    tracing::debug!(?error, listener = place.listener(), "connection failed");
+fn failed(slot: &Slot, error: &h2::Error) {
+    tracing::debug!(?error, listener = slot.listener(), "connection failed");
 }
 
 /// Pings a silent connection, and returns when a ping stays unanswered.
@@ -187,7 +187,7 @@ async fn serve_call(
     is_measured: bool,
     call: Arc<InFlightCall>,
     request: Request<RecvStream>,
-    mut respond: SendResponse<Piece>,
+    mut respond: SendResponse<Chunk>,
 ) {
     let measured = if is_measured {
         MeasuredCall::begin(request.uri().path(), request.headers())
@@ -214,23 +214,4 @@ async fn answer(mut services: Routes, call: Arc<InFlightCall>, mut request: Requ
     let Ok(mut response) = answered.unwrap_or_else(|late| Ok(late.into_http::<Body>()));
     gzip::advertise(response.headers_mut());
     Answer::to(call, Protocol::Grpc, response)
-}
-
-/// Returns how long a call may take before its response starts.
-pub(super) fn timeout(headers: &HeaderMap, max: Option<Duration>) -> Option<Duration> {
-    let asked = headers.get(&TIMEOUT).and_then(|value| asked_timeout(value.to_str().ok()?));
-    [asked, max].into_iter().flatten().min()
-}
-
-/// Limits the time of a call's work. Work that need not wait costs no timer.
-pub(super) async fn within<F: Future>(timeout: Option<Duration>, mut work: Pin<&mut F>) -> Result<F::Output, Status> {
-    match (poll_immediate(work.as_mut()).await, timeout) {
-        (Some(output), _) => Ok(output),
-        (None, None) => Ok(work.await),
-        (None, Some(timeout)) => tokio::time::timeout(timeout, work).await.map_err(|_| late(timeout)),
-    }
-}
-
-fn late(timeout: Duration) -> Status {
-    error::status(Code::DeadlineExceeded, "DEADLINE_EXCEEDED", format!("the request timed out after {timeout:?}"))
 }

@@ -10,65 +10,28 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 
-use bytes::{BufMut, Bytes};
-use futures::future::BoxFuture;
 use h2::RecvStream;
 use h2::server::SendResponse;
-use http::{HeaderMap, Request};
-use portcullis_wire::Message;
+use http::Request;
 use tonic::{Code, Status};
 
 use super::account::InFlightCall;
-use super::answer::Piece;
-use super::request::{self, PREFIX_BYTES};
-use super::services::Services;
-use super::{gzip, http2, respond};
+use super::answer::Chunk;
+use super::services::{Encoded, InlineRequest, Services};
+use super::{deadline, gzip, request, respond};
 use crate::call_meter::MeasuredCall;
 use crate::{ConnectionInfo, Guarded, cluster_identity};
 
-/// A unary method that never computes for long between two waits.
-pub trait InlineMethod: Send + Sync {
-    /// Returns whether it serves a call. Any other call takes the general route.
-    fn serves(&self, path: &str, headers: &HeaderMap) -> bool;
-
-    /// Answers a call.
-    fn call(&self, request: InlineRequest) -> BoxFuture<'_, Result<Guarded<Encoded>, Status>>;
-}
-
-/// A call whose message has arrived.
-pub struct InlineRequest {
-    /// The metadata.
-    pub headers: HeaderMap,
-    /// The connection, if it uses TLS.
-    pub connection: Option<ConnectionInfo>,
-    /// The encoded message, without its prefix.
-    pub message: Bytes,
-}
-
-/// A response message with its gRPC prefix.
-pub struct Encoded(Bytes);
-
-impl Encoded {
-    pub fn new(message: &impl Message) -> Self {
-        let length = message.encoded_len();
-        let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
-        bytes.put_u8(0);
-        bytes.put_u32(u32::try_from(length).expect("INVARIANT: a response is smaller than 4 GiB"));
-        message.encode(&mut bytes).expect("INVARIANT: a vector has room");
-        Self(bytes.into())
-    }
-}
-
-/// A call of the inline method at the position `nth`.
+/// A call of the inline method at the position `index`.
 pub(super) struct InlineCall {
     pub(super) services: Arc<Services>,
-    pub(super) nth: usize,
+    pub(super) index: usize,
     pub(super) connection: Option<ConnectionInfo>,
     pub(super) call: Arc<InFlightCall>,
 }
 
 impl InlineCall {
-    pub(super) async fn serve(self, request: Request<RecvStream>, mut respond: SendResponse<Piece>) {
+    pub(super) async fn serve(self, request: Request<RecvStream>, mut respond: SendResponse<Chunk>) {
         let measured = MeasuredCall::begin(request.uri().path(), request.headers());
         let own = self.services.own_cluster(request.headers());
         let served = async {
@@ -77,9 +40,9 @@ impl InlineCall {
                 answered = self.answer(own.as_ref(), request) => answered,
                 _ = poll_fn(|context| respond.poll_reset(context)) => return Code::Cancelled,
             };
-            let piece = answered.and_then(|answer| Piece::whole(answer.map(|encoded| encoded.0), &self.call.account));
+            let chunk = answered.and_then(|answer| Chunk::whole(answer.map(|encoded| encoded.0), &self.call.account));
             // The stream is the only place to report an error to.
-            respond::send_unary(piece, own.as_ref(), respond).await.unwrap_or_else(|ended| ended.0)
+            respond::send_unary(chunk, own.as_ref(), respond).await.unwrap_or_else(|ended| ended.0)
         };
         measured.run(pin!(served), |code| *code).await;
     }
@@ -91,25 +54,29 @@ impl InlineCall {
     ) -> Result<Guarded<Encoded>, Status> {
         let (mut head, body) = request.into_parts();
         cluster_identity::check(own, &head.headers)?;
-        let timeout = http2::timeout(&head.headers, self.call.account.limits().answer_within);
+        let timeout = deadline::timeout(&head.headers, self.call.account.limits().answer_within);
         let body = request::Request::new(body, gzip::Decoder::negotiate(&mut head.headers), Arc::clone(&self.call));
         let answered = async {
             let message = body.only_message().await?;
             let request = InlineRequest { headers: head.headers, connection: self.connection.clone(), message };
-            self.services.inline[self.nth].call(request).await
+            self.services.inline[self.index].call(request).await
         };
-        http2::within(timeout, pin!(answered)).await?
+        deadline::within(timeout, pin!(answered)).await?
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use futures::future::BoxFuture;
     use futures::{future, stream};
     use h2::client::SendRequest;
+    use http::HeaderMap;
     use tokio::sync::watch;
     use tonic::service::Routes;
 
     use super::super::limits::Limits;
+    use super::super::{InlineMethod, serve_grpc};
     use super::*;
 
     /// Returns its message, which says whether access is `revoked` meanwhile, or the call `waits` for ever.
@@ -137,7 +104,7 @@ mod tests {
         let ((near, far), (stop, stopped)) = (tokio::io::duplex(1 << 16), watch::channel(false));
         let mut services = Services::from(Routes::default());
         services.inline.push(Box::new(Echo));
-        http2::serve("test", stream::iter([Ok(near)]), Limits::of_clients(), services, stopped);
+        serve_grpc("test", stream::iter([Ok(near)]), Limits::of_clients(), services, stopped);
         let (client, connection) = h2::client::handshake(far).await.unwrap();
         tokio::spawn(connection);
         (client, stop)
@@ -147,8 +114,8 @@ mod tests {
     async fn call(client: &SendRequest<Bytes>, header: (&str, &str), chunks: &[&'static [u8]]) -> (String, Vec<u8>) {
         let request = Request::post("http://node/echo").header(header.0, header.1).body(()).unwrap();
         let (response, mut body) = client.clone().ready().await.unwrap().send_request(request, false).unwrap();
-        for (nth, chunk) in chunks.iter().enumerate() {
-            body.send_data(Bytes::from_static(chunk), nth + 1 == chunks.len()).unwrap();
+        for (index, chunk) in chunks.iter().enumerate() {
+            body.send_data(Bytes::from_static(chunk), index + 1 == chunks.len()).unwrap();
         }
         let ((head, mut body), mut received) = (response.await.unwrap().into_parts(), Vec::new());
         while let Some(chunk) = body.data().await {

@@ -7,10 +7,15 @@ use nix::sys::resource::{Resource, getrlimit};
 use portcullis_model::limit;
 
 use crate::DEADLINE_MAX;
-use crate::peer_transport::PEER_MESSAGE_BYTES_MAX;
 
 const KIB: u32 = 1_024;
 const MIB: usize = 1_024 * 1_024;
+
+/// Size of the gRPC message prefix: the compression flag and the length.
+pub(super) const PREFIX_BYTES: usize = 5;
+
+/// Messages between nodes may be larger than those of clients: a batch of entries is one message.
+pub(crate) const PEER_MESSAGE_BYTES_MAX: usize = 64 * limit::MESSAGE_BYTES_MAX;
 
 /// Maximum number of client connections, if the open-file limit allows it.
 const CLIENTS_MAX: usize = 10_000;
@@ -42,7 +47,6 @@ const HTTP_HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The resource limits of one listener's connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Limits {
-    /// Maximum number of open connections.
     pub(crate) connections: usize,
     /// Maximum number of open connections per IPv4 address or IPv6 network.
     pub(crate) of_source: usize,
@@ -52,10 +56,9 @@ pub(crate) struct Limits {
     pub(crate) windows: (u32, u32),
     /// Bytes of a response that may be buffered beyond the caller's flow-control window.
     pub(crate) send_buffer_bytes: usize,
-    /// Maximum message size, in bytes.
     pub(crate) message_bytes: usize,
     /// Maximum total size of in-flight request messages per connection, in bytes.
-    pub(crate) asked_bytes: usize,
+    pub(crate) request_bytes: usize,
     /// Maximum unread response bytes per connection.
     pub(crate) unread_bytes: usize,
     /// Timeout for receiving one message, from its first byte to its last.
@@ -84,7 +87,7 @@ impl Limits {
             windows: (256 * KIB, 1_024 * KIB),
             send_buffer_bytes: 256 * 1_024,
             message_bytes: limit::MESSAGE_BYTES_MAX,
-            asked_bytes: 64 * MIB,
+            request_bytes: 64 * MIB,
             unread_bytes: 64 * MIB,
             message_within: Duration::from_secs(30),
             // The maximum deadline, plus time for the node to report the timeout itself.
@@ -106,7 +109,7 @@ impl Limits {
             windows: (32 * 1_024 * KIB, 32 * 1_024 * KIB),
             send_buffer_bytes: MIB,
             message_bytes: PEER_MESSAGE_BYTES_MAX,
-            asked_bytes: 4 * PEER_MESSAGE_BYTES_MAX,
+            request_bytes: 4 * PEER_MESSAGE_BYTES_MAX,
             unread_bytes: 4 * PEER_MESSAGE_BYTES_MAX,
             message_within: DEADLINE_MAX,
             // One-way messages use a single call that lasts as long as its connection.
@@ -116,7 +119,6 @@ impl Limits {
         }
     }
 
-    /// Returns the limits for the HTTP/1 listener.
     pub(crate) fn of_http() -> Self {
         let connections = HTTP_MAX.min(files() / HTTP_SHARE);
         Self {
@@ -130,7 +132,6 @@ impl Limits {
         }
     }
 
-    /// Returns the HTTP/2 connection settings.
     pub(crate) fn http2(&self) -> h2::server::Builder {
         let mut builder = h2::server::Builder::new();
         builder
@@ -148,7 +149,6 @@ impl Limits {
         builder
     }
 
-    /// Returns the HTTP/1 connection settings.
     pub(crate) fn http1() -> http1::Builder {
         let mut builder = http1::Builder::new();
         builder
@@ -166,7 +166,6 @@ fn files() -> usize {
     getrlimit(Resource::RLIMIT_NOFILE).map_or(usize::MAX, |(soft, _)| usize::try_from(soft).unwrap_or(usize::MAX))
 }
 
-/// Returns the client connection limit for a given open-file limit.
 fn clients_max(files: usize) -> usize {
     CLIENTS_MAX.min(files / CLIENTS_SHARE)
 }

@@ -13,12 +13,9 @@ use tonic::{Code, Status};
 
 use super::account::InFlightCall;
 use super::gzip;
+use super::limits::PREFIX_BYTES;
 use crate::error;
 
-/// Size of the gRPC message prefix: the compression flag and the length.
-pub(super) const PREFIX_BYTES: usize = 5;
-
-/// The body of a request.
 pub(crate) struct Request {
     body: RecvStream,
     decoder: Option<gzip::Decoder>,
@@ -69,7 +66,7 @@ impl Request {
             if length > limits.message_bytes {
                 refused = Some(too_large(length, limits.message_bytes));
             } else if !self.call.ask(length.max(self.decompressed_bytes)) {
-                refused = Some(no_room(limits.asked_bytes));
+                refused = Some(no_room(limits.request_bytes));
             }
         });
         if self.messages.whole > whole {
@@ -113,7 +110,7 @@ impl Request {
         let (Some(decoder), limits) = (&mut self.decoder, self.call.account.limits()) else { return Ok(None) };
         let Some(message) = decoder.decode(limits.message_bytes)? else { return Ok(None) };
         self.decompressed_bytes = self.decompressed_bytes.max(message.len());
-        if self.call.ask(self.decompressed_bytes) { Ok(Some(message)) } else { Err(no_room(limits.asked_bytes)) }
+        if self.call.ask(self.decompressed_bytes) { Ok(Some(message)) } else { Err(no_room(limits.request_bytes)) }
     }
 
     fn has_compressed_input(&self) -> bool {
@@ -225,12 +222,12 @@ mod tests {
             &[0, 0xff, 0xff, 0xff, 0xff],
         ]
         .concat();
-        for piece in 1..messages.len() {
+        for size in 1..messages.len() {
             let (mut found, mut lengths) = (Messages::default(), Vec::new());
-            for piece in messages.chunks(piece) {
-                found.read(piece, |length| lengths.push(length));
+            for chunk in messages.chunks(size) {
+                found.read(chunk, |length| lengths.push(length));
             }
-            assert_eq!(lengths, [3, 0, 256, 0xffff_ffff], "in pieces of {piece}");
+            assert_eq!(lengths, [3, 0, 256, 0xffff_ffff], "in chunks of {size}");
             assert_eq!((found.whole, found.left), (3, 0xffff_ffff));
             assert!(!found.are_whole());
         }

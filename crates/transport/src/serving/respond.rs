@@ -16,7 +16,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use http_body::Body;
 use tonic::{Code, Status};
 
-use super::answer::{Answer, Piece, trailers};
+use super::answer::{Answer, Chunk, trailers};
 use crate::{cluster_identity, response_guard};
 
 static STATUS: HeaderName = HeaderName::from_static("grpc-status");
@@ -33,7 +33,7 @@ impl From<h2::Error> for Ended {
 }
 
 /// Sends a response, and returns its status code.
-pub(super) async fn send(response: Response<Answer>, mut respond: SendResponse<Piece>) -> Result<Code, Ended> {
+pub(super) async fn send(response: Response<Answer>, mut respond: SendResponse<Chunk>) -> Result<Code, Ended> {
     let (head, mut body) = response.into_parts();
     let early = code(&head.headers);
     let is_empty = body.is_end_stream();
@@ -47,7 +47,7 @@ pub(super) async fn send(response: Response<Answer>, mut respond: SendResponse<P
             Poll::Pending => Pin::new(&mut body).poll_frame(context).map(Ok),
         });
         let Some(frame) = next.await? else {
-            stream.send_data(body.empty_piece(), true)?;
+            stream.send_data(body.empty_chunk(), true)?;
             return Ok(early);
         };
         let Ok(frame) = frame else {
@@ -55,7 +55,7 @@ pub(super) async fn send(response: Response<Answer>, mut respond: SendResponse<P
             return Err(Ended(Code::Internal));
         };
         match frame.into_data() {
-            Ok(piece) => send_piece(piece, &mut stream).await?,
+            Ok(chunk) => send_chunk(chunk, &mut stream).await?,
             Err(frame) => {
                 let trailers = frame.into_trailers().unwrap_or_default();
                 let code = code(&trailers);
@@ -68,12 +68,12 @@ pub(super) async fn send(response: Response<Answer>, mut respond: SendResponse<P
 
 /// Sends one message or an error, and returns the status code. `own` is the node's cluster, if the call asked for it.
 pub(super) async fn send_unary(
-    message: Result<Piece, Status>,
+    message: Result<Chunk, Status>,
     own: Option<&HeaderValue>,
-    mut respond: SendResponse<Piece>,
+    mut respond: SendResponse<Chunk>,
 ) -> Result<Code, Ended> {
-    let (mut head, piece) = match message {
-        Ok(piece) => (Response::new(()), Ok(piece)),
+    let (mut head, chunk) = match message {
+        Ok(chunk) => (Response::new(()), Ok(chunk)),
         Err(status) => {
             let code = status.code();
             (status.into_http(), Err(code))
@@ -81,9 +81,9 @@ pub(super) async fn send_unary(
     };
     head.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     cluster_identity::announce(own, head.headers_mut());
-    let mut stream = respond.send_response(head, piece.is_err())?;
-    match piece {
-        Ok(piece) => send_piece(piece, &mut stream).await?,
+    let mut stream = respond.send_response(head, chunk.is_err())?;
+    match chunk {
+        Ok(chunk) => send_chunk(chunk, &mut stream).await?,
         Err(code) => return Ok(code),
     }
     let mut trailers = HeaderMap::with_capacity(1);
@@ -97,28 +97,28 @@ fn code(headers: &HeaderMap) -> Code {
 }
 
 /// Sends a chunk, which consists of whole gRPC messages.
-async fn send_piece(mut piece: Piece, stream: &mut SendStream<Piece>) -> Result<(), Ended> {
-    let length = piece.remaining();
-    while piece.has_remaining() {
-        stream.reserve_capacity(piece.remaining());
+async fn send_chunk(mut chunk: Chunk, stream: &mut SendStream<Chunk>) -> Result<(), Ended> {
+    let length = chunk.remaining();
+    while chunk.has_remaining() {
+        stream.reserve_capacity(chunk.remaining());
         let must_wait = stream.capacity() == 0;
         while stream.capacity() == 0 {
             poll_fn(|context| stream.poll_capacity(context)).await.ok_or(Ended(Code::Cancelled))??;
         }
-        if (must_wait || piece.is_stale()) && !piece.revalidate() {
+        if (must_wait || chunk.is_stale()) && !chunk.revalidate() {
             match trailers(&response_guard::changed()) {
-                Ok(trailers) if piece.remaining() == length => stream.send_trailers(trailers)?,
+                Ok(trailers) if chunk.remaining() == length => stream.send_trailers(trailers)?,
                 // Clients report a status inside a message as INTERNAL. This is the only code that they map to
                 // UNAVAILABLE, and its promise that a retry is safe holds: only reads are guarded.
                 _ => stream.send_reset(Reason::REFUSED_STREAM),
             }
             return Err(Ended(Code::Unavailable));
         }
-        let capacity = if piece.is_guarded() { stream.capacity() } else { usize::MAX };
-        if capacity >= piece.remaining() {
-            return Ok(stream.send_data(piece, false)?);
+        let capacity = if chunk.is_guarded() { stream.capacity() } else { usize::MAX };
+        if capacity >= chunk.remaining() {
+            return Ok(stream.send_data(chunk, false)?);
         }
-        stream.send_data(piece.split_to(capacity), false)?;
+        stream.send_data(chunk.split_to(capacity), false)?;
     }
     Ok(())
 }

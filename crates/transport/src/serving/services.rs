@@ -2,13 +2,17 @@
 
 use std::sync::Arc;
 
+use bytes::{BufMut, Bytes};
+use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue};
 use portcullis_node::{Node, TypeErased};
+use portcullis_wire::Message;
+use tonic::Status;
 use tonic::service::Routes;
 
 use super::gzip;
-use super::inline::InlineMethod;
-use crate::cluster_identity;
+use super::limits::PREFIX_BYTES;
+use crate::{ConnectionInfo, Guarded, cluster_identity};
 
 /// The services of a listener: every method in `routes`, and a faster route for some of them.
 pub struct Services {
@@ -42,5 +46,37 @@ impl Services {
 impl From<Routes> for Services {
     fn from(routes: Routes) -> Self {
         Self { routes: routes.prepare(), inline: Vec::new(), node: None }
+    }
+}
+
+/// A unary method that never computes for long between two waits.
+pub trait InlineMethod: Send + Sync {
+    /// Returns whether it serves a call. Any other call takes the general route.
+    fn serves(&self, path: &str, headers: &HeaderMap) -> bool;
+
+    fn call(&self, request: InlineRequest) -> BoxFuture<'_, Result<Guarded<Encoded>, Status>>;
+}
+
+/// A call whose message has arrived.
+pub struct InlineRequest {
+    /// The metadata.
+    pub headers: HeaderMap,
+    /// The connection, if it uses TLS.
+    pub connection: Option<ConnectionInfo>,
+    /// The encoded message, without its prefix.
+    pub message: Bytes,
+}
+
+/// A response message with its gRPC prefix.
+pub struct Encoded(pub(super) Bytes);
+
+impl Encoded {
+    pub fn new(message: &impl Message) -> Self {
+        let length = message.encoded_len();
+        let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
+        bytes.put_u8(0);
+        bytes.put_u32(u32::try_from(length).expect("INVARIANT: a response is smaller than 4 GiB"));
+        message.encode(&mut bytes).expect("INVARIANT: a vector has room");
+        Self(bytes.into())
     }
 }

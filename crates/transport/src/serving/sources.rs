@@ -99,7 +99,6 @@ impl Sources {
 }
 
 impl Counted {
-    /// Returns the underlying socket.
     pub(crate) fn socket(&self) -> &TcpStream {
         &self.stream
     }
@@ -217,8 +216,8 @@ mod tests {
     #[test]
     fn sources_without_connections_are_forgotten() {
         let mut open = Open::default();
-        for nth in 0..100 {
-            let (one, other) = (source(&format!("192.0.2.{nth}")), source("198.51.100.1"));
+        for index in 0..100 {
+            let (one, other) = (source(&format!("192.0.2.{index}")), source("198.51.100.1"));
             assert!(open.enter(one, 1) && open.enter(other, 1));
             open.leave(one);
             open.leave(other);

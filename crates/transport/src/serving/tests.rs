@@ -173,8 +173,8 @@ impl RawClient {
     /// Sends frames up to `max` times without reading, until the connection closes or blocks.
     async fn flood(self, frames: impl Fn(u32) -> Frames, max: u32) -> OwnedReadHalf {
         let (read, mut write) = self.stream.into_split();
-        for nth in 0..max {
-            let received = tokio::time::timeout(Duration::from_millis(200), write.write_all(&frames(nth).0)).await;
+        for index in 0..max {
+            let received = tokio::time::timeout(Duration::from_millis(200), write.write_all(&frames(index).0)).await;
             if !matches!(received, Ok(Ok(()))) {
                 break;
             }
@@ -192,9 +192,9 @@ async fn read(stream: &mut (impl AsyncReadExt + Unpin)) -> Option<Frame> {
     Some(Frame { kind, flags, stream: u32::from_be_bytes(stream_id) })
 }
 
-/// Returns the stream id of the `nth` call.
-fn nth_stream(nth: u32) -> u32 {
-    2 * nth + 1
+/// Returns the stream id of the `index` call.
+fn nth_stream(index: u32) -> u32 {
+    2 * index + 1
 }
 
 fn is_answer(frame: &Frame) -> bool {
@@ -209,7 +209,7 @@ async fn a_message_is_refused_by_its_length_alone() {
     let mut stranger = RawClient::connect(&listener, frames).await;
     assert_eq!(stranger.until(is_answer).await.map(|frame| frame.stream), Some(1));
     // Each message is within the size limit, but together they exceed the connection's limit.
-    let limits = Limits { asked_bytes: 100, ..Limits::of_clients() };
+    let limits = Limits { request_bytes: 100, ..Limits::of_clients() };
     let listener = Listener::of_nothing(limits).await;
     let part = [0, 0, 0, 0, 80];
     let frames = Frames::hello(65_535).call(1).and(DATA, 0, 1, &part).call(3).and(DATA, 0, 3, &part);
@@ -259,8 +259,8 @@ async fn idle_connections_do_not_exhaust_the_listener() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rapid_resets_do_not_block_other_clients() {
     let listener = Listener::of_nothing(Limits::of_clients()).await;
-    let given_up = |nth: u32| {
-        (nth * 100..(nth + 1) * 100)
+    let given_up = |index: u32| {
+        (index * 100..(index + 1) * 100)
             .map(nth_stream)
             .fold(Frames::default(), |frames, stream| frames.call(stream).and(RESET, 0, stream, &8_u32.to_be_bytes()))
     };
@@ -334,7 +334,7 @@ async fn an_allow_revoked_while_blocked_by_flow_control_fails_only_its_stream() 
 
 #[tokio::test]
 async fn decompressed_bytes_count_towards_the_limit_of_the_connection() {
-    let listener = Listener::of_nothing(Limits { asked_bytes: 1_000, ..Limits::of_clients() }).await;
+    let listener = Listener::of_nothing(Limits { request_bytes: 1_000, ..Limits::of_clients() }).await;
     // A request whose tenant, field 1, has 2,048 bytes.
     let request = [&[0x0a, 0x80, 0x10][..], &[b'a'; 2_048]].concat();
     let mut message = Vec::new();
