@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use metrics::{counter, gauge, histogram};
-use portcullis_model::{AlertRule, GroupId};
+use portcullis_model::AlertRule;
 use portcullis_node::ROOT_GROUP;
 use portcullis_webhook::Settled;
 
