@@ -109,7 +109,6 @@ pub(crate) fn wrong_operands<T>(function: Function, given: &[&Value]) -> Result<
     Err(Box::new(Error::WrongOperands { operation: function.name(), given: kinds.join(" and ") }))
 }
 
-/// Parses a CIDR range.
 pub(crate) fn range_of(text: &str) -> Result<Range, Box<Error>> {
     Range::parse(text).ok_or_else(|| Box::new(Error::NotRange { given: shortened(text) }))
 }

@@ -38,17 +38,15 @@ pub(crate) fn check(
     expression: &Expression,
     budget: &mut Budget,
 ) -> Result<Checked, Vec<Problem>> {
-    let variables = Vec::new();
-    let problems = Vec::new();
     let mut checker = Checker {
         edition,
         parameters,
-        variables,
+        variables: Vec::new(),
         referenced: Missing::default(),
         patterns: 0,
         pattern_bytes: 0,
         budget,
-        problems,
+        problems: Vec::new(),
     };
     let (node, kind) = checker.part(expression);
     // The result must be statically typed as bool, so that a caveat cannot evaluate to another type.

@@ -2,18 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::edition::Edition;
 use crate::types::Type;
-use crate::{phrases_v8, wording_v8};
 
 /// An invalid context or a failed evaluation. The same context produces the same error on every node, so retrying with
 /// it does not help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The context contains a name that is not a parameter of the caveat.
     #[error("unknown parameter `{name}`: {}", remedy(.similar.as_deref()))]
     UnknownParameter { name: Arc<str>, similar: Option<Arc<str>> },
-    /// A context value does not match the type of its parameter.
     #[error("parameter `{parameter}` has type {expected}, but the value is `{given}`: provide {form}")]
     WrongType {
         parameter: Arc<str>,
@@ -23,7 +19,6 @@ pub enum Error {
         /// A description of the format expected for that part.
         form: &'static str,
     },
-    /// A key is not in the map.
     #[error("no such key `{key}`: provide it, or test for it with `has` or `in`")]
     NoSuchKey {
         /// The key, truncated.
@@ -31,7 +26,6 @@ pub enum Error {
     },
     #[error("index {index} is out of range for a list of size {length}: check `size` first")]
     NoSuchElement { index: String, length: usize },
-    /// A result overflows its type.
     #[error("the result of `{operation}` overflows {result}: use smaller operands")]
     Overflow {
         /// The operator or function.
@@ -39,10 +33,7 @@ pub enum Error {
         result: &'static str,
     },
     #[error("division by zero in `{operation}`: check the divisor first")]
-    DivisionByZero {
-        /// The operator.
-        operation: &'static str,
-    },
+    DivisionByZero { operation: &'static str },
     /// Dynamically typed operands have types that the operation does not accept.
     #[error(
         "`{operation}` is not defined for {given}: convert the operands, or declare the parameters with their types"
@@ -53,17 +44,14 @@ pub enum Error {
         /// The types of the values.
         given: String,
     },
-    /// A value cannot be converted.
     #[error("cannot convert `{given}` to {expected}: provide {form}")]
     Unconvertible {
-        /// The target type.
         expected: Type,
         /// The value, truncated.
         given: String,
         /// A description of the expected format.
         form: &'static str,
     },
-    /// A string is not a CIDR range.
     #[error("`{given}` is not a CIDR range: use one such as `10.0.0.0/8` or `2001:db8::/32`")]
     NotRange {
         /// The string, truncated.
@@ -83,7 +71,6 @@ pub enum Error {
         /// The problem and its remedy.
         problem: PatternProblem,
     },
-    /// A map literal has a duplicate key.
     #[error("duplicate map key `{key}`: remove one of the entries")]
     DuplicateKey {
         /// The key, truncated.
@@ -100,24 +87,18 @@ pub enum Error {
         "the caveat takes more than {max} steps with this context: send a smaller context, or simplify the expression"
     )]
     CostExceeded { max: u64 },
-    /// An operand of `<`, `<=`, `>` or `>=` is NaN.
     #[error("`{operation}` cannot order NaN: provide a number")]
-    Unordered {
-        /// The operator.
-        operation: &'static str,
-    },
+    Unordered { operation: &'static str },
     /// `value` is called on an empty optional value.
     #[error("the optional value is empty: test it with `hasValue`, or use `orValue`")]
     NoValue,
 }
 
-/// A problem with a `matches` pattern.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PatternProblem {
     /// The pattern is longer than `limit::PATTERN_BYTES_MAX`.
     #[error("it is {length} bytes long, and the maximum is {max}: shorten it")]
     TooLong { length: usize, max: usize },
-    /// The pattern is not valid RE2 syntax.
     #[error("use RE2 syntax, close every group and class, and escape literal punctuation with `\\`")]
     Syntax,
     /// The expression has more than `limit::PATTERNS_MAX` patterns.
@@ -135,11 +116,6 @@ pub enum PatternProblem {
 }
 
 impl Error {
-    /// Returns the message in the wording of `edition`.
-    pub fn message(&self, edition: Edition) -> String {
-        if edition == Edition::V8 { wording_v8::error(&phrases_v8::error(self)) } else { self.to_string() }
-    }
-
     /// Returns whether a short-circuiting operand, such as `true` in `||`, suppresses this error. An invalid context
     /// and an exhausted step budget are never suppressed.
     pub(crate) fn is_suppressible(&self) -> bool {

@@ -79,7 +79,6 @@ pub(crate) enum Target {
     Any,
 }
 
-/// One overload of a function.
 pub(crate) struct Signature {
     pub(crate) name: &'static str,
     pub(crate) function: Function,
@@ -234,7 +233,6 @@ static SIGNATURES: &[Signature] = &[
     },
 ];
 
-/// Returns the signatures available in `edition`.
 pub(crate) fn signatures(edition: Edition) -> impl Iterator<Item = &'static Signature> {
     SIGNATURES.iter().filter(move |signature| signature.since <= edition)
 }

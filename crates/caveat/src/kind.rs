@@ -100,7 +100,6 @@ impl Kind {
         }
     }
 
-    /// Returns whether values of this type are ordered.
     pub(crate) fn is_ordered(&self) -> bool {
         match self {
             Self::Any

@@ -25,6 +25,7 @@ mod error;
 mod evaluate;
 mod function;
 mod kind;
+mod message;
 mod meter;
 mod missing;
 mod parse;

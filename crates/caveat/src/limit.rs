@@ -1,13 +1,10 @@
 //! Limits on caveats. The table in `docs/reference/limits.md` repeats these values.
 
-/// Maximum length of an expression, in bytes.
 pub const EXPRESSION_BYTES_MAX: usize = 100_000;
 /// Maximum nesting depth of an expression: parentheses, nested operators, calls and field selections. A chain of `&&`
 /// or of `||` is one level, regardless of its length.
 pub const NESTING_MAX: usize = 256;
-/// Maximum number of parameters of a caveat.
 pub const PARAMETERS_MAX: usize = 128;
-/// Maximum number of problems reported at once.
 pub const PROBLEMS_MAX: usize = 20;
 /// Maximum number of steps in an evaluation. A step is one expression node, one visited element, or 64 bytes of text.
 pub const STEPS_MAX: u64 = 1_000_000;
@@ -15,9 +12,7 @@ pub const STEPS_MAX: u64 = 1_000_000;
 pub const ELEMENTS_ASSUMED: u64 = 10;
 /// Length that cost estimation assumes for a string in the context, in bytes.
 pub const TEXT_BYTES_ASSUMED: u64 = 64;
-/// Maximum number of patterns in an expression.
 pub const PATTERNS_MAX: usize = 64;
-/// Maximum length of a `matches` pattern, in bytes.
 pub const PATTERN_BYTES_MAX: usize = 1_024;
 /// Maximum total memory for the compiled patterns of an expression, in bytes.
 pub const PATTERN_MEMORY_BYTES_MAX: usize = 1_024 * 1_024;
@@ -26,9 +21,6 @@ pub const GIVEN_PATTERN_MEMORY_BYTES_MAX: usize = 64 * 1_024;
 /// Maximum work of compiling the patterns of an entitlement's condition, and again of those that one evaluation of it builds.
 /// The unit is one code point of a class whose case is ignored.
 pub const PATTERN_WORK_MAX: u64 = 10_000_000;
-/// Maximum nesting depth of groups in a pattern.
 pub const PATTERN_NESTING_MAX: u32 = 50;
-/// Maximum length of a string built by an expression, in bytes.
 pub const TEXT_BYTES_MAX: usize = 1_024 * 1_024;
-/// Maximum nesting depth of lists and maps in a value.
 pub const VALUE_NESTING_MAX: u32 = 512;

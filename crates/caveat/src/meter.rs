@@ -28,7 +28,6 @@ impl Meter {
         }
     }
 
-    /// Returns the number of steps used.
     pub(crate) fn taken(&self) -> u64 {
         limit::STEPS_MAX - self.left
     }

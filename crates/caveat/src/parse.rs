@@ -34,7 +34,6 @@ struct Parser<'t> {
     current: Token,
     /// The end offset of the previous token.
     end: usize,
-    /// The current recursion depth.
     level: usize,
 }
 

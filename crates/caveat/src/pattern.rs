@@ -90,12 +90,10 @@ impl Pattern {
         }
     }
 
-    /// Returns the size of the automaton.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
 
-    /// Returns the number of states in the automaton.
     pub(crate) fn states(&self) -> u64 {
         self.states
     }

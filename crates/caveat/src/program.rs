@@ -39,7 +39,6 @@ struct Compiled {
     patterns: Budget,
 }
 
-/// The result of evaluating a caveat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The condition is true, regardless of any missing parameters.
@@ -126,7 +125,6 @@ impl Program {
         &self.0.parameters
     }
 
-    /// Returns the source text of the expression.
     pub fn expression(&self) -> &str {
         &self.0.expression
     }

@@ -109,7 +109,6 @@ fn parameters(text: &str) -> (Vec<(String, Type)>, &str) {
     (read.collect(), expression.trim_start())
 }
 
-/// Parses a parameter type.
 pub(crate) fn parameter_type(text: &str) -> Type {
     let inner = |name: &str| text.strip_prefix(name)?.strip_prefix('<')?.strip_suffix('>').map(parameter_type);
     match text {

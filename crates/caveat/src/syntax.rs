@@ -46,7 +46,6 @@ pub(crate) enum ExpressionKind {
     Map(Vec<(Expression, Expression)>),
 }
 
-/// A name and its source location.
 #[derive(Clone, Debug)]
 pub(crate) struct Name {
     pub(crate) text: String,

@@ -7,7 +7,6 @@ use std::ops::Range;
 
 use crate::problem::{Problem, ProblemKind};
 
-/// A token and its source location.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Token {
     pub(crate) kind: TokenKind,
@@ -74,7 +73,6 @@ impl TokenKind {
     }
 }
 
-/// A stream of tokens over a source text.
 pub(crate) struct Tokens<'t> {
     text: &'t str,
     at: usize,

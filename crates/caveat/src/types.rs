@@ -7,7 +7,6 @@ use std::fmt;
 pub enum Type {
     /// Any value. Its type is checked when the caveat is evaluated.
     Any,
-    /// True or false.
     Bool,
     String,
     /// A signed 64-bit integer.
@@ -17,13 +16,10 @@ pub enum Type {
     /// A 64-bit floating-point number.
     Double,
     Bytes,
-    /// A length of time.
     Duration,
-    /// A point in time.
     Timestamp,
     /// An IPv4 or IPv6 address.
     IpAddress,
-    /// A list of values of one type.
     List(Box<Type>),
     /// A map from strings to values of one type.
     Map(Box<Type>),

@@ -51,7 +51,6 @@ pub(crate) struct Map {
     depth: u32,
 }
 
-/// The result of comparing two values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     Is(Ordering),

@@ -17,11 +17,11 @@ use crate::age::ClockReading;
 use crate::check_watch;
 use crate::credential::{Certificate, Credential};
 use crate::endpoints::Endpoints;
-use crate::error::{Error, is_transport_error};
+use crate::error::{Error, OptionsError, is_transport_error};
 use crate::failover::{HedgeBudget, Policy};
 use crate::identity::Identities;
 use crate::node::Node;
-use crate::tls::{TlsError, Trust};
+use crate::tls::Trust;
 
 /// The default of [`Options::timeout`].
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
@@ -67,29 +67,6 @@ impl Options {
             max_decision_age: Duration::from_secs(5),
         }
     }
-}
-
-/// The reason the options are invalid.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum OptionsError {
-    /// An endpoint is malformed.
-    #[error("`{0}` is not an endpoint: give `host:port`")]
-    Endpoint(String),
-    /// No endpoint was given.
-    #[error("there is no endpoint: give at least one `host:port`")]
-    NoEndpoints,
-    /// The TLS configuration is invalid.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    /// A credential or certificate was given without TLS, where an eavesdropper could steal a credential.
-    #[error("a credential is sent over TLS only: give the nodes' certificate authorities with `--ca-file`")]
-    CredentialWithoutTls,
-    /// The credential contains invalid characters.
-    #[error("the credential contains characters that are not valid in an API key or token: copy it again")]
-    Credential,
-    /// The caller's name cannot be sent in a header.
-    #[error("`{0}` cannot be sent as the caller's name")]
-    RunAs(String),
 }
 
 /// The reason [`Client::with_server_name`] failed.

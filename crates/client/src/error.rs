@@ -5,6 +5,8 @@ use std::time::Duration;
 use tonic::{Code, ConnectError, Status};
 use tonic_types::StatusExt;
 
+use crate::tls::TlsError;
+
 /// The category of an error, which determines how a caller should handle it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -178,6 +180,29 @@ pub(crate) fn in_words(status: &Status) -> String {
         Some(cause) if cause != status.message() => format!("{}: {cause}", status.message()),
         Some(_) | None => status.message().to_owned(),
     }
+}
+
+/// The reason the options are invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OptionsError {
+    /// An endpoint is malformed.
+    #[error("`{0}` is not an endpoint: give `host:port`")]
+    Endpoint(String),
+    /// No endpoint was given.
+    #[error("there is no endpoint: give at least one `host:port`")]
+    NoEndpoints,
+    /// The TLS configuration is invalid.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// A credential or certificate was given without TLS, where an eavesdropper could steal a credential.
+    #[error("a credential is sent over TLS only: give the nodes' certificate authorities with `--ca-file`")]
+    CredentialWithoutTls,
+    /// The credential contains invalid characters.
+    #[error("the credential contains characters that are not valid in an API key or token: copy it again")]
+    Credential,
+    /// The caller's name cannot be sent in a header.
+    #[error("`{0}` cannot be sent as the caller's name")]
+    RunAs(String),
 }
 
 #[cfg(test)]

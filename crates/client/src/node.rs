@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::client::OptionsError;
 use crate::diagnosis::{ConnectionProblem, LastProblem};
+use crate::error::OptionsError;
 use crate::tls::Connector;
 use crate::{plain, tls};
 

@@ -45,46 +45,24 @@ impl<'a> Budget<'a> {
 /// The reason that an evaluation failed. An error is neither an allow nor a deny.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A chain of groups or scopes is too long.
     #[error("a chain of groups or scopes is longer than {max}: flatten the groups or the folders")]
-    DepthExceeded {
-        /// The limit.
-        max: u32,
-    },
-    /// Too many tuples were visited.
+    DepthExceeded { max: u32 },
     #[error("more than {max} tuples were visited: reduce the number of groups or grants involved")]
-    VisitedExceeded {
-        /// The limit.
-        max: u64,
-    },
-    /// Expressions are nested too deeply.
+    VisitedExceeded { max: u64 },
     #[error("expressions are nested more than {max} levels deep: simplify the permissions in the schema")]
-    NestingExceeded {
-        /// The limit.
-        max: u32,
-    },
-    /// The result depends on its own negation.
+    NestingExceeded { max: u32 },
     #[error("the answer depends on a cycle through an exclusion: delete a relationship of the cycle")]
     ExclusionCycle,
-    /// The permission is not in the schema, and no role lists it.
     #[error("`{object_type}#{permission}` is neither in the schema nor named by a role: correct the name, or add it")]
-    PermissionUnknown {
-        /// The type of the resource.
-        object_type: TypeName,
-        /// The requested permission.
-        permission: PermissionName,
-    },
-    /// A relationship refers to a caveat that is not in the schema.
+    PermissionUnknown { object_type: TypeName, permission: PermissionName },
     #[error("a relationship carries the caveat `{caveat}`, which the schema does not have: write a schema that has it")]
     CaveatMissing { caveat: CaveatName },
-    /// A caveat cannot be evaluated with the given context.
     #[error("the caveat `{caveat}` cannot be evaluated")]
     Caveat {
         caveat: CaveatName,
         #[source]
         source: Arc<portcullis_caveat::Error>,
     },
-    /// The deadline has passed.
     #[error("the deadline was exceeded: retry with a later deadline")]
     DeadlineExceeded,
 }
@@ -190,7 +168,6 @@ impl<'a> Meter<'a> {
         Ok(None)
     }
 
-    /// Counts one visit.
     #[inline]
     pub(crate) fn visit(&mut self) -> Result<(), Error> {
         self.visited += 1;

@@ -15,8 +15,8 @@ use foldhash::fast::FixedState;
 
 use crate::budget::{Error, Meter};
 use crate::key::RelationKey;
-use crate::members::{CheckedSubject, UNKNOWN};
-use crate::snapshot::{NodeKey, ObjectKey, Snapshot};
+use crate::snapshot::{NodeKey, ObjectKey, Snapshot, UNKNOWN};
+use crate::subject::CheckedSubject;
 use plan::{Plan, START, Step};
 
 pub(crate) use plan::Goal;
@@ -46,7 +46,7 @@ impl<'a, S: Snapshot> Climb<'a, S> {
         let snapshot = self.snapshot;
         let granted = snapshot.granted_usersets();
         let granted = snapshot.has_grants().then_some(granted.as_slice());
-        let plan = Plan::new((snapshot.program(), granted), goal, meter, &mut |operands, meter| {
+        let plan = Plan::new(snapshot.program(), granted, goal, meter, &mut |operands, meter| {
             let key = operands.key();
             if let Some(choice) = self.choices.get(&key) {
                 return Ok(*choice);

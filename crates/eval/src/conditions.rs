@@ -9,7 +9,7 @@ use portcullis_model::{CaveatName, Clock, Context, SUBJECT_RISK, Subject, Timest
 
 use crate::bounds::Bounds;
 use crate::budget::Error;
-use crate::program::Program;
+use crate::program::{Program, reads_risk};
 use crate::snapshot::{Edge, QualifierKey, Scored, Snapshot};
 use crate::value::Value;
 
@@ -156,10 +156,6 @@ impl<'a> Conditions<'a> {
         let names = value.missing.iter().flat_map(|names| names.iter());
         names.filter(|name| name.starts_with(FAILURE)).find_map(|name| self.failures.get(name)).cloned()
     }
-}
-
-pub(crate) fn reads_risk(caveat: &Caveat) -> bool {
-    caveat.parameters().iter().any(|(name, _)| **name == *SUBJECT_RISK)
 }
 
 fn failure_of(error: &Error) -> String {

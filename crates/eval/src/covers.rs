@@ -10,9 +10,9 @@ use crate::budget::{Budget, Error};
 use crate::conditions::{EvaluationContext, before};
 use crate::joined::Evaluator;
 use crate::order::Order;
+use crate::scratch::Scratch;
 use crate::snapshot::{RoleKey, Snapshot};
 use crate::value::Value;
-use crate::walk::Scratch;
 
 /// Returns whether `subject` holds, through grants, every permission of `role` on `scope` and its descendants. Access
 /// through relationships is ignored, because it may apply to the scope alone. A role that does not exist has no
@@ -40,7 +40,7 @@ pub fn covers_by<'a, S: Snapshot>(
     budget: &Budget<'_>,
 ) -> Result<Bounds, Error> {
     let eval_context = eval_context.into();
-    let mut joined = Evaluator::new(snapshot, (subject, scope), eval_context, budget);
+    let mut joined = Evaluator::new(snapshot, subject, scope, eval_context, budget);
     let mut by_role: Vec<(RoleKey, Value)> = Vec::new();
     let mut scratch = Scratch::default();
     let free = Value::YES.without(joined.locked(&mut scratch)?).definite_bounds();

@@ -13,9 +13,8 @@ use crate::budget::{Budget, Error, Meter};
 use crate::granted::grants_above;
 use crate::joined::require_listed_by_role;
 use crate::key::RelationKey;
-use crate::members::UNKNOWN;
 use crate::program::{Expr, ItemKey, Kind, Program};
-use crate::snapshot::{NodeKey, ObjectKey, Snapshot};
+use crate::snapshot::{NodeKey, ObjectKey, Snapshot, UNKNOWN};
 
 /// The maximum number of nodes in a tree. A permission is expanded wherever it is named, so a short schema can have an
 /// exponential number.
@@ -27,7 +26,6 @@ pub struct Expanded {
     pub object: Arc<str>,
     /// The relation or permission.
     pub relation: Arc<str>,
-    /// The children.
     pub parts: Parts,
 }
 

@@ -4,21 +4,24 @@
 //! here, which a check does not need to do.
 
 use std::iter;
-use std::sync::Arc;
 
-use portcullis_model::{GrantId, Permission, PermissionPattern, RoleId, Subject};
+use portcullis_model::{Permission, Subject};
 
 use crate::bounds::Bounds;
 use crate::budget::{Budget, Error};
-use crate::check::{Outcome, Query};
+use crate::check::Query;
 use crate::conditions::{EvaluationContext, before};
 use crate::joined::Evaluator;
 use crate::key::RelationKey;
 use crate::order::Order;
-use crate::reasons::answer;
-use crate::snapshot::{GrantRow, LockRow, NodeKey, Snapshot};
+use crate::outcome::Outcome;
+use crate::path::{Path, allow_steps, describe, path_over};
+use crate::reasons::{Reasons, answer};
+use crate::scratch::Scratch;
+use crate::snapshot::{GrantRow, LockRow, Snapshot};
+use crate::subject::wildcard_of;
 use crate::value::Value;
-use crate::walk::{self, Reached, Scratch};
+use crate::walk::Reached;
 
 /// The maximum number of steps in an explanation: enough for three chains at the default depth limit.
 const STEPS_MAX: usize = 200;
@@ -37,18 +40,6 @@ pub struct Explanation {
     pub steps: Vec<String>,
     /// Whether steps, or names within a step, were omitted.
     pub truncated: bool,
-}
-
-/// How a subject obtains a permission through a grant. No chain is longer than the budget's depth.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Path {
-    /// The membership chain from the subject, or the wildcard of its type, to the subject of the grant.
-    pub subjects: Vec<Arc<str>>,
-    pub grant: GrantId,
-    /// The inheritance chain from the role of the grant to the role that lists the permission.
-    pub roles: Vec<RoleId>,
-    /// The parent chain from the scope of the grant down to the resource.
-    pub scopes: Vec<Arc<str>>,
 }
 
 /// Evaluates a check and explains the decision. It examines every grant, so it may exceed a budget within which
@@ -79,7 +70,7 @@ fn explain_every_path<'a, S: Snapshot>(
     budget: &Budget<'_>,
 ) -> Result<Explanation, Error> {
     let mut scratch = Scratch::default();
-    let mut joined = Evaluator::new(snapshot, (query.subject, query.resource), eval_context, budget);
+    let mut joined = Evaluator::new(snapshot, query.subject, query.resource, eval_context, budget);
     let by_schema = joined.by_schema(query.permission)?;
     let mut value = by_schema.clone();
     let mut rows = Vec::new();
@@ -111,7 +102,11 @@ fn explain_every_path<'a, S: Snapshot>(
         // If only a lock prevents the allow, no other reason is needed.
         _ if !locked.is_no() && !value.is_no() => (None, Vec::new(), false),
         _ => {
-            let reasons = joined.reasons(query.permission, STEPS_MAX)?;
+            let reasons = joined.schema_root(query.permission).map(|(members, object, item)| {
+                let name = format!("{}#{}", query.resource, query.permission);
+                Reasons::explain(members, query.subject.to_string(), object, &name, item, STEPS_MAX)
+            });
+            let reasons = reasons.transpose()?;
             // With a schema, grants are mentioned only if there are any.
             let is_explained = by_schema.is_yes() || (reasons.is_some() && rows.is_empty());
             let (steps, truncated) =
@@ -200,68 +195,6 @@ impl EvaluatedGrant {
     }
 }
 
-/// Returns the path through a grant. `scopes` are the ancestors of the resource, and must include the grant's scope.
-pub(crate) fn path_over<S: Snapshot>(
-    snapshot: &S,
-    permission: &Permission,
-    subjects: &[NodeKey],
-    scopes: &Reached,
-    row: &GrantRow,
-) -> Path {
-    let names = |nodes: &[NodeKey]| -> Vec<Arc<str>> { nodes.iter().map(|node| snapshot.name(*node)).collect() };
-    let mut scopes = names(&scopes.path_to(NodeKey::object(row.scope)));
-    scopes.reverse();
-    Path {
-        subjects: names(subjects),
-        grant: snapshot.grant_id(row.handle),
-        roles: inheritance(snapshot, permission, snapshot.role_id(row.role)),
-        scopes,
-    }
-}
-
-/// Returns the shortest inheritance chain from `role` to a role that lists the permission directly. It is empty if only a pending
-/// write gives the role that permission.
-fn inheritance<S: Snapshot>(snapshot: &S, permission: &Permission, role: RoleId) -> Vec<RoleId> {
-    let names_it = |pattern: &PermissionPattern| match pattern {
-        PermissionPattern::One(one) => one == permission,
-        PermissionPattern::All(object_type) => *object_type == permission.object_type,
-    };
-    let mut reached = vec![(role, 0)];
-    let mut position = 0;
-    while position < reached.len() {
-        if let Some(role) = snapshot.role(&reached[position].0) {
-            if role.permissions.iter().any(names_it) {
-                break;
-            }
-            for inherited in &role.inherits {
-                if reached.iter().all(|(known, _)| known != inherited) {
-                    reached.push((inherited.clone(), position));
-                }
-            }
-        }
-        position += 1;
-    }
-    if position == reached.len() {
-        return Vec::new();
-    }
-    let mut chain = vec![reached[position].0.clone()];
-    while position != 0 {
-        position = reached[position].1;
-        chain.push(reached[position].0.clone());
-    }
-    chain.reverse();
-    chain
-}
-
-pub(crate) fn allow_steps(path: &Path, grant: String) -> Vec<String> {
-    let mut steps = Vec::new();
-    steps.extend(path.subjects.windows(2).map(|pair| format!("{} is in {}", pair[0], pair[1])));
-    steps.push(grant);
-    steps.extend(path.roles.windows(2).map(|pair| format!("{} inherits {}", pair[0], pair[1])));
-    steps.extend(path.scopes.windows(2).map(|pair| format!("{} is the parent of {}", pair[0], pair[1])));
-    steps
-}
-
 fn deny_steps<S: Snapshot>(
     snapshot: &S,
     query: Query<'_>,
@@ -277,7 +210,7 @@ fn deny_steps<S: Snapshot>(
         others.truncate(NAMES_MAX);
         [own, others].concat().join(", ")
     };
-    let wildcard = walk::wildcard_of(query.subject).map(|object_type| Subject::Wildcard(object_type.clone()));
+    let wildcard = wildcard_of(query.subject).map(|object_type| Subject::Wildcard(object_type.clone()));
     let subject = iter::once(query.subject.clone()).chain(wildcard);
     let subject = subject.map(|subject| subject.to_string()).collect();
     let mut steps = vec![
@@ -302,13 +235,4 @@ fn deny_steps<S: Snapshot>(
         }
     }));
     (steps, truncated)
-}
-
-pub(crate) fn describe<S: Snapshot>(snapshot: &S, row: &GrantRow) -> String {
-    let grant = snapshot.grant_id(row.handle);
-    let role = snapshot.role_id(row.role);
-    let subject = snapshot.name(row.subject);
-    let scope = snapshot.name(NodeKey::object(row.scope));
-    let until = row.end.map(|end| format!(" until {end}")).unwrap_or_default();
-    format!("grant {grant}: {subject} is {role} on {scope}{until}")
 }

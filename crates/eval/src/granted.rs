@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use portcullis_model::Permission;
 
 use crate::budget::{Error, Meter};
-use crate::members::{Members, UNKNOWN};
+use crate::members::Members;
 use crate::order::Order;
-use crate::snapshot::{GrantRow, NodeKey, ObjectKey, Snapshot};
+use crate::snapshot::{GrantRow, NodeKey, ObjectKey, Snapshot, UNKNOWN};
 use crate::value::Value;
 use crate::walk::{self, Reached, Targets};
 
@@ -56,8 +56,9 @@ impl<S: Snapshot> Members<'_, '_, S> {
         }
         let mut scopes = self.memory.scopes.pop().unwrap_or_default();
         let conditions = &mut self.conditions;
-        let ends = (Some(NodeKey::object(object)), Targets::GrantsOf(self.checked));
-        scopes.ancestors((snapshot, Order::AsStored), ends, &mut self.meter, |edge| {
+        let start = Some(NodeKey::object(object));
+        let targets = Targets::GrantsOf(self.checked);
+        scopes.ancestors(snapshot, Order::AsStored, start, targets, &mut self.meter, |edge| {
             conditions.evaluate(snapshot, edge)
         })?;
         self.grants_on(&scopes, |members, row, on_scope| {

@@ -5,23 +5,21 @@
 
 mod locked;
 
-use std::sync::Arc;
-
 use portcullis_model::{Object, PermissionName, Subject, TypeName};
 
 use crate::budget::{Budget, Error, Meter};
-use crate::check::Outcome;
 use crate::conditions::{Conditions, EvaluationContext, before};
 use crate::granted::each_grant_on;
 use crate::key::RelationKey;
-use crate::members::{CheckedSubject, Members, Memory, UNKNOWN};
+use crate::members::{Members, Memory};
 use crate::order::Order;
+use crate::outcome::Outcome;
 use crate::program::ItemKey;
-use crate::reasons::Reasons;
-use crate::snapshot::{GrantHandle, GrantRow, NodeKey, ObjectKey, Snapshot};
-use crate::trace::{Step, StepAnswer, StepKind, Tracer};
+use crate::scratch::Scratch;
+use crate::snapshot::{GrantHandle, GrantRow, NodeKey, ObjectKey, Snapshot, UNKNOWN};
+use crate::subject::CheckedSubject;
 use crate::value::Value;
-use crate::walk::{Reached, Scratch, Targets};
+use crate::walk::{Reached, Targets};
 
 pub use locked::{locked, subject_locked};
 
@@ -64,18 +62,20 @@ enum Side<'a, 'b, S> {
 impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
     pub(crate) fn new(
         snapshot: &'a S,
-        (subject, resource): (&'a Subject, &'a Object),
+        subject: &'a Subject,
+        resource: &'a Object,
         eval_context: EvaluationContext<'a>,
         budget: &'b Budget<'b>,
     ) -> Self {
-        Self::in_memory(snapshot, (subject, resource), eval_context, budget, &mut None)
+        Self::in_memory(snapshot, subject, resource, eval_context, budget, &mut None)
     }
 
     /// Like `new`, but takes the buffers of an earlier evaluation, until [`Evaluator::release`].
     #[inline]
     pub(crate) fn in_memory(
         snapshot: &'a S,
-        (subject, resource): (&'a Subject, &'a Object),
+        subject: &'a Subject,
+        resource: &'a Object,
         eval_context: EvaluationContext<'a>,
         budget: &'b Budget<'b>,
         memory: &mut Option<Box<Memory>>,
@@ -265,36 +265,14 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         Ok(value)
     }
 
-    /// Explains the schema's result in at most `max` steps, plus one to signal truncation. Returns `None` if the
-    /// schema does not define the permission.
-    pub(crate) fn reasons(&mut self, permission: &PermissionName, max: usize) -> Result<Option<Vec<String>>, Error> {
-        let Side::BySchema(members) = &mut self.side else { return Ok(None) };
-        let item = members.program.item_named(&self.resource.object_type, permission.as_str());
-        let Some(item) = item else { return Ok(None) };
-        let object = self.object.unwrap_or(UNKNOWN);
-        let name = format!("{}#{permission}", self.resource);
-        Reasons::explain(members, self.subject.to_string(), (object, name, item), max).map(Some)
-    }
-
-    /// Traces the schema's result in at most `max` steps, and returns whether the trace was truncated. A permission
-    /// that is not in the schema has no child steps.
-    pub(crate) fn traced(&mut self, permission: &PermissionName, max: usize) -> Result<(Step, bool), Error> {
-        let object: Arc<str> = self.resource.to_string().into();
-        let nothing = Step {
-            object: Arc::clone(&object),
-            name: permission.as_str().into(),
-            kind: StepKind::Permission,
-            answer: StepAnswer::No,
-            caveats: Vec::new(),
-            expires: None,
-            repeated: false,
-            steps: Vec::new(),
-        };
-        let Side::BySchema(members) = &mut self.side else { return Ok((nothing, false)) };
-        let item = members.program.item_named(&self.resource.object_type, permission.as_str());
-        let Some(item) = item else { return Ok((nothing, false)) };
-        let key = self.object.unwrap_or(UNKNOWN);
-        Tracer::trace(members, key, object, item, max)
+    /// Returns where the schema's evaluation of a permission starts, or `None` if the schema does not define it.
+    pub(crate) fn schema_root(
+        &mut self,
+        permission: &PermissionName,
+    ) -> Option<(&mut Members<'a, 'b, S>, ObjectKey, ItemKey)> {
+        let Side::BySchema(members) = &mut self.side else { return None };
+        let item = members.program.item_named(&self.resource.object_type, permission.as_str())?;
+        Some((members, self.object.unwrap_or(UNKNOWN), item))
     }
 
     /// Calls `visit` with each grant that connects the subject to the resource, and the certainty of the connection,
@@ -308,17 +286,20 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         let snapshot = self.snapshot;
         let Scratch { subjects, scopes, .. } = scratch;
         let checked = self.checked;
-        let reading = (snapshot, order);
-        let ends = (self.object.map(NodeKey::object), Targets::GrantsOf(checked));
+        let start = self.object.map(NodeKey::object);
+        let targets = Targets::GrantsOf(checked);
         match &mut self.side {
             Side::Plain(meter) => {
                 if self.groups == Groups::Unknown || order == Order::ByName {
-                    self.groups =
-                        if subjects.groups(reading, checked, meter)? { Groups::Walked } else { Groups::TooMany };
+                    self.groups = if subjects.groups(snapshot, order, checked, meter)? {
+                        Groups::Walked
+                    } else {
+                        Groups::TooMany
+                    };
                 }
-                scopes.ancestors(reading, ends, meter, |edge| edge.certainty.into())?;
+                scopes.ancestors(snapshot, order, start, targets, meter, |edge| edge.certainty.into())?;
                 if self.groups == Groups::TooMany {
-                    subjects.finish_groups(reading, checked, Targets::GrantsOn(&scopes.nodes), meter)?;
+                    subjects.finish_groups(snapshot, order, checked, Targets::GrantsOn(&scopes.nodes), meter)?;
                     if !subjects.is_partial {
                         self.groups = Groups::Walked;
                     }
@@ -327,7 +308,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
             }
             Side::BySchema(members) => {
                 let Members { conditions, meter, .. } = &mut *members;
-                scopes.ancestors(reading, ends, meter, |edge| conditions.evaluate(snapshot, edge))?;
+                scopes.ancestors(snapshot, order, start, targets, meter, |edge| conditions.evaluate(snapshot, edge))?;
                 members.grants_on(scopes, |members, row, on_scope| {
                     let joined = on_scope.and(row.certainty.into()).and(members.is_in(row.subject)?);
                     Ok(!joined.is_no() && visit(row, joined))
@@ -348,13 +329,15 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         }
         let snapshot = self.snapshot;
         let Some(scope) = snapshot.object(scope).map(NodeKey::object) else { return Ok(Value::NO) };
-        let reading = (snapshot, Order::AsStored);
-        let ends = (self.object.map(NodeKey::object), Targets::One(scope));
+        let start = self.object.map(NodeKey::object);
+        let targets = Targets::One(scope);
         // A resource that is shared directly passes its check at any depth.
         let budget = Budget { depth: u32::MAX, ..*budget };
-        scratch.scopes.ancestors(reading, ends, &mut Meter::new(&budget), |edge| match &mut self.side {
-            Side::Plain(_) => edge.certainty.into(),
-            Side::BySchema(members) => members.conditions.evaluate(snapshot, edge),
+        scratch.scopes.ancestors(snapshot, Order::AsStored, start, targets, &mut Meter::new(&budget), |edge| {
+            match &mut self.side {
+                Side::Plain(_) => edge.certainty.into(),
+                Side::BySchema(members) => members.conditions.evaluate(snapshot, edge),
+            }
         })?;
         Ok(scratch.scopes.value(scope))
     }
@@ -381,7 +364,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
             return Err(failure);
         }
         let grant = self.grant.filter(|_| value.is_yes()).map(|grant| self.snapshot.grant_id(grant));
-        Ok(Outcome::new(value, grant, self.is_lessened, (self.visited(), self.ends())))
+        Ok(Outcome::new(value, grant, self.is_lessened, self.visited(), self.ends()))
     }
 
     /// Returns the caveat error that `value` depends on, if any.

@@ -37,23 +37,27 @@ mod members;
 mod memo;
 pub mod memory;
 mod order;
+mod outcome;
+mod path;
 mod permissions;
 mod program;
 mod reasons;
+mod scratch;
 #[cfg(any(test, feature = "test-support"))]
 pub mod script;
 mod snapshot;
+mod subject;
 mod trace;
 mod value;
 mod walk;
 
 pub use bounds::Bounds;
 pub use budget::{Budget, Error};
-pub use check::{Outcome, Query, check, check_by_name, check_with};
+pub use check::{Query, check, check_by_name, check_with};
 pub use conditions::EvaluationContext;
 pub use covers::{covers, covers_by};
 pub use expand::{Expanded, Parts, expand};
-pub use explain::{Explanation, Path, explain};
+pub use explain::{Explanation, explain};
 pub use joined::{locked, subject_locked};
 pub use key::{RelationKey, TypeKey};
 pub use key_binding::{KeyBinding, key_binding};
@@ -61,14 +65,16 @@ pub use lookup::{
     DependencySet, IdList, ResourceCandidates, ResourceQuery, SubjectCandidates, SubjectQuery, Verdict, check_anyone,
     check_resources, check_subjects, resource_candidates, subject_candidates, wildcard_exceptions,
 };
+pub use outcome::Outcome;
+pub use path::Path;
 pub use permissions::{EffectivePermissions, permissions};
 pub use program::{Keys, Program};
+pub use scratch::Scratch;
 pub use snapshot::{
     Edge, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, PREFETCH, QualifierKey, RoleKey, Scored,
     Snapshot,
 };
 pub use trace::{CaveatStep, Step, StepAnswer, StepKind, Traced, trace};
-pub use walk::Scratch;
 
 #[cfg(test)]
 mod tests;

@@ -23,11 +23,11 @@ use crate::budget::{Budget, Error, Meter};
 use crate::climb::{Choices, Climb, Goal};
 use crate::conditions::EvaluationContext;
 use crate::joined::{Evaluator, require_listed_by_role};
-use crate::members::{CheckedSubject, UNKNOWN};
 use crate::program::Program;
-use crate::snapshot::{ObjectKey, PREFETCH, Snapshot};
+use crate::scratch::Scratch;
+use crate::snapshot::{ObjectKey, PREFETCH, Snapshot, UNKNOWN};
+use crate::subject::CheckedSubject;
 use crate::value::Value;
-use crate::walk::Scratch;
 
 pub use dependency_set::DependencySet;
 pub use descent::{subject_candidates, wildcard_exceptions};
@@ -36,9 +36,7 @@ pub use id_list::IdList;
 /// On which resources of a type does `subject` have `permission`?
 #[derive(Clone, Copy, Debug)]
 pub struct ResourceQuery<'a> {
-    /// The subject requesting access.
     pub subject: &'a Subject,
-    /// The permission to check.
     pub permission: &'a PermissionName,
     pub object_type: &'a TypeName,
     /// Limits the results to this object and its descendants.
@@ -48,9 +46,7 @@ pub struct ResourceQuery<'a> {
 /// Which subjects have `permission` on `resource`?
 #[derive(Clone, Copy, Debug)]
 pub struct SubjectQuery<'a> {
-    /// The permission to check.
     pub permission: &'a PermissionName,
-    /// The resource being accessed.
     pub resource: &'a Object,
     pub subject_type: &'a TypeName,
     /// The relation, to look up usersets such as `group:eng#member`.
@@ -68,7 +64,6 @@ pub enum Verdict {
     No,
 }
 
-/// The candidates of a resource lookup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResourceCandidates {
     /// The candidate IDs, sorted and without duplicates.
@@ -77,7 +72,6 @@ pub struct ResourceCandidates {
     pub hints: Vec<ObjectKey>,
 }
 
-/// The candidates of a subject lookup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SubjectCandidates {
     /// The candidate IDs, sorted and without duplicates.
@@ -178,7 +172,7 @@ fn check_each_resource<S: Snapshot>(
     let Some(first) = resources.first() else { return Ok(Vec::new()) };
     let mut scratch = Scratch::default();
     let subject = query.subject;
-    let mut joined = Evaluator::new(snapshot, (subject, first), eval_context, budget);
+    let mut joined = Evaluator::new(snapshot, subject, first, eval_context, budget);
     joined.reserve(resources.len());
     let item = joined.item(query.permission);
     let mut verdicts = Vec::with_capacity(resources.len());
@@ -207,8 +201,8 @@ pub fn check_subjects<S: Snapshot>(
         snapshot.prefetch(ids.iter().map(|id| (query.subject_type.as_str(), id.as_str())));
         for id in ids {
             let subject = query.subject(id);
-            let ends = (&subject, query.resource);
-            let mut joined = Evaluator::in_memory(snapshot, ends, eval_context, budget, &mut scratch.members);
+            let mut joined =
+                Evaluator::in_memory(snapshot, &subject, query.resource, eval_context, budget, &mut scratch.members);
             let value = joined.value(&mut scratch, query.permission)?;
             verdicts.push(verdict(&joined, &value)?);
             joined.release(&mut scratch);

@@ -14,7 +14,6 @@
 
 mod wide;
 
-use portcullis_model::Subject;
 use portcullis_schema::Mode;
 
 use crate::bounds::Bounds;
@@ -24,32 +23,12 @@ use crate::key::RelationKey;
 use crate::memo::Memo;
 use crate::program::{Arrow, Expr, ItemKey, Kind, Leads, Program};
 use crate::snapshot::{Edge, GrantHandle, NodeKey, ObjectKey, Snapshot};
+use crate::subject::CheckedSubject;
 use crate::value::Value;
-use crate::walk::{self, Reached};
+use crate::walk::Reached;
 use wide::Climbs;
 
 pub(crate) use wide::List;
-
-/// The key for an object that no relationship mentions.
-pub(crate) const UNKNOWN: ObjectKey = ObjectKey(u32::MAX);
-
-/// The subject being checked and the wildcard of its type. Each is `None` if no stored data mentions it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct CheckedSubject {
-    pub(crate) subject: Option<NodeKey>,
-    pub(crate) wildcard: Option<NodeKey>,
-}
-
-impl CheckedSubject {
-    pub(crate) fn new<S: Snapshot>(snapshot: &S, subject: &Subject) -> Self {
-        let wildcard = walk::wildcard_of(subject).and_then(|object_type| snapshot.wildcard(object_type));
-        Self { subject: snapshot.subject(subject), wildcard: wildcard.map(NodeKey::object) }
-    }
-
-    pub(crate) fn nodes(self) -> impl Iterator<Item = NodeKey> {
-        self.subject.into_iter().chain(self.wildcard)
-    }
-}
 
 /// The state of one evaluation for one subject.
 pub(crate) struct Members<'a, 'b, S> {

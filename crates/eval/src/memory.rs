@@ -25,11 +25,9 @@ pub enum Fact {
     Role(Role),
     /// A grant. It is ignored unless it is active.
     Grant(Box<Grant>),
-    /// A relationship.
     Tuple(Tuple),
     Schema(Schema),
     Lock(Box<Lock>),
-    /// A deactivated subject.
     Deactivation(Object),
     /// The risk score of a subject.
     Risk(Risk),

@@ -10,9 +10,9 @@ use crate::budget::{Budget, Error};
 use crate::conditions::{EvaluationContext, before};
 use crate::joined::Evaluator;
 use crate::order::Order;
+use crate::scratch::Scratch;
 use crate::snapshot::{RoleKey, Snapshot};
 use crate::value::Value;
-use crate::walk::Scratch;
 
 /// The permissions that a subject has on a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub fn permissions<'a, S: Snapshot>(
     budget: &Budget<'_>,
 ) -> Result<EffectivePermissions, Error> {
     let eval_context = eval_context.into();
-    let mut joined = Evaluator::new(snapshot, (subject, resource), eval_context, budget);
+    let mut joined = Evaluator::new(snapshot, subject, resource, eval_context, budget);
     let mut scratch = Scratch::default();
     let locked = joined.locked(&mut scratch)?;
     // There are many grants but few roles, so the grants are merged by role first.

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use foldhash::fast::FixedState;
-use portcullis_model::{CaveatName, Permission, TypeName};
+use portcullis_model::{CaveatName, Permission, SUBJECT_RISK, TypeName};
 use portcullis_schema::{Expression, Member, Mode, Schema, SubjectKind};
 
 use crate::key::{RelationKey, TypeKey};
@@ -157,7 +157,6 @@ impl Program {
         program
     }
 
-    /// Returns the source schema.
     pub fn schema(&self) -> &Schema {
         &self.schema
     }
@@ -207,7 +206,7 @@ impl Program {
 
     /// Returns whether any caveat has the subject's risk score as a parameter.
     pub(crate) fn reads_risk(&self) -> bool {
-        self.caveats.values().any(crate::conditions::reads_risk)
+        self.caveats.values().any(reads_risk)
     }
 
     /// Returns the usersets that a relation's relationships may lead to. Empty for a permission.
@@ -335,6 +334,10 @@ impl Program {
     fn index(&self, object_type: TypeKey, name: &str) -> ItemKey {
         self.item_of(object_type, self.names[name]).expect("INVARIANT: a schema names only what it defines")
     }
+}
+
+pub(crate) fn reads_risk(caveat: &portcullis_caveat::Program) -> bool {
+    caveat.parameters().iter().any(|(name, _)| **name == *SUBJECT_RISK)
 }
 
 #[cfg(test)]

@@ -10,12 +10,12 @@ use portcullis_model::Permission;
 use portcullis_schema::Mode;
 
 use crate::budget::Error;
-use crate::explain::{allow_steps, describe, path_over};
 use crate::key::RelationKey;
 use crate::members::{List, Members};
 use crate::order::Order;
+use crate::path::{allow_steps, describe, path_over};
 use crate::program::{Arrow, Expr, ItemKey, Kind};
-use crate::snapshot::{Edge, NodeKey, ObjectKey, Snapshot};
+use crate::snapshot::{Edge, NodeKey, ObjectKey, Snapshot, UNKNOWN};
 use crate::value::Value;
 use crate::walk::{Reached, Targets};
 
@@ -34,11 +34,13 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
     pub(crate) fn explain(
         members: &'m mut Members<'a, 'b, S>,
         subject: String,
-        (object, name, item): (ObjectKey, String, ItemKey),
+        object: ObjectKey,
+        name: &str,
+        item: ItemKey,
         max: usize,
     ) -> Result<Vec<String>, Error> {
         let mut reasons = Self { members, subject, max, steps: Vec::new(), explained: BTreeSet::new() };
-        reasons.item(object, &name, item, 0)?;
+        reasons.item(object, name, item, 0)?;
         Ok(reasons.steps)
     }
 
@@ -126,8 +128,9 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
         let snapshot = self.members.snapshot;
         let mut scopes = Reached::default();
         let Members { conditions, meter, checked, .. } = &mut *self.members;
-        let ends = (Some(NodeKey::object(object)), Targets::GrantsOf(*checked));
-        scopes.ancestors((snapshot, Order::ByName), ends, meter, |edge| conditions.evaluate(snapshot, edge))?;
+        let start = Some(NodeKey::object(object));
+        let targets = Targets::GrantsOf(*checked);
+        scopes.ancestors(snapshot, Order::ByName, start, targets, meter, |edge| conditions.evaluate(snapshot, edge))?;
         for (row, _) in rows {
             if self.is_full() {
                 break;
@@ -215,7 +218,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
     /// Returns the name of the userset `object#relation`.
     fn name(&self, object: ObjectKey, name: &str, relation: RelationKey) -> String {
         let object_name = name.split('#').next().unwrap_or(name);
-        if object == crate::members::UNKNOWN {
+        if object == UNKNOWN {
             return format!("{object_name}#{}", self.members.snapshot.relation_name(relation));
         }
         self.members.snapshot.name(NodeKey { relation, object }).to_string()

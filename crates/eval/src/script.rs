@@ -46,13 +46,14 @@ use portcullis_schema::{Problems, compile};
 
 use crate::bounds::Bounds;
 use crate::budget::{Budget, Error};
-use crate::check::{Outcome, Query, check};
+use crate::check::{Query, check};
 use crate::conditions::EvaluationContext;
 use crate::covers::covers;
 use crate::expand::{Expanded, Parts, expand};
 use crate::explain::explain;
 use crate::key_binding::{KeyBinding, key_binding};
 use crate::memory::Fact;
+use crate::outcome::Outcome;
 use crate::permissions::permissions;
 use crate::snapshot::Snapshot;
 use crate::trace::{CaveatStep, Step, StepAnswer, StepKind, trace};
@@ -60,10 +61,8 @@ use crate::trace::{CaveatStep, Step, StepAnswer, StepKind, trace};
 /// Separates a query from its output.
 const ARROW: &str = "->";
 
-/// The reason that a script cannot be run.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlayError {
-    /// A line is not a fact, a setting or a query.
     #[error("line {line} is not a valid script command: `{text}`; see `eval::script` for the syntax")]
     Unknown {
         /// The line number, starting at 1.
@@ -74,7 +73,6 @@ pub enum PlayError {
     Word {
         /// The line number, starting at 1.
         line: usize,
-        /// The parse error.
         source: ArgumentError,
     },
 }
@@ -85,7 +83,6 @@ pub enum ArgumentError {
     /// A name, a time or an object.
     #[error(transparent)]
     Name(#[from] NameError),
-    /// A relationship.
     #[error(transparent)]
     Tuple(#[from] TupleError),
     #[error(transparent)]

@@ -29,6 +29,9 @@ use crate::{Bounds, Program};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey(pub u32);
 
+/// The key for an object that no relationship mentions.
+pub(crate) const UNKNOWN: ObjectKey = ObjectKey(u32::MAX);
+
 /// An object or a userset. Nodes with the same relation sort next to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeKey {
@@ -39,9 +42,7 @@ pub struct NodeKey {
 }
 
 impl NodeKey {
-    /// The smallest key.
     pub const FIRST: Self = Self { relation: RelationKey(0), object: ObjectKey(0) };
-    /// The largest key.
     pub const LAST: Self = Self { relation: RelationKey(u32::MAX), object: ObjectKey(u32::MAX) };
 
     /// The inclusive key range of all usersets.
@@ -95,7 +96,6 @@ pub struct GrantRow {
     pub scope: ObjectKey,
     pub handle: GrantHandle,
     pub role: RoleKey,
-    /// The expiry time, if any.
     pub end: Option<Timestamp>,
     /// [`Bounds::YES`], or [`Bounds::MAYBE`] while a pending write may add or remove the grant.
     pub certainty: Bounds,

@@ -15,22 +15,22 @@ use portcullis_model::{CaveatName, GrantId, LockId, Permission, Timestamp, Value
 use portcullis_schema::Mode;
 
 use crate::budget::{Budget, Error};
-use crate::check::{Outcome, Query};
+use crate::check::Query;
 use crate::conditions::{EdgeValidity, EvaluationContext, FAILURE, before};
 use crate::joined::Evaluator;
 use crate::members::{List, Members};
 use crate::order::Order;
+use crate::outcome::Outcome;
 use crate::program::{Arrow, Expr, ItemKey, Kind};
+use crate::scratch::Scratch;
 use crate::snapshot::{Edge, GrantRow, LockRow, NodeKey, ObjectKey, Snapshot};
 use crate::value::Value;
-use crate::walk::Scratch;
 
 /// The maximum number of steps in a trace.
 const STEPS_MAX: usize = 1_000;
 /// The maximum depth of a trace. Message decoders reject nesting of 100 levels, and each step takes two.
 const DEPTH_MAX: usize = 45;
 
-/// A decision and its trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Traced {
     /// The decision, which is the same as that of [`check`](crate::check).
@@ -48,7 +48,6 @@ pub struct Step {
     /// The relation or permission, or the role of a grant on the object.
     pub name: Arc<str>,
     pub kind: StepKind,
-    /// The result.
     pub answer: StepAnswer,
     /// The caveats evaluated on this object's relationships.
     pub caveats: Vec<CaveatStep>,
@@ -56,11 +55,9 @@ pub struct Step {
     pub expires: Option<Timestamp>,
     /// Whether the step appeared earlier or is one of its own ancestors, in which case it has no children.
     pub repeated: bool,
-    /// The child steps.
     pub steps: Vec<Step>,
 }
 
-/// The kind of a trace step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StepKind {
     Relation,
@@ -73,7 +70,6 @@ pub enum StepKind {
     Lock(Option<LockId>),
 }
 
-/// The result of a trace step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StepAnswer {
     No,
@@ -92,8 +88,14 @@ pub struct CaveatStep {
     pub expression: Option<String>,
     /// The context that it was evaluated with.
     pub context: BTreeMap<Arc<str>, ContextValue>,
-    /// The result.
     pub answer: StepAnswer,
+}
+
+impl Step {
+    fn leaf(object: Arc<str>, name: &str, kind: StepKind, answer: StepAnswer) -> Self {
+        let name = name.into();
+        Self { object, name, kind, answer, caveats: Vec::new(), expires: None, repeated: false, steps: Vec::new() }
+    }
 }
 
 /// Evaluates a check and returns its trace. Like [`explain`](crate::explain), it may exceed a budget within which
@@ -105,10 +107,15 @@ pub fn trace<'a, S: Snapshot>(
     budget: &Budget<'_>,
 ) -> Result<Traced, Error> {
     let eval_context = eval_context.into();
-    let mut joined = Evaluator::new(snapshot, (query.subject, query.resource), eval_context, budget);
+    let mut joined = Evaluator::new(snapshot, query.subject, query.resource, eval_context, budget);
     let mut value = joined.by_schema(query.permission)?;
     let mut grant = None;
-    let (mut step, truncated) = joined.traced(query.permission, STEPS_MAX)?;
+    let resource: Arc<str> = query.resource.to_string().into();
+    let (mut step, truncated) = if let Some((members, key, item)) = joined.schema_root(query.permission) {
+        Tracer::trace(members, key, resource, item, STEPS_MAX)?
+    } else {
+        (Step::leaf(resource, query.permission.as_str(), StepKind::Permission, StepAnswer::No), false)
+    };
     if !value.is_yes() && !joined.names_granted(query.permission) {
         let mut rows = Vec::new();
         joined.by_grants(&mut Scratch::default(), Order::ByName, |row, joined| {
@@ -157,15 +164,9 @@ fn grant_step<S: Snapshot>(snapshot: &S, row: &GrantRow, value: &Value) -> Step 
 
 /// Returns the step for a subject that may be deactivated.
 fn deactivation(subject: &portcullis_model::Subject, deactivated: &Value) -> Option<Step> {
-    (!deactivated.is_no()).then(|| Step {
-        object: subject.to_string().into(),
-        name: "deactivation".into(),
-        kind: StepKind::Lock(None),
-        answer: step_answer(&Value::YES.without(deactivated.clone())),
-        caveats: Vec::new(),
-        expires: None,
-        repeated: false,
-        steps: Vec::new(),
+    (!deactivated.is_no()).then(|| {
+        let answer = step_answer(&Value::YES.without(deactivated.clone()));
+        Step::leaf(subject.to_string().into(), "deactivation", StepKind::Lock(None), answer)
     })
 }
 
@@ -186,23 +187,15 @@ fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S, steps: &m
         if locked.is_yes() {
             break;
         }
-        steps.push(Step {
-            object: snapshot.name(NodeKey::object(target.object)),
-            name: "lock".into(),
-            kind: StepKind::Lock(id),
-            answer: step_answer(&Value::YES.without(covers.clone())),
-            caveats: Vec::new(),
-            expires: None,
-            repeated: false,
-            steps: Vec::new(),
-        });
+        let answer = step_answer(&Value::YES.without(covers.clone()));
+        steps.push(Step::leaf(snapshot.name(NodeKey::object(target.object)), "lock", StepKind::Lock(id), answer));
         locked = locked.or(covers);
     }
     Ok(locked)
 }
 
 /// A trace being built.
-pub(crate) struct Tracer<'m, 'a, 'b, S> {
+struct Tracer<'m, 'a, 'b, S> {
     members: &'m mut Members<'a, 'b, S>,
     /// The number of steps that may still be added.
     left: usize,
@@ -225,7 +218,7 @@ struct StepParts {
 impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
     /// Traces a relation or permission of an object in at most `max` steps, and returns whether the trace was
     /// truncated.
-    pub(crate) fn trace(
+    fn trace(
         members: &'m mut Members<'a, 'b, S>,
         object: ObjectKey,
         name: Arc<str>,

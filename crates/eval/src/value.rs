@@ -70,9 +70,7 @@ impl Value {
 
     #[inline]
     pub(crate) fn without(self, other: Self) -> Self {
-        let lower = other.upper.negated();
-        let upper = other.lower.negated();
-        self.and(Self { lower, upper, ..other })
+        self.and(Self { lower: other.upper.negated(), upper: other.lower.negated(), ..other })
     }
 
     /// Returns whether the result is certainly yes, so that a union can stop.

@@ -9,25 +9,13 @@ mod wide;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use portcullis_model::{Subject, TypeName};
-
 use crate::bounds::Bounds;
 use crate::budget::{Error, Meter};
 use crate::key::RelationKey;
-use crate::members::Memory;
 use crate::snapshot::{Edge, NodeKey, Snapshot};
 use crate::value::Value;
 
 pub(crate) use wide::Targets;
-
-/// Buffers that evaluations reuse to avoid allocation. No result depends on their previous contents.
-#[derive(Debug, Default)]
-pub struct Scratch {
-    pub(crate) subjects: Reached,
-    pub(crate) scopes: Reached,
-    /// Boxed, because every check moves it into its evaluator and back.
-    pub(crate) members: Option<Box<Memory>>,
-}
 
 /// The nodes reached by a walk, in order of distance, with their predecessors.
 #[derive(Debug, Default)]
@@ -189,15 +177,6 @@ impl Reached {
         }
         *is_partial = false;
         uncertain.clear();
-    }
-}
-
-/// Returns the type of the wildcard that matches `subject`.
-pub(crate) fn wildcard_of(subject: &Subject) -> Option<&TypeName> {
-    match subject {
-        Subject::Object(object) => Some(&object.object_type),
-        // The members of a group need not be all of one type.
-        Subject::Userset { .. } | Subject::Wildcard(_) => None,
     }
 }
 

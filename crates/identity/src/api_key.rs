@@ -27,7 +27,6 @@ use portcullis_model::Object;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq;
 
-/// The prefix of every key.
 pub const PREFIX: &str = "pcl_";
 
 /// The object type that represents API keys.
@@ -69,10 +68,8 @@ pub struct Digest(pub [u8; 32]);
 /// The reason a string is not a valid API key. The error reveals at most the key's ID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
-    /// The prefix is missing.
     #[error("this is not an API key: API keys begin with `pcl_`")]
     Prefix,
-    /// The key is too short or too long.
     #[error("the API key has {length} characters and must have 70: it was truncated or has extra text; copy it again")]
     Length {
         /// The length in bytes.
@@ -84,18 +81,10 @@ pub enum KeyError {
          then `_`; copy the key again"
     )]
     Id,
-    /// The secret or checksum contains invalid characters.
     #[error("the API key `{id}` contains a character that is not a letter or digit: copy it again")]
-    Letter {
-        /// The key's public ID.
-        id: KeyId,
-    },
-    /// The checksum does not match.
+    Letter { id: KeyId },
     #[error("the API key `{id}` has a wrong checksum: it was mistyped; copy it again")]
-    Checksum {
-        /// The key's public ID.
-        id: KeyId,
-    },
+    Checksum { id: KeyId },
 }
 
 impl ApiKey {
@@ -148,7 +137,6 @@ impl ApiKey {
         Ok(Self { id, secret })
     }
 
-    /// Returns the public ID.
     pub fn id(&self) -> KeyId {
         self.id
     }

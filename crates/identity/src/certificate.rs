@@ -27,31 +27,25 @@ pub struct Names {
     pub common_name: Option<String>,
     /// The DNS names, in lower case and in certificate order.
     pub dns: Vec<String>,
-    /// The start of the validity period.
     pub not_before: Timestamp,
-    /// The end of the validity period.
     pub not_after: Timestamp,
 }
 
 /// The reason a certificate is rejected. It must be reissued.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    /// The certificate cannot be parsed.
     #[error("the certificate is not a DER-encoded X.509 certificate: present a version 3 certificate")]
     Malformed,
-    /// The certificate has trailing bytes or is too large.
     #[error("the certificate is {length} bytes long and has trailing bytes or exceeds 65536: present it alone")]
     Length {
         /// The length of the input in bytes.
         length: usize,
     },
-    /// The subject alternative name extension is malformed or duplicated.
     #[error("the subject alternative names of the certificate are malformed: issue it with one list of valid names")]
     AlternativeNames,
     /// The certificate has more than one URI name, which is ambiguous.
     #[error("the certificate has {count} URIs among its names, `{first}` and others: issue it with one")]
     Uris { count: usize, first: Sanitized },
-    /// The URI has the SPIFFE scheme but is not a valid SPIFFE ID.
     #[error("the certificate has a malformed SPIFFE id: issue it with a valid one")]
     Spiffe(#[source] SpiffeError),
     /// A workload certificate is allowed to sign other certificates.
@@ -60,7 +54,6 @@ pub enum CertificateError {
      leaf"
     )]
     Authority { id: SpiffeId },
-    /// The subject has more than one common name.
     #[error("the subject of the certificate has {count} common names: issue it with one")]
     CommonNames { count: usize },
     /// A name is empty or contains unprintable characters.

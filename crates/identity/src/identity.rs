@@ -19,7 +19,6 @@ pub struct Identity {
     pub method: Method,
     /// The credential's issue time, if it has one.
     pub issued_at: Option<Timestamp>,
-    /// The credential's expiry time.
     pub expires: Option<Timestamp>,
 }
 
@@ -32,11 +31,12 @@ pub enum Method {
         name: String,
     },
     ApiKey {
-        /// The key's public ID.
         id: KeyId,
     },
     /// A signed token.
-    Jwt { issuer: Arc<str> },
+    Jwt {
+        issuer: Arc<str>,
+    },
 }
 
 impl Identity {

@@ -16,6 +16,7 @@
 //! Only a [`JwksRefresher`] fetches keys, and only from the configured or discovered location. An unknown key triggers a refresh at most
 //! once every 30 seconds.
 
+mod agent;
 mod algorithm;
 mod cache;
 mod claims;
@@ -23,6 +24,7 @@ mod discovery;
 mod error;
 mod fetch;
 mod issuers;
+mod issuers_error;
 mod json;
 mod jwks;
 mod key_source;
@@ -33,11 +35,13 @@ mod sign_in;
 mod token;
 mod verifier;
 
+pub use agent::{FetchError, TIME_LIMIT};
 pub use algorithm::Algorithm;
 pub use discovery::DiscoveryError;
 pub use error::{Error, Kind, Part, TOKEN_BYTES_MAX};
-pub use fetch::{FetchError, JwksRefresher, TIME_LIMIT};
-pub use issuers::{Issuer, Issuers, IssuersError};
+pub use fetch::JwksRefresher;
+pub use issuers::{Issuer, Issuers};
+pub use issuers_error::IssuersError;
 pub use json::JsonError;
 pub use jwks::{KEYS_MAX, KeyName, KeySet, RSA_BITS_MAX, RSA_BITS_MIN, SET_BYTES_MAX, SetError};
 pub use key_source::{KeySource, ProxyUrl, Remote};

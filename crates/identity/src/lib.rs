@@ -23,9 +23,9 @@
 //!   or URL. Keys and key URLs embedded in a token are ignored.
 //! * **No secrets in messages.** `Debug`, `Display` and errors never contain an API key's secret or a token.
 //!   Caller-supplied text is truncated and escaped to printable ASCII ([`Sanitized`]).
-//! * **Time, randomness and input are arguments.** Only `jwt/fetch.rs` and `jwt/sign_in.rs` perform I/O; a table in
-//!   `xtask/src/layering.rs` enforces this for the other files. The crate as a whole is not listed as pure, because its
-//!   cryptography and TLS dependencies read randomness and clocks.
+//! * **Time, randomness and input are arguments.** Only `jwt/agent.rs`, `jwt/fetch.rs` and `jwt/sign_in.rs` perform I/O;
+//!   a table in `xtask/src/layering.rs` enforces this for the other files. The crate as a whole is not listed as pure,
+//!   because its cryptography and TLS dependencies read randomness and clocks.
 //! * **Everything has a limit:** tokens, key sets, certificates, the token cache and the table of failures.
 //!
 //! # Signatures

@@ -42,7 +42,6 @@ pub struct Limiter {
     order: BTreeSet<(Duration, Source)>,
 }
 
-/// A source has exceeded its failure limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too many failed attempts to authenticate from this address: correct the credential, and try again in {} ms", wait.as_millis())]
 pub struct TooMany {
@@ -51,7 +50,6 @@ pub struct TooMany {
 }
 
 impl Limiter {
-    /// Creates an empty limiter.
     pub fn new(tolerance: FailureLimits) -> Self {
         Self { tolerance, forgiven: BTreeMap::new(), order: BTreeSet::new() }
     }
@@ -63,7 +61,6 @@ impl Limiter {
         if wait.is_zero() { Ok(()) } else { Err(TooMany { wait }) }
     }
 
-    /// Records a failure.
     pub fn failed(&mut self, source: IpAddr, now: Duration) {
         let source = Source::of(source);
         let before = self.forgiven.remove(&source);

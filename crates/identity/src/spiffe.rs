@@ -22,7 +22,6 @@ pub struct SpiffeId {
 /// The reason a URI is not a workload's SPIFFE ID. The certificate must be reissued.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SpiffeError {
-    /// The scheme is wrong.
     #[error("`{uri}` is not a SPIFFE id: it must begin with `spiffe://`")]
     Scheme { uri: Sanitized },
     #[error("the SPIFFE id `{uri}` is {length} bytes long: the maximum is 2048, and 255 for the trust domain")]

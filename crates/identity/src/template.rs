@@ -25,7 +25,6 @@ enum Part {
     Placeholder(String),
 }
 
-/// The reason a configured template is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// The type before the first `:` is missing or contains a placeholder.
@@ -33,13 +32,8 @@ pub enum Malformed {
         "the template `{template}` does not begin with a type: give `type:` and then names in braces, as in `user:{{sub}}`"
     )]
     NoType { template: String },
-    /// The type name is invalid.
     #[error("the template `{template}` has no valid type")]
-    Type {
-        template: String,
-        /// The reason the type is invalid.
-        source: NameError,
-    },
+    Type { template: String, source: NameError },
     #[error("the template `{template}` has an unmatched brace: write placeholders as `{{name}}`")]
     Brace { template: String },
     /// Two placeholders are adjacent, so the boundary between their values would be ambiguous.
@@ -48,18 +42,14 @@ pub enum Malformed {
      `{{a}}/{{b}}`"
     )]
     Adjacent { template: String },
-    /// Nothing follows the type.
     #[error("the template `{template}` has no id: give one after `:`, as in `user:{{sub}}`")]
     NoKey { template: String },
 }
 
-/// The reason values cannot be mapped to an object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FillError {
-    /// A value is missing.
     #[error("`{placeholder}` is missing: configure the issuer to add it, or map another name")]
     Missing { placeholder: String },
-    /// A value is empty.
     #[error("`{placeholder}` is empty: configure the issuer to set it, or map another name")]
     Empty { placeholder: String },
     /// A value contains the separator that follows it, so other values could map to the same object.

@@ -101,7 +101,8 @@ pub(super) struct Plan<'p> {
 impl<'p> Plan<'p> {
     /// Builds the plan for a goal. Each part of the schema counts as a visit, because schemas can be large too.
     pub(super) fn new(
-        (program, granted): (Option<&'p Program>, Granted<'p>),
+        program: Option<&'p Program>,
+        granted: Granted<'p>,
         goal: Goal<'p>,
         meter: &mut Meter<'_>,
         choose: &mut Choose<'_>,

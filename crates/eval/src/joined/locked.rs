@@ -13,9 +13,10 @@ use crate::conditions::EvaluationContext;
 use crate::key::RelationKey;
 use crate::members::Members;
 use crate::order::Order;
+use crate::scratch::Scratch;
 use crate::snapshot::{LockRow, NodeKey, Snapshot};
 use crate::value::Value;
-use crate::walk::{Scratch, Targets};
+use crate::walk::Targets;
 
 /// Returns whether a lock covers the subject or the resource, which denies the subject all access to the resource.
 pub fn locked<'a, S: Snapshot>(
@@ -27,7 +28,7 @@ pub fn locked<'a, S: Snapshot>(
     if !snapshot.has_locks() {
         return Ok(Bounds::NO);
     }
-    let mut joined = Evaluator::new(snapshot, (subject, resource), eval_context.into(), budget);
+    let mut joined = Evaluator::new(snapshot, subject, resource, eval_context.into(), budget);
     Ok(joined.locked(&mut Scratch::default())?.bounds())
 }
 
@@ -42,7 +43,7 @@ pub fn subject_locked<S: Snapshot>(
         return Ok(Bounds::NO);
     }
     let subject = Subject::Object(who.clone());
-    let mut joined = Evaluator::new(snapshot, (&subject, who), Some(clock).into(), budget);
+    let mut joined = Evaluator::new(snapshot, &subject, who, Some(clock).into(), budget);
     Ok(joined.subject_locked(&mut Scratch::default())?.bounds())
 }
 
@@ -111,8 +112,8 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
         if let Side::Plain(meter) = &mut self.side {
             // This overwrites the groups that were walked for grants.
             self.groups = Groups::Unknown;
-            if !subjects.groups((snapshot, order), self.checked, meter)? {
-                subjects.finish_groups((snapshot, order), self.checked, Targets::Locks(NodeKey::USERSETS), meter)?;
+            if !subjects.groups(snapshot, order, self.checked, meter)? {
+                subjects.finish_groups(snapshot, order, self.checked, Targets::Locks(NodeKey::USERSETS), meter)?;
             }
         }
         for row in on_usersets {
@@ -147,12 +148,15 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
         if snapshot.locks(objects).next().is_none() {
             return Ok(());
         }
-        let ends = (self.object.map(NodeKey::object), Targets::Locks(objects));
+        let start = self.object.map(NodeKey::object);
+        let targets = Targets::Locks(objects);
         match &mut self.side {
-            Side::Plain(meter) => scopes.ancestors((snapshot, order), ends, meter, |edge| edge.certainty.into())?,
+            Side::Plain(meter) => {
+                scopes.ancestors(snapshot, order, start, targets, meter, |edge| edge.certainty.into())?;
+            }
             Side::BySchema(members) => {
                 let Members { conditions, meter, .. } = members;
-                scopes.ancestors((snapshot, order), ends, meter, |edge| conditions.evaluate(snapshot, edge))?;
+                scopes.ancestors(snapshot, order, start, targets, meter, |edge| conditions.evaluate(snapshot, edge))?;
             }
         }
         for scope in &scopes.nodes {

@@ -99,9 +99,7 @@ struct Descent<'a, S> {
 impl<'a, S: Snapshot> Descent<'a, S> {
     fn new(snapshot: &'a S, query: SubjectQuery<'a>, follow: Follow) -> Self {
         let reached = HashSet::default();
-        let waiting = Vec::new();
-        let excluded = Vec::new();
-        Self { snapshot, query, follow, reached, waiting, excluded, has_skipped: false }
+        Self { snapshot, query, follow, reached, waiting: Vec::new(), excluded: Vec::new(), has_skipped: false }
     }
 
     /// Adds the permission of the resource, and the subjects of the grants that give it.

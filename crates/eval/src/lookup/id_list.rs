@@ -13,17 +13,14 @@ pub struct IdList {
 }
 
 impl IdList {
-    /// Returns the number of IDs.
     pub fn len(&self) -> usize {
         self.ends.len()
     }
 
-    /// Returns whether there are no IDs.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
 
-    /// Returns the memory used, in bytes.
     pub fn bytes(&self) -> usize {
         self.text.capacity() + self.ends.capacity() * size_of::<usize>()
     }
@@ -53,7 +50,6 @@ impl IdList {
         range.map(|at| ObjectId::new(self.id(at)).expect("INVARIANT: only IDs are added")).collect()
     }
 
-    /// Returns all IDs.
     pub fn to_vec(&self) -> Vec<ObjectId> {
         self.slice(0..self.len())
     }

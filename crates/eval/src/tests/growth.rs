@@ -191,7 +191,7 @@ fn lookups_skip_the_large_operand_of_an_intersection_or_exclusion() {
                 within: None,
             };
             let ids = resource_candidates(&memory, query, &budget).unwrap().ids.to_vec();
-            assert_eq!(check_resources(&memory, query, (&ids, &[]), NOW, &budget).unwrap(), [Verdict::Yes], "{visit}");
+            assert_eq!(check_resources(&memory, query, &ids, &[], NOW, &budget).unwrap(), [Verdict::Yes], "{visit}");
         }
     }
 }
@@ -224,7 +224,7 @@ fn a_lookup_within_a_scope_follows_the_smaller_side() {
             assert_eq!(ids, std::slice::from_ref(&shop.1.key), "{rows}");
             let both = [shop.1.key.clone(), "outside".parse().unwrap()];
             assert_eq!(
-                check_resources(&memory, query, (&both, &[]), NOW, &budget(50)).unwrap(),
+                check_resources(&memory, query, &both, &[], NOW, &budget(50)).unwrap(),
                 [Verdict::Yes, Verdict::No]
             );
         }

@@ -12,9 +12,9 @@ use super::{Reached, groups_of, parents_of};
 use crate::budget::{ATTEMPT_MIN, Error, GROWTH, Meter};
 use crate::climb::{Choices, Climb, Goal};
 use crate::key::RelationKey;
-use crate::members::CheckedSubject;
 use crate::order::Order;
 use crate::snapshot::{Edge, NodeKey, Snapshot};
+use crate::subject::CheckedSubject;
 use crate::value::Value;
 
 /// The nodes whose values the caller of a walk needs.
@@ -65,7 +65,8 @@ impl Reached {
     /// [`Reached::finish_groups`] must follow.
     pub(crate) fn groups<S: Snapshot>(
         &mut self,
-        (snapshot, order): (&S, Order),
+        snapshot: &S,
+        order: Order,
         checked: CheckedSubject,
         meter: &mut Meter<'_>,
     ) -> Result<bool, Error> {
@@ -77,7 +78,8 @@ impl Reached {
     #[cold]
     pub(crate) fn finish_groups<S: Snapshot>(
         &mut self,
-        (snapshot, order): (&S, Order),
+        snapshot: &S,
+        order: Order,
         checked: CheckedSubject,
         targets: Targets<'_>,
         meter: &mut Meter<'_>,
@@ -99,8 +101,10 @@ impl Reached {
     /// Walks at least those ancestors of a resource that lead to `targets`.
     pub(crate) fn ancestors<S: Snapshot>(
         &mut self,
-        (snapshot, order): (&S, Order),
-        (resource, targets): (Option<NodeKey>, Targets<'_>),
+        snapshot: &S,
+        order: Order,
+        resource: Option<NodeKey>,
+        targets: Targets<'_>,
         meter: &mut Meter<'_>,
         mut evaluate: impl FnMut(&Edge) -> Value,
     ) -> Result<(), Error> {

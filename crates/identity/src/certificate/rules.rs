@@ -59,7 +59,6 @@ struct Written {
     subject: Template,
 }
 
-/// The reason the configured rules are invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RulesError {
     /// A rule has no pattern, or more than one.
@@ -67,30 +66,18 @@ pub enum RulesError {
     Kinds { subject: Template, count: usize },
     #[error("the pattern `{pattern}` has two wildcards in one part: use at most one per segment, label or common name")]
     Stars { pattern: String },
-    /// A SPIFFE pattern cannot match any valid ID.
     #[error("no SPIFFE id matches the pattern `{pattern}`: only path segments may have wildcards")]
-    NoSpiffe {
-        pattern: String,
-        /// The reason a matching ID would be invalid.
-        source: SpiffeError,
-    },
+    NoSpiffe { pattern: String, source: SpiffeError },
     /// The template refers to a wildcard that the pattern does not have.
     #[error(
         "the template `{subject}` has the placeholder `{placeholder}` but the pattern `{pattern}` has {stars} \
          wildcards: number them from 1"
     )]
-    Placeholder {
-        subject: Template,
-        /// The name of the placeholder.
-        placeholder: String,
-        pattern: String,
-        stars: usize,
-    },
+    Placeholder { subject: Template, placeholder: String, pattern: String, stars: usize },
     #[error("there are {count} certificate rules: the maximum is 1000")]
     TooMany { count: usize },
 }
 
-/// The reason a certificate maps to no subject.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unmapped {
     #[error("no certificate rule matches {names}: add one, or present another certificate")]
@@ -98,13 +85,8 @@ pub enum Unmapped {
         /// The names that were tried.
         names: Sanitized,
     },
-    /// The matching rule produces an invalid subject.
     #[error("the certificate's name `{name}` does not map to a valid subject: map another name")]
-    Unfit {
-        name: Sanitized,
-        /// The reason the subject is invalid.
-        source: FillError,
-    },
+    Unfit { name: Sanitized, source: FillError },
 }
 
 impl Rules {

@@ -39,7 +39,6 @@ pub enum Algorithm {
 }
 
 impl Algorithm {
-    /// All supported algorithms.
     pub const ALL: [Self; 9] = [
         Self::Rs256,
         Self::Rs384,

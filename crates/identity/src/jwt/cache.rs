@@ -18,7 +18,6 @@ const SHARDS: usize = 16;
 /// The SHA-256 of a token.
 pub(super) type TokenDigest = [u8; 32];
 
-/// A verified token.
 #[derive(Clone, Debug)]
 pub(super) struct Verified {
     pub(super) identity: Arc<Identity>,
@@ -68,7 +67,6 @@ impl Cache {
         self.shard(&digest).insert(digest, verified);
     }
 
-    /// Returns the number of cached tokens.
     pub(super) fn tokens(&self) -> usize {
         self.shards.iter().map(|shard| locked(shard).slots.len()).sum()
     }

@@ -3,11 +3,9 @@
 use http::Uri;
 use serde::Deserialize;
 
-use super::issuers::alias;
-use super::key_source::{fetchable, is_plain};
+use super::key_source::{alias, fetchable, is_plain};
 use crate::Sanitized;
 
-/// The reason a discovery document is not used.
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoveryError {
     /// The document lacks a required member.

@@ -24,23 +24,16 @@ pub enum Error {
     /// The token does not have three parts.
     #[error("the token is not a signed token in compact form: send the header, claims and signature, separated by `.`")]
     Parts,
-    /// A part is not canonical base64url.
     #[error("the {part} of the token is not base64url without padding: send the token as it was issued")]
     Base64 { part: Part },
     /// A part is not a JSON object with unique names.
     #[error("the {part} of the token cannot be read: {problem}")]
-    Json {
-        part: Part,
-        /// The parse error.
-        problem: JsonError,
-    },
-    /// A header parameter is missing or has the wrong type.
+    Json { part: Part, problem: JsonError },
     #[error("the header of the token has no valid `{member}`, which must be a string")]
     Header { member: &'static str },
     /// The token is not an access token.
     #[error("the token is of type `{given}`: send one of type `JWT` or `at+jwt`")]
     Type { given: Sanitized },
-    /// The token requires critical extensions.
     #[error("the token has extensions in `crit`, which are not supported: configure the issuer to omit them")]
     Critical,
     /// The algorithm is not supported.
@@ -82,13 +75,10 @@ pub enum Error {
         given: Sanitized,
         algorithm: Algorithm,
     },
-    /// The signature is invalid.
     #[error("the signature of the token is wrong: it was modified or not issued by `{issuer}`")]
     Signature { issuer: Arc<str> },
-    /// A required claim is missing.
     #[error("the token has no claim `{claim}`: configure the issuer to add it")]
     Missing { claim: String },
-    /// A claim has the wrong type.
     #[error("the claim `{claim}` of the token is not {expected}: correct it at the issuer")]
     Claim { claim: String, expected: &'static str },
     /// The token is for another audience.
@@ -109,7 +99,6 @@ pub enum Error {
          the node and the issuer"
     )]
     NotYet {
-        /// The start of the validity period.
         not_before: Timestamp,
         /// The upper bound of the current time.
         latest: Timestamp,
@@ -124,7 +113,6 @@ pub enum Error {
         /// The upper bound of the current time.
         latest: Timestamp,
     },
-    /// The token was issued before its subject's not-before time.
     #[error("the subject's tokens issued before {not_before} were invalidated: get a new one")]
     Void { not_before: Timestamp },
     /// The subject's email address is not verified.
@@ -133,7 +121,6 @@ pub enum Error {
          at the issuer or, with Entra, add the optional claim `xms_edov`"
     )]
     EmailNotVerified,
-    /// The claims do not map to a valid subject.
     #[error("the token has no valid subject")]
     Subject(#[source] FillError),
     /// A group name does not map to a valid object. Skipping it could allow access that is denied to the group's
@@ -156,7 +143,6 @@ pub enum Error {
     NoAge { issuer: Arc<str>, max_age: Duration },
 }
 
-/// The category of a verification error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// The token is malformed or forged and will never be accepted.
@@ -167,10 +153,8 @@ pub enum Kind {
     Undecided,
 }
 
-/// The maximum token length in bytes.
 pub const TOKEN_BYTES_MAX: usize = 16 * 1_024;
 
-/// A part of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     Header,
@@ -189,7 +173,6 @@ impl fmt::Display for Part {
 }
 
 impl Error {
-    /// Returns the error's category.
     pub fn kind(&self) -> Kind {
         match self {
             Self::TooLong { .. }

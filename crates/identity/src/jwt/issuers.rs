@@ -4,20 +4,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::Uri;
 use serde::Deserialize;
 
 use super::algorithm::Algorithm;
-use super::key_source::KeySource;
+use super::issuers_error::IssuersError;
+use super::key_source::{
+    GOOGLE, KeySource, ProxyUrl, Remote, URL_BYTES_MAX, discovery_url, fetchable, is_loopback, is_plain, redacted,
+};
 use super::sign_in::{self, SignInClient};
 use crate::template::Template;
 
 /// The maximum number of issuers, and of audiences, algorithms and context claims per issuer.
 const ENTRIES_MAX: usize = 64;
-/// The maximum length of an issuer or JWKS URL in bytes.
-pub(super) const URL_BYTES_MAX: usize = 2_048;
-/// The only issuer whose name is not a URL.
-pub(super) const GOOGLE: &str = "accounts.google.com";
-pub(super) const GOOGLE_URL: &str = "https://accounts.google.com";
 
 /// Two fetch intervals, so that keys do not expire between successful fetches.
 const JWKS_MAX_AGE_MIN: Duration = Duration::from_mins(10);
@@ -72,15 +71,15 @@ pub(super) struct Groups {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Written {
-    pub(super) issuer: String,
+    issuer: String,
     audiences: Vec<String>,
     algorithms: Vec<Algorithm>,
-    pub(super) discovery_url: Option<String>,
-    pub(super) jwks_url: Option<String>,
-    pub(super) jwks_ca_file: Option<PathBuf>,
-    pub(super) jwks_proxy: Option<String>,
-    pub(super) jwks_bearer_file: Option<PathBuf>,
-    pub(super) jwks_file: Option<PathBuf>,
+    discovery_url: Option<String>,
+    jwks_url: Option<String>,
+    jwks_ca_file: Option<PathBuf>,
+    jwks_proxy: Option<String>,
+    jwks_bearer_file: Option<PathBuf>,
+    jwks_file: Option<PathBuf>,
     jwks_max_age: Option<String>,
     subject: Template,
     groups: Option<Groups>,
@@ -88,91 +87,6 @@ pub(super) struct Written {
     context: Vec<String>,
     max_age: Option<String>,
     console: Option<sign_in::Written>,
-}
-
-/// The reason an issuer configuration is invalid.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum IssuersError {
-    /// `jwks-max-age` is not a duration, or is too short.
-    #[error(
-        "the issuer `{issuer}` has the `jwks-max-age` `{max_age}`: give a duration of at least `10m`, such as `24h`"
-    )]
-    JwksMaxAge {
-        issuer: String,
-        /// The configured value.
-        max_age: String,
-    },
-    /// The issuer is not a valid URL.
-    #[error("the issuer `{issuer}` is not a URL: give the exact `iss` value of its tokens, including `https://`")]
-    Issuer { issuer: String },
-    #[error("the issuer `{issuer}` is configured twice: merge the entries")]
-    Twice { issuer: String },
-    /// A list is empty, is too long or contains an empty string.
-    #[error("the issuer `{issuer}` has {count} `{list}`: give 1 to 64, none of them empty")]
-    List {
-        issuer: String,
-        /// The name of the list.
-        list: &'static str,
-        /// The number of items.
-        count: usize,
-    },
-    /// The issuer has conflicting settings for its keys.
-    #[error(
-        "the issuer `{issuer}` may have only one of `discovery-url`, `jwks-url` and `jwks-file`, and `jwks-file` \
-         takes no `jwks-ca-file`, `jwks-proxy` or `jwks-bearer-file`"
-    )]
-    Source { issuer: String },
-    /// The proxy URL is invalid.
-    #[error(
-        "the issuer `{issuer}` has `jwks-proxy` `{url}`: give `http://HOST:PORT`, optionally with `USER:PASSWORD@`"
-    )]
-    Proxy {
-        issuer: String,
-        /// The URL, without credentials.
-        url: String,
-    },
-    /// Keys would pass through a proxy without TLS.
-    #[error(
-        "the issuer `{issuer}` has an `http` URL, whose keys a proxy could replace: remove `jwks-proxy`, or use `https`"
-    )]
-    PlainProxied { issuer: String },
-    /// The URL of the keys or of the discovery document is invalid.
-    #[error(
-        "the issuer `{issuer}` has `{setting}` `{url}`: give an `https` URL, or an `http` URL on loopback, \
-         without credentials"
-    )]
-    Url {
-        issuer: String,
-        /// The name of the setting.
-        setting: &'static str,
-        url: String,
-    },
-    /// The subject template would map all callers to one subject.
-    #[error(
-        "the issuer `{issuer}` maps every caller to the subject `{subject}`: include a claim in it, as in \
-         `user:{{sub}}`"
-    )]
-    Subject { issuer: String, subject: Template },
-    /// The group template does not have exactly one unnamed placeholder.
-    #[error(
-        "the issuer `{issuer}` has the group `{object}`: give a template whose only placeholder is `{{}}`, as \
-         in `group:{{}}`"
-    )]
-    Groups { issuer: String, object: Template },
-    /// `max-age` is not a positive duration.
-    #[error("the issuer `{issuer}` has `max-age` `{max_age}`: give a duration above zero, such as `30m` or `8h`")]
-    MaxAge {
-        issuer: String,
-        /// The configured value.
-        max_age: String,
-    },
-    /// The console's client would receive tokens that are not accepted.
-    #[error(
-        "the issuer `{issuer}` has the console client `{client}`, which its ID tokens name as their audience: add it to `audiences`"
-    )]
-    ConsoleAudience { issuer: String, client: String },
-    #[error("there are {count} issuers: the maximum is 64")]
-    TooMany { count: usize },
 }
 
 impl TryFrom<Vec<Written>> for Issuers {
@@ -253,12 +167,32 @@ impl TryFrom<Written> for Issuer {
     }
 }
 
-/// Returns the other spelling of an issuer that has two. Google's tokens have either.
-pub(super) fn alias(issuer: &str) -> Option<&'static str> {
-    match issuer {
-        GOOGLE => Some(GOOGLE_URL),
-        GOOGLE_URL => Some(GOOGLE),
-        _ => None,
+impl KeySource {
+    fn new(written: &Written) -> Result<Self, IssuersError> {
+        let issuer = || written.issuer.clone();
+        let ca_file = written.jwks_ca_file.clone();
+        let bearer_file = written.jwks_bearer_file.clone();
+        let is_remote = ca_file.is_some() || bearer_file.is_some() || written.jwks_proxy.is_some();
+        let (setting, text) = match (&written.discovery_url, &written.jwks_url, &written.jwks_file) {
+            (None, None, Some(file)) if !is_remote => return Ok(Self::File(file.clone())),
+            (None, None, None) => ("issuer", discovery_url(&written.issuer)),
+            (Some(url), None, None) => ("discovery-url", url.clone()),
+            (None, Some(url), None) => ("jwks-url", url.clone()),
+            _ => return Err(IssuersError::Source { issuer: issuer() }),
+        };
+        let url =
+            fetchable(&text).ok_or_else(|| IssuersError::Url { issuer: issuer(), setting, url: redacted(&text) })?;
+        let mut proxy = None;
+        if let Some(text) = &written.jwks_proxy {
+            let parsed = text.parse::<Uri>().ok().filter(|proxy| is_plain(proxy) && proxy.path() == "/");
+            let parsed = parsed.ok_or_else(|| IssuersError::Proxy { issuer: issuer(), url: redacted(text) })?;
+            if is_plain(&url) && !is_loopback(&parsed) {
+                return Err(IssuersError::PlainProxied { issuer: issuer() });
+            }
+            proxy = Some(ProxyUrl(text.clone()));
+        }
+        let is_discovery = written.jwks_url.is_none();
+        Ok(Self::Remote(Box::new(Remote { url, is_discovery, ca_file, proxy, bearer_file })))
     }
 }
 

@@ -14,16 +14,13 @@ use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 
 use crate::Sanitized;
 
-/// The reason the input is not an acceptable JSON object.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JsonError {
     /// The input is not JSON, or is nested too deeply.
     #[error("it is not valid JSON")]
     Malformed,
-    /// The input is JSON but not an object.
     #[error("it is not a JSON object")]
     NoObject,
-    /// A name is duplicated.
     #[error("`{name}` is given twice")]
     Twice { name: Sanitized },
 }

@@ -17,11 +17,9 @@ use super::algorithm::Algorithm;
 use super::json::{self, JsonError, Members};
 use crate::Sanitized;
 
-/// The maximum size of a key set in bytes.
 pub const SET_BYTES_MAX: usize = 256 * 1_024;
 /// The maximum number of keys in a set, including unsupported ones.
 pub const KEYS_MAX: usize = 64;
-/// The minimum RSA key size in bits.
 pub const RSA_BITS_MIN: usize = 2_048;
 /// The maximum RSA key size in bits, which bounds verification time.
 pub const RSA_BITS_MAX: usize = 8_192;
@@ -56,7 +54,6 @@ enum Material {
 /// A defect in a key set or in one of its keys, which the issuer must correct.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SetError {
-    /// The set is too large.
     #[error("the key set is longer than {SET_BYTES_MAX} bytes: give the location of a JWK set")]
     TooLong,
     /// The set is not a JSON object.
@@ -66,22 +63,15 @@ pub enum SetError {
     NoKeys,
     #[error("the key set has {count} keys: the maximum is {KEYS_MAX}")]
     TooMany { count: usize },
-    /// A key parameter is invalid.
     #[error("the key {key} has no valid `{member}`: correct it at the issuer")]
     Member { key: KeyName, member: &'static str },
-    /// The set exposes a secret key.
     #[error("the key {key} is secret and must not be in a public set: it is compromised, so replace it at the issuer")]
     Secret { key: KeyName },
     /// An RSA key is too short or too long.
     #[error(
         "the RSA key {key} has {bits} bits, and must have {RSA_BITS_MIN} to {RSA_BITS_MAX}: replace it at the issuer"
     )]
-    Bits {
-        key: KeyName,
-        /// The key size in bits.
-        bits: usize,
-    },
-    /// Two keys have the same ID.
+    Bits { key: KeyName, bits: usize },
     #[error("two keys have the id {key}: give each a unique id at the issuer")]
     Twice { key: KeyName },
     #[error("no key in the set can verify signatures: add an RSA, P-256, P-384 or Ed25519 key")]
@@ -144,7 +134,6 @@ impl KeySet {
         Ok((Self(keys), defects))
     }
 
-    /// Returns the number of keys.
     pub fn count(&self) -> usize {
         self.0.len()
     }

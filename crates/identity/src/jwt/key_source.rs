@@ -5,12 +5,14 @@ use std::path::PathBuf;
 
 use http::Uri;
 
-use super::issuers::{GOOGLE, GOOGLE_URL, IssuersError, URL_BYTES_MAX, Written};
+/// The maximum length of an issuer or JWKS URL in bytes.
+pub(super) const URL_BYTES_MAX: usize = 2_048;
+/// The only issuer whose name is not a URL.
+pub(super) const GOOGLE: &str = "accounts.google.com";
+const GOOGLE_URL: &str = "https://accounts.google.com";
 
-/// The source of an issuer's keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeySource {
-    /// A server.
     Remote(Box<Remote>),
     /// A JWKS file.
     File(PathBuf),
@@ -41,39 +43,19 @@ impl fmt::Debug for ProxyUrl {
     }
 }
 
-impl KeySource {
-    pub(super) fn new(written: &Written) -> Result<Self, IssuersError> {
-        let issuer = || written.issuer.clone();
-        let ca_file = written.jwks_ca_file.clone();
-        let bearer_file = written.jwks_bearer_file.clone();
-        let is_remote = ca_file.is_some() || bearer_file.is_some() || written.jwks_proxy.is_some();
-        let (setting, text) = match (&written.discovery_url, &written.jwks_url, &written.jwks_file) {
-            (None, None, Some(file)) if !is_remote => return Ok(Self::File(file.clone())),
-            (None, None, None) => ("issuer", discovery_url(&written.issuer)),
-            (Some(url), None, None) => ("discovery-url", url.clone()),
-            (None, Some(url), None) => ("jwks-url", url.clone()),
-            _ => return Err(IssuersError::Source { issuer: issuer() }),
-        };
-        let url =
-            fetchable(&text).ok_or_else(|| IssuersError::Url { issuer: issuer(), setting, url: redacted(&text) })?;
-        let mut proxy = None;
-        if let Some(text) = &written.jwks_proxy {
-            let parsed = text.parse::<Uri>().ok().filter(|proxy| is_plain(proxy) && proxy.path() == "/");
-            let parsed = parsed.ok_or_else(|| IssuersError::Proxy { issuer: issuer(), url: redacted(text) })?;
-            if is_plain(&url) && !is_loopback(&parsed) {
-                return Err(IssuersError::PlainProxied { issuer: issuer() });
-            }
-            proxy = Some(ProxyUrl(text.clone()));
-        }
-        let is_discovery = written.jwks_url.is_none();
-        Ok(Self::Remote(Box::new(Remote { url, is_discovery, ca_file, proxy, bearer_file })))
-    }
-}
-
 /// Returns the URL of an issuer's discovery document (`OpenID` Connect Discovery 1.0, section 4).
 pub(super) fn discovery_url(issuer: &str) -> String {
     let base = if issuer == GOOGLE { GOOGLE_URL } else { issuer.trim_end_matches('/') };
     format!("{base}/.well-known/openid-configuration")
+}
+
+/// Returns the other spelling of an issuer that has two. Google's tokens have either.
+pub(super) fn alias(issuer: &str) -> Option<&'static str> {
+    match issuer {
+        GOOGLE => Some(GOOGLE_URL),
+        GOOGLE_URL => Some(GOOGLE),
+        _ => None,
+    }
 }
 
 /// Parses a URL if it is safe to fetch keys from. Keys sent over a network in plaintext could be replaced.
@@ -97,11 +79,11 @@ pub(super) fn is_same_origin(one: &Uri, other: &Uri) -> bool {
     origin(one) == origin(other)
 }
 
-fn is_loopback(url: &Uri) -> bool {
+pub(super) fn is_loopback(url: &Uri) -> bool {
     url.host().is_some_and(portcullis_http_client::is_loopback)
 }
 
 /// Removes the text before `@`, which may contain a password.
-fn redacted(url: &str) -> String {
+pub(super) fn redacted(url: &str) -> String {
     url.rsplit_once('@').map_or_else(|| url.to_owned(), |(_, rest)| format!("…@{rest}"))
 }

@@ -46,7 +46,6 @@ pub struct Refetch {
 }
 
 impl Keys {
-    /// Creates an instance with no keys.
     pub fn new() -> Self {
         let refetch = Mutex::new(Refetch::new(REFETCH_INTERVAL));
         Self { current: ArcSwapOption::empty(), refetch, demanded: AtomicU64::new(0), satisfied: AtomicU64::new(0) }
@@ -144,7 +143,6 @@ impl Default for Keys {
 }
 
 impl Refetch {
-    /// Creates a limiter with no pending request.
     pub fn new(interval: Duration) -> Self {
         Self { interval, last: None, requested: false }
     }

@@ -33,7 +33,6 @@ pub enum TransmitterKeys<'a> {
     Given(&'a str),
 }
 
-/// The reason a transmitter's keys cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TransmitterError {
     /// The URL is not safe to fetch keys from.

@@ -14,9 +14,9 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
 
-use super::fetch::{self, FetchError, TIME_LIMIT};
-use super::issuers::{IssuersError, alias};
-use super::key_source::{KeySource, Remote, discovery_url, fetchable, is_plain};
+use super::agent::{FetchError, TIME_LIMIT, agent, read};
+use super::issuers_error::IssuersError;
+use super::key_source::{KeySource, Remote, alias, discovery_url, fetchable, is_plain};
 use super::token::Unverified;
 use crate::Sanitized;
 
@@ -62,7 +62,6 @@ pub(super) struct Written {
     name: Option<String>,
 }
 
-/// The reason a sign-in failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SignInError {
     /// The CA file, the proxy or the file with the client secret is unusable.
@@ -76,7 +75,6 @@ pub enum SignInError {
         "the issuer answered with status {status} ({problem}): check the console's client id, secret and redirect URI"
     )]
     Refused {
-        /// The HTTP status.
         status: u16,
         /// The issuer's description.
         problem: Sanitized,
@@ -148,7 +146,7 @@ impl SignInClient {
             ("redirect_uri", attempt.redirect_uri),
             ("code_verifier", attempt.verifier),
         ];
-        let secret = self.secret_file.as_deref().map(|path| fetch::read(path, SECRET_BYTES_MAX)).transpose();
+        let secret = self.secret_file.as_deref().map(|path| read(path, SECRET_BYTES_MAX)).transpose();
         let secret =
             secret.map_err(SignInError::Settings)?.map(|bytes| String::from_utf8_lossy(&bytes).trim().to_owned());
         let methods = document["token_endpoint_auth_methods_supported"].as_array();
@@ -211,7 +209,7 @@ impl SignInClient {
     }
 
     fn agent(&self) -> Result<ureq::Agent, SignInError> {
-        fetch::agent(&self.discovery, TIME_LIMIT).map_err(SignInError::Settings)
+        agent(&self.discovery, TIME_LIMIT).map_err(SignInError::Settings)
     }
 }
 

@@ -8,8 +8,9 @@ use sha2::{Digest, Sha256};
 use super::cache::{Cache, TokenDigest, Verified};
 use super::claims::{self, Claims};
 use super::error::{Error, TOKEN_BYTES_MAX};
-use super::issuers::{self, Issuer, Issuers};
+use super::issuers::{Issuer, Issuers};
 use super::jwks::Key;
+use super::key_source::alias;
 use super::keys::{Keys, Snapshot};
 use super::token::Unverified;
 use crate::{Identity, Sanitized};
@@ -27,7 +28,6 @@ pub struct Verifier {
 /// An issuer and its keys.
 #[derive(Clone, Debug)]
 pub struct Trusted {
-    /// The issuer's configuration.
     pub issuer: Arc<Issuer>,
     /// The issuer's keys. They are initially empty and are fetched outside the verifier.
     pub keys: Arc<Keys>,
@@ -56,7 +56,6 @@ impl Verifier {
         &self.trusted
     }
 
-    /// Returns the number of cached tokens.
     pub fn cached_tokens(&self) -> usize {
         self.cache.tokens()
     }
@@ -98,7 +97,7 @@ impl Verifier {
         // The claim is not trusted yet; it only selects the keys to try.
         let claimed = claims::issuer(&unverified.claims)?;
         let find = |name: &str| self.trusted.iter().enumerate().find(|(_, trusted)| *trusted.issuer.issuer == *name);
-        let found = find(claimed).or_else(|| find(issuers::alias(claimed)?));
+        let found = find(claimed).or_else(|| find(alias(claimed)?));
         let (position, trusted) = found.ok_or_else(|| Error::Issuer { given: Sanitized::new(claimed) })?;
         let generation = trusted.verify_signature(&unverified, clock)?;
         let claims = Claims::new(&trusted.issuer, &unverified.claims);

@@ -1,0 +1,13 @@
+//! Reusable buffers.
+
+use crate::members::Memory;
+use crate::walk::Reached;
+
+/// Buffers that evaluations reuse to avoid allocation. No result depends on their previous contents.
+#[derive(Debug, Default)]
+pub struct Scratch {
+    pub(crate) subjects: Reached,
+    pub(crate) scopes: Reached,
+    /// Boxed, because every check moves it into its evaluator and back.
+    pub(crate) members: Option<Box<Memory>>,
+}
