@@ -17,7 +17,6 @@ pub fn encode<Row: IntoIterator<Item: AsRef<str>>>(rows: impl IntoIterator<Item 
     String::from_utf8(written).expect("INVARIANT: the cells are UTF-8")
 }
 
-/// Returns the row of a leaf.
 pub fn leaf_cells(leaf: &Leaf) -> [String; 8] {
     let Leaf { index, time, tenant, caller, on_behalf_of, command, changed, reason, .. } = leaf.clone();
     let named = leaf.changes.join("; ");

@@ -21,7 +21,6 @@ const TYPE: u8 = 1;
 const ID_BYTES: usize = 4;
 const KEY_BYTES: usize = 32;
 
-/// The size and root hash of a tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
     /// The number of leaves.
@@ -35,7 +34,6 @@ pub struct Signer {
     public: PublicKey,
 }
 
-/// A signed tree head.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signed {
     /// The checkpoint with its signature, as stored and as read by [`PublicKey::open`].
@@ -51,26 +49,16 @@ pub struct PublicKey {
     key: [u8; KEY_BYTES],
 }
 
-/// The text is not a valid public key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a public key: give the line that `audit keys` prints, `name+id+key`")]
 pub struct KeyError(String);
 
-/// The reason a signed head is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeadError {
-    /// The text is not a signed checkpoint.
     #[error("the head is not a signed checkpoint: it was modified or truncated")]
     Malformed,
-    /// The head belongs to another log.
     #[error("the head is for `{found}` but the key is for `{expected}`: they belong to different clusters")]
-    OtherLog {
-        /// The log name in the head.
-        found: String,
-        /// The log name in the key.
-        expected: String,
-    },
-    /// The head was signed by another key.
+    OtherLog { found: String, expected: String },
     #[error("the head is not signed by key {0:08x}: use the key that was active at the time, see `audit keys`")]
     OtherKey(u32),
     #[error("the signature does not match the head: one of them was changed")]
@@ -109,17 +97,14 @@ impl fmt::Debug for Signer {
 }
 
 impl PublicKey {
-    /// Creates a public key for the log with this name.
     pub fn new(name: &str, key: [u8; KEY_BYTES]) -> Self {
         Self { name: name.to_owned(), key }
     }
 
-    /// Returns the name of the log.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Returns the raw key.
     pub fn bytes(&self) -> &[u8; KEY_BYTES] {
         &self.key
     }
@@ -151,9 +136,7 @@ impl PublicKey {
         let text = format!("{text}\n");
         let checkpoint = Checkpoint::from_bytes(text.as_bytes()).map_err(|_| HeadError::Malformed)?;
         if checkpoint.origin() != self.name {
-            let found = checkpoint.origin().to_owned();
-            let expected = self.name.clone();
-            return Err(HeadError::OtherLog { found, expected });
+            return Err(HeadError::OtherLog { found: checkpoint.origin().to_owned(), expected: self.name.clone() });
         }
         let lines = signatures.strip_suffix('\n').ok_or(HeadError::Malformed)?.split('\n');
         let mut own = None;

@@ -13,21 +13,16 @@ use crate::opening::reveal;
 pub struct Leaf {
     /// The leaf's index in the tree, starting at 0.
     pub index: u64,
-    /// The revision of the change.
     pub revision: u64,
     /// The time on the leader's clock, in RFC 3339 format.
     pub time: String,
-    /// The affected tenant.
     pub tenant: String,
     pub caller: String,
-    /// The subject that the caller acted for, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_behalf_of: Option<String>,
     /// How the caller was authenticated.
     pub verified: String,
-    /// The name of the command.
     pub command: String,
-    /// The reason given for the change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// Whether the command was refused and therefore changed nothing.

@@ -22,7 +22,6 @@ const MARK: char = '~';
 /// The random input of a commitment.
 pub type Salt = [u8; SALT_BYTES];
 
-/// Returns the commitment to an erasable value.
 pub fn commit(salt: &Salt, value: &str) -> [u8; COMMITMENT_BYTES] {
     let digest = Sha256::new().chain_update(salt).chain_update(value).finalize();
     *digest.first_chunk().expect("INVARIANT: SHA-256 has 32 bytes")

@@ -22,7 +22,6 @@ const ERASURE: &[u8] = br#"{"erasure":"#;
 pub const ERASED_LINE: &[u8] = br#"{"omitted":"erased"}"#;
 /// The line for a record of cluster version 8 or earlier that contains a secret.
 pub const SECRET_LINE: &[u8] = br#"{"omitted":"secret"}"#;
-/// The command that erases a subject.
 pub const ERASE_COMMAND: &str = "EraseSubject";
 
 /// The commands whose records may contain a secret before cluster version 9.

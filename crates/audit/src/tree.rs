@@ -100,7 +100,6 @@ impl Span {
         self.size
     }
 
-    /// Adds the next leaf.
     pub fn push(&mut self, leaf: Hash) {
         self.join((0, self.size, leaf));
         self.size += 1;
@@ -267,11 +266,11 @@ mod tests {
             let head = (size, root(size, |position| read(&kept, position)).unwrap());
             for index in 0..size {
                 let proof = prove_inclusion(index, size, |position| read(&kept, position)).unwrap();
-                assert!(is_included(&proof, head, (index, leaf(index))), "leaf {index} of {size}");
-                assert!(!is_included(&proof, head, (index, leaf(index + 1))));
-                assert!(!is_included(&proof, head, (size, leaf(index))));
+                assert!(is_included(&proof, head, index, leaf(index)), "leaf {index} of {size}");
+                assert!(!is_included(&proof, head, index, leaf(index + 1)));
+                assert!(!is_included(&proof, head, size, leaf(index)));
                 for changed in changed(&proof) {
-                    assert!(!is_included(&changed, head, (index, leaf(index))), "leaf {index} of {size}");
+                    assert!(!is_included(&changed, head, index, leaf(index)), "leaf {index} of {size}");
                 }
             }
         }

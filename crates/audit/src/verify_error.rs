@@ -4,7 +4,6 @@ use std::io;
 
 use crate::head::HeadError;
 
-/// The reason an export failed verification.
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
     #[error("the export cannot be read")]
@@ -51,23 +50,18 @@ pub enum VerifyError {
     /// Leaves are missing, repeated or out of order.
     #[error("leaf {expected} is missing: line {line} holds leaf {found}")]
     Missing {
-        /// The expected leaf index.
         expected: u64,
-        /// The leaf index that was found.
         found: u64,
         /// The line number, starting at 1.
         line: u64,
     },
-    /// The export does not end with a signed head.
     #[error("the export ends after leaf {last} without a signed head: it was truncated")]
     CutOff {
         /// The index of the last leaf, or 0 if there is none.
         last: u64,
     },
-    /// The signed head is invalid.
     #[error(transparent)]
     Head(#[from] HeadError),
-    /// The head belongs to a larger or smaller tree.
     #[error("the head covers {size} leaves but the export ends after {read}: leaves were removed or added")]
     WrongSize { size: u64, read: u64 },
     /// A leaf was modified together with its hash.

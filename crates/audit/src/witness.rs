@@ -19,7 +19,6 @@ pub struct ReportedHead {
     pub node: String,
     /// The signed checkpoint.
     pub checkpoint: String,
-    /// The parsed head.
     pub head: Head,
 }
 
@@ -30,32 +29,19 @@ pub struct Witness {
     last: Option<ReportedHead>,
 }
 
-/// The reason a set of keys cannot be used for a witness.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeysError {
-    /// No key was given.
     #[error("there is no key: give the line that `audit keys` prints")]
     None,
-    /// The keys belong to different logs.
     #[error("`{one}` and `{other}` are different logs: give the keys of one log, and run a separate witness for each")]
-    OtherLog {
-        /// The name of one log.
-        one: String,
-        /// The name of the other log.
-        other: String,
-    },
+    OtherLog { one: String, other: String },
 }
 
 /// Evidence that the log was tampered with.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Alarm {
-    /// A head has no valid signature.
     #[error("{node} reports a head without a valid signature: {why}")]
-    Unsigned {
-        node: String,
-        /// The reason the head is invalid.
-        why: HeadError,
-    },
+    Unsigned { node: String, why: HeadError },
     /// The log has shrunk.
     #[error("{node} reports {size} leaves but {before} reported {kept} earlier: the log was rolled back")]
     RolledBack {
@@ -64,7 +50,6 @@ pub enum Alarm {
         size: u64,
         /// The node that reported the stored head.
         before: String,
-        /// The tree size in the stored head.
         kept: u64,
     },
     /// The log is inconsistent with the stored head.
@@ -77,7 +62,6 @@ pub enum Alarm {
         /// The tree size that the node reports.
         size: u64,
         before: String,
-        /// The tree size in the stored head.
         kept: u64,
     },
 }

@@ -17,17 +17,14 @@ const SUFFIX: &str = ".pcb";
 pub struct Listed {
     /// The name in the store.
     pub name: String,
-    /// The cluster that was backed up.
     pub cluster: ClusterId,
     /// When the backup began, in whole seconds.
     pub created_at: Timestamp,
     /// The last entry that is included.
     pub revision: Revision,
-    /// The size of the file.
     pub bytes: u64,
 }
 
-/// Returns the name of a backup.
 pub fn name(cluster: ClusterId, created_at: Timestamp, revision: Revision) -> String {
     let time = Timestamp(created_at.0 / 1_000 * 1_000).to_string().replace(['-', ':'], "");
     format!("{PREFIX}{cluster}-{time}-{}{SUFFIX}", revision.0)

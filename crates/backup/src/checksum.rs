@@ -13,7 +13,6 @@ use crate::{Store, StoreError};
 pub struct Checksum(pub u32);
 
 impl Checksum {
-    /// Adds some bytes.
     pub fn add(&mut self, bytes: &[u8]) {
         self.0 = crc32c::crc32c_append(self.0, bytes);
     }

@@ -18,22 +18,17 @@ const ROWS: u8 = 2;
 /// How much has been written or read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
-    /// The number of rows.
     pub rows: u64,
-    /// The number of relationships.
     pub relationships: u64,
 }
 
 /// Why a backup was not written. The output has no end marker.
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
-    /// The cluster key would be written in clear.
     #[error("a backup of a secured cluster contains the cluster key, so it must be encrypted: give a recipient")]
     NeedsRecipient,
-    /// The output failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The state cannot be read.
     #[error(transparent)]
     State(#[from] state::StoreError),
     /// The rows contradict the replica's own hashes.
@@ -112,7 +107,6 @@ impl BackupReader {
         &self.verifier.manifest
     }
 
-    /// Whether the file is encrypted.
     pub fn is_encrypted(&self) -> bool {
         self.frames.is_encrypted()
     }

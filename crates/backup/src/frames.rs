@@ -32,19 +32,15 @@ pub struct Format {
     pub name: &'static str,
 }
 
-/// Why a file cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The folder or bucket failed.
     #[error(transparent)]
     Io(io::Error),
-    /// The file ends early.
     #[error("the file is truncated: copy it again, or use another one")]
     Truncated,
-    /// The file fails a check.
     #[error("the file is damaged ({0}): copy it again, or use another one")]
     Damaged(&'static str),
-    /// The file is of another kind.
     #[error("the file is not a Portcullis {0}")]
     Foreign(&'static str),
     /// The file was written by a newer release.
@@ -52,12 +48,10 @@ pub enum ReadError {
     Newer {
         /// The kind of version.
         what: &'static str,
-        /// The file's version.
         found: u32,
         /// The newest version that this build reads.
         supported: u32,
     },
-    /// The file is encrypted, and no key was given.
     #[error("the file is encrypted: give its key with `--identity-file`")]
     NeedsIdentity,
     /// None of the keys decrypts the file. age cannot tell a wrong key from a damaged recipient stanza.
@@ -90,7 +84,6 @@ enum Output<W: Write> {
     Encrypted(Box<StreamWriter<W>>),
 }
 
-/// Reads a file.
 pub struct FrameReader {
     input: Box<dyn Read + Send>,
     checksum: u32,
@@ -179,7 +172,6 @@ impl FrameReader {
         Ok(Self { input, checksum: crc32c(&preamble), is_encrypted, has_ended: false })
     }
 
-    /// Whether the file is encrypted.
     pub fn is_encrypted(&self) -> bool {
         self.is_encrypted
     }

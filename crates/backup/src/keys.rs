@@ -21,7 +21,6 @@ const SMALL_ORDER: [&str; 7] = [
     "age1t7wft09r2zxzfvwsk92e",
 ];
 
-/// A key that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// The text is not a recipient. It is abbreviated.
@@ -33,7 +32,6 @@ pub enum KeyError {
     /// The recipients are of both kinds, which age refuses because the classic key would weaken the file.
     #[error("post-quantum (`age1pq1…`) and classic (`age1…`) recipients cannot be mixed: give keys of one kind")]
     Mixed,
-    /// There are too many recipients.
     #[error("{0} recipients were given, and the limit is {RECIPIENTS_MAX}")]
     TooMany(usize),
     #[error("line {0} is not an age identity: give the file that `portcullis backup keygen` or `age-keygen` wrote")]

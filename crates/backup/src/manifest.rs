@@ -13,7 +13,6 @@ use crate::frames::ReadError;
 /// What a backup contains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
-    /// The cluster that was backed up.
     pub cluster: ClusterId,
     /// The last entry that is included.
     pub revision: Revision,
@@ -30,9 +29,7 @@ pub struct Manifest {
     /// That node's release.
     pub release: String,
     pub state_hash: [u8; 32],
-    /// The number of leaves in the audit log.
     pub audit_size: u64,
-    /// The root of the audit log.
     pub audit_root: [u8; 32],
     /// The Raft membership, as the state store keeps it.
     pub membership: Option<Vec<u8>>,

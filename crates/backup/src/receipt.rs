@@ -25,11 +25,9 @@ pub struct Receipt {
     pub predecessors: Vec<ClusterId>,
     /// The backup's name in the store.
     pub name: String,
-    /// The size of the file.
     pub bytes: u64,
     /// The CRC-32C of the file.
     pub checksum: u32,
-    /// The backup's revision.
     pub revision: Revision,
     /// The history that it holds.
     pub audit: AuditMark,

@@ -24,13 +24,11 @@ pub enum Source {
     Location(Store, Vec<Listed>),
 }
 
-/// Why no backup was chosen.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The store cannot be read, or has no backup of a single line of clusters.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A backup that tells which cluster is the last cannot be read.
     #[error("cannot tell which cluster is the newest, because `{location}` cannot be read")]
     Unreadable {
         location: String,
@@ -105,7 +103,6 @@ impl Source {
         Ok(newest)
     }
 
-    /// Returns the store that holds the backups.
     pub fn store(&self) -> &Store {
         match self {
             Self::File(store, _) | Self::Location(store, _) => store,

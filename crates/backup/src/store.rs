@@ -27,7 +27,6 @@ enum Backend {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
     pub name: String,
-    /// Its size.
     pub bytes: u64,
 }
 
@@ -53,13 +52,10 @@ pub enum StoreError {
         "`{0}` is not a location for backups: give a path, `s3://BUCKET/KEY`, `gs://BUCKET/KEY` or `az://CONTAINER/KEY`"
     )]
     Location(String),
-    /// The environment does not configure the bucket correctly.
     #[error("the bucket is not configured: {0}")]
     Configuration(String),
-    /// The file or folder does not exist.
     #[error("`{0}` does not exist")]
     NotFound(String),
-    /// The name is taken.
     #[error("`{0}` already exists: choose another name, or delete it first")]
     Exists(String),
     #[error("`{0}` has no backup: check the location, or give the path of a file")]
@@ -70,21 +66,17 @@ pub enum StoreError {
     /// The file system or the network failed.
     #[error("cannot {action} `{location}`: {cause}")]
     Io {
-        /// What was attempted.
         action: &'static str,
         /// The file or folder.
         location: String,
-        /// The failure.
         cause: io::Error,
     },
     /// The service refused a request.
     #[error("cannot {action} `{location}`: the service answered with status {status}{detail}")]
     Refused {
-        /// What was attempted.
         action: &'static str,
         /// The object or prefix.
         location: String,
-        /// The HTTP status.
         status: u16,
         /// The error code and message of the service, and the remedy, if known.
         detail: String,
@@ -151,7 +143,6 @@ impl Store {
         upload.0.finish(Existing::Replace)
     }
 
-    /// Opens a file.
     pub fn get(&self, name: &str) -> Result<Box<dyn Read + Send>, StoreError> {
         Ok(match &self.0 {
             Backend::Folder(root) => Box::new(folder::open(&root.join(name))?),
@@ -159,7 +150,6 @@ impl Store {
         })
     }
 
-    /// Whether a file exists.
     pub fn exists(&self, name: &str) -> Result<bool, StoreError> {
         match &self.0 {
             Backend::Folder(root) => folder::exists(&root.join(name)),

@@ -137,7 +137,6 @@ impl Rule {
     }
 }
 
-/// The reason why a grant's holder has no user name in a target.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum MappingError {
     #[error("only grants to a single subject are mirrored: let the members request the role")]
@@ -167,7 +166,6 @@ impl Mapping {
         Ok(Self { name: name.to_owned(), owner: hash(&[tenant, name], OWNER_DIGITS), users, rules })
     }
 
-    /// Returns the default of the setting `users`.
     pub(crate) fn default_users() -> BTreeMap<String, String> {
         [("user".to_owned(), ID.to_owned())].into()
     }

@@ -44,7 +44,6 @@ pub(crate) struct Timing {
 }
 
 impl Config {
-    /// Reads and checks a configuration file.
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         Self::parse(&portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX)?)
     }

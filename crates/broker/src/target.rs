@@ -57,7 +57,6 @@ pub(crate) struct Entry {
     pub(crate) is_intact: bool,
 }
 
-/// Why an operation on a target failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Failure {
     /// The holder cannot get access. The target works, so this raises no alarm.

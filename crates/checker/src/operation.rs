@@ -8,25 +8,18 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Key(pub u64);
 
-/// The kind of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// Grants the access.
     Grant,
-    /// Revokes the access.
     Revoke,
-    /// Checks the access.
     Check,
 }
 
-/// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "outcome", rename_all = "snake_case")]
 pub enum Outcome {
-    /// It succeeded.
     Ok {
-        /// The response.
         answer: Answer,
         /// The revision at which a write was applied or a check was decided.
         revision: u64,
@@ -43,15 +36,12 @@ pub enum Outcome {
     },
 }
 
-/// A node's response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
     /// The write was acknowledged.
     Done,
-    /// The check was allowed.
     Allow,
-    /// The check was denied.
     Deny,
 }
 
@@ -65,9 +55,7 @@ pub struct Operation {
     pub key: Key,
     /// The workload's name for the mechanism that grants and revokes the access.
     pub way: String,
-    /// The kind of operation.
     pub action: Action,
-    /// The invocation time.
     pub invoked_us: u64,
     /// When the client received the outcome or gave up.
     pub completed_us: u64,

@@ -14,7 +14,6 @@ pub struct Entry {
     pub number: u64,
     /// The time on the node's clock, in RFC 3339 format and UTC.
     pub time: String,
-    /// The content.
     #[serde(flatten)]
     pub kind: Kind,
 }
@@ -50,7 +49,6 @@ fn depth(json: &[u8]) -> usize {
     deepest
 }
 
-/// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "camelCase", rename_all_fields = "camelCase")]
 pub enum Kind {
@@ -78,16 +76,12 @@ pub enum Kind {
 #[serde(rename_all = "camelCase")]
 pub struct Recorded {
     pub tenant: String,
-    /// The subject of the check.
     pub subject: String,
-    /// The permission that was checked.
     pub permission: String,
-    /// The resource that was checked.
     pub resource: String,
     /// The caveat context.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<serde_json::Value>,
-    /// The contextual relationships.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub relationships: Vec<String>,
     pub decision: Answer,
@@ -112,20 +106,16 @@ pub struct Recorded {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_doubt: bool,
     pub caller: String,
-    /// The subject that a trusted service acted for, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on_behalf_of: Option<String>,
     /// How the caller was authenticated.
     pub verified: String,
 }
 
-/// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Answer {
-    /// Access is allowed.
     Allow,
-    /// Access is denied.
     Deny,
     /// The result depends on parameters that the request did not supply.
     Conditional,

@@ -15,7 +15,6 @@ use crate::verify::{End, Intact, Line, Verifier, VerifyError, next_line};
 /// The prefix of the `CloudEvents` event type.
 const TYPE: &str = "portcullis.decision-log";
 
-/// An export format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// The log's native lines, which a [`Verifier`] reads.
@@ -40,7 +39,6 @@ pub struct Export<W> {
 }
 
 impl<W: Write> Export<W> {
-    /// Starts an export.
     pub fn new(out: W, format: Format) -> Self {
         Self { out, format, verifier: Verifier::default(), flaw: None, node: 0 }
     }

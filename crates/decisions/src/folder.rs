@@ -30,11 +30,9 @@ const UNFINISHED: &str = "jsonl.gz.new";
 pub struct Retention {
     /// The maximum age, measured from when a segment was sealed.
     pub age: Duration,
-    /// The maximum disk usage in bytes.
     pub bytes: u64,
 }
 
-/// The location of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentPath {
     folder: PathBuf,

@@ -17,7 +17,6 @@ use crate::queued::Decided;
 use crate::standing::StandingGrantCache;
 use crate::writer::{AccessOf, ConfirmedTime, Writer};
 
-/// Decision log configuration.
 pub struct Options {
     /// The directory for the segments.
     pub folder: PathBuf,
@@ -25,7 +24,6 @@ pub struct Options {
     pub node: NodeId,
     /// Which decisions to record in addition to those under elevated grants and denials caused by locks.
     pub policy: Policy,
-    /// The retention limits.
     pub keep: Retention,
 }
 
@@ -57,7 +55,6 @@ impl Log {
         Ok(Self(Some(open)))
     }
 
-    /// Returns whether the log is enabled.
     pub fn is_on(&self) -> bool {
         self.0.is_some()
     }

@@ -31,7 +31,6 @@ struct Rule {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct SampleRate(u64);
 
-/// The reason a policy is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
     /// A rule has an invalid permission.
@@ -39,23 +38,11 @@ pub enum PolicyError {
         "`{rule}` is not a valid rule: it must begin with `*` or a permission such as `document#view` or \
      `document#*`"
     )]
-    Permission {
-        rule: String,
-        /// The parse error.
-        source: NameError,
-    },
-    /// A rule has an invalid decision.
+    Permission { rule: String, source: NameError },
     #[error("`{given}` is not a valid decision: give `allow`, `deny` or `conditional`")]
-    Answer {
-        /// The invalid value.
-        given: String,
-    },
-    /// A rule has an invalid sampling rate.
+    Answer { given: String },
     #[error("`{given}` is not a valid sampling rate: give a number from 0 to 1, such as `0.01` for one in a hundred")]
-    Share {
-        /// The invalid value.
-        given: String,
-    },
+    Share { given: String },
 }
 
 impl Policy {

@@ -13,17 +13,12 @@ use crate::entry::{Access, Answer, Recorded};
 #[derive(Clone, Copy, Debug)]
 pub struct Decided<'a> {
     pub tenant: &'a TenantId,
-    /// The subject of the check.
     pub subject: &'a Subject,
-    /// The permission that was checked.
     pub permission: &'a PermissionName,
-    /// The resource that was checked.
     pub resource: &'a Object,
     /// The caveat context.
     pub context: &'a Context,
-    /// The contextual relationships.
     pub contextual: &'a Contextual,
-    /// The decision.
     pub answer: Answer,
     /// The missing parameters on which a conditional decision depends.
     pub missing: Option<&'a BTreeSet<Arc<str>>>,
@@ -37,7 +32,6 @@ pub struct Decided<'a> {
     pub revision: Revision,
     /// The evaluation time, if the check was about the past.
     pub as_of: Option<Timestamp>,
-    /// The caller.
     pub actor: &'a Actor,
 }
 

@@ -20,7 +20,6 @@ pub struct ReplayPoint {
     pub relationships: Vec<String>,
 }
 
-/// The result of a replayed check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replayed {
     pub decision: Answer,
@@ -33,7 +32,6 @@ pub struct Replayed {
 /// How a logged decision compares with its replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Compared {
-    /// They are the same.
     Same,
     /// They differ, so either the logged decision is false or the history has changed.
     Differs,

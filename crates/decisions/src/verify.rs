@@ -48,9 +48,7 @@ pub enum End {
 pub struct Intact {
     /// The number of the first entry.
     pub from: u64,
-    /// The number of entries.
     pub entries: u64,
-    /// The number of decision entries.
     pub decisions: u64,
     /// The number of dropped decisions.
     pub dropped: u64,
@@ -65,63 +63,39 @@ pub struct Intact {
 /// The reason a log failed verification. Line numbers start at 1 in the segment being read.
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
-    /// The log cannot be read.
     #[error("line {line}, which should hold entry {entry}, cannot be read")]
     Unreadable {
         /// The expected entry number.
         entry: u64,
-        /// The line number.
         line: u64,
-        /// The I/O error.
         source: io::Error,
     },
     #[error("line {line}, which should hold entry {entry}, is not a decision log line: it was modified or truncated")]
     Malformed {
         /// The expected entry number.
         entry: u64,
-        /// The line number.
         line: u64,
     },
-    /// An entry matches its hash, but cannot be parsed.
     #[error("entry {entry}, on line {line}, matches its hash but has an unknown format: use a newer version")]
-    Unsupported {
-        /// The entry number.
-        entry: u64,
-        /// The line number.
-        line: u64,
-    },
+    Unsupported { entry: u64, line: u64 },
     /// Entries are missing, repeated or out of order.
     #[error("entry {entry} is missing: line {line} holds entry {found}")]
     Missing {
         /// The expected entry number.
         entry: u64,
-        /// The entry number that was found.
         found: u64,
-        /// The line number.
         line: u64,
     },
     #[error("entry {entry}, on line {line}, was changed or belongs to another log: it does not match its hash")]
-    Changed {
-        /// The entry number.
-        entry: u64,
-        /// The line number.
-        line: u64,
-    },
+    Changed { entry: u64, line: u64 },
     /// A segment has no seal, and the next segment does not record a gap.
     #[error("the segment before entry {entry} has no seal: it was truncated")]
     Unsealed {
         /// The first entry of the next segment.
         entry: u64,
     },
-    /// An entry lies between a seal and the next segment.
     #[error("entry {entry}, on line {line}, is outside any segment")]
-    Outside {
-        /// The entry number.
-        entry: u64,
-        /// The line number.
-        line: u64,
-    },
-    /// The log does not end with a seal.
+    Outside { entry: u64, line: u64 },
     #[error("the log ends before entry {entry}, without a seal: it was truncated, or a node is still writing it")]
     CutOff {
         /// The number of the next expected entry.
@@ -262,7 +236,6 @@ impl Verifier {
     }
 }
 
-/// The result of reading a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Line {
     /// A complete line, without its newline.

@@ -29,16 +29,13 @@ pub struct Detector {
     suppressed: LruMap<Who, Vec<Alert>>,
 }
 
-/// An alert and its tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Raised {
-    /// The affected tenant.
     pub tenant: TenantId,
     pub alert: Alert,
 }
 
 impl Detector {
-    /// Creates a detector with no history.
     pub fn new(rules: &Rules) -> Self {
         Self {
             denial_burst: rules.denial_burst.map(DenialBurst::new),

@@ -5,24 +5,19 @@ use portcullis_model::{GrantId, Object, Subject, TenantId, Timestamp};
 /// A denied check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denial {
-    /// The time of the check.
     pub at: Timestamp,
     pub tenant: TenantId,
-    /// The subject that was denied.
     pub subject: Subject,
-    /// The resource that was checked.
     pub resource: Object,
 }
 
 /// An activity event: a change made by a subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Activity {
-    /// The time of the change.
     pub at: Timestamp,
     pub tenant: TenantId,
     /// The subject that a service acted for, or else the caller.
     pub by: Subject,
-    /// The kind of change.
     pub what: ActivityKind,
 }
 
@@ -42,7 +37,6 @@ pub enum ActivityKind {
     },
     /// The subject expanded its own access through this grant, role or group.
     Expanded(Object),
-    /// Any other change.
     Other,
 }
 

@@ -19,7 +19,6 @@ pub struct Limit {
     within_ms: u64,
 }
 
-/// The text is not a valid limit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a valid limit: give a count up to {COUNT_MAX} and a window up to a day, such as `50/1m`")]
 pub struct LimitError(String);

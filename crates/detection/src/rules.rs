@@ -26,10 +26,8 @@ pub struct Rules {
     pub(crate) dormant: Option<Duration>,
 }
 
-/// The reason a rule setting is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleError {
-    /// The setting names no known rule.
     #[error("`{0}` is not a valid rule setting: give `RULE=VALUE` or `RULE=off`, where the rule is one of {names}", names = AlertRule::ALL.map(AlertRule::name).join(", "))]
     Unknown(String),
     /// The rule takes a limit, and the value is not one.
@@ -41,7 +39,6 @@ pub enum RuleError {
     /// The rule takes a duration, and the value is not one.
     #[error("{0}: `{1}` is not a valid duration: give whole days, such as `90d`")]
     Duration(AlertRule, String),
-    /// The rule can only be turned on or off.
     #[error("{0}: `{1}` is neither `on` nor `off`")]
     Switch(AlertRule, String),
 }

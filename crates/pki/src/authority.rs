@@ -25,13 +25,10 @@ pub const NODE_VALID: Duration = Duration::from_hours(30 * 24);
 /// How far a certificate's start time is backdated to tolerate clock skew.
 const BACKDATED: Duration = Duration::from_hours(1);
 
-/// The reason a certificate could not be issued.
 #[derive(Debug, thiserror::Error)]
 pub enum SignError {
-    /// The CA's private key cannot be decrypted.
     #[error("cannot decrypt the private key of the certificate authority: {0}")]
     Sealed(#[from] OpenError),
-    /// The supplied CA file is invalid.
     #[error("invalid certificate authority: {0}; give its certificate and its private key in one PEM file")]
     Authority(&'static str),
     /// The signing request, a key or a parameter is invalid.

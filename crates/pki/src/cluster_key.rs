@@ -14,10 +14,8 @@ const KEY_BYTES: usize = 32;
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClusterKey([u8; KEY_BYTES]);
 
-/// The reason a sealed secret cannot be decrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// The ciphertext is too short.
     #[error("the encrypted secret is truncated")]
     CutOff,
     /// The secret was sealed with another key or for another cluster, or was modified.

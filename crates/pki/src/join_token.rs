@@ -31,7 +31,6 @@ pub struct JoinSecret {
 /// The reason a string is not a valid join token. The message omits the string, which may be a mistyped real token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinSecretError {
-    /// The prefix is missing.
     #[error("this is not a join token: join tokens begin with `{PREFIX}`; create one with `cluster join-token create`")]
     Malformed,
     #[error("the join token is truncated or mistyped: its checksum is wrong")]

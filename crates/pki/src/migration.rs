@@ -16,7 +16,6 @@ pub struct Migration {
     pub cluster: ClusterId,
     /// The key that encrypts the cluster's secrets from now on.
     pub cluster_key: ClusterKey,
-    /// The CA.
     pub authority: Authority,
 }
 

@@ -64,10 +64,8 @@ pub enum NodeCredentialsError {
         #[source]
         source: std::io::Error,
     },
-    /// The file's content is invalid.
     #[error("`{}` is damaged: restore it, or wipe the node's data folder and let it join under a new id", path.display())]
     Damaged { path: PathBuf },
-    /// A certificate could not be issued.
     #[error(transparent)]
     Sign(#[from] SignError),
 }
@@ -255,9 +253,8 @@ impl NodeCredentials {
                 Some((certificate, sealed_key)) => {
                     let certificate = bytes(certificate)?;
                     let fingerprint = authority::fingerprint(&certificate);
-                    let cross_certificate = Vec::new();
                     let sealed_key = bytes(sealed_key)?;
-                    Some(Authority { fingerprint, certificate, cross_certificate, sealed_key })
+                    Some(Authority { fingerprint, certificate, cross_certificate: Vec::new(), sealed_key })
                 }
                 None => None,
             };

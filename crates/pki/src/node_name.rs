@@ -20,15 +20,12 @@ pub struct NodeName {
     pub node: NodeId,
 }
 
-/// The reason a certificate or URI does not identify a node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeNameError {
-    /// The certificate cannot be parsed.
     #[error("the certificate cannot be read")]
     Certificate,
     #[error("the certificate has {0} URIs: a node certificate must have exactly one")]
     Uris(usize),
-    /// The URI is not a node name.
     #[error("`{0}` is not a node name: it must have the form `spiffe://CLUSTER.portcullis/node/ID`")]
     Malformed(String),
 }

@@ -69,7 +69,6 @@ struct TlsMaterial {
     roots: Arc<RootCertStore>,
 }
 
-/// The reason node credentials cannot be used for TLS.
 #[derive(Debug, thiserror::Error)]
 #[error("the certificates that this node holds cannot be used: {0}")]
 pub struct CredentialsError(#[from] rustls::Error);
@@ -82,7 +81,6 @@ impl ClusterKey {
 }
 
 impl Credentials {
-    /// Creates TLS credentials from stored node credentials.
     pub fn new(node_credentials: NodeCredentials) -> Result<Self, CredentialsError> {
         Ok(Self(Arc::new(ArcSwap::from_pointee(TlsMaterial::new(node_credentials)?)), Arc::default()))
     }
@@ -103,7 +101,6 @@ impl Credentials {
         self.1.load().as_deref().cloned()
     }
 
-    /// Returns a copy of the stored node credentials.
     pub fn node_credentials(&self) -> NodeCredentials {
         self.0.load().node_credentials.clone()
     }

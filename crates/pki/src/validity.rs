@@ -4,12 +4,9 @@ use std::time::{Duration, SystemTime};
 
 use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate};
 
-/// When a certificate is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// The start.
     pub begins: SystemTime,
-    /// The expiry.
     pub ends: SystemTime,
 }
 

@@ -15,7 +15,6 @@ pub struct Caveat {
     pub name: CaveatName,
     /// The doc comments.
     pub doc: Option<String>,
-    /// The parameters, in source order. There is at least one.
     pub parameters: Vec<Parameter>,
     /// The source of the CEL expression between the braces, trimmed of whitespace.
     pub expression: String,
@@ -32,7 +31,6 @@ pub struct Caveat {
 pub struct Parameter {
     /// The name, which is a CEL identifier.
     pub name: String,
-    /// The declared type.
     pub parameter_type: ParameterType,
     /// The source location of the name.
     pub location: Location,
@@ -58,7 +56,6 @@ impl Caveat {
         self.program.as_ref().expect("INVARIANT: the caveats of a sound schema compile")
     }
 
-    /// Looks up a parameter by name.
     pub fn parameter(&self, name: &str) -> Option<&Parameter> {
         self.parameters.iter().find(|parameter| parameter.name == name)
     }

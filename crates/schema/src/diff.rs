@@ -13,9 +13,7 @@ use crate::schema::{AllowedSubject, Definition, Permission, Schema, SubjectKind}
 /// One difference between two schemas, and its impact.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The difference.
     pub kind: ChangeKind,
-    /// Whether the change may remove access.
     pub takes_access: bool,
     /// Whether the change may invalidate stored relationships. It must be rejected while any such relationships exist.
     pub orphans: bool,
@@ -28,37 +26,24 @@ pub enum ChangeKind {
     DefinitionAdded(TypeName),
     /// A definition was removed, with all its members.
     DefinitionRemoved(TypeName),
-    /// The comments of a definition changed.
     DefinitionDocChanged(TypeName),
     /// A relation was added, with its allowed subjects.
     RelationAdded(TypeName, RelationName),
     /// A relation was removed, with its allowed subjects.
     RelationRemoved(TypeName, RelationName),
-    /// The comments of a relation changed.
     RelationDocChanged(TypeName, RelationName),
-    /// An allowed subject was added to a relation.
     SubjectAdded(TypeName, RelationName, AllowedSubject),
-    /// An allowed subject was removed from a relation.
     SubjectRemoved(TypeName, RelationName, AllowedSubject),
-    /// A permission was added.
     PermissionAdded(TypeName, PermissionName),
-    /// A permission was removed.
     PermissionRemoved(TypeName, PermissionName),
     PermissionExpressionChanged(TypeName, PermissionName),
-    /// The declared types of a permission changed.
     PermissionTypesChanged(TypeName, PermissionName),
-    /// The comments of a permission changed.
     PermissionDocChanged(TypeName, PermissionName),
-    /// A caveat was added.
     CaveatAdded(CaveatName),
-    /// A caveat was removed.
     CaveatRemoved(CaveatName),
     CaveatExpressionChanged(CaveatName),
-    /// The comments of a caveat changed.
     CaveatDocChanged(CaveatName),
-    /// A parameter was added to a caveat.
     ParameterAdded(CaveatName, String),
-    /// A parameter was removed from a caveat.
     ParameterRemoved(CaveatName, String),
     ParameterTypeChanged {
         caveat: CaveatName,

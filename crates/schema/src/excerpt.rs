@@ -78,7 +78,6 @@ impl Diagnostics {
         Self { problems: Vec::new(), more: false }
     }
 
-    /// Returns the number of problems so far.
     pub(crate) fn count(&self) -> usize {
         self.problems.len()
     }

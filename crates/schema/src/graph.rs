@@ -40,7 +40,6 @@ pub(crate) struct Edge {
     pub(crate) takes: bool,
 }
 
-/// The kind of a reference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum EdgeKind {
     /// An expression names the target.

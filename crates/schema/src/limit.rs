@@ -16,7 +16,6 @@ pub const PARAMETER_NESTING_MAX: usize = 8;
 pub const MENTIONS_MAX: usize = 1_000_000;
 /// Maximum number of references followed when checking the declared types of permissions.
 pub const TYPE_STEPS_MAX: usize = 10_000_000;
-/// Maximum number of problems reported at once.
 pub const PROBLEMS_MAX: usize = 100;
 /// Maximum number of references between relations and permissions. An arrow adds one for each type that it leads to.
 pub const REFERENCES_MAX: usize = 2_000_000;

@@ -13,15 +13,12 @@ use crate::expression::{Arrow, Expression};
 use crate::location::Location;
 use crate::schema::{Definition, Member, Permission, Schema, SubjectKind};
 
-/// A lint warning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
     pub kind: WarningKind,
-    /// The definition.
     pub object_type: TypeName,
     /// The name of the relation or permission.
     pub member: String,
-    /// The source location.
     pub location: Location,
 }
 

@@ -24,7 +24,6 @@ impl Location {
         Self { start: self.start, end: other.end }
     }
 
-    /// Returns the byte range.
     pub fn span(self) -> Range<usize> {
         self.start as usize..self.end as usize
     }

@@ -38,21 +38,12 @@ pub enum ProblemKind {
     /// The text is longer than `limit::TEXT_BYTES_MAX` and was not parsed.
     #[error("the schema is {length} bytes long: the maximum is {max}")]
     TextTooLong { length: usize, max: usize },
-    /// A character that is not valid in the language.
     #[error("unexpected character `{}`: remove it", .found.escape_debug())]
     UnexpectedCharacter { found: char },
-    /// A `/*` has no closing `*/`.
     #[error("unterminated comment: close it with `*/`")]
     UnterminatedComment,
-    /// An unexpected token.
     #[error("found {found}, expected {expected}")]
-    Unexpected {
-        /// The token that was found.
-        found: String,
-        /// A description of the expected tokens.
-        expected: &'static str,
-    },
-    /// A reserved word is used as a name.
+    Unexpected { found: String, expected: &'static str },
     #[error("`{word}` is a reserved word: choose another name")]
     ReservedWord { word: String },
     /// A name is malformed or too long.
@@ -78,7 +69,6 @@ pub enum ProblemKind {
         /// The word after `use`.
         name: String,
     },
-    /// A `use` after the first definition or caveat.
     #[error("`use {name}` comes too late: move it above the first definition or caveat")]
     LateUse {
         /// The word after `use`.
@@ -100,42 +90,34 @@ pub enum ProblemKind {
     /// An `import`, which cannot be resolved without a file system.
     #[error("imports cannot be resolved here: send the output of `portcullis schema fmt`")]
     Import,
-    /// A decorator or annotation that begins with `@`.
     #[error("`@` decorators are not supported: remove it")]
     Decorator,
 
     #[error("type `{name}` is not defined: {}", remedy(.similar.as_deref(), "define it"))]
     UnknownType { name: String, similar: Option<String> },
-    /// A relation or permission that a definition does not have.
     #[error("`{object_type}` has no relation or permission `{name}`: {}", remedy(.similar.as_deref(), "add it"))]
     UnknownMember { object_type: String, name: String, similar: Option<String> },
     #[error("caveat `{name}` is not defined: {}", remedy(.similar.as_deref(), "define it"))]
     UnknownCaveat { name: String, similar: Option<String> },
     #[error("partial `{name}` is not defined: {}", remedy(.similar.as_deref(), "define it"))]
     UnknownPartial { name: String, similar: Option<String> },
-    /// Two definitions, partials or caveats have the same name.
     #[error("`{name}` is the name of another definition, partial or caveat: rename one of them")]
     DuplicateName { name: String },
-    /// Two relations or permissions in a definition or partial have the same name.
     #[error("`{object_type}` has another relation or permission `{name}`: rename one of them")]
     DuplicateMember { object_type: String, name: String },
-    /// A relation lists the same allowed subject twice.
     #[error("`{relation}` already allows `{subject}`: remove this one")]
     DuplicateSubject {
         relation: String,
         /// The subject as written.
         subject: String,
     },
-    /// Two parameters have the same name.
     #[error("caveat `{caveat}` has another parameter `{name}`: rename one of them")]
     DuplicateParameter { caveat: String, name: String },
 
     #[error("relation `{name}` allows no subjects: name a type after `:`, as in `relation {name}: user`")]
     EmptyRelation { name: String },
-    /// A permission without an expression.
     #[error("permission `{name}` has no expression: write one after `=`, or `nil` for no subjects")]
     EmptyPermission { name: String },
-    /// An arrow follows a permission instead of a relation.
     #[error("`{name}` is a permission of `{object_type}`, and an arrow can follow only relations: use a relation")]
     ArrowOverPermission {
         /// The definition.
@@ -159,19 +141,16 @@ pub enum ProblemKind {
         /// The relation that the wildcard comes from, if it is allowed indirectly.
         via: Option<String>,
     },
-    /// A permission that is computed from itself on the same object.
     #[error("a permission cannot be computed from itself: {}: break the cycle", .cycle.join(" -> "))]
     CyclicPermission {
         /// The permissions in the cycle, with the first repeated at the end.
         cycle: Vec<String>,
     },
-    /// A partial spreads itself, directly or indirectly.
     #[error("a partial cannot include itself: {}: break the cycle", .cycle.join(" -> "))]
     CyclicPartial {
         /// The partials in the cycle, with the first repeated at the end.
         cycle: Vec<String>,
     },
-    /// A permission may hold for types that it does not declare.
     #[error("`{name}` may hold for {}, which it does not declare: declare it, or change the expression", list(.types))]
     UndeclaredTypes { name: String, types: Vec<String> },
     /// Checking the declared types would take too long.
@@ -181,7 +160,6 @@ pub enum ProblemKind {
         max: usize,
     },
 
-    /// A caveat without parameters.
     #[error("caveat `{name}` has no parameters, so its result is constant: add a parameter and use it")]
     NoParameters { name: String },
     #[error("caveat `{caveat}` does not use its parameter `{name}`: use it, or remove it")]
@@ -203,7 +181,6 @@ pub enum ProblemKind {
         "`{name}` is not a valid parameter name: use at most {max} letters, digits and `_`, and do not start with a digit"
     )]
     BadParameterName { name: String, max: usize },
-    /// A caveat without an expression.
     #[error("caveat `{name}` has no expression: write a condition between the braces")]
     EmptyCaveat { name: String },
     /// The expression of a caveat does not compile.

@@ -89,7 +89,6 @@ pub enum Member<'a> {
 pub struct Relation {
     /// The name, which no permission of the definition shares.
     pub name: RelationName,
-    /// The doc comments.
     pub doc: Option<String>,
     /// The allowed subjects, in source order. There is at least one, and no duplicates.
     pub subjects: Vec<AllowedSubject>,
@@ -107,7 +106,6 @@ pub struct AllowedSubject {
     pub caveat: Option<CaveatName>,
     /// Whether the relationship must have an expiration. If false, it must not have one.
     pub expiration: bool,
-    /// The source location.
     pub location: Location,
 }
 
@@ -127,12 +125,10 @@ pub enum SubjectKind {
 pub struct Permission {
     /// The name, which no relation of the definition shares.
     pub name: PermissionName,
-    /// The doc comments.
     pub doc: Option<String>,
     /// The declared subject types, as in `permission view: user | group = …`. Empty if none are declared. They are
     /// enforced only under `use typechecking`.
     pub types: Vec<TypeName>,
-    /// The expression that it is computed from.
     pub expression: Expression,
     /// The source location of the name.
     pub location: Location,
@@ -164,7 +160,6 @@ impl Schema {
         Self(Arc::clone(&self.0), Some(shared))
     }
 
-    /// Returns the `use` directives.
     pub fn directives(&self) -> &[Directive] {
         &self.0.directives
     }
@@ -184,12 +179,10 @@ impl Schema {
         self.0.items.iter().filter_map(Item::as_caveat)
     }
 
-    /// Looks up the definition of a type.
     pub fn definition(&self, name: &TypeName) -> Option<&Definition> {
         self.0.definitions.get(name).and_then(|index| self.0.items[*index].as_definition())
     }
 
-    /// Looks up a caveat by name.
     pub fn caveat(&self, name: &CaveatName) -> Option<&Caveat> {
         self.0.caveats.get(name).and_then(|index| self.0.items[*index].as_caveat())
     }
@@ -285,7 +278,6 @@ impl Definition {
         &self.name
     }
 
-    /// Returns the doc comments.
     pub fn doc(&self) -> Option<&str> {
         self.doc.as_deref()
     }
@@ -315,7 +307,6 @@ impl Definition {
         self.by_name.get(name).map(|slot| self.at(*slot))
     }
 
-    /// Looks up a relation by name.
     pub fn relation(&self, name: &str) -> Option<&Relation> {
         match self.member(name)? {
             Member::Relation(relation) => Some(relation),
@@ -323,7 +314,6 @@ impl Definition {
         }
     }
 
-    /// Looks up a permission by name.
     pub fn permission(&self, name: &str) -> Option<&Permission> {
         match self.member(name)? {
             Member::Permission(permission) => Some(permission),

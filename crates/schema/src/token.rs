@@ -72,7 +72,6 @@ const SIGNS: [(&str, TokenKind); 21] = [
     ("@", TokenKind::At),
 ];
 
-/// A stream of tokens over a source text.
 pub(crate) struct Tokens<'t> {
     text: &'t str,
     at: usize,

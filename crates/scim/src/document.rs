@@ -50,7 +50,6 @@ impl Document {
         primary.and_then(|one| one["value"].as_str()).or_else(|| self.email_values().next())
     }
 
-    /// Returns `active`, if it is set.
     pub fn active(&self) -> Option<bool> {
         self.fields.get("active")?.as_bool()
     }

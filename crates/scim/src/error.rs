@@ -4,7 +4,6 @@
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{detail}")]
 pub struct Error {
-    /// The class of the error.
     pub error_type: ErrorType,
     /// The problem and its remedy.
     pub detail: String,

@@ -183,7 +183,6 @@ static EXTENSIONS: [Attribute; 2] = [
 ];
 
 impl Kind {
-    /// Returns the name of the resource type.
     pub fn name(self) -> &'static str {
         match self {
             Self::User => "User",

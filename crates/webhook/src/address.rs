@@ -14,7 +14,6 @@ use ipnet::IpNet;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range(IpNet);
 
-/// The text is not a valid address range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a valid address range: give one such as `10.1.0.0/16`, `127.0.0.1/32` or `::1/128`")]
 pub struct RangeError(String);
@@ -42,7 +41,6 @@ impl fmt::Display for Range {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Allowed(Vec<Range>);
 
-/// The reason an address is forbidden.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Forbidden {
     /// The address is reachable only from the node's machine or network.
@@ -71,12 +69,10 @@ const METADATA: [IpAddr; 5] = [
 ];
 
 impl Allowed {
-    /// Creates an allowlist of these ranges.
     pub fn new(ranges: impl IntoIterator<Item = Range>) -> Self {
         Self(ranges.into_iter().collect())
     }
 
-    /// Returns whether the allowlist is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

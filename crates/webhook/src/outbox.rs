@@ -26,11 +26,8 @@ pub struct Waiting<E> {
     /// The event's position in the log.
     pub place: EventPlace,
     pub kind: EventKind,
-    /// The time of the event.
     pub at: Timestamp,
-    /// The number of attempts so far.
     pub attempts: u32,
-    /// The payload.
     pub event: E,
 }
 
@@ -85,7 +82,6 @@ pub struct Failure {
 /// The outcome of a delivery attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settled {
-    /// The event was delivered.
     Delivered,
     /// The event will be retried.
     Later,

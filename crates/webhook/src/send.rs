@@ -46,7 +46,6 @@ pub struct Message {
     pub body: Bytes,
 }
 
-/// Sends events.
 #[derive(Clone)]
 pub struct Sender(Arc<SenderInner>);
 
@@ -60,33 +59,26 @@ struct SenderInner {
 /// The reason a delivery failed. It reveals neither the URL nor any part of the response except the status.
 #[derive(Debug, thiserror::Error)]
 pub enum SendError {
-    /// The URL has no usable host.
     #[error("the URL has no host and port that can be connected to: correct it")]
     Url,
-    /// The address is forbidden.
     #[error(transparent)]
     Forbidden(#[from] Forbidden),
     #[error("the name of the host cannot be resolved")]
     Unresolved,
-    /// The connection failed.
     #[error("cannot connect to the host: {}", .0.kind())]
     Unreachable(io::Error),
     /// The proxy is unreachable, or its response is invalid.
     #[error("the connection to the proxy failed: {}", .0.kind())]
     Proxy(io::Error),
-    /// The proxy did not open a tunnel.
     #[error("the proxy refused the tunnel with status {}", .0.as_u16())]
     ProxyStatus(StatusCode),
     /// The TLS handshake failed.
     #[error("the host's TLS certificate is not accepted: {0}")]
     Tls(io::Error),
-    /// The connection ended without a valid HTTP response.
     #[error("the connection ended before there was an answer")]
     Ended(#[source] hyper::Error),
-    /// The delivery timed out.
     #[error("there was no answer within {TIME_LIMIT:?}")]
     Late,
-    /// The endpoint returned a non-success status.
     #[error("the endpoint answered with status {}", .0.status.as_u16())]
     Status(Reply),
     /// The endpoint accepted the event but has not finished processing it.

@@ -31,7 +31,6 @@ pub struct Chain {
 /// Why an archive cannot be read to its end.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The store cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// No segment covers some revisions.
@@ -45,10 +44,8 @@ pub enum Error {
         /// The last revision of the gap.
         upto: Revision,
     },
-    /// The end of the archive is unknown.
     #[error("the file `head` of the archive `{0}` is missing or damaged, so its last segments may be missing too")]
     Head(String),
-    /// A segment is damaged, or cannot be decrypted.
     #[error("the archive segment `{location}` cannot be read")]
     Segment {
         location: String,

@@ -50,7 +50,6 @@ pub struct Reapplied {
 /// Why a replay failed. The state must be discarded.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplayError {
-    /// The archive cannot be read.
     #[error(transparent)]
     Archive(#[from] Error),
     /// The result is not the state that the cluster had.
@@ -64,13 +63,10 @@ pub enum ReplayError {
     /// A later erasure does not fit the restored state.
     #[error("the erasure at revision {0} cannot be reapplied: restore to that revision or a later one")]
     Erasure(Revision, #[source] Box<ReapplyError>),
-    /// The state cannot be written.
     #[error(transparent)]
     Apply(#[from] ApplyError),
-    /// The store cannot be read.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The state cannot be read.
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
 }

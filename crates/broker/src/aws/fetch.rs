@@ -12,7 +12,6 @@ pub struct AwsCredentialsRequest<'a> {
     pub broker: &'a str,
     /// The CA certificates that verify it, instead of the system's.
     pub ca_file: Option<&'a Path>,
-    /// The name of the target.
     pub target: &'a str,
     /// The grant to use, instead of the one that lasts longest.
     pub grant: Option<&'a str>,

@@ -26,7 +26,6 @@ const SALT: &[u8] = b"portcullis bootstrap secret 1";
 /// The DER that precedes the seed in an Ed25519 private key (RFC 8410).
 const PKCS8_PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
-/// The TLS configurations for the bootstrap port.
 #[derive(Clone)]
 pub struct BootstrapTls {
     /// Accepts only clients that know the secret.
@@ -35,7 +34,6 @@ pub struct BootstrapTls {
     pub client: Arc<ClientConfig>,
 }
 
-/// The reason a bootstrap secret cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum BootstrapSecretError {
     /// The secret could be guessed.
@@ -44,10 +42,8 @@ pub enum BootstrapSecretError {
          `openssl rand -hex 32`"
     )]
     Weak,
-    /// A certificate could not be issued.
     #[error("cannot derive a certificate from the bootstrap secret")]
     Sign(#[from] rcgen::Error),
-    /// The certificate cannot be used.
     #[error("cannot use the certificate derived from the bootstrap secret")]
     Tls(#[from] rustls::Error),
 }

@@ -33,7 +33,6 @@ pub enum PeerRefused {
     OtherCluster(String),
     #[error("node {0} is not a member: it was removed")]
     NotMember(NodeId),
-    /// The server is not the expected node.
     #[error("connected to node {found} instead of node {expected}")]
     OtherNode {
         /// The node that responded.
