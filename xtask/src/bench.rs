@@ -5,9 +5,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::cargo::{self, Cargo};
-use crate::interop::{installed, spicedb_gateway};
-use crate::{build, files};
+use crate::cargo::Cargo;
+use crate::interop::spicedb_gateway;
+use crate::tools::installed;
+use crate::{build, files, subprocess};
 
 const ETCD: &str = "go.etcd.io/etcd/server/v3@v3.7.4";
 /// The server's own `main` package cannot be installed, because its module replaces dependencies.
@@ -38,7 +39,7 @@ pub(crate) fn run(cargo: &Cargo, args: &[&str]) -> Result<()> {
     if is_wanted("lookups") {
         bench.arg("--spicedb").arg(spicedb_gateway::server()?);
     }
-    cargo::finish(bench)
+    subprocess::finish(bench)
 }
 
 fn etcd() -> Result<PathBuf> {
@@ -47,7 +48,7 @@ fn etcd() -> Result<PathBuf> {
         for args in [&["mod", "init", "etcd"][..], &["get", ETCD], &["mod", "tidy"], &["build", "-o", "etcd", "."]] {
             let mut go = Command::new("go");
             go.args(args).current_dir(folder).env("CGO_ENABLED", "0");
-            cargo::finish(go)?;
+            subprocess::finish(go)?;
         }
         Ok(())
     })?;

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::cargo::{self, Cargo};
-use crate::files;
+use crate::cargo::Cargo;
+use crate::{files, subprocess};
 
 /// The release profile plus debug symbols.
 const SYMBOLS_PROFILE: &str = "release-symbols";
@@ -61,10 +61,10 @@ pub(crate) fn split_symbols(binary: &Path, stripped: &Path) -> Result<()> {
     files::copy(binary, &temporary)?;
     let mut extract = Command::new("objcopy");
     extract.args(["--only-keep-debug", "--compress-debug-sections"]).arg(binary).arg(&symbols);
-    cargo::finish(extract).context("cannot extract debug symbols; `objcopy` is in the package binutils")?;
+    subprocess::finish(extract).context("cannot extract debug symbols; `objcopy` is in the package binutils")?;
     let mut strip = Command::new("objcopy");
     strip.args(["--strip-all", "--add-gnu-debuglink"]).arg(&symbols).arg(&temporary);
-    cargo::finish(strip)?;
+    subprocess::finish(strip)?;
     std::fs::rename(&temporary, stripped).with_context(|| format!("cannot replace `{}`", stripped.display()))
 }
 

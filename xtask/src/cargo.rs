@@ -5,11 +5,11 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus};
+use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::Result;
 
-use crate::{cache, rocksdb, setup, toolchain, workspace};
+use crate::{cache, rocksdb, setup, subprocess, toolchain, workspace};
 
 /// Every development build selects the whole workspace and these features, which enable fault injection and test support. Cargo unifies the
 /// features of what it builds together, so any other selection would compile the same crates again.
@@ -74,7 +74,7 @@ impl Cargo {
         // Cargo adds the features of dev-dependencies only if it is asked for tests, benchmarks or examples, and without them
         // it would compile most crates again. The workspace has no example targets, so this selects nothing more.
         command.args(targets).arg("--examples");
-        finish(command)
+        subprocess::finish(command)
     }
 
     /// Prepares a cargo subcommand with the packages and features of the development build.
@@ -84,7 +84,7 @@ impl Cargo {
 
     /// Runs cargo and waits; an exit code other than zero is an error.
     pub(crate) fn run<'a>(&self, args: impl IntoIterator<Item = &'a str>) -> Result<()> {
-        finish(self.command(args))
+        subprocess::finish(self.command(args))
     }
 
     /// Prepares a cargo command in the root of the checkout.
@@ -109,26 +109,6 @@ pub(crate) fn clean_environment(command: &mut Command) {
 
 fn is_dropped(name: &str) -> bool {
     DROPPED.contains(&name) || DROPPED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-}
-
-/// Runs a command and waits; an exit code other than zero is an error that shows the command line.
-pub(crate) fn finish(mut command: Command) -> Result<()> {
-    let status = status(&mut command)?;
-    if !status.success() {
-        bail!("`{}` ended with {status}", line(&command));
-    }
-    Ok(())
-}
-
-/// Runs a command and returns its exit status.
-pub(crate) fn status(command: &mut Command) -> Result<ExitStatus> {
-    command.status().with_context(|| format!("cannot start `{}`", line(command)))
-}
-
-fn line(command: &Command) -> String {
-    let program = Path::new(command.get_program()).file_name().unwrap_or(command.get_program());
-    let words = std::iter::once(program).chain(command.get_args());
-    words.map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]

@@ -4,9 +4,9 @@ use std::process::{Command, ExitStatus};
 
 use anyhow::{Context, Result};
 
-use crate::cargo::{self, Cargo};
-use crate::env;
+use crate::cargo::Cargo;
 use crate::heartbeat::Heartbeat;
+use crate::{env, subprocess};
 
 /// Runs the demo with these arguments and returns its exit status. The heartbeat ends with the build.
 pub(crate) fn run(cargo: &Cargo, args: &[&str], heartbeat: Heartbeat) -> Result<ExitStatus> {
@@ -23,7 +23,7 @@ pub(crate) fn run(cargo: &Cargo, args: &[&str], heartbeat: Heartbeat) -> Result<
     if args.contains(&"--keep") {
         println!("{hint}\n");
     }
-    let status = cargo::status(Command::new(&portcullis).arg("demo").args(args))?;
+    let status = subprocess::status(Command::new(&portcullis).arg("demo").args(args))?;
     println!("\n{hint}");
     Ok(status)
 }

@@ -13,7 +13,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use sha2::{Digest, Sha256};
 
-use crate::{build, cargo, files, interop, toolchain, workspace};
+use crate::{build, cargo, files, subprocess, toolchain, tools, workspace};
 
 const BINARY_BYTES_MAX: u64 = 120_000_000;
 const CARGO_DEB_VERSION: &str = "3.8.0";
@@ -124,7 +124,7 @@ fn check_size(binary: &Path) -> Result<()> {
 }
 
 fn deb(root: &Path, work: &Path, version: &str, output: &Path) -> Result<PathBuf> {
-    let mut command = Command::new(interop::cargo_tool("cargo-deb", CARGO_DEB_VERSION)?);
+    let mut command = Command::new(tools::cargo_tool("cargo-deb", CARGO_DEB_VERSION)?);
     cargo::clean_environment(&mut command);
     command.args(["--package", "portcullis", "--locked", "--no-build", "--no-strip"]);
     command.args(["--compress-system", "--compress-type", "gz", "--deb-version", &format!("{version}-1")]);
@@ -158,7 +158,8 @@ fn image(root: &Path, binary: &Path, version: &str, file: &Path) -> Result<PathB
     let tag = format!("localhost/portcullis:{version}");
     let mut build = Command::new(root.join("deploy/container/build.sh"));
     build.arg(binary).arg(&tag).arg(file).stdout(std::io::stderr());
-    cargo::finish(build).context("cannot build the image; it needs buildah, or BUILDER=podman or BUILDER=docker")?;
+    subprocess::finish(build)
+        .context("cannot build the image; it needs buildah, or BUILDER=podman or BUILDER=docker")?;
     Ok(file.to_owned())
 }
 
@@ -166,7 +167,7 @@ fn archive(parent: &Path, name: &str, file: &Path) -> Result<()> {
     let mut tar = Command::new("tar");
     tar.args(["--create", "--gzip", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mode=u+w,go=rX"]);
     tar.arg("--file").arg(file).arg("--directory").arg(parent).arg(name);
-    cargo::finish(tar)
+    subprocess::finish(tar)
 }
 
 /// Returns checksums in the format that `sha256sum --check` reads.

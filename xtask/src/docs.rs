@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::tidy::links::{self, file_of};
 use crate::tree::{Finding, Tree};
-use crate::{cargo, files, interop};
+use crate::{files, subprocess, tools};
 
 const INDEX: &str = "docs/README.md";
 const PACKAGES: [&str; 2] = ["mdbook=0.5.2", "mdbook-mermaid=0.17.0"];
@@ -43,15 +43,15 @@ pub(crate) fn build(root: &Path) -> Result<PathBuf> {
     for (_, page) in links::links(&summary) {
         copy_page(root, &tree, page, &book.join("src"))?;
     }
-    let tools = interop::installed("mdbook", PACKAGES.join(" ").as_bytes(), |folder| {
-        interop::install_conda(&folder.join("tools"), &PACKAGES)
+    let tools = tools::installed("mdbook", PACKAGES.join(" ").as_bytes(), |folder| {
+        tools::install_conda(&folder.join("tools"), &PACKAGES)
     });
     let tools =
         tools.context("cannot install mdBook; it needs `micromamba`, and access to conda-forge")?.join("tools/bin");
     for (program, action) in [("mdbook-mermaid", "install"), ("mdbook", "build")] {
         let mut command = Command::new(tools.join(program));
         command.arg(action).arg(&book).env("PATH", &tools);
-        cargo::finish(command)?;
+        subprocess::finish(command)?;
     }
     Ok(book.join("site/index.html"))
 }

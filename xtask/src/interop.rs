@@ -18,13 +18,14 @@ pub(crate) mod spicedb_gateway;
 pub(crate) mod stock_clients;
 mod zed;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::cargo::{self, Cargo};
-use crate::{cache, differential, files, test};
+use crate::cargo::Cargo;
+use crate::tools::{install_python, installed, python};
+use crate::{differential, files, subprocess, test};
 
 struct Suite {
     name: &'static str,
@@ -73,70 +74,6 @@ pub(crate) fn run(root: &Path, name: Option<&str>) -> Result<()> {
     Ok(())
 }
 
-/// Returns a folder of the cache that `install` has filled. It is filled again whenever `versions` changes.
-pub(crate) fn installed(name: &str, versions: &[u8], install: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
-    let folder = cache::root()?.join(name);
-    let _lock = files::lock(&folder.with_added_extension("lock"), &format!("installs {name}"))?;
-    // The marker is written last, so an interrupted installation is repeated.
-    if !is_installed(name, versions)? {
-        eprintln!("xtask: installing {name} into `{}`", folder.display());
-        files::create_empty_dir(&folder)?;
-        install(&folder)?;
-        files::write(&folder.join("installed.txt"), versions)?;
-    }
-    Ok(folder)
-}
-
-/// Whether [`installed`] would find these versions in the cache.
-fn is_installed(name: &str, versions: &[u8]) -> Result<bool> {
-    Ok(std::fs::read(cache::root()?.join(name).join("installed.txt")).is_ok_and(|installed| installed == versions))
-}
-
-/// Installs a tool from crates.io into the cache, and returns its binary. It is built without optimisation, because it runs briefly.
-pub(crate) fn cargo_tool(name: &str, version: &str) -> Result<PathBuf> {
-    let folder = installed(name, version.as_bytes(), |folder| {
-        let mut install = Command::new(crate::toolchain::cargo());
-        cargo::clean_environment(&mut install);
-        install.args(["install", "--locked", "--debug", "--no-default-features"]);
-        install.args(["--config", "profile.dev.debug=false", "--version", version, name, "--root"]).arg(folder);
-        install.env_remove("CARGO_BUILD_BUILD_DIR").env_remove("CARGO_TARGET_DIR");
-        cargo::finish(install)
-    })?;
-    Ok(folder.join("bin").join(name))
-}
-
-/// Installs the locked npm packages of the suite in `source` into `folder`.
-fn install_npm(folder: &Path, source: &Path) -> Result<()> {
-    for name in ["package.json", "package-lock.json"] {
-        files::copy(&source.join(name), &folder.join(name))?;
-    }
-    let mut npm = Command::new("npm");
-    npm.args(["ci", "--silent", "--ignore-scripts", "--no-audit"]).current_dir(folder);
-    cargo::finish(npm)
-}
-
-/// Installs packages from conda-forge. Their programs are then in `prefix/bin`.
-pub(crate) fn install_conda(prefix: &Path, packages: &[&str]) -> Result<()> {
-    let mut create = Command::new("micromamba");
-    create.args(["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"]).arg(prefix).args(packages);
-    cargo::finish(create)
-}
-
-/// Creates a Python environment in `folder` with the packages of a requirements file.
-pub(crate) fn install_python(folder: &Path, requirements: &Path) -> Result<()> {
-    let mut create = Command::new("python3");
-    create.args(["-m", "venv"]).arg(folder.join("python"));
-    cargo::finish(create)?;
-    let mut pip = Command::new(python(folder));
-    pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r"]).arg(requirements);
-    cargo::finish(pip)
-}
-
-/// Returns the interpreter of the environment that [`install_python`] created.
-pub(crate) fn python(folder: &Path) -> PathBuf {
-    folder.join("python/bin/python")
-}
-
 fn select(name: Option<&str>) -> Result<Vec<&'static Suite>> {
     let selected: Vec<&Suite> = SUITES.iter().filter(|suite| name.is_none_or(|name| name == suite.name)).collect();
     if selected.is_empty() {
@@ -156,7 +93,7 @@ fn authzed_python(cargo: &Cargo) -> Result<()> {
             )?;
     let mut tests = test::black_box(cargo, &["secured_walkthrough::", "quickstart"])?;
     tests.env("PORTCULLIS_INTEROP_PYTHON", python(&folder));
-    cargo::finish(tests)
+    subprocess::finish(tests)
 }
 
 /// Verifies the certificates of a real node with the system's OpenSSL.
@@ -164,7 +101,7 @@ fn openssl(cargo: &Cargo) -> Result<()> {
     cargo.build(&["--bin", "portcullis"])?;
     let mut tests = Command::new("bash");
     tests.arg(cargo.root().join("tests/interop/openssl.sh")).arg(cargo.binary("portcullis"));
-    cargo::finish(tests)
+    subprocess::finish(tests)
 }
 
 /// Compares the evaluator with SpiceDB's on random schemas and relationships.

@@ -7,8 +7,8 @@ use std::process::{Command, ExitStatus};
 
 use anyhow::{Context, Result};
 
-use crate::cargo::{self, Cargo};
-use crate::{files, setup};
+use crate::cargo::Cargo;
+use crate::{files, setup, subprocess};
 
 /// A harness run that is part of `test`.
 pub(crate) struct Plan {
@@ -51,7 +51,7 @@ pub(crate) const UPGRADE: Plan =
 /// Builds the harness and `portcullis`, runs the harness with these arguments, and returns its exit status.
 pub(crate) fn run(cargo: &Cargo, args: &[&str]) -> Result<ExitStatus> {
     cargo.build(&["--bin", "portcullis", "--bin", "jepsen"])?;
-    cargo::status(command(cargo)?.args(args))
+    subprocess::status(command(cargo)?.args(args))
 }
 
 /// Runs a plan with the binaries that are already built. Returns the faults that this machine cannot inject, with the reasons.
@@ -63,7 +63,8 @@ pub(crate) fn run_plan(cargo: &Cargo, plan: &Plan, upgrade_from: Option<&Path>) 
     if let Some(binary) = upgrade_from {
         command.arg("--upgrade-from").arg(binary);
     }
-    cargo::finish(command).with_context(|| format!("see the history, logs and report in `{}`", folder.display()))?;
+    subprocess::finish(command)
+        .with_context(|| format!("see the history, logs and report in `{}`", folder.display()))?;
     skipped_in(&folder)
 }
 

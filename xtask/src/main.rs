@@ -25,9 +25,11 @@ mod rocksdb;
 mod setup;
 mod sim;
 mod source;
+mod subprocess;
 mod test;
 mod tidy;
 mod toolchain;
+mod tools;
 mod tree;
 mod workspace;
 

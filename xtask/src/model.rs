@@ -3,7 +3,8 @@
 use anyhow::Result;
 use sha2::{Digest, Sha256};
 
-use crate::cargo::{self, Cargo};
+use crate::cargo::Cargo;
+use crate::subprocess;
 use crate::tree::Tree;
 
 /// The name of the test executable.
@@ -17,7 +18,7 @@ const INPUTS: &[&str] =
 pub(crate) fn run(cargo: &Cargo, args: &[&str]) -> Result<()> {
     let mut command = cargo.workspace_command("test");
     command.args(["--test", TARGET, "--"]).args(args);
-    cargo::finish(command)
+    subprocess::finish(command)
 }
 
 /// Returns a hash of everything that determines the result of the check.

@@ -5,8 +5,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::cargo::{self, Cargo};
-use crate::{cache, files, toolchain};
+use crate::cargo::Cargo;
+use crate::{cache, files, subprocess, toolchain};
 
 /// The commit of the last release.
 const COMMIT: &str = "1439a51e";
@@ -49,7 +49,7 @@ fn export(checkout: &Path, commit: &str, folder: &Path) -> Result<()> {
     toolchain::output(git().args(["archive", "--output"]).arg(&archive).arg(commit))?;
     let mut unpack = Command::new("tar");
     unpack.arg("-xf").arg(&archive).current_dir(folder);
-    cargo::finish(unpack)
+    subprocess::finish(unpack)
 }
 
 #[cfg(test)]

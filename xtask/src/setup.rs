@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::{cargo, toolchain};
+use crate::{subprocess, toolchain};
 
 /// The folders where clang-sys, and therefore bindgen, looks for libclang on Linux. `*` is a wildcard.
 const LIBCLANG_FOLDERS: &[&str] = &[
@@ -43,12 +43,12 @@ pub(crate) fn ensure_tools() -> Result<()> {
         bail!("{names} must be installed first: sudo {}", install_line(&packages.unwrap_or_else(fallback)));
     };
     if packages.is_none() {
-        cargo::finish(command(prefix, &["apt-get", "update"]))?;
+        subprocess::finish(command(prefix, &["apt-get", "update"]))?;
         packages = self::packages(&missing)?;
     }
     let packages = packages.context("no package libclang1-NN is known to apt; add the distribution's repositories")?;
     let line = install_line(&packages);
-    cargo::finish(command(prefix, &line.split(' ').collect::<Vec<_>>()))?;
+    subprocess::finish(command(prefix, &line.split(' ').collect::<Vec<_>>()))?;
     let missing = self::missing();
     if let Some(tool) = missing.first() {
         bail!("{} is still missing after `{line}`", tool.name());
@@ -71,9 +71,11 @@ fn try_install(package: &str, programs: &[&str], faults: &str) -> Result<()> {
         return Ok(());
     };
     let line = install_line(&[package.to_owned()]);
-    let install = || cargo::finish(command(prefix, &line.split(' ').collect::<Vec<_>>()));
+    let install = || subprocess::finish(command(prefix, &line.split(' ').collect::<Vec<_>>()));
     // A fresh system may have no package lists yet.
-    if install().is_err() && cargo::finish(command(prefix, &["apt-get", "update"])).and_then(|()| install()).is_err() {
+    if install().is_err()
+        && subprocess::finish(command(prefix, &["apt-get", "update"])).and_then(|()| install()).is_err()
+    {
         eprintln!("xtask: {package} cannot be installed; {faults} are skipped");
     }
     Ok(())

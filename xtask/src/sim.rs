@@ -4,12 +4,13 @@ use std::process::{Command, ExitStatus};
 
 use anyhow::Result;
 
-use crate::cargo::{self, Cargo};
+use crate::cargo::Cargo;
+use crate::subprocess;
 
 /// Builds the simulation, runs it with these arguments, and returns its exit status.
 pub(crate) fn run(cargo: &Cargo, args: &[&str]) -> Result<ExitStatus> {
     cargo.build(&["--bin", "sim"])?;
-    cargo::status(&mut command(cargo, args))
+    subprocess::status(&mut command(cargo, args))
 }
 
 /// Prepares a run of the simulation that is already built.

@@ -13,12 +13,13 @@ use std::process::{Command, ExitCode};
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::cargo::{self, Cargo};
+use crate::cargo::Cargo;
 use crate::files::Scratch;
 use crate::mirror::Mirror;
 use crate::tree::{Finding, Tree};
 use crate::{
-    build, cache, deny, dist, files, jepsen, layering, model, previous_release, sim, tidy, toolchain, workspace,
+    build, cache, deny, dist, files, jepsen, layering, model, previous_release, sim, subprocess, tidy, toolchain,
+    workspace,
 };
 use executables::{BLACK_BOX, Executables};
 use options::Options;
@@ -83,7 +84,7 @@ impl Run<'_> {
         if let Some(built) = self.build(steps, &["--bin", "portcullis", "--test", BLACK_BOX]) {
             steps.check("black-box", || {
                 built.require_match(filters)?;
-                cargo::finish(built.black_box(filters)?)
+                subprocess::finish(built.black_box(filters)?)
             });
         }
     }
@@ -96,25 +97,25 @@ impl Run<'_> {
             built.run_unit_tests(filters)
         });
         steps.check("doctests", || self.doctests());
-        steps.check("black-box", || cargo::finish(built.black_box(filters)?));
+        steps.check("black-box", || subprocess::finish(built.black_box(filters)?));
         if !filters.is_empty() {
             return;
         }
         steps.run("model", || self.model(&built));
         steps.check("sim", || {
-            cargo::finish(sim::command(self.cargo, &["--seeds", if full { SEEDS_FULL } else { SEEDS }]))
+            subprocess::finish(sim::command(self.cargo, &["--seeds", if full { SEEDS_FULL } else { SEEDS }]))
         });
         steps.check("topologies", || {
             let seeds = if full { TOPOLOGIES_FULL } else { TOPOLOGIES };
-            cargo::finish(sim::command(self.cargo, &["--topologies", "--seeds", seeds]))
+            subprocess::finish(sim::command(self.cargo, &["--topologies", "--seeds", seeds]))
         });
         steps.check("histories", || {
             let budget = if full { HISTORIES_FULL_S } else { "0" };
-            cargo::finish(sim::command(self.cargo, &["--histories", "--seeds", HISTORIES, "--budget", budget]))
+            subprocess::finish(sim::command(self.cargo, &["--histories", "--seeds", HISTORIES, "--budget", budget]))
         });
         steps.run("jepsen", || self.harness(&jepsen::DEFAULT, None));
         if full {
-            steps.check("mutants", || cargo::finish(sim::command(self.cargo, &["--mutants"])));
+            steps.check("mutants", || subprocess::finish(sim::command(self.cargo, &["--mutants"])));
             steps.run("jepsen-5", || self.harness(&jepsen::FIVE_NODES, None));
             steps.run("json", || self.harness(&jepsen::JSON, None));
             steps.run("authzen", || self.harness(&jepsen::AUTHZEN, None));
@@ -142,7 +143,7 @@ impl Run<'_> {
         }
         let mut command = self.cargo.workspace_command("test");
         command.args(["--doc", "--no-fail-fast", "--"]).args(&self.options.filters);
-        cargo::finish(command)
+        subprocess::finish(command)
     }
 
     fn model(&self, built: &Executables) -> Result<Outcome> {
@@ -150,7 +151,7 @@ impl Run<'_> {
         if passed.exists() && !self.options.full {
             return Ok(Outcome::Skipped("it has passed with the same inputs; `--full` always runs it".to_owned()));
         }
-        cargo::finish(built.command(model::TARGET)?)?;
+        subprocess::finish(built.command(model::TARGET)?)?;
         files::write(&passed, "")?;
         Ok(Outcome::Passed)
     }
@@ -171,16 +172,16 @@ impl Run<'_> {
             ensure!(!version.contains("planted faults"), "the release binary has fault hooks: {version}");
             let mut tests = built.black_box(&[])?;
             tests.env(executables::BINARY_VARIABLE, &binary);
-            cargo::finish(tests)
+            subprocess::finish(tests)
         });
         steps.check("package", || {
             let scratch = Scratch::new("package")?;
             let mut unpack = Command::new("dpkg-deb");
             unpack.arg("--extract").arg(dist::run(self.cargo.root(), &binary, false)?.deb).arg(&scratch.0);
-            cargo::finish(unpack)?;
+            subprocess::finish(unpack)?;
             let mut demo = Command::new(scratch.0.join("usr/bin/portcullis"));
             demo.arg("demo").current_dir(&scratch.0);
-            cargo::finish(demo)
+            subprocess::finish(demo)
         });
     }
 }
@@ -194,7 +195,7 @@ fn clippy(cargo: &Cargo) -> Result<()> {
     let mut command = cargo.workspace_command("clippy");
     command.args(["--all-targets", "--", "-D", "warnings", "--check-cfg", "cfg(checkout, values(any()))"]);
     command.arg("--cfg").arg(format!("checkout={checkout:?}"));
-    cargo::finish(command)
+    subprocess::finish(command)
 }
 
 fn no_findings(findings: &[Finding]) -> Result<()> {

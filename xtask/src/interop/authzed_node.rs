@@ -4,13 +4,13 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::cargo::{self, Cargo};
-use crate::files;
+use crate::cargo::Cargo;
+use crate::{files, subprocess, tools};
 
 pub(super) fn run(cargo: &Cargo) -> Result<()> {
     let suite = cargo.root().join("tests/interop/authzed-node");
-    let folder = super::installed("authzed-node", &files::read(&suite.join("package-lock.json"))?, |folder| {
-        super::install_npm(folder, &suite)
+    let folder = tools::installed("authzed-node", &files::read(&suite.join("package-lock.json"))?, |folder| {
+        tools::install_npm(folder, &suite)
     })
     .context("cannot install the Node client; it needs Node 20 or later, and access to npm")?;
     cargo.build(&["--bin", "portcullis"])?;
@@ -18,5 +18,5 @@ pub(super) fn run(cargo: &Cargo) -> Result<()> {
     files::copy(&suite.join("test.mjs"), &folder.join("test.mjs"))?;
     let mut tests = Command::new("node");
     tests.arg(folder.join("test.mjs")).arg(cargo.binary("portcullis"));
-    cargo::finish(tests)
+    subprocess::finish(tests)
 }

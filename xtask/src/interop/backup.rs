@@ -5,20 +5,21 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::cargo::{self, Cargo};
+use crate::cargo::Cargo;
+use crate::{subprocess, tools};
 
 const PACKAGES: [&str; 2] = ["seaweedfs=4.18", "age=1.3.1"];
 
 pub(super) fn run(cargo: &Cargo) -> Result<()> {
-    let folder = super::installed("backup", PACKAGES.join(" ").as_bytes(), install)
+    let folder = tools::installed("backup", PACKAGES.join(" ").as_bytes(), install)
         .context("cannot install SeaweedFS and age; they need `micromamba`, and access to conda-forge")?;
     cargo.build(&["--bin", "portcullis"])?;
     let mut tests = Command::new("python3");
     tests.arg(cargo.root().join("tests/interop/backup.py")).arg(cargo.binary("portcullis"));
     tests.arg(folder.join("tools/bin"));
-    cargo::finish(tests)
+    subprocess::finish(tests)
 }
 
 fn install(folder: &Path) -> Result<()> {
-    super::install_conda(&folder.join("tools"), &PACKAGES)
+    tools::install_conda(&folder.join("tools"), &PACKAGES)
 }

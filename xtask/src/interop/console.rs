@@ -4,9 +4,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::{install_npm, installed};
-use crate::cargo::{self, Cargo};
-use crate::files;
+use crate::cargo::Cargo;
+use crate::tools::{install_npm, installed};
+use crate::{files, subprocess};
 
 pub(super) fn run(cargo: &Cargo) -> Result<()> {
     let scripts = cargo.root().join("tests/interop/console");
@@ -16,5 +16,5 @@ pub(super) fn run(cargo: &Cargo) -> Result<()> {
     cargo.build(&["--bin", "portcullis"])?;
     let mut node = Command::new("node");
     node.arg(scripts.join("suite.mjs")).arg(cargo.binary("portcullis")).env("CONSOLE_MODULES", folder);
-    cargo::finish(node)
+    subprocess::finish(node)
 }

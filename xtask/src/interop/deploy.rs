@@ -5,7 +5,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::cargo::{self, Cargo};
+use crate::cargo::Cargo;
+use crate::{subprocess, tools};
 
 const PACKAGES: [&str; 5] = [
     "kubernetes-server=1.34.3",
@@ -21,16 +22,16 @@ pub(super) fn run(cargo: &Cargo) -> Result<()> {
     let mut tests = Command::new("python3");
     tests.arg("-B").arg(cargo.root().join("tests/interop/deploy/suite.py"));
     tests.arg(cargo.binary("portcullis")).arg(tools);
-    cargo::finish(tests)
+    subprocess::finish(tests)
 }
 
 /// Installs Kubernetes, Helm and Compose if necessary, and returns the folder of their binaries.
 pub(super) fn tools() -> Result<PathBuf> {
-    let folder = super::installed("deploy", PACKAGES.join(" ").as_bytes(), install)
+    let folder = tools::installed("deploy", PACKAGES.join(" ").as_bytes(), install)
         .context("cannot install Kubernetes, Helm and Compose; they need `micromamba`, and access to conda-forge")?;
     Ok(folder.join("tools/bin"))
 }
 
 fn install(folder: &Path) -> Result<()> {
-    super::install_conda(&folder.join("tools"), &PACKAGES)
+    tools::install_conda(&folder.join("tools"), &PACKAGES)
 }

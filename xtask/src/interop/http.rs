@@ -4,16 +4,16 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::cargo::{self, Cargo};
-use crate::files;
+use crate::cargo::Cargo;
+use crate::{files, subprocess, tools};
 
 pub(super) fn run(cargo: &Cargo) -> Result<()> {
     let suite = cargo.root().join("tests/interop/http");
     let requirements = suite.join("requirements.txt");
     let versions = [files::read(&suite.join("package-lock.json"))?, files::read(&requirements)?].concat();
-    let folder = super::installed("http", &versions, |folder| {
-        super::install_npm(folder, &suite)?;
-        super::install_python(folder, &requirements)
+    let folder = tools::installed("http", &versions, |folder| {
+        tools::install_npm(folder, &suite)?;
+        tools::install_python(folder, &requirements)
     })
     .context("cannot install the clients; they need Node 20, Python 3.11 with `venv`, and access to npm and PyPI")?;
     cargo.build(&["--bin", "portcullis"])?;
@@ -23,5 +23,5 @@ pub(super) fn run(cargo: &Cargo) -> Result<()> {
     }
     let mut tests = Command::new("node");
     tests.arg(folder.join("test.mjs")).arg(cargo.binary("portcullis")).arg(cargo.root().join("proto"));
-    cargo::finish(tests)
+    subprocess::finish(tests)
 }

@@ -4,7 +4,8 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::cargo::{self, Cargo};
+use crate::cargo::Cargo;
+use crate::subprocess;
 
 pub(super) fn run(cargo: &Cargo) -> Result<()> {
     let tools = super::deploy::tools()?;
@@ -12,5 +13,5 @@ pub(super) fn run(cargo: &Cargo) -> Result<()> {
     let mut tests = Command::new("python3");
     tests.arg("-B").arg(cargo.root().join("tests/interop/kubernetes_authorization.py"));
     tests.arg(cargo.binary("portcullis")).arg(tools);
-    cargo::finish(tests)
+    subprocess::finish(tests)
 }

@@ -5,9 +5,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::installed;
-use crate::cargo::{self, Cargo};
-use crate::files;
+use crate::cargo::Cargo;
+use crate::tools::installed;
+use crate::{files, subprocess};
 
 const SCRIPTS: &str = "tests/interop/oidc";
 const KEYCLOAK_VERSION: &str = "26.7.3";
@@ -21,7 +21,7 @@ pub(super) fn oidc_provider(cargo: &Cargo) -> Result<()> {
         }
         let mut npm = Command::new("npm");
         npm.args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]).current_dir(folder);
-        cargo::finish(npm)
+        subprocess::finish(npm)
     })
     .context("cannot install `oidc-provider`; it needs Node.js 20 or later, and access to npm")?;
     run_script(cargo, "oidc-provider.mjs", &folder)
@@ -42,10 +42,10 @@ fn with_keycloak(cargo: &Cargo, script: &str) -> Result<()> {
         let mut maven = Command::new("mvn");
         maven.args(["--quiet", "--batch-mode", "dependency:copy", "-DoutputDirectory=."]).current_dir(folder);
         maven.arg(format!("-Dartifact=org.keycloak:keycloak-quarkus-dist:{KEYCLOAK_VERSION}:tar.gz"));
-        cargo::finish(maven)?;
+        subprocess::finish(maven)?;
         let mut tar = Command::new("tar");
         tar.arg("-xzf").arg(format!("keycloak-quarkus-dist-{KEYCLOAK_VERSION}.tar.gz")).current_dir(folder);
-        cargo::finish(tar)
+        subprocess::finish(tar)
     })
     .context("cannot install Keycloak; it needs Maven, and access to Maven Central")?;
     run_script(cargo, script, &folder.join(format!("keycloak-{KEYCLOAK_VERSION}")))
@@ -55,5 +55,5 @@ fn run_script(cargo: &Cargo, script: &str, provider: &Path) -> Result<()> {
     cargo.build(&["--bin", "portcullis"])?;
     let mut node = Command::new("node");
     node.arg(cargo.root().join(SCRIPTS).join(script)).arg(cargo.binary("portcullis")).arg(provider);
-    cargo::finish(node)
+    subprocess::finish(node)
 }

@@ -5,7 +5,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::cargo::{self, Cargo};
+use crate::cargo::Cargo;
+use crate::{subprocess, tools};
 
 /// Unpacks the distribution's packages, because installing them would start a service. Debian 13 packages promtool separately.
 const UNPACK: &str = r#"
@@ -16,17 +17,17 @@ for package in prometheus promtool; do
 done"#;
 
 pub(super) fn run(cargo: &Cargo) -> Result<()> {
-    let folder = super::installed("prometheus", UNPACK.as_bytes(), install)
+    let folder = tools::installed("prometheus", UNPACK.as_bytes(), install)
         .context("cannot fetch Prometheus; it needs Debian or Ubuntu, after `apt-get update`")?;
     cargo.build(&["--bin", "portcullis"])?;
     let mut tests = Command::new("python3");
     tests.arg(cargo.root().join("tests/interop/prometheus.py"));
     tests.arg(cargo.binary("portcullis")).arg(folder.join("usr/bin"));
-    cargo::finish(tests)
+    subprocess::finish(tests)
 }
 
 fn install(folder: &Path) -> Result<()> {
     let mut unpack = Command::new("sh");
     unpack.args(["-ec", UNPACK]).current_dir(folder);
-    cargo::finish(unpack)
+    subprocess::finish(unpack)
 }

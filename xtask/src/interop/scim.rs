@@ -4,16 +4,16 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::cargo::{self, Cargo};
-use crate::files;
+use crate::cargo::Cargo;
+use crate::{files, subprocess, tools};
 
 pub(super) fn run(cargo: &Cargo) -> Result<()> {
     let requirements = cargo.root().join("tests/interop/scim.txt");
     let folder =
-        super::installed("scim", &files::read(&requirements)?, |folder| super::install_python(folder, &requirements))
+        tools::installed("scim", &files::read(&requirements)?, |folder| tools::install_python(folder, &requirements))
             .context("cannot install `scim2-tester`; it needs Python 3.11 or later with `venv`, and access to PyPI")?;
     cargo.build(&["--bin", "portcullis"])?;
-    let mut tests = Command::new(super::python(&folder));
+    let mut tests = Command::new(tools::python(&folder));
     tests.arg(cargo.root().join("tests/interop/scim.py")).arg(cargo.binary("portcullis"));
-    cargo::finish(tests)
+    subprocess::finish(tests)
 }

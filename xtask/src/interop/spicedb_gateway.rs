@@ -5,7 +5,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::cargo::{self, Cargo};
+use crate::cargo::Cargo;
+use crate::{subprocess, tools};
 
 const PACKAGE: &str = "github.com/authzed/spicedb/cmd/spicedb@v1.56.2";
 
@@ -15,15 +16,15 @@ pub(super) fn run(cargo: &Cargo) -> Result<()> {
     let mut tests = Command::new("python3");
     tests.arg("-B").arg(cargo.root().join("tests/interop/spicedb_gateway.py"));
     tests.arg(cargo.binary("portcullis")).arg(spicedb);
-    cargo::finish(tests)
+    subprocess::finish(tests)
 }
 
 /// Builds SpiceDB's server if necessary, and returns its binary.
 pub(crate) fn server() -> Result<PathBuf> {
-    let folder = super::installed("spicedb-server", PACKAGE.as_bytes(), |folder| {
+    let folder = tools::installed("spicedb-server", PACKAGE.as_bytes(), |folder| {
         let mut go = Command::new("go");
         go.args(["install", PACKAGE]).env("GOBIN", folder).env("CGO_ENABLED", "0");
-        cargo::finish(go)
+        subprocess::finish(go)
     });
     Ok(folder
         .context("cannot build SpiceDB; it needs Go 1.26 or later, and access to a Go module proxy")?

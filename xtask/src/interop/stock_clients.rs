@@ -7,9 +7,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::{install_python, installed};
-use crate::cargo::{self, Cargo};
-use crate::{build, files};
+use crate::cargo::Cargo;
+use crate::tools::{install_python, installed};
+use crate::{build, files, subprocess};
 
 /// Runs the examples against real clusters.
 pub(super) fn run(cargo: &Cargo) -> Result<()> {
@@ -30,7 +30,7 @@ fn failover(cargo: &Cargo, portcullis: &Path, mode: &str, args: &[&str]) -> Resu
     cargo.build(&["--bin", "failover"])?;
     let mut command = Command::new(cargo.binary("failover"));
     command.arg(mode).arg(folder).args(args).env("PORTCULLIS_BIN", portcullis);
-    cargo::finish(command)
+    subprocess::finish(command)
 }
 
 fn build_clients(root: &Path) -> Result<PathBuf> {
@@ -39,6 +39,6 @@ fn build_clients(root: &Path) -> Result<PathBuf> {
         installed("stock-clients", &files::read(&requirements)?, |folder| install_python(folder, &requirements))?;
     let mut script = Command::new(root.join("tests/interop/failover/build.sh"));
     script.arg(&folder);
-    cargo::finish(script)?;
+    subprocess::finish(script)?;
     Ok(folder)
 }

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use cargo_metadata::Message;
 
 use crate::cargo::{self, Cargo};
-use crate::{model, toolchain};
+use crate::{model, subprocess, toolchain};
 
 /// The executable that tests real processes.
 pub(super) const BLACK_BOX: &str = "black_box";
@@ -73,7 +73,7 @@ impl Executables {
         let mut failed = Vec::new();
         for executable in self.with_standard_harness().filter(|executable| executable.target != BLACK_BOX) {
             eprintln!("-- {}", executable.target);
-            if !cargo::status(self.prepare(executable).args(filters))?.success() {
+            if !subprocess::status(self.prepare(executable).args(filters))?.success() {
                 failed.push(executable.target.as_str());
             }
         }

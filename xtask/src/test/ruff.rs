@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::steps::Outcome;
-use crate::{cargo, files, interop, toolchain};
+use crate::{files, subprocess, toolchain, tools};
 
 const REQUIREMENT: &str = "ruff==0.17.8";
 
@@ -17,12 +17,11 @@ pub(super) fn check(checkout: &Path) -> Result<Outcome> {
     let install = |folder: &Path| {
         let requirements = folder.join("requirements.txt");
         files::write(&requirements, REQUIREMENT)?;
-        interop::install_python(folder, &requirements)
+        tools::install_python(folder, &requirements)
     };
-    let folder =
-        interop::installed("ruff", REQUIREMENT.as_bytes(), install).context("cannot install Ruff from PyPI")?;
-    let mut ruff = Command::new(interop::python(&folder));
+    let folder = tools::installed("ruff", REQUIREMENT.as_bytes(), install).context("cannot install Ruff from PyPI")?;
+    let mut ruff = Command::new(tools::python(&folder));
     ruff.args(["-m", "ruff", "check", "--no-cache"]).current_dir(checkout);
-    cargo::finish(ruff)?;
+    subprocess::finish(ruff)?;
     Ok(Outcome::Passed)
 }
