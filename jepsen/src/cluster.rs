@@ -10,6 +10,7 @@ pub mod facility;
 pub mod identities;
 pub mod leftovers;
 pub mod machine;
+pub mod mark;
 pub mod membership;
 mod namespaces;
 pub mod network;

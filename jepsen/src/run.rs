@@ -13,7 +13,7 @@ use futures::future::join_all;
 
 use crate::cluster::Cluster;
 use crate::cluster::facility::Facility;
-use crate::cluster::leftovers::Mark;
+use crate::cluster::mark::Mark;
 use crate::cluster::network::Network;
 use crate::cluster::rig::Rig;
 use crate::history::{self, FORMAT, History, Phase, Record, Run};

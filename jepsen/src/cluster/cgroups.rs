@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
-use super::leftovers::{Mark, VARIABLE};
+use super::mark::{Mark, VARIABLE};
 use crate::cluster::RETRY_PAUSE;
 
 /// The kernel's mount table.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, ensure};
 
-use super::leftovers::{Mark, VARIABLE};
+use super::mark::{Mark, VARIABLE};
 use super::shell;
 
 /// The library's path, relative to the system library directory.

@@ -17,7 +17,7 @@ use anyhow::{Context, bail, ensure};
 use nix::sys::stat::{major, minor};
 use nix::sys::statvfs::statvfs;
 
-use super::leftovers::Mark;
+use super::mark::Mark;
 use super::shell;
 use crate::cluster::RETRY_PAUSE;
 

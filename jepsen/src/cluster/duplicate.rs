@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 
 use anyhow::Context;
 
-use super::leftovers::{Mark, VARIABLE};
+use super::mark::{Mark, VARIABLE};
 use super::{Cluster, node, shell};
 
 /// The process. It is killed when this is dropped.

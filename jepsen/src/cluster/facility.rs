@@ -6,7 +6,7 @@ use std::path::Path;
 use super::cgroups::Cgroups;
 use super::clocks::{self, Which};
 use super::disks;
-use super::leftovers::Mark;
+use super::mark::Mark;
 use super::network::Network;
 use super::{shim, tripwires};
 

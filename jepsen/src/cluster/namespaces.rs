@@ -19,8 +19,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use nix::sched::{CloneFlags, setns};
 
-use super::leftovers::Mark;
-use super::network::LinkKind;
+use super::mark::Mark;
 use super::shell;
 use super::switch::{Switch, device};
 
@@ -39,6 +38,15 @@ const TABLE: &str = "table bridge jepsen {
     chain between { type filter hook forward priority 0; policy accept; iifname . oifname @cut drop; }
     chain lossy { type filter hook forward priority 1; policy accept; }
 }";
+
+/// How node namespaces are attached to the bridge.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LinkKind {
+    /// Kernel veth pairs.
+    Kernel,
+    /// The harness's user-space switch, which can delay packets.
+    Switch,
+}
 
 /// The packet filter that drops packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,8 +5,9 @@ use std::process::Command;
 
 use anyhow::{Context, bail};
 
-use super::leftovers::Mark;
 use super::machine::Machine;
+use super::mark::Mark;
+pub use super::namespaces::LinkKind;
 use super::namespaces::{self, Namespaces};
 use super::switch::Impairment;
 
@@ -26,15 +27,6 @@ pub enum NetworkChoice {
     Namespaces,
     /// Loopback, even if namespaces work.
     Loopback,
-}
-
-/// How node namespaces are attached to the bridge.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LinkKind {
-    /// Kernel veth pairs.
-    Kernel,
-    /// The harness's user-space switch, which can delay packets.
-    Switch,
 }
 
 /// The network that connects the nodes.

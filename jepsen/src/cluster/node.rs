@@ -11,7 +11,7 @@ use anyhow::{Context, bail, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::leftovers::{Mark, VARIABLE};
+use super::mark::{Mark, VARIABLE};
 use super::network::{CLIENT_PORT, HTTP_PORT, PEER_PORT};
 
 /// The maximum number of errors reported per node.

@@ -9,7 +9,7 @@ use super::cgroups::{Cgroups, Controller};
 use super::clocks::{Clocks, Which};
 use super::disks::Disks;
 use super::facility::Facility;
-use super::leftovers::Mark;
+use super::mark::Mark;
 use super::shim::Shim;
 use super::tripwires::Tripwires;
 

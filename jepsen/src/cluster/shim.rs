@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
 
-use super::leftovers::{Mark, VARIABLE};
+use super::mark::{Mark, VARIABLE};
 use super::shell;
 
 /// The library's C source.

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use portcullis_jepsen::cluster::binary;
 use portcullis_jepsen::cluster::facility::{Facility, Prober};
-use portcullis_jepsen::cluster::leftovers::Mark;
 use portcullis_jepsen::cluster::machine::Machine;
+use portcullis_jepsen::cluster::mark::Mark;
 use portcullis_jepsen::cluster::network::{LinkKind, Network, NetworkChoice};
 use portcullis_jepsen::schedule::Nemesis;
 

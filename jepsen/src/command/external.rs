@@ -1,17 +1,7 @@
-//! `jepsen run --system`: runs against a system other than Portcullis.
+//! `jepsen run --system`: selects a system other than Portcullis.
 
-use std::process::ExitCode;
-use std::time::Duration;
-
-use anyhow::ensure;
 use clap::{Args, ValueEnum};
-use portcullis_jepsen::cluster::make_folder;
-use portcullis_jepsen::external::{Plan, run as run_plan};
-use portcullis_jepsen::run::REPORT;
 use portcullis_jepsen::system::spicedb::{Consistency, SpiceDb};
-use portcullis_jepsen::workload::revocation;
-
-use super::{output, run, tell};
 
 #[derive(Debug, Args)]
 pub(crate) struct Flags {
@@ -49,31 +39,14 @@ impl Flags {
     pub(super) fn is_asked_for(&self) -> bool {
         self.system != Kind::Portcullis
     }
-}
 
-pub(super) fn run(flags: &run::Flags, elsewhere: &Flags) -> anyhow::Result<ExitCode> {
-    ensure!(
-        flags.workload.name == revocation::NAME,
-        "an external system is supported by the workload `{}` only",
-        revocation::NAME
-    );
-    make_folder(&flags.dir)?;
-    let (consistency, name) = match elsewhere.consistency {
-        Freshness::MinimizeLatency => (Consistency::MinimizeLatency, "minimize-latency"),
-        Freshness::Full => (Consistency::Full, "full"),
-    };
-    let system = SpiceDb { addresses: elsewhere.address.clone(), token: elsewhere.token.clone(), consistency };
-    let plan = Plan {
-        system: format!("spicedb, {name}"),
-        seed: flags.seed,
-        clients: flags.clients,
-        writes: flags.writes,
-        time: Duration::from_secs(flags.time),
-        revokes_min: flags.revokes_min,
-        folder: flags.dir.canonicalize()?,
-    };
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let assessment = runtime.block_on(run_plan(&plan, &system))?;
-    output::line(plan.folder.join(REPORT).display());
-    Ok(tell(&assessment))
+    /// Returns the system and its name in the report.
+    pub(super) fn system(&self) -> (SpiceDb, String) {
+        let (consistency, name) = match self.consistency {
+            Freshness::MinimizeLatency => (Consistency::MinimizeLatency, "minimize-latency"),
+            Freshness::Full => (Consistency::Full, "full"),
+        };
+        let system = SpiceDb { addresses: self.address.clone(), token: self.token.clone(), consistency };
+        (system, format!("spicedb, {name}"))
+    }
 }

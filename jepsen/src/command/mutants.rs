@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::Args;
-use portcullis_jepsen::cluster::leftovers::Mark;
+use portcullis_jepsen::cluster::mark::Mark;
 use portcullis_jepsen::cluster::network::{Network, NetworkChoice};
 use portcullis_jepsen::cluster::{binary, make_folder};
 use portcullis_jepsen::mutants::scenario::Scenario;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::{Args, ValueEnum};
 use portcullis_jepsen::cluster::facility::{Facility, Prober};
-use portcullis_jepsen::cluster::leftovers::{self, Mark};
+use portcullis_jepsen::cluster::mark::Mark;
 use portcullis_jepsen::cluster::network::{LinkKind, Network, NetworkChoice};
-use portcullis_jepsen::cluster::{binary, make_folder};
+use portcullis_jepsen::cluster::{binary, leftovers, make_folder};
 use portcullis_jepsen::run::{Plan, REPORT, run as run_plan};
 use portcullis_jepsen::schedule::Nemesis;
 use portcullis_jepsen::workload::{self, Kind, revocation};
@@ -25,7 +25,7 @@ const INTERRUPTED: u8 = 130;
 pub(crate) struct Flags {
     /// The workload: see `jepsen list`
     #[arg(long, default_value = revocation::NAME, value_parser = known)]
-    pub(super) workload: Kind,
+    workload: Kind,
     /// The nemeses, as named by `jepsen list`, or `none`
     #[arg(long, default_value = "partition,kill", value_delimiter = ',')]
     nemesis: Vec<Asked>,
@@ -37,22 +37,22 @@ pub(crate) struct Flags {
     learners: u64,
     /// The duration of the fault phase, in seconds
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    pub(super) time: u64,
+    time: u64,
     /// The seed of the fault schedule
     #[arg(long, default_value_t = 1)]
-    pub(super) seed: u64,
+    seed: u64,
     /// The number of clients
     #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u32).range(3..=1_000))]
-    pub(super) clients: u32,
+    clients: u32,
     /// The percentage of calls that write; the default depends on the workload
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=90))]
-    pub(super) writes: Option<u8>,
+    writes: Option<u8>,
     /// The minimum number of acknowledged revocations, or other writes, for the run to be conclusive
     #[arg(long, default_value_t = 30)]
-    pub(super) revokes_min: u64,
+    revokes_min: u64,
     /// The output directory for the history, logs and report; it must be empty
     #[arg(long)]
-    pub(super) dir: PathBuf,
+    dir: PathBuf,
     /// The `portcullis` binary; defaults to `PORTCULLIS_BIN`, then to the one next to this program
     #[arg(long)]
     binary: Option<PathBuf>,
@@ -114,7 +114,7 @@ enum Joined {
 
 pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
     if flags.elsewhere.is_asked_for() {
-        return external::run(flags, &flags.elsewhere);
+        return run_external(flags);
     }
     check_learners(flags)?;
     let removed = leftovers::remove()?;
@@ -168,6 +168,29 @@ pub(crate) fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
     network.enter()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(until_stopped(&plan, network))
+}
+
+fn run_external(flags: &Flags) -> anyhow::Result<ExitCode> {
+    anyhow::ensure!(
+        flags.workload.name == revocation::NAME,
+        "an external system is supported by the workload `{}` only",
+        revocation::NAME
+    );
+    make_folder(&flags.dir)?;
+    let (system, name) = flags.elsewhere.system();
+    let plan = portcullis_jepsen::external::Plan {
+        system: name,
+        seed: flags.seed,
+        clients: flags.clients,
+        writes: flags.writes,
+        time: Duration::from_secs(flags.time),
+        revokes_min: flags.revokes_min,
+        folder: flags.dir.canonicalize()?,
+    };
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let assessment = runtime.block_on(portcullis_jepsen::external::run(&plan, &system))?;
+    output::line(plan.folder.join(REPORT).display());
+    Ok(tell(&assessment))
 }
 
 fn check_learners(flags: &Flags) -> anyhow::Result<()> {

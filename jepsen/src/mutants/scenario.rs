@@ -17,7 +17,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::cluster::facility::Facility;
-use crate::cluster::leftovers::Mark;
+use crate::cluster::mark::Mark;
 use crate::cluster::network::{LinkKind, Network};
 use crate::cluster::rig::Rig;
 

@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 
 use super::{Disks, path};
 use crate::cluster::cgroups::{Cgroups, Controller};
-use crate::cluster::leftovers::{Mark, VARIABLE};
+use crate::cluster::mark::{Mark, VARIABLE};
 use crate::cluster::{RETRY_PAUSE, shell};
 
 /// The capacity of the probe disk.
