@@ -247,7 +247,7 @@ mod tests {
         let stream = |bytes: usize| {
             let mut body = Vec::new();
             for (flags, message) in [(1, gzip(bytes)), (0, vec![7; 3]), (1, gzip(bytes))] {
-                crate::codec::envelop(&mut body, flags, &message);
+                crate::envelope::envelop(&mut body, flags, &message);
             }
             body
         };

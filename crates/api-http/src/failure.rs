@@ -22,7 +22,6 @@ pub(crate) enum Style {
     Gateway,
 }
 
-/// A failed request.
 #[derive(Debug)]
 pub(crate) struct Failure {
     status: Status,

@@ -50,7 +50,6 @@ const FORWARDED: Convention = Convention {
 /// The header in which ingress-nginx sends the scheme, the client's `Host` and the target.
 const INGRESS_URL: &str = "x-original-url";
 
-/// A forward-auth route.
 #[derive(Clone, Copy)]
 pub(crate) struct Endpoint {
     convention: &'static Convention,

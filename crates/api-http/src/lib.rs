@@ -10,6 +10,7 @@ mod authzen;
 mod body;
 mod browser;
 mod codec;
+mod envelope;
 mod failure;
 mod forward_auth;
 mod idp;
@@ -57,7 +58,6 @@ struct Api {
     budget: Budget,
 }
 
-/// The handler of the HTTP listener.
 struct Handler {
     api: Arc<Api>,
     /// The routes that are not APIs, with the APIs as their fallback.
@@ -136,7 +136,7 @@ impl Api {
         route.prepare(&mut request)?;
         match route.target {
             Target::Method(method, style) => {
-                Box::pin(transcode::call((&self.grpc, &self.budget), method, style, request)).await
+                Box::pin(transcode::call(&self.grpc, &self.budget, method, style, request)).await
             }
             Target::Authzen(endpoint) => {
                 let measured = MeasuredCall::begin(endpoint.path(), request.headers());

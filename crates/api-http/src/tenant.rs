@@ -10,7 +10,6 @@ pub(crate) fn split_tenant(path: &str) -> (Option<&str>, &str) {
     (Some(tenant), path)
 }
 
-/// Returns the error for a request that names two tenants.
 pub(crate) fn two_tenants(one: &[u8], other: &[u8]) -> Failure {
     let one = String::from_utf8_lossy(one);
     let other = String::from_utf8_lossy(other);

@@ -30,7 +30,8 @@ use crate::methods;
 const CONNECT_TIMEOUT: &str = "connect-timeout-ms";
 
 pub(crate) async fn call(
-    (grpc, budget): (&Routes, &Budget),
+    grpc: &Routes,
+    budget: &Budget,
     method: &'static MethodDescriptor,
     style: Style,
     request: Request,
@@ -39,7 +40,7 @@ pub(crate) async fn call(
     let measured = MeasuredCall::begin(&methods::grpc_path(method), request.headers());
     let mut is_converted = false;
     let answered =
-        measured.run(pin!(converted((grpc, budget), codec, request, &mut is_converted)), Failure::code_of).await;
+        measured.run(pin!(converted(grpc, budget, codec, request, &mut is_converted)), Failure::code_of).await;
     match answered {
         // Connect's streams report every error in their last envelope.
         Err(failure) if codec.is_enveloped() => Ok(response(codec, codec.end(Some(&failure)).into())),
@@ -66,7 +67,8 @@ pub(crate) fn convert_timeout(headers: &mut HeaderMap) -> Result<(), Failure> {
 
 /// Converts the request, sets `is_converted`, calls the method and converts its response.
 async fn converted(
-    (grpc, budget): (&Routes, &Budget),
+    grpc: &Routes,
+    budget: &Budget,
     codec: Codec,
     request: Request,
     is_converted: &mut bool,
@@ -197,7 +199,7 @@ mod tests {
             http_stream(stream::repeat_with(next))
         }));
         let router = Router::new().fallback(move |request: Request| async move {
-            call((&grpc, &Budget::default()), method, Style::Connect, request).await.unwrap()
+            call(&grpc, &Budget::default(), method, Style::Connect, request).await.unwrap()
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -244,7 +246,7 @@ mod tests {
         }));
         let method = methods::at("/portcullis.v1.Authorization/LookupResources").unwrap();
         let request = Request::post("/").header(CONTENT_TYPE, crate::JSON).body(r#"{"pageSize":3}"#.into()).unwrap();
-        let response = call((&grpc, &Budget::default()), method, Style::Connect, request).await.unwrap();
+        let response = call(&grpc, &Budget::default(), method, Style::Connect, request).await.unwrap();
         let body = response.into_body().collect().await.unwrap().to_bytes();
         let lines = serde_json::Deserializer::from_slice(&body).into_iter::<serde_json::Value>();
         let ids: Vec<_> = lines.map(|line| line.unwrap()["result"]["resources"][0]["resource"].take()).collect();

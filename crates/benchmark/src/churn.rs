@@ -40,7 +40,6 @@ struct Memory {
     second_half_kib: u32,
 }
 
-/// Runs the benchmark and prints its results.
 pub(super) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<()> {
     let processes = processes(&global.endpoint)?;
     let clients = loaded(&Dataset::new(Shape::Grants, SIZE), &clients(&global.endpoint, global)?).await?;

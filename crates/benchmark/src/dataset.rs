@@ -56,7 +56,6 @@ pub(super) enum Shape {
     Grants,
 }
 
-/// A check request and its expected decision.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub(super) struct ExpectedCheck {
     pub(super) subject: String,

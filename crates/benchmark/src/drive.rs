@@ -27,7 +27,6 @@ pub(super) struct Load {
     pub(super) period: Duration,
 }
 
-/// The results of a run.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Measured {
@@ -80,7 +79,6 @@ pub(super) fn latencies() -> Histogram<u64> {
     Histogram::new_with_max(LATENCY_US_MAX, 3).expect("INVARIANT: three digits are possible")
 }
 
-/// One caller's latencies and errors.
 struct Tally {
     latencies: Histogram<u64>,
     errors: u64,

@@ -20,7 +20,6 @@ use dataset::RequestDataset;
 pub(super) use usable::{Compared, Took};
 pub(super) use window::Margins;
 
-/// The results of the benchmark.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Elevated {

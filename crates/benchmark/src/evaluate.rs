@@ -20,7 +20,6 @@ const OTHER_WORK_BYTES: usize = 2 * 1_024 * 1_024;
 /// Higher latencies are clamped to this value.
 const LATENCY_NS_MAX: u64 = 1_000_000_000;
 
-/// The results of the benchmark.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Evaluated {

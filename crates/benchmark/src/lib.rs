@@ -37,9 +37,7 @@ pub use reference::serve_nothing;
 
 /// Connections to each measured node.
 const CONNECTIONS: usize = 4;
-/// Maximum concurrent callers.
 const CONCURRENCY_MAX: usize = 10_000;
-/// The warm-up time before measuring starts.
 const WARM_UP: Duration = Duration::from_secs(1);
 
 /// `portcullis bench`.
@@ -130,7 +128,6 @@ struct Report {
     ratio_to_reference: f64,
 }
 
-/// Runs a benchmark and prints its results.
 pub async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
     check_flags(&flags)?;
     match flags.what {

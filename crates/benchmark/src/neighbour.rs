@@ -40,7 +40,6 @@ const RISING: Duration = Duration::from_secs(2);
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct FloodResult {
-    /// The name of the flood.
     pub(super) flood: &'static str,
     /// The flood's checks and writes per second.
     pub(super) flood_rate: f64,
@@ -62,7 +61,6 @@ pub(super) struct Impact {
     pub(super) ratio_to_elsewhere: Option<f64>,
 }
 
-/// A cluster to flood.
 struct Target {
     endpoints: Vec<String>,
     /// A client for each node.

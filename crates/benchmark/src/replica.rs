@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use portcullis_machine::command::{Initialise, RaiseVersion, Update, WriteRelationships, WriteSchema};
 use portcullis_machine::{Command, Envelope, Stamp, VERSION_SUPPORTED};
-use portcullis_model::{Actor, ClusterId, GroupId, NodeId, TenantId, Verified};
+use portcullis_model::{Actor, ClusterId, NodeId, TenantId, Verified};
+use portcullis_storage::ROOT_GROUP;
 use portcullis_storage::log::LogId;
 use portcullis_storage::state::{Options, Store};
 use tempfile::TempDir;
@@ -19,7 +20,6 @@ use super::dataset::{self, Dataset};
 const UPDATES: usize = 1_000;
 const COMMANDS: u64 = 4;
 
-/// A finished replica and its measurements.
 #[derive(Debug)]
 pub(super) struct BuiltReplica {
     pub(super) applying: Duration,
@@ -31,7 +31,7 @@ pub(super) struct BuiltReplica {
 impl BuiltReplica {
     /// Opens the replica with no memory budget for relationships.
     pub(super) fn open_spilled(&self) -> anyhow::Result<Store> {
-        let options = Options { memory_budget_bytes: 0, ..Options::new(GroupId::FIRST) };
+        let options = Options { memory_budget_bytes: 0, ..Options::new(ROOT_GROUP) };
         Ok(Store::open(self.folder.path(), &options, &mut |_| {})?)
     }
 }
@@ -45,7 +45,7 @@ struct ReplicaBuilder {
 /// Builds the replica in a temporary folder and reopens it.
 pub(super) fn make(dataset: &Dataset, tenant: &TenantId) -> anyhow::Result<BuiltReplica> {
     let folder = tempfile::tempdir()?;
-    let options = Options::new(GroupId::FIRST);
+    let options = Options::new(ROOT_GROUP);
     let mut copy =
         ReplicaBuilder { store: Store::open(folder.path(), &options, &mut |_| {})?, next: 1, applying: Duration::ZERO };
     copy.begin(tenant)?;

@@ -76,7 +76,8 @@ pub fn hints(settings: &Settings) -> anyhow::Result<Vec<(NodeId, String)>> {
 impl<'a> Addresses<'a> {
     /// Unmutes the transport at once if the node has no other members, because it cannot disrupt any.
     pub async fn new(
-        (node, config): (&'a Node, &'a Config),
+        node: &'a Node,
+        config: &'a Config,
         settings: &'a Settings,
         transport: &'a GrpcTransport,
         bootstrap: Option<&'a Bootstrap>,

@@ -97,16 +97,14 @@ impl Bootstrap {
         };
         responder.enter(member(&credentials));
         let is_founder = founding::is_incomplete(&empty.data_dir, &credentials)?;
-        let founding = empty.founding.filter(|_| is_founder);
-        let replace_after = Duration::from_secs(settings.bootstrap_replace_after_s.value);
         Ok(Self {
             id: credentials.name.node,
             cluster: credentials.name.cluster,
             advertised,
             discovery,
             responder,
-            founding,
-            replace_after,
+            founding: empty.founding.filter(|_| is_founder),
+            replace_after: Duration::from_secs(settings.bootstrap_replace_after_s.value),
         })
     }
 

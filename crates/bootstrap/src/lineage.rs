@@ -84,13 +84,12 @@ impl<'a> Guard<'a> {
             let (members, is_complete) = bootstrap.members().await;
             let cluster = self.cluster.clone();
             let is_chosen = self.is_chosen;
-            let expected = bootstrap.expected();
             let situation = Situation {
                 cluster: &cluster,
                 predecessors: &predecessors,
                 is_chosen,
                 members: &members,
-                expected,
+                expected: bootstrap.expected(),
                 is_complete,
             };
             let next = self.serving_state.after(&situation);

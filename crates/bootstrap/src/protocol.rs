@@ -139,14 +139,12 @@ impl Admitted {
 
 impl Responder {
     pub(super) fn new(stage: Stage) -> Arc<Self> {
-        let member = OnceLock::new();
-        let admission = tokio::sync::Mutex::new(());
         Arc::new(Self {
             process: rand::random(),
             stage: Mutex::new(stage),
             report: tokio::sync::watch::Sender::default(),
-            member,
-            admission,
+            member: OnceLock::new(),
+            admission: tokio::sync::Mutex::new(()),
         })
     }
 

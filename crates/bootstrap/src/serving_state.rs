@@ -15,7 +15,6 @@ use crate::durable_file;
 /// A node's serving state. It is kept beside the log, so that it ends with the node's membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServingState {
-    /// The cluster serves.
     Serving,
     /// The cluster was restored, and has not served yet.
     Restored,
@@ -68,7 +67,6 @@ pub(crate) struct Situation<'a> {
 }
 
 impl ServingState {
-    /// Reads the serving state in a data folder.
     pub fn read(data_dir: &Path) -> anyhow::Result<Self> {
         let path = path(data_dir);
         let read = match std::fs::read(&path) {

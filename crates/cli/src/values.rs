@@ -38,7 +38,6 @@ pub fn time(text: &str) -> anyhow::Result<Timestamp> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deadline {
-    /// An absolute time.
     At(Timestamp),
     /// Relative to the start.
     After(Duration),

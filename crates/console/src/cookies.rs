@@ -19,7 +19,6 @@ const PART_BYTES_MAX: usize = 3_800;
 const SALT_BYTES: usize = 24;
 const EXPIRES: &str = "_expires";
 
-/// A kind of cookie.
 pub(crate) struct Kind {
     name: &'static str,
     lifetime: Duration,

@@ -34,7 +34,6 @@ pub(crate) fn encode(fields: &[(&str, &str)]) -> String {
     form_urlencoded::Serializer::new(String::new()).extend_pairs(given).finish()
 }
 
-/// Returns a path with a query.
 pub(crate) fn url(path: &str, fields: &[(&str, &str)]) -> String {
     match encode(fields) {
         query if query.is_empty() => path.to_owned(),

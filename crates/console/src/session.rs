@@ -21,7 +21,6 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(4);
 pub(crate) struct Session {
     /// The user, as of the sign-in.
     pub(crate) subject: String,
-    /// The CSRF token.
     pub(crate) csrf: String,
     /// An API key or a token; without authentication, the subject to act as.
     credential: HeaderValue,

@@ -106,7 +106,6 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the nodes whose processes are running.
     pub(crate) fn running(&self) -> impl Iterator<Item = &NodeInfo> {
         self.nodes.iter().filter(|node| node.process.is_some()).map(|node| &node.info)
     }
@@ -188,7 +187,6 @@ impl Cluster {
         }
     }
 
-    /// Sends a signal to all running nodes.
     pub(super) fn signal(&self, signal: Signal) {
         for pid in self.nodes.iter().filter_map(|node| i32::try_from(node.process.as_ref()?.id()?).ok()) {
             // A node that has just exited needs no signal.
@@ -304,7 +302,6 @@ impl Cluster {
         self.wait(&format!("node {id} to answer reads"), read).await
     }
 
-    /// Returns a client of one node.
     pub(crate) fn client(&self, id: u64, timeout: Duration) -> anyhow::Result<Client> {
         let options = Options { timeout, ..Options::new([&self.nodes[index(id)].info.client]) };
         Ok(Client::new(match &self.secured {

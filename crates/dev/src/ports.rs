@@ -7,7 +7,6 @@ use anyhow::{Context, bail};
 
 /// The distance between the first ports of two nodes.
 const NODE_STRIDE: u16 = 10;
-/// The lowest port that is chosen automatically.
 const FREE_PORT_MIN: u16 = 10_000;
 /// The start of Linux's default range for outgoing connections. A port in that range may be taken while its node is down.
 const EPHEMERAL_PORT_MIN: u16 = 32_768;

@@ -14,7 +14,6 @@ use super::node::NodeInfo;
 /// The administrator of a local cluster.
 pub(super) const ADMIN: &str = "user:admin";
 
-/// The paths of the cluster's credentials.
 #[derive(Clone)]
 pub(super) struct Secured {
     folder: PathBuf,
@@ -23,7 +22,6 @@ pub(super) struct Secured {
 }
 
 impl Secured {
-    /// Derives the paths from the cluster's folder.
     pub(super) fn new(folder: &Path) -> Self {
         Self {
             folder: folder.to_owned(),

@@ -8,7 +8,6 @@ use portcullis_settings::Settings;
 
 pub(crate) const GATEWAY_USERS: &str = "gateway-users-file";
 
-/// Returns the authentication configuration.
 pub(crate) fn get(settings: &Settings) -> anyhow::Result<Callers> {
     match trusted(settings)? {
         Some(trusted) => Callers::authenticated(&trusted).context("callers-file"),

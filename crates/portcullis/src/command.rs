@@ -15,6 +15,7 @@ pub(crate) mod decisions;
 pub(crate) mod entitlement;
 pub(crate) mod exec;
 pub(crate) mod external;
+mod finding;
 mod force_new;
 pub(crate) mod grants;
 pub(crate) mod id;
@@ -69,7 +70,8 @@ use portcullis_cli::values::{self, now};
 use portcullis_cli::{Global, connect};
 use portcullis_client::{Client, v1};
 use portcullis_dev::demo;
-use portcullis_model::{GroupId, Revision, Token};
+use portcullis_model::{Revision, Token};
+use portcullis_node::ROOT_GROUP;
 use portcullis_wire::wire_timestamp;
 
 use crate::args::{Ack, AsOf, Check, Consistency, Grant, Lookup, Mode, Revoke, Watch, Write};
@@ -359,7 +361,6 @@ async fn verify_endpoints(client: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Converts the write flags to wire format.
 fn write_options(write: Write) -> v1::WriteOptions {
     v1::WriteOptions {
         reason: write.reason.unwrap_or_default(),
@@ -374,7 +375,6 @@ fn write_options(write: Write) -> v1::WriteOptions {
     }
 }
 
-/// Converts the consistency flags to wire format.
 fn consistency(given: Consistency) -> anyhow::Result<Option<v1::Consistency>> {
     use v1::consistency::Mode as Wire;
     if given.at.is_some() {
@@ -415,13 +415,12 @@ fn token(given: &str) -> anyhow::Result<Token> {
     Ok(match given.parse::<u64>() {
         Ok(revision) => {
             values::warn_of_unix_time(revision, "a revision");
-            Token { group: GroupId::FIRST, revision: Revision(revision) }
+            Token { group: ROOT_GROUP, revision: Revision(revision) }
         }
         Err(_) => given.parse()?,
     })
 }
 
-/// Formats a duration for display.
 fn duration_text(duration: &portcullis_wire::Duration) -> String {
     match Duration::try_from(*duration) {
         Ok(duration) => humantime::format_duration(duration).to_string(),
@@ -429,7 +428,26 @@ fn duration_text(duration: &portcullis_wire::Duration) -> String {
     }
 }
 
-/// Formats a position's revision for display.
+fn request_state_text(request: &v1::AccessRequest) -> String {
+    use v1::access_request::{State, Use};
+    let state = match request.state() {
+        State::Unspecified => "UNKNOWN",
+        State::Pending => "PENDING",
+        State::Approved => "APPROVED",
+        State::Denied => "DENIED",
+        State::Expired => "EXPIRED",
+        State::Withdrawn => "WITHDRAWN",
+        State::Cancelled => "CANCELLED",
+    };
+    let found = match request.r#use() {
+        Use::Unspecified => "",
+        Use::ToReview => ", use to be reviewed",
+        Use::Right => ", use approved",
+        Use::Wrong => ", use rejected",
+    };
+    format!("{state}{found}")
+}
+
 fn revision(position: Option<&v1::Position>) -> String {
     position.map_or("-".to_owned(), |position| position.revision.to_string())
 }

@@ -6,7 +6,6 @@ use portcullis_cli::{Output, output};
 use portcullis_settings::{Flags, Settings};
 use serde_json::Value;
 
-/// Prints the effective settings.
 pub(crate) fn print(flags: Flags, output: Output) -> anyhow::Result<ExitCode> {
     let settings = Settings::read(flags)?;
     match output {

@@ -84,7 +84,7 @@ async fn serve(
     let node = Node::start(config.clone(), dependencies).await.context("cannot start the node")?;
     let folder_lost = folder::watch(&config.data_dir)?;
     transport.identify(&node);
-    let addresses = Addresses::new((&node, &config), &settings, &transport, bootstrap.as_ref()).await?;
+    let addresses = Addresses::new(&node, &config, &settings, &transport, bootstrap.as_ref()).await?;
     prepare_join(&node, &config, &settings.join.value, node_credentials.as_ref())?;
     if let Some(credentials) = &credentials {
         start_tls(&node, credentials, &settings, &config, &reloader)?;
@@ -226,7 +226,6 @@ fn warn_of_unused(settings: &Settings) {
     }
 }
 
-/// Builds the webhook delivery configuration.
 fn webhooks(settings: &Settings) -> anyhow::Result<Webhooks> {
     let ranges: Result<Vec<Range>, _> = settings.webhook_allow.value.iter().map(|range| range.parse()).collect();
     if settings.webhook_attempts.value == 0 {

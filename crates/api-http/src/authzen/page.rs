@@ -11,7 +11,6 @@ use crate::failure::Failure;
 /// The default and maximum number of results on a page.
 const SIZE_MAX: u32 = 1_000;
 
-/// One page of a search.
 pub(super) struct Page {
     pub(super) size: u32,
     /// The position after which the page begins, or nothing for the first.

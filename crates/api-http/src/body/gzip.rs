@@ -9,12 +9,11 @@ use flate2::bufread::MultiGzDecoder;
 use portcullis_service::error;
 
 use super::unsupported;
-use crate::codec;
+use crate::envelope;
 use crate::failure::Failure;
 
 static CONNECT_ENCODING: HeaderName = HeaderName::from_static("connect-content-encoding");
 
-/// The compressed parts of a body.
 #[derive(Clone, Copy)]
 pub(super) enum Compressed {
     Whole,
@@ -46,12 +45,12 @@ impl Compressed {
         let mut rest = body;
         while !rest.is_empty() {
             let incomplete = || error::invalid("body", "it ends inside an envelope: see the Connect protocol");
-            let (flags, message) = codec::next_envelope(&mut rest).ok_or_else(incomplete)?;
-            if flags == codec::COMPRESSED {
+            let (flags, message) = envelope::next_envelope(&mut rest).ok_or_else(incomplete)?;
+            if flags == envelope::COMPRESSED {
                 let Some(message) = inflated(message, bytes_max - plain.len())? else { return Ok(None) };
-                codec::envelop(&mut plain, 0, &message);
+                envelope::envelop(&mut plain, 0, &message);
             } else {
-                codec::envelop(&mut plain, flags, message);
+                envelope::envelop(&mut plain, flags, message);
             }
             if plain.len() > bytes_max {
                 return Ok(None);

@@ -17,7 +17,8 @@ use tonic::service::Routes;
 use tonic_types::StatusExt;
 
 use super::{next_chunk, send};
-use crate::codec::{Codec, envelop, envelopes};
+use crate::codec::Codec;
+use crate::envelope::{envelop, envelopes};
 use crate::failure::Failure;
 
 /// The most calls in a row that send nothing.

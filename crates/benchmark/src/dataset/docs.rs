@@ -26,7 +26,6 @@ const BANNED_OF: u64 = 5;
 const MEMBER_ORDER: u64 = 6;
 const QUESTIONS: u64 = 7;
 
-/// The dataset.
 #[derive(Clone, Debug)]
 pub(crate) struct Docs {
     groups: u32,

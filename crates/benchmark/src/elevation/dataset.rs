@@ -25,7 +25,6 @@ const UPDATES: usize = 1_000;
 /// Concurrent writes.
 const WRITES: usize = 128;
 
-/// The size of the dataset.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestDataset {
     pub(super) entitlements: u32,

@@ -5,6 +5,7 @@ mod entitlements;
 mod grants;
 mod locks;
 mod offboard;
+mod related;
 mod revoke;
 mod roles;
 mod search;
@@ -14,8 +15,8 @@ use portcullis_wire::v1;
 use tokio::time::Instant;
 
 use crate::{Context, Outcome, Page, Reply, Route, ui};
+pub(super) use related::relationship_table;
 pub(super) use roles::changed_meanwhile;
-pub(super) use search::relationship_table;
 
 const GRANTS: &str = "/ui/access";
 const ROLES: &str = "/ui/access/roles";

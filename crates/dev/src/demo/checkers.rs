@@ -17,7 +17,6 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Half of the checks target the first this many grants, which include all that are revoked.
 const HOT_GRANTS: u32 = 1_000;
 
-/// The running checkers.
 pub(super) struct Checkers {
     stop: Arc<AtomicBool>,
     tasks: JoinSet<Checked>,

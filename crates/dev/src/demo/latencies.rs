@@ -6,7 +6,6 @@ use hdrhistogram::Histogram;
 
 const LATENCY_US_MAX: u64 = 60_000_000;
 
-/// A histogram of durations.
 pub(super) struct Latencies(Histogram<u64>);
 
 impl Default for Latencies {

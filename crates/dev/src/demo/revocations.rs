@@ -47,7 +47,6 @@ enum Failure {
     KillLeader,
 }
 
-/// The results of the revocations.
 #[derive(Default)]
 pub(super) struct Revoked {
     pub acknowledged: u64,

@@ -8,14 +8,14 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
-use portcullis_audit::{Hash, Head, PublicKey, tree};
+use portcullis_audit::{Head, PublicKey, tree};
 use portcullis_cli::{Global, Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::Object;
+use portcullis_service::audit_export::hashes;
 
 use super::{decisions, witness, write_options};
 use crate::args::Write;
-pub(super) use verify::{Finding, NOT_INTACT};
 pub(crate) use verify::{Verify, verify};
 
 /// `portcullis audit`.
@@ -202,7 +202,7 @@ async fn prove_leaf(client: &Client, output: Output, index: u64) -> anyhow::Resu
     let (key, head) = opened(proof.head.as_ref())?;
     let hash = tree::leaf_hash(proof.leaf.as_bytes());
     ensure!(
-        tree::is_included(&path(&proof.path)?, (head.size, head.root), (index, hash)),
+        tree::is_included(&hashes(&proof.path)?, (head.size, head.root), index, hash),
         "the inclusion proof for leaf {index} is invalid: this node's replica was modified; export the log \
          from another node"
     );
@@ -218,7 +218,7 @@ async fn prove_growth(client: &Client, output: Output, from: u64, to: Option<u64
     let (_, before) = opened(proof.from.as_ref())?;
     let (key, after) = opened(proof.to.as_ref())?;
     ensure!(
-        tree::is_consistent(&path(&proof.path)?, (after.size, after.root), (before.size, before.root)),
+        tree::is_consistent(&hashes(&proof.path)?, (after.size, after.root), (before.size, before.root)),
         "the consistency proof from {from} leaves is invalid: this node's replica was modified; export the \
          log from another node"
     );
@@ -238,11 +238,6 @@ fn opened(head: Option<&v1::TreeHead>) -> anyhow::Result<(PublicKey, Head)> {
     Ok((key, opened))
 }
 
-pub(super) fn path(hashes: &[Vec<u8>]) -> anyhow::Result<Vec<Hash>> {
-    Ok(portcullis_service::audit_export::hashes(hashes)?)
-}
-
-/// Formats the hashes of a proof for display.
 fn lines(path: &[Vec<u8>]) -> String {
     path.iter().map(|hash| tree::hex(hash)).collect::<Vec<_>>().join("\n")
 }

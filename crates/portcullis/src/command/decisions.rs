@@ -12,7 +12,7 @@ use portcullis_cli::{Output, output};
 use portcullis_decisions::folder::{self, SegmentPath};
 use portcullis_decisions::{End, Export, Intact, Verifier, VerifyError};
 
-use super::audit::Finding;
+use super::finding::Finding;
 use super::now;
 
 /// `portcullis audit decisions`.

@@ -47,7 +47,6 @@ pub(crate) struct Flags {
     identity: IdentityFlag,
 }
 
-/// Runs the command.
 pub(super) async fn run(output: Output, flags: Flags) -> anyhow::Result<ExitCode> {
     new_cluster::confine(&flags.data_dir)?;
     new_cluster::interruptibly(Box::new(move || force_new(output, &flags))).await

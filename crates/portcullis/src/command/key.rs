@@ -161,7 +161,6 @@ pub(crate) async fn set_not_before(client: &Client, output: Output, command: Not
     Ok(())
 }
 
-/// `portcullis whoami`.
 pub(crate) async fn who_am_i(client: &Client, output: Output) -> anyhow::Result<()> {
     let answer = client.who_am_i(v1::WhoAmIRequest::default()).await?;
     output::one(output, &answer, |answer| {

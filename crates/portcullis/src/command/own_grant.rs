@@ -31,7 +31,6 @@ pub(crate) struct Renew {
     duration: Option<Duration>,
 }
 
-/// Extends a grant.
 pub(crate) async fn renew(client: &Client, output: Output, Renew { own_grant, duration }: Renew) -> anyhow::Result<()> {
     let (tenant, id, options) = parts(own_grant);
     let duration = duration.map(wire_duration).transpose()?;
@@ -49,7 +48,6 @@ pub(crate) async fn renew(client: &Client, output: Output, Renew { own_grant, du
     Ok(())
 }
 
-/// Sends a keepalive for a grant.
 pub(crate) async fn keep_alive(client: &Client, output: Output, own_grant: OwnGrant) -> anyhow::Result<()> {
     let (tenant, id, options) = parts(own_grant);
     print(output, client.keep_grant_alive(v1::KeepGrantAliveRequest { tenant, id, options }).await?.grant);

@@ -14,13 +14,14 @@ use portcullis_cli::{Global, Output, connect, output};
 use portcullis_client::{Client, Error, Kind as ErrorKind, Options, v1};
 use portcullis_decisions::replay::{Compared, ReplayPoint, Replayed};
 use portcullis_decisions::{Answer, Kind, Recorded, Verifier};
-use portcullis_model::{Contextual, GroupId, Revision, Token};
+use portcullis_model::{Contextual, Revision, Token};
+use portcullis_node::ROOT_GROUP;
 use portcullis_wire::{timestamp, wire_timestamp};
 use serde_json::json;
 use v1::consistency::Mode;
 
-use super::audit::Finding;
 use super::decisions::{segments_of, unreadable};
+use super::finding::Finding;
 
 /// Maximum decisions buffered at a time.
 const BUFFERED_MAX: usize = 2_000;
@@ -33,16 +34,13 @@ const CALLS_MAX: usize = 4;
 /// Maximum times that a call waits for its tenant's quota, which other callers may keep exhausted.
 const WAITS_MAX: usize = 100;
 
-/// A logged decision to replay.
 struct LoggedDecision {
     number: u64,
     time: String,
     recorded: Recorded,
 }
 
-/// The result of replaying a decision.
 enum ReplayResult {
-    /// The decision matches.
     Same,
     /// The decision differs; describes the new one.
     Differs(String),
@@ -62,7 +60,6 @@ enum SkipReason {
     Contextual,
 }
 
-/// Counts of replay results.
 #[derive(Default)]
 struct Tally {
     same: u64,
@@ -77,7 +74,6 @@ struct Replay {
     reached: Cell<u64>,
 }
 
-/// Runs the command.
 pub(super) async fn run(global: &Global, path: &Path) -> anyhow::Result<ExitCode> {
     // A historical decision does not become stale, however long the call takes.
     let options = Options { max_decision_age: global.timeout, ..connect::options(&global.endpoint, global)? };
@@ -134,7 +130,7 @@ impl Replay {
 
     /// Replays decisions, batched by revision and time, and prints the differences in log order.
     async fn ask_all(&self, buffered: Vec<LoggedDecision>, tally: &mut Tally) -> anyhow::Result<()> {
-        let replays = stream::iter(batches(buffered)).map(|(moment, made)| self.ask(moment, made));
+        let replays = stream::iter(batches(buffered)).map(|(point, made)| self.ask(point, made));
         let came: Vec<Vec<(LoggedDecision, ReplayResult)>> = replays.buffer_unordered(CALLS_MAX).try_collect().await?;
         let mut came: Vec<_> = came.into_iter().flatten().collect();
         came.sort_by_key(|(made, _)| made.number);
@@ -155,17 +151,17 @@ impl Replay {
     /// Replays decisions that were made at the same revision and time.
     async fn ask(
         &self,
-        moment: ReplayPoint,
+        point: ReplayPoint,
         made: Vec<LoggedDecision>,
     ) -> anyhow::Result<Vec<(LoggedDecision, ReplayResult)>> {
         let items: Vec<v1::CheckItem> = made.iter().map(|made| question(&made.recorded)).collect();
-        if moment.relationships.len() > Contextual::MAX {
+        if point.relationships.len() > Contextual::MAX {
             return Ok(made.into_iter().map(|made| (made, ReplayResult::Unasked(SkipReason::Contextual))).collect());
         }
-        let answered = self.answers(&moment, &items).await;
+        let answered = self.answers(&point, &items).await;
         let came: Vec<ReplayResult> = match answered {
             Ok(None) => {
-                let never = format!("revision {}, which the cluster has not reached", moment.revision);
+                let never = format!("revision {}, which the cluster has not reached", point.revision);
                 made.iter().map(|_| ReplayResult::Differs(never.clone())).collect()
             }
             Ok(Some(answer)) => {
@@ -175,14 +171,14 @@ impl Replay {
                 let both = made.iter().zip(answer.results);
                 both.map(|(made, result)| compare(made, result, as_of)).collect()
             }
-            Err(error) if !moment.relationships.is_empty() && error.reason() == "PERMISSION_DENIED" => {
+            Err(error) if !point.relationships.is_empty() && error.reason() == "PERMISSION_DENIED" => {
                 made.iter().map(|_| ReplayResult::Unasked(SkipReason::Contextual)).collect()
             }
             Err(error) => match (why(&error), error.kind()) {
                 (Some(why), _) => made.iter().map(|_| ReplayResult::Unasked(why)).collect(),
                 // One of the checks is invalid, so no node can have decided it.
                 (None, ErrorKind::Invalid) if made.len() > 1 => {
-                    let alone = made.into_iter().map(|made| Box::pin(self.ask(moment.clone(), vec![made])));
+                    let alone = made.into_iter().map(|made| Box::pin(self.ask(point.clone(), vec![made])));
                     let came: Vec<_> = stream::iter(alone).buffered(1).try_collect().await?;
                     return Ok(came.into_iter().flatten().collect());
                 }
@@ -199,45 +195,45 @@ impl Replay {
     /// Evaluates checks at a point in history. Returns `None` if the cluster has not reached that revision.
     async fn answers(
         &self,
-        moment: &ReplayPoint,
+        point: &ReplayPoint,
         items: &[v1::CheckItem],
     ) -> Result<Option<v1::BatchCheckResponse>, Error> {
-        if moment.revision > self.reached.get() {
+        if point.revision > self.reached.get() {
             // A linearizable read reflects every revision at which any node has made a decision.
-            let fresh = self.call(moment, &[], Mode::Linearizable(true)).await?;
+            let fresh = self.call(point, &[], Mode::Linearizable(true)).await?;
             let token = fresh.evaluation.and_then(|evaluation| evaluation.position).map(|position| position.token);
             let reached = token.and_then(|token| token.parse().ok()).map_or(0, |token: Token| token.revision.0);
             self.reached.set(reached.max(self.reached.get()));
-            if moment.revision > reached {
+            if point.revision > reached {
                 return Ok(None);
             }
         }
         // A read by time uses the last change at that time. If the decision used another revision, read by revision
         // instead.
-        if let Some(Ok(time)) = moment.as_of.as_ref().map(|time| time.parse()) {
-            let answer = self.call(moment, items, Mode::AtExactTime(wire_timestamp(time))).await?;
+        if let Some(Ok(time)) = point.as_of.as_ref().map(|time| time.parse()) {
+            let answer = self.call(point, items, Mode::AtExactTime(wire_timestamp(time))).await?;
             let position = answer.evaluation.as_ref().and_then(|evaluation| evaluation.position.as_ref());
-            if position.is_some_and(|position| position.revision == moment.revision) {
+            if position.is_some_and(|position| position.revision == point.revision) {
                 return Ok(Some(answer));
             }
         }
-        let token = Token { group: GroupId::FIRST, revision: Revision(moment.revision) };
-        self.call(moment, items, Mode::AtExact(token.to_string())).await.map(Some)
+        let token = Token { group: ROOT_GROUP, revision: Revision(point.revision) };
+        self.call(point, items, Mode::AtExact(token.to_string())).await.map(Some)
     }
 
     async fn call(
         &self,
-        moment: &ReplayPoint,
+        point: &ReplayPoint,
         items: &[v1::CheckItem],
         mode: Mode,
     ) -> Result<v1::BatchCheckResponse, Error> {
         let consistency = Some(v1::Consistency { mode: Some(mode) });
-        let request = v1::BatchCheckRequest { tenant: moment.tenant.clone(), items: items.to_vec(), consistency };
+        let request = v1::BatchCheckRequest { tenant: point.tenant.clone(), items: items.to_vec(), consistency };
         let send = || {
-            if moment.relationships.is_empty() || items.is_empty() {
+            if point.relationships.is_empty() || items.is_empty() {
                 return self.client.batch_check(request.clone());
             }
-            self.client.batch_check_contextual(request.clone().with_relationships(moment.relationships.clone()))
+            self.client.batch_check_contextual(request.clone().with_relationships(point.relationships.clone()))
         };
         for _ in 0..WAITS_MAX {
             let answered = send().await;
@@ -256,15 +252,15 @@ fn batches(mut buffered: Vec<LoggedDecision>) -> Vec<(ReplayPoint, Vec<LoggedDec
     let mut batches: Vec<(ReplayPoint, Vec<LoggedDecision>)> = Vec::new();
     let mut bytes: usize = 0;
     for made in buffered {
-        let moment = made.recorded.replay_point();
+        let point = made.recorded.replay_point();
         let size = question(&made.recorded).context.len();
         bytes += size;
         match batches.last_mut() {
-            Some((of, batch)) if *of == moment && batch.len() < QUESTIONS_MAX && bytes <= CONTEXT_BYTES_MAX => {
+            Some((of, batch)) if *of == point && batch.len() < QUESTIONS_MAX && bytes <= CONTEXT_BYTES_MAX => {
                 batch.push(made);
             }
             Some(_) | None => {
-                batches.push((moment, vec![made]));
+                batches.push((point, vec![made]));
                 bytes = size;
             }
         }

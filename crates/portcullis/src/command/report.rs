@@ -57,7 +57,6 @@ pub(crate) struct Access {
     as_of: AsOf,
 }
 
-/// Requests and prints a report.
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     let tenant = String::new();
     match command {

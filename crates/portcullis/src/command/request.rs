@@ -12,7 +12,7 @@ use portcullis_wire::wire_timestamp;
 
 use super::grants::{report_usable, time, wire_duration};
 use super::pages::all_pages;
-use super::{watch, write_options};
+use super::{request_state_text, watch, write_options};
 use crate::args::{AsOf, ChangeKind, Watch, Write};
 
 /// `portcullis request`.
@@ -144,7 +144,6 @@ pub(crate) struct ReviewArgs {
     write: Write,
 }
 
-/// Runs `portcullis request`.
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<ExitCode> {
     let tenant = String::new();
     match command {
@@ -189,7 +188,6 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs `portcullis review`.
 pub(crate) async fn review(client: &Client, output: Output, review: Review) -> anyhow::Result<()> {
     let (verdict, flags) = match review {
         Review::Approve(flags) => (v1::Verdict::Approve, flags),
@@ -239,9 +237,9 @@ async fn create(client: &Client, output: Output, arguments: Create) -> anyhow::R
             match (&request.duration, &requested_duration) {
                 // The external subject's contract ends sooner.
                 (Some(given), Some(arguments)) if given != arguments => {
-                    format!("{} {}, for {} only", request.id, state_text(request), super::duration_text(given))
+                    format!("{} {}, for {} only", request.id, request_state_text(request), super::duration_text(given))
                 }
-                _ => format!("{} {}", request.id, state_text(request)),
+                _ => format!("{} {}", request.id, request_state_text(request)),
             }
         });
         report_usable(answer.usable_for);
@@ -250,7 +248,7 @@ async fn create(client: &Client, output: Output, arguments: Create) -> anyhow::R
     output::one(output, &answer, |answer| {
         let mut lines: Vec<String> =
             answer.objections.iter().map(|objection| format!("{}: {}", objection.reason, objection.message)).collect();
-        lines.extend(answer.request.as_ref().map(|request| format!("it would be {}", state_text(request))));
+        lines.extend(answer.request.as_ref().map(|request| format!("it would be {}", request_state_text(request))));
         if !answer.reviewers.is_empty() {
             lines.push(format!("asked first: {}", answer.reviewers.join(" ")));
         }
@@ -260,7 +258,7 @@ async fn create(client: &Client, output: Output, arguments: Create) -> anyhow::R
 }
 
 fn print(output: Output, request: &v1::AccessRequest) {
-    output::one(output, request, |request| format!("{} {}", request.id, state_text(request)));
+    output::one(output, request, |request| format!("{} {}", request.id, request_state_text(request)));
 }
 
 /// Prints requests, with the details that a reviewer needs if they are `to_review`.
@@ -271,8 +269,14 @@ fn list(output: Output, requests: &[v1::AccessRequest], to_review: bool) {
     }
     output::many(output, requests, &header, |request| {
         let v1::AccessRequest { id, beneficiary, role, scope, expires, ticket, renews, .. } = request.clone();
-        let mut row =
-            vec![id, beneficiary, role, scope, state_text(request), expires.as_ref().map(time).unwrap_or_default()];
+        let mut row = vec![
+            id,
+            beneficiary,
+            role,
+            scope,
+            request_state_text(request),
+            expires.as_ref().map(time).unwrap_or_default(),
+        ];
         if to_review {
             let [duration, total] = [request.duration, request.max_total]
                 .map(|time| time.as_ref().map(super::duration_text).unwrap_or_default());
@@ -292,7 +296,8 @@ fn list(output: Output, requests: &[v1::AccessRequest], to_review: bool) {
 /// Formats a request and its reviews.
 fn describe(request: &v1::AccessRequest) -> String {
     let v1::AccessRequest { id, beneficiary, role, scope, entitlement, .. } = request;
-    let mut lines = vec![format!("{id}: {beneficiary} as {role} on {scope} by {entitlement}, {}", state_text(request))];
+    let mut lines =
+        vec![format!("{id}: {beneficiary} as {role} on {scope} by {entitlement}, {}", request_state_text(request))];
     let [duration, total] =
         [request.duration, request.max_total].map(|time| time.as_ref().map(super::duration_text).unwrap_or_default());
     let details = [
@@ -323,26 +328,6 @@ fn actor(actor: Option<&v1::Actor>) -> String {
         Some(actor) => format!("{} (impersonated by {})", actor.on_behalf_of, actor.caller),
         None => String::new(),
     }
-}
-
-pub(super) fn state_text(request: &v1::AccessRequest) -> String {
-    use v1::access_request::{State, Use};
-    let state = match request.state() {
-        State::Unspecified => "UNKNOWN",
-        State::Pending => "PENDING",
-        State::Approved => "APPROVED",
-        State::Denied => "DENIED",
-        State::Expired => "EXPIRED",
-        State::Withdrawn => "WITHDRAWN",
-        State::Cancelled => "CANCELLED",
-    };
-    let found = match request.r#use() {
-        Use::Unspecified => "",
-        Use::ToReview => ", use to be reviewed",
-        Use::Right => ", use approved",
-        Use::Wrong => ", use rejected",
-    };
-    format!("{state}{found}")
 }
 
 fn wire_state(state: State) -> v1::access_request::State {

@@ -53,7 +53,6 @@ pub(super) struct Staged {
     pub(super) location: String,
 }
 
-/// Runs the command.
 pub(super) async fn run(output: Output, flags: Flags) -> anyhow::Result<ExitCode> {
     new_cluster::confine(&flags.data_dir)?;
     new_cluster::interruptibly(Box::new(move || restore(output, &flags))).await

@@ -88,7 +88,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             }
         }
         Command::Diff { file } => {
-            let new = compiled(&file, &Source::read(&file)?)?;
+            let new = compiled(&file, &validation_file::read_schema(&file)?)?;
             let answer = client.read_schema(v1::ReadSchemaRequest::default()).await?;
             let old =
                 compile(&answer.schema).map_err(|problems| anyhow!("the stored schema is invalid: {problems}"))?;
@@ -118,7 +118,9 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 /// Runs a command that needs no server.
 pub(crate) fn run_locally(output: Output, command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Fmt { file, write: false } => output::line(print(&compiled(&file, &Source::read(&file)?)?).trim_end()),
+        Command::Fmt { file, write: false } => {
+            output::line(print(&compiled(&file, &validation_file::read_schema(&file)?)?).trim_end())
+        }
         Command::Fmt { file, write: true } => {
             if portcullis_input::is_stdin(&file) {
                 bail!("cannot write back to standard input: omit `--write`");
@@ -141,7 +143,7 @@ pub(crate) fn run_locally(output: Output, command: Command) -> anyhow::Result<()
             std::fs::write(&file, text).with_context(|| format!("cannot write `{}`", file.display()))?;
         }
         Command::Lint { file } => {
-            let source = Source::read(&file)?;
+            let source = validation_file::read_schema(&file)?;
             for warning in lint(&compiled(&file, &source)?) {
                 let (line, column) = warning.location.line_and_column(&source.text);
                 let (file, line) = source.origin(line);
@@ -174,7 +176,7 @@ fn compiled(file: &Path, source: &Source) -> anyhow::Result<Schema> {
 
 /// Reads a schema that fits in a message. It is compiled here if the server could not name the limit, or the file of a problem.
 fn sendable(file: &Path) -> anyhow::Result<String> {
-    let source = Source::read(file)?;
+    let source = validation_file::read_schema(file)?;
     if source.text.len() > TEXT_BYTES_MAX || source.has_imports() {
         compiled(file, &source)?;
     }

@@ -1,4 +1,4 @@
-//! Reads a schema from a schema file or a validation file, and resolves its imports.
+//! Resolves the imports of a schema.
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
@@ -7,9 +7,6 @@ use anyhow::{Context, anyhow, bail, ensure};
 use portcullis_schema::limit::TEXT_BYTES_MAX;
 use portcullis_schema::{Header, Schema, compile, headers};
 
-use super::validation_file::{self, ValidationFile};
-
-/// Maximum length of a chain of imports.
 const IMPORT_DEPTH_MAX: usize = 64;
 
 /// A schema as one text. Without imports, it is the text of the file.
@@ -32,17 +29,6 @@ struct Imports {
 }
 
 impl Source {
-    /// Reads a schema file or a validation file.
-    pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
-        let text = validation_file::read(path)?;
-        let source = if validation_file::is_one(path, &text) {
-            ValidationFile::parse(&text).and_then(|file| file.schema(path))
-        } else {
-            Self::resolve(path, text)
-        };
-        source.with_context(|| format!("`{}`", path.display()))
-    }
-
     /// Replaces the imports in `text`, which are relative to the folder of `path`.
     pub(super) fn resolve(path: &Path, text: String) -> anyhow::Result<Self> {
         let root = path.to_owned();

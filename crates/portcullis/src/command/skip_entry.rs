@@ -31,7 +31,6 @@ pub(crate) struct Flags {
     probe: bool,
 }
 
-/// Runs the command.
 pub(super) async fn run(output: Output, flags: Flags) -> anyhow::Result<ExitCode> {
     new_cluster::confine(&flags.data_dir)?;
     new_cluster::interruptibly(Box::new(move || {

@@ -49,7 +49,6 @@ pub(super) enum Revoked {
     Filter(v1::GrantFilter),
 }
 
-/// Runs `portcullis target`.
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     match command {
         Command::List => {

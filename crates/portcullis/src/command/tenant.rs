@@ -186,7 +186,6 @@ fn measures(tenant: &v1::Tenant) -> array::IntoIter<(&'static str, String), 6> {
     .into_iter()
 }
 
-/// Formats a byte count in MiB.
 fn mib(bytes: u64) -> String {
     format!("{}.{} MiB", bytes / MIB, bytes % MIB * 10 / MIB)
 }

@@ -93,7 +93,6 @@ fn tuples(file: &ValidationFile) -> anyhow::Result<Vec<Tuple>> {
     Ok(tuples.into_values().collect())
 }
 
-/// A check decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Allow,

@@ -58,6 +58,17 @@ pub(super) fn begins_one(line: &str) -> bool {
     matches!(word, "---" | "%YAML") || word.strip_suffix(':').is_some_and(|key| KEYS.contains(&key))
 }
 
+/// Reads the schema of a schema file or a validation file.
+pub(super) fn read_schema(path: &Path) -> anyhow::Result<Source> {
+    let text = read(path)?;
+    let source = if is_one(path, &text) {
+        ValidationFile::parse(&text).and_then(|file| file.schema(path))
+    } else {
+        Source::resolve(path, text)
+    };
+    source.with_context(|| format!("`{}`", path.display()))
+}
+
 impl ValidationFile {
     /// Parses the one document of a file. Empty documents, such as the one after a closing `---`, are skipped.
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {

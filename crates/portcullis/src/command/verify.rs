@@ -62,7 +62,6 @@ enum Mode {
 /// The signals that end a run early.
 struct Interrupts([Signal; 2]);
 
-/// Runs `portcullis verify`.
 pub(crate) async fn run(global: &Global, flags: &Flags) -> anyhow::Result<ExitCode> {
     if let Some(path) = &flags.report {
         probe(path).with_context(|| unwritable(path))?;

@@ -6,7 +6,7 @@ use portcullis_client::{Client, v1};
 use portcullis_wire::wire_tuple_filter;
 use v1::change::Change;
 
-use super::{revision, token};
+use super::{request_state_text, revision, token};
 use crate::args::{ChangeKind, Watch};
 
 /// Prints changes as they arrive, until an error occurs or the command is interrupted.
@@ -65,7 +65,7 @@ fn words(change: &Change) -> String {
         Change::Schema(text) => format!("schema written, {} bytes", text.len()),
         Change::Request(request) => {
             let v1::AccessRequest { id, beneficiary, role, scope, .. } = &**request;
-            format!("request {id}: {beneficiary} as {role} on {scope}, {}", super::request::state_text(request))
+            format!("request {id}: {beneficiary} as {role} on {scope}, {}", request_state_text(request))
         }
         Change::Lock(lock) => format!("lock {} on {}: {}", lock.id, lock.target, lock.reason),
         Change::LockDeleted(id) => format!("lock {id} is gone"),

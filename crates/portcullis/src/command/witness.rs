@@ -17,6 +17,7 @@ use portcullis_audit::{Hash, PublicKey};
 use portcullis_cli::values::duration;
 use portcullis_cli::{Global, Output, connect, output};
 use portcullis_client::{Client, Error, Kind, v1};
+use portcullis_service::audit_export::hashes;
 use portcullis_webhook::Allowed;
 use portcullis_webhook::send::Sender;
 use serde_json::json;
@@ -26,7 +27,7 @@ pub(super) use folder::newest;
 use folder::{AuditReader, Folder, Kept};
 use publish::{Publisher, Refused};
 
-use super::audit::{NOT_INTACT, path};
+use super::finding::NOT_INTACT;
 use super::now;
 
 /// `portcullis audit witness`.
@@ -80,7 +81,6 @@ struct Watching {
     begun: Instant,
 }
 
-/// Runs the command.
 pub(super) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
     let mut watching = Watching::new(global, &flags, Folder::open(&flags.dir)?)?;
     if let Some(restore) = flags.accept_restore {
@@ -194,7 +194,7 @@ impl Watching {
         let Some(from) = self.witness.to_prove(head) else { return Ok(Vec::new()) };
         let request = v1::ProveConsistencyRequest { from, to: Some(head.head.size), consistency: None };
         match self.nodes[index].client.prove_consistency(request).await {
-            Ok(proof) => Ok(path(&proof.path).unwrap_or_default()),
+            Ok(proof) => Ok(hashes(&proof.path).unwrap_or_default()),
             Err(error) if error.kind() == Kind::Invalid => Ok(Vec::new()),
             Err(error) => Err(error),
         }

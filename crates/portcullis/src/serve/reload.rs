@@ -18,7 +18,6 @@ use crate::{callers, logging};
 /// How often the files of the operator's certificate are read.
 const POLL_EVERY: Duration = Duration::from_secs(2);
 
-/// The state of reloading.
 pub(super) struct Reloader {
     hangup: Signal,
     flags: Flags,

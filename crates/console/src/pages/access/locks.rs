@@ -7,7 +7,7 @@ use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 use v1::create_lock_request::Until;
 
-use super::{LOCKS, about, confirmation, listing, name_link, reason_field, search, took, written};
+use super::{LOCKS, about, confirmation, listing, name_link, reason_field, related, took, written};
 use crate::ui::{self, Tone};
 use crate::{Context, Outcome, Page};
 
@@ -36,12 +36,10 @@ pub(super) async fn list(cx: &Context) -> Outcome {
 }
 
 async fn read(cx: &Context, page_size: u32, page_token: &str) -> Result<v1::ListLocksResponse, Error> {
-    let tenant = cx.tenant.clone();
-    let page_token = page_token.to_owned();
     Box::pin(cx.service.list_locks(cx.request(v1::ListLocksRequest {
-        tenant,
+        tenant: cx.tenant.clone(),
         page_size,
-        page_token,
+        page_token: page_token.to_owned(),
         consistency: None,
     })))
     .await
@@ -102,7 +100,7 @@ pub(super) async fn preview(cx: &Context) -> Outcome {
                 Ok(None) => {},
                 Ok(Some(subject)) => {
                     (ui::notice(Tone::Warn, &effect(&subject)))
-                    (search::sections(cx, &subject, false).await?)
+                    (related::sections(cx, &subject, false).await?)
                     (confirmation(cx, "/ui/access/lock", &fields, "Lock", &about(cx, target)))
                 },
                 Err(error) => { (ui::problem(&error)) },

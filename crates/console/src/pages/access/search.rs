@@ -1,11 +1,10 @@
 //! Everything about one name, as a subject and as a resource.
 
-use maud::{Markup, html};
-use portcullis_model::{Subject, Tuple};
-use portcullis_service::{Code, Error, error};
-use portcullis_wire::{self as wire, v1};
+use maud::html;
+use portcullis_model::Subject;
+use portcullis_service::{Code, Error};
 
-use super::{GRANTS, grants, locks, name_link, offboard, search_field};
+use super::{GRANTS, locks, offboard, related, search_field};
 use crate::{Context, Outcome, Page, ui};
 
 pub(super) async fn show(cx: &Context, name: &str) -> Outcome {
@@ -25,7 +24,7 @@ pub(super) async fn show(cx: &Context, name: &str) -> Outcome {
             (search_field(cx, name))
             @for lock in &locks { (locks::notice(cx, lock)) }
             @if let Some(deactivation) = &deactivation { (offboard::notice(cx, deactivation)) }
-            (sections(cx, &subject, true).await?)
+            (related::sections(cx, &subject, true).await?)
         }
     };
     let actions = html! {
@@ -39,114 +38,4 @@ pub(super) async fn show(cx: &Context, name: &str) -> Outcome {
         }
     };
     Ok(Page::new(name, body).back("Access", cx.url(GRANTS, &[])).actions(actions).into())
-}
-
-/// Lists the grants and relationships that name the subject. Each list is paged on its own.
-pub(super) async fn sections(cx: &Context, subject: &Subject, has_actions: bool) -> Result<Markup, Error> {
-    let name = subject.to_string();
-    let none = v1::RelationshipFilter::default();
-    let by_subject = v1::GrantFilter { subject: name.clone(), ..Default::default() };
-    let mut cards = vec![grant_card(cx, "Grants that it holds", by_subject, has_actions).await?];
-    let (as_subject, as_resource) = match subject {
-        Subject::Object(object) => {
-            let on = v1::GrantFilter { scope: name, ..Default::default() };
-            cards.push(grant_card(cx, "Grants on it", on, has_actions).await?);
-            let kind = object.object_type.to_string();
-            let id = object.key.to_string();
-            // Without a relation, this includes the object's usersets.
-            let parts = v1::SubjectFilter { subject_type: kind.clone(), subject_id: id.clone(), relation: None };
-            let as_subject = v1::RelationshipFilter { subject_filter: Some(parts), ..none.clone() };
-            (as_subject, Some(v1::RelationshipFilter { resource_type: kind, resource_id: id, ..none }))
-        }
-        Subject::Userset { object, relation } => {
-            let members = v1::RelationshipFilter {
-                resource_type: object.object_type.to_string(),
-                resource_id: object.key.to_string(),
-                relation: relation.to_string(),
-                ..none.clone()
-            };
-            (v1::RelationshipFilter { subject: name, ..none }, Some(members))
-        }
-        Subject::Wildcard(_) => (v1::RelationshipFilter { subject: name, ..none }, None),
-    };
-    cards.push(relationship_card(cx, "Relationships as a subject", as_subject, "in").await?);
-    if let Some(filter) = as_resource {
-        cards.push(relationship_card(cx, "Relationships as a resource", filter, "has").await?);
-    }
-    Ok(html! {
-        @if cards.iter().all(Option::is_none) {
-            (ui::empty("No grants or relationships", "Nothing live names this subject or resource. Check its type and spelling."))
-        }
-        @for card in cards.into_iter().flatten() { (card) }
-    })
-}
-
-async fn grant_card(
-    cx: &Context,
-    title: &str,
-    filter: v1::GrantFilter,
-    has_actions: bool,
-) -> Result<Option<Markup>, Error> {
-    let revoke = cx.url("/ui/access/revoke", &[("subject", &filter.subject), ("scope", &filter.scope)]);
-    let page = if filter.scope.is_empty() { "held" } else { "on" };
-    let found = grants::read(cx, filter, page).await?;
-    let body = html! {
-        (grants::table(cx, title, &found.grants, has_actions))
-        (ui::pager(cx, page, &found.next_page_token))
-        @if has_actions && cx.may("revoke") && found.grants.len() > 1 {
-            p { a.button href=(revoke) { "Revoke all" span.sr-only { ": " (title) } } }
-        }
-    };
-    Ok((!grants::is_empty(&found) || !cx.param(page).is_empty()).then(|| ui::card(title, &body)))
-}
-
-async fn relationship_card(
-    cx: &Context,
-    title: &str,
-    filter: v1::RelationshipFilter,
-    page: &str,
-) -> Result<Option<Markup>, Error> {
-    let message = v1::ReadRelationshipsRequest {
-        tenant: cx.tenant.clone(),
-        filter: Some(filter),
-        page_size: ui::PAGE_SIZE,
-        page_token: cx.param(page).to_owned(),
-        consistency: None,
-    };
-    let found = match Box::pin(cx.service.read_relationships(cx.request(message))).await {
-        // Grants may name a type that the schema lacks.
-        Err(error)
-            if error.details().code == Code::FailedPrecondition
-                && error.details().reason.as_deref().is_some_and(is_unknown_name) =>
-        {
-            return Ok(None);
-        }
-        found => found?,
-    };
-    let tuples: Result<Vec<Tuple>, _> =
-        found.relationships.iter().map(|text| wire::field("relationship", text)).collect();
-    let tuples = tuples.map_err(error::field)?;
-    let body = html! { (relationship_table(cx, title, &tuples)) (ui::pager(cx, page, &found.next_page_token)) };
-    let is_shown = !tuples.is_empty() || !found.next_page_token.is_empty() || !cx.param(page).is_empty();
-    Ok(is_shown.then(|| ui::card(title, &body)))
-}
-
-fn is_unknown_name(reason: &str) -> bool {
-    matches!(reason, "TYPE_NOT_FOUND" | "RELATION_NOT_FOUND" | "NOT_A_RELATION")
-}
-
-pub(in crate::pages) fn relationship_table(cx: &Context, label: &str, tuples: &[Tuple]) -> Markup {
-    let rows = html! {
-        @for Tuple { relationship, qualifier } in tuples {
-            tr {
-                td { (name_link(cx, &relationship.resource.to_string())) }
-                td { (ui::id(relationship.relation.as_str())) }
-                td {
-                    (name_link(cx, &relationship.subject.to_string()))
-                    @if !qualifier.is_none() { " " span.muted { (ui::id(&qualifier.to_string())) } }
-                }
-            }
-        }
-    };
-    ui::table(label, &["Resource", "Relation", "Subject"], &rows)
 }

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use futures::TryStreamExt;
 use maud::{Markup, html};
 use portcullis_service::audit_export::leaf;
 use portcullis_service::{Code, Error, error};
 use portcullis_wire::v1;
 use serde_json::Value;
 use v1::audit_record::Verification;
-use v1::read_records_request::From;
 
 use super::{RECORDS, records, tenant};
 use crate::pages::parameters::{number, offset};
@@ -19,22 +17,9 @@ use crate::{Context, Outcome, Page};
 /// The maximum size of one value on the page.
 const VALUE_BYTES_MAX: usize = 16 * 1_024;
 
-pub(super) async fn whole(cx: &Context, tenant: &str, index: u64) -> Result<v1::AuditRecord, Error> {
-    let from = Some(From::Index(index));
-    let to = Some(index.saturating_add(1));
-    let message = v1::ReadRecordsRequest { tenant: tenant.to_owned(), from, to, whole: true, ..Default::default() };
-    let mut messages = records::read(cx, message).await?;
-    while let Some(mut message) = messages.try_next().await? {
-        if let Some(record) = message.records.pop() {
-            return Ok(record);
-        }
-    }
-    Err(Error::without_reason(Code::NotFound, format!("record {index} does not belong to tenant `{tenant}`")))
-}
-
 pub(super) async fn show(cx: &Context) -> Outcome {
     let index = number(cx, "index")?.ok_or_else(|| error::invalid("index", "a value is required"))?;
-    let record = whole(cx, &tenant(cx).await?, index).await?;
+    let record = records::whole(cx, &tenant(cx).await?, index).await?;
     let leaf = leaf(&record.leaf)?;
     let skip = offset(cx)?;
     let json = portcullis_audit::record::parse(&record.json)

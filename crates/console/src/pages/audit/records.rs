@@ -13,7 +13,7 @@ use portcullis_audit::csv::{LEAF_HEADER, leaf_cells};
 use portcullis_machine::Command;
 use portcullis_model::Timestamp;
 use portcullis_service::audit_export::{join_parts, leaf};
-use portcullis_service::{Error, Stream, error};
+use portcullis_service::{Code, Error, Stream, error};
 use portcullis_wire::v1::read_records_request::From;
 use portcullis_wire::{v1, wire_timestamp};
 use tokio::time::Instant;
@@ -72,10 +72,20 @@ async fn filter(cx: &Context) -> Result<v1::ReadRecordsRequest, Error> {
     Ok(v1::ReadRecordsRequest { tenant: tenant(cx).await?, actor, subject, command, ..Default::default() })
 }
 
-pub(super) async fn read(
-    cx: &Context,
-    message: v1::ReadRecordsRequest,
-) -> Result<Stream<v1::ReadRecordsResponse>, Error> {
+pub(super) async fn whole(cx: &Context, tenant: &str, index: u64) -> Result<v1::AuditRecord, Error> {
+    let from = Some(From::Index(index));
+    let to = Some(index.saturating_add(1));
+    let message = v1::ReadRecordsRequest { tenant: tenant.to_owned(), from, to, whole: true, ..Default::default() };
+    let mut messages = read(cx, message).await?;
+    while let Some(mut message) = messages.try_next().await? {
+        if let Some(record) = message.records.pop() {
+            return Ok(record);
+        }
+    }
+    Err(Error::without_reason(Code::NotFound, format!("record {index} does not belong to tenant `{tenant}`")))
+}
+
+async fn read(cx: &Context, message: v1::ReadRecordsRequest) -> Result<Stream<v1::ReadRecordsResponse>, Error> {
     Ok(join_parts(Box::pin(cx.service.read_records(cx.request_within(message, DEADLINE))).await?))
 }
 
@@ -140,8 +150,7 @@ async fn alerts(cx: &Context, tenant: &str, mut leaf: Leaf) -> Result<Option<Lea
     // The alert about a weakened entitlement follows the grants that the update ended, and a leaf names only the first changes.
     let may_omit_one = leaf.changed > leaf.changes.len() as u64 && leaf.command.ends_with("Entitlement");
     leaf.changes.retain(|change| change.starts_with("alert "));
-    if may_omit_one && Box::pin(super::record::whole(cx, tenant, leaf.index)).await?.json.contains(r#"{"kind":"alert""#)
-    {
+    if may_omit_one && Box::pin(whole(cx, tenant, leaf.index)).await?.json.contains(r#"{"kind":"alert""#) {
         leaf.changes = vec!["alert approval-weakened".to_owned()];
     }
     leaf.changed = leaf.changes.len() as u64;

@@ -235,7 +235,6 @@ fn print_whole(leaf: &Leaf, record: &Value, verification: Verification) {
     }
 }
 
-/// Formats a leaf for display.
 fn words(leaf: &Leaf) -> String {
     let [index, time, tenant, caller, _, command, changes, _] = leaf_cells(leaf);
     let whom = leaf.on_behalf_of.as_ref().map(|whom| format!(" for {whom}")).unwrap_or_default();

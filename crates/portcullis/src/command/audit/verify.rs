@@ -1,4 +1,4 @@
-//! `portcullis audit verify`, and the results that every verification can have.
+//! `portcullis audit verify`.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -12,10 +12,8 @@ use portcullis_cli::{Output, output};
 use portcullis_storage::state::AuditRecord;
 use serde_json::json;
 
+use crate::command::finding::Finding;
 use crate::command::witness;
-
-/// The exit status of `verify` when it detects tampering.
-pub(in crate::command) const NOT_INTACT: u8 = 1;
 
 /// `portcullis audit verify`.
 #[derive(Args, Debug)]
@@ -31,51 +29,6 @@ pub(crate) struct Verify {
     previous_head: Option<PathBuf>,
 }
 
-/// The result of a verification.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::command) enum Finding {
-    Intact,
-    Changed,
-    CannotTell,
-}
-
-impl Finding {
-    /// `shows_change` is `None` if the verification found no problem.
-    pub(in crate::command) fn of(shows_change: Option<bool>) -> Self {
-        match shows_change {
-            None => Self::Intact,
-            Some(true) => Self::Changed,
-            Some(false) => Self::CannotTell,
-        }
-    }
-
-    pub(in crate::command) fn label(self) -> &'static str {
-        match self {
-            Self::Intact => "intact",
-            Self::Changed => "NOT INTACT",
-            Self::CannotTell => "CANNOT TELL",
-        }
-    }
-
-    /// Returns the JSON field `status`.
-    pub(in crate::command) fn status(self) -> &'static str {
-        match self {
-            Self::Intact => "intact",
-            Self::Changed => "changed",
-            Self::CannotTell => "cannotTell",
-        }
-    }
-
-    pub(in crate::command) fn exit_code(self) -> ExitCode {
-        match self {
-            Self::Intact => ExitCode::SUCCESS,
-            Self::Changed => ExitCode::from(NOT_INTACT),
-            Self::CannotTell => ExitCode::from(output::FAILED),
-        }
-    }
-}
-
-/// Runs `portcullis audit verify`.
 pub(crate) fn verify(output: Output, verify: &Verify) -> anyhow::Result<ExitCode> {
     let Verify { file, keys, previous_head } = verify;
     let earlier = previous_head.as_ref().map(|path| kept_head(path, keys)).transpose()?;

@@ -15,7 +15,7 @@ use portcullis_model::Timestamp;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::group::say;
-use crate::command::{grants, request, target};
+use crate::command::{grants, request_state_text, target};
 
 /// The interval between reads of the request, the grant and its targets.
 const POLL: Duration = Duration::from_millis(200);
@@ -100,7 +100,7 @@ impl Holder<'_> {
             }
         }
         if request.state() != RequestState::Approved {
-            bail!("request `{id}` is {}: see `request get {id}`", request::state_text(&request));
+            bail!("request `{id}` is {}: see `request get {id}`", request_state_text(&request));
         }
         let grant = self.read().await?;
         self.check(&grant)?;
@@ -111,11 +111,10 @@ impl Holder<'_> {
         let grant = self.keep_alive().await.with_context(|| format!("grant `{id}` cannot be kept alive"))?;
         say(&format!("grant {id} is active until {}", grant.agreed_end.as_ref().map(grants::time).unwrap_or_default()));
         let end = end_of(&grant);
-        let first_end = (sent + period, end);
         Ok(Lease {
             sent: Cell::new(sent),
             period: Cell::new(period),
-            first_end,
+            first_end: (sent + period, end),
             end: Cell::new((grant.modified_revision, end)),
         })
     }

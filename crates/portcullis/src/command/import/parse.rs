@@ -8,7 +8,6 @@ use serde::Deserialize;
 
 use crate::command::validation_file::{self, ValidationFile};
 
-/// The format of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
     Lines,

@@ -14,7 +14,6 @@ use portcullis_model::Tuple;
 /// A slot of the index: two hashes of a relationship, and the offset of its record plus one. An empty slot is all zeros.
 type Slot = [[u8; 8]; 3];
 
-/// A spool that is being written.
 pub(super) struct Writer {
     file: BufWriter<File>,
     records: u64,

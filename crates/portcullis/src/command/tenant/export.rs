@@ -80,7 +80,6 @@ pub(super) async fn run(client: &Client, output: Output, Export { id, file, forc
     Ok(())
 }
 
-/// Prints a result as JSON or as text.
 pub(super) fn print(output: Output, json: &serde_json::Value, text: &str) {
     match output {
         Output::Json => output::line(json),

@@ -15,7 +15,6 @@ const REVOCATIONS_MIN: usize = 10;
 /// The number of stale answers that are described.
 const EXAMPLES_MAX: usize = 10;
 
-/// The result of a run.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Summary {
@@ -45,7 +44,6 @@ pub(super) enum Verdict {
     Inconclusive,
 }
 
-/// The figures of one endpoint.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct EndpointSummary {

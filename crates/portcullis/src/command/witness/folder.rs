@@ -79,7 +79,6 @@ impl Folder {
         &self.path
     }
 
-    /// Returns the path of the alarm evidence.
     pub(super) fn alarm_path(&self) -> PathBuf {
         self.path.join(ALARM)
     }

@@ -35,7 +35,6 @@ pub(crate) struct Flags {
     publish_ca_file: Option<PathBuf>,
 }
 
-/// A publish target.
 #[derive(Clone, Debug)]
 enum Target {
     Url(WebhookUrl),

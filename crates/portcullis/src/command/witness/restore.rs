@@ -11,9 +11,10 @@ use portcullis_audit::{Leaf, tree};
 use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::ClusterId;
+use portcullis_service::audit_export::hashes;
 use serde_json::json;
 
-use super::{Watching, folder, path};
+use super::{Watching, folder};
 
 /// The name of the command in a restore's leaf.
 const COMMAND: &str = "RestoreCluster";
@@ -84,7 +85,7 @@ impl Watching {
         let old = (restored.head.size, restored.head.root);
         let new = (last.head.size, last.head.root);
         let request = v1::ProveConsistencyRequest { from: old.0, to: Some(new.0), consistency: None };
-        let proof = node.client.prove_consistency(request).await.ok().and_then(|proof| path(&proof.path).ok());
+        let proof = node.client.prove_consistency(request).await.ok().and_then(|proof| hashes(&proof.path).ok());
         proof.is_some_and(|proof| tree::is_consistent(&proof, new, old))
     }
 
@@ -96,7 +97,7 @@ impl Watching {
         let shown = self.witness.open(node, &proof.head.unwrap_or_default().checkpoint)?;
         let bytes = proof.leaf.as_bytes();
         let tree = (size, shown.head.root);
-        let is_included = tree::is_included(&path(&proof.path)?, tree, index, tree::leaf_hash(bytes));
+        let is_included = tree::is_included(&hashes(&proof.path)?, tree, index, tree::leaf_hash(bytes));
         ensure!(is_included && shown.head.size == size, "the proof of leaf {index} is invalid");
         let leaf = Leaf::from_bytes(bytes)?;
         let is_restore = leaf.command == COMMAND && leaf.changes.contains(&format!("cluster {}", restore.cluster));
@@ -120,7 +121,7 @@ impl Watching {
                     .path
             }
         };
-        let extends = tree::is_consistent(&path(&proof)?, tree, (from, kept.head.root));
+        let extends = tree::is_consistent(&hashes(&proof)?, tree, (from, kept.head.root));
         ensure!(extends, "the restored log does not extend the stored head of {from} leaves: its past was rewritten");
         Ok(shown)
     }
