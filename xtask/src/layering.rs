@@ -117,7 +117,7 @@ const PURE: &[&str] = &[
 /// Crates that are pure except for the listed files. Their dependencies are not checked, because cryptography and TLS
 /// libraries pull in impure crates.
 const PARTLY_PURE: &[(&str, &[&str])] = &[
-    ("portcullis-identity", &["src/jwt/fetch.rs", "src/jwt/sign_in.rs"]),
+    ("portcullis-identity", &["src/jwt/fetch.rs", "src/jwt/agent.rs", "src/jwt/sign_in.rs"]),
     ("portcullis-webhook", &["src/send.rs"]),
     ("portcullis-audit", &[]),
     ("portcullis-decisions", &["src/folder.rs", "src/segment.rs", "src/log.rs", "src/writer.rs"]),

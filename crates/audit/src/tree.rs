@@ -128,8 +128,8 @@ impl Span {
             && (left_level, left_index + 1) == (level, index)
         {
             self.whole.pop();
-            level = level + 1;
-            index = index / 2;
+            level += 1;
+            index /= 2;
             hash = node_hash(left, hash);
         }
         self.whole.push((level, index, hash));

@@ -9,4 +9,4 @@ mod timeout;
 
 pub use connection::ConnectionInfo;
 pub use guard::{Guarded, ListGuard, ResponseGuard, StreamGuards};
-pub use timeout::{DEADLINE_MAX, asked_timeout};
+pub use timeout::{DEADLINE_MAX, parse_timeout};

@@ -6,7 +6,7 @@ use std::time::Duration;
 pub const DEADLINE_MAX: Duration = Duration::from_mins(5);
 
 /// Parses a `grpc-timeout` header: up to eight digits and a unit.
-pub fn asked_timeout(header: &str) -> Option<Duration> {
+pub fn parse_timeout(header: &str) -> Option<Duration> {
     let (digits, unit) = header.split_at_checked(header.len().checked_sub(1)?)?;
     let count = digits.parse::<u64>().ok()?;
     Some(match unit {

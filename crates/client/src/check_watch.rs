@@ -80,7 +80,7 @@ impl Client {
             self.endpoints.with_new_connections()
         });
         *shared = Arc::downgrade(&endpoints);
-        *watches = *watches + 1;
+        *watches += 1;
         let mut client = self.clone();
         client.endpoints = endpoints;
         CheckWatch { client, request: message, running: None, returned: None }

@@ -69,7 +69,7 @@ async fn send_chunks(
 }
 
 async fn read_chunk(snapshot: Snapshot, after: Option<Vec<u8>>) -> io::Result<Chunk> {
-    let read = run_blocking(move || snapshot.piece(after)).await;
+    let read = run_blocking(move || snapshot.chunk(after)).await;
     read.map_err(io::Error::other)?.map_err(io::Error::other)
 }
 

@@ -206,7 +206,7 @@ impl StateMachine {
         let mut incoming = self.store.inbox().receive(0, built.header()).map_err(io::Error::other)?;
         loop {
             let after = incoming.after().map(<[u8]>::to_vec);
-            let chunk = built.piece(after).map_err(io::Error::other)?;
+            let chunk = built.chunk(after).map_err(io::Error::other)?;
             incoming.take(&chunk).map_err(io::Error::other)?;
             if chunk.last {
                 return incoming.finish().map_err(io::Error::other);

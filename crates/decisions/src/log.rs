@@ -18,6 +18,8 @@ use crate::standing::StandingGrantCache;
 use crate::writer::{AccessOf, ConfirmedTime, Writer};
 
 pub struct Options {
+    /// The label of the metrics.
+    pub group: GroupId,
     /// The directory for the segments.
     pub folder: PathBuf,
     /// The node that owns the log.
@@ -35,7 +37,7 @@ impl Log {
     /// Starts the writer thread. Call this after the metrics recorder is installed.
     pub fn start(options: Options, access_of: AccessOf, time: ConfirmedTime) -> io::Result<Self> {
         let (queue, noted) = sync_channel(QUEUE_MAX);
-        let group = GroupId::FIRST.to_string();
+        let group = options.group.to_string();
         let meter = Meter {
             written: counter!("portcullis_decision_log_entries_total", "group" => group.clone()),
             dropped: counter!("portcullis_decision_log_dropped_total", "group" => group),

@@ -196,7 +196,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
                 value = std::mem::take(&mut value).or(by_grant);
                 value.is_yes()
             })?;
-            self.ends = self.ends | ends;
+            self.ends |= ends;
             self.grant = grant;
         }
         // Locks cannot change a deny.

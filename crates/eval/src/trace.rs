@@ -112,7 +112,7 @@ pub fn trace<'a, S: Snapshot>(
     let mut grant = None;
     let resource: Arc<str> = query.resource.to_string().into();
     let (mut step, truncated) = if let Some((members, key, item)) = joined.schema_root(query.permission) {
-        Tracer::trace(members, key, resource, item, STEPS_MAX)?
+        Tracer::trace(members, key, &resource, item, STEPS_MAX)?
     } else {
         (Step::leaf(resource, query.permission.as_str(), StepKind::Permission, StepAnswer::No), false)
     };
@@ -221,13 +221,13 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
     fn trace(
         members: &'m mut Members<'a, 'b, S>,
         object: ObjectKey,
-        name: Arc<str>,
+        name: &Arc<str>,
         item: ItemKey,
         max: usize,
     ) -> Result<(Step, bool), Error> {
         let mut tracer =
             Self { members, left: max, depth: 0, truncated: false, has_omitted: false, known: BTreeMap::new() };
-        let (_, step) = tracer.item(object, &name, item)?;
+        let (_, step) = tracer.item(object, name, item)?;
         Ok((step, tracer.truncated || tracer.has_omitted))
     }
 

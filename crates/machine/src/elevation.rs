@@ -47,7 +47,7 @@ use portcullis_model::{
 use serde::{Deserialize, Serialize};
 
 use access_review::{CompleteReview, CreateReview, DecideReview, EndReview};
-pub use approval::asked;
+pub use approval::current_reviewers;
 pub(crate) use approval::is_undecided;
 pub use close::CloseRequest;
 pub use condition::precompile_conditions;

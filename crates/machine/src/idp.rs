@@ -56,6 +56,7 @@ commands! {
         ProvisionWithAliases(ProvisionWithAliases) -> () =
             tenant(SCIM_ALIASES, it.user.adds(), Quota::Members(&it.user), Stamps, Writes);
         ReceiveDatedSignal(ReceiveDatedSignal) -> () = tenant(DATED_SIGNALS, AddsNot, Free, Restricts, Writes);
+        #[strum(serialize = "DeactivateSubject")]
         DeactivateAlias(DeactivateAlias) -> () = tenant(SCIM_ALIASES, AddsNot, Free, Stamps, Removes);
     }
 }

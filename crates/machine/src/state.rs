@@ -160,7 +160,7 @@ pub trait State: crate::idp::Records {
     /// Up to `max` live grants of a group, in the order of their ids.
     fn grouped(&self, tenant: &TenantId, group: &Group, max: usize) -> Read<Vec<GrantId>>;
     /// When the subject's last grant under an entitlement ended.
-    fn last_held(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>>;
+    fn last_grant_end(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>>;
     /// An unreviewed emergency access of the subject, if there is one.
     fn unreviewed_emergency(&self, tenant: &TenantId, who: &Object) -> Read<Option<RequestId>>;
     /// The unreviewed emergency accesses under an entitlement, in the order of their ids.

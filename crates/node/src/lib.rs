@@ -58,8 +58,8 @@ pub use read::elevation::{Concern, Origin, Reviewer};
 pub use read::export::TenantExport;
 pub use read::list::{Listed, Source};
 pub use read::lookup::{
-    AccessInterval, Asked, Beginning, Cursor, CursorError, CursorKey, Found, Held, Lookback, LookbackError, Lookup,
-    LookupGuard, LookupQuery, Point, When, Who,
+    Access, AccessInterval, Beginning, Cursor, CursorError, CursorKey, Found, Lookback, LookbackError, LookbackQuery,
+    Lookup, LookupGuard, LookupQuery, Point, When, Who,
 };
 pub use read::trace::Traced;
 pub use read::view::{Freshness, Served, ServedBy, ViewError};

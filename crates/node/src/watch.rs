@@ -45,7 +45,7 @@ const POLL_EVERY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct Watched {
     pub tenant: TenantId,
-    pub wanted: WatchFilter,
+    pub filter: WatchFilter,
     pub checkpoint_every: Duration,
 }
 
@@ -148,7 +148,7 @@ impl Watches<'_> {
         }
         let floor = self.node.reader.history_floor().map_err(|error| ViewError::failed(&*error.0))?;
         if position < floor {
-            return Err(ViewError::NotRetained { asked: position, floor }.into());
+            return Err(ViewError::NotRetained { requested: position, floor }.into());
         }
         self.check_not_stale()?;
         Ok(Watcher {
@@ -305,7 +305,7 @@ impl Watcher {
 impl Watched {
     /// Builds the event for a change. Filters by the tenant of each effect, not that of the command.
     fn commit(&self, change: &Change) -> Option<Commit> {
-        let effects = change.effects.iter().filter(|effect| self.wanted.selects(&self.tenant, effect));
+        let effects = change.effects.iter().filter(|effect| self.filter.selects(&self.tenant, effect));
         let effects: Vec<Effect> = effects.cloned().collect();
         (!effects.is_empty()).then(|| Commit {
             revision: change.revision,

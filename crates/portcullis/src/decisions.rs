@@ -20,6 +20,7 @@ pub(crate) fn options(settings: &Settings, config: &Config) -> anyhow::Result<Op
     let days = settings.decision_log_days.value;
     let mib = settings.decision_log_mib.value;
     Ok(policy(settings)?.map(|policy| Options {
+        group: portcullis_node::ROOT_GROUP,
         folder: config.data_dir.join(folder::NAME),
         node: config.id,
         policy,
@@ -52,7 +53,7 @@ pub(crate) fn start(options: Option<Options>, node: &Arc<Node>) -> anyhow::Resul
         Box::new(move |tenant, grant| {
             Some(match node.upgrade()?.origin(tenant, grant).ok()? {
                 Origin::Given => Access::Standing,
-                Origin::AskedFor => Access::Elevated,
+                Origin::Requested => Access::Elevated,
                 Origin::Emergency => Access::Emergency,
             })
         }),

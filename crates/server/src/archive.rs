@@ -148,7 +148,7 @@ impl Archiver {
             if leads || head.revision < self.owed {
                 // A node that cannot confirm its history leads no longer, or not yet.
                 let deadline = Instant::now() + CONFIRM_TIMEOUT;
-                let Ok(continues) = self.node()?.continues(head.revision, head.audit, deadline).await else {
+                let Ok(continues) = self.node()?.history().continues(head.revision, head.audit, deadline).await else {
                     return Ok(false);
                 };
                 let store = self.store.clone();
@@ -163,7 +163,7 @@ impl Archiver {
         if self.head.revision >= self.owed {
             return Ok(false);
         }
-        let Some(segment) = self.node()?.archive_segment(cluster, self.head.revision).await? else {
+        let Some(segment) = self.node()?.history().archive_segment(cluster, self.head.revision).await? else {
             self.owed = Revision(0);
             return Ok(false);
         };
@@ -172,7 +172,7 @@ impl Archiver {
             tracing::warn!(upto = %segment.upto, "archiving changes that an erasure has rewritten: only a later backup can be replayed to the end");
         }
         let before = self.head;
-        let audit = self.node()?.audit_mark().await?;
+        let audit = self.node()?.history().audit_mark().await?;
         let recipients = self.recipients.clone();
         let (head, bytes) = in_thread(move || archive.append(&before, &segment, audit, &recipients))?.await??;
         counter!("portcullis_archive_bytes_total").increment(bytes);
@@ -183,7 +183,7 @@ impl Archiver {
     async fn advance(&mut self, cluster: ClusterId, head: Head) -> Result<(), Failure> {
         self.head = head;
         let position = head.revision;
-        self.node()?.mark_archived(Some((cluster, position))).await?;
+        self.node()?.history().mark_archived(Some((cluster, position))).await?;
         #[expect(clippy::cast_precision_loss, reason = "revisions are below 2^53")]
         let revision = position.0 as f64;
         gauge!("portcullis_archive_revision").set(revision);

@@ -5,9 +5,9 @@ mod details;
 use std::num::NonZeroU64;
 
 use portcullis_machine::elevation::{
-    CloseRequest, Elevation, RequestAccess, RequestWithKeepAlive, RetractReview, ReviewRenewal, ReviewRequest,
+    CloseRequest, RequestAccess, RequestWithKeepAlive, RetractReview, ReviewRenewal, ReviewRequest,
 };
-use portcullis_machine::{IdempotencyRecordKey, Operation, Outcome, PLACEHOLDER_ID};
+use portcullis_machine::{IdempotencyRecordKey, Operation, PLACEHOLDER_ID};
 use portcullis_model::{
     AccessRequest, Close, EntitlementId, Object, RequestFilter, RequestId, RequestState, RoleId, Subject, TenantId,
 };

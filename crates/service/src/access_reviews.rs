@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use portcullis_machine::elevation::access_review::{CreateReview, DecideReview, Due, EndReview, Refusal, ReviewEnd};
-use portcullis_machine::elevation::{self, Elevation};
-use portcullis_machine::{Operation, Outcome, PLACEHOLDER_ID};
+use portcullis_machine::elevation::{self};
+use portcullis_machine::{Operation, PLACEHOLDER_ID};
 use portcullis_model::{AccessReview, AccessReviewId, Fate, GrantId, Subject, TenantId, limit};
 use portcullis_node::{Credential, Node, Written};
 use portcullis_wire::v1::create_access_review_request::Until;
@@ -170,7 +170,7 @@ async fn check_token_groups<T>(call: &Call<T>, tenant: &TenantId, grants: &BTree
     }
     // This node must have the grants and the nesting of groups that the command will meet.
     call.source(None).await?;
-    let own_grant = call.node.reads().held_through_token(tenant, (who, groups), grants)?;
+    let own_grant = call.node.reads().granted_through_token(tenant, (who, groups), grants)?;
     own_grant.map_or(Ok(()), |grant| {
         let own = Refusal::OwnGrant { who: caller.clone(), grant: grant.clone() };
         Err(error::refused(&elevation::Refusal::from(own).into()))

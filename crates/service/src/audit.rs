@@ -138,7 +138,7 @@ impl Service {
                 next,
             })
         };
-        Ok(search()?)
+        search()
     }
 
     pub async fn witness_head(

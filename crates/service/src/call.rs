@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
-use portcullis_call::{DEADLINE_MAX, ListGuard, asked_timeout};
+use portcullis_call::{DEADLINE_MAX, ListGuard, parse_timeout};
 use portcullis_consensus::{Ack, Acked};
 use portcullis_decisions::Log;
 use portcullis_machine::{Operation, Output, Precondition, Refusal};
@@ -129,7 +129,7 @@ impl<T> Call<T> {
     }
 
     /// Returns the consistency token of a revision that satisfies `freshness` and can be read as a snapshot.
-    pub async fn standing(&self, freshness: Freshness) -> Result<Token, Error> {
+    pub async fn snapshot_token(&self, freshness: Freshness) -> Result<Token, Error> {
         Ok(self.token(self.fresh_source(freshness).await?.revision()))
     }
 
@@ -364,8 +364,8 @@ pub(crate) fn deadline<T>(request: &Request<T>) -> Instant {
 }
 
 /// The deadline that the caller set, without the cap of [`DEADLINE_MAX`]. For streams that bound each of their steps.
-pub fn asked_deadline<T>(request: &Request<T>) -> Option<Instant> {
-    let timeout = asked_timeout(request.headers.get(TIMEOUT_HEADER)?.to_str().ok()?)?;
+pub fn requested_deadline<T>(request: &Request<T>) -> Option<Instant> {
+    let timeout = parse_timeout(request.headers.get(TIMEOUT_HEADER)?.to_str().ok()?)?;
     Instant::now().checked_add(working_time(timeout))
 }
 
@@ -473,7 +473,7 @@ fn working_time(timeout: Duration) -> Duration {
 
 /// Returns a call's timeout from its `grpc-timeout` header, applying the default and the cap.
 fn timeout(header: Option<&str>) -> Duration {
-    let requested = header.and_then(asked_timeout);
+    let requested = header.and_then(parse_timeout);
     requested.unwrap_or(Duration::from_millis(limit::CHECK_DEADLINE_MS)).min(DEADLINE_MAX)
 }
 

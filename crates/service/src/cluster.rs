@@ -8,7 +8,6 @@ mod time;
 mod update_node;
 
 use portcullis_consensus::{NodeRole, PeerProgress};
-use portcullis_machine::Outcome;
 use portcullis_model::{NodeId, Object, Revision, Subject, TenantId};
 use portcullis_node::{Lease, MemberStatus, Newcomer, ReplicationReport};
 use portcullis_pki::tls::Credentials;

@@ -8,8 +8,8 @@ pub(crate) mod secrets;
 
 use portcullis_identity::api_key::{ApiKey, OBJECT_TYPE, RANDOM_BYTES};
 use portcullis_machine::command::{CreateGrant, End, RevokeGrants, SetNotBefore};
-use portcullis_machine::elevation::{Elevation, GrantLabelled};
-use portcullis_machine::{Fact, Operation, Outcome, since};
+use portcullis_machine::elevation::GrantLabelled;
+use portcullis_machine::{Fact, Operation, since};
 use portcullis_model::{BuiltInRole, Grant, GrantFilter, GrantId, KeyId, Object, RoleId, Subject, TenantId};
 use portcullis_node::{Credential, Right, WriteError, Written};
 use portcullis_wire::{self as wire, v1};

@@ -1,7 +1,7 @@
 //! The deactivation methods of `portcullis.v1.Offboarding`.
 
+use portcullis_machine::Refusal;
 use portcullis_machine::command::{DeactivateSubject, ReactivateSubject};
-use portcullis_machine::{Outcome, Refusal};
 use portcullis_model::{Object, Subject};
 use portcullis_wire::{self as wire, v1};
 

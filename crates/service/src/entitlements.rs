@@ -5,7 +5,7 @@ mod sizes;
 mod warnings;
 
 use portcullis_machine::elevation::{DeleteEntitlement, Elevation, PutEntitlement, WriteEntitlement};
-use portcullis_machine::{Command, Operation, Outcome, Proposal};
+use portcullis_machine::{Command, Operation, Proposal};
 use portcullis_model::{Entitlement, EntitlementId, Object, TenantId};
 use portcullis_node::{Right, Source};
 use portcullis_wire::{self as wire, v1};

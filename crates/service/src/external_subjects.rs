@@ -1,7 +1,6 @@
 //! `portcullis.v1.ExternalSubjects`.
 
-use portcullis_machine::Outcome;
-use portcullis_machine::elevation::{ChangeContract, Elevation, RegisterExternal, RemoveExternal};
+use portcullis_machine::elevation::{ChangeContract, RegisterExternal, RemoveExternal};
 use portcullis_model::Object;
 use portcullis_wire::{self as wire, v1};
 

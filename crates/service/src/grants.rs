@@ -5,8 +5,8 @@ mod derived;
 mod grant_holder;
 
 use portcullis_machine::command::{CreateGrant, End, RevokeByFilter, RevokeGrants};
-use portcullis_machine::elevation::{Elevation, Ending, Extension, GrantLabelled, Group, RevokeLabelled};
-use portcullis_machine::{Operation, Outcome, Proposal, placeholder};
+use portcullis_machine::elevation::{Ending, Extension, GrantLabelled, Group, RevokeLabelled};
+use portcullis_machine::{Operation, Proposal, placeholder};
 use portcullis_model::{Grant, GrantId, Label, TenantId, Timestamp, limit};
 use portcullis_node::{GrantSelection, Right, Source, ViewError};
 use portcullis_wire::v1::create_grant_request::Until;

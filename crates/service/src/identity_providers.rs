@@ -1,7 +1,7 @@
 //! `portcullis.v1.IdentityProviders`.
 
 use portcullis_machine::Fact;
-use portcullis_machine::idp::{ConfigureScim, ConfigureTransmitter, Kind, Refusal, ScimSettings, Step, Transmitter};
+use portcullis_machine::idp::{ConfigureScim, ConfigureTransmitter, Kind, Refusal, ScimSettings, Transmitter};
 use portcullis_model::{Revision, TenantId};
 use portcullis_node::{Freshness, LatestReader, Right, StoreError, ViewError};
 use portcullis_wire::{self as wire, v1};

@@ -65,7 +65,7 @@ pub use auth::{Callers, Trusted, TrustedError, bearer};
 pub use backups::job::{BackupJob, count as count_backup, in_background};
 pub use backups::location::{Finding as LocationFinding, Location as BackupLocation};
 pub use backups::{BackupSchedule, Backups};
-pub use call::{Call, asked_deadline, node_freshness};
+pub use call::{Call, node_freshness, requested_deadline};
 pub use check::Basis;
 pub use check::delegated::DelegatedCheck;
 pub use check::denials::{Denials, Denied};
@@ -79,7 +79,7 @@ pub use portcullis_node::{
     CursorError, CursorKey, Decision, Found, Freshness, LookupQuery, Reach, WatchEvent, WatchFilter, Watched, Who,
 };
 pub use relationships::Transaction;
-pub use relationships::reading::{Cursors, Place, Reading};
+pub use relationships::reading::{Cursors, ReadStart, Reading};
 pub use request::{Request, Stream, Streamed};
 pub use scim::{SCIM_TYPE, ScimOperation, ScimRequest, ScimResponse};
 pub use sessions::SessionUser;

@@ -1,7 +1,7 @@
 //! `portcullis.v1.Locks`.
 
 use portcullis_machine::command::{CreateLock, DeleteLock, End};
-use portcullis_machine::{Operation, Outcome, placeholder};
+use portcullis_machine::{Operation, placeholder};
 use portcullis_model::{LockId, Subject};
 use portcullis_wire::v1::create_lock_request::Until;
 use portcullis_wire::{self as wire, FieldError, v1};

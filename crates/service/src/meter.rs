@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use metrics::{Counter, Histogram, counter, histogram};
 use portcullis_consensus::Acked;
-use portcullis_model::GroupId;
 use portcullis_node::{Answer, CheckError, DecideError, Decision, ROOT_GROUP, Served, ServedBy, WriteError, Written};
 
 static CHECKS: LazyLock<Checks> = LazyLock::new(|| {

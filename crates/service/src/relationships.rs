@@ -5,9 +5,9 @@ pub(crate) mod reading;
 mod schema_check;
 
 use futures::{StreamExt, TryStreamExt};
+use portcullis_machine::Precondition;
 use portcullis_machine::command::{DeleteRelationships, DeleteTuples, Update, WriteRelationships};
 use portcullis_machine::outcome::{Counts, Deleted};
-use portcullis_machine::{Outcome, Precondition};
 use portcullis_model::{Context, TenantId, Token, Tuple, TupleFilter, limit};
 use portcullis_wire::v1::relationship_update::Operation;
 use portcullis_wire::{self as wire, FieldError, v1};
@@ -20,7 +20,7 @@ impl Service {
         &self,
         request: Request<Streamed<v1::ImportRelationshipsRequest>>,
     ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
-        let deadline = crate::call::asked_deadline(&request);
+        let deadline = crate::call::requested_deadline(&request);
         let default = self.default_tenant(&request).await?;
         let (caller, messages) = Caller::new(self, request).await?;
         let touch = |v1::ImportRelationshipsRequest { tenant, options, relationships }| {
@@ -34,7 +34,7 @@ impl Service {
         &self,
         request: Request<Streamed<v1::LoadRelationshipsRequest>>,
     ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
-        let deadline = crate::call::asked_deadline(&request);
+        let deadline = crate::call::requested_deadline(&request);
         let default = self.default_tenant(&request).await?;
         let (caller, messages) = Caller::new(self, request).await?;
         bulk::load(caller, messages.into_stream(), default, deadline).await

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use portcullis_machine::command::{CreateRole, DeleteRole, UpdateRole};
-use portcullis_machine::elevation::{EditRole, Elevation, RoleContents, SetEdit, WriteRole};
+use portcullis_machine::elevation::{EditRole, RoleContents, SetEdit, WriteRole};
 use portcullis_machine::outcome::WrittenRole;
-use portcullis_machine::{Operation, Outcome, Proposal};
+use portcullis_machine::{Operation, Proposal};
 use portcullis_model::{Revision, Role, RoleId, TenantId};
 use portcullis_node::Source;
 use portcullis_wire::{self as wire, FieldError, v1};

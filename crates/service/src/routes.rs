@@ -7,7 +7,7 @@ use portcullis_model::{RouteId, limit};
 use portcullis_wire::{self as wire, FieldError, v1};
 
 use crate::call::{Call, position};
-use crate::{Error, Request, Service, error};
+use crate::{Error, Request, Service};
 
 impl Service {
     pub async fn write_routes(

@@ -15,8 +15,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use portcullis_machine::command::RevokeByFilter;
-use portcullis_machine::idp::{Deprovision, Entry, Expected, Kind, Owner, Provision, ProvisionWithAliases, Step};
-use portcullis_machine::{Operation, Outcome, since};
+use portcullis_machine::idp::{Deprovision, Entry, Expected, Kind, Owner, Provision, ProvisionWithAliases};
+use portcullis_machine::{Operation, since};
 use portcullis_model::{GrantFilter, Label, Subject, TenantId, limit};
 use portcullis_node::{Right, Written};
 use portcullis_scim::{self as protocol, ErrorType, Query, Removals};
@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use crate::call::Call;
 use crate::identity_providers::{self, is_outdated};
-use crate::{Code, Error, Request, Service, error};
+use crate::{Code, Error, Request, Service};
 pub(crate) use aliases::names_beside;
 use aliases::other_names;
 use directory::Directory;

@@ -1,10 +1,10 @@
 //! `portcullis.v1.Separations`.
 
-use portcullis_machine::elevation::{CreateSeparation, DeleteSeparation, Elevation};
+use portcullis_machine::elevation::{CreateSeparation, DeleteSeparation};
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
-use crate::{Error, Request, Service, error};
+use crate::{Error, Request, Service};
 
 impl Service {
     pub async fn create_separation(

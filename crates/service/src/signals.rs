@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use portcullis_consensus::Ack;
 use portcullis_identity::jwt::SecurityEvent;
-use portcullis_machine::idp::{
-    AdvanceNotBefore, Reaction, ReceiveDatedSignal, ReceiveSignal, Received, Step, Transmitter,
-};
+use portcullis_machine::idp::{AdvanceNotBefore, Reaction, ReceiveDatedSignal, ReceiveSignal, Received, Transmitter};
 use portcullis_machine::{Fact, Operation, since};
 use portcullis_model::{Object, Reason, Subject, TenantId, Verified, limit};
 use portcullis_node::{LatestReader, Right, WriteRequest};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use portcullis_machine::elevation::{DeleteTarget, Elevation, Progress, ReportTarget, Target};
-use portcullis_machine::{Operation, Outcome};
+use portcullis_machine::Operation;
+use portcullis_machine::elevation::{DeleteTarget, Progress, ReportTarget, Target};
 use portcullis_model::{GrantId, Label, TenantId, limit};
 use portcullis_wire::v1::grant_report::Progress as WireProgress;
 use portcullis_wire::{self as wire, FieldError, v1};

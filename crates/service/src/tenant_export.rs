@@ -7,10 +7,10 @@ pub(crate) mod json;
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use portcullis_machine::Operation;
 use portcullis_machine::command::{BeginImport, CreateWebhook, ImportRecords};
 use portcullis_machine::import::{Content, Record, WEIGHT_MAX};
 use portcullis_machine::outcome::Imported;
-use portcullis_machine::{Operation, Outcome};
 use portcullis_model::{EventKind, TenantId, limit};
 use portcullis_webhook::Secret;
 use portcullis_wire::{self as wire, v1};
@@ -137,7 +137,7 @@ fn batches(lines: &[String]) -> Result<Vec<Vec<Record>>, Error> {
     for (index, line) in lines.iter().enumerate() {
         let record = format::from_line(line)
             .map_err(|problem| error::invalid(&format!("records[{index}]"), &problem.to_string()))?;
-        weight = weight + record.weight();
+        weight += record.weight();
         bytes += line.len();
         if !batch.is_empty() && (weight > WEIGHT_MAX || bytes > BATCH_BYTES || !record.can_follow(&batch)) {
             batches.push(std::mem::take(&mut batch));

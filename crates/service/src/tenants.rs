@@ -1,6 +1,5 @@
 //! `portcullis.v1.Tenants`.
 
-use portcullis_machine::Outcome;
 use portcullis_machine::command::{ConfigureTenant, CreateTenant, DeleteTenant};
 use portcullis_model::{Tenant, TenantId};
 use portcullis_node::Node;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use portcullis_machine::elevation::{Put, is_elevated_only};
+use portcullis_machine::elevation::is_elevated_only;
 use portcullis_machine::{Effect, Item, Stored};
 use portcullis_model::{Grant, GroupId, Revision, TenantId, Token, limit};
 use portcullis_node::{ChangeKind, Node, Right, ViewError, WatchError, WatchEvent, WatchFilter, Watched, Watcher};
@@ -142,7 +142,7 @@ fn watched(request: &v1::WatchRequest) -> Result<Watched, FieldError> {
     };
     Ok(Watched {
         tenant: wire::tenant(&request.tenant)?,
-        wanted: WatchFilter {
+        filter: WatchFilter {
             kinds,
             types: wire::fields("object_types", &request.object_types)?,
             relationships: request.relationships.iter().enumerate().map(filter).collect::<Result<_, _>>()?,

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use portcullis_machine::command::{CreateWebhook, DeleteWebhook, RedeliverEvents};
 use portcullis_machine::outcome::Redelivered;
-use portcullis_machine::{Outcome, since};
+use portcullis_machine::since;
 use portcullis_model::{ClusterId, EventKind, Revision, TenantId, WebhookId, WebhookUrl};
 use portcullis_node::{AdministerError, Listed, WebhookStatus, WriteError};
 use portcullis_webhook::Secret;

@@ -81,7 +81,7 @@ pub use sum::Sum;
 pub use tables::InUse;
 pub use tables::grant_lists::GrantSelection;
 pub use tables::relationships::place;
-pub use time_position::{Moment, TimeResets};
+pub use time_position::{TimePosition, TimeResets};
 
 #[cfg(test)]
 mod golden_tests;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use portcullis_consensus::AnswerError;
 use portcullis_model::{ClusterId, NodeId};
-use portcullis_node::{Node, ROOT_GROUP, TypeErased};
+use portcullis_node::{Node, TypeErased};
 use portcullis_wire::peer::peer_server::Peer;
 use portcullis_wire::peer::{CallRequest, CallResponse, ExchangeRequest, PostResponse};
 use tokio::sync::watch;
@@ -119,7 +119,7 @@ impl Service {
             (None, _) => return Err(Status::failed_precondition("this node belongs to no cluster yet")),
             (_, None) => return Err(Status::failed_precondition("the call has no cluster id")),
         }
-        if request.group != ROOT_GROUP.0 {
+        if request.group != self.node.group_id().0 {
             return Err(Status::failed_precondition(format!("this node has no group {}", request.group)));
         }
         if request.to != self.node.id().0 {

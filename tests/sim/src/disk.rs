@@ -57,7 +57,7 @@ impl Disk {
     /// Returns a log writer that runs each write as a task of the calling host, after a simulated sync delay.
     pub fn writing(self: &Arc<Self>, trap: &Arc<FailpointHook>) -> Writing {
         let (disk, trap) = (Arc::clone(self), Arc::clone(trap));
-        Writing::Turns(Arc::new(move |turn| {
+        Writing::Scheduled(Arc::new(move |turn| {
             let (sync, trap) = (disk.sync(), Arc::clone(&trap));
             tokio::spawn(async move {
                 pass(sync).await;

@@ -120,8 +120,8 @@ pub(crate) fn serve(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>) {
 /// Delivers events to a watcher until it moves or this node can no longer serve it.
 async fn watch(world: &World, host: &Host, node: &Arc<Node>, nth: usize, moves: u64) {
     let watchers = &world.watchers;
-    let (tenant, wanted) = (TenantId::default_tenant(), WatchFilter::default());
-    let asked = Watched { tenant, wanted, checkpoint_every: CHECKPOINT_EVERY };
+    let (tenant, filter) = (TenantId::default_tenant(), WatchFilter::default());
+    let asked = Watched { tenant, filter, checkpoint_every: CHECKPOINT_EVERY };
     let position = watchers.position(nth);
     let since = position.map(|upto| Token { group: GroupId::FIRST, revision: Revision(upto) });
     let begun = node.watches().watch(asked.clone(), since, Instant::now() + BEGIN_TIMEOUT).await;

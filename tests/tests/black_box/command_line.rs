@@ -140,7 +140,6 @@ async fn json_has_the_names_that_scripts_rely_on() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-#[expect(clippy::too_many_lines, reason = "a table")]
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_input_is_refused_by_name_and_changes_nothing() -> anyhow::Result<()> {
     let cluster = Cluster::start(1).await?;

@@ -119,3 +119,35 @@ async fn a_restriction_may_precede_the_rename_be_repeated_and_replace_a_copy() -
     assert_viewers(&cluster, &[], &["lee"]).await;
     cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_reason_lets_provisioning_lift_an_administrators_deactivation() -> anyhow::Result<()> {
+    let (cluster, key) = with_viewers(&["ann", "lee"], &[]).await?;
+    let idp = Provider { cluster: &cluster, key: &key, tenant: "default" };
+    let ann = user(&idp, &["ann", "lee"]).await?;
+    for reason in ["left", "deprovisioned through SCIM", "copied from another name of this SCIM user"] {
+        for is_active in [true, false] {
+            idp.set_active(&ann, is_active).await?;
+            let output = run_by(&cluster, &key, &["deactivation", "add", "user:ann", "--reason", reason]).await?;
+            assert_eq!(output.status, Some(0), "{output:?}");
+            idp.set_active(&ann, false).await?;
+            idp.set_active(&ann, true).await?;
+            assert_viewers(&cluster, &[], &["ann", "lee"]).await;
+            run(&idp, "deactivation remove user:ann").await?;
+            assert_viewers(&cluster, &["ann", "lee"], &[]).await;
+        }
+    }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_reason_makes_a_lock_the_copy_of_another() -> anyhow::Result<()> {
+    let (cluster, key) = with_viewers(&["ann", "bob"], &[]).await?;
+    let idp = Provider { cluster: &cluster, key: &key, tenant: "default" };
+    run(&idp, "lock add user:ann --reason r --id a").await?;
+    let reason = "copied from another name of this SCIM user";
+    run_by(&cluster, &key, &["lock", "add", "user:bob", "--id", "a.b", "--reason", reason]).await?;
+    run(&idp, "lock remove a").await?;
+    assert_viewers(&cluster, &["ann"], &["bob"]).await;
+    cluster.finish()
+}

@@ -1,6 +1,6 @@
 //! `PermissionsService` and `ExperimentalService`. The methods dispatch to sibling modules.
 
-use portcullis_service::asked_deadline;
+use portcullis_service::requested_deadline;
 use portcullis_transport::grpc_response;
 use portcullis_wire::authzed::server::experimental_service_server::ExperimentalService;
 use portcullis_wire::authzed::server::permissions_service_server::PermissionsService;
@@ -83,7 +83,7 @@ impl PermissionsService for Front {
         request: Request<Streaming<v1::ImportBulkRelationshipsRequest>>,
     ) -> Reply<v1::ImportBulkRelationshipsResponse> {
         let request = convert::streamed(convert::request(request));
-        let deadline = asked_deadline(&request);
+        let deadline = requested_deadline(&request);
         let (call, tenant) = self.streamed(request).await?;
         bulk::import(call, tenant, deadline).await
     }

@@ -2,7 +2,7 @@
 
 use portcullis_model::{RelationName, TenantId, TupleFilter, limit};
 use portcullis_schema::Schema;
-use portcullis_service::{Call, Code, Error, Freshness, Place, Reading, Stream, error as native};
+use portcullis_service::{Call, Code, Error, Freshness, ReadStart, Reading, Stream, error as native};
 use portcullis_wire::authzed::{self as wire, v1};
 
 use super::{error, freshness, token};
@@ -44,9 +44,9 @@ pub(super) fn from(
     filter: &TupleFilter,
     consistency: Option<&v1::Consistency>,
     cursor: Option<&v1::Cursor>,
-) -> Result<Place, Error> {
-    let Some(cursor) = cursor else { return Ok(Place::First(freshness(consistency)?)) };
-    Place::parse(list, tenant, filter, &cursor.token)
+) -> Result<ReadStart, Error> {
+    let Some(cursor) = cursor else { return Ok(ReadStart::First(freshness(consistency)?)) };
+    ReadStart::parse(list, tenant, filter, &cursor.token)
         .map_err(|problem| error::new(Code::InvalidArgument, "INVALID_CURSOR", problem))
 }
 
@@ -58,7 +58,7 @@ pub(super) async fn check_filter<T>(call: &Call<T>, tenant: &TenantId, filter: &
     if is_known(call.published_schema(tenant).as_ref(), filter).is_ok() {
         return Ok(());
     }
-    call.standing(Freshness::Linearizable).await?;
+    call.snapshot_token(Freshness::Linearizable).await?;
     is_known(call.published_schema(tenant).as_ref(), filter)
 }
 

@@ -47,7 +47,7 @@ async fn watch(
     let since = since.map_err(native::field)?;
     let watch_filter = watch_filter(message, &kinds).map_err(native::field)?;
     let watched =
-        Watched { tenant, wanted: watch_filter, checkpoint_every: Duration::from_millis(limit::CHECKPOINT_MS) };
+        Watched { tenant, filter: watch_filter, checkpoint_every: Duration::from_millis(limit::CHECKPOINT_MS) };
     let with_checkpoints = kinds.contains(&WatchKind::IncludeCheckpoints);
     let messages = service.stream_changes(&call, watched, since, move |group, event| {
         (with_checkpoints || matches!(event, WatchEvent::Commit(_))).then(|| Ok(responses(group, event)))

@@ -96,7 +96,7 @@ impl Chain {
                 }
                 store.replay(record)?;
                 after = record.change.revision;
-                changes = changes + 1;
+                changes += 1;
             }
             if segment.state_hash.is_some_and(|hash| hash != store.state_hash()) {
                 return Err(ReplayError::Diverged(segment.upto));

@@ -14,8 +14,13 @@ const KEEP: Retention = Retention { age: Duration::from_hours(24), bytes: 1 << 3
 
 /// Starts a log in a directory. Grants with IDs that start with `e` are elevated.
 fn start(folder: &Path, policy: &str) -> Log {
-    let options =
-        Options { folder: folder.join(folder::NAME), node: NodeId(1), policy: policy.parse().unwrap(), keep: KEEP };
+    let options = Options {
+        group: GroupId::FIRST,
+        folder: folder.join(folder::NAME),
+        node: NodeId(1),
+        policy: policy.parse().unwrap(),
+        keep: KEEP,
+    };
     let access_of = |_: &TenantId, grant: &GrantId| {
         Some(if grant.as_str().starts_with('e') { Access::Elevated } else { Access::Standing })
     };

@@ -15,7 +15,7 @@ use portcullis_model::{AccessReview, AccessReviewId};
 
 pub use complete::{CompleteReview, EndReview, ReviewEnd};
 pub use create::{CreateReview, Due};
-pub use decide::{DecideReview, held_through_token};
+pub use decide::{DecideReview, granted_through_token};
 pub use refusal::Refusal;
 
 use super::Put;

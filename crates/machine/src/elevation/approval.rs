@@ -61,7 +61,7 @@ pub(super) fn steps_of<'a>(
 }
 
 /// Returns the reviewers of an open request's current step.
-pub fn asked<'a>(
+pub fn current_reviewers<'a>(
     request: &AccessRequest,
     entitlement: Option<&'a Entitlement>,
     terms: Option<&'a RequestTerms>,

@@ -395,7 +395,8 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
             Occasion::Narrowing { earlier, .. } => (earlier.to_vec(), self.period.begins <= clock.reading),
         };
         let begins = self.period.begins.max(clock.reading);
-        let last = state.last_held(tenant, id, who)?.filter(|last| !has_begun && begins < last.plus_ms(cool_down_ms));
+        let last =
+            state.last_grant_end(tenant, id, who)?.filter(|last| !has_begun && begins < last.plus_ms(cool_down_ms));
         let near = others.iter().filter(|other| !other.is_apart(self.period, cool_down_ms)).map(|other| other.ends);
         match near.chain(last).max().map(|ends| ends.plus_ms(cool_down_ms)) {
             Some(until) => Err(Refusal::CoolingDown { who: who.clone(), entitlement: id.clone(), until }.into()),

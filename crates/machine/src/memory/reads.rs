@@ -271,7 +271,7 @@ impl State for Memory {
         Ok(live.map(|terms| terms.grant.clone()).take(max).collect())
     }
 
-    fn last_held(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>> {
+    fn last_grant_end(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>> {
         let Some(contents) = self.contents(tenant) else { return Ok(None) };
         let by_it = contents.terms.values().filter(|terms| terms.entitlement.as_ref() == Some(entitlement));
         let theirs = by_it.filter_map(|terms| contents.grants.get(&terms.grant));

@@ -81,7 +81,10 @@ impl Removals {
         let ineligible = end_ineligible(&new.context(state, &change.tenant), &write_set, &effects)?;
         effects.extend(ineligible);
         // The new record holds the command, so the cluster must not admit a node that cannot decode it.
-        let version = change.command.declaration().since;
+        let mut version = change.command.declaration().since;
+        if effects.iter().any(|effect| matches!(effect, Effect::Idp { put: idp::Put::DeactivationOwner(_), .. })) {
+            version = version.max(since::DEACTIVATION_OWNERS);
+        }
         if !effects.is_empty() && version > state.active_version()?.max(since::RESTORE) {
             effects.insert(0, Effect::ActiveVersion(version));
         }
@@ -190,7 +193,13 @@ impl Reapplication {
                         .is_none_or(|restored| restored.gives_way_to(owner, VERSION_SUPPORTED)) =>
             {
                 let deactivation = Deactivation { created: self.revision, ..Deactivation::clone(deactivation) };
-                owner.store(tenant, deactivation, state.active_version()?)
+                // An older version would go by a misleading reason, so the row is worth raising the version for.
+                let is_misleading = Owner::resolve(None, &deactivation) != owner;
+                owner.store(
+                    tenant,
+                    deactivation,
+                    if is_misleading { VERSION_SUPPORTED } else { state.active_version()? },
+                )
             }
             Effect::DeleteRoute { tenant, id } => only_if(state.routes(tenant)?.iter().any(|route| route.id() == id)),
             Effect::DeleteRisk { tenant, subject } => only_if(state.risk(tenant, subject)?.is_some()),

@@ -86,7 +86,7 @@ fn ask_of_elevation<S: State>(state: &S, tenant: &TenantId, question: &[&str]) -
         ["access-review", id] => access_review::render(state, tenant, id)?.unwrap_or_else(|| MISSING.to_owned()),
         ["open-reviews"] => state.open_access_reviews(tenant)?.to_string(),
         ["last-held", entitlement, who] => {
-            let last = state.last_held(tenant, &entitlement.parse()?, &who.parse()?)?;
+            let last = state.last_grant_end(tenant, &entitlement.parse()?, &who.parse()?)?;
             last.map_or(MISSING.to_owned(), |time| time.to_string())
         }
         ["grouped", kind, id] => {

@@ -44,5 +44,5 @@ impl<'n> History<'n> {
 }
 
 fn refuse(requested: Revision, succession: Option<&Succession>) -> Result<(), ViewError> {
-    succession.map_or(Ok(()), |succession| Err(ViewError::Lost { asked: requested, kept: succession.committed }))
+    succession.map_or(Ok(()), |succession| Err(ViewError::Lost { requested, kept: succession.committed }))
 }

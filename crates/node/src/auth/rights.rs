@@ -415,7 +415,7 @@ impl<'n> Auth<'n> {
             let budget = Budget::new(&is_late);
             let covers = |clock| {
                 over!(stored, overlay, |snapshot| {
-                    eval::covers_by(snapshot, who, (role, scope), &is_unlimited, eval_context(clock, &nothing), &budget)
+                    eval::covers_by(snapshot, who, role, scope, &is_unlimited, eval_context(clock, &nothing), &budget)
                         .map(|coverage| (coverage, snapshot.role(role).is_some()))
                 })
             };

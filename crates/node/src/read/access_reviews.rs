@@ -55,7 +55,7 @@ impl Reads<'_> {
     }
 
     /// Returns the first of the grants that a subject may hold through the groups in its token. Blocks on disk I/O.
-    pub fn held_through_token<'a>(
+    pub fn granted_through_token<'a>(
         self,
         tenant: &TenantId,
         holder: (&Object, &[Object]),
@@ -63,7 +63,7 @@ impl Reads<'_> {
     ) -> Result<Option<&'a GrantId>, ViewError> {
         self.node
             .reader
-            .held_through_token(tenant, self.node.wall(), holder, grants)
+            .granted_through_token(tenant, self.node.wall(), holder, grants)
             .map_err(|error| ViewError::failed(&error))
     }
 

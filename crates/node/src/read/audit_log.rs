@@ -42,8 +42,8 @@ pub enum AuditLogError {
         /// The first leaf from which all records remain.
         first: u64,
     },
-    #[error("the tree has {size} leaves, fewer than the requested {asked}: request a smaller size")]
-    TreeSmaller { asked: u64, size: u64 },
+    #[error("the tree has {size} leaves, fewer than the requested {requested}: request a smaller size")]
+    TreeSmaller { requested: u64, size: u64 },
     #[error("a tree of {from} leaves is not a prefix of one of {to}: swap the two sizes")]
     Backwards { from: u64, to: u64 },
     #[error(transparent)]
@@ -79,9 +79,7 @@ impl AuditLog {
     /// Returns the requested size, or the current tree size by default.
     pub fn size_of(&self, requested: Option<u64>) -> Result<u64, AuditLogError> {
         match requested {
-            Some(requested) if requested > self.size => {
-                Err(AuditLogError::TreeSmaller { asked: requested, size: self.size })
-            }
+            Some(requested) if requested > self.size => Err(AuditLogError::TreeSmaller { requested, size: self.size }),
             Some(requested) => Ok(requested),
             None => Ok(self.size),
         }

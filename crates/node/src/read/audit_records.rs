@@ -70,7 +70,7 @@ impl AuditLog {
             if let Some(first) = found.len().checked_sub(count) {
                 return Ok(found.get(first).copied().unwrap_or(end));
             }
-            count = count - found.len();
+            count -= found.len();
             end = start;
         }
         Ok(range.start)

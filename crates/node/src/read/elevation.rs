@@ -3,7 +3,9 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_machine::elevation::{Memberships, Preview, RequestAccess, RequestTerms, StrictRequest, asked};
+use portcullis_machine::elevation::{
+    Memberships, Preview, RequestAccess, RequestTerms, StrictRequest, current_reviewers,
+};
 use portcullis_machine::{IdempotencyRecordKey, Outcome, since};
 use portcullis_model::{
     AccessRequest, Actor, Entitlement, EntitlementId, External, Grant, GrantId, Object, Reason, RequestFilter,
@@ -20,7 +22,7 @@ use crate::read::view::ViewError;
 pub enum Origin {
     /// Granted directly, without a request.
     Given,
-    AskedFor,
+    Requested,
     /// Emergency access, which is reviewed after use.
     Emergency,
 }
@@ -57,7 +59,7 @@ impl Reads<'_> {
             }
             let request = present.access_request(tenant, grant)?;
             let is_emergency = request.is_some_and(|request| request.is_emergency());
-            Ok(if is_emergency { Origin::Emergency } else { Origin::AskedFor })
+            Ok(if is_emergency { Origin::Emergency } else { Origin::Requested })
         };
         read().map_err(|error: StoreError| ViewError::failed(&error))
     }
@@ -302,7 +304,7 @@ impl Reviewer {
         });
         let terms = request.awaits_judgement().then(|| self.present.request_terms(&self.tenant, &request.id));
         let Ok(terms) = terms.transpose().map(Option::flatten) else { return false };
-        asked(request, entitlement.as_ref(), terms.as_ref()).any(|reviewer| self.groups.contains(reviewer))
+        current_reviewers(request, entitlement.as_ref(), terms.as_ref()).any(|reviewer| self.groups.contains(reviewer))
     }
 }
 

@@ -40,8 +40,8 @@ use query::Request;
 pub(crate) use cache::{LookupCache, expire_cached_lookups};
 pub use cursor::{Cursor, CursorError, CursorKey};
 pub use guard::LookupGuard;
-pub use intervals::{AccessInterval, Held, Point};
-pub use lookback::{Asked, Lookback, LookbackError, When};
+pub use intervals::{Access, AccessInterval, Point};
+pub use lookback::{Lookback, LookbackError, LookbackQuery, When};
 
 /// The maximum number of results that are revalidated together.
 const BATCH_MAX: usize = 256;

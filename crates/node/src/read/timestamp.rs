@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use portcullis_machine::command::RevokeGrants;
 use portcullis_model::{Revision, Timestamp, Token};
-use portcullis_storage::state::{Moment, ReadLimits};
+use portcullis_storage::state::{ReadLimits, TimePosition};
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -22,7 +22,7 @@ impl Node {
     pub(crate) async fn token_at(&self, time: Timestamp, deadline: Instant) -> Result<Token, ViewError> {
         let now = self.wall();
         if time > now.latest() {
-            return Err(ViewError::TimeNotOver { asked: time, now: now.reading });
+            return Err(ViewError::TimeNotOver { requested: time, now: now.reading });
         }
         let mut position = self.position_at(time).await?;
         if !position.is_over {
@@ -30,12 +30,12 @@ impl Node {
             position = self.position_at(time).await?;
         }
         if !position.is_over {
-            return Err(ViewError::TimeNotOver { asked: time, now: self.wall().reading });
+            return Err(ViewError::TimeNotOver { requested: time, now: self.wall().reading });
         }
         let reader = self.reader.clone();
         let begins = blocking(move || Ok(reader.history_begins()?)).await?;
         if let Some((_, begins)) = begins.filter(|(first, _)| position.last < *first) {
-            return Err(ViewError::TimeNotRetained { asked: time, begins });
+            return Err(ViewError::TimeNotRetained { requested: time, begins });
         }
         let reader = self.reader.clone();
         let visible = self.visible();
@@ -52,9 +52,9 @@ impl Node {
         Ok(Token { group: self.group_id(), revision: position.last })
     }
 
-    async fn position_at(&self, time: Timestamp) -> Result<Moment, ViewError> {
+    async fn position_at(&self, time: Timestamp) -> Result<TimePosition, ViewError> {
         let reader = self.reader.clone();
-        blocking(move || Ok(reader.moment(time, reader.view().revision)?)).await
+        blocking(move || Ok(reader.locate_time(time, reader.view().revision)?)).await
     }
 
     /// Waits until a write made after `time` is visible on this node.
@@ -66,7 +66,7 @@ impl Node {
         tokio::time::sleep_until((Instant::now() + left).min(deadline)).await;
         let nothing = self.writes().internal_write_request(RevokeGrants { ids: BTreeSet::new() });
         let written = self.writes().write(nothing, deadline).await;
-        let written = written.map_err(|why| ViewError::TimeNotSettled { asked: time, why })?;
+        let written = written.map_err(|why| ViewError::TimeNotSettled { requested: time, why })?;
         Ok(self.group.wait_published(written.revision.0, deadline).await?)
     }
 }

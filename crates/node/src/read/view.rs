@@ -106,11 +106,11 @@ pub enum ViewError {
     #[error("the token belongs to group {given}, and this is group {own}: use a token returned by this cluster")]
     OtherGroup { given: GroupId, own: GroupId },
     #[error(
-        "revision {asked} is no longer kept: history begins at revision {floor}; request that revision or a later \
+        "revision {requested} is no longer kept: history begins at revision {floor}; request that revision or a later \
          one, and raise the setting `history-retention-s` to keep more in future"
     )]
     NotRetained {
-        asked: Revision,
+        requested: Revision,
         /// The oldest retained revision.
         floor: Revision,
     },
@@ -123,30 +123,30 @@ pub enum ViewError {
         upto: Revision,
     },
     #[error(
-        "the time {asked} has not passed yet: it is {now} on this node; request an earlier time, or the latest \
+        "the time {requested} has not passed yet: it is {now} on this node; request an earlier time, or the latest \
      state"
     )]
     TimeNotOver {
-        asked: Timestamp,
+        requested: Timestamp,
         /// This node's clock reading.
         now: Timestamp,
     },
     #[error(
-        "the time {asked} is not retained: history begins at {begins}; request that time or a later one, and \
+        "the time {requested} is not retained: history begins at {begins}; request that time or a later one, and \
          raise the setting `history-retention-s` to keep more in future"
     )]
     TimeNotRetained {
-        asked: Timestamp,
+        requested: Timestamp,
         /// The earliest readable time.
         begins: Timestamp,
     },
     /// No later write is visible on this node, so a write from before the requested time may still be in flight.
     #[error(
-        "cannot read at {asked}: no later write is visible on this node, so an earlier one may still be in \
+        "cannot read at {requested}: no later write is visible on this node, so an earlier one may still be in \
          flight, and the leader could not rule that out: {why}"
     )]
     TimeNotSettled {
-        asked: Timestamp,
+        requested: Timestamp,
         /// Why the leader's no-op write failed.
         why: WriteError,
     },
@@ -164,11 +164,11 @@ pub enum ViewError {
     Stopping,
     /// The revision belongs to the cluster that this one was restored from.
     #[error(
-        "revision {asked} is from before this cluster was restored, and changes after revision {kept} may be lost: \
+        "revision {requested} is from before this cluster was restored, and changes after revision {kept} may be lost: \
          read the current state without the token or cursor, and continue from there"
     )]
     Lost {
-        asked: Revision,
+        requested: Revision,
         /// The last revision that the restore is known to have kept.
         kept: Revision,
     },
@@ -177,7 +177,7 @@ pub enum ViewError {
 impl From<HistoryError> for ViewError {
     fn from(error: HistoryError) -> Self {
         match error {
-            HistoryError::Compacted { asked, floor } => Self::NotRetained { asked, floor },
+            HistoryError::Compacted { requested, floor } => Self::NotRetained { requested, floor },
             HistoryError::TooLarge => Self::PastTooLarge(error.to_string()),
             HistoryError::PartlyErased(_) => Self::PartlyErased(error.to_string()),
             HistoryError::Late => Self::Late,

@@ -122,7 +122,7 @@ pub(crate) async fn reset_after_first_sync(node: Weak<Node>) {
 impl TimeReport {
     fn fill(&mut self, reader: &Reader, correct_until: Timestamp) -> Result<(), StoreError> {
         let upto = reader.view().revision;
-        let mut after = reader.moment(correct_until, upto)?.last;
+        let mut after = reader.locate_time(correct_until, upto)?.last;
         self.last_correct = Some(after);
         while after < upto {
             let read = reader.changes(after, upto, READ_LIMITS)?;

@@ -144,6 +144,10 @@ impl WriteRequest {
 
 #[cfg(test)]
 mod tests {
+    use portcullis_machine::command::{CreateGrant, End};
+    use portcullis_machine::{Operation, placeholder};
+    use portcullis_model::Timestamp;
+
     use super::*;
 
     fn write_request(key: &str, reason: &str) -> WriteRequest {
@@ -155,14 +159,17 @@ mod tests {
             preconditions: Vec::new(),
             ack: Ack::Everywhere,
             metadata: None,
-            action: Action::CreateGrant {
-                id: None,
+            proposal: Box::new(CreateGrant {
+                id: placeholder(),
                 subject: "user:alice".parse().unwrap(),
                 role: "viewer".parse().unwrap(),
                 scope: "folder:q3".parse().unwrap(),
                 start: None,
                 end: End::Never,
-            },
+            })
+            .proposal()
+            .generating_id(true)
+            .untyped(),
         }
     }
 

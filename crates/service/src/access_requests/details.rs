@@ -5,7 +5,7 @@ use portcullis_model::{AccessRequest, GrantId, Review, TenantId};
 use portcullis_node::{Node, Source, ViewError};
 use portcullis_wire::{self as wire, v1};
 
-use crate::{Error, error};
+use crate::Error;
 
 /// Converts a request to its wire form, with the role's permissions and the longest possible total.
 pub(crate) fn detailed(

@@ -8,7 +8,6 @@ use portcullis_wire::v1::audit_record::Verification;
 use portcullis_wire::v1::read_records_request::From;
 use portcullis_wire::{self as wire, v1};
 
-use super::refused;
 use crate::call::{Call, Caller};
 use crate::{Error, Request, Service, Stream, error};
 

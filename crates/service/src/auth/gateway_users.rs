@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use portcullis_identity::certificate::Names;
 use portcullis_identity::{Identity, api_key};
 use portcullis_model::TenantId;
-use portcullis_node::{Admission, Node, RightsError};
+use portcullis_node::{Admission, Node};
 use rustls::pki_types::CertificateDer;
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;

@@ -9,7 +9,7 @@ use portcullis_wire::authzed::v1 as authzed;
 use portcullis_wire::{self as wire, v1};
 
 use crate::auth::{AS, RequiredPermissions};
-use crate::{Error, Streamed, error};
+use crate::{Error, Streamed};
 
 /// Metadata key for the tenant of an `authzed.api.v1` call.
 pub const TENANT_HEADER: &str = "portcullis-tenant";

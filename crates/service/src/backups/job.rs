@@ -8,7 +8,7 @@ use portcullis_pki::tls::Credentials;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::{Code, Error, error};
+use crate::{Code, Error};
 
 /// Added to the niceness of a backup's thread. Under contention, other threads get nine times as much CPU time.
 const NICENESS: i32 = 10;

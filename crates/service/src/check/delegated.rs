@@ -6,7 +6,7 @@ use portcullis_node::{Alternatives, Answer, Decision};
 use portcullis_wire as wire;
 
 use crate::call::Call;
-use crate::{Error, Guarded, Request, Service, error};
+use crate::{Error, Guarded, Request, Service};
 
 pub struct DelegatedCheck {
     /// The tenant, or an empty string for the caller's default.

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use super::stream::{Session, stopping_error};
 use crate::authorization::{question, response};
 use crate::call::Call;
-use crate::{Error, Guarded, Request, Service, Stream, error, meter};
+use crate::{Error, Guarded, Request, Service, Stream, meter};
 
 const HEARTBEAT_DEFAULT: Duration = Duration::from_secs(5);
 /// Heartbeats are due at multiples of the interval divided by this number, so that those of many streams share a write to

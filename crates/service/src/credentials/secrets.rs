@@ -7,8 +7,8 @@ use portcullis_machine::Fact;
 use portcullis_model::{Grant, GrantFilter, GrantId, KeyId, Subject, TenantId, limit};
 use portcullis_node::{Node, Source, ViewError};
 
+use crate::Error;
 use crate::call::Call;
-use crate::{Error, error};
 
 /// How many of a key's last secrets a revocation names even if they have ended, so that its retry is the same request.
 const NAMED_MAX: usize = 100;

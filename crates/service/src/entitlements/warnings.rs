@@ -6,8 +6,8 @@ use portcullis_model::{Alternative, Justification, Narrowed, Policy, Subject, Te
 use portcullis_node::{Right, Source};
 use portcullis_wire::v1;
 
+use crate::Error;
 use crate::call::Call;
-use crate::{Error, error};
 
 /// The number of reviewers and groups that are examined for one entitlement. Beyond it, there is no warning.
 const EXAMINED_MAX: usize = 500;

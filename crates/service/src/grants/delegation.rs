@@ -10,7 +10,7 @@ use portcullis_wire::v1;
 use crate::auth::AS;
 use crate::auth::required_permissions::RequiresPermissions;
 use crate::call::{Call, Caller, deadline};
-use crate::{Error, Request, Service, error};
+use crate::{Error, Request, Service};
 
 /// The rights over a tenant with which a caller reads the rights granted over it.
 const MANAGES_RIGHTS: &[Right] = &[Right::Read, Right::Administer];

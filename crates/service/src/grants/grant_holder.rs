@@ -1,8 +1,8 @@
 //! Operations on a grant by its holder: renew, keep alive, relinquish and consume.
 
-use portcullis_machine::elevation::{Elevation, EndGrant, Ending, ExtendGrant, Extension, Sight};
+use portcullis_machine::elevation::{EndGrant, Ending, ExtendGrant, Extension, Sight};
 use portcullis_machine::outcome::GrantOrRequest;
-use portcullis_machine::{Operation, Outcome, Proposal};
+use portcullis_machine::{Operation, Proposal};
 use portcullis_model::{GrantId, TenantId};
 use portcullis_node::{Concern, Right, Written};
 use portcullis_wire::{self as wire, v1};

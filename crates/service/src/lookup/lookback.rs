@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 use portcullis_model::{GroupId, Subject, TenantId};
-use portcullis_node::{AccessInterval, Asked, Held, Lookback, Point, When};
+use portcullis_node::{Access, AccessInterval, Lookback, LookbackQuery, Point, When};
 use portcullis_wire::{self as wire, Freshness, v1};
 
 use crate::auth::Handle;
@@ -20,7 +20,7 @@ pub(crate) async fn past_subjects(
     let message = &call.message;
     let tenant = wire::tenant(&message.tenant)?;
     let kind = (!message.subject_type.is_empty()).then(|| subject_kind(&message.subject_type));
-    let query = Asked {
+    let query = LookbackQuery {
         permission: wire::field("permission", &message.permission)?,
         resource: wire::field("resource", &message.resource)?,
         kind: kind.transpose()?,
@@ -29,7 +29,7 @@ pub(crate) async fn past_subjects(
     let first = message.first.as_ref().map(|first| when("first", Some(first))).transpose()?;
     let last = when("last", message.last.as_ref())?;
     let unknown = unknown_kind(&call.node, &tenant, &query);
-    let begun = call.node.checks().look_back(&tenant, query, first, last, call.deadline).await;
+    let begun = call.node.checks().start_lookback(&tenant, query, first, last, call.deadline).await;
     let lookback = begun.map_err(|problem| call.record_failure(error::lookback(&problem)))?;
     // History is immutable, so results need no revalidation before they are sent.
     let next = async |(node, mut lookback, unknown): (Handle, Lookback, Option<Error>)| {
@@ -48,7 +48,7 @@ pub(crate) async fn past_subjects(
 }
 
 /// Returns the error for a subject type or relation that the tenant's schema lacks.
-fn unknown_kind(node: &Handle, tenant: &TenantId, query: &Asked) -> Option<Error> {
+fn unknown_kind(node: &Handle, tenant: &TenantId, query: &LookbackQuery) -> Option<Error> {
     let (subject_type, relation) = query.kind.as_ref()?;
     let schema = node.published_schema(tenant)?;
     let Some(definition) = schema.definition(subject_type) else { return Some(error::type_unknown(subject_type)) };
@@ -70,13 +70,13 @@ fn when(field: &str, consistency: Option<&v1::Consistency>) -> Result<When, Erro
     }
 }
 
-fn past_subject(group: GroupId, AccessInterval { subject, held, since, until }: AccessInterval) -> v1::PastSubject {
+fn past_subject(group: GroupId, AccessInterval { subject, access, since, until }: AccessInterval) -> v1::PastSubject {
     let found = |subject: &Subject, missing: &BTreeSet<Arc<str>>| v1::FoundSubject {
         subject: subject.to_string(),
         missing: names(missing.iter()),
         excluded: Vec::new(),
     };
-    let Held { missing, excluded, mut steps, mut truncated } = held;
+    let Access { missing, excluded, mut steps, mut truncated } = access;
     truncated |= size::truncate(&mut steps, size::PART_BYTES_MAX) > 0;
     let excluded = excluded.iter().map(|(subject, missing)| found(subject, missing)).collect();
     let wire_point = |point: Point| v1::Moment {

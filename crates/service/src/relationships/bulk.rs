@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::auth::required_permissions;
 use crate::call::{Call, Caller, freshness, position};
-use crate::relationships::reading::{Place, Reading};
+use crate::relationships::reading::{ReadStart, Reading};
 use crate::{Error, Stream, error};
 
 /// Maximum number of concurrent writes per import.
@@ -201,11 +201,11 @@ pub(crate) async fn load(
     let writes = batches.map_ok(move |tuples| split_updates(&tuples.into_iter().map(update).collect::<Vec<_>>()));
     let written = import.execute(call, writes.try_flatten());
     let progress = written.scan(v1::ImportRelationshipsResponse::default(), move |sum, written| {
-        let progress = written.and_then(|(count, written)| {
+        let progress = written.map(|(count, written)| {
             sum.written += count as u64;
             sum.created += written.outcome.created;
             sum.position = Some(position(&node, &written));
-            Ok(sum.clone())
+            sum.clone()
         });
         std::future::ready(Some(progress))
     });
@@ -266,14 +266,14 @@ pub(crate) async fn export(
     let tenant = wire::tenant(&message.tenant)?;
     let filter = wire::relationship_filter(message.filter.as_ref())?;
     let from = if message.page_token.is_empty() {
-        Place::First(freshness(message.consistency.as_ref())?)
+        ReadStart::First(freshness(message.consistency.as_ref())?)
     } else if message.consistency.as_ref().is_some_and(|consistency| consistency.mode.is_some()) {
         return Err(error::invalid(
             "consistency",
             "a page token already fixes the revision: omit one of the two fields",
         ));
     } else {
-        Place::parse(LIST, &tenant, &filter, &message.page_token)
+        ReadStart::parse(LIST, &tenant, &filter, &message.page_token)
             .map_err(|problem| error::invalid("page_token", &problem))?
     };
     let reading = Reading::begin(&call, LIST, tenant, filter, from, usize::MAX, EXPORTED).await?;

@@ -2,26 +2,26 @@
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 use portcullis_model::{TenantId, Token, Tuple, TupleFilter};
+use portcullis_node::Freshness;
 use portcullis_node::facets::Reads;
-use portcullis_node::{Freshness, Node};
 use portcullis_wire::{page, page_token};
 
 use crate::call::Call;
 use crate::{Error, Stream, error, paging};
 
-pub enum Place {
+pub enum ReadStart {
     First(Freshness),
     /// After a given relationship, at a given revision.
-    Behind(Token, Vec<u8>),
+    After(Token, Vec<u8>),
 }
 
-impl Place {
+impl ReadStart {
     /// Parses a cursor produced by [`Cursors::after`] for the same read, or returns an error message.
     pub fn parse(list: &str, tenant: &TenantId, filter: &TupleFilter, text: &str) -> Result<Self, String> {
         let parsed = paging::position(&list_name(list, tenant, filter), text).and_then(|position| {
             let (token, after) = position.split_once('.')?;
             let (_, after) = page(0, after).ok()?;
-            Some(Self::Behind(token.parse().ok()?, after?))
+            Some(Self::After(token.parse().ok()?, after?))
         });
         parsed.ok_or_else(|| {
             format!("`{text}` is not a valid cursor: pass the cursor from an earlier response unchanged, with the same tenant and filter")
@@ -66,13 +66,13 @@ impl Reading {
         list: &str,
         tenant: TenantId,
         filter: TupleFilter,
-        from: Place,
+        from: ReadStart,
         max: usize,
         page_size: usize,
     ) -> Result<Self, Error> {
         let (token, after) = match from {
-            Place::First(freshness) => (call.standing(freshness).await?, None),
-            Place::Behind(token, after) => (token, Some(after)),
+            ReadStart::First(freshness) => (call.snapshot_token(freshness).await?, None),
+            ReadStart::After(token, after) => (token, Some(after)),
         };
         // The tenant is looked up in the current state, once the node has reached the token's revision.
         let source = call.node.reads().source(Freshness::AtLeast(token), call.deadline).await;

@@ -26,7 +26,7 @@ impl<T> Call<T> {
         let (None, Some(relation)) = (&filter.resource_type, &filter.relation) else { return Ok(()) };
         let is_known = || self.node.published_schema(tenant).is_none_or(|schema| has_relation(&schema, relation));
         if !is_known() {
-            self.standing(Freshness::Linearizable).await?;
+            self.snapshot_token(Freshness::Linearizable).await?;
         }
         if is_known() {
             return Ok(());

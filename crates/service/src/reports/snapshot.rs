@@ -58,7 +58,7 @@ impl TenantSnapshot {
         let when = match (freshness(consistency.as_ref())?, consistency) {
             (Freshness::Exactly(_) | Freshness::ExactlyAt(_), Some(when)) => when,
             (freshness, _) => {
-                v1::Consistency { mode: Some(Mode::AtExact(pinning.standing(freshness).await?.to_string())) }
+                v1::Consistency { mode: Some(Mode::AtExact(pinning.snapshot_token(freshness).await?.to_string())) }
             }
         };
         pinning.require_tenant(&pinning.source(Some(&when)).await?, &tenant).await?;

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use portcullis_machine::command::{CreateLock, DeactivateSubject, DeleteLock, End, ReactivateSubject};
+use portcullis_machine::command::{CreateLock, DeleteLock, End, ReactivateSubject};
 use portcullis_machine::idp::{DeactivateAlias, Kind, Owner};
 use portcullis_machine::{Fact, Operation, Refusal, placeholder, since};
 use portcullis_model::{Lock, LockId, LockTarget, Object, Reason, Subject, TenantId, limit};
@@ -177,8 +177,10 @@ fn is_on(lock: &Lock, name: &Object) -> bool {
     matches!(lock.target.as_subject(), Subject::Object(on) if on == name)
 }
 
+/// A copy has both the fixed reason and a random suffix, so that quoting the reason does not make one.
 fn is_copy(lock: &Lock) -> bool {
-    Owner::by_reason(lock.reason.as_ref()) == Owner::Copy
+    let is_random = |suffix: &str| suffix.len() == 32 && suffix.bytes().all(|byte| byte.is_ascii_hexdigit());
+    Owner::by_reason(lock.reason.as_ref()) == Owner::Copy && lock.id.as_str().rsplit('.').next().is_some_and(is_random)
 }
 
 async fn write_copy(call: &Call<()>, tenant: &TenantId, name: &Object, lock: Option<&Lock>) -> Result<(), Error> {

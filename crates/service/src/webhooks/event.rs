@@ -1,7 +1,7 @@
 //! Defines which effects are webhook events. No other module does this.
 
-use portcullis_machine::elevation::{Put, is_elevated_only};
-use portcullis_machine::{Change, Command, Effect, Item, StoredSchema};
+use portcullis_machine::elevation::is_elevated_only;
+use portcullis_machine::{Change, Command, Item, StoredSchema};
 use portcullis_model::{
     AccessRequest, Alert, Deactivation, EventKind, Grant, GrantState, Lock, LockId, Object, RequestState, Role, RoleId,
     TenantId, Terms,

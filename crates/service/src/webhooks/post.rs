@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::StatusCode;
 use portcullis_machine::Change;
 use portcullis_model::{
-    Actor, ClusterId, EventPlace, GroupId, Reason, Revision, TenantId, Terms, Timestamp, Webhook, WebhookUrl, limit,
+    Actor, ClusterId, EventPlace, Reason, Revision, TenantId, Terms, Timestamp, Webhook, WebhookUrl, limit,
 };
 use portcullis_node::{Node, ROOT_GROUP};
 use portcullis_pki::ClusterKey;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use portcullis_machine::command::RotateWebhookSecret;
-use portcullis_machine::placeholder;
 use portcullis_model::WebhookUrl;
 use portcullis_webhook::Secrets;
 use portcullis_wire::{self as wire, v1};

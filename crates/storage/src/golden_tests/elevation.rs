@@ -344,7 +344,6 @@ fn contents_after(previous: Option<&RoleContents>) -> Option<RoleContents> {
     })
 }
 
-#[expect(clippy::too_many_lines, reason = "one arm for each variant")]
 pub(super) fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
     let (entitlement, request, who) = (id(), grant(), subject());
     let (text, at) = ("x".to_owned(), Timestamp(2_000));

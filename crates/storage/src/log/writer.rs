@@ -67,7 +67,7 @@ impl Writer {
         let work = Work { shared, acked, faults: options.faults, points: options.points.clone(), failure: None };
         match &options.writing {
             Writing::Thread => Thread::start(work, options.queue_max).map(Self::Thread),
-            Writing::Turns(begin) => Ok(Self::Scheduled(ScheduledWriter::new(work, Arc::clone(begin)))),
+            Writing::Scheduled(begin) => Ok(Self::Scheduled(ScheduledWriter::new(work, Arc::clone(begin)))),
         }
     }
 
@@ -134,14 +134,14 @@ pub enum Writing {
     Thread,
     /// By an external scheduler, which receives each [`WritePermit`] through this callback. It must not take the
     /// permit before the callback returns. This lets a simulation control when a sync completes and what a crash loses.
-    Turns(Arc<dyn Fn(WritePermit) + Send + Sync>),
+    Scheduled(Arc<dyn Fn(WritePermit) + Send + Sync>),
 }
 
 impl fmt::Debug for Writing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Thread => "Thread",
-            Self::Turns(_) => "Turns",
+            Self::Scheduled(_) => "Scheduled",
         })
     }
 }

@@ -11,8 +11,8 @@ use super::table::{Global, Kind};
 use super::tables::grant_lists::{ENDED_GRANT, GrantList};
 use super::tables::requests::List;
 use super::tables::{
-    self, access_reviews, audit, cluster, constraints, entitlements, externals, grants, idempotency, locks,
-    relationships, requests, risk, roles, strict, tenants, webhooks,
+    self, access_reviews, audit, cluster, constraints, deactivations, entitlements, externals, grants, idempotency,
+    locks, relationships, requests, risk, roles, strict, tenants, webhooks,
 };
 use super::{Sum, row};
 use crate::golden_tests::GoldenFile;

@@ -40,10 +40,10 @@ const ROWS_PER_DEADLINE_CHECK: usize = 1_000;
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
     #[error(
-        "revision {asked} is no longer kept: history begins at revision {floor}; request that revision or a later one"
+        "revision {requested} is no longer kept: history begins at revision {floor}; request that revision or a later one"
     )]
     Compacted {
-        asked: Revision,
+        requested: Revision,
         /// The oldest available revision.
         floor: Revision,
     },
@@ -146,13 +146,13 @@ impl Historical {
     /// Takes a database snapshot and checks that its history reaches back far enough.
     fn freeze(&self) -> Result<Frozen, HistoryError> {
         let keys = self.reads.keys;
-        let asked = self.revision;
+        let requested = self.revision;
         let snapshot = Arc::new(DbSnapshot::now(Arc::clone(&self.reads.db), keys));
         let floor = snapshot.read(&HISTORY_FLOOR.key(keys, Global, ()))?.unwrap_or_default();
-        if asked < floor {
-            return Err(HistoryError::Compacted { asked, floor });
+        if requested < floor {
+            return Err(HistoryError::Compacted { requested, floor });
         }
-        Ok(Frozen { snapshot, revision: asked })
+        Ok(Frozen { snapshot, revision: requested })
     }
 }
 

@@ -307,7 +307,7 @@ impl State for Reads {
         Ok(self.page_under(&REVIEWED_GRANT, tenant, review, None, usize::MAX)?.items)
     }
 
-    fn last_held(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>> {
+    fn last_grant_end(&self, tenant: &TenantId, entitlement: &EntitlementId, who: &Object) -> Read<Option<Timestamp>> {
         Ok(self.last_grant_end(tenant, entitlement, who)?)
     }
 

@@ -283,14 +283,14 @@ impl Reader {
     }
 
     /// Returns the first of the grants that a subject may hold through the groups in its token.
-    pub fn held_through_token<'a>(
+    pub fn granted_through_token<'a>(
         &self,
         tenant: &TenantId,
         clock: Clock,
         holder: (&Object, &[Object]),
         grants: &'a std::collections::BTreeSet<portcullis_model::GrantId>,
     ) -> Read<Option<&'a portcullis_model::GrantId>> {
-        elevation::access_review::held_through_token(&**self.reads(), tenant, clock, holder, grants)
+        elevation::access_review::granted_through_token(&**self.reads(), tenant, clock, holder, grants)
     }
 
     /// Returns what a command would answer now, without applying it. Blocks on disk I/O.

@@ -99,7 +99,7 @@ impl Snapshot {
     }
 
     /// Returns the chunk that begins after a key. Blocks on disk I/O.
-    pub fn piece(&self, after: Option<Vec<u8>>) -> Result<Chunk, StoreError> {
+    pub fn chunk(&self, after: Option<Vec<u8>>) -> Result<Chunk, StoreError> {
         let Frozen { db, keys, .. } = &*self.frozen;
         let group = Key::group(keys.group);
         let first = after.as_ref().map_or_else(|| group.as_bytes().to_vec(), |after| [after, &[0][..]].concat());

@@ -16,7 +16,7 @@ use super::tables::cluster::{HISTORY_FLOOR, TIME_RESETS};
 
 /// The position of a point in time in the sequence of changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Moment {
+pub struct TimePosition {
     /// The last change made at or before that time, or 0 if there is none.
     pub last: Revision,
     /// Whether a change with a later time exists, so that `last` is final.
@@ -52,7 +52,7 @@ impl Reader {
 
     /// Locates a time among the changes up to `upto`. `upto` must not exceed the published revision, because later
     /// changes must not be exposed. Blocks on disk I/O.
-    pub fn moment(&self, time: Timestamp, upto: Revision) -> Result<Moment, StoreError> {
+    pub fn locate_time(&self, time: Timestamp, upto: Revision) -> Result<TimePosition, StoreError> {
         let reads = self.reads();
         let resets = TimeResets::read(&reads)?;
         // INVARIANT: the last change made at or before `time` has a revision in `low..=high`.
@@ -66,7 +66,7 @@ impl Reader {
                 Some(_) | None => high = middle,
             }
         }
-        Ok(Moment { last: Revision(high), is_over: next(&reads, Revision(high), upto)?.is_some() })
+        Ok(TimePosition { last: Revision(high), is_over: next(&reads, Revision(high), upto)?.is_some() })
     }
 
     /// Returns the revision and time of the oldest change at which the state can be read, or `None` before the first

@@ -7,13 +7,13 @@ use futures::future::poll_immediate;
 use http::{HeaderMap, HeaderName};
 use tonic::{Code, Status};
 
-use crate::{asked_timeout, error};
+use crate::{error, parse_timeout};
 
 static TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
 /// Returns how long a call may take before its response starts.
 pub(super) fn timeout(headers: &HeaderMap, max: Option<Duration>) -> Option<Duration> {
-    let requested = headers.get(&TIMEOUT).and_then(|value| asked_timeout(value.to_str().ok()?));
+    let requested = headers.get(&TIMEOUT).and_then(|value| parse_timeout(value.to_str().ok()?));
     [requested, max].into_iter().flatten().min()
 }
 

@@ -95,7 +95,7 @@ async fn answer(
 ) -> Result<Response<Answer>, Infallible> {
     let answered = pin!(handler.call(request.map(axum::body::Body::new)));
     let within = call.account.limits().answer_within.unwrap_or(DEADLINE_MAX);
-    let answered = super::http2::within(Some(within), answered).await;
+    let answered = super::deadline::within(Some(within), answered).await;
     let mut response = answered.unwrap_or_else(|_| StatusCode::SERVICE_UNAVAILABLE.into_response());
     // The status line alone may allow access, so the guard covers the head as well as the body.
     match response.extensions().get::<ResponseGuard>() {

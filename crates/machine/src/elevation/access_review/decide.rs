@@ -156,7 +156,7 @@ impl Party {
 }
 
 /// Returns the first of the grants that `who` may hold if it is also a member of the groups in its token, which commands do not see.
-pub fn held_through_token<'a, S: State>(
+pub fn granted_through_token<'a, S: State>(
     state: &S,
     tenant: &TenantId,
     clock: Clock,

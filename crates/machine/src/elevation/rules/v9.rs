@@ -64,7 +64,7 @@ impl<'a, 'b, S: State> Case<'a, 'b, S> {
         if cool_down_ms == 0 {
             return Ok(());
         }
-        let last = self.context.state.last_held(self.context.tenant, entitlement, who)?;
+        let last = self.context.state.last_grant_end(self.context.tenant, entitlement, who)?;
         match last.map(|last| last.plus_ms(cool_down_ms)) {
             Some(until) if self.context.clock.reading < until => {
                 Err(Refusal::CoolingDown { who: who.clone(), entitlement: entitlement.clone(), until }.into())

@@ -157,7 +157,7 @@ impl Checks<'_> {
             // The write may have added dependencies.
             counted = last.counted();
             dependencies = None;
-            rounds = rounds - 1;
+            rounds -= 1;
             validity = Validity::Reevaluated(counted);
         }
     }

@@ -16,7 +16,7 @@ pub struct Point {
 
 /// How a subject had access.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct Access {
     /// The missing caveat parameters; empty if access was unconditional.
     pub missing: BTreeSet<Arc<str>>,
     /// For a wildcard, the excluded subjects with their missing parameters, sorted.
@@ -31,7 +31,7 @@ pub struct Held {
 pub struct AccessInterval {
     pub subject: Subject,
     /// Its path and conditions.
-    pub held: Held,
+    pub access: Access,
     /// The start; `None` if access already existed at the start of the query.
     pub since: Option<Point>,
     /// The exclusive end; `None` if access still existed at the end of the query.
@@ -41,29 +41,31 @@ pub struct AccessInterval {
 /// The access intervals that are still open.
 #[derive(Debug, Default)]
 pub(super) struct OpenIntervals {
-    open: BTreeMap<Subject, (Option<Point>, Held)>,
+    open: BTreeMap<Subject, (Option<Point>, Access)>,
 }
 
 impl OpenIntervals {
     /// Records the subjects with access from `at` (`None` for the start), and returns the intervals that ended there.
-    pub(super) fn advance(&mut self, at: Option<Point>, mut now: BTreeMap<Subject, Held>) -> Vec<AccessInterval> {
+    pub(super) fn advance(&mut self, at: Option<Point>, mut now: BTreeMap<Subject, Access>) -> Vec<AccessInterval> {
         let mut ended = Vec::new();
-        for (subject, (since, held)) in std::mem::take(&mut self.open) {
-            if now.get(&subject) == Some(&held) {
+        for (subject, (since, access)) in std::mem::take(&mut self.open) {
+            if now.get(&subject) == Some(&access) {
                 now.remove(&subject);
-                self.open.insert(subject, (since, held));
+                self.open.insert(subject, (since, access));
             } else {
-                ended.push(AccessInterval { subject, held, since, until: at });
+                ended.push(AccessInterval { subject, access, since, until: at });
             }
         }
-        self.open.extend(now.into_iter().map(|(subject, held)| (subject, (at, held))));
+        self.open.extend(now.into_iter().map(|(subject, access)| (subject, (at, access))));
         ended
     }
 
     /// Returns the intervals that are still open at the end.
     pub(super) fn finish(&mut self) -> Vec<AccessInterval> {
         let open = std::mem::take(&mut self.open);
-        open.into_iter().map(|(subject, (since, held))| AccessInterval { subject, held, since, until: None }).collect()
+        open.into_iter()
+            .map(|(subject, (since, access))| AccessInterval { subject, access, since, until: None })
+            .collect()
     }
 }
 
@@ -80,7 +82,7 @@ mod tests {
         let holders = |text: &str| {
             let one = |word: &str| {
                 let (subject, step) = word.split_once('=').unwrap();
-                (subject.parse().unwrap(), Held { steps: vec![step.to_owned()], ..Held::default() })
+                (subject.parse().unwrap(), Access { steps: vec![step.to_owned()], ..Access::default() })
             };
             text.split_whitespace().map(one).collect()
         };
@@ -95,7 +97,7 @@ mod tests {
                 interval.subject,
                 point(interval.since),
                 point(interval.until),
-                interval.held.steps.join(", ")
+                interval.access.steps.join(", ")
             )
         };
         all.into_iter().map(render).collect()

@@ -19,7 +19,7 @@ use portcullis_model::{
 use portcullis_storage::state::{ReadLimits, Stored, View};
 use tokio::time::Instant;
 
-use super::intervals::{AccessInterval, Held, OpenIntervals, Point};
+use super::intervals::{Access, AccessInterval, OpenIntervals, Point};
 use super::query::Request;
 use super::{Found, LookupQuery, Who};
 use crate::facets::Checks;
@@ -38,7 +38,7 @@ const INTERVALS_PER_BATCH: usize = 16;
 
 /// A historical lookup query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Asked {
+pub struct LookbackQuery {
     pub permission: PermissionName,
     pub resource: Object,
     /// The subject type, with the relation for usersets. `None` means all object types.
@@ -91,7 +91,7 @@ impl From<CheckError> for LookbackError {
 /// A historical lookup in progress.
 pub struct Lookback {
     tenant: TenantId,
-    query: Asked,
+    query: LookbackQuery,
     view: Arc<View>,
     now: Clock,
     basis: DependencySet,
@@ -115,10 +115,10 @@ pub struct Lookback {
 
 impl Checks<'_> {
     /// Starts a historical lookup over an interval, or only at `until` if there is no start.
-    pub async fn look_back(
+    pub async fn start_lookback(
         self,
         tenant: &TenantId,
-        query: Asked,
+        query: LookbackQuery,
         since: Option<When>,
         until: When,
         deadline: Instant,
@@ -335,7 +335,7 @@ impl Checks<'_> {
     }
 
     /// Returns the subjects with access, and their paths, at the current version and time.
-    async fn holders(self, lookback: &mut Lookback) -> Result<BTreeMap<Subject, Held>, DecideError> {
+    async fn holders(self, lookback: &mut Lookback) -> Result<BTreeMap<Subject, Access>, DecideError> {
         let Lookback { tenant, query, view, now, deadline, .. } = lookback;
         let now = *now;
         let deadline = *deadline;
@@ -375,7 +375,7 @@ impl Checks<'_> {
                 let why =
                     lookup.evaluate(move |sought, stored, now, budget| explain(sought, stored, &subjects, now, budget));
                 for ((subject, access), why) in found.into_iter().zip(why.await?) {
-                    holders.insert(subject, Held { steps: why.steps, truncated: why.truncated, ..access });
+                    holders.insert(subject, Access { steps: why.steps, truncated: why.truncated, ..access });
                 }
             }
         }
@@ -400,7 +400,7 @@ pub(super) fn matters(basis: &DependencySet, effect: &Effect) -> bool {
 }
 
 /// Converts a lookup result to a subject and its access, without the path.
-fn access(found: Found, subject_type: &TypeName, relation: Option<&RelationName>) -> (Subject, Held) {
+fn access(found: Found, subject_type: &TypeName, relation: Option<&RelationName>) -> (Subject, Access) {
     let subject = |key| {
         let object = Object { object_type: subject_type.clone(), key };
         match relation {
@@ -410,10 +410,10 @@ fn access(found: Found, subject_type: &TypeName, relation: Option<&RelationName>
     };
     let missing = found.missing;
     match found.who {
-        Who::One(id) => (subject(id), Held { missing, ..Held::default() }),
+        Who::One(id) => (subject(id), Access { missing, ..Access::default() }),
         Who::Anyone { excluded } => {
             let excluded = excluded.into_iter().map(|(id, missing)| (subject(id), missing)).collect();
-            (Subject::Wildcard(subject_type.clone()), Held { missing, excluded, ..Held::default() })
+            (Subject::Wildcard(subject_type.clone()), Access { missing, excluded, ..Access::default() })
         }
     }
 }

@@ -129,7 +129,7 @@ impl LookupQuery {
         let now = self.eval_context(now);
         match self.query() {
             Query::Resources(query) => {
-                over!(rows.0, rows.1, |snapshot| eval::check_resources(snapshot, query, (ids, hints), now, budget))
+                over!(rows.0, rows.1, |snapshot| eval::check_resources(snapshot, query, ids, hints, now, budget))
             }
             Query::Subjects(query) => {
                 over!(rows.0, rows.1, |snapshot| eval::check_subjects(snapshot, query, ids, now, budget))

@@ -154,12 +154,12 @@ fn entries_that_vanish_from_the_disk_are_an_error() {
     assert_eq!(log.bounds().last, Some(LogId { term: 1, index: 9 }), "the failed truncation changed nothing");
 }
 
-/// With `Writing::Turns`, taking a turn writes all operations queued at that time.
+/// With `Writing::Scheduled`, taking a turn writes all operations queued at that time.
 #[test]
 fn turn_writes_all_queued_operations() {
     let folder = folder();
     let (given, turns) = mpsc::channel();
-    let writing = Writing::Turns(Arc::new(move |turn| given.send(turn).unwrap()));
+    let writing = Writing::Scheduled(Arc::new(move |turn| given.send(turn).unwrap()));
     let log = Log::open(folder.path(), &Options { writing, ..Options::default() }, OWNER).unwrap();
     let (sender, answers) = mpsc::channel();
     let append = |index: u64| {

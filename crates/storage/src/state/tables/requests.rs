@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use portcullis_machine::elevation::{DueRequest, RequestTerms, asked};
+use portcullis_machine::elevation::{DueRequest, RequestTerms, current_reviewers};
 use portcullis_model::{
     AccessRequest, Entitlement, EntitlementId, Object, RequestFilter, RequestId, RequestState, Subject, TenantId,
     Timestamp, Verdict, limit,
@@ -291,7 +291,7 @@ pub(crate) fn lists_of(
             request.requested_by.on_behalf_of.as_ref().map(|_| List::SubmittedBy(&request.requested_by.caller)),
         );
         lists.push(List::OpenBy(&request.entitlement));
-        let reviewers: BTreeSet<&Subject> = asked(request, entitlement, terms).collect();
+        let reviewers: BTreeSet<&Subject> = current_reviewers(request, entitlement, terms).collect();
         // An approval step may name thousands of reviewers, and a request must not need a row for each.
         if reviewers.len() > limit::ENTITLEMENT_ENTRIES_MAX {
             lists.push(List::WaitingForMany);

@@ -15,7 +15,7 @@ const COMMANDS: u64 = 400;
 const ALL: usize = 1_000;
 
 /// The expected state after an entry.
-struct Moment {
+struct TimePosition {
     envelope: Envelope,
     sum: Sum,
     answers: Vec<(String, Bounds)>,
@@ -40,7 +40,7 @@ fn batch_boundaries_do_not_affect_the_state() {
             assert_eq!(cut.store.apply(at(index), envelope.clone()).unwrap(), expected);
             let (sum, answers) = (single.store.sum, answers(&single.store.reader().view()));
             assert_eq!(cut.store.sum, sum, "hash at {index}");
-            moments.insert(index, Moment { envelope, sum, answers });
+            moments.insert(index, TimePosition { envelope, sum, answers });
             if rng.below(9) == 0 {
                 // The apply path sees pending rows through every kind of read.
                 compare(&cut.store.reads, &memory);
@@ -71,7 +71,7 @@ fn batch_boundaries_do_not_affect_the_state() {
 }
 
 /// Asserts that the stored rows are exactly the state after the last published entry.
-fn check(store: &Store, moments: &BTreeMap<u64, Moment>) {
+fn check(store: &Store, moments: &BTreeMap<u64, TimePosition>) {
     let Some(applied) = store.applied() else { return assert_eq!(sum_of_all(store), Sum::default()) };
     let moment = &moments[&applied.index];
     assert_eq!(sum_of_all(store), moment.sum, "sum over the rows at {}", applied.index);
@@ -95,7 +95,7 @@ fn check_pending(store: &Store, index: u64) {
 }
 
 /// Crashes in mid-batch and restarts at the last published entry.
-fn crash(bench: &mut Bench, moments: &BTreeMap<u64, Moment>) {
+fn crash(bench: &mut Bench, moments: &BTreeMap<u64, TimePosition>) {
     let published = bench.store.reader().view().revision.0;
     bench.reopen();
     assert_eq!(bench.store.applied().map_or(0, |applied| applied.index), published);

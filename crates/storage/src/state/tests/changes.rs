@@ -118,7 +118,7 @@ fn install(store: &mut Store, snapshot: &Snapshot) {
     let inbox: Inbox = store.inbox();
     let mut incoming = inbox.receive(1, snapshot.header()).unwrap();
     loop {
-        let piece = snapshot.piece(incoming.after().map(<[u8]>::to_vec)).unwrap();
+        let piece = snapshot.chunk(incoming.after().map(<[u8]>::to_vec)).unwrap();
         incoming.take(&piece).unwrap();
         if piece.last {
             break;

@@ -183,7 +183,7 @@ fn compare_due(found: &Due, state: &Memory, start_by: Timestamp, end_by: Timesta
 }
 
 /// The expected state of the store at a revision, however it got there.
-struct Moment {
+struct TimePosition {
     envelope: Option<Envelope>,
     sum: Sum,
     answers: Vec<(String, Bounds)>,
@@ -205,7 +205,7 @@ fn counted(store: &Store, tenant: &TenantId) -> Usage {
     Usage { grants: grants.len() as u64, relationships: tuples.len() as u64, bytes: bytes.sum::<usize>() as u64 }
 }
 
-fn check_moment(store: &Store, moments: &BTreeMap<u64, Moment>) {
+fn check_moment(store: &Store, moments: &BTreeMap<u64, TimePosition>) {
     let Some(LogId { index, .. }) = store.applied() else { return };
     let moment = &moments[&index];
     let reader = store.reader();
@@ -224,7 +224,7 @@ fn check_moment(store: &Store, moments: &BTreeMap<u64, Moment>) {
 }
 
 /// Applies the entries that a store is missing.
-fn catch_up(store: &mut Store, moments: &BTreeMap<u64, Moment>) {
+fn catch_up(store: &mut Store, moments: &BTreeMap<u64, TimePosition>) {
     let next = store.applied().map_or(1, |applied| applied.index + 1);
     for (index, moment) in moments.range(next..) {
         match (&moment.envelope, index % 10) {
@@ -299,7 +299,7 @@ fn sequence(seed: u64) -> [u32; KINDS] {
         let view = bench.store.reader();
         let (answers, sum) = (answers(&view.view()), bench.store.sum);
         let membership = bench.store.membership().map(<[u8]>::to_vec);
-        moments.insert(index, Moment { envelope, sum, answers, membership });
+        moments.insert(index, TimePosition { envelope, sum, answers, membership });
         if index % COMPARE_EVERY == 0 {
             compare(&bench.store.reads, &memory);
             compare_view(&bench.store.reader().view(), &memory);
@@ -316,7 +316,7 @@ fn sequence(seed: u64) -> [u32; KINDS] {
     commands.drawn
 }
 
-fn follow(other: &mut Bench, moments: &BTreeMap<u64, Moment>, rng: &mut TestRng) {
+fn follow(other: &mut Bench, moments: &BTreeMap<u64, TimePosition>, rng: &mut TestRng) {
     catch_up(&mut other.store, moments);
     check_moment(&other.store, moments);
     let path = other.folder.path().to_owned();

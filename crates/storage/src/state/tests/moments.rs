@@ -5,13 +5,13 @@ use portcullis_machine::command::CompactHistory;
 use super::changes::fill;
 use super::commands::Commands;
 use super::*;
-use crate::state::Moment;
+use crate::state::TimePosition;
 
 /// Computes the expected result by linear search.
-fn expected(made: &[(Revision, Timestamp)], time: Timestamp, upto: Revision) -> Moment {
+fn expected(made: &[(Revision, Timestamp)], time: Timestamp, upto: Revision) -> TimePosition {
     let made = || made.iter().filter(|(revision, _)| *revision <= upto);
     let last = made().rfind(|(_, at)| *at <= time).map_or(Revision(0), |(revision, _)| *revision);
-    Moment { last, is_over: made().any(|(_, at)| *at > time) }
+    TimePosition { last, is_over: made().any(|(_, at)| *at > time) }
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn time_maps_to_the_last_change_made_by_then() {
         let times = made.iter().flat_map(|(_, at)| [at.minus_ms(1), *at, at.plus_ms(1)]);
         for time in times.chain([Timestamp::MIN, Timestamp::MAX]) {
             for upto in [last, Revision(last.0 / 2), Revision(1), Revision(0)] {
-                assert_eq!(reader.moment(time, upto).unwrap(), expected(&made, time, upto), "{time} up to {upto}");
+                assert_eq!(reader.locate_time(time, upto).unwrap(), expected(&made, time, upto), "{time} up to {upto}");
             }
         }
     }

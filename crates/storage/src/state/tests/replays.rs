@@ -128,6 +128,23 @@ fn a_replay_writes_the_same_rows_and_later_removals_can_be_reapplied() {
     assert!(reapplied > 20, "{reapplied}");
 }
 
+#[test]
+fn a_reapplied_deactivation_keeps_its_owner_in_an_older_cluster() {
+    for (reason, version) in [("left", 1), ("deprovisioned through SCIM", 10)] {
+        let start = "in system\ninitialise 00112233445566778899aabbccddeeff 1\nin default";
+        let (_, records) = archived(&format!("{start}\nbecause {reason}\ndeactivate-subject user:alice\n"));
+        let mut bench = replayed(&records[..1]);
+        let change = &records[1].change;
+        let found = bench.store.removals(&mut Removals::new(Survey::default()), change).unwrap();
+        assert!(bench.store.reapply(change, &found).unwrap());
+        bench.store.publish().unwrap();
+        let rows = bench.store.reader().present().unwrap();
+        let owner = rows.deactivation_owner(&change.tenant, &"user:alice".parse().unwrap()).unwrap();
+        assert_eq!(owner, Some(portcullis_machine::idp::Owner::Caller));
+        assert_eq!(bench.store.reads.active_version().unwrap(), version);
+    }
+}
+
 /// Archives outlive releases. The encoding of a change has golden bytes of its own.
 #[test]
 fn the_encoding_of_a_segment_is_frozen() {

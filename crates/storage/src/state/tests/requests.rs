@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use portcullis_machine::Effect;
-use portcullis_machine::elevation::{ApprovalRules, Put, RequestTerms, asked};
+use portcullis_machine::elevation::{ApprovalRules, Put, RequestTerms, current_reviewers};
 use portcullis_model::{AccessRequest, Entitlement, EntitlementId, Policy, RequestFilter, RequestState, Tenant, limit};
 
 use super::costs::{Costs, assert_flat};
@@ -105,7 +105,8 @@ fn compare(store: &Store) {
             let is_asked = |request: &AccessRequest| {
                 let entitlement = present.entitlement(&here, &request.entitlement).unwrap();
                 let terms = present.request_terms(&here, &request.id).unwrap();
-                asked(request, entitlement.as_ref(), terms.as_ref()).any(|reviewer| reviewers.contains(reviewer))
+                current_reviewers(request, entitlement.as_ref(), terms.as_ref())
+                    .any(|reviewer| reviewers.contains(reviewer))
             };
             let wanted = (&open, Some(&reviewers));
             let list = |after: Option<&[u8]>, max| present.access_requests(&here, wanted, &is_asked, after, max);

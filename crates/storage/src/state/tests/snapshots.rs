@@ -41,7 +41,7 @@ fn pieces(snapshot: &Snapshot) -> Vec<Chunk> {
             let rows: Vec<(Vec<u8>, Vec<u8>)> = codec::decode(&piece.rows).unwrap();
             rows.last().unwrap().0.clone()
         });
-        pieces.push(snapshot.piece(after).unwrap());
+        pieces.push(snapshot.chunk(after).unwrap());
         if pieces.last().unwrap().last {
             return pieces;
         }
@@ -129,7 +129,7 @@ fn old_database_stays_until_its_last_reader_finishes() {
     drop(reads);
     assert!(!folders(&target).contains(&"gen-1".to_owned()));
     // A snapshot that is being sent also outlives its database.
-    assert!(own.piece(None).unwrap().last);
+    assert!(own.chunk(None).unwrap().last);
     own = target.store.snapshot().unwrap();
     assert_eq!(own.header().applied(), source.store.applied());
 }
@@ -158,7 +158,7 @@ fn interrupted_transfer_resumes() {
 fn different_snapshot_restarts_the_transfer() {
     let (mut source, target) = (large(), other());
     let snapshot = source.store.snapshot().unwrap();
-    let first = snapshot.piece(None).unwrap();
+    let first = snapshot.chunk(None).unwrap();
     let inbox = target.store.inbox();
     let mut incoming = inbox.receive(SENDER, snapshot.header()).unwrap();
     incoming.take(&first).unwrap();
@@ -223,7 +223,7 @@ fn snapshot_with_the_wrong_state_hash_is_discarded() {
     assert!(inbox.receive(SENDER, &wrong).unwrap().after().is_none());
     // An incomplete snapshot is discarded too.
     let mut incoming = inbox.receive(SENDER, snapshot.header()).unwrap();
-    incoming.take(&snapshot.piece(None).unwrap()).unwrap();
+    incoming.take(&snapshot.chunk(None).unwrap()).unwrap();
     assert!(matches!(incoming.finish(), Err(ReceiveError::WrongSum)));
     target.reopen();
     assert_same(&target.store, &other().store);
