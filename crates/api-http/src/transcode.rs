@@ -223,9 +223,9 @@ mod tests {
     /// The runtime has one thread, so the server fills the connection before the client reads.
     #[tokio::test]
     async fn converted_results_that_wait_for_their_reader_are_revalidated() {
-        let request = ("application/connect+proto", "\0\0\0\0\0");
-        assert_eq!(received("LookupResources", request, true).await.len() as u64, READ_BYTES_MAX);
-        assert!((received("LookupResources", request, false).await.len() as u64) < READ_BYTES_MAX);
+        let lookup = |holds| received("LookupResources", "application/connect+proto", "\0\0\0\0\0", holds);
+        assert_eq!(lookup(true).await.len() as u64, READ_BYTES_MAX);
+        assert!((lookup(false).await.len() as u64) < READ_BYTES_MAX);
     }
 
     #[tokio::test]

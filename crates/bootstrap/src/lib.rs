@@ -98,12 +98,12 @@ impl Bootstrap {
         responder.enter(member(&credentials));
         let is_founder = founding::is_incomplete(&empty.data_dir, &credentials)?;
         Ok(Self {
+            founding: empty.founding.filter(|_| is_founder),
             id: credentials.name.node,
             cluster: credentials.name.cluster,
             advertised,
             discovery,
             responder,
-            founding: empty.founding.filter(|_| is_founder),
             replace_after: Duration::from_secs(settings.bootstrap_replace_after_s.value),
         })
     }

@@ -51,7 +51,7 @@ pub(crate) fn start(options: Option<Options>, node: &Arc<Node>) -> anyhow::Resul
     let log = Log::start(
         options,
         Box::new(move |tenant, grant| {
-            Some(match node.upgrade()?.origin(tenant, grant).ok()? {
+            Some(match node.upgrade()?.reads().origin(tenant, grant).ok()? {
                 Origin::Given => Access::Standing,
                 Origin::Requested => Access::Elevated,
                 Origin::Emergency => Access::Emergency,

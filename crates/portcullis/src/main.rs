@@ -21,7 +21,7 @@ use anyhow::Context;
 use clap::FromArgMatches;
 use portcullis_cli::{Global, output};
 use portcullis_dev::demo;
-use portcullis_node::{Node, Process};
+use portcullis_node::Process;
 use portcullis_settings::secret;
 use tokio::runtime::Runtime;
 

@@ -135,7 +135,7 @@ impl Host {
 
     /// Returns the node, while it is running.
     pub fn node(&self) -> Option<Arc<Node>> {
-        self.node.reads().lock().expect("INVARIANT: nothing panics while holding the node").upgrade()
+        self.node.lock().expect("INVARIANT: nothing panics while holding the node").upgrade()
     }
 
     /// Queues a command.
@@ -205,7 +205,7 @@ impl Host {
             Err(error) => return self.ended(error.into()).await,
         };
         transport.identify(&node);
-        *self.node.reads().lock().expect("INVARIANT: nothing panics while holding the node") = Arc::downgrade(&node);
+        *self.node.lock().expect("INVARIANT: nothing panics while holding the node") = Arc::downgrade(&node);
         let (stop, stopped) = watch::channel(false);
         if world.shape.serves_api {
             Port::serve(&self, &node, &self.folder.with_extension("jwks"), stopped.clone())?;

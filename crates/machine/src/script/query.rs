@@ -1,7 +1,6 @@
 //! Script queries about the state.
 
 use portcullis_model::{NodeId, TenantId, Tuple, limit};
-
 use portcullis_schema::Definition;
 
 use super::{LineError, MISSING, access_review, answer, arguments, elevation, listed, number};

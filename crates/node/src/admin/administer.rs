@@ -110,30 +110,22 @@ impl Admin<'_> {
             Ok(()) | Err(MembershipError::Initialised) => {}
             Err(error) => return Err(AdministerError::Refused(error.to_string())),
         }
-        let initialised = match self
-            .node
-            .writes()
-            .write(self.node.writes().internal_write_request(Initialise { cluster, node: self.node.id() }), deadline)
-            .await
-        {
-            Ok(_) => {
-                // There are no other members whose versions need checking.
-                self.node.raise_version(std::iter::empty()).await;
-                Ok(cluster)
-            }
-            Err(WriteError::Refused { .. }) => Err(AdministerError::Initialised),
-            Err(error) => return Err(not_written(error)),
-        };
+        let initialised =
+            match self.node.writes().write_internal(Initialise { cluster, node: self.node.id() }, deadline).await {
+                Ok(_) => {
+                    // There are no other members whose versions need checking.
+                    self.node.raise_version(std::iter::empty()).await;
+                    Ok(cluster)
+                }
+                Err(WriteError::Refused { .. }) => Err(AdministerError::Initialised),
+                Err(error) => return Err(not_written(error)),
+            };
         if let Some(authority) = authority {
             self.install_first(authority, deadline).await?;
         }
         match admin {
             Some(admin) if !self.is_administered(deadline).await? => {
-                self.node
-                    .writes()
-                    .write(self.node.writes().internal_write_request(administrator(admin)), deadline)
-                    .await
-                    .map_err(not_written)?;
+                self.node.writes().write_internal(administrator(admin), deadline).await.map_err(not_written)?;
                 Ok(cluster)
             }
             Some(_) | None => initialised,

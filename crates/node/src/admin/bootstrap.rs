@@ -82,11 +82,7 @@ impl<'n> Admin<'n> {
                 // Nobody knows a secret that has this hash, so the token is of no use to `Cluster.Join`.
                 let expires = self.node.wall().reading.plus_ms(2_000 * ATTEMPT_LIFETIME.as_secs());
                 let create = CreateJoinToken { id: token.clone(), proof: attempt, expires };
-                self.node
-                    .writes()
-                    .write(self.node.writes().internal_write_request(create), deadline)
-                    .await
-                    .map_err(not_written)?;
+                self.node.writes().write_internal(create, deadline).await.map_err(not_written)?;
             }
             let id = match known.and_then(|token| token.used_by) {
                 Some(id) => id,

@@ -64,7 +64,7 @@ impl Admin<'_> {
         let length = Some(WIDE_AREA_LEASE_LENGTH);
         let renewal = Some(WIDE_AREA_LEASE_RENEWAL);
         let change = ConfigureLeases { length, renewal, ..ConfigureLeases::default() };
-        self.node.writes().write(self.node.writes().internal_write_request(change), deadline).await.map(|_| ())
+        self.node.writes().write_internal(change, deadline).await.map(|_| ())
     }
 
     /// Waits briefly for a learner to respond and catch up, and otherwise returns why it must not vote: commits would

@@ -52,11 +52,7 @@ impl Node {
         let Ok(active) = self.reader.active_version() else { return };
         let own = self.process.config.active_version_max.map_or(VERSION_SUPPORTED, |max| max.min(VERSION_SUPPORTED));
         if let Some(version) = next(active, others.chain([Some(own)])) {
-            match self
-                .writes()
-                .write(self.writes().internal_write_request(RaiseVersion { version }), Instant::now() + RAISE_TIMEOUT)
-                .await
-            {
+            match self.writes().write_internal(RaiseVersion { version }, Instant::now() + RAISE_TIMEOUT).await {
                 Ok(_) => tracing::info!(version, "the active version was raised"),
                 Err(error) => tracing::warn!(%error, version, "cannot raise the active version yet"),
             }
@@ -75,9 +71,7 @@ impl Node {
                 continue;
             }
             let made = CreateRole { id: role.id(), permissions: role.permissions(), inherits: BTreeSet::new() };
-            if let Err(error) =
-                self.writes().write(self.writes().internal_write_request(made), Instant::now() + RAISE_TIMEOUT).await
-            {
+            if let Err(error) = self.writes().write_internal(made, Instant::now() + RAISE_TIMEOUT).await {
                 tracing::warn!(%error, role = %role.id(), "cannot create a built-in role yet");
                 return;
             }

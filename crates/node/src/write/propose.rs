@@ -166,6 +166,15 @@ impl<'n> Writes<'n> {
         }
     }
 
+    /// Executes a write of the node itself in `system`.
+    pub(crate) fn write_internal(
+        self,
+        command: impl Operation,
+        deadline: Instant,
+    ) -> BoxFuture<'n, Result<Written, WriteError>> {
+        self.write(self.internal_write_request(command), deadline)
+    }
+
     async fn execute_write(self, mut write_request: WriteRequest, deadline: Instant) -> Result<Written, WriteError> {
         if write_request.ack == Ack::Quorum && write_request.adds() != Adds::Only {
             return Err(WriteError::AckTooEarly);

@@ -128,7 +128,7 @@ impl End {
     }
 
     fn reached(&mut self, count: usize, cursor: String) {
-        self.count = self.count + count;
+        self.count += count;
         self.cursor = cursor;
     }
 

@@ -119,7 +119,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 pub(crate) fn run_locally(output: Output, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Fmt { file, write: false } => {
-            output::line(print(&compiled(&file, &validation_file::read_schema(&file)?)?).trim_end())
+            output::line(print(&compiled(&file, &validation_file::read_schema(&file)?)?).trim_end());
         }
         Command::Fmt { file, write: true } => {
             if portcullis_input::is_stdin(&file) {

@@ -121,7 +121,7 @@ fn a_new_leader_finds_the_end_of_a_long_log_at_once() -> Result<()> {
     run.begin(Fault::Crash(1));
     run.until("an election", Duration::from_secs(20), |world| leader(world).is_some())?;
     run.until("the first commit", link.round_trip * 3, |world| {
-        let progress = leader(world).and_then(|leader| world.hosts[&leader].node()?.own_replication());
+        let progress = leader(world).and_then(|leader| world.hosts[&leader].node()?.monitor().own_replication());
         progress.is_some_and(|report| report.progress.committed == report.progress.last_log)
     })
 }

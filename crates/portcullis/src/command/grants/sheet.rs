@@ -75,7 +75,7 @@ pub(super) fn parse(text: &str, options: &Options) -> anyhow::Result<Vec<Row>> {
         let raw = table[consumed..end].trim_start_matches('\n');
         line += end - consumed - raw.len();
         let first_line = line;
-        line = line + raw.matches('\n').count();
+        line += raw.matches('\n').count();
         consumed = end;
         // The parser would take all later rows as the text of one cell.
         if record.iter().any(|cell| cell.contains('\n')) && raw.matches('"').count() % 2 == 1 {

@@ -129,12 +129,12 @@ async fn send(
             let records = std::mem::take(&mut request.records);
             let count = records.len() as u64;
             client.import_tenant(v1::ImportTenantRequest { records, ..request.clone() }).await?;
-            request.offset = request.offset + count;
+            request.offset += count;
             bytes = 0;
             progress.set_position(request.offset);
         }
         last_kind = Some(kind);
-        bytes = bytes + line.len();
+        bytes += line.len();
         request.records.push(line);
     }
     progress.finish_and_clear();
