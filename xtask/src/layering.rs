@@ -80,6 +80,7 @@ const USES: &[(&str, &[&str])] = &[
     ("portcullis-tests", &["portcullis-client"]),
     ("portcullis-bench", &["portcullis-client"]),
     ("portcullis-sim", &["portcullis-server"]),
+    ("portcullis-shard-model", &[]),
     ("portcullis-differential", &["portcullis-eval", "portcullis-machine"]),
     // The harness needs the names of the faults that it injects into nodes, and polls as the black-box tests do.
     ("portcullis-jepsen", &["portcullis-checker", "portcullis-fault", "portcullis-tests"]),

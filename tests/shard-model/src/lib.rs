@@ -1,0 +1,13 @@
+//! Exhaustive models of the protocols between shards: `docs/internals/decisions/0011-shards.md` has their rules.
+//!
+//! A Raft group is one atomic state here, because the lease model checks what happens inside a group. The models keep what other
+//! groups can observe: an entry is committed before it is visible, and a message may arrive late, twice or never. That covers
+//! partitions, and also crashes, since no rule relies on a leader's memory.
+//!
+//! The models run no production code.
+
+#![cfg(test)]
+
+mod explore;
+mod moves;
+mod rights;
