@@ -65,10 +65,9 @@ fn scripts_show_every_command_and_every_refusal() {
     for reason in reasons {
         assert!(all.contains(&format!("REFUSED {reason}: ")), "no script is refused for {reason}");
     }
-    let mut commands = between("command.rs", "Command::", "($command)");
-    assert!(commands.len() > 10, "{commands:?}");
+    let mut commands = <crate::Command as strum::VariantNames>::VARIANTS.to_vec();
     // Elevation commands have their own verbs.
-    commands.retain(|command| command != "Elevate");
+    commands.retain(|command| !matches!(*command, "Elevate" | "Annotated"));
     let steps = ELEVATION.into_iter().map(str::to_owned);
     for command in commands.iter().map(|command| hyphenated(command)).chain(steps) {
         let answers: Vec<&str> = all

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use portcullis_machine::command::{DeactivateSubject, ReactivateSubject};
 use portcullis_machine::idp::{
-    ConfigureScim, Deprovision, Expected, Kind, Lookup, Member, Profile, Provision, ProvisionWithAliases, Records,
-    ScimSettings, Step,
+    ConfigureScim, DeactivateAlias, Deprovision, Expected, Kind, Lookup, Member, Owner, Profile, Provision,
+    ProvisionWithAliases, Records, ScimSettings, Step,
 };
 use portcullis_machine::memory::Memory;
 use portcullis_machine::removal::{Removals, Survey};
@@ -181,8 +181,13 @@ fn an_alias_is_listed_under_its_last_owner_until_it_is_erased() {
 fn random_change(rng: &mut TestRng, names: &[Object]) -> Envelope {
     let (mut user, subject) = (user(rng.below(3)), rng.one_of(names));
     let by_operator = |command| Envelope { version: VERSION_SUPPORTED, ..envelope(&tenant("default"), command) };
-    match rng.below(12) {
-        0 => by_operator(Command::DeactivateSubject(DeactivateSubject { subject })),
+    let owner = rng.one_of(&[Owner::Caller, Owner::Scim, Owner::Copy, Owner::DeletedUser]);
+    match rng.below(13) {
+        0 => Envelope {
+            reason: owner.reason(),
+            ..by_operator(Command::DeactivateSubject(DeactivateSubject { subject }))
+        },
+        12 => step(Step::DeactivateAlias(DeactivateAlias { subject, owner })),
         1 | 2 => by_operator(Command::ReactivateSubject(ReactivateSubject { subject })),
         3..7 => step(Step::Deprovision(Deprovision { id: user.id, object: subject, relation: None, max: 10 })),
         _ => {
@@ -215,6 +220,9 @@ fn random_changes_leave_each_name_one_owner_as_in_the_reference_state() {
             assert_eq!(bench.apply(envelope), expected);
             let rows = bench.store.reader().present().unwrap();
             for (name, before) in names.iter().zip(before) {
+                let recorded = memory.recorded_owner(&here, name).unwrap();
+                assert_eq!(bench.store.reads.recorded_owner(&here, name).unwrap(), recorded);
+                assert!(recorded.is_none() || memory.deactivation(&here, name).unwrap().is_some(), "{name}");
                 let alias = memory.scim_alias(&here, name).unwrap();
                 let lists = |id: &_| rows.scim_aliases(&here, id).unwrap().contains(name);
                 let owners: Vec<_> = (0..3).map(|n| user(n).id).filter(lists).collect();
