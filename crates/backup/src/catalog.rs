@@ -4,10 +4,17 @@
 
 use std::num::NonZeroUsize;
 use std::path::Path;
+use std::time::Duration;
 
 use portcullis_model::{ClusterId, Revision, Timestamp};
 
 use crate::store::{Entry, Store, StoreError};
+
+/// How long a writer waits before it backs up again, if its name was taken. Names have whole seconds, so backups of one
+/// revision that begin in the same second get the same one. The other file is no substitute: its recipients may differ.
+pub const NEXT_NAME_AFTER: Duration = Duration::from_secs(1);
+/// The maximum number of names that a writer tries.
+pub const NAMES_TRIED_MAX: usize = 5;
 
 const PREFIX: &str = "backup-";
 const SUFFIX: &str = ".pcb";

@@ -38,7 +38,26 @@ pub async fn create(
         }
         (store, Some(name))
     };
-    let mut parts = client.create_backup(v1::CreateBackupRequest { recipients: recipient }).await?;
+    let mut tried = 0;
+    loop {
+        let stored = download(client, &store, name.clone(), recipient.clone()).await;
+        tried += 1;
+        let is_taken = stored.as_ref().is_err_and(|error| matches!(error.downcast_ref(), Some(StoreError::Exists(_))));
+        if !is_taken || name.is_some() || tried == catalog::NAMES_TRIED_MAX {
+            return stored;
+        }
+        tokio::time::sleep(catalog::NEXT_NAME_AFTER).await;
+    }
+}
+
+/// Stores one backup under `name`, or under a generated name.
+async fn download(
+    client: &Client,
+    store: &Store,
+    name: Option<String>,
+    recipients: Vec<String>,
+) -> anyhow::Result<v1::CreateBackupResponse> {
+    let mut parts = client.create_backup(v1::CreateBackupRequest { recipients }).await?;
     let first = next(&mut parts).await?;
     let name = match name {
         Some(name) => name,

@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use portcullis_backup::catalog::{self, Listed};
-use portcullis_backup::{Checksum, Depth, Receipt};
+use portcullis_backup::{Checksum, Depth, Receipt, StoreError};
 use portcullis_node::{AuditMark, Node};
 use portcullis_pki::tls::Credentials;
 use portcullis_service::{
@@ -239,6 +239,20 @@ impl Scheduler {
 
     /// Writes a backup and its receipt.
     async fn back_up(&self, node: &Node, location: &BackupLocation) -> Result<Receipt, Failure> {
+        let mut tried = 0;
+        loop {
+            let written = self.back_up_once(node, location).await;
+            tried += 1;
+            let is_taken =
+                written.as_ref().is_err_and(|error| matches!(error.downcast_ref(), Some(StoreError::Exists(_))));
+            if !is_taken || tried == catalog::NAMES_TRIED_MAX {
+                return written;
+            }
+            tokio::time::sleep(catalog::NEXT_NAME_AFTER).await;
+        }
+    }
+
+    async fn back_up_once(&self, node: &Node, location: &BackupLocation) -> Result<Receipt, Failure> {
         let archive = self.schedule.archives.then(|| location.archive());
         // An archive that cannot be read has its own alarm, and makes the backup more urgent.
         let head = in_background(move || archive?.head().ok()?)?.await?.unwrap_or_default();
@@ -265,10 +279,6 @@ impl Scheduler {
     fn write(&self, job: BackupJob, mut receipt: Receipt) -> Result<Receipt, Failure> {
         let store = &self.schedule.store;
         let began = std::time::Instant::now();
-        // A name has whole seconds, and an idle cluster keeps its revision.
-        if catalog::list_of(store, receipt.cluster)?.iter().any(|backup| backup.name == receipt.name) {
-            receipt.name = catalog::name(receipt.cluster, job.manifest.created_at.plus_ms(1_000), receipt.revision);
-        }
         let mut upload = store.create(&receipt.name)?;
         let mut out = Summed(&mut upload, Checksum::default());
         receipt.bytes = job.write(&mut out, &|_| !*self.stopping.borrow())?;

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use portcullis_model::Timestamp;
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::wait;
 use serde_json::Value;
@@ -38,11 +39,13 @@ async fn grant(fleet: &Fleet, users: &[&str]) -> anyhow::Result<()> {
 
 /// Waits until the location is restorable, and has every change.
 pub(crate) async fn until_restorable(fleet: &Fleet) -> anyhow::Result<()> {
-    wait::until_true("the location", WAIT_TIMEOUT, async || {
-        let status = fleet.run(1, "backup status -o json").await?;
+    let mut last = None;
+    let waited = wait::until_true("the location", WAIT_TIMEOUT, async || {
+        let status = last.insert(fleet.run(1, "backup status -o json").await?);
         Ok(status.status == Some(0) && serde_json::from_str::<Value>(&status.stdout)?["archiveLag"] == "0s")
     })
-    .await
+    .await;
+    waited.with_context(|| format!("the last status was {last:?}"))
 }
 
 pub(crate) async fn is_allowed(fleet: &Fleet, host: u8, user: &str) -> anyhow::Result<bool> {
@@ -207,6 +210,45 @@ async fn the_leader_backs_up_when_the_location_is_not_restorable() -> anyhow::Re
     fleet.until_done(1, "backup status --ca-file DIR/ca.crt").await?;
     let verified: Value = serde_json::from_str(&must(&fleet, 1, &format!("{verify} -o json")).await?)?;
     assert_eq!(verified["secured"], true);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_of_one_revision_that_begin_in_the_same_second_are_all_stored() -> anyhow::Result<()> {
+    let mut fleet = Fleet::new().await?;
+    found(&mut fleet, "--node-id 1", &[]).await?;
+    let create = async || must(&fleet, 1, "backup create DIR/backups/").await;
+    tokio::try_join!(create(), create(), create())?;
+    assert_eq!(must(&fleet, 1, "backup list DIR/backups -o json").await?.lines().count(), 3);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_schedule_does_not_fail_because_other_backups_have_taken_its_names() -> anyhow::Result<()> {
+    let mut fleet = Fleet::new().await?;
+    found(&mut fleet, "--node-id 1 --backup-to DIR/backups --backup-every-s 1 --backup-keep 1000", &[]).await?;
+    let newest_after = async |time: Timestamp| {
+        wait::until("a backup", WAIT_TIMEOUT, async || {
+            let listed = fleet.run(1, "backup list DIR/backups -o json").await?.stdout;
+            let Some(line) = listed.lines().last() else { return Ok(None) };
+            let backup: Value = serde_json::from_str(line)?;
+            let created_at: Timestamp = backup["createdAt"].as_str().context("no time")?.parse()?;
+            let path = backup["location"].as_str().context("no location")?.to_owned();
+            Ok((created_at > time).then_some((created_at, path)))
+        })
+        .await
+    };
+    // The first backup may precede the last write.
+    let (first, _) = newest_after(Timestamp(0)).await?;
+    let (created_at, path) = newest_after(first.plus_ms(1_000)).await?;
+    let in_name = |time: Timestamp| time.to_string().replace(['-', ':'], "");
+    for seconds in 1..=3 {
+        let taken = path.replace(&in_name(created_at), &in_name(created_at.plus_ms(seconds * 1_000)));
+        fs::copy(&path, taken)?;
+    }
+    newest_after(created_at.plus_ms(4_000)).await?;
+    let log = fleet.read("DIR/a.log").context("no log")?;
+    assert!(!log.contains("already exists"), "{log}");
     Ok(())
 }
 
