@@ -134,7 +134,8 @@ impl Fleet {
         formed.await.with_context(|| self.logs())
     }
 
-    fn logs(&self) -> String {
+    /// Returns the last lines that each running node has logged.
+    pub(crate) fn logs(&self) -> String {
         let mut lines = Vec::new();
         for name in self.processes.keys() {
             let log = self.read(&format!("DIR/{name}.log")).unwrap_or_default();

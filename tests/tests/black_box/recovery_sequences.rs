@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use portcullis_tests::cluster::WAIT_TIMEOUT;
@@ -37,6 +37,8 @@ struct Sequence {
     flags: String,
     /// The users whose revocation was archived.
     revoked: BTreeSet<&'static str>,
+    /// The steps so far, and what they did to files. A seed does not tell that, because timing decides which files exist.
+    taken: Vec<String>,
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -44,16 +46,17 @@ async fn no_sequence_brings_an_archived_revocation_back_unnoticed() -> anyhow::R
     use Step::{BackUp, ChangeKey, Damage, ForceNew, Lose, Restore, RollBack};
     for seed in 1..=std::env::var("RECOVERY_SEEDS").map_or(Ok(SEEDS), |count| count.parse())? {
         let (fleet, rng) = (Fleet::new().await?, StdRng::seed_from_u64(seed));
-        let mut sequence = Sequence { fleet, rng, flags: ARCHIVED.to_owned(), revoked: BTreeSet::new() };
+        let mut sequence =
+            Sequence { fleet, rng, flags: ARCHIVED.to_owned(), revoked: BTreeSet::new(), taken: Vec::new() };
         sequence.new_key().await?;
         found(&mut sequence.fleet, ARCHIVED, &USERS).await?;
-        let mut taken = Vec::new();
         for user in &USERS[1..] {
             let step = *[BackUp, RollBack, Lose, Damage, Damage, ChangeKey, Restore, ForceNew]
                 .choose(&mut sequence.rng)
                 .unwrap();
-            taken.push(step);
-            sequence.take(step, user).await.with_context(|| format!("seed {seed}: {taken:?}"))?;
+            sequence.taken.push(format!("{step:?}"));
+            let result = sequence.take(step, user).await;
+            result.with_context(|| format!("seed {seed}: {}", sequence.describe()))?;
         }
     }
     Ok(())
@@ -87,16 +90,24 @@ impl Sequence {
     }
 
     async fn apply(&mut self, step: Step) -> anyhow::Result<()> {
-        let all = files(Path::new(&self.fleet.expand("DIR/backups")))?;
+        let mut all = self.files()?;
+        // A node that is killed while it writes leaves a file that nothing reads, and that may be empty.
+        all.retain(|path| !path.to_string_lossy().contains(".portcullis-partial-"));
         let file = all.choose(&mut self.rng).context("the location is empty")?;
         match step {
             Step::BackUp => return Ok(()),
-            Step::Lose => return Ok(fs::remove_file(file)?),
+            Step::Lose => {
+                self.taken.push(format!("  deleted {}", file.display()));
+                return Ok(fs::remove_file(file)?);
+            }
             Step::Damage => {
                 let mut bytes = fs::read(file)?;
                 // Most kinds of damage are in the first bytes.
                 let within = if self.rng.random() { bytes.len() } else { bytes.len().min(64) };
-                bytes[self.rng.random_range(0..within)] ^= 1 << self.rng.random_range(0..8);
+                let bit = self.rng.random_range(0..8);
+                let at = self.rng.random_range(0..within);
+                bytes[at] ^= 1 << bit;
+                self.taken.push(format!("  flipped bit {bit} of byte {at} of {} in {}", bytes.len(), file.display()));
                 return Ok(fs::write(file, bytes)?);
             }
             Step::ChangeKey => {
@@ -146,6 +157,14 @@ impl Sequence {
             ensure!(is_allowed(&self.fleet, host, user).await? != self.revoked.contains(user), "{user} at {host}");
         }
         Ok(())
+    }
+
+    fn files(&self) -> anyhow::Result<Vec<PathBuf>> {
+        files(Path::new(&self.fleet.expand("DIR/backups")))
+    }
+
+    fn describe(&self) -> String {
+        format!("the steps:\n{}\nthe files: {:#?}\n{}", self.taken.join("\n"), self.files(), self.fleet.logs())
     }
 
     fn put_back(&mut self) -> anyhow::Result<()> {
