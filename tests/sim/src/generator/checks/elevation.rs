@@ -154,20 +154,9 @@ pub(super) fn counts_time_of_holding(applied: &Applied<'_>) -> Result<()> {
     let (tenant, records) = (change.tenant.as_str(), before.records(change.tenant.as_str()));
     for (held, _) in applied.given().iter().filter(|(_, is_new)| *is_new) {
         let Some(entitlement) = records.entitlements.get(&held.entitlement) else { continue };
-        let (policy, start, mut holders) =
-            (&entitlement.policy, held.grant.start, BTreeSet::from([held.grant.subject.clone()]));
-        for other in Held::all(before, tenant).iter().filter(|other| other.is_under(entitlement)) {
-            let end = other.grant.end.unwrap_or(other.until);
-            let is_cooling =
-                other.grant.subject == held.grant.subject && end <= start && start - end < ms(policy.cool_down_ms);
-            ensure!(!is_cooling, "`{}` starts during the cool-down after `{}`", held.id, other.id);
-            holders.extend((other.grant.start..end - SHORT_MS).contains(&start).then(|| other.grant.subject.clone()));
-        }
-        ensure!(
-            policy.holders_max.is_none_or(|max| holders.len() as u64 <= max.into()),
-            "`{}` is one holder too many",
-            held.id
-        );
+        let mut others = Held::all(before, tenant);
+        others.retain(|other| other.is_under(entitlement));
+        fits_among(held, &others, entitlement.policy.holders_max, ms(entitlement.policy.cool_down_ms))?;
     }
     let is_full =
         change.result.as_ref().is_err_and(|refusal| refusal.reason() == "HOLDERS_FULL") && change.repeats.is_none();
@@ -185,6 +174,25 @@ pub(super) fn counts_time_of_holding(applied: &Applied<'_>) -> Result<()> {
             "only {holders:?} hold it"
         );
     }
+    Ok(())
+}
+
+/// Checks the start of a new grant against the other live grants of its entitlement.
+fn fits_among(held: &Held, others: &[Held], holders_max: Option<u32>, cool_down_ms: i64) -> Result<()> {
+    let Grant { subject, role, start, .. } = &*held.grant;
+    let mut holders = BTreeSet::from([subject]);
+    // Both limits are on holding the role, and `--on-narrow keep` leaves the grants of an earlier one.
+    for other in others.iter().filter(|other| other.grant.role == *role) {
+        let end = other.grant.end.unwrap_or(other.until);
+        let is_cooling = other.grant.subject == *subject && end <= *start && start - end < cool_down_ms;
+        ensure!(!is_cooling, "`{}` starts during the cool-down after `{}`", held.id, other.id);
+        holders.extend((other.grant.start..end - SHORT_MS).contains(start).then_some(&other.grant.subject));
+    }
+    ensure!(
+        holders_max.is_none_or(|max| holders.len() as u64 <= max.into()),
+        "`{}` is one holder too many, with {holders:?}",
+        held.id
+    );
     Ok(())
 }
 
@@ -263,4 +271,40 @@ pub(super) fn narrowing_is_not_separated(answered: &Answered<'_>) -> Result<()> 
 
 fn ms(duration_ms: u64) -> i64 {
     i64::try_from(duration_ms).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MINUTE_MS: i64 = 60_000;
+
+    /// Returns a grant for ten minutes.
+    fn held(subject: &str, role: &str, start_min: i64) -> Held {
+        let start = start_min * MINUTE_MS;
+        let until = start + 10 * MINUTE_MS;
+        let grant = Grant {
+            subject: subject.to_owned(),
+            role: role.to_owned(),
+            scope: "document:a".to_owned(),
+            is_active: true,
+            start,
+            end: Some(until),
+        };
+        Held { id: subject.to_owned(), grant: Arc::new(grant), entitlement: "a".to_owned(), until, request: None }
+    }
+
+    #[test]
+    fn a_grant_of_an_earlier_role_takes_no_place_and_starts_no_cool_down() {
+        for (subject, role, start_min, fits) in [
+            ("user:ann", "owner", 5, false),
+            ("user:ann", "viewer", 5, true),
+            ("user:cy", "owner", 15, false),
+            ("user:cy", "viewer", 15, true),
+        ] {
+            let others = [held("user:cy", "owner", 0)];
+            let result = fits_among(&held(subject, role, start_min), &others, Some(1), 10 * MINUTE_MS);
+            assert_eq!(result.is_ok(), fits, "{subject} as {role}: {result:?}");
+        }
+    }
 }
