@@ -23,7 +23,8 @@ const EXTENSION: u64 = 4;
 #[derive(Default)]
 struct Outcome {
     started: u64,
-    failed: u64,
+    /// The seeds that broke a rule. Only the first of each rule and culprit is reported in detail.
+    failed: BTreeSet<u64>,
     /// The time that the seeds took, added up.
     spent: Duration,
     coverage: Coverage,
@@ -58,17 +59,21 @@ pub(crate) fn run(seeds: &Seeds) -> Result<ExitCode> {
     })?;
     let Outcome { started, failed, coverage, .. } = &*lock(&outcome);
     println!("{coverage}\n");
-    println!("{started} histories with {} calls in {} s, {failed} failed", coverage.calls(), began.elapsed().as_secs());
+    let took_s = began.elapsed().as_secs();
+    println!("{started} histories with {} calls in {took_s} s, {} failed", coverage.calls(), failed.len());
+    if !failed.is_empty() {
+        eprintln!("failed seeds: {failed:?}");
+    }
     let problems = coverage.problems(*started >= LONG_SEEDS);
     for problem in &problems {
         eprintln!("coverage: {problem}; see `tests/sim/unreached.txt`");
     }
-    Ok(if *failed == 0 && problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if failed.is_empty() && problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 impl Outcome {
     fn next_seed(&mut self, seeds: &Seeds, began: Instant) -> Option<u64> {
-        let is_short = || self.failed == 0 && self.started < EXTENSION * seeds.least && self.coverage.lacks_any();
+        let is_short = || self.failed.is_empty() && self.started < EXTENSION * seeds.least && self.coverage.lacks_any();
         if self.started >= seeds.least && began.elapsed() >= seeds.budget && !is_short() {
             return None;
         }
@@ -78,7 +83,7 @@ impl Outcome {
 
     fn add(&mut self, seed: u64, took: Duration, findings: Vec<Finding>, coverage: Coverage) {
         self.spent += took;
-        self.failed += u64::from(!findings.is_empty());
+        self.failed.extend((!findings.is_empty()).then_some(seed));
         self.coverage.add(coverage);
         for Finding { rule, culprit, detail, .. } in findings {
             if self.reported.insert((rule.clone(), culprit.clone())) {
