@@ -6,5 +6,5 @@ mod golden;
 mod notes;
 mod speculation;
 mod stalled_answers;
-mod suite;
+pub(crate) mod suite;
 pub(crate) mod wires;

@@ -206,6 +206,9 @@ impl Leases {
             return;
         }
         core.dropped = epoch;
+        // Readers must lose the older lease before the leader learns of it. That lease may outlast the one that replaced
+        // it, and the leader waits only for the latter.
+        self.show(core, false);
         self.points.pass(Point::LeaseDropBeforeSend);
         match core.leader.as_mut() {
             Some(leader) if leader.epoch() == epoch => {
@@ -235,5 +238,103 @@ impl Leases {
             self.points.pass(Point::TransportNoteBeforeSend);
             self.transport.send(NodeId(to), &peer.peer, codec::encode(note));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex, OnceLock, Weak};
+    use std::time::Duration;
+
+    use futures::future::BoxFuture;
+    use portcullis_fault::Points;
+    use portcullis_lease::{Faults, Grant, Position, Reading};
+    use portcullis_model::Timestamp;
+
+    use super::*;
+    use crate::clock::Clock;
+    use crate::group::origin;
+    use crate::leases::Members;
+    use crate::tests::suite::{Nowhere, open};
+    use crate::{Peer, Traffic, Transport, TransportError};
+
+    /// A holder's clock and network. The holder stalls for two seconds after it has sent `Dropped`.
+    #[derive(Default)]
+    struct Stalling {
+        elapsed: Mutex<Duration>,
+        leases: OnceLock<Weak<Leases>>,
+        /// Whether a read could begin at the end of each stall.
+        served: Mutex<Vec<bool>>,
+    }
+
+    impl Clock for Stalling {
+        fn read(&self) -> Reading {
+            let elapsed = *self.elapsed.lock().unwrap();
+            Reading { boot: elapsed, raw: elapsed, monotonic: elapsed }
+        }
+
+        fn wall(&self) -> Timestamp {
+            Timestamp(0)
+        }
+    }
+
+    impl Transport for Stalling {
+        fn call(
+            &self,
+            to: NodeId,
+            address: &str,
+            message: Vec<u8>,
+            timeout: Duration,
+        ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
+            Nowhere.call(to, address, message, timeout)
+        }
+
+        fn enqueue(
+            &self,
+            to: NodeId,
+            address: &str,
+            traffic: Traffic,
+            message: Vec<u8>,
+        ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
+            Nowhere.enqueue(to, address, traffic, message)
+        }
+
+        fn send(&self, _to: NodeId, _address: &str, note: Vec<u8>) {
+            if let Ok(LeaseMessage::Dropped { .. }) = codec::decode(&note) {
+                *self.elapsed.lock().unwrap() += Duration::from_secs(2);
+                let leases = self.leases.get().and_then(Weak::upgrade).unwrap();
+                self.served.lock().unwrap().push(leases.begin().is_ok());
+            }
+        }
+    }
+
+    /// Replaces a lease of a minute by one of a newer epoch. Returns whether a read can begin during the stall.
+    fn serves_after_report(new_length: Duration) -> bool {
+        let folder = tempfile::tempdir().unwrap();
+        let (log, store) = open(folder.path(), 1);
+        let origin = origin(NodeId(1), &log, &store, Faults::default()).unwrap();
+        let incarnation = origin.incarnation;
+        let stalling = Arc::new(Stalling::default());
+        let leases = Leases::new(origin, stalling.clone(), stalling.clone(), Points::default());
+        stalling.leases.set(Arc::downgrade(&leases)).unwrap();
+        leases.met(Members { leader: Some(2), peers: [(2, Peer::default())].into() });
+        for (term, length) in [(1, Duration::from_mins(1)), (2, new_length)] {
+            let barrier = Position::new(term, term);
+            leases.voted(term);
+            leases.appended(&[(barrier, None)], None);
+            leases.ask();
+            stalling.served.lock().unwrap().clear();
+            let grant = Grant { epoch: Epoch(term), incarnation, number: term, length, barrier, visible: 0 };
+            leases.receive(2, LeaseMessage::Granted(grant));
+        }
+        let served = stalling.served.lock().unwrap();
+        assert_eq!(served.len(), 1, "the holder reports once that it has dropped the older lease");
+        served[0]
+    }
+
+    #[test]
+    fn a_lease_that_was_reported_as_dropped_serves_no_read() {
+        assert!(serves_after_report(Duration::from_secs(10)), "the newer lease is still valid");
+        assert!(!serves_after_report(Duration::from_secs(1)), "only the older lease has not expired");
     }
 }

@@ -24,7 +24,7 @@ use crate::types::{Runtime, Types};
 use crate::{Traffic, Transport, TransportError};
 
 /// Opens a log and a state in a folder.
-pub(super) fn open(folder: &Path, node: u64) -> (log::Log, state::Store) {
+pub(crate) fn open(folder: &Path, node: u64) -> (log::Log, state::Store) {
     let (log_folder, state_folder) = (folder.join("log"), folder.join("state"));
     std::fs::create_dir_all(&log_folder).unwrap();
     let owner = log::Owner { group: GroupId::FIRST.0, node };
@@ -34,7 +34,7 @@ pub(super) fn open(folder: &Path, node: u64) -> (log::Log, state::Store) {
 }
 
 /// A transport on which every peer is unreachable.
-pub(super) struct Nowhere;
+pub(crate) struct Nowhere;
 
 impl Transport for Nowhere {
     fn call(
