@@ -67,8 +67,12 @@ async fn a_join_token_admits_one_node_once() -> anyhow::Result<()> {
         token: token.clone(),
         ..v1::JoinRequest::default()
     };
-    let refused = cluster.client(1).join(request).await.unwrap_err();
+    let refused = cluster.client(1).join(request.clone()).await.unwrap_err();
     assert!(refused.to_string().contains("was used for a different request"), "{refused}");
+    let another = v1::JoinRequest { id: 7, idempotency_key: String::new(), ..request };
+    let refused = cluster.client(1).join(another).await.unwrap_err();
+    assert!(refused.to_string().contains("was used by node 2"), "{refused}");
+    assert_eq!(refused.reason(), "CLUSTER_CHANGE_REFUSED");
 
     // A revoked token, a truncated one, and none.
     let revoked = cluster.client(1).create_join_token(v1::CreateJoinTokenRequest::default()).await?;
