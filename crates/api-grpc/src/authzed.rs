@@ -62,7 +62,7 @@ pub(crate) fn add_to(routes: Routes, service: &Service, key: Option<&str>) -> Ro
 /// `CheckPermission`.
 impl InlineMethod for Front {
     fn serves(&self, path: &str, headers: &HeaderMap) -> bool {
-        path == "/authzed.api.v1.PermissionsService/CheckPermission" && !version::is_requested(headers)
+        path == crate::INLINE_PATHS[1] && !version::is_requested(headers)
     }
 
     fn call(&self, request: InlineRequest) -> Answered<'_> {

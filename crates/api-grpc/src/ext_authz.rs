@@ -51,7 +51,7 @@ impl Authorization for ExtAuthz {
 
 impl InlineMethod for ExtAuthz {
     fn serves(&self, path: &str, _: &HeaderMap) -> bool {
-        path == "/envoy.service.auth.v3.Authorization/Check"
+        path == crate::INLINE_PATHS[2]
     }
 
     fn call(&self, request: InlineRequest) -> Answered<'_> {

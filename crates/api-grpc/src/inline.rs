@@ -31,7 +31,7 @@ pub(crate) struct Check(pub(crate) Service);
 
 impl InlineMethod for Check {
     fn serves(&self, path: &str, _: &HeaderMap) -> bool {
-        path == "/portcullis.v1.Authorization/Check"
+        path == crate::INLINE_PATHS[0]
     }
 
     fn call(&self, request: InlineRequest) -> Answered<'_> {

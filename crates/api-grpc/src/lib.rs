@@ -20,7 +20,14 @@ use tonic::service::Routes;
 
 pub use ext_authz::ext_authz_method;
 pub use reflection::methods;
-pub use status::of as to_status;
+pub use status::{of as to_status, of_forwarded as from_status};
+
+/// The paths of the [`inline_methods`], in their order.
+pub const INLINE_PATHS: [&str; 3] = [
+    "/portcullis.v1.Authorization/Check",
+    "/authzed.api.v1.PermissionsService/CheckPermission",
+    "/envoy.service.auth.v3.Authorization/Check",
+];
 
 /// Adds the APIs and server reflection to `routes`. With `authzed_key`, `authzed.api.v1` requires that preshared key.
 pub fn add_to(routes: Routes, service: &Service, authzed_key: Option<&str>) -> Routes {

@@ -270,6 +270,18 @@ services! {
         fn list_separations(v1::ListSeparationsRequest) -> v1::ListSeparationsResponse;
         fn delete_separation(v1::DeleteSeparationRequest) -> v1::DeleteSeparationResponse;
     }
+    shards_server::{Shards, ShardsServer} {
+        fn create_shard(v1::CreateShardRequest) -> v1::CreateShardResponse;
+        fn list_shards(v1::ListShardsRequest) -> v1::ListShardsResponse;
+        fn get_shard_status(v1::GetShardStatusRequest) -> v1::GetShardStatusResponse;
+        fn delete_shard(v1::DeleteShardRequest) -> v1::DeleteShardResponse;
+        fn add_shard_node(v1::AddShardNodeRequest) -> v1::AddShardNodeResponse;
+        fn remove_shard_node(v1::RemoveShardNodeRequest) -> v1::RemoveShardNodeResponse;
+        fn block_caller(v1::BlockCallerRequest) -> v1::BlockCallerResponse;
+        fn unblock_caller(v1::UnblockCallerRequest) -> v1::UnblockCallerResponse;
+        fn place_tenant(v1::PlaceTenantRequest) -> v1::PlaceTenantResponse;
+        fn join_without_root(v1::JoinRequest) -> v1::JoinResponse;
+    }
     targets_server::{Targets, TargetsServer} {
         fn report_target(v1::ReportTargetRequest) -> v1::ReportTargetResponse;
         fn list_targets(v1::ListTargetsRequest) -> v1::ListTargetsResponse;

@@ -42,6 +42,29 @@ pub fn of(error: Error) -> Status {
     status
 }
 
+/// Converts the status of another node back, as far as a stream of checks reports it.
+pub fn of_forwarded(status: &Status) -> Error {
+    use Code::{AlreadyExists, DeadlineExceeded, FailedPrecondition, Internal, InvalidArgument, NotFound};
+    use Code::{OutOfRange, PermissionDenied, ResourceExhausted, Unauthenticated};
+    let codes = [
+        InvalidArgument,
+        DeadlineExceeded,
+        NotFound,
+        AlreadyExists,
+        PermissionDenied,
+        ResourceExhausted,
+        FailedPrecondition,
+        OutOfRange,
+        Internal,
+        Unauthenticated,
+    ];
+    let code = codes.into_iter().find(|code| grpc_code(*code) == status.code()).unwrap_or(Code::Unavailable);
+    match status.get_details_error_info() {
+        Some(info) => Error::new(code, &info.reason, status.message().to_owned()),
+        None => Error::without_reason(code, status.message()),
+    }
+}
+
 /// Wraps the failure to receive a request message, which [`of`] returns unchanged.
 pub(crate) fn not_received(status: Status) -> Error {
     Error::without_reason(Code::InvalidArgument, status.message())

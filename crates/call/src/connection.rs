@@ -13,6 +13,8 @@ pub struct ConnectionInfo {
     pub from: Option<IpAddr>,
     /// Whether the remote end is on this machine.
     pub is_local: bool,
+    /// Whether another node accepted the connection. It has verified the certificate only by its own settings.
+    pub is_forwarded: bool,
     /// The client certificate, if any. Its chain has been verified.
     pub certificate: Option<CertificateDer<'static>>,
     /// The other certificates that the client sent.
@@ -28,7 +30,15 @@ impl ConnectionInfo {
     pub fn in_process() -> Self {
         let from = Some(std::net::Ipv4Addr::LOCALHOST.into());
         let intermediates = Arc::default();
-        Self { from, is_local: true, certificate: None, intermediates, node: None, state: Arc::default() }
+        Self {
+            from,
+            is_local: true,
+            is_forwarded: false,
+            certificate: None,
+            intermediates,
+            node: None,
+            state: Arc::default(),
+        }
     }
 
     /// Returns the state that the calls of this connection share, and creates it on first use.

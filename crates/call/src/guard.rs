@@ -29,6 +29,11 @@ impl<T> Guarded<T> {
         Self { value, guard: None }
     }
 
+    /// Wraps the response of another node, whose guard ran when the response left that node.
+    pub fn forwarded(value: T) -> Self {
+        Self { value, guard: None }
+    }
+
     /// Joins values into one that may be sent only while all of them may.
     pub fn all(parts: Vec<Self>) -> Guarded<Vec<T>> {
         let (values, guards): (Vec<T>, Vec<_>) = parts.into_iter().map(|part| (part.value, part.guard)).unzip();

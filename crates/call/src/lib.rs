@@ -1,10 +1,11 @@
 //! What the transport and the service layer exchange about a call, so that neither depends on the other: its connection, its
-//! timeout and the guard of its response.
+//! timeout, its shard and the guard of its response.
 //!
 //! This crate is internal: its API may change in any release.
 
 mod connection;
 mod guard;
+pub mod routing;
 mod timeout;
 
 pub use connection::ConnectionInfo;

@@ -46,75 +46,14 @@ pub const STREAM_TIMEOUT: Duration = Duration::from_mins(5);
 /// is the position to resume from. The whole stream must finish within [`STREAM_TIMEOUT`].
 pub type Messages<T> = BoxStream<'static, Result<T, Error>>;
 
-macro_rules! tenant {
-    ($client:expr, $message:expr) => {
-        if $message.tenant.is_empty() {
-            $message.tenant.clone_from(&$client.options.tenant);
-        }
-    };
-}
+// Declared first, because a module can use only the macros above it.
+#[macro_use]
+mod macros;
 
-macro_rules! key {
-    ($message:expr) => {
-        let options = $message.options.get_or_insert_default();
-        if options.idempotency_key.is_empty() {
-            options.idempotency_key = format!("{:032x}", rand::random::<u128>());
-        }
-    };
-}
-
-/// Creates a generated client that also accepts the few responses that cannot be split into messages of 4 MiB.
-macro_rules! stub {
-    ($service:ident, $channel:expr) => {
-        $service::new($channel).max_decoding_message_size(portcullis_model::limit::EVENT_BYTES_MAX)
-    };
-}
-
-macro_rules! method {
-    ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => $response:ident, $call:ident) => {
-        $(#[$doc])*
-        pub fn $name(&self, message: v1::$request) -> BoxFuture<'_, Result<v1::$response, Error>> {
-            self.$call(message, |channel, request| async move { stub!($service, channel).$name(request).await }).boxed()
-        }
-    };
-    ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => $response:ident, $call:ident, $($fill:ident),+) => {
-        $(#[$doc])*
-        pub fn $name(&self, mut message: v1::$request) -> BoxFuture<'_, Result<v1::$response, Error>> {
-            $(method!(@$fill self, message);)+
-            self.$call(message, |channel, request| async move { stub!($service, channel).$name(request).await }).boxed()
-        }
-    };
-    ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => stream $response:ident) => {
-        $(#[$doc])*
-        pub fn $name(&self, message: v1::$request) -> BoxFuture<'_, Result<Messages<v1::$response>, Error>> {
-            method!(@open self, message, $service, $name)
-        }
-    };
-    ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => stream $response:ident, tenant) => {
-        $(#[$doc])*
-        pub fn $name(&self, mut message: v1::$request) -> BoxFuture<'_, Result<Messages<v1::$response>, Error>> {
-            tenant!(self, message);
-            method!(@open self, message, $service, $name)
-        }
-    };
-    ($(#[$doc:meta])* $name:ident: $service:ident, $request:ident => lookup $response:ident) => {
-        $(#[$doc])*
-        pub fn $name(&self, mut message: v1::$request) -> BoxFuture<'_, Result<Messages<v1::$response>, Error>> {
-            tenant!(self, message);
-            self.lookup(message, |channel, request| async move { stub!($service, channel).$name(request).await }).boxed()
-        }
-    };
-    (@open $client:expr, $message:expr, $service:ident, $name:ident) => {
-        $client.stream($message, |channel, request| async move { stub!($service, channel).$name(request).await }).boxed()
-    };
-    (@tenant $client:expr, $message:expr) => { tenant!($client, $message) };
-    (@key $client:expr, $message:expr) => { key!($message) };
-}
-
-// Declared here, because a module can use only the macros above it.
 mod audit;
 mod contextual;
 mod lookups;
+mod shards;
 
 impl Client {
     method!(

@@ -126,6 +126,7 @@ async fn run(client: Client, state: Weak<Mutex<State>>, attempt: u64) -> Option<
         let responses = AuthorizationClient::new(channel).stream_check(request.map(|()| coalesced(queued))).await?;
         Ok::<_, Status>(responses.map(|responses| (requests, responses)))
     };
+    let client = client.about(&client.options.tenant);
     let (_, (requests, mut responses)) = client.call_with(&(), &open, Policy::UNARY).await.ok()?;
     let is_current = |state: &State| state.attempt.is_some_and(|(current, _)| current == attempt);
     Some(lock(&*state.upgrade()?)).filter(|state| is_current(state))?.requests = Some(requests);

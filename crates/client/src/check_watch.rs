@@ -217,7 +217,8 @@ impl Source {
             Ok::<_, Status>(Response::from_parts(metadata, (stream, Known::new(first, sent)), extensions))
         };
         let policy = Policy { is_retryable: is_resumable, is_hedged: true, ..Policy::UNARY };
-        let (node, (stream, first)) = self.client.call_with(&self.request, &method, policy).await?;
+        let (node, (stream, first)) =
+            self.client.about(&self.request.tenant).call_with(&self.request, &method, policy).await?;
         let age = first.since.age(&ClockReading::now());
         if age >= first.valid_for {
             return Err(Error::TooOld { age, most: first.valid_for });

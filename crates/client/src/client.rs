@@ -19,6 +19,7 @@ use crate::credential::{Certificate, Credential};
 use crate::endpoints::Endpoints;
 use crate::error::{Error, OptionsError, is_transport_error};
 use crate::failover::{HedgeBudget, Policy};
+use crate::forwarded::TenantKey;
 use crate::identity::Identities;
 use crate::node::Node;
 use crate::tls::Trust;
@@ -93,7 +94,10 @@ pub struct Client {
     pub(crate) options: Arc<Options>,
     pub(crate) watch_connections: Arc<check_watch::Connections>,
     pub(crate) removal_timeout: Duration,
+    /// The tenant of the call that this copy was made for.
+    pub(crate) tenant_key: TenantKey,
     run_as: Option<MetadataValue<Ascii>>,
+    shard: Option<MetadataValue<Ascii>>,
     authorization: Option<MetadataValue<Ascii>>,
 }
 
@@ -168,8 +172,10 @@ impl Client {
             identities: Arc::default(),
             watch_connections: Arc::default(),
             removal_timeout: if options.timeout == TIMEOUT_DEFAULT { REMOVAL_TIMEOUT_DEFAULT } else { Duration::ZERO },
+            tenant_key: TenantKey::default(),
             options: Arc::new(options),
             run_as,
+            shard: None,
             authorization,
         })
     }
@@ -179,6 +185,14 @@ impl Client {
     pub fn for_tenant(&self, tenant: &str) -> Self {
         let options = Options { tenant: tenant.to_owned(), ..(*self.options).clone() };
         Self { options: Arc::new(options), ..self.clone() }
+    }
+
+    /// Returns a client whose calls about one Raft group, such as [`Client::transfer_leader`] and those for the audit log, go
+    /// to this shard instead of the root. Its other calls fail with `INVALID_ARGUMENT`, as all do if the name is invalid.
+    #[must_use]
+    pub fn for_shard(&self, shard: &str) -> Self {
+        let name = MetadataValue::try_from(shard).unwrap_or_else(|_| MetadataValue::from_static("?"));
+        Self { shard: Some(name), ..self.about(&format!("/{shard}")) }
     }
 
     /// Returns a client that shares this client's connections and repeats a removal for this long, at most a day.
@@ -223,6 +237,11 @@ impl Client {
         let nodes = self.endpoints.nodes();
         let now = Instant::now();
         nodes.iter().min_by_key(|node| node.rank(now)).expect("INVARIANT: there is an endpoint").channel.clone()
+    }
+
+    /// Returns a client that prefers the nodes which host a tenant.
+    pub(crate) fn about(&self, tenant: &str) -> Self {
+        Self { tenant_key: TenantKey::of(tenant), ..self.clone() }
     }
 
     /// Calls a method, retrying on any node until the timeout.
@@ -293,6 +312,9 @@ impl Client {
         }
         if let Some(run_as) = &self.run_as {
             request.metadata_mut().insert("portcullis-as", run_as.clone());
+        }
+        if let Some(shard) = &self.shard {
+            request.metadata_mut().insert(portcullis_wire::SHARD_HEADER, shard.clone());
         }
         if let Some(authorization) = &self.authorization {
             request.metadata_mut().insert("authorization", authorization.clone());

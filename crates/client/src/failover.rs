@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use portcullis_wire::LEADER_HEADER;
+use portcullis_wire::{FORWARDED_HEADER, LEADER_HEADER};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
@@ -214,13 +214,15 @@ impl<'a> Call<'a> {
         Some(Attempt { node, began: now, share })
     }
 
-    /// Prefers the nodes that failed least in this call, then those not avoided, then the leader, then the nearest.
+    /// Prefers the nodes that failed least in this call, then those not avoided, then those that do not forward the
+    /// tenant's calls, then the leader, then the nearest.
     fn choose(&self, nodes: &[Arc<Node>], now: Instant) -> Option<Arc<Node>> {
         let idle = nodes.iter().filter(|node| !self.running.iter().any(|running| Arc::ptr_eq(running, node)));
         let best = idle.min_by_key(|node| {
             let (is_avoided, latency) = node.rank(now);
             let is_leader = self.leader.as_deref().is_some_and(|leader| node.is_at(leader));
-            (self.failures_of(node), is_avoided, !is_leader, latency)
+            let forwards = node.forwarded.contains(self.client.tenant_key, now);
+            (self.failures_of(node), is_avoided, forwards, !is_leader, latency)
         });
         best.cloned()
     }
@@ -233,7 +235,8 @@ impl<'a> Call<'a> {
         self.running.remove(position);
         self.client.observe(&node, result.as_ref().unwrap_or_else(Status::metadata));
         let result = match result {
-            Ok(_) => {
+            Ok(response) => {
+                node.forwarded.record(self.client.tenant_key, response.contains_key(FORWARDED_HEADER));
                 node.answered_in(began.elapsed(), self.policy.is_hedged);
                 Ok(node)
             }

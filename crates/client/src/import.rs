@@ -88,7 +88,7 @@ impl Client {
                 return Ok(self.channel());
             }
             let request = v1::WhoAmIRequest { tenant: self.options.tenant.clone() };
-            let (node, ()) = self.call_with(&request, &probe, Policy::UNARY).await?;
+            let (node, ()) = self.about(&request.tenant).call_with(&request, &probe, Policy::UNARY).await?;
             Ok(node.channel.clone())
         }
         .boxed()

@@ -36,6 +36,7 @@ mod diagnosis;
 mod endpoints;
 mod error;
 mod failover;
+mod forwarded;
 mod identity;
 mod import;
 mod node;

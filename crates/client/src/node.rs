@@ -9,6 +9,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::diagnosis::{ConnectionProblem, LastProblem};
 use crate::error::OptionsError;
+use crate::forwarded::Forwarded;
 use crate::tls::Connector;
 use crate::{plain, tls};
 
@@ -34,6 +35,7 @@ pub(crate) struct Node {
     /// The name that distinguishes this node from the client's others.
     pub(crate) label: String,
     pub(crate) channel: Channel,
+    pub(crate) forwarded: Forwarded,
     connector: Option<Connector>,
     troubles: Arc<LastProblem>,
     record: Mutex<Record>,
@@ -93,7 +95,7 @@ impl Node {
         let label = address.map_or_else(|| endpoint.to_owned(), |address| format!("{endpoint} ({})", address.ip()));
         let endpoint = endpoint.to_owned();
         let record = Mutex::default();
-        Ok(Self { endpoint, address, label, channel, connector, troubles, record })
+        Ok(Self { endpoint, address, label, channel, forwarded: Forwarded::default(), connector, troubles, record })
     }
 
     /// Returns the diagnosed problem with the latest connection, if any.

@@ -130,8 +130,10 @@ async fn open(client: &Client, request: &v1::WatchRequest) -> Result<Stream, Err
         let (first, _) = source.next().await?;
         Ok::<_, Status>(Response::new((source, first)))
     };
-    let (node, (source, first)) =
-        client.call_with(request, &method, Policy { is_retryable: is_resumable, ..Policy::UNARY }).await?;
+    let (node, (source, first)) = client
+        .about(&request.tenant)
+        .call_with(request, &method, Policy { is_retryable: is_resumable, ..Policy::UNARY })
+        .await?;
     Ok(Stream { node, source, first: Some(first), changes: Vec::new() })
 }
 

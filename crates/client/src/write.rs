@@ -12,6 +12,8 @@ use crate::error::{Error, Kind, is_connect_error};
 use crate::failover::Policy;
 
 const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
+/// A write to `system` was applied, and some shard may not have it yet.
+const SHARD_UNCONFIRMED: &str = "SHARD_UNCONFIRMED";
 
 impl Client {
     /// Like [`Client::call`], for a write.
@@ -84,7 +86,10 @@ fn changed_nothing(status: &Status) -> bool {
     let error = Error::answered(status);
     is_connect_error(status)
         || !matches!(error.kind(), Kind::Unavailable | Kind::Internal)
-        || !matches!(error.reason(), "" | OUTCOME_UNKNOWN | "DEADLINE_EXCEEDED" | "UNEXPECTED_OUTCOME")
+        || !matches!(
+            error.reason(),
+            "" | OUTCOME_UNKNOWN | SHARD_UNCONFIRMED | "DEADLINE_EXCEEDED" | "UNEXPECTED_OUTCOME"
+        )
 }
 
 /// Returns the error for a write of which some attempt may have been applied.
@@ -94,7 +99,7 @@ fn after_uncertain_attempt(last: Error) -> Error {
     let stands = match last.kind() {
         Kind::Invalid | Kind::NotFound | Kind::AlreadyExists | Kind::Internal => true,
         Kind::Refused => !matches!(last.reason(), "PERMISSION_DENIED" | "UNAUTHENTICATED"),
-        Kind::TooMuch | Kind::Unavailable => last.reason() == OUTCOME_UNKNOWN,
+        Kind::TooMuch | Kind::Unavailable => matches!(last.reason(), OUTCOME_UNKNOWN | SHARD_UNCONFIRMED),
     };
     if stands {
         return last;

@@ -1,9 +1,10 @@
 //! The interface for sending bytes to other nodes, implemented by the layer that owns the sockets.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use portcullis_model::NodeId;
+use portcullis_model::{GroupId, NodeId};
 
 /// An error from a call to another node. Except for [`TransportError::Refused`], the node may or may not have acted on
 /// the call.
@@ -69,6 +70,11 @@ pub trait Transport: Send + Sync + 'static {
     /// a large message.
     fn chunks_delivered(&self, _to: NodeId, _address: &str) -> u64 {
         0
+    }
+
+    /// Returns a transport for another Raft group of the same node, if this one can serve several.
+    fn for_group(&self, _group: GroupId) -> Option<Arc<dyn Transport>> {
+        None
     }
 
     /// Opens any missing connection that an election or a new leader would need. Returns at once.

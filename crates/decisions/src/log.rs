@@ -17,6 +17,7 @@ use crate::queued::Decided;
 use crate::standing::StandingGrantCache;
 use crate::writer::{AccessOf, ConfirmedTime, Writer};
 
+#[derive(Clone)]
 pub struct Options {
     /// The label of the metrics.
     pub group: GroupId,

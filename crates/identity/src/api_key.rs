@@ -32,6 +32,11 @@ pub const PREFIX: &str = "pcl_";
 /// The object type that represents API keys.
 pub const OBJECT_TYPE: &str = "api_key";
 
+/// Returns the object that stands for every secret of a key.
+pub fn object_of_id(id: KeyId) -> Object {
+    format!("{OBJECT_TYPE}:{id}").parse().expect("INVARIANT: the id of a key is the key of an object")
+}
+
 /// The number of random bytes needed to generate a key.
 pub const RANDOM_BYTES: usize = ID_BYTES + SECRET_BYTES;
 

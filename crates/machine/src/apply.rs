@@ -5,7 +5,7 @@ use portcullis_model::{Clock, Revision, TenantId, Verified, limit};
 use crate::command::{Context, Stop};
 use crate::{
     Change, Effect, Envelope, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Invariant, Outcome, Read, Refusal,
-    State, Unreadable, VERSION_SUPPORTED, administrators, diagnostics, import, restriction, rights, since,
+    State, Unreadable, VERSION_SUPPORTED, administrators, diagnostics, import, restriction, rights, shard, since,
 };
 
 /// Maximum number of idempotency records that one command evicts, which bounds its latency.
@@ -75,7 +75,9 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
             (reused.clone(), reused)
         }
         (_, idempotency) => {
-            let result = match decide(&context, &envelope) {
+            // A dry run omits the first check, so that a shard can try a command of the root on its copy.
+            let decided = shard::check_group(&context, &envelope.command).and_then(|()| decide(&context, &envelope));
+            let result = match decided {
                 Ok((outcome, decided)) => {
                     effects.extend(decided);
                     Ok(outcome)
@@ -185,6 +187,7 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
             effects.push(Effect::RightsReduced(revision));
         }
     }
+    effects.extend(shard::advance_head(context, &effects)?);
     Ok((outcome, effects))
 }
 

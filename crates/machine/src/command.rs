@@ -76,10 +76,10 @@ commands! {
     pub enum Command as it in std::convert::identity {
         Initialise(Initialise) -> () = cluster(FIRST, AddsNot, Stamps, Writes);
         RaiseVersion(RaiseVersion) -> () = cluster(FIRST, AddsNot, Stamps, Writes);
-        AdmitNode(AdmitNode) -> () = cluster(FIRST, AddsNot, Stamps, Writes);
-        RetireNode(RetireNode) -> () = cluster(FIRST, AddsNot, Stamps, Writes);
+        AdmitNode(AdmitNode) -> () = shard(FIRST, AddsNot, Stamps, Writes);
+        RetireNode(RetireNode) -> () = shard(FIRST, AddsNot, Stamps, Writes);
         CreateTenant(CreateTenant) -> Tenant = cluster(FIRST, AddsOnly, Stamps, Writes);
-        DeleteTenant(DeleteTenant) -> () = cluster(FIRST, AddsNot, Stamps, Removes);
+        DeleteTenant(DeleteTenant) -> () = shard(FIRST, AddsNot, Stamps, Removes);
         CreateRole(CreateRole) -> WrittenRole = tenant(FIRST, AddsOnly, Bytes, Stamps, Writes);
         UpdateRole(UpdateRole) -> WrittenRole = tenant(FIRST, AddsNot, Free, Stamps, Removes);
         DeleteRole(DeleteRole) -> () = tenant(FIRST, AddsNot, Free, Stamps, Removes);
@@ -89,16 +89,16 @@ commands! {
         };
         RevokeGrants(RevokeGrants) -> Vec<GrantId> = tenant(FIRST, AddsNot, Free, Stamps, RemovesAll);
         RevokeByFilter(RevokeByFilter) -> Vec<GrantId> = tenant(FIRST, AddsNot, Free, Stamps, RemovesAll);
-        StartGrants(StartGrants) = cluster(FIRST, AddsNot, Stamps, Ignored);
-        ExpireGrants(ExpireGrants) = cluster(FIRST, AddsNot, Stamps, Ignored);
+        StartGrants(StartGrants) = shard(FIRST, AddsNot, Stamps, Ignored);
+        ExpireGrants(ExpireGrants) = shard(FIRST, AddsNot, Stamps, Ignored);
         WriteRelationships(WriteRelationships) -> Counts =
             tenant(it.since(), it.adds(), Quota::Updates(&it.updates), Stamps, Removes);
         DeleteRelationships(DeleteRelationships) -> Counts = tenant(FIRST, AddsNot, Free, Stamps, RemovesAll);
-        ConfigureLeases(ConfigureLeases) -> Box<Configuration> = cluster(FIRST, AddsNot, Stamps, Writes);
-        SettleLeases(SettleLeases) -> Box<Configuration> = cluster(FIRST, AddsNot, Stamps, Writes);
-        CompactHistory(CompactHistory) = cluster(HISTORY_COMPACTION, AddsNot, Stamps, Writes);
+        ConfigureLeases(ConfigureLeases) -> Box<Configuration> = shard(FIRST, AddsNot, Stamps, Writes);
+        SettleLeases(SettleLeases) -> Box<Configuration> = shard(FIRST, AddsNot, Stamps, Writes);
+        CompactHistory(CompactHistory) = shard(HISTORY_COMPACTION, AddsNot, Stamps, Writes);
         WriteSchema(WriteSchema) -> () = tenant(SCHEMAS, AddsAlso, Quota::Schema(it), Stamps, Writes);
-        ExpireRelationships(ExpireRelationships) = cluster(SCHEMAS, AddsNot, Stamps, Ignored);
+        ExpireRelationships(ExpireRelationships) = shard(SCHEMAS, AddsNot, Stamps, Ignored);
         DeleteTuples(DeleteTuples) -> Deleted = tenant(TUPLE_FILTERS, AddsNot, Free, Stamps, RemovesAll);
         /// Holds the position of the wrapper that [encodes metadata](crate::metadata). It has no values.
         Annotated(Reserved) = match *it {};
@@ -110,46 +110,47 @@ commands! {
         RevokeJoinToken(RevokeJoinToken) -> () = cluster(TRUST, AddsNot, Stamps, Writes);
         AdmitByToken(AdmitByToken) -> () = cluster(TRUST, AddsNot, Grants, Writes),
             blank { it.proof = [0; 32]; };
-        ConfigureTenant(ConfigureTenant) -> () = cluster(QUOTAS, AddsNot, Stamps, Writes);
-        SetNotBefore(SetNotBefore) -> () = cluster(CALLERS, AddsNot, Restricts, Writes);
+        ConfigureTenant(ConfigureTenant) -> () = shard(QUOTAS, AddsNot, Stamps, Writes);
+        SetNotBefore(SetNotBefore) -> () = rights(CALLERS, AddsNot, Restricts, Writes);
         Elevate(Elevation) = it.declaration(), blank { it.blank_secrets(); };
         CreateLock(CreateLock) -> Box<Lock> =
             tenant(ELEVATION, AddsNot, Free, if matches!(it.end, End::After(_)) { Restricts } else { Stamps }, Removes);
         DeleteLock(DeleteLock) -> () = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
-        ExpireLocks(ExpireLocks) = cluster(ELEVATION, AddsNot, Stamps, Ignored);
+        ExpireLocks(ExpireLocks) = shard(ELEVATION, AddsNot, Stamps, Ignored);
         CreateWebhook(Box<CreateWebhook>) -> () = tenant(WEBHOOKS, AddsOnly, Free, Stamps, Writes),
             blank { it.sealed_secret.clear(); };
         DeleteWebhook(DeleteWebhook) -> () = tenant(WEBHOOKS, AddsNot, Free, Stamps, Writes);
         RedeliverEvents(RedeliverEvents) -> Redelivered = tenant(WEBHOOKS, AddsNot, Free, Stamps, Writes);
-        NoteDeliveries(NoteDeliveries) = cluster(WEBHOOKS, AddsNot, Stamps, Writes);
-        RotateSigningKey(RotateSigningKey) -> () = cluster(SIGNING_KEYS, AddsNot, Stamps, Writes),
+        NoteDeliveries(NoteDeliveries) = shard(WEBHOOKS, AddsNot, Stamps, Writes);
+        RotateSigningKey(RotateSigningKey) -> () = shard(SIGNING_KEYS, AddsNot, Stamps, Writes),
             blank { it.sealed.clear(); };
-        EraseSubject(EraseSubject) -> () = cluster(PSEUDONYMS, AddsNot, Stamps, Writes),
+        EraseSubject(EraseSubject) -> () = shard(PSEUDONYMS, AddsNot, Stamps, Writes),
             blank { it.rows.clear(); };
         RaiseAlert(RaiseAlert) -> () = tenant(ALERTS, AddsNot, Free, Stamps, Writes);
         WitnessHead(WitnessHead) -> () = cluster(WITNESSED_HEADS, AddsNot, Stamps, Writes);
         SetRisk(SetRisk) -> () = tenant(RISK_SCORES, AddsAlso, Quota::Risk(it), Stamps, Writes);
-        SetLeaderPreference(SetLeaderPreference) -> () = cluster(LEADER_PREFERENCE, AddsNot, Stamps, Writes);
-        ResetTime(ResetTime) -> () = cluster(TIME_RESET, AddsNot, Resets, Writes);
+        SetLeaderPreference(SetLeaderPreference) -> () = shard(LEADER_PREFERENCE, AddsNot, Stamps, Writes);
+        ResetTime(ResetTime) -> () = shard(TIME_RESET, AddsNot, Resets, Writes);
         DeactivateSubject(DeactivateSubject) -> Box<Deactivation> =
             tenant(DEACTIVATIONS, AddsNot, Free, Stamps, Removes);
         ReactivateSubject(ReactivateSubject) -> () = tenant(DEACTIVATIONS, AddsNot, Free, Stamps, Writes);
         OffboardSubject(OffboardSubject) -> Box<Offboarded> = tenant(DEACTIVATIONS, AddsNot, Free, Stamps, RemovesAll);
         RestoreCluster(Box<RestoreCluster>) = cluster(RESTORE, AddsNot, Stamps, Writes),
             blank { for authority in &mut it.authorities { authority.sealed_key.clear(); } };
-        BeginImport(BeginImport) -> Imported = cluster(TENANT_IMPORT, AddsAlso, Stamps, Writes);
+        BeginImport(BeginImport) -> Imported = shard(TENANT_IMPORT, AddsAlso, Stamps, Writes);
         ImportRecords(ImportRecords) -> Imported = tenant(it.since(), AddsAlso, Quota::Import(it), Stamps, Ignored),
             blank { it.blank_secrets(); };
-        PruneChanges(PruneChanges) = cluster(CHANGE_PRUNING, AddsNot, Stamps, Writes);
+        PruneChanges(PruneChanges) = shard(CHANGE_PRUNING, AddsNot, Stamps, Writes);
         WriteRoutes(WriteRoutes) -> () = {
             let since = if it.put.iter().any(Route::has_extended_syntax) { EXTENDED_ROUTES } else { ROUTES };
             tenant(since, if it.put.is_empty() { AddsNot } else { AddsAlso }, Quota::Routes, Stamps, Writes)
         };
         Idp(Box<idp::Step>) = it.declaration(), blank { it.blank_secrets(); };
-        SkipEntry(Box<SkipEntry>) = cluster(FIRST, AddsNot, Stamps, Writes);
-        SetHistoryRetention(SetHistoryRetention) = cluster(STORED_RETENTION, AddsNot, Stamps, Writes);
+        SkipEntry(Box<SkipEntry>) = shard(FIRST, AddsNot, Stamps, Writes);
+        SetHistoryRetention(SetHistoryRetention) = shard(STORED_RETENTION, AddsNot, Stamps, Writes);
         RotateWebhookSecret(RotateWebhookSecret) -> () = tenant(WEBHOOK_ROTATION, AddsNot, Free, Stamps, Writes),
             blank { it.previous_sealed_secret.clear(); it.sealed_secret.clear(); };
+        Shard(Box<crate::shard::Step>) = it.declaration(), blank { it.blank_secrets(); };
     }
 }
 
@@ -217,7 +218,7 @@ impl From<crate::elevation::Refusal> for Stop {
 
 impl Command {
     pub(crate) fn is_system_command(&self) -> bool {
-        self.declaration().scope == Scope::Cluster
+        self.declaration().scope != Scope::Tenant
     }
 
     /// Returns whether [`Command::blank_secrets`] may change the command. Much cheaper than copying it.
@@ -228,6 +229,8 @@ impl Command {
         } else if let Self::Elevate(step) = self {
             step.declares_secrets()
         } else if let Self::Idp(step) = self {
+            step.declares_secrets()
+        } else if let Self::Shard(step) = self {
             step.declares_secrets()
         } else {
             self.declares_secrets()
@@ -245,6 +248,8 @@ impl Command {
             step.into()
         } else if let Self::Idp(step) = self {
             (&**step).into()
+        } else if let Self::Shard(step) = self {
+            (&**step).into()
         } else {
             self.into()
         }
@@ -253,11 +258,12 @@ impl Command {
     /// Returns every name that [`Command::name`] can return.
     pub fn names() -> std::collections::BTreeSet<&'static str> {
         use strum::VariantNames;
-        let names = Self::VARIANTS.iter().chain(Elevation::VARIANTS).chain(idp::Step::VARIANTS).copied();
-        names.filter(|name| !matches!(*name, "Annotated" | "Elevate" | "Idp")).collect()
+        let names = [Self::VARIANTS, Elevation::VARIANTS, idp::Step::VARIANTS, crate::shard::Step::VARIANTS].concat();
+        names.into_iter().filter(|name| !matches!(*name, "Annotated" | "Elevate" | "Idp" | "Shard")).collect()
     }
 
     pub(crate) fn creates_its_tenant(&self) -> bool {
         matches!(self, Self::Initialise(_))
+            || matches!(self, Self::Shard(step) if matches!(**step, crate::shard::Step::InitialiseShard(_)))
     }
 }

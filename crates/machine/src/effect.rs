@@ -170,6 +170,8 @@ pub enum Effect {
     HistoryRetention {
         seconds: u64,
     },
+    /// Changes the directory of shards, or the progress of a shard's copy of `system`. No check reads these.
+    Shard(crate::shard::Put),
 }
 
 impl Effect {

@@ -106,7 +106,7 @@ commands! {
         #[strum(serialize = "CloseAccessRequest")]
         Close(CloseRequest) -> Box<AccessRequest> = tenant(ELEVATION, AddsNot, Free, Stamps, Removes);
         #[strum(serialize = "ExpireAccessRequests")]
-        ExpireRequests(ExpireRequests) = cluster(ELEVATION, AddsNot, Stamps, Ignored);
+        ExpireRequests(ExpireRequests) = shard(ELEVATION, AddsNot, Stamps, Ignored);
         #[strum(serialize = "ExtendGrant")]
         Extend(Box<ExtendGrant>) -> GrantOrRequest = tenant(ELEVATION, AddsAlso, Free, Grants, Writes);
         #[strum(serialize = "EndGrant")]
@@ -140,7 +140,7 @@ commands! {
         #[strum(serialize = "EndAccessReview")]
         EndReview(EndReview) -> Box<AccessReview> = tenant(ELEVATION, AddsNot, Free, Stamps, Writes);
         #[strum(serialize = "CompleteAccessReview")]
-        CompleteReview(CompleteReview) = cluster(ELEVATION, AddsNot, Stamps, Writes);
+        CompleteReview(CompleteReview) = shard(ELEVATION, AddsNot, Stamps, Writes);
         #[strum(serialize = "PutEntitlement")]
         WriteEntitlement(Box<WriteEntitlement>) -> Box<Entitlement> =
             tenant(STRICT_ENTITLEMENTS, AddsAlso, if it.put.replaces { Narrows } else { Free }, Stamps, Writes);

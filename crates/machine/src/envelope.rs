@@ -143,6 +143,8 @@ pub mod since {
     pub const WEBHOOK_ROTATION: u32 = 10;
     /// A webhook that confirms grants records those whose dead letters it discards.
     pub const DISCARDED_GRANTS: u32 = 10;
+    /// Tenants can live in shards other than the root.
+    pub const SHARDS: u32 = 10;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

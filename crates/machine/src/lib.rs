@@ -48,6 +48,7 @@ mod rights;
 mod routes;
 #[cfg(any(test, feature = "test-support"))]
 pub mod script;
+pub mod shard;
 mod state;
 mod suspension;
 mod tenants;

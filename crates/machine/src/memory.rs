@@ -3,6 +3,7 @@
 
 mod idp;
 mod reads;
+mod shards;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +33,7 @@ pub struct Memory {
     history_floor: Revision,
     admitted: BTreeSet<NodeId>,
     retired: BTreeSet<NodeId>,
+    shards: shards::Shards,
     tenants: BTreeMap<TenantId, Contents>,
 }
 
@@ -83,6 +85,7 @@ impl Memory {
     fn apply_effect(&mut self, effect: &Effect) {
         match effect {
             Effect::Cluster(cluster) => self.cluster = Some(*cluster),
+            Effect::Shard(put) => self.shards.apply(put),
             Effect::ActiveVersion(version) => self.active_version = Some(*version),
             Effect::Leases(leases) => self.leases = (**leases).clone(),
             Effect::Trust(trust) => self.trust = (**trust).clone(),

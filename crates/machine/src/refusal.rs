@@ -321,6 +321,8 @@ pub enum Refusal {
     /// An operator skipped the command, because it stopped every node.
     #[error("this request stopped the cluster, and an operator skipped it at revision {0}: do not send it again")]
     EntrySkipped(Revision),
+    #[error(transparent)]
+    Shard(crate::shard::Refusal),
 }
 
 impl From<elevation::Refusal> for Refusal {
@@ -415,6 +417,7 @@ impl Refusal {
             Self::Witnessed(refusal) => refusal.reason(),
             Self::Import(refusal) => refusal.reason(),
             Self::Idp(refusal) => refusal.reason(),
+            Self::Shard(refusal) => refusal.reason(),
         }
     }
 

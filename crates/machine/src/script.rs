@@ -45,7 +45,7 @@
 //! - `note-deliveries` takes a tenant, an id, the webhook's creation revision, `upto` and a position (revision and
 //!   effect index, such as `7.0`), then `told PLACE` or `gave-up PLACE KIND ATTEMPTS` for each relevant event.
 //! - `raise-alert` takes a rule, a subject, a count and an optional related object.
-//! - Elevation commands are documented in the `elevation` submodule.
+//! - Elevation commands are documented in the `elevation` submodule, and those about shards in `shard`.
 //!
 //! **Settings** persist until they are set again: `in TENANT`, `as [internal|token] SUBJECT [for SUBJECT]`, `because
 //! REASON…` or `because nothing`, `clock TIME ERROR_MS`, `version N`, `effects on` or `off`. Settings for a single
@@ -70,6 +70,7 @@ mod idp;
 mod import;
 mod query;
 mod request;
+mod shard;
 mod webhook;
 
 use portcullis_model::{Actor, NameError, Reason, Revision, Subject, TenantId, Timestamp, TupleError, Verified};

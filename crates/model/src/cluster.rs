@@ -13,12 +13,12 @@ pub use crate::name::RegionName as Region;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u64);
 
-/// The ID of a Raft group. Every key, message and metric carries it, although there is only one group.
+/// The ID of a Raft group. Each shard is one, and every key, message and token carries it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GroupId(pub u32);
 
 impl GroupId {
-    /// The only group.
+    /// The root shard.
     pub const FIRST: Self = Self(1);
 }
 

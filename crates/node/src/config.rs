@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use portcullis_consensus::Timing;
-use portcullis_model::{NodeId, Region};
+use portcullis_model::{GroupId, NodeId, Region};
 use portcullis_storage::{OPENING_THREADS, ROOT_GROUP, log, state};
 
 /// A node's configuration. Values are validated when they are parsed.
@@ -60,6 +60,24 @@ pub struct Databases {
     pub wal_bytes: u64,
     /// The number of threads that open each database's tables.
     pub opening_threads: u16,
+}
+
+impl Databases {
+    /// Returns the settings of one replica. A node may host many shards besides the root, so each gets a share.
+    pub(crate) fn of(self, group: GroupId) -> Self {
+        const SHARE: usize = 4;
+        if group == ROOT_GROUP {
+            return self;
+        }
+        Self {
+            log_buffer_bytes: self.log_buffer_bytes / SHARE,
+            state_buffer_bytes: self.state_buffer_bytes / SHARE,
+            log_tail_bytes: self.log_tail_bytes / SHARE,
+            state_cache_bytes: self.state_cache_bytes / SHARE,
+            lookup_cache_bytes: self.lookup_cache_bytes / SHARE,
+            ..self
+        }
+    }
 }
 
 impl Default for Databases {

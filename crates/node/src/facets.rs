@@ -39,4 +39,6 @@ facets! {
     events: Events,
     /// Health, alarms and the progress of replication.
     monitor: Monitor,
+    /// The directory of shards, and the calls between them.
+    shards: Shards,
 }

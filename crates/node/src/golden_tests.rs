@@ -1,6 +1,8 @@
 //! Golden encoding tests for the messages between nodes above the consensus layer, which different builds must be able
 //! to read.
 
+mod shards;
+
 use std::time::Duration;
 
 use portcullis_consensus::{Ack, Acked, Proposed, Reply};
@@ -12,11 +14,11 @@ use portcullis_machine::command::{
 };
 use portcullis_machine::elevation::{DeleteEntitlement, Elevation};
 use portcullis_machine::import;
-use portcullis_machine::{Action, Operation, command, idp};
+use portcullis_machine::{Action, Operation, command, idp, shard};
 use portcullis_machine::{Outcome, Precondition, Target};
 use portcullis_model::{
-    Actor, Alert, AlertRule, Authority, ClusterId, EventKind, Fingerprint, GrantFilter, KeyId, NodeId, Quota, Revision,
-    Timestamp, Verified,
+    Actor, Alert, AlertRule, Authority, ClusterId, EventKind, Fingerprint, GrantFilter, GroupId, KeyId, NodeId, Quota,
+    Revision, Timestamp, Verified,
 };
 use portcullis_storage::golden::GoldenFile;
 
@@ -210,7 +212,8 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
                 sealed_secret,
             })
         }
-        Some(Action::RotateWebhookSecret(_)) => return None,
+        Some(Action::RotateWebhookSecret(_)) => Action::Shard(Box::new(shard::Step::StampTime(shard::StampTime))),
+        Some(Action::Shard(_)) => return None,
     })
 }
 
@@ -241,7 +244,15 @@ fn change_after(previous: Option<&Change>) -> Option<Change> {
             Change::UpdateNode { id, peer: portcullis_consensus::Peer { peer, client, region } }
         }
         Some(Change::UpdateNode { .. }) => Change::AutoPromote { id, voters: 3, replace_after: Duration::from_secs(7) },
-        Some(Change::AutoPromote { .. }) => return None,
+        Some(Change::AutoPromote { .. }) => Change::JoinOutside {
+            id,
+            peer: shards::peer(),
+            command_version: 2,
+            key: "k".parse().ok(),
+            admission: Some(AdmitByToken { node: id, token: "t".parse().unwrap(), proof: [7; 32], applicant: [8; 32] }),
+        },
+        Some(Change::JoinOutside { .. }) => Change::AddToShard { id, peer: shards::peer(), is_voter: true },
+        Some(Change::AddToShard { .. }) => return None,
     })
 }
 
@@ -272,7 +283,8 @@ fn message_after(previous: Option<&Message>) -> Option<Message> {
             Message::Announce(Announcement { address: "p:1".to_owned(), process: 7, is_agreed: true })
         }
         Some(Message::Announce(_)) => Message::ShouldLead,
-        Some(Message::ShouldLead) => return None,
+        Some(Message::ShouldLead) => Message::Shard(GroupId(300), crate::shards::Request::Ping, Duration::from_secs(7)),
+        Some(Message::Shard(..)) => return None,
     })
 }
 
@@ -334,7 +346,8 @@ fn alarm_after(previous: Option<&Alarm>) -> Option<Alarm> {
         Some(Alarm::ArchiveFailed { .. }) => Alarm::TargetFailing { failing: 1, overdue: 2 },
         Some(Alarm::TargetFailing { .. }) => Alarm::InvariantBroken { revision: Revision(300) },
         Some(Alarm::InvariantBroken { .. }) => Alarm::ClusterSplit { cause: "a".to_owned() },
-        Some(Alarm::ClusterSplit { .. }) => return None,
+        Some(Alarm::ClusterSplit { .. }) => Alarm::SystemCopyStale { seconds: 300 },
+        Some(Alarm::SystemCopyStale { .. }) => return None,
     })
 }
 
@@ -375,7 +388,8 @@ fn answer_after(previous: Option<&Answer>) -> Option<Answer> {
             leader: Some(NodeId(2)),
             routes: vec![(NodeId(3), "p:1".to_owned())],
         }),
-        Some(Answer::Announced(_)) => return None,
+        Some(Answer::Announced(_)) => Answer::Shard(crate::shards::Reply::Done),
+        Some(Answer::Shard(_)) => return None,
     })
 }
 
@@ -395,5 +409,6 @@ fn messages_are_frozen() {
     );
     frozen.chain("Answer", answer_after);
     frozen.chain("Alarm", alarm_after);
+    shards::check(&mut frozen);
     frozen.finish();
 }

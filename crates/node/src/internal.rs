@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use portcullis_consensus::{Peer, Proposed, Ticket};
 use portcullis_machine::command::AdmitByToken;
-use portcullis_model::{ClusterId, IdempotencyKey, NodeId, Region, Revision, TenantId};
+use portcullis_model::{ClusterId, GroupId, IdempotencyKey, NodeId, Region, Revision, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::address::{Announced, Announcement};
 use crate::auth::credential_status::CredentialStatus;
 use crate::node::Lease;
 use crate::quotas::quota::OverQuota;
+use crate::shards;
 use crate::tasks::health::{Alarm, LowDisk};
 use crate::tasks::replication::ReplicationReport;
 use crate::write::write_request::WriteRequest;
@@ -43,6 +44,8 @@ pub(crate) enum Message {
     Announce(Announcement),
     /// Like `MayLead`, and also whether the receiver has not recently stalled as the leader.
     ShouldLead,
+    /// A request to a shard at the receiving node, and the time that it may take.
+    Shard(GroupId, shards::Request, Duration),
 }
 
 /// A membership or leadership change.
@@ -99,6 +102,20 @@ pub(crate) enum Change {
         voters: u32,
         replace_after: Duration,
     },
+    /// A join of a node that does not become a member of the root.
+    JoinOutside {
+        id: NodeId,
+        peer: Peer,
+        command_version: u32,
+        key: Option<IdempotencyKey>,
+        admission: Option<AdmitByToken>,
+    },
+    /// Makes a node a member of a shard other than the root. It may be one already.
+    AddToShard {
+        id: NodeId,
+        peer: Peer,
+        is_voter: bool,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -138,6 +155,7 @@ pub(crate) enum Answer {
     /// The random number of this process.
     Process(u64),
     Announced(Announced),
+    Shard(shards::Reply),
 }
 
 /// A node's self-reported status.

@@ -1,9 +1,11 @@
 //! The node itself.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use futures::FutureExt;
 use futures::future::{join, join_all};
 use portcullis_consensus::clock::Reading;
@@ -22,12 +24,16 @@ use crate::process::Process;
 use crate::quotas::accounts::Accounts;
 use crate::read::lookup::LookupCache;
 use crate::read::past::HistoricalViewCache;
+use crate::shards::CopyState;
 use crate::tasks::health::{Alarm, Health};
 use crate::tasks::replication::RaisedAlarms;
 use crate::time::Time;
 use crate::watch::Watchers;
 use crate::write::fair_queue::FairQueue;
 use crate::write::write_budget::WriteBudget;
+
+/// The longest that a node works on a request from another shard.
+const SHARD_TIMEOUT_MAX: Duration = Duration::from_mins(10);
 
 /// A process's replica of one Raft group. Its operations are grouped into [facets](crate::facets).
 ///
@@ -68,6 +74,11 @@ pub struct Node {
     pub(crate) promotion: tokio::sync::Mutex<()>,
     /// Held from the quorum check of a removal until its end, so that two removals do not count on each other's voters.
     pub(crate) removal: tokio::sync::Mutex<()>,
+    /// In the root's replica, the process's replicas of other shards.
+    pub(crate) hosted: ArcSwap<BTreeMap<GroupId, Arc<Node>>>,
+    pub(crate) copy: CopyState,
+    /// Whether it was told to stop, so that the end of its tasks is no failure.
+    pub(crate) is_stopping: AtomicBool,
 }
 
 /// A member and its self-reported status.
@@ -137,6 +148,10 @@ impl Node {
     /// still votes, and may be the only electable one.
     pub fn is_excluded(&self, node: NodeId) -> portcullis_machine::Read<bool> {
         let votes = |member: &NodeStatus| member.id == node && member.role != NodeRole::Learner;
+        if self.is_outside() {
+            let directory = self.process.directory();
+            return Ok(directory.retired.contains(&node) && !directory.nodes.contains_key(&node));
+        }
         Ok(self.is_retired(node)? && !self.group.status().nodes.iter().any(votes))
     }
 
@@ -330,6 +345,10 @@ impl Node {
             Ok(Message::Announce(announcement)) => self.admin().answer_announcement(from, announcement).boxed().await,
             Ok(Message::CallBack) => self.monitor().reaches(from).await,
             Ok(Message::Replication) => Answer::Replication(self.monitor().own_replication()),
+            Ok(Message::Shard(group, request, timeout)) => {
+                let deadline = tokio::time::Instant::now() + timeout.min(SHARD_TIMEOUT_MAX);
+                Answer::Shard(self.shards().handle(group, request, deadline).await)
+            }
             Err(error) => Answer::Failed(error.to_string()),
         }
     }

@@ -19,6 +19,7 @@ use crate::auth::credential_status::Uses;
 use crate::config::Config;
 use crate::entropy::{Entropy, SystemEntropy};
 use crate::read::worker_pool::{LONG, WorkerPool};
+use crate::shards::Host;
 use crate::tasks::certificate_alarms::CertificateTimes;
 use crate::tasks::issuer_alarms::IssuerAlarms;
 use crate::write::fair_queue::Overloaded;
@@ -49,6 +50,7 @@ pub struct Process {
     certificate_ends: Mutex<Option<Timestamp>>,
     pub(crate) certificate_times: Mutex<CertificateTimes>,
     pub(crate) issuers: OnceLock<IssuerAlarms>,
+    pub(crate) shards: Host,
 }
 
 pub struct Dependencies {
@@ -78,7 +80,7 @@ impl Dependencies {
 
 impl Process {
     pub(crate) fn new(config: Config, dependencies: Dependencies) -> Arc<Self> {
-        let Dependencies { transport: _, clock, entropy, writing, long, faults, points } = dependencies;
+        let Dependencies { transport, clock, entropy, writing, long, faults, points } = dependencies;
         Arc::new(Self {
             identity: Identity::default(),
             instance: u64::from_be_bytes(entropy.bytes()[..8].try_into().expect("INVARIANT: eight of sixteen bytes")),
@@ -91,6 +93,7 @@ impl Process {
             certificate_ends: Mutex::default(),
             certificate_times: Mutex::default(),
             issuers: OnceLock::new(),
+            shards: Host::new(transport),
             config,
             clock,
             entropy,

@@ -1,7 +1,7 @@
 //! Node startup and shutdown. Futures are boxed so that they are compiled here, and not again in the binary.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use crate::process::{Dependencies, Process};
 use crate::quotas::accounts::Accounts;
 use crate::read::lookup::{LookupCache, expire_cached_lookups};
 use crate::read::past::HistoricalViewCache;
+use crate::shards::{CopyState, follow_addresses, follow_directory, keep_copying};
 use crate::tasks::compare::keep_comparing;
 use crate::tasks::erasure::purge_erased_subjects;
 use crate::tasks::health::{Health, monitor_health};
@@ -129,8 +130,20 @@ impl Node {
     ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
         async move {
             let Process { config, clock, .. } = &*process;
-            let (log, locked, store) = open(&process, &replica)?;
+            let replica = Arc::new(replica);
+            let (log, locked, store) = if replica.group == ROOT_GROUP {
+                open(&process, &replica)?
+            } else {
+                // Other replicas are running, and must not wait for this thread.
+                let opened = (Arc::clone(&process), Arc::clone(&replica));
+                let opened = process.pool.block(move || open(&opened.0, &opened.1)).await;
+                opened.map_err(|error| StartError::Folder { path: replica.folder.clone(), source: error.into() })??
+            };
             process.identity.attach(&log)?;
+            if replica.group == ROOT_GROUP {
+                let loaded = process.shards.load(&replica.folder, process.identity.cluster());
+                loaded.map_err(|source| StartError::Folder { path: replica.folder.clone(), source })?;
+            }
             let log_stats = log.stats();
             let reader = store.reader();
             if let Err(error) = precompile_entitlements(&reader) {
@@ -144,7 +157,7 @@ impl Node {
                 log,
                 locked_for,
                 store,
-                transport: replica.transport,
+                transport: Arc::clone(&replica.transport),
                 clock: Arc::clone(clock),
                 seed,
                 faults: process.faults,
@@ -165,7 +178,7 @@ impl Node {
                 last_fresh,
                 health: Health::default(),
                 time: Time::new(config.max_clock_error_ms),
-                lookups: LookupCache::new(config.databases.lookup_cache_bytes),
+                lookups: LookupCache::new(config.databases.of(replica.group).lookup_cache_bytes),
                 historical_views: HistoricalViewCache::default(),
                 watchers: Watchers::default(),
                 accounts: Accounts::new(),
@@ -177,7 +190,13 @@ impl Node {
                 silences: Silences::default(),
                 promotion: tokio::sync::Mutex::new(()),
                 removal: tokio::sync::Mutex::new(()),
+                hosted: arc_swap::ArcSwap::default(),
+                copy: CopyState::default(),
+                is_stopping: AtomicBool::new(false),
             });
+            if node.is_root() {
+                process.shards.root.get_or_init(|| Arc::downgrade(&node));
+            }
             node.spawn_tasks();
             Ok(node)
         }
@@ -200,11 +219,21 @@ impl Node {
         self.spawn_essential("link monitor", monitor_links(Arc::downgrade(self)).boxed());
         self.spawn_essential("freshness", keep_fresh(Arc::downgrade(self)).boxed());
         self.spawn_essential("state comparison", keep_comparing(Arc::downgrade(self)).boxed());
+        if self.is_root() {
+            self.spawn_essential("directory", follow_directory(Arc::downgrade(self)).boxed());
+        } else {
+            self.spawn_essential("copy of system", keep_copying(Arc::downgrade(self)).boxed());
+            self.spawn_essential("shard addresses", follow_addresses(Arc::downgrade(self)).boxed());
+        }
     }
 
-    /// Stops the node's Raft group member.
+    /// Stops the replica, and those that it owns.
     pub fn stop(&self) -> BoxFuture<'_, ()> {
         async move {
+            if self.is_root() {
+                self.shards().stop_replicas().await;
+            }
+            self.is_stopping.store(true, Ordering::Release);
             self.group.stop().await;
         }
         .boxed()
@@ -222,12 +251,13 @@ fn open(process: &Process, replica: &ReplicaConfig) -> Result<(log::Log, Reading
     };
     let log_folder = folder("log")?;
     let state_folder = folder("state")?;
-    let Databases { log_buffer_bytes, state_buffer_bytes, wal_bytes, opening_threads, .. } = config.databases;
+    let databases = config.databases.of(replica.group);
+    let Databases { log_buffer_bytes, state_buffer_bytes, wal_bytes, opening_threads, .. } = databases;
     let options = log::Options {
         writing: writing.clone(),
         faults,
         write_buffer_bytes: log_buffer_bytes,
-        tail_bytes: config.databases.log_tail_bytes,
+        tail_bytes: databases.log_tail_bytes,
         wal_bytes,
         opening_threads,
         points: points.clone(),
@@ -243,7 +273,7 @@ fn open(process: &Process, replica: &ReplicaConfig) -> Result<(log::Log, Reading
     let options = state::Options {
         memory_budget_bytes: config.memory_budget_bytes,
         write_buffer_bytes: state_buffer_bytes,
-        block_cache_bytes: config.databases.state_cache_bytes,
+        block_cache_bytes: databases.state_cache_bytes,
         wal_bytes,
         opening_threads,
         points: points.clone(),

@@ -72,6 +72,9 @@ impl Node {
 
     /// Returns the time if a majority of voters has confirmed it. Use it for anything that is issued or deleted.
     pub fn confirmed_time(&self) -> Option<SystemTime> {
+        if self.is_outside() {
+            return self.shards().time_outside();
+        }
         let since_epoch = u64::try_from(self.confirmed_clock()?.reading.0).ok()?;
         Some(SystemTime::UNIX_EPOCH + Duration::from_millis(since_epoch))
     }
@@ -152,6 +155,7 @@ impl Node {
                 None
             }
             alarm @ (Alarm::DiskReserve { .. }
+            | Alarm::SystemCopyStale { .. }
             | Alarm::MemoryBudget { .. }
             | Alarm::ClockDeviates { .. }
             | Alarm::ClockUnsynchronised

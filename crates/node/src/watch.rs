@@ -137,7 +137,11 @@ impl Watches<'_> {
         // Subscribe first, so that every later change wakes the watcher.
         let subscription = notifier::subscribe(&self.node.shared(), &watched.tenant);
         let served = match since {
-            Some(token) => self.node.at_least(token, deadline).await?,
+            Some(token) => {
+                // The token is a position here, which only this shard's revisions can be.
+                self.node.check_group(token)?;
+                self.node.at_least(token, deadline).await?
+            }
             None => self.node.prove_fresh(deadline).await?,
         };
         let position = since.map_or(served.view.revision, |token| token.revision);

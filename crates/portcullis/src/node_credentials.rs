@@ -71,7 +71,7 @@ pub(crate) async fn get(settings: &Settings, config: &Config) -> anyhow::Result<
             tracing::info!(%cluster, "created the certificate authority for a new cluster, which is not yet initialised");
             node_credentials
         }
-        endpoints => join(settings.join_token_file.value.as_deref(), config, endpoints).await?,
+        endpoints => join(settings, config, endpoints).await?,
     };
     node_credentials.write(data_dir)?;
     Ok(Some(node_credentials))
@@ -95,7 +95,8 @@ pub(crate) fn hosts(config: &Config) -> Vec<String> {
 }
 
 /// Retries the join request, with a join token, until the cluster admits this node.
-async fn join(token_file: Option<&Path>, config: &Config, endpoints: &[String]) -> anyhow::Result<NodeCredentials> {
+async fn join(settings: &Settings, config: &Config, endpoints: &[String]) -> anyhow::Result<NodeCredentials> {
+    let token_file = settings.join_token_file.value.as_deref();
     let path = token_file.ok_or_else(|| {
         anyhow!(
             "there is no join token: create one with `cluster join-token create`, save it to a file, and pass \
@@ -121,7 +122,7 @@ async fn join(token_file: Option<&Path>, config: &Config, endpoints: &[String]) 
         certificate_request: applicant.request.clone(),
     };
     loop {
-        match client.join(request.clone()).await {
+        match crate::serve::request_join(&client, settings, request.clone()).await {
             Ok(answer) => return admitted(applicant, answer, config).context("the cluster's answer"),
             Err(error) if error.kind() == portcullis_client::Kind::Unavailable => {
                 tracing::warn!(%error, "cannot join the cluster yet");

@@ -90,7 +90,7 @@ async fn serve(
         start_tls(&node, credentials, &settings, &config, &reloader)?;
     }
     let guard = lineage::Guard::new(&node, &config.data_dir, &settings, bootstrap.as_ref())?;
-    let decisions = decisions::start(recorded, &node)?;
+    let decisions = decisions::start(recorded.clone(), &node)?;
     let serving = Serving {
         authzed_key: settings.authzed_key.value.as_ref().map(|key| key.reveal().to_owned()),
         http_api_hosts: settings.http_api_host.value.clone(),
@@ -102,10 +102,11 @@ async fn serve(
         source_connections: settings.source_connections.value,
         change_retention: settings.change_retention_s.value.map(Duration::from_secs),
         decisions: decisions.clone(),
+        decision_logs: recorded.map(decisions::of_shards),
         signals: Detection::new(settings.signals.value.clone()),
         monitoring,
     };
-    let running = listeners.serve(&node, metrics, clients, &serving)?;
+    let running = listeners.serve(&node, Arc::clone(&transport), metrics, clients, &serving)?;
     tracing::info!(node = config.id.0, client = %config.client, peer = %config.peer, "serving");
 
     let failed = async {
@@ -127,11 +128,12 @@ async fn serve(
             fatal::exit_after_timeout();
             ExitCode::from(output::FAILED)
         }
-        joined = join(&node, &config, &settings.join.value, node_credentials.as_ref()) => return Err(joined.expect_err("INVARIANT: a node that has joined waits")),
+        joined = join(&node, &config, &settings, node_credentials.as_ref()) => return Err(joined.expect_err("INVARIANT: a node that has joined waits")),
     };
     tracing::info!("stopping");
     running.announce_stop();
-    node.admin().drain(DRAIN_TIMEOUT).await;
+    let replicas = node.process().replicas();
+    futures::future::join_all(replicas.iter().map(|replica| replica.admin().drain(DRAIN_TIMEOUT))).await;
     running.stop().await;
     node.stop().await;
     decisions.stop();
@@ -268,6 +270,11 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
     if !settings.tls.value && settings.tls_migration_file.value.is_some() {
         bail!("tls-migration-file: the node would not use TLS: add `--tls`, or remove the setting");
     }
+    if settings.without_root.value && settings.join.value.is_empty() {
+        bail!(
+            "without-root: only a node that joins a cluster can stay outside its root shard: add `--join`, or remove the setting"
+        );
+    }
     advertise::hosts(settings)?;
     address::hints(settings)?;
     portcullis_bootstrap::check(settings)?;
@@ -367,9 +374,10 @@ fn prepare_join(
 async fn join(
     node: &Arc<Node>,
     config: &Config,
-    endpoints: &[String],
+    settings: &Settings,
     node_credentials: Option<&NodeCredentials>,
 ) -> anyhow::Result<()> {
+    let endpoints = &settings.join.value;
     if endpoints.is_empty() {
         return std::future::pending().await;
     }
@@ -400,7 +408,7 @@ async fn join(
         ..v1::JoinRequest::default()
     };
     loop {
-        match client.join(request.clone()).await {
+        match request_join(&client, settings, request.clone()).await {
             Ok(answer) => {
                 let cluster: ClusterId = answer.cluster_id.parse().context("the cluster's answer")?;
                 node.process().adopt(cluster).map_err(|why| anyhow!(why))?;
@@ -414,6 +422,14 @@ async fn join(
             Err(error) => return Err(error).context("the cluster refused to admit this node"),
         }
     }
+}
+
+pub(crate) async fn request_join(
+    client: &Client,
+    settings: &Settings,
+    request: v1::JoinRequest,
+) -> Result<v1::JoinResponse, portcullis_client::Error> {
+    if settings.without_root.value { client.join_without_root(request).await } else { client.join(request).await }
 }
 
 /// Verifies, as soon as one of its nodes responds, that the cluster to join is the one that owns the data folder.

@@ -14,8 +14,8 @@ struct HttpListener {
     hosts: Hosts,
 }
 
-pub(crate) fn router(watched: Watched, hosts: Hosts) -> Router {
-    portcullis_console::router(watched.service.clone(), Box::new(HttpListener { watched, hosts }))
+pub(crate) fn router(service: &portcullis_service::Service, watched: Watched, hosts: Hosts) -> Router {
+    portcullis_console::router(service.pinned(), Box::new(HttpListener { watched, hosts }))
 }
 
 impl Listener for HttpListener {

@@ -29,6 +29,11 @@ impl Detection {
         Self(Some(Arc::new(Shared { rules, denials })))
     }
 
+    /// Returns a detector with the same rules and a queue of its own.
+    pub(crate) fn for_another_replica(&self) -> Self {
+        self.0.as_ref().map(|shared| Self::new(shared.rules.clone())).unwrap_or_default()
+    }
+
     /// Returns the queue to which checks add their denials, if there are rules.
     pub(crate) fn denials(&self) -> Option<Arc<Denials>> {
         self.0.as_ref().map(|shared| Arc::clone(&shared.denials))

@@ -1,17 +1,26 @@
 //! The gRPC health service. It reports [readiness](crate::ready), and a watch receives only changes.
 
 use std::collections::BTreeSet;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Weak};
+use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use portcullis_node::Node;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_server};
 
+use crate::ready;
+
+/// The service name `shard/NAME` asks for this node's replica of one shard.
+const SHARD_PREFIX: &str = "shard/";
+const SHARD_POLL_EVERY: Duration = Duration::from_secs(1);
+
 #[derive(Clone)]
 pub(crate) struct Health {
+    pub(crate) root: Weak<Node>,
     /// The result of the latest readiness check. It is false before the first.
     pub(crate) ready: watch::Receiver<bool>,
     /// Whether the node has begun to stop. It still answers calls.
@@ -22,9 +31,25 @@ pub(crate) struct Health {
 
 impl Health {
     fn current(&self) -> HealthCheckResponse {
-        let is_serving = *self.ready.borrow() && !*self.stopping.borrow() && !*self.stopped.borrow();
-        let status = if is_serving { ServingStatus::Serving } else { ServingStatus::NotServing };
-        HealthCheckResponse { status: status.into() }
+        response(*self.ready.borrow() && !*self.stopping.borrow() && !*self.stopped.borrow())
+    }
+
+    async fn of_shard(&self, name: &str) -> HealthCheckResponse {
+        let Some(root) = self.root.upgrade() else { return response(false) };
+        response(Box::pin(ready::check_shard(&root, name, &self.stopping)).await.is_ok())
+    }
+
+    /// Like [`Self::next`], for one shard.
+    async fn next_of_shard(&mut self, name: &str, last: Option<HealthCheckResponse>) -> Option<HealthCheckResponse> {
+        loop {
+            let current = self.of_shard(name).await;
+            if last != Some(current) {
+                return Some(current);
+            }
+            if tokio::time::timeout(SHARD_POLL_EVERY, self.stopped.wait_for(|stopped| *stopped)).await.is_ok() {
+                return None;
+            }
+        }
     }
 
     /// Waits for a status other than `last`. Returns `None` once the listener is closing.
@@ -55,22 +80,32 @@ impl health_server::Health for Health {
     type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
 
     async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {
-        require_known_service(request.get_ref())?;
-        Ok(Response::new(self.current()))
+        Ok(Response::new(match requested_shard(request.get_ref())? {
+            Some(name) => self.of_shard(&name).await,
+            None => self.current(),
+        }))
     }
 
     async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
-        require_known_service(request.get_ref())?;
-        let changes = stream::unfold((self.clone(), None), |(mut health, last)| async move {
-            let next = health.next(last).await?;
-            Some((Ok(next), (health, Some(next))))
+        let shard = requested_shard(request.get_ref())?;
+        let changes = stream::unfold((self.clone(), shard, None), |(mut health, shard, last)| async move {
+            let next = match &shard {
+                Some(name) => health.next_of_shard(name, last).await?,
+                None => health.next(last).await?,
+            };
+            Some((Ok(next), (health, shard, Some(next))))
         });
         Ok(Response::new(changes.boxed()))
     }
 }
 
-/// Every service has the health of the whole node.
-fn require_known_service(request: &HealthCheckRequest) -> Result<(), Status> {
+fn response(is_serving: bool) -> HealthCheckResponse {
+    let status = if is_serving { ServingStatus::Serving } else { ServingStatus::NotServing };
+    HealthCheckResponse { status: status.into() }
+}
+
+/// Returns the shard that a request asks for. Every gRPC service has the health of the whole node.
+fn requested_shard(request: &HealthCheckRequest) -> Result<Option<String>, Status> {
     static SERVICES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
         portcullis_api_grpc::methods()
             .into_iter()
@@ -79,7 +114,10 @@ fn require_known_service(request: &HealthCheckRequest) -> Result<(), Status> {
             .collect()
     });
     if request.service.is_empty() || SERVICES.contains(&request.service) {
-        return Ok(());
+        return Ok(None);
+    }
+    if let Some(name) = request.service.strip_prefix(SHARD_PREFIX) {
+        return Ok(Some(name.to_owned()));
     }
     Err(Status::not_found(format!(
         "`{:.100}` is not served here: correct the name, or leave it empty",

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{Path, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -49,6 +49,7 @@ pub(crate) fn router(watched: Watched) -> Router {
     Router::new()
         .route("/livez", get(|| async { "ok\n" }))
         .route("/readyz", get(ready))
+        .route("/readyz/{shard}", get(shard_ready))
         .route("/healthz", get(health))
         .route("/status", get(show_status))
         .route("/metrics", get(show_metrics))
@@ -56,7 +57,15 @@ pub(crate) fn router(watched: Watched) -> Router {
 }
 
 async fn ready(State(watched): State<Watched>) -> (StatusCode, String) {
-    match ready::check(&watched.node, &watched.stopping).await {
+    readiness(ready::check(&watched.node, &watched.stopping).await)
+}
+
+async fn shard_ready(State(watched): State<Watched>, Path(shard): Path<String>) -> (StatusCode, String) {
+    readiness(ready::check_shard(&watched.node, &shard, &watched.stopping).await)
+}
+
+fn readiness(checked: Result<(), ready::Unready>) -> (StatusCode, String) {
+    match checked {
         Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
     }
@@ -131,23 +140,49 @@ impl Watched {
         metrics::gauge!("portcullis_ready", "group" => group.clone()).set(u8::from(*self.ready.borrow()));
         metrics::gauge!("portcullis_build_info", "id" => node.id().to_string(), "version" => env!("CARGO_PKG_VERSION"))
             .set(1);
+        let mut replicas = node.process().replicas();
+        if replicas.is_empty() {
+            // The alarms about the machine and its certificates are every replica's.
+            replicas.push(Arc::clone(&self.node));
+        }
+        let of_replica = |replica: &Arc<Node>| {
+            let group = replica.group_id().to_string();
+            let tenants = with_tenants.then(|| tenant_metrics::render(&group, replica.metering().all_tenant_usage()));
+            let alarms = status::render_alarms(replica, &group);
+            [metrics(replica), alarms, resources::render_databases(replica, &group), tenants.unwrap_or_default()]
+                .concat()
+        };
+        let of_replicas = merge_families(&replicas.iter().map(of_replica).collect::<String>());
         let parts = [
-            metrics(node, &self.recorded),
-            status::render_alarms(node, &group),
+            self.recorded.render(),
+            of_replicas,
+            status::render_shards(node),
             portcullis_transport::render_calls(),
-            resources::render_databases(node, &group),
             resources::render_process(self.monitoring.started),
-            if with_tenants {
-                tenant_metrics::render(&group, node.metering().all_tenant_usage())
-            } else {
-                String::new()
-            },
         ];
         help::add(&parts.concat())
     }
 }
 
-fn metrics(node: &Node, recorded: &PrometheusHandle) -> String {
+/// Gathers the samples of each metric under one `# TYPE` line, as the text format requires.
+fn merge_families(text: &str) -> String {
+    let mut families: Vec<(&str, String)> = Vec::new();
+    let mut current = 0;
+    for line in text.split_inclusive('\n') {
+        if line.starts_with("# TYPE ") {
+            current = families.iter().position(|(head, _)| *head == line).unwrap_or(families.len());
+            if current == families.len() {
+                families.push((line, String::new()));
+            }
+        } else if let Some((_, samples)) = families.get_mut(current) {
+            samples.push_str(line);
+        }
+    }
+    families.iter().flat_map(|(head, samples)| [*head, samples]).collect()
+}
+
+/// Records a replica's gauges, and renders those that bypass the recorder.
+fn metrics(node: &Node) -> String {
     let status = node.group_status();
     let group = node.group_id().to_string();
     let gauge = |name: &'static str, value: u64| {
@@ -175,8 +210,7 @@ fn metrics(node: &Node, recorded: &PrometheusHandle) -> String {
     gauge("portcullis_watchers", node.watches().watchers() as u64);
     gauge("portcullis_visible_revision", node.visible().0);
     show_lease_metrics(node, &group);
-    let replication = report.map(|report| replication::render(&group, &report)).unwrap_or_default();
-    recorded.render() + &replication
+    report.map(|report| replication::render(&group, &report)).unwrap_or_default()
 }
 
 fn show_lease_metrics(node: &Node, group: &str) {

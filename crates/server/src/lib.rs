@@ -16,6 +16,7 @@ pub mod probe;
 mod pruning;
 mod ready;
 pub mod renew;
+mod replicas;
 mod replication;
 mod serving;
 mod tenant_metrics;
@@ -30,4 +31,5 @@ pub use portcullis_service::{
     BackupSchedule, Backups, Callers, RECORD_BYTES_MAX, Trusted, TrustedError, Webhooks, parse_record,
 };
 pub use portcullis_transport::{Connection, Dial, GrpcTransport, bootstrap, empty, serve_peers};
+pub use replicas::DecisionLogs;
 pub use serving::Serving;

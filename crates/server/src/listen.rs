@@ -8,8 +8,8 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use portcullis_api_http::Hosts;
 use portcullis_node::Node;
 use portcullis_pki::tls::Members;
-use portcullis_service::{Dependencies, EventSender, Service, Trusted};
-use portcullis_transport::{Services, require_own_cluster, serve_clients, serve_http, serve_peer_listener};
+use portcullis_service::Trusted;
+use portcullis_transport::{Dispatcher, GrpcTransport, serve_clients, serve_http, serve_peer_listener};
 use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -20,8 +20,9 @@ use tonic_health::pb::health_server::HealthServer;
 
 use crate::health::Health;
 use crate::monitoring::local;
+use crate::replicas::{self, Hosted};
 use crate::serving::Serving;
-use crate::{http, ready, webhook_delivery};
+use crate::{http, ready};
 
 /// Grace period for in-flight calls at shutdown. Clients retry aborted calls on another node.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -69,6 +70,9 @@ pub struct Running {
     /// In shutdown order.
     served: [Served; 3],
     stopping: watch::Sender<bool>,
+    /// Ends the watches and other streams of clients, which would keep their listeners open.
+    end_streams: watch::Sender<bool>,
+    replicas: Arc<Hosted>,
     /// The node, if it archives its changes.
     archiving: Weak<Node>,
     /// The TLS configurations of the client and HTTP listeners, if TLS is enabled.
@@ -118,6 +122,7 @@ impl Listeners {
     pub fn serve(
         self,
         node: &Arc<Node>,
+        transport: Arc<GrpcTransport>,
         metrics: PrometheusHandle,
         clients: &Handle,
         serving: &Serving,
@@ -127,13 +132,14 @@ impl Listeners {
         let secured = secured.map(|configs| configs.map(|config| config.subscribe()));
         let (peers, callers, watchers) = secured.map_or((None, None, None), |[a, b, c]| (Some(a), Some(b), Some(c)));
         let peers = peers.zip(serving.credentials.clone());
-        let peer = Served::start("peer", |stopped| serve_peer_listener(node, self.peer, peers, stopped));
+        let dispatcher = Dispatcher::new(node, transport, clients.clone());
+        let peer = Served::start("peer", |stopped| {
+            serve_peer_listener(node, Arc::clone(&dispatcher), self.peer, peers, stopped)
+        });
         let _within = clients.enter();
-        webhook_delivery::start_delivery(node, &post(node, serving));
         if let Some(retention) = serving.change_retention {
             crate::pruning::start(node, retention);
         }
-        serving.signals.run_scanner(node);
         let client = handed_over(self.client)?;
         let http = handed_over(self.http)?;
         let hosts = Hosts::new(http.local_addr()?, serving.callers.are_authenticated(), &serving.http_api_hosts);
@@ -152,31 +158,43 @@ impl Listeners {
                 .collect(),
         );
         let archives = serving.backups.schedule.as_ref().is_some_and(|schedule| schedule.archives);
+        let (end_streams, stopped) = watch::channel(false);
+        let health = Health {
+            root: Arc::downgrade(node),
+            ready: ready.clone(),
+            stopping: stopping.clone(),
+            stopped: stopped.clone(),
+        };
+        let watched = http::Watched {
+            node: Arc::clone(node).into(),
+            service: replicas::service(node, serving, &stopped),
+            recorded: metrics,
+            monitoring: serving.monitoring.clone(),
+            ready,
+            stopping,
+        };
+        let replicas = Hosted::start(replicas::Shared {
+            serving: serving.clone(),
+            dispatcher,
+            health: Routes::new(HealthServer::new(health)),
+            watched: watched.clone(),
+            hosts,
+            clients: clients.clone(),
+            stopped,
+        });
+        let (services, handler) = replicas.listeners();
         Ok(Running {
             stopping: announce,
+            end_streams,
+            replicas,
             archiving: if archives { Arc::downgrade(node) } else { Weak::new() },
             client_tls,
             served: [
                 Served::start("client", |stopped| {
-                    let services = client_services(node, serving, &stopped, stopping.clone(), ready.clone());
                     serve_clients(client, callers, serving.source_connections, services, stopped)
                 }),
                 Served::start("http", |stopped| {
-                    let watched = http::Watched {
-                        node: Arc::clone(node).into(),
-                        service: service(node, serving, &stopped),
-                        recorded: metrics,
-                        monitoring: serving.monitoring.clone(),
-                        ready,
-                        stopping,
-                    };
-                    local::serve(&serving.monitoring.data_dir, watched.clone(), stopped.clone());
-                    let console = crate::console::router(watched.clone(), hosts.clone());
-                    let grpc = portcullis_api_grpc::apis(&watched.service, serving.authzed_key.as_deref());
-                    let service = watched.service.clone();
-                    let grpc = require_own_cluster(node, grpc);
-                    let handler =
-                        portcullis_api_http::handler(http::router(watched).merge(console), service, grpc, hosts);
+                    local::serve(&serving.monitoring.data_dir, watched, stopped.clone());
                     serve_http(http, watchers, handler, stopped)
                 }),
                 peer,
@@ -216,9 +234,11 @@ impl Running {
     ///
     /// The peer listener stops last, because calls wait for messages from peers, such as the outcome of a write.
     pub async fn stop(self) {
+        self.end_streams.send_replace(true);
         for served in self.served {
             served.stop().await;
         }
+        self.replicas.stop();
         crate::archive::drain(&self.archiving).await;
     }
 }
@@ -257,40 +277,6 @@ fn secured(node: &Arc<Node>, serving: &Serving) -> std::io::Result<Option<[Arc<S
     ];
     let [peers, clients, http] = configs.map(|config| config.map_err(std::io::Error::other));
     Ok(Some([peers?, clients?, http?]))
-}
-
-fn client_services(
-    node: &Arc<Node>,
-    serving: &Serving,
-    stopped: &watch::Receiver<bool>,
-    stopping: watch::Receiver<bool>,
-    ready: watch::Receiver<bool>,
-) -> Services {
-    let health_service = HealthServer::new(Health { ready, stopping, stopped: stopped.clone() });
-    api_services(node, Routes::new(health_service), &service(node, serving, stopped), serving.authzed_key.as_deref())
-}
-
-fn api_services(node: &Arc<Node>, others: Routes, service: &Service, authzed_key: Option<&str>) -> Services {
-    let routes = portcullis_api_grpc::add_to(others, service, authzed_key);
-    Services::of_clients(node, routes, portcullis_api_grpc::inline_methods(service, authzed_key))
-}
-
-fn post(node: &Arc<Node>, serving: &Serving) -> EventSender {
-    EventSender::new(node, serving.webhooks.clone(), serving.credentials.clone())
-}
-
-fn service(node: &Arc<Node>, serving: &Serving, stopped: &watch::Receiver<bool>) -> Service {
-    let dependencies = Dependencies {
-        backups: serving.backups.clone(),
-        callers: serving.callers.clone(),
-        gateway_users: serving.gateway_users.clone(),
-        credentials: serving.credentials.clone(),
-        decisions: serving.decisions.clone(),
-        denials: serving.signals.denials(),
-        post: post(node, serving),
-        stopped: stopped.clone(),
-    };
-    Service::new(node, dependencies)
 }
 
 /// Moves a listener from the runtime that opened it to the current runtime.

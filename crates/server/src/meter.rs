@@ -31,8 +31,8 @@ pub(crate) fn webhook_delivered(settled: Settled, took: Duration) {
 }
 
 /// Sets the age of the oldest undelivered webhook event. It is 0 on a node that is not the leader.
-pub(crate) fn webhooks_behind(ms: u64) {
-    gauge!("portcullis_webhook_lag_seconds", "group" => group()).set(Duration::from_millis(ms).as_secs_f64());
+pub(crate) fn webhooks_behind(shard: portcullis_model::GroupId, ms: u64) {
+    gauge!("portcullis_webhook_lag_seconds", "group" => shard.to_string()).set(Duration::from_millis(ms).as_secs_f64());
 }
 
 pub(crate) fn alert_raised(rule: AlertRule) {

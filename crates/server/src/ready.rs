@@ -3,7 +3,10 @@
 use std::sync::Weak;
 use std::time::Duration;
 
+use futures::future::select_ok;
+use portcullis_machine::shard::Phase;
 use portcullis_node::{Node, ViewError, Withheld};
+use portcullis_node::{ROOT_GROUP, ShardError};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -25,9 +28,37 @@ pub(crate) enum Unready {
     Unproven(ViewError),
     #[error("the leader does not reach this node: compare its peer address with `cluster status`")]
     Unreached,
+    #[error(transparent)]
+    Shard(ShardError),
+    #[error("this node does not host that shard: see `shard list`")]
+    NotHosted,
 }
 
-pub(crate) async fn check(node: &Node, stopping: &watch::Receiver<bool>) -> Result<(), Unready> {
+/// Checks the whole process, given its replica of the root. One shard that it can serve makes it ready, so that a load balancer
+/// keeps it while the others are cut off. A node that hosts none only forwards calls.
+pub(crate) async fn check(root: &Node, stopping: &watch::Receiver<bool>) -> Result<(), Unready> {
+    let process = root.process();
+    if !process.is_sharded() {
+        return check_replica(root, stopping).await;
+    }
+    let mut replicas = process.replicas();
+    replicas.retain(|replica| {
+        process.directory().shards().all(|shard| shard.id != replica.group_id() || shard.state == Phase::Serving)
+    });
+    if !replicas.is_empty() {
+        return select_ok(replicas.iter().map(|replica| Box::pin(check_replica(replica, stopping)))).await.map(drop);
+    }
+    check_process(root, stopping)?;
+    root.shards().find_host(ROOT_GROUP, Instant::now() + TIMEOUT).await.map(drop).map_err(Unready::Shard)
+}
+
+/// Checks this node's replica of one shard.
+pub(crate) async fn check_shard(root: &Node, name: &str, stopping: &watch::Receiver<bool>) -> Result<(), Unready> {
+    let replica = root.process().replicas().into_iter().find(|replica| replica.shard_name() == name);
+    check_replica(&*replica.ok_or(Unready::NotHosted)?, stopping).await
+}
+
+fn check_process(node: &Node, stopping: &watch::Receiver<bool>) -> Result<(), Unready> {
     if *stopping.borrow() {
         return Err(Unready::Stopping);
     }
@@ -37,6 +68,11 @@ pub(crate) async fn check(node: &Node, stopping: &watch::Receiver<bool>) -> Resu
     if let Some(why) = node.monitor().unready_clock() {
         return Err(Unready::Clock(why));
     }
+    Ok(())
+}
+
+async fn check_replica(node: &Node, stopping: &watch::Receiver<bool>) -> Result<(), Unready> {
+    check_process(node, stopping)?;
     // The proof waits for every pending write, which a dead lease holder stalls. Checks wait only for writes that affect them.
     let timeout = if node.holds_lease() { LEASED_TIMEOUT } else { TIMEOUT };
     match node.prove_fresh(Instant::now() + timeout).await {

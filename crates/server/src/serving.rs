@@ -29,6 +29,8 @@ pub struct Serving {
     /// How long change records are kept once they are archived; `None` keeps them for ever.
     pub change_retention: Option<std::time::Duration>,
     pub decisions: Log,
+    /// The decision logs of other shards than the root, if decisions are recorded.
+    pub decision_logs: Option<crate::DecisionLogs>,
     /// The detection rules that raise alerts.
     pub signals: Detection,
     /// Access to health and metrics that needs no majority.

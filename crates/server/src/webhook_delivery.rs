@@ -118,7 +118,7 @@ async fn supervise(node: Weak<Node>, post: EventSender, noted: Noted) {
             .map(|deliveries| deliveries.waits_since.load(Ordering::Relaxed))
             .filter(|since| *since > 0);
         let now = node.wall().reading.0;
-        meter::webhooks_behind(since.min().map_or(0, |since| u64::try_from(now - since).unwrap_or(0)));
+        meter::webhooks_behind(node.group_id(), since.min().map_or(0, |since| u64::try_from(now - since).unwrap_or(0)));
     }
 }
 

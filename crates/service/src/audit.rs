@@ -1,6 +1,6 @@
 //! `portcullis.v1.Audit`.
 
-mod erasure;
+pub(crate) mod erasure;
 mod records;
 mod signing;
 pub(crate) mod tls_migration;
@@ -183,11 +183,11 @@ impl Service {
             .original_cluster()
             .ok_or_else(|| error::administer(&AdministerError::NotInitialised))?;
         // During a migration to TLS, the new cluster key would derive a signing key that was never published.
-        if self.credentials.is_some() && call.node.admin().trust_here()?.authorities.is_empty() {
+        if self.credentials.is_some() && call.node.is_root() && call.node.admin().trust_here()?.authorities.is_empty() {
             let message = "the cluster has not installed its certificate authority yet: retry";
             return Err(Error::new(Code::Unavailable, "NOT_INITIALISED", message.to_owned()));
         }
-        let signing = Signing::new(self.credentials.as_ref(), cluster);
+        let signing = Signing::new(self.credentials.as_ref(), cluster).in_shard(call.node.group_id());
         let evidence = call.node.history().evidence()?;
         let signer = signing.signer(evidence.signing_keys())?;
         Ok(Signed { evidence, signing, signer })

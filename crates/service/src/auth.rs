@@ -161,7 +161,7 @@ impl Service {
             let named = named(&request.headers)?;
             return Ok(Admission::assumed(named.map_or_else(default_caller, Subject::Object)));
         };
-        let presented = Presented::new(&request.headers, authentication.generation);
+        let presented = Presented::new(&request.headers, authentication.generation, self.node.group_id());
         if let Some(auth_cache) = request.connection.as_ref().map(ConnectionInfo::state::<AuthCache>)
             && let Some(admission) = auth_cache.admit(&self.node, &presented, needed)?
             && authentication.still_vouches_for(&admission, &request.headers, &self.node.wall())
@@ -214,7 +214,18 @@ impl Service {
     /// Authorizes a request for the node's metrics, which requires `read` on the `system` tenant.
     pub async fn authorize_monitoring(&self, request: &Request<()>, deadline: Instant) -> Result<(), Error> {
         let needed = || Ok(RequiredPermissions { rights: &[Right::Read], tenant: TenantId::system() });
-        self.admit(request, refusals::Origin::of(request), &needed, deadline).await.map(drop)
+        let process = self.node.process();
+        let serves =
+            |replica: &Arc<Node>| replica.is_root() || replica.shards().progress().is_some_and(|copy| copy.is_serving);
+        // A node must stay observable while the root is unreachable, so any replica that can answer will do.
+        let replica = process.replicas().into_iter().filter(serves).min_by_key(|replica| !replica.holds_lease());
+        let Some(replica) = replica.or_else(|| (!self.callers.are_authenticated()).then(|| Arc::clone(&self.node)))
+        else {
+            let why = "this node hosts no shard, so it cannot authorize callers by itself".to_owned();
+            return Err(Error::new(crate::Code::Unavailable, "NOT_FRESH", why));
+        };
+        let service = Self { node: replica.into(), ..self.clone() };
+        service.admit(request, refusals::Origin::of(request), &needed, deadline).await.map(drop)
     }
 
     /// With authentication enabled, only local callers may initialize a cluster, because no caller can be authorized
@@ -300,7 +311,12 @@ impl Authentication {
         let Some(certificate) = &arrived.certificate else { return Ok(None) };
         // The handshake may have verified it against a CA that a reload has removed since.
         let verify = || portcullis_pki::tls::is_signed_by(&self.authorities, certificate, &arrived.intermediates);
-        if !arrived.state::<AuthCache>().is_chain_trusted(self.generation, verify) {
+        let is_trusted = if arrived.is_forwarded {
+            verify()
+        } else {
+            arrived.state::<AuthCache>().is_chain_trusted(self.generation, verify)
+        };
+        if !is_trusted {
             return Err("the certificate has expired or its CA is no longer trusted: connect with a new one".into());
         }
         let names = Names::of(certificate).map_err(|problem| problem.to_string())?;

@@ -119,6 +119,13 @@ impl Service {
         request: Request<v1::GetBackupStatusRequest>,
     ) -> Result<v1::GetBackupStatusResponse, Error> {
         let call = Call::new(self, request).await?;
+        if let Some(shard) = call.node.process().directory().shards().next() {
+            let message = format!(
+                "backups cover only the root, and cannot be restored while shard `{}` exists: export its tenants instead",
+                shard.name
+            );
+            return Err(Error::new(Code::FailedPrecondition, "SHARDS_NOT_BACKED_UP", message));
+        }
         let (Some(schedule), Some(cluster)) = (&self.backups.schedule, call.node.cluster()) else {
             return Ok(v1::GetBackupStatusResponse::default());
         };

@@ -14,7 +14,9 @@ use portcullis_consensus::{Ack, Acked};
 use portcullis_decisions::Log;
 use portcullis_machine::{Operation, Output, Precondition, Refusal};
 use portcullis_model::{Context, Revision, Subject, TenantId, Token, limit};
-use portcullis_node::{Admission, Freshness, Node, Right, Source, Withheld, WriteError, WriteRequest, Written};
+use portcullis_node::{
+    Admission, Freshness, InForce, Node, Right, Source, Withheld, WriteError, WriteRequest, Written,
+};
 use portcullis_wire::{self as wire, FieldError, v1};
 use tokio::time::Instant;
 
@@ -42,6 +44,7 @@ pub struct Call<T> {
     pub(crate) decisions: Log,
     pub(crate) denials: Option<Arc<Denials>>,
     origin: Origin,
+    in_force: InForce,
 }
 
 impl<T: RequiresPermissions> Call<T> {
@@ -63,6 +66,10 @@ impl<T: RequiresPermissions> Call<T> {
         if let Some(tenant) = message.tenant_field() {
             service.fill_tenant(tenant, &request.headers, request.connection.as_ref(), deadline).await?;
         }
+        if service.is_sharded() || request.headers.contains_key(wire::SHARD_HEADER) {
+            // Boxed so that it does not enlarge the future of every call.
+            Box::pin(service.route_message(&mut message, &request.headers, deadline)).await?;
+        }
         let needed = || required_permissions::needed(&message, &request.headers);
         let origin = Origin::of(request).with_message::<T>();
         let admission = service
@@ -72,7 +79,8 @@ impl<T: RequiresPermissions> Call<T> {
         let node = service.node.clone();
         let decisions = service.decisions.clone();
         let denials = service.denials.clone();
-        Ok(Self { node, admission, deadline, message, premises: Premises::default(), denials, origin, decisions })
+        let (premises, in_force) = (Premises::default(), InForce::InAllShards);
+        Ok(Self { node, admission, deadline, message, premises, decisions, denials, origin, in_force })
     }
 
     /// Like [`Call::new`], for streaming methods, which have a longer default deadline.
@@ -108,6 +116,7 @@ impl<T> Call<T> {
             denials: None,
             origin,
             decisions: Log::default(),
+            in_force: InForce::InAllShards,
         })
     }
 
@@ -121,7 +130,13 @@ impl<T> Call<T> {
             decisions: self.decisions.clone(),
             denials: self.denials.clone(),
             origin: self.origin,
+            in_force: self.in_force,
         }
+    }
+
+    /// Returns a copy whose writes to `system` do not wait for other shards. [`InForce::Here`] says when that is safe.
+    pub(crate) fn in_force_here(&self) -> Call<()> {
+        Call { in_force: InForce::Here, ..self.with(()) }
     }
 
     pub fn split(self) -> (Call<()>, T) {

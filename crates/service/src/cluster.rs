@@ -46,21 +46,7 @@ impl Service {
 
     pub async fn status(&self, request: Request<v1::StatusRequest>) -> Result<v1::StatusResponse, Error> {
         let call = Call::new(self, request).await?;
-        let ((status, members), report) =
-            futures::future::join(call.node.status(), call.node.monitor().replication()).await;
-        let mut nodes: Vec<v1::Node> = members.iter().map(member).collect();
-        for node in &mut nodes {
-            let alarms = report.iter().flat_map(|report| &report.alarms).filter(|alarm| alarm.node.0 == node.id);
-            node.alarms.extend(alarms.map(ToString::to_string));
-        }
-        Ok(v1::StatusResponse {
-            cluster_id: call.node.cluster().map(|cluster| cluster.to_string()).unwrap_or_default(),
-            leader: status.leader.map_or(0, |leader| leader.0),
-            term: status.term,
-            nodes,
-            answered_by: call.node.id().0,
-            active_version: call.node.active_version().unwrap_or_default(),
-        })
+        Ok(status(&call.node).await)
     }
 
     pub async fn get_replication_status(
@@ -73,9 +59,18 @@ impl Service {
     }
 
     pub async fn join(&self, request: Request<v1::JoinRequest>) -> Result<v1::JoinResponse, Error> {
+        self.admit_node(request, true).await
+    }
+
+    pub(crate) async fn admit_node(
+        &self,
+        request: Request<v1::JoinRequest>,
+        hosts_root: bool,
+    ) -> Result<v1::JoinResponse, Error> {
+        self.route_to(portcullis_node::ROOT_GROUP, false).await?;
         // With TLS, a joining node is authenticated by its join token.
         let call = Call::unauthenticated(&self.node, request, auth::default_caller())?;
-        let id = node_id(call.message.id)?;
+        let id = node_id("id", call.message.id)?;
         let region = wire::optional("region", &call.message.region)?;
         let addresses = addresses(&call.message.peer, &call.message.client)?;
         let key = wire::optional("idempotency_key", &call.message.idempotency_key)?;
@@ -89,7 +84,7 @@ impl Service {
             ));
         }
         let command_version = call.message.command_version;
-        let newcomer = Newcomer { id, addresses, region, command_version, key, admission };
+        let newcomer = Newcomer { id, addresses, region, command_version, key, admission, hosts_root };
         let cluster = call.node.admin().join(newcomer, call.deadline).await?;
         let answer = v1::JoinResponse { cluster_id: cluster.to_string(), ..v1::JoinResponse::default() };
         match &self.credentials {
@@ -100,7 +95,7 @@ impl Service {
 
     pub async fn add_node(&self, request: Request<v1::AddNodeRequest>) -> Result<v1::AddNodeResponse, Error> {
         let call = Call::new(self, request).await?;
-        let id = node_id(call.message.id)?;
+        let id = node_id("id", call.message.id)?;
         let region = wire::optional("region", &call.message.region)?;
         let addresses = addresses(&call.message.peer, &call.message.client)?;
         let added = call.node.admin().add_node(id, addresses, region, call.deadline).await;
@@ -113,7 +108,7 @@ impl Service {
         request: Request<v1::PromoteNodeRequest>,
     ) -> Result<v1::PromoteNodeResponse, Error> {
         let call = Call::new(self, request).await?;
-        let promoted = call.node.admin().promote(node_id(call.message.id)?, call.deadline).await;
+        let promoted = call.node.admin().promote(node_id("id", call.message.id)?, call.deadline).await;
         promoted?;
         Ok(v1::PromoteNodeResponse {})
     }
@@ -124,7 +119,7 @@ impl Service {
 
     pub async fn remove_node(&self, request: Request<v1::RemoveNodeRequest>) -> Result<v1::RemoveNodeResponse, Error> {
         let call = Call::new(self, request).await?;
-        let removed = call.node.admin().remove(node_id(call.message.id)?, call.deadline).await;
+        let removed = call.node.admin().remove(node_id("id", call.message.id)?, call.deadline).await;
         removed?;
         Ok(v1::RemoveNodeResponse {})
     }
@@ -246,9 +241,26 @@ impl Service {
     }
 }
 
-fn node_id(id: u64) -> Result<NodeId, Error> {
+pub(crate) async fn status(node: &portcullis_node::Node) -> v1::StatusResponse {
+    let ((status, members), report) = futures::future::join(node.status(), node.monitor().replication()).await;
+    let mut nodes: Vec<v1::Node> = members.iter().map(member).collect();
+    for node in &mut nodes {
+        let alarms = report.iter().flat_map(|report| &report.alarms).filter(|alarm| alarm.node.0 == node.id);
+        node.alarms.extend(alarms.map(ToString::to_string));
+    }
+    v1::StatusResponse {
+        cluster_id: node.cluster().map(|cluster| cluster.to_string()).unwrap_or_default(),
+        leader: status.leader.map_or(0, |leader| leader.0),
+        term: status.term,
+        nodes,
+        answered_by: node.id().0,
+        active_version: node.active_version().unwrap_or_default(),
+    }
+}
+
+pub(crate) fn node_id(field: &str, id: u64) -> Result<NodeId, Error> {
     if id == 0 {
-        Err(error::invalid("id", "`0` is not a valid node id: use a positive number"))
+        Err(error::invalid(field, "`0` is not a valid node id: use a positive number"))
     } else {
         Ok(NodeId(id))
     }

@@ -13,6 +13,7 @@ use portcullis_machine::{Fact, Operation, since};
 use portcullis_model::{BuiltInRole, Grant, GrantFilter, GrantId, KeyId, Object, RoleId, Subject, TenantId};
 use portcullis_node::{Credential, Right, WriteError, Written};
 use portcullis_wire::{self as wire, v1};
+use tokio::time::Instant;
 use v1::create_api_key_request::Until;
 
 use crate::auth::default_tenant;
@@ -42,7 +43,9 @@ impl Service {
         let tenant: TenantId = wire::field("default_tenant", &message.default_tenant)?;
         let key = message.key.ok_or_else(|| error::invalid("key", "a value is required"))?;
         let source = call.source(None).await?;
-        call.require_tenant(&source, &tenant).await?;
+        if call.node.shards().placement(&tenant)?.is_none() {
+            call.require_tenant(&source, &tenant).await?;
+        }
         // An older node would send the key's calls to `default`.
         let needed = since::KEY_DEFAULT_TENANT;
         if call.node.active_version().is_none_or(|version| version < needed) {
@@ -284,7 +287,12 @@ async fn make<T>(
             Box::new(tagged).proposal()
         }
     };
-    let written = write(call, command, options).await?;
+    let written = write(&call.in_force_here(), command, options).await?;
+    // A failure would lose the secret of a valid key. A shard that has not copied the key only refuses it.
+    let halfway = Instant::now() + call.deadline.saturating_duration_since(Instant::now()) / 2;
+    if let Err(problem) = call.node.shards().await_copies(written.revision, None, halfway).await {
+        tracing::warn!(%problem, "a new API key is not yet accepted in every shard");
+    }
     let message = to_message(&written.outcome).ok_or_else(|| error::write(&WriteError::UnexpectedOutcome))?;
     let message = v1::ApiKey { default_tenant: default_tenant.map(String::from).unwrap_or_default(), ..message };
     Ok((message, position(&call.node, &written)))

@@ -206,6 +206,7 @@ pub(crate) fn rights(error: &RightsError) -> Error {
             administer(&AdministerError::NotInitialised)
         }
         RightsError::Undecided(error) => decide(error),
+        RightsError::Shard(error) => error.clone().into(),
     }
 }
 
@@ -223,7 +224,11 @@ pub(crate) fn denied(message: String) -> Error {
 /// outcome.
 pub(crate) fn write(error: &WriteError) -> Error {
     let converted = keyed_write(error);
-    if matches!(error, WriteError::Unknown(_)) { without_retry(converted) } else { converted }
+    if matches!(error, WriteError::Unknown(_) | WriteError::Unconfirmed(_)) {
+        without_retry(converted)
+    } else {
+        converted
+    }
 }
 
 /// Returns whether a write failed because its premises changed.
@@ -251,6 +256,8 @@ pub(crate) fn keyed_write(error: &WriteError) -> Error {
         WriteError::ClockDeviates(_) => Error::new(Code::Unavailable, "CLOCK_DEVIATES", message),
         WriteError::NoLeader | WriteError::NoCluster => Error::new(Code::Unavailable, "NO_LEADER", message),
         WriteError::Unknown(_) => Error::new(Code::Unavailable, "OUTCOME_UNKNOWN", message),
+        WriteError::Unconfirmed(shards) => Error::new(Code::Unavailable, "SHARD_UNCONFIRMED", message)
+            .with(|details| details.metadata = [("shards".to_owned(), shards.join(","))].into()),
         WriteError::UnexpectedOutcome => Error::new(Code::Internal, "UNEXPECTED_OUTCOME", message),
         WriteError::RightLost(_) => denied(message),
         WriteError::RightsChanging => Error::new(Code::Unavailable, "RIGHTS_CHANGING", message),
@@ -376,7 +383,8 @@ pub(crate) fn administer(error: &AdministerError) -> Error {
 
 #[cfg(test)]
 mod tests {
-    const SOURCES: [&str; 8] = [
+    const SOURCES: [&str; 9] = [
+        include_str!("../../machine/src/shard/refusal.rs"),
         include_str!("error.rs"),
         include_str!("../../transport/src/serving/answer.rs"),
         include_str!("../../transport/src/serving/http2.rs"),

@@ -45,6 +45,7 @@ mod schemas;
 mod scim;
 mod separations;
 mod sessions;
+mod shards;
 mod signals;
 mod targets;
 mod tenant_export;
@@ -52,7 +53,7 @@ mod tenants;
 mod watch;
 mod webhooks;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use portcullis_decisions::Log;
 use portcullis_node::Node;
@@ -83,6 +84,7 @@ pub use relationships::reading::{Cursors, ReadStart, Reading};
 pub use request::{Request, Stream, Streamed};
 pub use scim::{SCIM_TYPE, ScimOperation, ScimRequest, ScimResponse};
 pub use sessions::SessionUser;
+pub use shards::routing::{Home, Router};
 pub use signals::{SIGNAL_ERROR, SignalRequest};
 pub use tenant_export::RECORD_BYTES_MAX;
 pub use tenant_export::format::from_line as parse_record;
@@ -90,7 +92,7 @@ pub use tenant_export::json::RecordError;
 pub use webhooks::event::{About, Event, event, events};
 pub use webhooks::post::{Destination, EventSender, Webhooks};
 
-/// The services of one node, as one listener offers them.
+/// The services of one replica.
 #[derive(Clone)]
 pub struct Service {
     node: auth::Handle,
@@ -103,6 +105,9 @@ pub struct Service {
     post: EventSender,
     receivers: signals::receiver::Receivers,
     stopped: tokio::sync::watch::Receiver<bool>,
+    router: Option<Weak<dyn Router>>,
+    /// See [`Service::pinned`].
+    is_pinned: bool,
 }
 
 pub struct Dependencies {
@@ -135,6 +140,8 @@ impl Service {
             post,
             receivers: signals::receiver::Receivers::default(),
             stopped,
+            router: None,
+            is_pinned: false,
         }
     }
 }

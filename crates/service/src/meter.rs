@@ -135,7 +135,9 @@ pub(crate) fn wrote(written: &Result<Written, WriteError>, took: Duration) {
             }
         }
         Err(WriteError::Refused { .. }) => WRITES.refused.increment(1),
-        Err(WriteError::Unknown(_) | WriteError::UnexpectedOutcome) => WRITES.unknown.increment(1),
+        Err(WriteError::Unknown(_) | WriteError::Unconfirmed(_) | WriteError::UnexpectedOutcome) => {
+            WRITES.unknown.increment(1);
+        }
         Err(
             WriteError::NoLeader
             | WriteError::NoCluster

@@ -106,8 +106,12 @@ async fn execute(
     let last_start = now + own.call.deadline.saturating_duration_since(now) / 3;
     own.write(first, &mut report).await?;
     restrictions::copy(&own.call, &own.tenant, subject).await?;
+    // The reason and the metadata stay in the tenant's shard.
+    let bare = v1::WriteOptions { reason: String::new(), metadata: String::new(), ..later.clone() };
     for step in in_system {
-        step.write(later, &mut report).await?;
+        if step.is_needed().await? {
+            step.write(if own.call.node.is_root() { later } else { &bare }, &mut report).await?;
+        }
     }
     for (position, batch) in batches.iter().enumerate() {
         report.response.more |= position > 0;
@@ -126,7 +130,8 @@ async fn execute(
 fn rights(call: &Call<()>, tenant: &TenantId, subject: &Object) -> Option<Step> {
     let filter =
         GrantFilter { subject: Some(Subject::Object(subject.clone())), role: None, scope: Some(Right::scope(tenant)) };
-    (*tenant != TenantId::system()).then(|| Step::in_system(call, RevokeByFilter { filter }, Kind::Grant))
+    (*tenant != TenantId::system())
+        .then(|| Step::in_system(&call.in_force_here(), RevokeByFilter { filter }, Kind::Grant))
 }
 
 /// Returns the steps that end the subject's credentials, or none if the caller lacks the rights for that.
@@ -138,13 +143,14 @@ async fn credentials(call: &Call<()>, subject: &Object) -> Result<Vec<Step>, Err
     }
     let call = call.with(()).needing(OVER_CREDENTIALS, &system).await?;
     let keys = GrantFilter { scope: Some(subject.clone()), ..GrantFilter::default() };
-    let mut steps = vec![Step::in_system(&call, RevokeByFilter { filter: keys }, Kind::ApiKey)];
+    let keys = RevokeByFilter { filter: keys };
     // Without authentication there are no tokens, and a not-before time would only block an erasure.
-    if call.admission.is_proven() {
-        let command = SetNotBefore { subject: subject.clone(), time: None };
-        steps.push(Step::in_system(&call, command, Kind::Tokens));
+    if !call.admission.is_proven() {
+        return Ok(vec![Step::in_system(&call, keys, Kind::ApiKey)]);
     }
-    Ok(steps)
+    // Only the last step waits for all shards, so that one which is unreachable does not keep it from being written.
+    let tokens = SetNotBefore { subject: subject.clone(), time: None };
+    Ok(vec![Step::in_system(&call.in_force_here(), keys, Kind::ApiKey), Step::in_system(&call, tokens, Kind::Tokens)])
 }
 
 fn refuse_own(call: &Call<()>, subject: &Object) -> Result<(), Error> {
@@ -166,6 +172,14 @@ impl Step {
 
     fn in_system(call: &Call<()>, command: impl Operation, kind: Kind) -> Self {
         Self { call: call.with(()), tenant: TenantId::system(), proposal: command.proposal().untyped(), kind }
+    }
+
+    /// Returns `false` for a revocation of rights that would find none.
+    async fn is_needed(&self) -> Result<bool, Error> {
+        if let (Command::RevokeByFilter(revoke), Kind::Grant) = (self.proposal.command(), self.kind) {
+            return self.call.may_have_rights(&revoke.filter).await;
+        }
+        Ok(true)
     }
 
     async fn dry_run(&self, options: &v1::WriteOptions) -> Result<Outcome, Error> {

@@ -22,6 +22,7 @@ impl Service {
     ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
         let deadline = crate::call::requested_deadline(&request);
         let default = self.default_tenant(&request).await?;
+        let request = self.route_stream(request, &default, |first| &first.tenant).await?;
         let (caller, messages) = Caller::new(self, request).await?;
         let touch = |v1::ImportRelationshipsRequest { tenant, options, relationships }| {
             let on_conflict = v1::OnConflict::Touch.into();
@@ -36,6 +37,7 @@ impl Service {
     ) -> Result<Stream<v1::ImportRelationshipsResponse>, Error> {
         let deadline = crate::call::requested_deadline(&request);
         let default = self.default_tenant(&request).await?;
+        let request = self.route_stream(request, &default, |first| &first.tenant).await?;
         let (caller, messages) = Caller::new(self, request).await?;
         bulk::load(caller, messages.into_stream(), default, deadline).await
     }

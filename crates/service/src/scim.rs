@@ -201,6 +201,11 @@ impl Session {
     async fn delete(&mut self, kind: Kind, id: String) -> Result<(), Error> {
         let entry = self.read(move |directory| directory.require(kind, &id)).await?;
         if kind == Kind::User {
+            if !self.call.node.is_root() {
+                // The root may be unreachable, and the user's access must end nevertheless.
+                let deactivation = || Ok(Edit::Remove(Removals::deactivation()));
+                self.edit(protocol::Kind::User, entry.id.as_str(), deactivation).await?;
+            }
             self.delete_aliases(&entry).await?;
             self.revoke_rights(entry.subject()).await?;
         } else {
@@ -251,7 +256,13 @@ impl Session {
 
     async fn revoke_rights(&mut self, subject: Subject) -> Result<(), Error> {
         let rights = GrantFilter { subject: Some(subject), role: None, scope: Some(Right::scope(&self.tenant)) };
-        self.write(TenantId::system(), RevokeByFilter { filter: rights }).await.map(drop)
+        self.renew_deadline();
+        let call = self.call.in_force_here();
+        if call.may_have_rights(&rights).await? {
+            let revoke = RevokeByFilter { filter: rights };
+            call.write_with_new_key(TenantId::system(), crate::Transaction::default(), revoke).await?;
+        }
+        Ok(())
     }
 
     async fn deprovision(&mut self, batch: Deprovision) -> Result<(), Error> {

@@ -55,6 +55,8 @@ impl Service {
         let is_anonymous =
             self.callers.are_authenticated() && !has_certificate && !request.headers.contains_key(AUTHORIZATION);
         let (mut call, message) = if is_anonymous {
+            let deadline = crate::call::deadline(&request);
+            self.route(crate::Home::Tenant(&request.message.tenant), &request.headers, false, deadline).await?;
             Call::unauthenticated(&self.node, request, default_caller())?.split()
         } else {
             Call::new(self, request).await?.split()

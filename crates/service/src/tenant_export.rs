@@ -65,6 +65,15 @@ impl Service {
             if message.offset != 0 {
                 return Err(error::invalid("offset", "a request without records begins the import: omit the field"));
             }
+            if call.node.process().directory().shards().next().is_some() {
+                // An export does not name a shard, and the root may be in a region where the tenant must not be.
+                let source = call.source(None).await?;
+                if call.node.reads().tenant(&source, &id)?.found.is_none() {
+                    let remedy = format!("run `tenant create {id} --shard NAME` first, where NAME may be `root`");
+                    let problem = format!("tenant `{id}` does not exist, and the cluster has shards: {remedy}");
+                    return Err(error::not_found("TENANT_NOT_FOUND", problem));
+                }
+            }
             return Ok(write(&call, TenantId::system(), &options, BeginImport { id, content }).await?.0);
         }
         let mut response = v1::ImportTenantResponse::default();

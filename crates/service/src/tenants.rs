@@ -1,6 +1,8 @@
 //! `portcullis.v1.Tenants`.
 
+use portcullis_machine::Refusal;
 use portcullis_machine::command::{ConfigureTenant, CreateTenant, DeleteTenant};
+use portcullis_machine::shard::ReleaseTenant;
 use portcullis_model::{Tenant, TenantId};
 use portcullis_node::Node;
 use portcullis_wire::{self as wire, v1};
@@ -71,9 +73,29 @@ impl Service {
         let call = Call::new(self, request).await?;
         let id: TenantId = wire::field("id", &call.message.id)?;
         call.require_unlocked(&id).await?;
+        if !call.node.is_root() {
+            return delete_placed(&call, id).await;
+        }
         let written = call.write(TenantId::system(), call.message.options.as_ref(), DeleteTenant { id }).await?;
         Ok(v1::DeleteTenantResponse { position: Some(position(&self.node, &written)) })
     }
+}
+
+/// Deletes a tenant in its shard, which does not depend on the root, and then frees its name. A repetition finishes both.
+async fn delete_placed(call: &Call<v1::DeleteTenantRequest>, id: TenantId) -> Result<v1::DeleteTenantResponse, Error> {
+    call.source(None).await?;
+    let missing = || error::refused(&Refusal::TenantMissing(id.clone()));
+    let generation = call.node.shards().placement(&id)?.ok_or_else(missing)?.generation;
+    let options = call.message.options.as_ref();
+    if let Err(problem) = call.write(TenantId::system(), options, DeleteTenant { id: id.clone() }).await
+        && !matches!(problem.details().cause, Some(error::Cause::Refused(Refusal::TenantMissing(_))))
+    {
+        return Err(problem);
+    }
+    let later = options.map(|options| v1::WriteOptions { preconditions: Vec::new(), ..options.clone() });
+    let written =
+        call.in_force_here().write(TenantId::system(), later.as_ref(), ReleaseTenant { id, generation }).await?;
+    Ok(v1::DeleteTenantResponse { position: Some(position(&call.node, &written)) })
 }
 
 impl<T> Call<T> {

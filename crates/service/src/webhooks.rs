@@ -175,7 +175,11 @@ impl Service {
         let source = call.source(None).await?;
         let read = call.node.events().dead_letters(&source, &tenant, &webhook, after.as_deref(), max)?;
         let cluster = cluster(&call)?;
-        let letters = read.found.items.iter().map(|letter| wire::wire_dead_letter(letter, id(cluster, letter.place)));
+        let letters = read
+            .found
+            .items
+            .iter()
+            .map(|letter| wire::wire_dead_letter(letter, id(cluster, call.node.group_id(), letter.place)));
         Ok(v1::ListDeadLettersResponse {
             dead_letters: letters.collect(),
             next_page_token: paging::token(&call, &list, read.found.next.as_deref()),

@@ -126,6 +126,8 @@ settings! {
     keep_cluster(value_name = "CLUSTER_ID"): String => Option<String> = Ok;
     /// Client addresses of the cluster to join.
     join(value_name = "ADDRESS,...", value_delimiter = ','): Vec<String> => Vec<String> = list;
+    /// Join without becoming a member of the root shard. The node then stores only the shards that it is added to.
+    without_root(num_args = 0, default_missing_value = "true"): bool => bool = or(false);
     /// Allow unauthenticated access on non-loopback addresses: callers' claimed identities are trusted and, without
     /// `--tls`, so are those of nodes.
     insecure(num_args = 0, default_missing_value = "true"): bool => bool = or(false);

@@ -15,6 +15,7 @@ mod idp;
 mod imports;
 mod refusals;
 mod routes;
+mod shards;
 
 pub(crate) use effects::deactivation;
 use portcullis_machine::metadata::WithMetadata;
@@ -186,6 +187,7 @@ fn values_match_golden_bytes() {
     refusals::check(&mut frozen);
     elevation::check(&mut frozen);
     idp::check(&mut frozen);
+    shards::check(&mut frozen);
     let mut command = commands::after(None);
     frozen.value("Envelope", &envelope(command.clone().unwrap()));
     frozen.value("Change", &change(command.clone().unwrap()));

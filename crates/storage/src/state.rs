@@ -81,6 +81,7 @@ pub use sum::Sum;
 pub use tables::InUse;
 pub use tables::grant_lists::GrantSelection;
 pub use tables::relationships::place;
+pub use tables::shards::{Listing, Supply};
 pub use time_position::{TimePosition, TimeResets};
 
 #[cfg(test)]

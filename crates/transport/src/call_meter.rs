@@ -105,6 +105,10 @@ impl MeasuredCall {
 
 impl Drop for Running {
     fn drop(&mut self) {
+        // The replica that answers a redirected call counts it.
+        if portcullis_call::routing::requested().is_some() {
+            return;
+        }
         self.method.record(self.code, self.begun.elapsed());
         if self.span.context().is_some() {
             describe(&mut self.span, &self.method.name, self.code);

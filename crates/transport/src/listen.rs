@@ -15,7 +15,7 @@ use tonic::service::Routes;
 use crate::connection::{Accepted, Connection};
 use crate::serving::{self, HttpHandler, Limits, PEER_MESSAGE_BYTES_MAX, Services, Sources};
 use crate::tls::TlsConfig;
-use crate::{peer, tls};
+use crate::{Dispatcher, peer, tls};
 
 /// Serves gRPC to clients, with at most `source_connections` connections per IPv4 address or IPv6 network.
 pub fn serve_clients(
@@ -32,12 +32,13 @@ pub fn serve_clients(
 /// Serves the other nodes. With TLS, each must present its own node certificate.
 pub fn serve_peer_listener(
     node: &Arc<Node>,
+    dispatcher: Arc<Dispatcher>,
     listener: TcpListener,
     secured: Option<(TlsConfig, Credentials)>,
     stopped: watch::Receiver<bool>,
 ) -> JoinHandle<()> {
     let limits = Limits::of_peers();
-    let services = peer_services(node, secured.is_some(), stopped.clone());
+    let services = peer_services(node, Some(dispatcher), secured.is_some(), stopped.clone());
     let Some((config, credentials)) = secured else {
         return serve_grpc("peer", listener, None, limits, services, stopped);
     };
@@ -54,7 +55,7 @@ where
     I: Connection,
 {
     let connections = connections.map(|connection| connection.map(|connection| Accepted(Box::new(connection))));
-    let services = peer_services(node, false, stopped.clone());
+    let services = peer_services(node, None, false, stopped.clone());
     serving::serve_grpc("peer", connections, Limits::of_peers(), services, stopped)
 }
 
@@ -98,8 +99,13 @@ pub(crate) fn serve_grpc(
     }
 }
 
-fn peer_services(node: &Arc<Node>, proves: bool, stopped: watch::Receiver<bool>) -> Services {
-    let service = PeerServer::new(peer::Service { node: Arc::clone(node).into(), stopped, proves })
+fn peer_services(
+    node: &Arc<Node>,
+    dispatcher: Option<Arc<Dispatcher>>,
+    proves: bool,
+    stopped: watch::Receiver<bool>,
+) -> Services {
+    let service = PeerServer::new(peer::Service { node: Arc::clone(node).into(), dispatcher, stopped, proves })
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
     Routes::new(service).into()

@@ -6,24 +6,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portcullis_consensus::AnswerError;
-use portcullis_model::{ClusterId, NodeId};
+use portcullis_model::{ClusterId, GroupId, NodeId};
 use portcullis_node::{Node, TypeErased};
 use portcullis_wire::peer::peer_server::Peer;
-use portcullis_wire::peer::{CallRequest, CallResponse, ExchangeRequest, PostResponse};
+use portcullis_wire::peer::{CallRequest, CallResponse, ExchangeRequest, ForwardPart, PostResponse, forward_part};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status, Streaming};
 use tonic_types::StatusExt;
 
-use crate::ConnectionInfo;
-use crate::error;
+use crate::dispatch::forward;
+use crate::{ConnectionInfo, Dispatcher, error};
 
 /// The error reason that informs a node that it was removed.
 const REMOVED: &str = "NODE_REMOVED";
 
 #[derive(Clone)]
 pub(crate) struct Service {
+    /// The replica of the root.
     pub(crate) node: TypeErased<Arc<Node>>,
+    /// Answers forwarded calls, if this node serves clients.
+    pub(crate) dispatcher: Option<Arc<Dispatcher>>,
     /// Whether the listener has stopped. A stream of one-way messages would otherwise keep it open.
     pub(crate) stopped: watch::Receiver<bool>,
     /// Whether peers must authenticate with a certificate.
@@ -33,6 +36,7 @@ pub(crate) struct Service {
 #[tonic::async_trait]
 impl Peer for Service {
     type ExchangeStream = exchange::Responses;
+    type ForwardStream = forward::Parts;
 
     async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
         let body = self.answer(peer_of(&request), request.into_inner()).await?;
@@ -44,6 +48,20 @@ impl Peer for Service {
         request: Request<Streaming<ExchangeRequest>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
         Ok(Response::new(exchange::serve(self.clone(), peer_of(&request), request.into_inner())))
+    }
+
+    async fn forward(&self, request: Request<Streaming<ForwardPart>>) -> Result<Response<Self::ForwardStream>, Status> {
+        let peer = peer_of(&request);
+        let mut parts = request.into_inner();
+        let Some(forward_part::Kind::Request(mut head)) = parts.message().await?.and_then(|part| part.kind) else {
+            return Err(Status::invalid_argument("the call has no head"));
+        };
+        let route = head.route.take().unwrap_or_default();
+        self.check_certificate(peer, route.from)?;
+        let addressee = self.addressee(&route)?;
+        self.check_member(&addressee, route.from)?;
+        let dispatcher = self.dispatcher.clone().ok_or_else(|| Status::unimplemented("this node serves no clients"))?;
+        Box::pin(forward::serve(dispatcher, head, parts)).await
     }
 
     async fn post(&self, request: Request<Streaming<CallRequest>>) -> Result<Response<PostResponse>, Status> {
@@ -58,11 +76,11 @@ impl Peer for Service {
             };
             let Some(note) = note else { return Ok(Response::new(PostResponse {})) };
             self.check_certificate(peer_of, note.from)?;
-            if grace.are_over(Instant::now(), || self.check_sender(note.from).is_err()) {
+            let addressee = self.addressee(&note)?;
+            if grace.are_over(Instant::now(), || self.check_member(&addressee, note.from).is_err()) {
                 return Err(Status::failed_precondition(format!("node id {} is retired", note.from)));
             }
-            self.check_addressee(&note)?;
-            let received = self.node.receive(NodeId(note.from), &note.body);
+            let received = addressee.receive(NodeId(note.from), &note.body);
             received.map_err(|error| Status::invalid_argument(error.to_string()))?;
         }
     }
@@ -95,17 +113,23 @@ impl RetirementGrace {
 impl Service {
     async fn answer(&self, peer: Option<NodeId>, request: CallRequest) -> Result<Vec<u8>, Status> {
         self.check_certificate(peer, request.from)?;
-        self.check_addressee(&request)?;
-        self.check_sender(request.from)?;
-        self.node.answer(NodeId(request.from), &request.body).await.map_err(|error| match error {
+        let addressee = self.addressee(&request)?;
+        self.check_member(&addressee, request.from)?;
+        addressee.answer(NodeId(request.from), &request.body).await.map_err(|error| match error {
             AnswerError::GateClosed { .. } => Status::failed_precondition(error.to_string()),
             AnswerError::Malformed(_) => Status::invalid_argument(error.to_string()),
             AnswerError::Snapshot(_) | AnswerError::Stopped => Status::unavailable(error.to_string()),
         })
     }
 
-    /// Rejects calls addressed to another cluster, group or node.
-    fn check_addressee(&self, request: &CallRequest) -> Result<(), Status> {
+    /// Refuses a node that has left the addressed shard, or the cluster, which only the root knows.
+    fn check_member(&self, addressee: &Node, from: u64) -> Result<(), Status> {
+        check_sender(addressee, from)?;
+        if addressee.is_root() { Ok(()) } else { check_sender(&self.node, from) }
+    }
+
+    /// Returns the replica that a call is for. Rejects calls addressed to another cluster, group or node.
+    fn addressee(&self, request: &CallRequest) -> Result<TypeErased<Arc<Node>>, Status> {
         let own = self.node.cluster();
         let theirs = <[u8; 16]>::try_from(request.cluster.as_slice()).ok().map(ClusterId);
         match (own, theirs) {
@@ -119,9 +143,6 @@ impl Service {
             (None, _) => return Err(Status::failed_precondition("this node belongs to no cluster yet")),
             (_, None) => return Err(Status::failed_precondition("the call has no cluster id")),
         }
-        if request.group != self.node.group_id().0 {
-            return Err(Status::failed_precondition(format!("this node has no group {}", request.group)));
-        }
         if request.to != self.node.id().0 {
             return Err(Status::failed_precondition(format!(
                 "this is node {}, and the call is for node {}",
@@ -129,7 +150,11 @@ impl Service {
                 request.to
             )));
         }
-        Ok(())
+        if request.group == self.node.group_id().0 {
+            return Ok(self.node.clone());
+        }
+        let replica = self.node.process().replica(GroupId(request.group)).map(TypeErased::from);
+        replica.ok_or_else(|| Status::failed_precondition(format!("this node has no group {}", request.group)))
     }
 
     /// Rejects calls from a node that presented no certificate, or that of another node.
@@ -143,21 +168,20 @@ impl Service {
             None => Err(Status::permission_denied("the peer presented no certificate")),
         }
     }
+}
 
-    /// Rejects calls from a retired node once it is no longer a voter.
-    fn check_sender(&self, from: u64) -> Result<(), Status> {
-        let from = NodeId(from);
-        match self.node.is_excluded(from) {
-            Ok(false) => Ok(()),
-            Ok(true) => {
-                let why =
-                    format!("node id {from} is retired: wipe the node's data folder and let it join under a new id");
-                // While its removal is in progress, the other nodes may still need its vote.
-                let reason = if self.node.has_left(from) { REMOVED } else { "NODE_RETIRED" };
-                Err(error::status(Code::FailedPrecondition, reason, why))
-            }
-            Err(error) => Err(Status::failed_precondition(error.to_string())),
+/// Rejects calls from a retired node once it is no longer a voter.
+fn check_sender(node: &Node, from: u64) -> Result<(), Status> {
+    let from = NodeId(from);
+    match node.is_excluded(from) {
+        Ok(false) => Ok(()),
+        Ok(true) => {
+            let why = format!("node id {from} is retired: wipe the node's data folder and let it join under a new id");
+            // While its removal is in progress, the other nodes may still need its vote.
+            let reason = if node.has_left(from) { REMOVED } else { "NODE_RETIRED" };
+            Err(error::status(Code::FailedPrecondition, reason, why))
         }
+        Err(error) => Err(Status::failed_precondition(error.to_string())),
     }
 }
 

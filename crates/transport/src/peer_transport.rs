@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_consensus::{Traffic, Transport, TransportError};
-use portcullis_model::NodeId;
+use portcullis_model::{GroupId, NodeId};
 use portcullis_node::{Node, ROOT_GROUP};
 use portcullis_pki::tls::{CLUSTERS_DIFFER, Credentials};
 use portcullis_wire::peer::CallRequest;
@@ -39,6 +39,8 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 const PATIENT_KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a connection made by a [`Dial`] keeps the state of reset streams.
 const REMEMBERED_FOR: Duration = Duration::from_hours(1);
+/// The flow-control windows of a forwarded response and of their connection, in bytes.
+const FORWARD_WINDOWS: (u32, u32) = (512 * 1_024, 1 << 30);
 /// Maximum number of one-way messages queued per peer.
 const NOTES_MAX: usize = 1_024;
 /// Minimum interval between attempts to open a one-way stream.
@@ -46,6 +48,15 @@ const POST_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// A node's connections to its peers, opened on first use.
 pub struct GrpcTransport {
+    group: GroupId,
+    links: Arc<Links>,
+    /// Each group has streams of its own, so that a slow one delays no other.
+    posts: Mutex<HashMap<(NodeId, String), Post>>,
+    queues: Mutex<HashMap<(NodeId, String, Traffic), Arc<Queue>>>,
+}
+
+/// The connections, which all groups of a node share.
+struct Links {
     me: NodeId,
     /// The runtime that the transport was created in. It owns all connections, whichever runtime makes a call.
     runtime: Handle,
@@ -53,9 +64,16 @@ pub struct GrpcTransport {
     node: OnceLock<Weak<Node>>,
     is_muted: AtomicBool,
     /// Keyed by node as well as address, because TLS verifies the peer's node id.
-    channels: Mutex<HashMap<(NodeId, String), Channel>>,
-    posts: Mutex<HashMap<(NodeId, String), Post>>,
-    queues: Mutex<HashMap<(NodeId, String, Traffic), Arc<Queue>>>,
+    channels: Mutex<HashMap<(NodeId, String, Purpose), Channel>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Purpose {
+    Control,
+    Stream(Traffic),
+    Patient(Traffic),
+    /// The calls of clients.
+    Forwarding,
 }
 
 enum Connector {
@@ -97,54 +115,70 @@ impl GrpcTransport {
     }
 
     fn make(me: NodeId, way: Connector) -> Arc<Self> {
-        Arc::new(Self {
+        let links = Links {
             me,
             runtime: Handle::current(),
             way,
             node: OnceLock::new(),
             is_muted: AtomicBool::new(false),
             channels: Mutex::default(),
-            posts: Mutex::default(),
-            queues: Mutex::default(),
-        })
+        };
+        Self::of(ROOT_GROUP, Arc::new(links))
+    }
+
+    fn of(group: GroupId, links: Arc<Links>) -> Arc<Self> {
+        Arc::new(Self { group, links, posts: Mutex::default(), queues: Mutex::default() })
+    }
+
+    /// Returns a client for the calls that this node forwards to another.
+    pub(crate) fn forwarding(&self, node: NodeId, address: &str) -> Result<PeerClient<Channel>, ConnectError> {
+        self.check_unmuted(node)?;
+        self.channel_for(node, address, Purpose::Forwarding).map(client)
+    }
+
+    /// Returns the node, if a peer's word that it was removed is about the whole cluster. It leaves another shard when the
+    /// directory says so.
+    fn removable(&self) -> Option<Weak<Node>> {
+        self.links.node.get().filter(|_| self.group == ROOT_GROUP).cloned()
     }
 
     /// Attaches the node, so that calls carry its cluster id. Until then they carry none.
     pub fn identify(&self, node: &Arc<Node>) {
         // Attaching a second node is a caller error; the first is kept.
-        let _ = self.node.set(Arc::downgrade(node));
+        let _ = self.links.node.set(Arc::downgrade(node));
     }
 
     /// While muted, nothing is sent to other nodes: calls other than probes fail, and one-way messages are dropped.
     pub fn set_muted(&self, is_muted: bool) {
-        self.is_muted.store(is_muted, Ordering::Release);
+        self.links.is_muted.store(is_muted, Ordering::Release);
     }
 
     fn check_unmuted(&self, to: NodeId) -> Result<(), ConnectError> {
-        if to != self.me && self.is_muted.load(Ordering::Acquire) {
-            return Err(ConnectError::Muted(self.me));
+        if to != self.links.me && self.links.is_muted.load(Ordering::Acquire) {
+            return Err(ConnectError::Muted(self.links.me));
         }
         Ok(())
     }
 
     fn cluster(&self) -> Vec<u8> {
-        let node = self.node.get().and_then(Weak::upgrade);
+        let node = self.links.node.get().and_then(Weak::upgrade);
         node.and_then(|node| node.cluster()).map(|cluster| cluster.0.to_vec()).unwrap_or_default()
     }
 
     /// Returns the control connection to a node.
     fn channel(&self, node: NodeId, address: &str) -> Result<Channel, ConnectError> {
         self.check_unmuted(node)?;
-        self.channel_for_probes(node, address)
+        self.channel_for(node, address, Purpose::Control)
     }
 
-    fn channel_for_probes(&self, node: NodeId, address: &str) -> Result<Channel, ConnectError> {
-        let key = (node, address.to_owned());
-        let mut channels = self.channels.lock().expect("INVARIANT: nothing panics while holding the channels");
+    /// Returns a connection, also while the transport is muted.
+    fn channel_for(&self, node: NodeId, address: &str, purpose: Purpose) -> Result<Channel, ConnectError> {
+        let key = (node, address.to_owned(), purpose);
+        let mut channels = self.links.channels.lock().expect("INVARIANT: nothing panics while holding the channels");
         if let Some(channel) = channels.get(&key) {
             return Ok(channel.clone());
         }
-        let channel = self.new_channel(node, address, KEEP_ALIVE_TIMEOUT)?;
+        let channel = self.new_channel(node, address, purpose)?;
         channels.insert(key, channel.clone());
         Ok(channel)
     }
@@ -157,24 +191,34 @@ impl GrpcTransport {
             return Ok(Arc::clone(queue));
         }
         let channels = Channels {
-            stream: self.new_channel(node, address, KEEP_ALIVE_TIMEOUT)?,
+            stream: self.channel_for(node, address, Purpose::Stream(traffic))?,
             control: self.channel(node, address)?,
-            patient: self.new_channel(node, address, PATIENT_KEEP_ALIVE_TIMEOUT)?,
+            patient: self.channel_for(node, address, Purpose::Patient(traffic))?,
         };
-        let queue = Arc::new(Queue::start(&self.runtime, channels, traffic));
+        let queue = Arc::new(Queue::start(&self.links.runtime, channels, traffic));
         queues.insert(key, Arc::clone(&queue));
         Ok(queue)
     }
 
-    fn new_channel(&self, node: NodeId, address: &str, keep_alive_timeout: Duration) -> Result<Channel, ConnectError> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
+    fn new_channel(&self, node: NodeId, address: &str, purpose: Purpose) -> Result<Channel, ConnectError> {
+        let mut endpoint = Endpoint::from_shared(format!("http://{address}"))?;
+        if purpose == Purpose::Forwarding {
+            // Clients that do not read their responses must not use up the window of the others.
+            endpoint = endpoint
+                .initial_stream_window_size(FORWARD_WINDOWS.0)
+                .initial_connection_window_size(FORWARD_WINDOWS.1);
+        }
+        let keep_alive_timeout = match purpose {
+            Purpose::Control | Purpose::Stream(_) | Purpose::Forwarding => KEEP_ALIVE_TIMEOUT,
+            Purpose::Patient(_) => PATIENT_KEEP_ALIVE_TIMEOUT,
+        };
         let endpoint = endpoint
             .tcp_nodelay(true)
             .http2_keep_alive_interval(KEEP_ALIVE_EVERY)
             .keep_alive_timeout(keep_alive_timeout)
             .keep_alive_while_idle(true);
-        let _within = self.runtime.enter();
-        Ok(match &self.way {
+        let _within = self.links.runtime.enter();
+        Ok(match &self.links.way {
             Connector::Plain => endpoint.connect_timeout(CONNECT_TIMEOUT).connect_lazy(),
             // The dialer times the TCP connection and the handshake separately.
             Connector::Proven(credentials) => {
@@ -188,8 +232,8 @@ impl GrpcTransport {
         })
     }
 
-    fn request(&self, to: NodeId, body: Vec<u8>) -> CallRequest {
-        CallRequest { cluster: self.cluster(), group: ROOT_GROUP.0, from: self.me.0, to: to.0, body }
+    pub(crate) fn request(&self, to: NodeId, body: Vec<u8>) -> CallRequest {
+        CallRequest { cluster: self.cluster(), group: self.group.0, from: self.links.me.0, to: to.0, body }
     }
 
     fn call_on(
@@ -203,7 +247,7 @@ impl GrpcTransport {
         let address = address.to_owned();
         meter::called();
         let request = self.request(to, message);
-        let node = self.node.get().cloned();
+        let node = self.removable();
         async move {
             let channel = channel.map_err(|error| not_connected(to, &address, &error))?;
             let mut request = Request::new(request);
@@ -234,7 +278,7 @@ impl GrpcTransport {
         }
         let channel = self.channel(node, address).ok()?;
         let (post, notes) = mpsc::channel(NOTES_MAX);
-        self.runtime.spawn(carry(channel, notes));
+        self.links.runtime.spawn(carry(channel, notes));
         posts.insert((node, address.to_owned()), Post { notes: post.clone(), begun: Instant::now() });
         Some(post)
     }
@@ -266,7 +310,7 @@ impl Transport for GrpcTransport {
         message: Vec<u8>,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Vec<u8>, TransportError>> {
-        self.call_on(self.channel_for_probes(to, address), to, address, message, timeout)
+        self.call_on(self.channel_for(to, address, Purpose::Control), to, address, message, timeout)
     }
 
     fn enqueue(
@@ -279,7 +323,7 @@ impl Transport for GrpcTransport {
         meter::called();
         let reply = self.queue(to, address, traffic).map(|queue| queue.push(self.request(to, message)));
         let address = address.to_owned();
-        let node = self.node.get().cloned();
+        let node = self.removable();
         async move {
             let reply = reply.map_err(|error| not_connected(to, &address, &error))?;
             let reply = reply.await.unwrap_or_else(|_| Err(Status::unavailable("this node is stopping")));
@@ -290,6 +334,10 @@ impl Transport for GrpcTransport {
 
     fn chunks_delivered(&self, to: NodeId, address: &str) -> u64 {
         self.queue(to, address, Traffic::Log).map_or(0, |queue| queue.receipts())
+    }
+
+    fn for_group(&self, group: GroupId) -> Option<Arc<dyn Transport>> {
+        Some(Self::of(group, Arc::clone(&self.links)))
     }
 
     fn connect(&self, to: NodeId, address: &str) {

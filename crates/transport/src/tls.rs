@@ -164,7 +164,7 @@ impl Connected for Secured {
         let to = stream.local_addr().map(|to| to.ip()).ok();
         let is_local = from.is_some_and(|from| from.is_loopback() || to == Some(from));
         let intermediates = session.peer_certificates().unwrap_or_default().iter().skip(1).cloned().collect();
-        ConnectionInfo { from, is_local, certificate, intermediates, node, state: Arc::default() }
+        ConnectionInfo { from, is_local, is_forwarded: false, certificate, intermediates, node, state: Arc::default() }
     }
 }
 

@@ -39,6 +39,13 @@ pub const LEADER_HEADER: &str = "portcullis-leader";
 /// identity under the same key.
 pub const CLUSTER_HEADER: &str = "portcullis-cluster";
 
+/// The metadata key under which a call about one Raft group, such as a transfer of leadership, names its shard. Without
+/// it, such a call goes to the root. Any other call fails with it.
+pub const SHARD_HEADER: &str = "portcullis-shard";
+
+/// The metadata key that marks a response from a node that does not host the call's shard. A node that does is faster.
+pub const FORWARDED_HEADER: &str = "portcullis-forwarded";
+
 /// The value of [`CLUSTER_HEADER`] that every cluster accepts.
 pub const ANY_CLUSTER: &str = "any";
 

@@ -65,6 +65,30 @@ async fn the_nearest_node_is_first_and_a_named_leader_is_next() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_forwards_the_calls_of_a_tenant_is_last_for_that_tenant_for_a_while() {
+    let client = three_nodes();
+    for (node, ms) in client.endpoints.nodes().iter().zip([1, 10, 30]) {
+        node.answered_in(Duration::from_millis(ms), false);
+    }
+    let acme = client.about("acme");
+    let mut order = String::new();
+    for _ in 0..4 {
+        let mut call = Call::new(&acme, Policy::UNARY);
+        let attempt = next(&mut call).await;
+        order.push(port(&attempt));
+        let mut response = MetadataMap::new();
+        if port(&attempt) != '3' {
+            response.insert(FORWARDED_HEADER, "true".parse().unwrap());
+        }
+        assert!(call.finish(attempt, Ok(response)).is_some());
+    }
+    assert_eq!(order, "1233");
+    assert_eq!(first_choice(&client.about("other")).await, '1');
+    advance(Duration::from_mins(5)).await;
+    assert_eq!(first_choice(&acme).await, '1', "it may have joined the shard");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failed_node_gets_one_trial_and_a_response_clears_its_failure() {
     let client = three_nodes();
     let node = Arc::clone(&client.endpoints.nodes()[0]);

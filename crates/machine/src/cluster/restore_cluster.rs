@@ -43,6 +43,10 @@ impl RestoreCluster {
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        // The shards would keep serving under the old cluster's rights.
+        if let Some(shard) = crate::shard::live(context.state)?.into_iter().next() {
+            return Err(crate::shard::Refusal::NotRestorable(shard.name).into());
+        }
         let mut effects = vec![Effect::Cluster(self.cluster), Effect::AdmitNode(self.node)];
         let trust = Trust { authorities: self.authorities.clone(), join_tokens: BTreeMap::new() };
         if trust != context.state.trust()? {

@@ -2,7 +2,7 @@ use portcullis_model::{NodeId, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Refusal, State, WriteSet};
+use crate::{Effect, Refusal, State, WriteSet, shard};
 
 /// Permanently retires a node id, so that a node that was removed or lost its disk cannot rejoin under it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +19,10 @@ impl RetireNode {
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         if context.state.is_retired(self.node)? {
             return Err(Refusal::NodeRetired(self.node).into());
+        }
+        let node = self.node;
+        if let Some(shard) = shard::live(context.state)?.into_iter().find(|shard| shard.members.contains_key(&node)) {
+            return Err(shard::Refusal::NodeInUse { node, shard: shard.name }.into());
         }
         Ok(((), vec![Effect::RetireNode(self.node)]))
     }

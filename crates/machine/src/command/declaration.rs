@@ -19,8 +19,12 @@ pub struct Declaration<'a> {
 /// Where a command may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Only in `system`: it manages the cluster or its tenants, or the leader issues it across tenants.
+    /// Only in the root's `system`: it manages the cluster or its directory.
     Cluster,
+    /// Like `Cluster`, and it changes the rights of callers, so it is acknowledged when every shard has copied it.
+    Rights,
+    /// Only in `system`, in any shard: it manages that Raft group or its tenants, or the leader issues it across tenants.
+    Shard,
     /// In any tenant, and it changes no other.
     Tenant,
 }
@@ -96,6 +100,14 @@ pub(crate) mod terms {
     /// Declares a command of [`Scope::Cluster`], which no quota measures.
     pub(crate) fn cluster(since: u32, adds: Adds, time: TimeUse, intent: Intent) -> Declaration<'static> {
         Declaration { since, scope: Scope::Cluster, adds, quota: Free, time, intent }
+    }
+
+    pub(crate) fn rights(since: u32, adds: Adds, time: TimeUse, intent: Intent) -> Declaration<'static> {
+        Declaration { scope: Scope::Rights, ..cluster(since, adds, time, intent) }
+    }
+
+    pub(crate) fn shard(since: u32, adds: Adds, time: TimeUse, intent: Intent) -> Declaration<'static> {
+        Declaration { scope: Scope::Shard, ..cluster(since, adds, time, intent) }
     }
 
     pub(crate) fn tenant(since: u32, adds: Adds, quota: Quota<'_>, time: TimeUse, intent: Intent) -> Declaration<'_> {

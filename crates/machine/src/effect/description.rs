@@ -82,6 +82,7 @@ macro_rules! inert_effect {
             | $crate::Effect::RightsReduced(_)
             | $crate::Effect::HoldingsReduced(..)
             | $crate::Effect::Alert { .. }
+            | $crate::Effect::Shard(_)
     };
 }
 
@@ -138,7 +139,7 @@ impl Effect {
             Self::Remember { tenant, .. } | Self::Forget { tenant, .. } | Self::HoldingsReduced(tenant, _) => {
                 unwatched(tenant, Bookkeeping)
             }
-            Self::RightsReduced(_) => cluster(Bookkeeping),
+            Self::RightsReduced(_) | Self::Shard(crate::shard::Put::Head { .. }) => cluster(Bookkeeping),
             Self::PutNotBefore { .. } => cluster(MayRemove),
             Self::Trust(_) | Self::SigningKeys(_) => Description { has_secrets: true, ..cluster(Neutral) },
             Self::Cluster(_)
@@ -151,6 +152,7 @@ impl Effect {
             | Self::LeaderPreference(_)
             | Self::PruneChanges { .. }
             | Self::WitnessHead(_)
+            | Self::Shard(_)
             | Self::EraseSubject { .. } => cluster(Neutral),
         }
     }

@@ -33,6 +33,13 @@ impl BeginImport {
         }
         let mut effects = Vec::new();
         if !state.has_tenant(&tenant)? {
+            // Only the root knows whether a name is free.
+            if state.shard_progress()?.is_some() {
+                return Err(crate::Refusal::TenantMissing(tenant).into());
+            }
+            if state.placement(&tenant)?.is_some() {
+                return Err(crate::Refusal::TenantExists(tenant).into());
+            }
             effects.push(Effect::PutTenant(Tenant { id: tenant.clone(), created: context.revision }));
         }
         let progress = Progress { content: self.content, imported: 0, last_kind: None, awaiting_review: 0 };

@@ -107,6 +107,7 @@ actions! {
     WriteRoutes(command::WriteRoutes),
     Idp(Box<idp::Step>),
     RotateWebhookSecret(command::RotateWebhookSecret),
+    Shard(Box<crate::shard::Step>),
     ; leader only:
     StartGrants, ExpireGrants, CompactHistory, ExpireRelationships, ExpireLocks, NoteDeliveries, RestoreCluster,
     PruneChanges, SkipEntry, SetHistoryRetention

@@ -74,6 +74,7 @@ pub(super) fn effect(effect: &Effect) -> String {
         Effect::Import { tenant, progress } => format!("{tenant}: {} records imported", progress.imported),
         Effect::PruneChanges { upto, .. } => format!("changes pruned up to {upto}"),
         Effect::HistoryRetention { seconds } => format!("history for {seconds} s"),
+        Effect::Shard(put) => put.text(),
         Effect::HistoryFloor(floor) => format!("history from {floor}"),
         Effect::EraseSubject { subject, rows, last } => {
             format!("erase {subject} in {} rows{}", rows.len(), if *last { ", the last" } else { "" })

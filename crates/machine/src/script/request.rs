@@ -273,6 +273,7 @@ fn command(text: &str) -> Result<Command, LineError> {
             Command::Initialise(Initialise { cluster: cluster.parse()?, node: NodeId(number(node)?) })
         }
         ["idp", words @ ..] => Command::Idp(Box::new(super::idp::step(words)?)),
+        ["shard", words @ ..] => Command::Shard(Box::new(super::shard::step(words)?)),
         ["raise-version", version] => Command::RaiseVersion(RaiseVersion { version: number(version)? }),
         ["admit-node", node] => Command::AdmitNode(AdmitNode { node: NodeId(number(node)?) }),
         ["retire-node", node] => Command::RetireNode(RetireNode { node: NodeId(number(node)?) }),

@@ -16,7 +16,7 @@ impl CreateTenant {
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Tenant>, Stop> {
-        if context.state.tenant(&self.id)?.is_some() {
+        if context.state.has_tenant(&self.id)? || context.state.placement(&self.id)?.is_some() {
             return Err(Refusal::TenantExists(self.id.clone()).into());
         }
         let tenant = Tenant { id: self.id.clone(), created: context.revision };

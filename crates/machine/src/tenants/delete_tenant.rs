@@ -59,6 +59,16 @@ impl DeleteTenant {
         }
         let mut effects = if context.version >= since::WEBHOOK_DRAINING { self.drain(context)? } else { Vec::new() };
         effects.push(Effect::DropTenant(self.id.clone()));
+        // Another shard leaves that to `ReleaseTenant` in the root.
+        if context.state.shard_progress()?.is_none() {
+            effects.extend(self.remove_rights(context)?);
+        }
+        Ok(((), effects))
+    }
+
+    /// Removes whatever gives rights over the tenant.
+    pub(crate) fn remove_rights<S: State>(&self, context: &Context<'_, S>) -> Result<Vec<Effect>, Stop> {
+        let mut effects = Vec::new();
         if context.version >= since::CALLERS {
             let rights = all(|max| context.state.live_grants(context.tenant, &self.rights(), max))?;
             effects.extend(revoke(context, rights).1);
@@ -66,7 +76,7 @@ impl DeleteTenant {
         if context.version >= since::TENANT_REFERENCES {
             effects.extend(self.remove_references(context)?);
         }
-        Ok(((), effects))
+        Ok(effects)
     }
 
     /// Removes the rows of `system` through which somebody could get rights over a later tenant of the same name, or its

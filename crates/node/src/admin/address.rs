@@ -100,6 +100,9 @@ impl<'n> Admin<'n> {
 
     /// Returns this node's addresses as the membership lists them.
     pub fn registered(self) -> Option<Peer> {
+        if self.node.is_outside() {
+            return self.node.process.directory().nodes.get(&self.node.id()).cloned();
+        }
         self.node.group.status().nodes.into_iter().find(|member| member.id == self.node.id()).map(|member| member.peer)
     }
 
@@ -201,6 +204,10 @@ impl<'n> Admin<'n> {
         let _exclusive = self.node.removal.lock().await;
         if !self.node.group.status().leads {
             return Answer::NotLeader;
+        }
+        if self.is_registered(id) {
+            // Each of its shards checks the move before it follows it.
+            return self.register_as_leader(id, peer).await;
         }
         let Some(registered) = self.members().await.remove(&id) else {
             return Answer::Failed(MembershipError::NotMember(id).to_string());

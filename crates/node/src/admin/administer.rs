@@ -4,11 +4,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
-use portcullis_consensus::{MembershipError, NodeRole, Peer};
+use portcullis_consensus::{MembershipError, NodeRole, Peer, Proposed, ReadError, Reply};
 use portcullis_fault::Point;
 use portcullis_machine::command::{
     AdmitByToken, AdmitNode, CreateGrant, End, Initialise, InstallAuthority, RetireNode,
 };
+use portcullis_machine::shard::{RegisterNode, Registration};
 use portcullis_machine::{Operation, Proposal, Refusal, placeholder};
 use portcullis_model::{
     Authority, BuiltInRole, ClusterId, Grant, GrantFilter, IdempotencyKey, NodeId, Object, Region, Right, Subject,
@@ -62,6 +63,8 @@ pub struct Newcomer {
     pub key: Option<IdempotencyKey>,
     /// The join token proof, if nodes authenticate each other.
     pub admission: Option<AdmitByToken>,
+    /// Whether it becomes a member of the root.
+    pub hosts_root: bool,
 }
 
 impl Admin<'_> {
@@ -157,12 +160,19 @@ impl Admin<'_> {
 
     /// Returns the trusted CAs and join tokens, using a linearizable read.
     pub async fn trust(self, deadline: Instant) -> Result<Trust, ViewError> {
-        self.node.prove_fresh(deadline).await?;
+        if self.node.is_outside() {
+            self.node.shards().refresh(deadline).await.map_err(|_| ReadError::NoLeader)?;
+        } else {
+            self.node.prove_fresh(deadline).await?;
+        }
         self.trust_here()
     }
 
     /// Like [`Admin::trust`], but reads the local state.
     pub fn trust_here(self) -> Result<Trust, ViewError> {
+        if self.node.is_outside() {
+            return Ok(self.node.process.directory().trust.clone());
+        }
         self.node.reader.trust().map_err(|error| ViewError::failed(&error))
     }
 
@@ -171,8 +181,12 @@ impl Admin<'_> {
         // Read the id from the state: the first node has it in its own file before the cluster can accept joins.
         let cluster = self.node.reader.cluster().map_err(|error| AdministerError::Unknown(error.to_string()))?;
         let cluster = cluster.ok_or(AdministerError::NotInitialised)?;
-        let Newcomer { id, addresses: (peer, client), region, command_version, key, admission } = newcomer;
+        let Newcomer { id, addresses: (peer, client), region, command_version, key, admission, hosts_root } = newcomer;
         let change = match key {
+            key if !hosts_root => {
+                self.node.require_shards().map_err(not_written)?;
+                Change::JoinOutside { id, peer: Peer { peer, client, region }, command_version, key, admission }
+            }
             key if let Some(admission) = admission => {
                 Change::JoinByToken { id, peer, client, region, command_version, key, admission }
             }
@@ -230,6 +244,7 @@ impl Admin<'_> {
                 | Answer::SchemaCompiled
                 | Answer::Process(_)
                 | Answer::Announced(_)
+                | Answer::Shard(_)
                 | Answer::Proofs(_)
                 | Answer::LowDisk(_)
                 | Answer::OverQuota(_)
@@ -252,17 +267,27 @@ impl Admin<'_> {
             Change::Join { id, peer, client, region, command_version } => {
                 let peer = Peer { peer, client, region };
                 let write_request = self.node.writes().internal_write_request(AdmitNode { node: id });
-                return self.join_as_leader(id, peer, command_version, write_request).await;
+                return self.join_as_leader(id, peer, command_version, write_request, true).await;
             }
             Change::JoinUnder { id, peer, client, region, command_version, key } => {
                 let peer = Peer { peer, client, region };
                 let write_request = self.join_request(AdmitNode { node: id }, Some(key));
-                return self.join_as_leader(id, peer, command_version, write_request).await;
+                return self.join_as_leader(id, peer, command_version, write_request, true).await;
             }
             Change::JoinByToken { id, peer, client, region, command_version, key, admission } => {
                 let peer = Peer { peer, client, region };
                 let write_request = self.join_request(admission, key);
-                return self.join_as_leader(id, peer, command_version, write_request).await;
+                return self.join_as_leader(id, peer, command_version, write_request, true).await;
+            }
+            Change::JoinOutside { id, peer, command_version, key, admission } => {
+                let write_request = match admission {
+                    Some(admission) => self.join_request(admission, key),
+                    None => self.join_request(AdmitNode { node: id }, key),
+                };
+                return self.join_as_leader(id, peer, command_version, write_request, false).boxed().await;
+            }
+            Change::AddToShard { id, peer, is_voter } => {
+                return self.add_to_shard_as_leader(id, peer, is_voter).boxed().await;
             }
             Change::AddNode { id, peer, client, region } => match self.refuse_retired(id) {
                 None => self.node.group.add_learner(id, Peer { peer, client, region }).await,
@@ -302,7 +327,14 @@ impl Admin<'_> {
     /// Reserves the id before adding the member, so that no second node can use it. A retry with the same idempotency
     /// key is treated as the same node.
     #[expect(clippy::wildcard_enum_match_arm, reason = "every other failure is passed on")]
-    async fn join_as_leader(self, id: NodeId, peer: Peer, version: u32, write_request: WriteRequest) -> Answer {
+    async fn join_as_leader(
+        self,
+        id: NodeId,
+        peer: Peer,
+        version: u32,
+        write_request: WriteRequest,
+        hosts_root: bool,
+    ) -> Answer {
         if let Err(why) = self.node.check_version(id, version) {
             return Answer::Failed(why.to_string());
         }
@@ -314,7 +346,9 @@ impl Admin<'_> {
                     return Answer::Failed(Refusal::NodeRetired(id).to_string());
                 }
                 // The refusal's own advice is `remove-node`, which only works for members.
-                Err(Refusal::NodeAdmitted(_)) if !self.node.group.status().nodes.iter().any(|node| node.id == id) => {
+                Err(Refusal::NodeAdmitted(_))
+                    if !self.node.group.status().nodes.iter().any(|node| node.id == id) && !self.is_registered(id) =>
+                {
                     return Answer::Failed(format!(
                         "node id {id} was taken by a join that did not finish: start the node with an empty data folder and \
                          an id that was never used"
@@ -329,6 +363,9 @@ impl Admin<'_> {
             return failed;
         }
         self.node.process.points.wait(Point::MembershipAdmitted).await;
+        if !hosts_root {
+            return self.register_as_leader(id, peer).await;
+        }
         let added = self.add_admitted(id, peer).await;
         self.node.process.points.wait(Point::MembershipAdded).await;
         match added {
@@ -338,7 +375,28 @@ impl Admin<'_> {
         }
     }
 
-    fn refuse_retired(self, id: NodeId) -> Option<Answer> {
+    /// Returns whether a node belongs to the cluster without being a member of the root.
+    pub(crate) fn is_registered(self, id: NodeId) -> bool {
+        self.node.is_root() && self.node.process.directory().outside().any(|(node, _)| node == id)
+    }
+
+    pub(crate) async fn register_as_leader(self, node: NodeId, Peer { peer, client, region }: Peer) -> Answer {
+        self.change_directory(RegisterNode(Registration { node, peer, client, region })).await
+    }
+
+    #[expect(clippy::wildcard_enum_match_arm, reason = "every other failure is passed on")]
+    async fn change_directory(self, command: impl Operation) -> Answer {
+        let writes = self.node.writes();
+        match writes.write_as_leader(writes.internal_write_request(command), None).await {
+            Answer::Wrote(proposed) => match proposed.reply.result {
+                Ok(_) => self.administered(Ok(())),
+                Err(refusal) => Answer::Failed(refusal.to_string()),
+            },
+            other => other,
+        }
+    }
+
+    pub(crate) fn refuse_retired(self, id: NodeId) -> Option<Answer> {
         match self.node.reader.is_retired(id) {
             Ok(false) => None,
             Ok(true) => Some(Answer::Failed(format!("node id {id} is retired and cannot be reused: choose a new id"))),
@@ -348,7 +406,7 @@ impl Admin<'_> {
 
     /// Nodes that start together join concurrently, but only one membership change can be in progress. This node's id
     /// is already reserved, so it cannot repeat the request and waits here instead.
-    async fn add_admitted(self, id: NodeId, peer: Peer) -> Result<(), MembershipError> {
+    pub(crate) async fn add_admitted(self, id: NodeId, peer: Peer) -> Result<(), MembershipError> {
         let deadline = Instant::now() + CHANGE_TIMEOUT;
         loop {
             match self.node.group.add_learner(id, peer.clone()).await {
@@ -363,6 +421,9 @@ impl Admin<'_> {
     /// Retires the id before removing the member, so that the node can never rejoin with it.
     #[expect(clippy::wildcard_enum_match_arm, reason = "every other failure is passed on")]
     pub(crate) async fn remove_as_leader(self, id: NodeId) -> Answer {
+        if self.is_registered(id) {
+            return self.change_directory(RetireNode { node: id }).boxed().await;
+        }
         if !self.node.group.status().nodes.iter().any(|node| node.id == id) {
             return Answer::Failed(MembershipError::NotMember(id).to_string());
         }
@@ -378,6 +439,9 @@ impl Admin<'_> {
             .write_as_leader(self.node.writes().internal_write_request(RetireNode { node: id }), None)
             .await
         {
+            Answer::Wrote(Proposed { reply: Reply { result: Err(Refusal::Shard(refusal)), .. }, .. }) => {
+                Answer::Failed(refusal.to_string())
+            }
             // An interrupted removal may already have retired the id.
             Answer::Wrote(_) => {
                 self.node.process.points.wait(Point::MembershipRetired).await;

@@ -89,6 +89,7 @@ impl<'n> Admin<'n> {
                 None => self.unused_id().await.map_err(|error| AdministerError::Unknown(error.to_string()))?,
             };
             let newcomer = Newcomer {
+                hosts_root: true,
                 id,
                 addresses: (peer, client),
                 region,

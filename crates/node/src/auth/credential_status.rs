@@ -129,9 +129,9 @@ impl Auth<'_> {
 
     /// When each API key was last used at any node that answers, to the minute.
     pub async fn key_uses(self) -> HashMap<KeyId, Timestamp, FixedState> {
-        let status = self.node.group_status();
+        let nodes = [self.node.group_status().nodes, self.node.shards().outside_nodes()].concat();
         let others =
-            status.nodes.iter().filter(|node| node.id != self.node.id()).map(|node| self.fetch_credential_status(node));
+            nodes.iter().filter(|node| node.id != self.node.id()).map(|node| self.fetch_credential_status(node));
         let mut newest: HashMap<KeyId, Timestamp, FixedState> = HashMap::default();
         for (key, at) in
             join_all(others).await.into_iter().flatten().chain([self.proofs()]).flat_map(|one| one.key_uses)

@@ -5,6 +5,7 @@
 //! tenants. A caller acting on behalf of another subject has that subject's rights, and needs only the right to act for
 //! it.
 
+mod error;
 mod suspension;
 
 use std::cell::{Cell, RefCell};
@@ -21,6 +22,7 @@ use portcullis_model::{
 };
 use tokio::time::Instant;
 
+pub use self::error::RightsError;
 use crate::auth::right::Right;
 use crate::facets::Auth;
 use crate::read::check::{CheckError, eval_context};
@@ -108,41 +110,6 @@ pub enum Holding {
     NoRole(Revision),
 }
 
-#[derive(Debug, thiserror::Error)]
-pub enum RightsError {
-    #[error(
-        "the API key `{0}` is unknown to this cluster, was revoked, or has expired: create another with `key \
-     create`"
-    )]
-    KeyUnknown(KeyId),
-    #[error("the credential for `{0}` was issued before the subject's not-before time: sign in again")]
-    Outdated(Object),
-    #[error("the credential for `{0}` has expired: sign in again")]
-    Expired(Object),
-    #[error("{who} may not `{}` in tenant `{tenant}`: grant it a role that names `tenant#{}` on `tenant:{tenant}` in tenant `system`", .right.as_str(), .right.as_str())]
-    Missing {
-        /// The subject that lacks it.
-        who: Object,
-        right: Right,
-        tenant: TenantId,
-    },
-    #[error("the API key `{id}` may not be used to `{}`: use a key whose scope includes that right", .right.as_str())]
-    KeyNarrow { id: KeyId, right: Right },
-    #[error(
-        "{0} may not call: a lock in tenant `system` applies to it, one of its groups, or `tenant:{1}`, or it is \
-         deactivated there; see `lock list` and `deactivation list` with `--tenant system`"
-    )]
-    Locked(Object, TenantId),
-    /// A lock in the tenant suspends the caller's administrative rights over it.
-    #[error(
-        "the rights of `{0}` over tenant `{1}` are suspended by a lock or a deactivation there: ask another \
-         administrator to remove it"
-    )]
-    Suspended(Object, TenantId),
-    #[error(transparent)]
-    Undecided(#[from] DecideError),
-}
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Finding {
     Allowed(Actor),
@@ -152,26 +119,6 @@ enum Finding {
     Expired(Object),
     Missing(Object, Right),
     Locked(Object),
-}
-
-impl RightsError {
-    /// Returns whether a valid credential lacks a right.
-    pub fn is_denial(&self) -> bool {
-        match self {
-            Self::Missing { .. } | Self::KeyNarrow { .. } | Self::Locked(..) | Self::Suspended(..) => true,
-            Self::KeyUnknown(_) | Self::Outdated(_) | Self::Expired(_) | Self::Undecided(_) => false,
-        }
-    }
-}
-
-impl From<RightsError> for WriteError {
-    fn from(error: RightsError) -> Self {
-        if let RightsError::Undecided(_) = error {
-            Self::Failed(error.to_string())
-        } else {
-            Self::RightLost(error.to_string())
-        }
-    }
 }
 
 impl Admission {
@@ -365,7 +312,8 @@ impl<'n> Auth<'n> {
             let ends = Cell::new(NEVER);
             let holds = |clock| {
                 over!(stored, overlay, |snapshot| {
-                    Authorizer { snapshot, clock, budget: &budget, until: &ends }.holds(who, groups, right, tenant)
+                    Authorizer { snapshot, clock, budget: &budget, until: &ends, has_blocks: false }
+                        .holds(who, groups, right, tenant)
                 })
             };
             let mut value = holds(read_context.now(self.node))?.decided().ok_or(CheckError::Undecided)?;
@@ -450,6 +398,7 @@ impl<'n> Auth<'n> {
         let clock = read_context.now(self.node);
         let budget = Budget::new(&is_late);
         let until = Cell::new(NEVER);
+        let has_blocks = !self.node.is_root();
         if let Credential::Proven { subject, issued, expires, .. } = &request.claim {
             if read_context.not_before(subject).is_some_and(|time| issued.is_none_or(|issued| issued < time)) {
                 return Ok((Finding::Outdated(subject.clone()), NEVER));
@@ -459,8 +408,14 @@ impl<'n> Auth<'n> {
             }
             until.set(expires.unwrap_or(NEVER));
         }
-        let found = over!(stored, overlay, |snapshot| Authorizer { snapshot, clock, budget: &budget, until: &until }
-            .find(request))?;
+        let found = over!(stored, overlay, |snapshot| Authorizer {
+            snapshot,
+            clock,
+            budget: &budget,
+            until: &until,
+            has_blocks
+        }
+        .find(request))?;
         Ok((found.ok_or(CheckError::Undecided)?, until.get()))
     }
 }
@@ -472,6 +427,8 @@ struct Authorizer<'a, S> {
     budget: &'a Budget<'a>,
     /// The earliest possible expiry of anything read so far.
     until: &'a Cell<Timestamp>,
+    /// Whether it is the copy of a shard, which may have blocks.
+    has_blocks: bool,
 }
 
 impl<S: Snapshot> Authorizer<'_, S> {
@@ -480,7 +437,19 @@ impl<S: Snapshot> Authorizer<'_, S> {
         let (caller, groups, verified) = match &request.claim {
             Credential::Proven { subject, groups, verified, .. } => (subject.clone(), groups.as_slice(), *verified),
             Credential::Key(id, key) => match self.whose(*id, key, request) {
-                Some(Ok(subject)) => (subject, [].as_slice(), Verified::ApiKey(*id)),
+                Some(Ok(subject)) => {
+                    // A block may name the key instead of its owner.
+                    if self.has_blocks {
+                        let blocked = format!("{}:{id}", key.object_type).parse();
+                        let blocked = blocked.expect("INVARIANT: the id of a key is the key of an object");
+                        match self.lacks(&blocked, &[], &[], &request.tenant)? {
+                            Lacks::Nothing => {}
+                            Lacks::Unclear => return Ok(None),
+                            Lacks::Everything(_) | Lacks::This(..) => return Ok(Some(Finding::Locked(subject))),
+                        }
+                    }
+                    (subject, [].as_slice(), Verified::ApiKey(*id))
+                }
                 Some(Err(finding)) => return Ok(Some(finding)),
                 None => return Ok(None),
             },

@@ -131,9 +131,9 @@ impl<'n> Reads<'n> {
             .read(|_| self.node.reader.present().and_then(|present| found(&present)).map_err(HistoryError::from), found)
     }
 
-    /// Lists tenants. Reads the latest state for a historical `source`, because deleted tenants leave no history.
+    /// Lists tenants, in the root also those of other shards. Reads the latest state for a historical `source`, because deleted tenants leave no history.
     pub fn tenants(self, source: &Source, after: Option<&[u8]>, max: usize) -> Result<Listed<Page<Tenant>>, ViewError> {
-        let tenants = |present: &LatestReader| present.tenants(after, max);
+        let tenants = |present: &LatestReader| present.all_tenants(after, max);
         source.read(
             |_| self.node.reader.present().and_then(|present| tenants(&present)).map_err(HistoryError::from),
             tenants,

@@ -64,7 +64,12 @@ impl Node {
         let passed = time.plus_ms(2 * now.error_ms + 1);
         let left = Duration::from_millis(u64::try_from(passed.0.saturating_sub(now.reading.0)).unwrap_or(0));
         tokio::time::sleep_until((Instant::now() + left).min(deadline)).await;
-        let nothing = self.writes().internal_write_request(RevokeGrants { ids: BTreeSet::new() });
+        // A revocation in `system` would involve other shards, and older nodes know no other command that changes nothing.
+        let nothing = if self.process.is_sharded() {
+            self.writes().internal_write_request(portcullis_machine::shard::StampTime)
+        } else {
+            self.writes().internal_write_request(RevokeGrants { ids: BTreeSet::new() })
+        };
         let written = self.writes().write(nothing, deadline).await;
         let written = written.map_err(|why| ViewError::TimeNotSettled { requested: time, why })?;
         Ok(self.group.wait_published(written.revision.0, deadline).await?)

@@ -103,7 +103,9 @@ impl std::fmt::Display for ServedBy {
 pub enum ViewError {
     #[error("this node cannot prove that its answer would be fresh: {0}")]
     NotFresh(#[from] ReadError),
-    #[error("the token belongs to group {given}, and this is group {own}: use a token returned by this cluster")]
+    #[error(
+        "the token belongs to group {given}, and this is group {own}: use a token that this cluster returned for the same tenant"
+    )]
     OtherGroup { given: GroupId, own: GroupId },
     #[error(
         "revision {requested} is no longer kept: history begins at revision {floor}; request that revision or a later \
@@ -234,6 +236,10 @@ impl Node {
     }
 
     pub(crate) async fn at_least(&self, token: Token, deadline: Instant) -> Result<Served, ViewError> {
+        // Revisions of two shards cannot be compared, and a linearizable read is at least as fresh as any token.
+        if token.group != self.group_id && self.process.directory().has_listed(token.group) {
+            return Box::pin(self.prove_fresh(deadline)).await;
+        }
         let revision = self.check_group(token)?;
         self.group.unless_cut_off(self.group.wait_published(revision.0, deadline)).await?;
         self.history().check_not_lost(revision)?;

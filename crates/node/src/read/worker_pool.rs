@@ -43,6 +43,14 @@ impl WorkerPool {
         Some(self.threads.as_ref()?.spawn(work))
     }
 
+    /// Runs work that blocks its thread. Without threads it runs at once, which keeps a simulation deterministic.
+    pub(crate) async fn block<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, tokio::task::JoinError> {
+        if self.threads.is_some() { tokio::task::spawn_blocking(work).await } else { Ok(work()) }
+    }
+
     /// Runs work for a tenant once the fair queue admits it.
     pub(crate) async fn run<T: Send + 'static>(
         &self,

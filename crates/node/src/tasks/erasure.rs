@@ -65,6 +65,11 @@ impl Erasing {
         if bytes.is_empty() { Some(Self::default()) } else { codec::decode(bytes).ok() }
     }
 
+    /// Returns whether the scan for live references is complete, so that the next step erases.
+    pub fn erases(&self) -> bool {
+        self.erases
+    }
+
     /// Encodes the cursor that a caller sends back to continue.
     pub fn to_bytes(&self) -> Vec<u8> {
         codec::encode(self)

@@ -148,6 +148,12 @@ pub enum Alarm {
         /// The other cluster, and the remedy.
         cause: String,
     },
+    /// The leader of a shard cannot reach the root.
+    #[error(
+        "SYSTEM_COPY_STALE: this shard has not heard from the root for {seconds} s, so it accepts callers that were \
+         revoked since: restore the link, or use `shard block`"
+    )]
+    SystemCopyStale { seconds: u64 },
 }
 
 /// A member whose disk is nearly full.
@@ -247,6 +253,7 @@ impl Monitor<'_> {
                 Some(Withheld::Asking) | None => None,
             },
             backup.map(|cause| Alarm::BackupFailed { cause }),
+            self.node.copy.alarm(),
             archive.map(|cause| Alarm::ArchiveFailed { cause }),
             self.node.health.target_alarm.lock().expect("INVARIANT: nothing panics while holding it").clone(),
         ]
@@ -300,8 +307,10 @@ pub(crate) async fn monitor_health(node: Weak<Node>) {
         let before = node.monitor().clock_alarm();
         let seen = check_health(&node).await;
         node.health.see(seen);
-        node.process.uses.keep(node.wall().reading);
-        recovery::go_on(&node).await;
+        if node.is_root() {
+            node.process.uses.keep(node.wall().reading);
+            recovery::go_on(&node).await;
+        }
         // The error grows at every check, so only a new kind of alarm is logged.
         let kind_before = before.as_ref().map(std::mem::discriminant);
         if let Some(alarm) =
@@ -333,7 +342,11 @@ async fn check_health(node: &Arc<Node>) -> Seen {
         reserve_bytes: node.process.config.disk_reserve_bytes,
     });
     let disks = reports.iter().filter_map(|report| report.disk).chain(own);
-    node.raise_version(reports.iter().map(|report| report.command_version)).await;
+    // Other shards copy the root's version.
+    if node.is_root() {
+        let outside = node.versions_outside().await;
+        node.raise_version(reports.iter().map(|report| report.command_version).chain(outside)).await;
+    }
     Seen {
         free_bytes,
         low_disk: disks.filter(|disk| disk.free_bytes < disk.reserve_bytes).min_by_key(|disk| disk.free_bytes),

@@ -107,6 +107,8 @@ async fn propose_due(node: &Arc<Node>, failing: &mut Failing) -> Duration {
     for review in due.access_reviews.into_iter().take(REVIEWS_MAX) {
         failing.propose(vec![&review], |_| send(Command::Elevate(Elevation::CompleteReview(review.clone())))).await;
     }
+    // Only the root starts the grants of `system`, because it may have revoked one that this copy still holds.
+    due.starts.retain(|due| node.is_root() || due.tenant != TenantId::system());
     failing.propose(due.starts, |due| send(Command::StartGrants(StartGrants { due }))).await;
     failing.propose(due.locks, |due| send(Command::ExpireLocks(ExpireLocks { due }))).await;
     wait

@@ -2,6 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -22,7 +23,7 @@ impl Node {
     fn failure(self: &Arc<Self>, name: &'static str) -> impl FnOnce() + use<> {
         let node = Arc::downgrade(self);
         move || {
-            if let Some(node) = node.upgrade() {
+            if let Some(node) = node.upgrade().filter(|node| !node.is_stopping.load(Ordering::Acquire)) {
                 node.fail_permanently(format!(
                     "the task `{name}` ended unexpectedly: restart the node, and report the log"
                 ));

@@ -9,6 +9,7 @@ use portcullis_model::{BuiltInRole, NodeId, TenantId};
 use tokio::time::Instant;
 
 use crate::node::Node;
+use crate::write::propose::WriteError;
 
 /// Timeout for a version raise, which is retried at the next health check.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -58,6 +59,28 @@ impl Node {
             }
         }
         self.make_built_in_roles().await;
+    }
+
+    /// Returns the newest version that each node outside the root supports, if the active one can still rise.
+    pub(crate) async fn versions_outside(&self) -> Vec<Option<u32>> {
+        if self.active_version() == Some(VERSION_SUPPORTED) {
+            return Vec::new();
+        }
+        let outside = self.shards().outside_nodes();
+        let reports = futures::future::join_all(outside.iter().map(|node| self.fetch_status(node))).await;
+        reports.into_iter().map(|about| about.map(|about| about.command_version)).collect()
+    }
+
+    /// Fails while some node may not know shards.
+    pub fn require_shards(&self) -> Result<(), WriteError> {
+        let active = self.active_version().unwrap_or_default();
+        if active >= since::SHARDS {
+            return Ok(());
+        }
+        Err(WriteError::Failed(format!(
+            "shards need version {}, and the active version of the cluster is {active}: upgrade every node",
+            since::SHARDS
+        )))
     }
 
     /// Creates any missing built-in roles, if the active version has them.

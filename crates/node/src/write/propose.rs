@@ -131,9 +131,26 @@ pub enum WriteError {
     /// This node cannot accept the write. Nothing was changed; a retry at another node is safe.
     #[error("this node cannot accept the write: {0}")]
     Failed(String),
+    /// It was applied in the root, and these shards may still accept what it revoked. A retry with the same idempotency key waits
+    /// for them again.
+    #[error(
+        "the change is committed, but is not yet in force in these shards, which cannot be reached: {}; repeat the call to \
+         wait for them. If it revokes a caller, `shard block` stops that caller there now",
+        .0.join(", ")
+    )]
+    Unconfirmed(Vec<String>),
     /// The leader's reply belongs to another kind of command, which only a faulty build can cause.
     #[error("the write was applied, but returned an outcome of an unexpected type")]
     UnexpectedOutcome,
+}
+
+/// The shards in which a write to `system` is in force when it returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum InForce {
+    InAllShards,
+    /// In the root and in this shard. That suffices for the rights over a tenant of this shard, which no other shard reads, and
+    /// if a later write of the call waits for all.
+    Here,
 }
 
 enum Attempt {
@@ -147,8 +164,18 @@ enum Attempt {
 impl<'n> Writes<'n> {
     /// Executes a write through the leader. A write with an idempotency key is retried while its outcome is unknown.
     pub fn write(self, write_request: WriteRequest, deadline: Instant) -> BoxFuture<'n, Result<Written, WriteError>> {
+        self.write_until(write_request, InForce::InAllShards, deadline)
+    }
+
+    /// Like [`Writes::write`], and may spare a write to `system` the wait for other shards.
+    pub fn write_until(
+        self,
+        write_request: WriteRequest,
+        in_force: InForce,
+        deadline: Instant,
+    ) -> BoxFuture<'n, Result<Written, WriteError>> {
         // Boxed so that it is compiled here, and not again in every method of every interface.
-        self.execute_write(write_request, deadline).boxed()
+        self.execute_write(write_request, in_force, deadline).boxed()
     }
 
     /// Builds an internal write by this node in the `system` tenant.
@@ -175,10 +202,22 @@ impl<'n> Writes<'n> {
         self.write(self.internal_write_request(command), deadline)
     }
 
-    async fn execute_write(self, mut write_request: WriteRequest, deadline: Instant) -> Result<Written, WriteError> {
+    async fn execute_write(
+        self,
+        mut write_request: WriteRequest,
+        in_force: InForce,
+        deadline: Instant,
+    ) -> Result<Written, WriteError> {
         if write_request.ack == Ack::Quorum && write_request.adds() != Adds::Only {
             return Err(WriteError::AckTooEarly);
         }
+        let WriteRequest { tenant, proposal, ack, .. } = &write_request;
+        if !self.node.is_root() && proposal.command().belongs_to_root(tenant) {
+            return self.node.shards().write_at_root(write_request, in_force, deadline).await;
+        }
+        let waits_for_shards = self.node.is_root()
+            && (*ack, in_force) == (Ack::Everywhere, InForce::InAllShards)
+            && proposal.command().waits_for_shards(tenant);
         // The leader checks this too, but an older leader could not decode the request.
         if let (Some(_), Some(version)) = (self.node.cluster(), self.node.active_version()) {
             write_request.check_ids(version).map_err(|error| WriteError::Failed(error.to_string()))?;
@@ -191,10 +230,12 @@ impl<'n> Writes<'n> {
         loop {
             match self.attempt(&write_request, deadline).await {
                 Attempt::Done(Proposed { reply: Reply { revision, result }, acked }) => {
-                    return match result {
-                        Ok(outcome) => Ok(Written { revision, outcome, acked }),
-                        Err(refusal) => Err(WriteError::Refused { revision, refusal }),
-                    };
+                    // A caller that repeats a lock concludes from this refusal that it is in force.
+                    if waits_for_shards && matches!(result, Ok(_) | Err(Refusal::LockExists(_))) {
+                        self.node.shards().await_copies(revision, None, deadline).await?;
+                    }
+                    let outcome = result.map_err(|refusal| WriteError::Refused { revision, refusal })?;
+                    return Ok(Written { revision, outcome, acked });
                 }
                 // An earlier attempt with an unknown outcome may still have been applied.
                 Attempt::Failed(error) => return Err(unknown.map_or(error, WriteError::Unknown)),
@@ -443,6 +484,7 @@ fn attempt(answer: Answer) -> Attempt {
         | Answer::SchemaCompiled
         | Answer::Process(_)
         | Answer::Announced(_)
+        | Answer::Shard(_)
         | Answer::Replication(_) => Attempt::Unknown("the leader sent an unexpected response".to_owned()),
     }
 }

@@ -1,9 +1,12 @@
 //! Write requests, before the leader stamps them.
 
 use portcullis_consensus::Ack;
-use portcullis_machine::command::Adds;
+use portcullis_machine::command::{Adds, DeleteTenant};
 use portcullis_machine::metadata::WithMetadata;
-use portcullis_machine::{Command, Envelope, Idempotency, Outcome, Precondition, Proposal, Stamp, Target, since};
+use portcullis_machine::shard::Step;
+use portcullis_machine::{
+    Command, Envelope, Idempotency, Operation, Outcome, Precondition, Proposal, Stamp, Target, since,
+};
 use portcullis_model::{Actor, Clock, Context, IdempotencyKey, Reason, TenantId, Verified};
 use portcullis_storage::codec;
 use sha2::{Digest, Sha256};
@@ -136,6 +139,14 @@ impl WriteRequest {
         let preconditions: Vec<&Precondition> =
             self.preconditions.iter().filter(|precondition| precondition.target().is_some()).collect();
         let unclaimed = self.proposal.without_claims().filter(|_| version >= since::DIGEST_WITHOUT_CLAIMS);
+        // Once a shard's tenant is released, a repetition of its deletion reaches the root, and must find this record.
+        let unclaimed = if let Command::Shard(step) = self.proposal.command()
+            && let Step::ReleaseTenant(release) = &**step
+        {
+            Some(DeleteTenant { id: release.id.clone() }.proposal().untyped())
+        } else {
+            unclaimed
+        };
         let action = WithMetadata(self.metadata.as_ref(), unclaimed.as_ref().unwrap_or(&self.proposal));
         let request = codec::encode(&(&self.actor.on_behalf_of, &self.reason, preconditions, action));
         Sha256::digest(request).into()

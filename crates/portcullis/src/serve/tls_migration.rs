@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use anyhow::{Context, bail, ensure};
 use portcullis_model::ClusterId;
-use portcullis_node::Config;
+use portcullis_node::{Config, Directory};
 use portcullis_pki::{Migration, NodeCredentials};
 
 /// Returns the node's credentials, and creates them from the file at the first start with it. Changes nothing on an error.
@@ -38,6 +38,12 @@ pub(crate) fn credentials(path: &Path, config: &Config, hosts: &[String]) -> any
         );
         return Ok(existing);
     }
+    // The audit log of a shard would get a signing key that it has never published.
+    ensure!(
+        !Directory::read(&config.data_dir).with_context(|| format!("cannot read `{folder}`"))?.is_sharded(),
+        "a cluster with shards cannot migrate to TLS: remove the setting, export their tenants, and delete the shards and the \
+         nodes outside the root first"
+    );
     let credentials = migration.credentials(config.id, hosts, SystemTime::now())?;
     credentials.write(&config.data_dir)?;
     tracing::info!("created this node's certificate; from now on it reaches only the nodes that also use TLS");

@@ -93,7 +93,10 @@ impl Scanner {
         while self.reached < upto {
             let (changes, reached) = node.watches().changes(self.reached).await?;
             // A record with a pseudonym would raise its alert again, about another name.
-            let may_alert = |change: &Change| now < change.at.plus_ms(AGE_MS_MAX) && !change.is_altered();
+            // The root judges the changes that other shards copy.
+            let is_copied = |change: &Change| change.command.name() == "CopySystem";
+            let may_alert =
+                |change: &Change| now < change.at.plus_ms(AGE_MS_MAX) && !change.is_altered() && !is_copied(change);
             let judged = changes.iter().filter(|change| may_alert(change)).cloned().collect();
             let mut expansions = node.events().expansions(judged).await?.into_iter();
             for change in &changes {

@@ -2,10 +2,10 @@
 
 use portcullis_consensus::Timing;
 use portcullis_decisions::Log;
-use portcullis_model::{Authority, Fingerprint, GroupId, NodeId, Token, limit};
-use portcullis_node::{ClockSync, Config, Databases, Freshness, ReplicaConfig, ViewError};
-use portcullis_service::{Backups, Callers, Webhooks};
-use portcullis_transport::GrpcTransport;
+use portcullis_model::{NodeId, limit};
+use portcullis_node::{ClockSync, Config, Databases};
+use portcullis_service::{Backups, Callers, Dependencies, EventSender, Service, Webhooks};
+use portcullis_transport::Services;
 use portcullis_wire::v1;
 use portcullis_wire::v1::authorization_client::AuthorizationClient;
 use portcullis_wire::v1::relationships_client::RelationshipsClient;
@@ -78,7 +78,11 @@ async fn serve(node: &Arc<Node>, stopped: watch::Receiver<bool>) -> SocketAddr {
         post: EventSender::new(node, Webhooks::default(), None),
         stopped: stopped.clone(),
     };
-    let services = api_services(node, Routes::default(), &Service::new(node, dependencies), None);
+    let service = Service::new(node, dependencies);
+    let dispatcher = Dispatcher::new(node, GrpcTransport::new(node.id()), Handle::current());
+    let inline = portcullis_api_grpc::INLINE_PATHS.into_iter().zip(portcullis_api_grpc::inline_methods(&service, None));
+    let routes = dispatcher.grpc(portcullis_api_grpc::add_to(Routes::default(), &service, None));
+    let services = Services::of_clients(node, routes, dispatcher.inline(inline.collect()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     serve_clients(listener, None, limit::SOURCE_CONNECTIONS, services, stopped);
@@ -101,36 +105,4 @@ async fn check_repeatedly(channel: Channel) {
     for _ in 0..CHECKS {
         assert_eq!(client.check(request.clone()).await.unwrap().get_ref().decision(), v1::Decision::Allow);
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn replicas_of_one_process_share_its_identity_and_no_data() {
-    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let deadline = Instant::now() + Duration::from_mins(1);
-    let root = start_node(folders[0].path()).await;
-    let replica = |group, folder: &tempfile::TempDir| ReplicaConfig {
-        group,
-        folder: folder.path().to_owned(),
-        transport: GrpcTransport::new(NodeId(1)),
-    };
-    let second = Node::start_in(Arc::clone(root.process()), replica(GroupId(7), &folders[1])).await.unwrap();
-    let authority = Authority {
-        fingerprint: Fingerprint([1; 32]),
-        certificate: vec![1],
-        cross_certificate: Vec::new(),
-        sealed_key: vec![2],
-    };
-    let cluster = second.cluster().unwrap();
-    assert_eq!(root.cluster(), Some(cluster));
-    second.admin().initialise(Some((cluster, authority)), None, deadline).await.unwrap();
-
-    for (node, authorities) in [(&root, 0), (&second, 1)] {
-        assert_eq!(node.admin().trust(deadline).await.unwrap().authorities.len(), authorities);
-    }
-    let token = Token { group: second.group_id(), revision: second.visible() };
-    let refused = root.reads().source(Freshness::AtLeast(token), deadline).await;
-    assert!(matches!(refused, Err(ViewError::OtherGroup { .. })));
-    root.stop().await;
-    assert!(second.reads().source(Freshness::Linearizable, deadline).await.is_ok());
-    second.stop().await;
 }

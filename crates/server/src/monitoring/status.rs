@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use portcullis_consensus::NodeRole;
-use portcullis_node::Node;
+use portcullis_machine::shard::Phase;
+use portcullis_node::{Node, ROOT_GROUP};
 use serde_json::json;
+
+const SHARD_READY: &str = "portcullis_shard_ready";
 
 const ALARM: &str = "portcullis_alarm";
 
@@ -32,9 +35,40 @@ pub(crate) fn json(node: &Node, unready: Option<&str>) -> String {
         "appliedRevision": status.applied,
         "holdsLease": node.holds_lease(),
         "diskFreeBytes": node.monitor().disk_free_bytes(),
-        "alarms": alarms(node),
+        "alarms": if node.is_outside() { Vec::new() } else { alarms(node) },
+        "shards": node.process().replicas().iter().map(|replica| shard(replica)).collect::<Vec<_>>(),
     });
     format!("{document}\n")
+}
+
+fn shard(replica: &Node) -> serde_json::Value {
+    let status = replica.group_status();
+    json!({
+        "name": replica.shard_name(),
+        "group": replica.group_id().0,
+        "leader": status.leader.map(|id| id.0),
+        "term": status.term,
+        "appliedRevision": status.applied,
+        "holdsLease": replica.holds_lease(),
+        "alarms": alarms(replica),
+    })
+}
+
+/// Renders the readiness of each hosted shard. A member of the root also reports the others, as not ready here, so that a shard whose
+/// nodes are all down still has a series.
+pub(crate) fn render_shards(node: &Node) -> String {
+    let process = node.process();
+    let directory = process.directory();
+    let serving = directory.shards().filter(|shard| shard.state == Phase::Serving).map(|shard| shard.id);
+    let series = std::iter::once(ROOT_GROUP).chain(serving).filter_map(|group| {
+        let replica = process.replica(group);
+        let is_ready = replica.as_ref().is_some_and(|it| process.withheld().is_none() && it.shards().is_ready());
+        let labels = format!("group=\"{group}\",shard=\"{}\"", directory.name_of(group));
+        let series = format!("{SHARD_READY}{{{labels}}} {}\n", u8::from(is_ready));
+        (replica.is_some() || process.hosts_root()).then_some(series)
+    });
+    let series: String = series.collect();
+    if series.is_empty() { series } else { format!("# TYPE {SHARD_READY} gauge\n{series}") }
 }
 
 /// Renders one series for each name of an active alarm. They bypass the recorder, which would keep those that have cleared.

@@ -12,6 +12,16 @@ use tokio::time::Instant;
 use crate::call::{Call, ack, position};
 use crate::{Code, Error, error};
 
+mod stage;
+
+use stage::Stage;
+
+/// Returns the shard in which an erasure goes on.
+pub(crate) fn home(message: &v1::EraseSubjectRequest) -> crate::Home<'_> {
+    let stage = Stage::of(&message.cursor).and_then(|(stage, _)| stage);
+    crate::Home::Shard(stage.map_or(portcullis_node::ROOT_GROUP, |stage| stage.shard))
+}
+
 /// Runs one step of an erasure: scans the next part of the stored data and erases the subject's name from it.
 pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::EraseSubjectResponse, Error> {
     let message = &call.message;
@@ -21,22 +31,39 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
         return Err(error::invalid("options.reason", "the reason is kept in the audit log: leave the name out of it"));
     }
     message.options.as_ref().map_or(Ok(()), refuse_unsupported)?;
-    let erasing = Erasing::from_bytes(&message.cursor);
-    let erasing =
-        erasing.ok_or_else(|| error::invalid("cursor", "the cursor is invalid: use one returned by an erasure"))?;
+    let invalid = || error::invalid("cursor", "the cursor is invalid: use one returned by an erasure");
+    let (stage, cursor) = Stage::of(&message.cursor).ok_or_else(invalid)?;
+    let erasing = Erasing::from_bytes(cursor).ok_or_else(invalid)?;
+    if message.cursor.is_empty() && call.node.process().is_sharded() {
+        return Ok(v1::EraseSubjectResponse {
+            next_cursor: Stage::first(&call).await?.cursor(&[]),
+            ..Default::default()
+        });
+    }
     let step = call.node.history().erase(subject.clone(), erasing, message.forget_not_before, call.deadline).await;
     let ErasureStep { reactivate_in, command, next } = step.map_err(|problem| match &problem {
         ErasureError::InUse(..) => Error::new(Code::FailedPrecondition, "SUBJECT_IN_USE", problem.to_string()),
         ErasureError::NeedsUpgrade(_) => error::write(&WriteError::Failed(problem.to_string())),
         ErasureError::View(problem) => call.record_failure(error::view(problem)),
     })?;
+    if let Some(stage) = stage.filter(|stage| !stage.erases) {
+        // A cursor is the caller's input, and this stage must not write whatever it says.
+        let next_cursor = match next.filter(|next| !next.erases()) {
+            Some(next) => stage.cursor(&next.to_bytes()),
+            None => stage.next(&call).await?.map(|stage| stage.cursor(&[])).unwrap_or_default(),
+        };
+        return Ok(v1::EraseSubjectResponse { next_cursor, ..Default::default() });
+    }
     for tenant in reactivate_in {
         reactivate(&call, tenant, subject.clone()).await?;
     }
-    let mut answer = v1::EraseSubjectResponse {
-        next_cursor: next.map(|next| next.to_bytes()).unwrap_or_default(),
-        ..Default::default()
+    let is_last = next.is_none();
+    let next_cursor = match (stage, next) {
+        (None, next) => next.map(|next| next.to_bytes()),
+        (Some(stage), Some(next)) => Some(stage.cursor(&next.to_bytes())),
+        (Some(stage), None) => stage.next(&call).await?.map(|stage| stage.cursor(&[])),
     };
+    let mut answer = v1::EraseSubjectResponse { next_cursor: next_cursor.unwrap_or_default(), ..Default::default() };
     if let Some(command) = command {
         answer.records = command.rows.len() as u64;
         let write_request = WriteRequest {
@@ -54,7 +81,7 @@ pub(crate) async fn erase(call: Call<v1::EraseSubjectRequest>) -> Result<v1::Era
         let written =
             call.execute(write_request).await.map_err(|problem| call.record_failure(error::write(&problem)))?;
         answer.position = Some(position(&call.node, &written));
-        if answer.next_cursor.is_empty() {
+        if is_last {
             // Half of the remaining time is left for the response.
             let now = Instant::now();
             call.node

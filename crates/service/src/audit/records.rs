@@ -23,6 +23,7 @@ impl Service {
         request: Request<v1::ReadRecordsRequest>,
     ) -> Result<Stream<v1::ReadRecordsResponse>, Error> {
         let default = self.default_tenant(&request).await?;
+        self.route_records(&request, &request.message.tenant, &default).await?;
         let (caller, message) = Caller::new(self, request).await?;
         let (call, tenant, floor) = scope(caller, &message.tenant, &default).await?;
         call.source_of_now(message.consistency.as_ref()).await?;
@@ -81,6 +82,7 @@ impl Service {
         request: Request<v1::ListRefusedCallsRequest>,
     ) -> Result<Stream<v1::ListRefusedCallsResponse>, Error> {
         let default = self.default_tenant(&request).await?;
+        self.route_records(&request, &request.message.tenant, &default).await?;
         let (caller, message) = Caller::new(self, request).await?;
         let (call, tenant, floor) = scope(caller, &message.tenant, &default).await?;
         let actor: Option<Subject> = wire::optional("actor", &message.actor)?;
@@ -97,6 +99,19 @@ impl Service {
         let node = call.node.id().0;
         let messages = stream::iter(calls).map(wire_refused_call).chunks(CALLS_PER_MESSAGE);
         Ok(call.while_admitted(messages.map(move |calls| Ok(v1::ListRefusedCallsResponse { node, calls })).boxed()))
+    }
+}
+
+impl Service {
+    /// Routes a read of records to the shard of its tenant. Without one, it covers the tenants of one shard.
+    async fn route_records<T>(&self, request: &Request<T>, given: &str, default: &str) -> Result<(), Error> {
+        let is_selected = request.headers.contains_key(wire::SHARD_HEADER);
+        let home = match (given, default) {
+            ("", "") => crate::Home::Selected,
+            ("", _) if is_selected => crate::Home::Selected,
+            ("", tenant) | (tenant, _) => crate::Home::Tenant(tenant),
+        };
+        self.route(home, &request.headers, true, crate::call::deadline(request)).await
     }
 }
 

@@ -17,11 +17,25 @@ pub(crate) struct Signing {
     cluster: ClusterId,
     key: ClusterKey,
     name: String,
+    purpose: String,
 }
 
 impl Signing {
     pub(crate) fn new(credentials: Option<&Credentials>, cluster: ClusterId) -> Self {
-        Self { cluster, key: ClusterKey::of(credentials, cluster), name: format!("portcullis/{cluster}") }
+        Self {
+            cluster,
+            key: ClusterKey::of(credentials, cluster),
+            name: format!("portcullis/{cluster}"),
+            purpose: PURPOSE.to_owned(),
+        }
+    }
+
+    /// Gives the log of a shard other than the root an origin and a first key of its own.
+    pub(crate) fn in_shard(self, shard: portcullis_model::GroupId) -> Self {
+        if shard == portcullis_node::ROOT_GROUP {
+            return self;
+        }
+        Self { name: format!("{}/shard-{shard}", self.name), purpose: format!("{PURPOSE} of shard {shard}"), ..self }
     }
 
     pub(crate) fn signer(&self, keys: &SigningKeys) -> Result<Signer, Error> {
@@ -57,7 +71,7 @@ impl Signing {
     }
 
     fn first(&self) -> Signer {
-        Signer::new(&self.name, &self.key.derive(self.cluster, PURPOSE))
+        Signer::new(&self.name, &self.key.derive(self.cluster, &self.purpose))
     }
 
     fn wire(&self, SigningKey { public, since }: &SigningKey) -> v1::SigningKey {

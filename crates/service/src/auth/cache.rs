@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use http::{HeaderMap, HeaderValue};
-use portcullis_model::TenantId;
+use portcullis_model::{GroupId, TenantId};
 use portcullis_node::{Admission, CachedAdmission, Node};
 
 use crate::auth::{AS, AUTHORIZATION, RequiredPermissions};
@@ -33,11 +33,18 @@ pub(crate) struct Presented {
     on_behalf_of: Option<HeaderValue>,
     /// The generation of the configuration that interprets them.
     generation: u64,
+    /// The shard that authorizes them. A cached result holds a position in its log.
+    shard: GroupId,
 }
 
 impl Presented {
-    pub(crate) fn new(headers: &HeaderMap, generation: u64) -> Self {
-        Self { credential: headers.get(AUTHORIZATION).cloned(), on_behalf_of: headers.get(AS).cloned(), generation }
+    pub(crate) fn new(headers: &HeaderMap, generation: u64, shard: GroupId) -> Self {
+        Self {
+            credential: headers.get(AUTHORIZATION).cloned(),
+            on_behalf_of: headers.get(AS).cloned(),
+            generation,
+            shard,
+        }
     }
 }
 

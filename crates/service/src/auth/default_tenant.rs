@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderValue};
 use portcullis_call::ConnectionInfo;
 use portcullis_identity::api_key::{self, ApiKey};
 use portcullis_model::{KeyId, Label, TenantId, limit};
-use portcullis_node::{Freshness, Node, Source};
+use portcullis_node::{Freshness, Node, ROOT_GROUP, Source};
 use tokio::time::Instant;
 
 use super::cache::AuthCache;
@@ -67,8 +67,7 @@ impl Service {
         } else {
             // Authentication refuses a malformed or unknown key.
             let Ok(id) = ApiKey::parse(key).map(|key| key.id()) else { return Ok(()) };
-            let Some(source) = Box::pin(source_with_key(&self.node, id, deadline)).await? else { return Ok(()) };
-            let found = of_key(&self.node, &source, id)?;
+            let Some(found) = Box::pin(self.look_up_default(id, deadline)).await? else { return Ok(()) };
             if let Some(cache) = cache {
                 *cache.default_tenant() = Some((presented.clone(), found.clone()));
             }
@@ -92,19 +91,24 @@ pub(crate) fn of_key(node: &Node, source: &Source, id: KeyId) -> Result<Option<T
     Ok(tags.iter().find_map(|tag| tag.as_str().strip_prefix(TAG_PREFIX)?.parse().ok()))
 }
 
-/// Returns a state that contains the key, or `None` if the key does not exist. Any such state has the right default
-/// tenant, so only the absence of the key has to be confirmed by a fresh read.
-async fn source_with_key(node: &Node, id: KeyId, deadline: Instant) -> Result<Option<Source>, Error> {
-    for freshness in [Freshness::MinimizeLatency, Freshness::Linearizable] {
-        let source = node
-            .reads()
-            .source(freshness, deadline)
-            .await
-            .map_err(|problem| with_leader_hint(node, error::view(&problem)))?;
-        let first = node.reads().grant(&source, &TenantId::system(), &grant_id(id, 1));
-        if first?.found.is_some() {
-            return Ok(Some(source));
+impl Service {
+    /// Returns the default tenant of a key, or `None` if the key does not exist. Any state that contains the key has the right
+    /// one, so only the absence of the key has to be confirmed by a fresh read.
+    async fn look_up_default(&self, id: KeyId, deadline: Instant) -> Result<Option<Option<TenantId>>, Error> {
+        let mut replicas = self.node.process().replicas();
+        replicas.retain(|replica| replica.is_root() || replica.shards().progress().is_some_and(|copy| copy.is_serving));
+        let Some(freshest) = replicas.iter().min_by_key(|replica| !replica.holds_lease()) else {
+            return self.route_to(ROOT_GROUP, false).await.map(|()| None);
+        };
+        let stale = replicas.iter().map(|replica| (replica, Freshness::MinimizeLatency));
+        let reads: Vec<_> = stale.chain([(freshest, Freshness::Linearizable)]).collect();
+        for (node, freshness) in reads {
+            let source = node.reads().source(freshness, deadline).await;
+            let source = source.map_err(|problem| with_leader_hint(node, error::view(&problem)))?;
+            if node.reads().grant(&source, &TenantId::system(), &grant_id(id, 1))?.found.is_some() {
+                return of_key(node, &source, id).map(Some);
+            }
         }
+        Ok(None)
     }
-    Ok(None)
 }

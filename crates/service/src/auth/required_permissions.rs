@@ -9,7 +9,7 @@ use portcullis_wire::authzed::v1 as authzed;
 use portcullis_wire::{self as wire, v1};
 
 use crate::auth::{AS, RequiredPermissions};
-use crate::{Error, Streamed};
+use crate::{Error, Home, Streamed};
 
 /// Metadata key for the tenant of an `authzed.api.v1` call.
 pub const TENANT_HEADER: &str = "portcullis-tenant";
@@ -22,6 +22,8 @@ pub trait RequiresPermissions: Sync {
 
     /// Returns the field that names the request's tenant, if it has one that defaults.
     fn tenant_field(&mut self) -> Option<&mut String>;
+
+    fn home(&self) -> Home<'_>;
 }
 
 pub(crate) fn needed<T: RequiresPermissions>(message: &T, headers: &HeaderMap) -> Result<RequiredPermissions, Error> {
@@ -44,9 +46,10 @@ fn is_set<T: Default + PartialEq>(field: &T) -> bool {
 
 /// Implements `RequiresPermissions` for a list of request types and their permissions. `$over` extracts the tenant,
 /// and `$field` is `tenant_field`. After `if`, a field of the request and the rights that replace the others when it is set.
+/// After `in`, the function that gives the request's [`Home`], if that is not the shard of its tenant.
 macro_rules! needs {
     ($over:expr => $($list:tt)+) => { needs! { $over, |_| None => $($list)+ } };
-    ($over:expr, $field:expr => $($message:ty: [$($right:ident),*] $(if $flag:ident [$($more:ident),+])?;)+) => {$(
+    ($over:expr, $field:expr => $($message:ty: [$($right:ident),*] $(if $flag:ident [$($more:ident),+])? $(in $home:expr)?;)+) => {$(
         impl RequiresPermissions for $message {
             fn rights(&self) -> &'static [Right] {
                 $(if is_set(&self.$flag) {
@@ -63,6 +66,11 @@ macro_rules! needs {
             fn tenant_field(&mut self) -> Option<&mut String> {
                 let field: fn(&mut Self) -> Option<&mut String> = $field;
                 field(self)
+            }
+
+            fn home(&self) -> Home<'_> {
+                let given: &[fn(&Self) -> Home<'_>] = &[$($home)?];
+                given.first().map_or(Home::OfRights, |home| home(self))
             }
         }
     )+};
@@ -225,41 +233,41 @@ needs! { |message, headers| Cow::Borrowed(if headers.contains_key(AS) { message.
 
 needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::CreateTenantRequest: [Administer];
-    v1::DeleteTenantRequest: [Administer];
+    v1::DeleteTenantRequest: [Administer] in |message| Home::Tenant(&message.id);
     // An import creates grants and approvals in any name, as the holder of a new API key could.
-    v1::ImportTenantRequest: [Administer, Escalate];
+    v1::ImportTenantRequest: [Administer, Escalate] in |message| Home::Tenant(&message.id);
     v1::ListTenantsRequest: [Read];
-    v1::ConfigureTenantRequest: [Administer];
+    v1::ConfigureTenantRequest: [Administer] in |message| Home::Tenant(&message.id);
 
-    v1::StatusRequest: [Read];
-    v1::GetReplicationStatusRequest: [Read];
+    v1::StatusRequest: [Read] in selected;
+    v1::GetReplicationStatusRequest: [Read] in selected;
     v1::AddNodeRequest: [Administer];
     v1::PromoteNodeRequest: [Administer];
     v1::UpdateNodeRequest: [Administer];
     v1::RemoveNodeRequest: [Administer];
-    v1::TransferLeaderRequest: [Administer];
-    v1::StateHashRequest: [Audit];
+    v1::TransferLeaderRequest: [Administer] in selected;
+    v1::StateHashRequest: [Audit] in selected;
     // A backup holds all data, the audit log and the cluster key.
     v1::CreateBackupRequest: [Administer, Audit, Escalate, Read];
     v1::GetBackupStatusRequest: [Read];
     // The audit log covers all tenants.
-    v1::GetTreeHeadRequest: [Audit];
-    v1::ReadLeavesRequest: [Audit];
-    v1::ListLeavesWithNameRequest: [Audit];
-    v1::ProveInclusionRequest: [Audit];
-    v1::ProveConsistencyRequest: [Audit];
-    v1::ListSigningKeysRequest: [Audit];
-    v1::EraseSubjectRequest: [Administer, Audit];
-    v1::RotateSigningKeyRequest: [Administer];
+    v1::GetTreeHeadRequest: [Audit] in selected;
+    v1::ReadLeavesRequest: [Audit] in selected;
+    v1::ListLeavesWithNameRequest: [Audit] in selected;
+    v1::ProveInclusionRequest: [Audit] in selected;
+    v1::ProveConsistencyRequest: [Audit] in selected;
+    v1::ListSigningKeysRequest: [Audit] in selected;
+    v1::EraseSubjectRequest: [Administer, Audit] in crate::audit::erasure::home;
+    v1::RotateSigningKeyRequest: [Administer] in selected;
     // Submitting another cluster's tree heads needs no read access to this one. Witnessed heads are visible to every
     // caller.
     v1::WitnessHeadRequest: [Witness];
     v1::ListWitnessedHeadsRequest: [];
-    v1::GetLeaseConfigRequest: [Read];
-    v1::SetLeaseConfigRequest: [Administer];
-    v1::GetLeaderPreferenceRequest: [Read];
-    v1::SetLeaderPreferenceRequest: [Administer];
-    v1::ResetTimeRequest: [Administer];
+    v1::GetLeaseConfigRequest: [Read] in selected;
+    v1::SetLeaseConfigRequest: [Administer] in selected;
+    v1::GetLeaderPreferenceRequest: [Read] in selected;
+    v1::SetLeaderPreferenceRequest: [Administer] in selected;
+    v1::ResetTimeRequest: [Administer] in selected;
     v1::CreateJoinTokenRequest: [Administer];
     v1::ListJoinTokensRequest: [Read];
     v1::RevokeJoinTokenRequest: [Administer];
@@ -267,6 +275,16 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::ImportAuthorityRequest: [Administer];
     v1::ListAuthoritiesRequest: [Read];
     v1::DropAuthorityRequest: [Administer];
+
+    v1::CreateShardRequest: [Administer];
+    v1::ListShardsRequest: [Read];
+    v1::GetShardStatusRequest: [Read] in |message| Home::Named(&message.name);
+    v1::DeleteShardRequest: [Administer];
+    v1::AddShardNodeRequest: [Administer];
+    v1::RemoveShardNodeRequest: [Administer];
+    v1::BlockCallerRequest: [Administer] in |message| Home::Named(&message.name);
+    v1::UnblockCallerRequest: [Administer] in |message| Home::Named(&message.name);
+    v1::PlaceTenantRequest: [Administer];
 
     v1::CreateApiKeyRequest: [Administer, Escalate];
     v1::CreateTenantApiKeyRequest: [Administer, Escalate];
@@ -277,13 +295,13 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::RotateApiKeyRequest: [];
     v1::RevokeApiKeyRequest: [];
     // Without a tenant, these read whatever the caller may audit, so the handler checks `audit`.
-    v1::ReadRecordsRequest: [];
-    v1::ListRefusedCallsRequest: [];
+    v1::ReadRecordsRequest: [] in later;
+    v1::ListRefusedCallsRequest: [] in later;
     // The tenant is in the first message, so the handler authorizes these.
-    Streamed<v1::ImportRelationshipsRequest>: [];
-    Streamed<v1::LoadRelationshipsRequest>: [];
+    Streamed<v1::ImportRelationshipsRequest>: [] in later;
+    Streamed<v1::LoadRelationshipsRequest>: [] in later;
     // Each message is authorized like a `CheckRequest`.
-    Streamed<v1::StreamCheckRequest>: [];
+    Streamed<v1::StreamCheckRequest>: [] in later;
 }
 
 needs! { |_, headers| headers.get(TENANT_HEADER).map_or(Cow::Borrowed(""), |value| {
@@ -311,6 +329,14 @@ needs! { |_, headers| headers.get(TENANT_HEADER).map_or(Cow::Borrowed(""), |valu
 }
 
 const SYSTEM: &str = "system";
+
+fn selected<T>(_: &T) -> Home<'_> {
+    Home::Selected
+}
+
+fn later<T>(_: &T) -> Home<'_> {
+    Home::Later
+}
 
 /// Returns the tenant to authorize against: the tenant that the scope names for a grant in `system`, and otherwise the
 /// grant's own tenant.

@@ -158,7 +158,7 @@ impl Call<()> {
         loop {
             let mut write_request = write_request.clone();
             write_request.preconditions.extend(self.preconditions().await?);
-            let written = self.node.writes().write(write_request, self.deadline).await;
+            let written = self.node.writes().write_until(write_request, self.in_force, self.deadline).await;
             let Err(WriteError::Refused { refusal: Refusal::RightsChanged(_), revision }) = written else {
                 return written;
             };

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::stream::{self, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
+use portcullis_call::routing::routed;
 use portcullis_eval::PREFETCH;
 use portcullis_model::limit;
 use portcullis_node::CheckError;
@@ -17,6 +18,8 @@ use tokio::time::Instant;
 
 use crate::call::{Call, Caller, until_error};
 use crate::{Code, Error, Guarded, Request, Service, Stream, Streamed, error};
+
+use crate::Router;
 
 /// The most checks of one stream that may wait at once, for a pending write or the worker pool.
 const WAITING_MAX: usize = 256;
@@ -33,7 +36,8 @@ impl Service {
         request: Request<Streamed<v1::StreamCheckRequest>>,
     ) -> Result<Stream<Guarded<v1::StreamCheckResponse>>, Error> {
         let session = Arc::new(Session::new(self, &request));
-        let (_, requests) = Caller::new(self, request).await?;
+        // With shards, this replica may be unable to authenticate a caller whose checks others can answer.
+        let requests = if self.is_sharded() { request.message } else { Caller::new(self, request).await?.1 };
         let mut stopping = self.stopped.clone();
         let stopped = self.stopped.clone();
         let stop = async move { stopping.wait_for(|stopped| *stopped).await.is_ok() };
@@ -120,8 +124,40 @@ impl Session {
 
     /// Decides a check, and revalidates it together with the caller's rights, which may have ended while it waited.
     async fn check(&self, message: v1::CheckRequest, deadline: Instant) -> Result<Guarded<v1::CheckResponse>, Error> {
-        let call = Call::within(&self.service, &self.request, message, deadline).await?;
-        let response = self.service.check_admitted(&call).await?;
+        match self.service.router.as_ref().filter(|_| self.service.is_sharded()).and_then(std::sync::Weak::upgrade) {
+            Some(router) => Box::pin(self.check_in_any_shard(&*router, message, deadline)).await,
+            None => self.check_at(&self.service, message, deadline).await,
+        }
+    }
+
+    async fn check_in_any_shard(
+        &self,
+        router: &dyn Router,
+        message: v1::CheckRequest,
+        deadline: Instant,
+    ) -> Result<Guarded<v1::CheckResponse>, Error> {
+        let mut shard = match routed(self.check_at(&self.service, message.clone(), deadline)).await {
+            Ok(checked) => return checked,
+            Err(redirect) => redirect.shard,
+        };
+        if let Some(service) = router.service(shard) {
+            shard = match routed(self.check_at(&service, message.clone(), deadline)).await {
+                Ok(checked) => return checked,
+                Err(redirect) => redirect.shard,
+            };
+        }
+        let Request { headers, connection, message: () } = self.request.clone();
+        router.forward_check(shard, Request { headers, connection, message }).await.map(Guarded::forwarded)
+    }
+
+    async fn check_at(
+        &self,
+        service: &Service,
+        message: v1::CheckRequest,
+        deadline: Instant,
+    ) -> Result<Guarded<v1::CheckResponse>, Error> {
+        let call = Call::within(service, &self.request, message, deadline).await?;
+        let response = service.check_admitted(&call).await?;
         if response.may_send() { Ok(response) } else { Err(error::check(&CheckError::Undecided)) }
     }
 }

@@ -63,6 +63,22 @@ pub(crate) async fn list(call: Call<v1::ListAuthoritiesRequest>) -> Result<v1::L
 
 pub(crate) async fn drop(call: Call<v1::DropAuthorityRequest>) -> Result<v1::DropAuthorityResponse, Error> {
     let fingerprint: Fingerprint = wire::field("fingerprint", &call.message.fingerprint)?;
+    if call.node.process().is_sharded() {
+        // A node that has not heard of the newer authority could never reach the others again.
+        let shards = call.node.shards();
+        shards.refresh(call.deadline).await?;
+        let outside: Vec<_> = call.node.process().directory().outside().map(|(id, _)| id).collect();
+        shards.send_directory(&outside, call.deadline).await.map_err(|problem| {
+            let why = if let portcullis_node::ShardError::Unreachable { why, .. } = &problem {
+                why.clone()
+            } else {
+                problem.to_string()
+            };
+            let message =
+                format!("a node outside the root may lack the newer authority ({why}): start or remove that node");
+            Error::new(crate::Code::Unavailable, "SHARD_UNREACHABLE", message)
+        })?;
+    }
     let written = call.write(TenantId::system(), call.message.options.as_ref(), DropAuthority { fingerprint }).await?;
     Ok(v1::DropAuthorityResponse { position: Some(position(&call.node, &written)) })
 }

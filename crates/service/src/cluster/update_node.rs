@@ -11,7 +11,7 @@ use crate::call::Call;
 use crate::{Error, error};
 
 pub(super) async fn update(call: Call<v1::UpdateNodeRequest>) -> Result<v1::UpdateNodeResponse, Error> {
-    let id = super::node_id(call.message.id)?;
+    let id = super::node_id("id", call.message.id)?;
     let peer = address("peer", &call.message.peer)?;
     let client = address("client", &call.message.client)?;
     let region: Option<Region> = wire::optional("region", &call.message.region)?;
@@ -24,7 +24,7 @@ pub(super) async fn update(call: Call<v1::UpdateNodeRequest>) -> Result<v1::Upda
     // Omitted fields keep their values, so those must be current.
     call.node.prove_fresh(call.deadline).await.map_err(|problem| call.record_failure(error::view(&problem)))?;
     let unknown = || error::administer(&AdministerError::Refused(MembershipError::NotMember(id).to_string()));
-    let mut others = call.node.admin().members().await;
+    let mut others = call.with(()).nodes().await?;
     let old = others.remove(&id).ok_or_else(unknown)?;
     for (field, address) in [("peer", &peer), ("client", &client)] {
         let Some(address) = address else { continue };

@@ -90,8 +90,9 @@ pub(super) async fn may_list(
             && call.has(MANAGES_RIGHTS, &over).await?
         {
             let source = call.source(None).await?;
-            if let Some(found) = call.node.reads().tenant(&source, &over)?.found {
-                return Ok((call.needing(MANAGES_RIGHTS, &over).await?, Reader::Manager(found.created)));
+            let placed = call.node.shards().placement(&over)?.map(|placement| placement.generation);
+            if let Some(created) = call.node.reads().tenant(&source, &over)?.found.map(|it| it.created).or(placed) {
+                return Ok((call.needing(MANAGES_RIGHTS, &over).await?, Reader::Manager(created)));
             }
         }
         if subject.as_ref() == Some(call.admission.actor.person()) {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use http::StatusCode;
 use portcullis_machine::Change;
+use portcullis_model::GroupId;
 use portcullis_model::{
     Actor, ClusterId, EventPlace, Reason, Revision, TenantId, Terms, Timestamp, Webhook, WebhookUrl, limit,
 };
@@ -61,6 +62,7 @@ impl Default for Webhooks {
 #[derive(Clone)]
 pub struct EventSender {
     node: Weak<Node>,
+    shard: GroupId,
     webhooks: Webhooks,
     credentials: Option<Credentials>,
 }
@@ -68,6 +70,7 @@ pub struct EventSender {
 /// An event before it is serialized.
 struct OutgoingEvent<'a> {
     tenant: &'a TenantId,
+    shard: GroupId,
     id: String,
     kind: &'a str,
     at: Timestamp,
@@ -80,7 +83,7 @@ struct OutgoingEvent<'a> {
 impl EventSender {
     /// Creates a sender. `credentials` hold the cluster key, with which webhook secrets are encrypted.
     pub fn new(node: &Arc<Node>, webhooks: Webhooks, credentials: Option<Credentials>) -> Self {
-        Self { node: Arc::downgrade(node), webhooks, credentials }
+        Self { node: Arc::downgrade(node), shard: node.group_id(), webhooks, credentials }
     }
 
     pub(crate) fn sender(&self) -> &Sender {
@@ -127,7 +130,8 @@ impl EventSender {
         }
         let letter = OutgoingEvent {
             tenant,
-            id: id(cluster, EventPlace { revision: change.revision, effect }),
+            shard: self.shard,
+            id: id(cluster, self.shard, EventPlace { revision: change.revision, effect }),
             kind: event.kind.name(),
             at: change.at,
             actor: &change.actor,
@@ -149,8 +153,17 @@ impl EventSender {
     ) -> (String, Result<(), SendError>) {
         let id = format!("test-{unique_key}");
         let at = self.now();
-        let letter =
-            OutgoingEvent { tenant, id: id.clone(), kind: TEST, at, actor, reason: None, revision, object: None };
+        let letter = OutgoingEvent {
+            tenant,
+            shard: self.shard,
+            id: id.clone(),
+            kind: TEST,
+            at,
+            actor,
+            reason: None,
+            revision,
+            object: None,
+        };
         (id, self.send(webhook, secret, letter).await)
     }
 
@@ -181,8 +194,10 @@ impl EventSender {
 }
 
 /// Returns an event's id, which is the same for every attempt and on every node.
-pub(super) fn id(cluster: ClusterId, place: EventPlace) -> String {
-    format!("{cluster}-{}-{}", place.revision, place.effect)
+pub(super) fn id(cluster: ClusterId, shard: GroupId, place: EventPlace) -> String {
+    // Shards have the same revisions, and a receiver would drop one's event as a duplicate of another's.
+    let shard = if shard == ROOT_GROUP { String::new() } else { format!(".{shard}") };
+    format!("{cluster}{shard}-{}-{}", place.revision, place.effect)
 }
 
 impl OutgoingEvent<'_> {
@@ -211,7 +226,7 @@ impl OutgoingEvent<'_> {
             tenant: self.tenant.to_string(),
             actor: Some(wire::wire_actor(self.actor)),
             reason: self.reason.map(ToString::to_string).unwrap_or_default(),
-            position: Some(wire::position(ROOT_GROUP, self.revision)),
+            position: Some(wire::position(self.shard, self.revision)),
             object_omitted: self.object.is_none() && self.kind != TEST,
             object: self.object.clone(),
         }
@@ -246,7 +261,8 @@ mod tests {
         let (tenant, reason) = ("acme".parse().unwrap(), "an audit".parse().unwrap());
         let letter = OutgoingEvent {
             tenant: &tenant,
-            id: id(ClusterId([1; 16]), EventPlace { revision: Revision(7), effect: 2 }),
+            shard: ROOT_GROUP,
+            id: id(ClusterId([1; 16]), ROOT_GROUP, EventPlace { revision: Revision(7), effect: 2 }),
             kind: "role.deleted",
             at: "2026-11-01T12:00:00Z".parse().unwrap(),
             actor: &actor,

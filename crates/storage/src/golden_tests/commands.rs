@@ -204,7 +204,8 @@ pub(super) fn after(previous: Option<&Command>) -> Option<Command> {
                 sealed_secret,
             })
         }
-        Some(Command::RotateWebhookSecret(_)) => return None,
+        Some(Command::RotateWebhookSecret(_)) => super::shards::command(),
+        Some(Command::Shard(_)) => return None,
     })
 }
 

@@ -119,7 +119,8 @@ fn effect_after(previous: Option<&Effect>) -> Option<Effect> {
         Some(Effect::PutRoute { route, .. }) => Effect::DeleteRoute { tenant, id: route.id().clone() },
         Some(Effect::DeleteRoute { .. }) => portcullis_machine::idp::Put::NoScimSettings.in_tenant(&tenant),
         Some(Effect::Idp { .. }) => Effect::HistoryRetention { seconds: 300 },
-        Some(Effect::HistoryRetention { .. }) => return None,
+        Some(Effect::HistoryRetention { .. }) => Effect::Shard(portcullis_machine::shard::Put::NoPlacement(tenant)),
+        Some(Effect::Shard(_)) => return None,
     })
 }
 

@@ -174,7 +174,8 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::RoutesFull { .. }) => Refusal::Idp(portcullis_machine::idp::Refusal::System),
         Some(Refusal::Idp(_)) => Refusal::InvariantBroken(portcullis_machine::Invariant::UndeclaredEffect),
         Some(Refusal::InvariantBroken(_)) => Refusal::EntrySkipped(Revision(300)),
-        Some(Refusal::EntrySkipped(_)) => return None,
+        Some(Refusal::EntrySkipped(_)) => Refusal::Shard(portcullis_machine::shard::Refusal::RootOnly),
+        Some(Refusal::Shard(_)) => return None,
     })
 }
 

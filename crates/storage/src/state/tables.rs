@@ -21,6 +21,7 @@ pub(super) mod requests;
 pub(super) mod risk;
 pub(super) mod roles;
 pub(super) mod routes;
+pub(super) mod shards;
 pub(super) mod strict;
 pub(super) mod targets;
 pub(super) mod tenants;
@@ -57,6 +58,7 @@ static FEATURES: &[&[&TableInfo]] = &[
     risk::TABLES,
     roles::TABLES,
     routes::TABLES,
+    shards::TABLES,
     strict::TABLES,
     targets::TABLES,
     tenants::TABLES,
@@ -164,6 +166,7 @@ impl Batch<'_> {
             Effect::PutRisk { tenant, risk } => self.put(&risk::RISK, tenant, &risk.subject, risk),
             Effect::DeleteRisk { tenant, subject } => self.delete(&risk::RISK, tenant, subject),
             Effect::Idp { tenant, put } => self.write_idp(tenant, put),
+            Effect::Shard(put) => self.write_shards(put),
             Effect::Elevation { tenant, put } => self.elevation(tenant, put),
             Effect::Webhook { tenant, id, effect } => self.write_webhook(tenant, id, effect),
             // An alert is stored only in the change record and the audit leaf.

@@ -22,6 +22,7 @@ mod requests;
 mod schemas;
 mod scripts;
 mod selections;
+mod shards;
 mod snapshots;
 mod speculative;
 mod tenants;

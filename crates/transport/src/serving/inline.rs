@@ -40,9 +40,16 @@ impl InlineCall {
                 answered = self.answer(own.as_ref(), request) => answered,
                 _ = poll_fn(|context| respond.poll_reset(context)) => return Code::Cancelled,
             };
-            let chunk = answered.and_then(|answer| Chunk::whole(answer.map(|encoded| encoded.0), &self.call.account));
+            let mut is_forwarded = false;
+            let chunk = answered.and_then(|answer| {
+                let bytes = answer.map(|encoded| {
+                    is_forwarded = encoded.is_forwarded;
+                    encoded.bytes
+                });
+                Chunk::whole(bytes, &self.call.account)
+            });
             // The stream is the only place to report an error to.
-            respond::send_unary(chunk, own.as_ref(), respond).await.unwrap_or_else(|ended| ended.0)
+            respond::send_unary(chunk, own.as_ref(), is_forwarded, respond).await.unwrap_or_else(|ended| ended.0)
         };
         measured.run(pin!(served), |code| *code).await;
     }
@@ -95,7 +102,7 @@ mod tests {
                 if message == "waits" {
                     future::pending::<()>().await;
                 }
-                Ok(Guarded::new(Encoded(message.clone()), move || message != "revoked"))
+                Ok(Guarded::new(Encoded { bytes: message.clone(), is_forwarded: false }, move || message != "revoked"))
             })
         }
     }

@@ -105,6 +105,8 @@ impl Limits {
             connections: PEERS_MAX,
             // A whole cluster may run on one machine.
             of_source: usize::MAX,
+            // One connection carries the forwarded calls of many clients.
+            calls: 100_000,
             // Senders pace themselves, up to 16 MiB in flight. Credit is returned when half of a window is used.
             windows: (32 * 1_024 * KIB, 32 * 1_024 * KIB),
             send_buffer_bytes: MIB,

@@ -70,6 +70,7 @@ pub(super) async fn send(response: Response<Answer>, mut respond: SendResponse<C
 pub(super) async fn send_unary(
     message: Result<Chunk, Status>,
     own: Option<&HeaderValue>,
+    is_forwarded: bool,
     mut respond: SendResponse<Chunk>,
 ) -> Result<Code, Ended> {
     let (mut head, chunk) = match message {
@@ -81,6 +82,9 @@ pub(super) async fn send_unary(
     };
     head.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     cluster_identity::announce(own, head.headers_mut());
+    if is_forwarded {
+        crate::dispatch::forward::mark(head.headers_mut());
+    }
     let mut stream = respond.send_response(head, chunk.is_err())?;
     match chunk {
         Ok(chunk) => send_chunk(chunk, &mut stream).await?,

@@ -58,6 +58,7 @@ pub trait InlineMethod: Send + Sync {
 }
 
 /// A call whose message has arrived.
+#[derive(Clone)]
 pub struct InlineRequest {
     /// The metadata.
     pub headers: HeaderMap,
@@ -68,7 +69,11 @@ pub struct InlineRequest {
 }
 
 /// A response message with its gRPC prefix.
-pub struct Encoded(pub(super) Bytes);
+pub struct Encoded {
+    pub(crate) bytes: Bytes,
+    /// Whether another node has produced it.
+    pub(crate) is_forwarded: bool,
+}
 
 impl Encoded {
     pub fn new(message: &impl Message) -> Self {
@@ -77,6 +82,6 @@ impl Encoded {
         bytes.put_u8(0);
         bytes.put_u32(u32::try_from(length).expect("INVARIANT: a response is smaller than 4 GiB"));
         message.encode(&mut bytes).expect("INVARIANT: a vector has room");
-        Self(bytes.into())
+        Self { bytes: bytes.into(), is_forwarded: false }
     }
 }

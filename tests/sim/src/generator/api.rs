@@ -7,8 +7,8 @@ use portcullis_wire::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, SerializeOptions};
 use serde_json::Value;
 
-/// The methods that are never sent, each with the reason.
-const EXCLUDED: [(&str, &str); 7] = [
+/// The methods and whole services that are never sent, each with the reason.
+const EXCLUDED: [(&str, &str); 8] = [
     ("Webhooks/TestWebhook", "connects to a real network"),
     ("Backups/CreateBackup", "runs on a thread of its own; every run restores a dump instead"),
     ("Cluster/Join", "the nemesis changes the members"),
@@ -16,6 +16,7 @@ const EXCLUDED: [(&str, &str); 7] = [
     ("Cluster/PromoteNode", "the nemesis changes the members"),
     ("Cluster/UpdateNode", "the nemesis changes the members"),
     ("Cluster/RemoveNode", "the nemesis changes the members"),
+    ("Shards", "the simulated nodes have no dispatcher, and all host the root"),
 ];
 
 /// How the names of writes begin, if their requests have no write options.
@@ -32,7 +33,7 @@ pub(super) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
             methods.extend(service.methods().map(Method::new));
         }
     }
-    methods.retain(|method| EXCLUDED.iter().all(|(path, _)| *path != method.path));
+    methods.retain(|method| EXCLUDED.iter().all(|(name, _)| *name != method.path && *name != method.service()));
     methods
 });
 

@@ -1,7 +1,7 @@
 //! The personal data in commands.
 
 use crate::elevation::{self, access_review};
-use crate::{command, idp, import};
+use crate::{command, idp, import, shard};
 
 structs! {
     access_review::CompleteReview { tenant, id, version, filter }
@@ -53,9 +53,15 @@ structs! {
     import::GrantRecord { grant, terms, entitlement_deleted }
     import::ImportRecords { content, offset, records }
     import::RequestRecord { request, strict, entitlement_changed }
+    shard::BlockCaller { caller, is_blocked }
+    shard::CopySystem { continues, position, reduces_rights, rows }
 }
 
 enums! {
+    shard::copy::Row {
+        Version(a), Serving, Tenant(a, b), Role(a, b), Grant(a, b), Terms(a), Relationship(a, b), Lock(a, b),
+        Deactivation(a, b), NotBefore(a, b)
+    }
     command::Update { Create(a), Touch(a), Delete(a), CreateQualified(a), TouchQualified(a), CreateIfAbsent(a) }
     import::Record {
         Schema(a), Role(a, b), Separation(a), Entitlement(a, b), Lock(a), Deactivation(a), External(a), Risk(a),

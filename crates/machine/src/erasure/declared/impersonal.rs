@@ -7,7 +7,7 @@ use portcullis_lease as lease;
 use portcullis_model as model;
 
 use crate::elevation::{self, access_review};
-use crate::{command, idp, import};
+use crate::{command, idp, import, shard};
 
 impersonal! {
     (), bool, u32, u64, std::num::NonZeroU64,
@@ -29,6 +29,8 @@ impersonal! {
     idp::ConfigureScim, idp::ConfigureTransmitter, idp::Expected, idp::Kind, idp::Reaction, idp::Received,
     idp::ScimSettings, idp::Transmitter, idp::Owner,
     import::BeginImport, import::Content, import::Progress, import::Refusal,
+    shard::ChangeShard, shard::CreateShard, shard::InitialiseShard, shard::PlaceTenant, shard::Placement, shard::Put,
+    shard::Refusal, shard::RegisterNode, shard::Registration, shard::ReleaseTenant, shard::Shard, shard::StampTime,
     model::AccessReviewId, model::AlertRule, model::CaveatName, model::ClusterId, model::DeadLetter,
     model::EntitlementId, model::EventPlace, model::Fate, model::Fingerprint, model::GrantId, model::JoinTokenId,
     model::Justification, model::Label, model::LockId, model::Narrowed, model::NodeId, model::PermissionPattern,

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use portcullis_consensus::{ReadWatermark, View};
 use portcullis_eval::{self as eval, Bounds, Budget};
 use portcullis_machine::{NotSuspended, Precondition, since};
-use portcullis_model::{Actor, Contextual, Object, Subject, TenantId, Timestamp};
+use portcullis_model::{Actor, Contextual, GroupId, Object, Subject, TenantId, Timestamp};
 use tokio::time::Instant;
 
 use super::{Admission, Credential, Decided, Request, RightsError};
@@ -18,6 +18,7 @@ use crate::read::contextual;
 use crate::read::decide::{DecideError, Evaluated, ReadContext};
 use crate::read::over::over;
 use crate::read::view::{Freshness, Served};
+use crate::shards::{self, Reply, Suspect};
 
 /// A subject whose rights a request uses.
 struct Holder<'a> {
@@ -178,6 +179,12 @@ impl<'n> Auth<'n> {
     ) -> Result<bool, RightsError> {
         let who = (holder.subject, holder.groups);
         let system = TenantId::system();
+        if self.node.is_root()
+            && served.view.resident.tenant(tenant).is_none()
+            && let Some(placement) = self.node.shards().placement(tenant).map_err(DecideError::from)?
+        {
+            return self.check_in_shard(holder, tenant, placement.shard, deadline).await.map(|()| true);
+        }
         if !self.is_deactivated(holder.subject, tenant, served, deadline).await? {
             if !holder.is_lockable || !self.is_locked(holder, tenant, deadline).await? {
                 return Ok(false);
@@ -198,6 +205,57 @@ impl<'n> Auth<'n> {
             }
         }
         Ok(true)
+    }
+
+    /// Like [`Self::check_holder`], in the root for a tenant of another shard. The result must not be cached, because this
+    /// replica does not see the tenant change.
+    fn check_in_shard<'a>(
+        self,
+        holder: &'a Holder<'a>,
+        tenant: &'a TenantId,
+        shard: GroupId,
+        deadline: Instant,
+    ) -> BoxFuture<'a, Result<(), RightsError>>
+    where
+        'n: 'a,
+    {
+        Box::pin(async move {
+            let Holder { subject, groups, needs, is_lockable } = *holder;
+            let mut is_exempt = true;
+            for right in needs {
+                is_exempt &= self.holds_right((subject, groups), *right, &TenantId::system(), None, deadline).await?;
+            }
+            // The cluster's administrators must not depend on the shard.
+            if is_exempt {
+                return Ok(());
+            }
+            let suspect = Suspect {
+                tenant: tenant.clone(),
+                subject: subject.clone(),
+                groups: groups.to_vec(),
+                needs: needs.iter().map(|right| right.as_str().to_owned()).collect(),
+                is_lockable,
+            };
+            let reply = self.node.shards().call(shard, shards::Request::IsSuspended(suspect.into()), deadline).await?;
+            if reply == Reply::IsSuspended(false) {
+                Ok(())
+            } else {
+                Err(RightsError::Suspended(subject.clone(), tenant.clone()))
+            }
+        })
+    }
+
+    /// Answers the root's question about a holder of rights over a tenant of this shard.
+    pub(crate) async fn is_suspended(self, suspect: &Suspect, deadline: Instant) -> Result<bool, RightsError> {
+        let Suspect { tenant, subject, groups, needs, is_lockable } = suspect;
+        let is_needed = |right: &Right| needs.iter().any(|name| name == right.as_str());
+        let needs: Vec<Right> = Right::ALL.iter().copied().filter(is_needed).collect();
+        let holder = Holder { subject, groups, needs: &needs, is_lockable: *is_lockable };
+        let served = self.node.prove_fresh(deadline).await.map_err(DecideError::from)?;
+        match self.check_holder(&holder, tenant, &served, deadline).await {
+            Err(RightsError::Suspended(..)) => Ok(true),
+            checked => checked.map(|_| false),
+        }
     }
 
     /// Returns whether a lock or a deactivation names the subject itself.

@@ -129,6 +129,7 @@ fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreEr
         Effect::PutRoute { route, .. } => format!("route rule {}", route.id()),
         Effect::DeleteRoute { id, .. } => format!("route rule {id} deleted"),
         Effect::Leases(_) => "leases".to_owned(),
+        Effect::Shard(put) => put.text(),
         Effect::LeaderPreference(regions) => {
             format!("leader preference [{}]", regions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
         }

@@ -102,6 +102,7 @@ impl Replaced {
             | Effect::Alert { .. }
             | Effect::HoldingsReduced(..)
             | Effect::Import { .. }
+            | Effect::Shard(_)
             | Effect::PruneChanges { .. } => None,
         })
     }

@@ -1,0 +1,97 @@
+//! Shards, and the tenants in them.
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use portcullis_wire::v1;
+use portcullis_wire::v1::shards_client::ShardsClient;
+
+use crate::client::Client;
+use crate::error::Error;
+
+impl Client {
+    method!(
+        /// Creates a shard, and returns when it can take tenants. A repetition finishes an interrupted creation.
+        ///
+        /// # Errors
+        ///
+        /// `SHARD_EXISTS` if the name has other nodes or regions, `SHARD_INVALID` for a bad name, `SHARD_MEMBERSHIP` for an
+        /// unknown node, and `SHARD_FORMING` if one of its nodes does not answer. Also the [common errors](Error#common-errors).
+        create_shard: ShardsClient, CreateShardRequest => CreateShardResponse, call
+    );
+    method!(
+        /// Lists all shards, beginning with the root, and all nodes.
+        ///
+        /// # Errors
+        ///
+        /// The [common errors](Error#common-errors).
+        list_shards: ShardsClient, ListShardsRequest => ListShardsResponse, call
+    );
+    method!(
+        /// Returns the state of a shard as its own nodes report it.
+        ///
+        /// # Errors
+        ///
+        /// `SHARD_NOT_FOUND`, `SHARD_FORMING` or `SHARD_UNREACHABLE`. Also the [common errors](Error#common-errors).
+        get_shard_status: ShardsClient, GetShardStatusRequest => GetShardStatusResponse, call
+    );
+    method!(
+        /// Deletes a shard with its audit log.
+        ///
+        /// # Errors
+        ///
+        /// `SHARD_NOT_FOUND`, or `SHARD_NOT_EMPTY` if it has tenants. Also the [common errors](Error#common-errors).
+        delete_shard: ShardsClient, DeleteShardRequest => DeleteShardResponse, call
+    );
+    method!(
+        /// Adds a node to a shard, or makes a learner a voter. A repetition finishes an interrupted addition.
+        ///
+        /// # Errors
+        ///
+        /// `SHARD_NOT_FOUND`, `SHARD_FORMING` or `SHARD_UNREACHABLE`; `SHARD_MEMBERSHIP` if the node is unknown, was removed from
+        /// the shard, or has not caught up. Also the [common errors](Error#common-errors).
+        add_shard_node: ShardsClient, AddShardNodeRequest => AddShardNodeResponse, call
+    );
+    method!(
+        /// Removes a node from a shard for good. A repetition finishes an interrupted removal.
+        ///
+        /// # Errors
+        ///
+        /// `SHARD_NOT_FOUND`, `SHARD_FORMING` or `SHARD_UNREACHABLE`; `SHARD_INVALID` for the only voter, and `SHARD_MEMBERSHIP`
+        /// if the shard would lose its majority. Also the [common errors](Error#common-errors).
+        remove_shard_node: ShardsClient, RemoveShardNodeRequest => RemoveShardNodeResponse, call
+    );
+    method!(
+        /// Refuses all calls of a subject or an API key in one shard. It works while the root is unreachable.
+        ///
+        /// # Errors
+        ///
+        /// `SHARD_NOT_FOUND` or `API_KEY_NOT_FOUND`; `SHARD_INVALID` for the root, and `LAST_ADMINISTRATOR` if no administrator
+        /// could remove the block. Also the [common errors](Error#common-errors).
+        block_caller: ShardsClient, BlockCallerRequest => BlockCallerResponse, remove, key
+    );
+    method!(
+        /// Removes a block, if there is one.
+        ///
+        /// # Errors
+        ///
+        /// `SHARD_NOT_FOUND`, or `SHARD_INVALID` for the root. Also the [common errors](Error#common-errors).
+        unblock_caller: ShardsClient, UnblockCallerRequest => UnblockCallerResponse, write, key
+    );
+    method!(
+        /// Creates a tenant in a shard, or in the least loaded shard of a region.
+        ///
+        /// # Errors
+        ///
+        /// `TENANT_EXISTS`, `SHARD_NOT_FOUND` or `SHARD_FORMING`; `SHARD_UNCONFIRMED` if the name is taken now and the shard has
+        /// yet to create the tenant. Also the [common errors](Error#common-errors).
+        place_tenant: ShardsClient, PlaceTenantRequest => PlaceTenantResponse, write, key
+    );
+    method!(
+        /// Joins a node to the cluster without making it a member of the root shard.
+        ///
+        /// # Errors
+        ///
+        /// Those of [`Client::join`].
+        join_without_root: ShardsClient, JoinRequest => JoinResponse, call
+    );
+}

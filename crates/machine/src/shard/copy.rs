@@ -1,0 +1,388 @@
+//! A shard's copy of `system`. `docs/internals/decisions/0011-shards.md` has the rules, S1 to S6.
+//!
+//! The copy holds only what authorizes callers. It travels as [`Row`]s without revisions, and the shard stamps them with its
+//! own, because the revisions of two shards cannot be compared.
+
+use std::collections::BTreeMap;
+
+use portcullis_model::{
+    ClusterId, Deactivation, Grant, GrantId, GrantState, GroupId, Lock, LockId, NodeId, Object, Relationship, Revision,
+    Role, RoleId, Tenant, TenantId, Terms, Timestamp,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{Phase, Placement, Progress, Put, Refusal, is_block};
+use crate::command::{Context, Decided, Stop};
+use crate::{Effect, Read, State, Touch, WriteSet, elevation};
+
+/// The state of one item of the root. `None` stands for its absence.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Row {
+    Version(u32),
+    /// Writes to `system` wait for this shard.
+    Serving,
+    /// A tenant of this shard, and its generation.
+    Tenant(TenantId, Option<Revision>),
+    Role(RoleId, Option<Box<Role>>),
+    Grant(GrantId, Option<Box<Grant>>),
+    /// The constraints of a grant that has tags, one of which may be the default tenant of an API key.
+    Terms(Box<Terms>),
+    Relationship(Relationship, bool),
+    Lock(LockId, Option<Box<Lock>>),
+    Deactivation(Object, Option<Box<Deactivation>>),
+    NotBefore(Object, Timestamp),
+}
+
+/// Identifies the item of a [`Row`]. Items are written in this order, so that each finds those that it refers to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Key {
+    Version,
+    Serving,
+    Tenant(TenantId),
+    Role(RoleId),
+    Grant(GrantId),
+    Terms(GrantId),
+    Relationship(Relationship),
+    Lock(LockId),
+    Deactivation(Object),
+    NotBefore(Object),
+}
+
+/// Rows with at most one for each item.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rows(BTreeMap<Key, Row>);
+
+/// Starts the state of a new shard, with an empty copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InitialiseShard {
+    pub cluster: ClusterId,
+    pub shard: GroupId,
+    pub founder: NodeId,
+    /// The cluster's active version.
+    pub version: u32,
+}
+
+/// Brings the copy from one position of the root to a later one. Only the shard's leader proposes it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopySystem {
+    pub continues: Revision,
+    pub position: Revision,
+    /// Whether a caller may have lost a right, which the rows alone do not always show.
+    pub reduces_rights: bool,
+    pub rows: Vec<Row>,
+}
+
+/// Returns whether an effect of the root concerns other shards or nodes.
+pub(super) fn is_followed(effect: &Effect) -> bool {
+    let is_of_directory =
+        matches!(effect, Effect::Shard(_) | Effect::Trust(_) | Effect::RetireNode(_) | Effect::ActiveVersion(_));
+    let is_of_callers =
+        matches!(effect, Effect::PutNotBefore { .. } | Effect::RightsReduced(_) | Effect::EraseSubject { .. });
+    is_of_directory || is_of_callers || Row::of_system(effect).is_some()
+}
+
+impl Row {
+    /// Returns what an effect of the root means for a shard.
+    pub fn of(effect: &Effect, shard: GroupId) -> Option<Self> {
+        if let Effect::Shard(put) = effect {
+            match put {
+                Put::Shard(listed) => (listed.id == shard && listed.state == Phase::Serving).then_some(Self::Serving),
+                Put::Placement(placed) => {
+                    (placed.shard == shard).then(|| Self::Tenant(placed.tenant.clone(), Some(placed.generation)))
+                }
+                Put::NoPlacement(tenant) => Some(Self::Tenant(tenant.clone(), None)),
+                Put::Node(_) | Put::Head { .. } | Put::Progress(_) => None,
+            }
+        } else if let Effect::ActiveVersion(version) = effect {
+            Some(Self::Version(*version))
+        } else if let Effect::PutNotBefore { subject, time } = effect {
+            Some(Self::NotBefore(subject.clone(), *time))
+        } else {
+            Self::of_system(effect)
+        }
+    }
+
+    fn of_system(effect: &Effect) -> Option<Self> {
+        use crate::{Item, Stored};
+        let description = effect.describe();
+        description.tenant.filter(|tenant| tenant.as_str() == "system")?;
+        if let Effect::Elevation { put: elevation::Put::Terms(terms), .. } = effect {
+            return (!terms.tags.is_empty()).then(|| Self::Terms(terms.clone()));
+        }
+        let none = Revision::default();
+        match description.item? {
+            Item::Role(id, role) => {
+                let role = role.map(|role| Box::new(Role { created: none, modified: none, ..role.clone() }));
+                Some(Self::Role(id.clone(), role))
+            }
+            Item::Grant(grant) => {
+                let unstamped = Grant { created: none, modified: none, ..grant.clone() };
+                Some(Self::Grant(grant.id.clone(), Some(Box::new(unstamped))))
+            }
+            Item::Relationship(relationship, stored) => {
+                Some(Self::Relationship(relationship.clone(), stored != Stored::Deleted))
+            }
+            Item::Lock(id, _, lock) => {
+                Some(Self::Lock(id.clone(), lock.map(|lock| Box::new(Lock { created: none, ..lock.clone() }))))
+            }
+            Item::Deactivation(subject, deactivation) => {
+                let deactivation = deactivation.map(|it| Box::new(Deactivation { created: none, ..it.clone() }));
+                Some(Self::Deactivation(subject.clone(), deactivation))
+            }
+            // `system` has no schema, so no condition reads its risk scores.
+            Item::ElevatedOnly
+            | Item::Schema(_)
+            | Item::Request(_)
+            | Item::Risk(..)
+            | Item::Alert(_)
+            | Item::Import(_)
+            | Item::TenantDeleted => None,
+        }
+    }
+
+    fn key(&self) -> Key {
+        match self {
+            Self::Version(_) => Key::Version,
+            Self::Serving => Key::Serving,
+            Self::Tenant(tenant, _) => Key::Tenant(tenant.clone()),
+            Self::Role(id, _) => Key::Role(id.clone()),
+            Self::Grant(id, _) => Key::Grant(id.clone()),
+            Self::Terms(terms) => Key::Terms(terms.grant.clone()),
+            Self::Relationship(relationship, _) => Key::Relationship(relationship.clone()),
+            Self::Lock(id, _) => Key::Lock(id.clone()),
+            Self::Deactivation(subject, _) => Key::Deactivation(subject.clone()),
+            Self::NotBefore(subject, _) => Key::NotBefore(subject.clone()),
+        }
+    }
+
+    /// Returns the row that removes this one from a copy, unless it stays.
+    fn absence(self) -> Option<Self> {
+        match self {
+            Self::Tenant(tenant, _) => Some(Self::Tenant(tenant, None)),
+            Self::Role(id, _) => Some(Self::Role(id, None)),
+            Self::Grant(id, grant) => grant.is_some_and(|grant| grant.state.is_live()).then_some(Self::Grant(id, None)),
+            Self::Relationship(relationship, _) => Some(Self::Relationship(relationship, false)),
+            Self::Lock(id, lock) => (!lock.is_some_and(|lock| is_block(&lock))).then_some(Self::Lock(id, None)),
+            Self::Deactivation(subject, _) => Some(Self::Deactivation(subject, None)),
+            // Only an erasure removes a not-before time, and it visits every shard.
+            Self::Version(_) | Self::Serving | Self::Terms(_) | Self::NotBefore(..) => None,
+        }
+    }
+
+    fn declare(&self, WriteSet { may_add, may_remove }: &mut WriteSet) {
+        let system = TenantId::system;
+        let mut either = |touch: Touch| {
+            may_add.push(touch.clone());
+            may_remove.push(touch);
+        };
+        match self {
+            Self::Version(_) | Self::Serving | Self::Terms(_) => {}
+            Self::Tenant(tenant, _) => either(Touch::Tenant(tenant.clone())),
+            Self::Role(id, _) => either(Touch::Role(system(), id.clone())),
+            Self::Grant(id, grant) => {
+                may_remove.push(Touch::Grant(system(), id.clone()));
+                may_add.extend(grant.as_deref().filter(|grant| grant.state.gives()).cloned().map(|grant| {
+                    let Grant { id, subject, role, scope, .. } = grant;
+                    Touch::WholeGrant { tenant: system(), id, subject, role, scope }
+                }));
+            }
+            Self::Relationship(relationship, true) => may_add.push(Touch::Relationship(system(), relationship.clone())),
+            Self::Relationship(relationship, false) => {
+                may_remove.push(Touch::Relationship(system(), relationship.clone()));
+            }
+            Self::Lock(id, lock) => {
+                may_add.push(Touch::Lock(system(), id.clone()));
+                may_remove.extend(lock.as_ref().map(|lock| Touch::WholeLock {
+                    tenant: system(),
+                    id: id.clone(),
+                    target: lock.target.clone(),
+                }));
+            }
+            Self::Deactivation(subject, Some(_)) => may_remove.push(Touch::Deactivation(system(), subject.clone())),
+            Self::Deactivation(subject, None) => may_add.push(Touch::Deactivation(system(), subject.clone())),
+            Self::NotBefore(..) => may_remove.push(Touch::Tenant(system())),
+        }
+    }
+
+    /// Appends the effects that make the copy agree with this row.
+    fn write<S: State>(
+        &self,
+        context: &Context<'_, S>,
+        progress: &mut Progress,
+        effects: &mut Vec<Effect>,
+    ) -> Read<()> {
+        let Context { state, revision, .. } = *context;
+        let tenant = TenantId::system();
+        match self {
+            Self::Version(version) if *version > state.active_version()? => {
+                effects.push(Effect::ActiveVersion(*version));
+            }
+            Self::Version(_) => {}
+            Self::Serving => progress.is_serving = true,
+            Self::Tenant(id, generation) => write_tenant(context, (id, *generation), progress.shard, effects)?,
+            Self::Role(id, role) => match (state.role(&tenant, id)?, role) {
+                (old, Some(role)) => {
+                    let created = old.map_or(revision, |old| old.created);
+                    let role = Role { id: id.clone(), created, modified: revision, ..Role::clone(role) };
+                    effects.push(Effect::PutRole { tenant, role });
+                }
+                (Some(_), None) => effects.push(Effect::DeleteRole { tenant, role: id.clone() }),
+                (None, None) => {}
+            },
+            Self::Grant(id, grant) => write_grant(context, id, grant.as_deref(), effects)?,
+            Self::Terms(terms) => {
+                let put = elevation::Put::Terms(terms.clone());
+                effects.push(Effect::Elevation { tenant, put });
+            }
+            Self::Relationship(relationship, is_stored) => {
+                let relationship = relationship.clone();
+                match (state.has_relationship(&tenant, &relationship)?, is_stored) {
+                    (false, true) => effects.push(Effect::PutRelationship { tenant, relationship }),
+                    (true, false) => effects.push(Effect::DeleteRelationship { tenant, relationship }),
+                    (true, true) | (false, false) => {}
+                }
+            }
+            Self::Lock(id, lock) => {
+                // A lock is never replaced in place.
+                if let Some(Lock { id, target, .. }) = state.lock(&tenant, id)? {
+                    effects.push(Effect::DeleteLock { tenant: tenant.clone(), id, target });
+                }
+                let lock = lock.as_deref().map(|lock| Box::new(Lock { created: revision, ..lock.clone() }));
+                effects.extend(lock.map(|lock| Effect::PutLock { tenant, lock }));
+            }
+            Self::Deactivation(_, Some(deactivation)) => {
+                let deactivation = Box::new(Deactivation { created: revision, ..Deactivation::clone(deactivation) });
+                effects.push(Effect::PutDeactivation { tenant, deactivation });
+            }
+            Self::Deactivation(subject, None) => {
+                if state.deactivation(&tenant, subject)?.is_some() {
+                    effects.push(Effect::DeleteDeactivation { tenant, subject: subject.clone() });
+                }
+            }
+            Self::NotBefore(subject, time) => {
+                effects.push(Effect::PutNotBefore { subject: subject.clone(), time: *time });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Creates a tenant once for each generation. The shard deletes a tenant before the root hears of it, and it must stay deleted.
+fn write_tenant<S: State>(
+    context: &Context<'_, S>,
+    (id, generation): (&TenantId, Option<Revision>),
+    shard: GroupId,
+    effects: &mut Vec<Effect>,
+) -> Read<()> {
+    let known = context.state.placement(id)?.map(|placement| placement.generation);
+    if known == generation {
+        return Ok(());
+    }
+    if known.is_some() && context.state.has_tenant(id)? {
+        effects.push(Effect::DropTenant(id.clone()));
+    }
+    match generation {
+        Some(generation) => {
+            effects.push(Effect::PutTenant(Tenant { id: id.clone(), created: context.revision }));
+            effects.push(Effect::Shard(Put::Placement(Placement { tenant: id.clone(), shard, generation })));
+        }
+        None => effects.push(Effect::Shard(Put::NoPlacement(id.clone()))),
+    }
+    Ok(())
+}
+
+fn write_grant<S: State>(
+    context: &Context<'_, S>,
+    id: &GrantId,
+    new: Option<&Grant>,
+    effects: &mut Vec<Effect>,
+) -> Read<()> {
+    let Context { state, revision, clock, .. } = *context;
+    let put = |grant| Effect::PutGrant { tenant: TenantId::system(), grant: Box::new(grant) };
+    let old = state.grant(&TenantId::system(), id)?;
+    let created = old.as_ref().map_or(revision, |old| old.created);
+    // The indexes of a live grant assume that these fields never change, and an erasure in the root may have renamed them.
+    let indexed = |grant: &Grant| (grant.subject.clone(), grant.role.clone(), grant.scope.clone(), grant.window.start);
+    if let Some(old) = old.filter(|old| old.state.is_live() && new.is_none_or(|new| indexed(new) != indexed(old))) {
+        effects.push(put(Grant { state: GrantState::Ended { at: clock.reading }, modified: revision, ..old }));
+    }
+    effects.extend(new.map(|new| put(Grant { created, modified: revision, ..new.clone() })));
+    Ok(())
+}
+
+impl Rows {
+    /// Adds a row in place of an earlier one for the same item.
+    pub fn insert(&mut self, row: Row) {
+        self.0.insert(row.key(), row);
+    }
+
+    /// Returns the rows that turn the whole copy `own` into this whole copy.
+    pub fn changed_from(mut self, own: Self) -> Self {
+        for (key, row) in own.0 {
+            match self.0.get(&key) {
+                Some(new) if *new == row => drop(self.0.remove(&key)),
+                Some(_) => {}
+                None => self.0.extend(row.absence().map(|absence| (key, absence))),
+            }
+        }
+        self
+    }
+
+    /// Returns the rows in the order in which they are written. A role is deleted after its grants have ended.
+    pub fn into_vec(self) -> Vec<Row> {
+        let mut rows: Vec<Row> = self.0.into_values().collect();
+        rows.sort_by_key(|row| matches!(row, Row::Role(_, None)));
+        rows
+    }
+}
+
+impl FromIterator<Row> for Rows {
+    fn from_iter<I: IntoIterator<Item = Row>>(rows: I) -> Self {
+        Self(rows.into_iter().map(|row| (row.key(), row)).collect())
+    }
+}
+
+impl InitialiseShard {
+    #[expect(clippy::unused_self, reason = "every command has this method")]
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
+        WriteSet { may_add: vec![Touch::Tenant(TenantId::system())], may_remove: Vec::new() }
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        if context.state.cluster()?.is_some() {
+            return Err(crate::Refusal::AlreadyInitialised.into());
+        }
+        let progress = Progress { shard: self.shard, position: Revision::default(), is_serving: false };
+        let effects = vec![
+            Effect::Cluster(self.cluster),
+            Effect::AdmitNode(self.founder),
+            Effect::PutTenant(Tenant { id: TenantId::system(), created: context.revision }),
+            Effect::ActiveVersion(self.version),
+            Effect::Shard(Put::Progress(progress)),
+        ];
+        Ok(((), effects))
+    }
+}
+
+impl CopySystem {
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
+        let mut write_set = WriteSet::default();
+        self.rows.iter().for_each(|row| row.declare(&mut write_set));
+        write_set
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        // S2 and S3: a batch of an earlier leader, or a dump from a lagging replica of the root, would restore a right.
+        let current = context.state.shard_progress()?;
+        let current = current.filter(|current| current.position == self.continues && self.continues < self.position);
+        let mut progress = Progress { position: self.position, ..current.ok_or(Refusal::CopyOutOfStep)? };
+        let mut effects = Vec::new();
+        for row in &self.rows {
+            row.write(context, &mut progress, &mut effects)?;
+        }
+        // S4.
+        effects.extend(self.reduces_rights.then_some(Effect::RightsReduced(context.revision)));
+        effects.push(Effect::Shard(Put::Progress(progress)));
+        Ok(((), effects))
+    }
+}

@@ -1,0 +1,155 @@
+//! The root's commands on shards and nodes. Each may be repeated, because it is one step of a longer operation.
+
+use std::collections::BTreeSet;
+
+use portcullis_model::{GroupId, NodeId, Region, TenantId};
+use serde::{Deserialize, Serialize};
+
+use super::{Membership, Phase, Put, ROOT_NAME, Refusal, Registration, Shard, live, named};
+use crate::command::{Context, Decided, Stop};
+use crate::{Effect, State, WriteSet};
+
+const SHARDS_MAX: usize = 1_000;
+const NAME_BYTES_MAX: usize = 63;
+
+/// Records the addresses of an admitted node that is no member of the root.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegisterNode(pub Registration);
+
+/// Lists a new shard, which is forming.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CreateShard {
+    pub name: String,
+    pub regions: BTreeSet<Region>,
+    pub voters: BTreeSet<NodeId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeShard {
+    /// The shard's id, so that a late step does not change a later shard of the same name.
+    pub id: GroupId,
+    pub name: String,
+    pub change: ShardChange,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ShardChange {
+    /// Its Raft group has all of its first members.
+    Formed,
+    AddNode(NodeId, Membership),
+    /// The node has left the shard's Raft group.
+    RemoveNode(NodeId),
+    Delete,
+}
+
+impl RegisterNode {
+    #[expect(clippy::unused_self, reason = "every command has this method")]
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
+        WriteSet::default()
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        require_node(context.state, self.0.node)?;
+        Ok(((), vec![Effect::Shard(Put::Node(Box::new(self.0.clone())))]))
+    }
+}
+
+impl CreateShard {
+    #[expect(clippy::unused_self, reason = "every command has this method")]
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
+        WriteSet::default()
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        let state = context.state;
+        if !is_valid(&self.name) {
+            return Err(Refusal::NameInvalid(self.name.chars().take(2 * NAME_BYTES_MAX).collect()).into());
+        }
+        // A copy has no schema. Only a cluster version from before authentication could write one.
+        if state.schema(context.tenant)?.is_some() {
+            return Err(crate::Refusal::SchemaOfSystem.into());
+        }
+        let others = live(state)?;
+        if let Some(same) = others.iter().find(|shard| shard.name == self.name) {
+            let is_repeated = same.regions == self.regions && same.members.keys().eq(&self.voters);
+            return if is_repeated { Ok(((), Vec::new())) } else { Err(Refusal::Exists(self.name.clone()).into()) };
+        }
+        let founder = *self.voters.first().ok_or(Refusal::NoVoter)?;
+        self.voters.iter().try_for_each(|node| require_node(state, *node))?;
+        let last = state.shards()?.last().map_or(GroupId::FIRST, |shard| shard.id);
+        let id = last.0.checked_add(1).filter(|_| others.len() < SHARDS_MAX);
+        let shard = Shard {
+            id: GroupId(id.ok_or(Refusal::TooMany { max: SHARDS_MAX as u64 })?),
+            name: self.name.clone(),
+            regions: self.regions.clone(),
+            founder,
+            members: self.voters.iter().map(|node| (*node, Membership::Voter)).collect(),
+            removed: BTreeSet::new(),
+            state: Phase::Forming,
+        };
+        // A node that has not seen the shard would not wait for it, so it must authorize its writes again.
+        Ok(((), vec![Effect::Shard(Put::Shard(Box::new(shard))), Effect::RightsReduced(context.revision)]))
+    }
+}
+
+impl ChangeShard {
+    #[expect(clippy::unused_self, reason = "every command has this method")]
+    pub(crate) fn write_set(&self, _tenant: &TenantId) -> WriteSet {
+        WriteSet::default()
+    }
+
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
+        let state = context.state;
+        let name = || self.name.clone();
+        let before = named(state, &self.name)?;
+        if before.id != self.id {
+            return Err(Refusal::Missing(name()).into());
+        }
+        let mut shard = before.clone();
+        match self.change {
+            ShardChange::Formed => shard.state = Phase::Serving,
+            ShardChange::AddNode(..) | ShardChange::RemoveNode(_) if shard.state == Phase::Forming => {
+                return Err(Refusal::Forming(name()).into());
+            }
+            ShardChange::AddNode(node, _) if shard.removed.contains(&node) => {
+                return Err(Refusal::NodeRemoved { node, shard: name() }.into());
+            }
+            ShardChange::AddNode(node, membership) => {
+                require_node(state, node)?;
+                // Raft has no demotion, so a voter stays one.
+                let current = shard.members.entry(node).or_insert(membership);
+                if membership == Membership::Voter {
+                    *current = membership;
+                }
+            }
+            ShardChange::RemoveNode(node) => {
+                shard.removed.extend(shard.members.remove(&node).map(|_| node));
+                if !shard.members.values().any(|membership| *membership == Membership::Voter) {
+                    return Err(Refusal::NoVoter.into());
+                }
+            }
+            ShardChange::Delete => {
+                if let Some(placement) = state.placements()?.into_iter().find(|placed| placed.shard == shard.id) {
+                    return Err(Refusal::NotEmpty { shard: name(), tenant: placement.tenant }.into());
+                }
+                shard.state = Phase::Deleted;
+                shard.members.clear();
+                shard.removed.clear();
+            }
+        }
+        let changed = (shard != before).then(|| Effect::Shard(Put::Shard(Box::new(shard))));
+        Ok(((), Vec::from_iter(changed)))
+    }
+}
+
+fn require_node<S: State>(state: &S, node: NodeId) -> Result<(), Stop> {
+    if state.is_admitted(node)? && !state.is_retired(node)? { Ok(()) } else { Err(Refusal::NodeUnknown(node).into()) }
+}
+
+/// Names appear in headers, metric labels and the origin of an audit log.
+fn is_valid(name: &str) -> bool {
+    name != ROOT_NAME
+        && name.len() <= NAME_BYTES_MAX
+        && name.starts_with(|first: char| first.is_ascii_lowercase())
+        && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
+}

@@ -1,0 +1,94 @@
+use portcullis_model::{NodeId, TenantId};
+use serde::{Deserialize, Serialize};
+
+use super::block::ID_PREFIX;
+use crate::RefusalKind;
+use crate::command::Stop;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Refusal {
+    #[error("shard `{0}` does not exist: see `shard list`")]
+    Missing(String),
+    #[error("shard `{0}` already exists with other nodes or regions: choose another name, or delete it first")]
+    Exists(String),
+    #[error(
+        "`{0}` is not a valid shard name: use up to 63 lower-case letters, digits and hyphens, a letter first, other than \
+         `root`"
+    )]
+    NameInvalid(String),
+    #[error("the cluster has {max} shards, which is the limit: delete one")]
+    TooMany { max: u64 },
+    #[error("a shard needs at least one voter: name its nodes, or add another node first")]
+    NoVoter,
+    #[error("node {0} does not belong to this cluster: see `shard list`")]
+    NodeUnknown(NodeId),
+    #[error("node {node} was removed from shard `{shard}` and has lost its votes there: add another node")]
+    NodeRemoved { node: NodeId, shard: String },
+    #[error("node {node} hosts shard `{shard}`: first run `shard remove-node {shard} {node}`")]
+    NodeInUse { node: NodeId, shard: String },
+    #[error("shard `{0}` is still forming: start its nodes and repeat `shard create`, or delete it")]
+    Forming(String),
+    #[error("shard `{shard}` has tenants, such as `{tenant}`: delete them first")]
+    NotEmpty { shard: String, tenant: TenantId },
+    #[error("only the root shard applies this command: send it without a shard")]
+    RootOnly,
+    #[error("the root shard has no blocks: lock or deactivate the subject in tenant `system`, or revoke the key")]
+    NotInRoot,
+    #[error("the copy of `system` has changed since this batch was read: read it again")]
+    CopyOutOfStep,
+    #[error(
+        "the cluster has the shard `{0}`, and backups do not cover shards: recover the root's nodes, or use a backup \
+         from before the first shard"
+    )]
+    NotRestorable(String),
+    #[error("in tenant `system`, lock ids that begin with `{ID_PREFIX}` are reserved for blocks: choose another id")]
+    LockIdReserved,
+}
+
+impl Refusal {
+    pub(crate) fn reason(&self) -> &'static str {
+        match self {
+            Self::Missing(_) => "SHARD_NOT_FOUND",
+            Self::Exists(_) => "SHARD_EXISTS",
+            Self::NameInvalid(_) | Self::NoVoter | Self::NotInRoot | Self::RootOnly | Self::LockIdReserved => {
+                "SHARD_INVALID"
+            }
+            Self::TooMany { .. } => "TOO_MANY",
+            Self::NodeUnknown(_) | Self::NodeRemoved { .. } | Self::NodeInUse { .. } => "SHARD_MEMBERSHIP",
+            Self::Forming(_) => "SHARD_FORMING",
+            Self::NotEmpty { .. } => "SHARD_NOT_EMPTY",
+            Self::CopyOutOfStep => "CONCURRENT_CHANGE",
+            Self::NotRestorable(_) => "SHARDS_NOT_BACKED_UP",
+        }
+    }
+
+    pub(crate) fn kind(&self) -> RefusalKind {
+        match self {
+            Self::Missing(_) => RefusalKind::NotFound,
+            Self::Exists(_) => RefusalKind::AlreadyExists,
+            Self::NameInvalid(_) | Self::NoVoter | Self::NotInRoot | Self::RootOnly | Self::LockIdReserved => {
+                RefusalKind::InvalidArgument
+            }
+            Self::TooMany { .. } => RefusalKind::ResourceExhausted,
+            Self::NodeUnknown(_)
+            | Self::NodeRemoved { .. }
+            | Self::NodeInUse { .. }
+            | Self::Forming(_)
+            | Self::NotEmpty { .. }
+            | Self::CopyOutOfStep
+            | Self::NotRestorable(_) => RefusalKind::FailedPrecondition,
+        }
+    }
+}
+
+impl From<Refusal> for crate::Refusal {
+    fn from(refusal: Refusal) -> Self {
+        Self::Shard(refusal)
+    }
+}
+
+impl From<Refusal> for Stop {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}

@@ -1,0 +1,66 @@
+//! The reasons for which a caller is not admitted.
+
+use portcullis_model::{KeyId, Object, TenantId};
+
+use crate::auth::right::Right;
+use crate::read::decide::DecideError;
+use crate::write::propose::WriteError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum RightsError {
+    #[error(
+        "the API key `{0}` is unknown to this cluster, was revoked, or has expired: create another with `key \
+     create`"
+    )]
+    KeyUnknown(KeyId),
+    #[error("the credential for `{0}` was issued before the subject's not-before time: sign in again")]
+    Outdated(Object),
+    #[error("the credential for `{0}` has expired: sign in again")]
+    Expired(Object),
+    #[error("{who} may not `{}` in tenant `{tenant}`: grant it a role that names `tenant#{}` on `tenant:{tenant}` in tenant `system`", .right.as_str(), .right.as_str())]
+    Missing {
+        /// The subject that lacks it.
+        who: Object,
+        right: Right,
+        tenant: TenantId,
+    },
+    #[error("the API key `{id}` may not be used to `{}`: use a key whose scope includes that right", .right.as_str())]
+    KeyNarrow { id: KeyId, right: Right },
+    #[error(
+        "{0} may not call: a lock in tenant `system` applies to it, one of its groups, or `tenant:{1}`, or it is \
+         deactivated there, or blocked in this shard; see `lock list` and `deactivation list` with `--tenant system`, and \
+         `shard status`"
+    )]
+    Locked(Object, TenantId),
+    /// A lock in the tenant suspends the caller's administrative rights over it.
+    #[error(
+        "the rights of `{0}` over tenant `{1}` are suspended by a lock or a deactivation there: ask another \
+         administrator to remove it"
+    )]
+    Suspended(Object, TenantId),
+    #[error(transparent)]
+    Undecided(#[from] DecideError),
+    /// The tenant's shard did not say whether a lock there suspends the caller.
+    #[error(transparent)]
+    Shard(#[from] crate::ShardError),
+}
+
+impl RightsError {
+    /// Returns whether a valid credential lacks a right.
+    pub fn is_denial(&self) -> bool {
+        match self {
+            Self::Missing { .. } | Self::KeyNarrow { .. } | Self::Locked(..) | Self::Suspended(..) => true,
+            Self::KeyUnknown(_) | Self::Outdated(_) | Self::Expired(_) | Self::Undecided(_) | Self::Shard(_) => false,
+        }
+    }
+}
+
+impl From<RightsError> for WriteError {
+    fn from(error: RightsError) -> Self {
+        if let RightsError::Undecided(_) | RightsError::Shard(_) = error {
+            Self::Failed(error.to_string())
+        } else {
+            Self::RightLost(error.to_string())
+        }
+    }
+}

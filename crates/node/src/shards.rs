@@ -1,0 +1,26 @@
+//! What a process does for shards: it follows the directory, hosts the replicas that the directory assigns to it, and reaches
+//! the shards that it does not host.
+//!
+//! Every process has a replica of the root, which owns the others and carries the messages between shards. On a node that is no
+//! member of the root, that replica stays empty and serves no call.
+//!
+//! INVARIANT: the directory only says where to look. A call is authorized and answered by the state of the replica that it
+//! reaches, so a stale directory costs a detour and never an access.
+
+mod copy;
+mod directory;
+mod follow;
+mod host;
+mod manage;
+mod messages;
+mod remote;
+mod root_write;
+
+pub(crate) use copy::{CopyState, keep_copying};
+pub use directory::Directory;
+pub(crate) use follow::follow_directory;
+pub(crate) use host::Host;
+pub use manage::CopyStatus;
+pub(crate) use manage::follow_addresses;
+pub(crate) use messages::{Reply, Request, Suspect};
+pub use remote::ShardError;

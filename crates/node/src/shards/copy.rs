@@ -1,0 +1,227 @@
+//! Keeps a shard's copy of `system` current, and lets a write to `system` wait until every shard has it.
+//!
+//! The shard's leader asks the root every second, and at once when a write waits. `docs/internals/decisions/0011-shards.md` has
+//! the rules.
+
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use portcullis_machine::Command;
+use portcullis_machine::shard::copy::Rows;
+use portcullis_machine::shard::{CopySystem, Phase, Progress, Step};
+use portcullis_model::{GroupId, Revision};
+use portcullis_storage::ROOT_GROUP;
+use portcullis_storage::state::{StoreError, Supply};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::{Reply, Request, ShardError};
+use crate::facets::Shards;
+use crate::node::Node;
+use crate::tasks::health::Alarm;
+use crate::tasks::scheduler::propose;
+
+const ASK_EVERY: Duration = Duration::from_secs(1);
+/// The pause before a failed attempt is repeated while a write waits.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The first timeout of a request to the root. It doubles up to the second, because a dump may be large.
+const SUPPLY_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_mins(2));
+/// How often a waiting follower tells its leader again, which may have changed.
+const WAKE_EVERY: Duration = Duration::from_millis(250);
+/// How long the root may be silent before the leader raises an alarm.
+const ALARM_AFTER: Duration = Duration::from_secs(10);
+
+/// What a replica of a shard knows about its copy besides the state.
+pub(crate) struct CopyState {
+    /// The highest position that a write waits for.
+    wanted: watch::Sender<Revision>,
+    /// Since when this node has led without bringing the copy up to date.
+    failing_since: Mutex<Option<Instant>>,
+}
+
+impl Default for CopyState {
+    fn default() -> Self {
+        Self { wanted: watch::Sender::new(Revision::default()), failing_since: Mutex::default() }
+    }
+}
+
+impl CopyState {
+    pub(super) fn want(&self, position: Revision) {
+        self.wanted.send_if_modified(|wanted| std::mem::replace(wanted, position.max(*wanted)) < position);
+    }
+
+    pub(crate) fn alarm(&self) -> Option<Alarm> {
+        let silent_for = self.failing_since().map(|since| since.elapsed()).filter(|time| *time >= ALARM_AFTER)?;
+        Some(Alarm::SystemCopyStale { seconds: silent_for.as_secs() })
+    }
+
+    fn failing_since(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.failing_since.lock().expect("INVARIANT: nothing panics while holding it")
+    }
+}
+
+/// Runs on each replica of a shard other than the root, until it is dropped.
+pub(crate) async fn keep_copying(node: Weak<Node>) {
+    let Some(mut wanted) = node.upgrade().map(|node| node.copy.wanted.subscribe()) else { return };
+    let mut timeout = SUPPLY_TIMEOUTS.0;
+    loop {
+        let Some(node) = node.upgrade() else { return };
+        let at_least = *wanted.borrow_and_update();
+        let status = node.group_status();
+        if status.leads && status.has_applied_term {
+            let begun = Instant::now();
+            node.copy.failing_since().get_or_insert(begun);
+            match copy_once(&node, at_least, begun + timeout).await {
+                Ok(()) => {
+                    *node.copy.failing_since() = None;
+                    timeout = SUPPLY_TIMEOUTS.0;
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "cannot copy `system` from the root");
+                    timeout = (2 * timeout).min(SUPPLY_TIMEOUTS.1);
+                }
+            }
+        } else {
+            *node.copy.failing_since() = None;
+        }
+        let is_behind = node.shards().progress().is_some_and(|progress| progress.position < at_least);
+        drop(node);
+        let _ = tokio::time::timeout(if is_behind { RETRY_PAUSE } else { ASK_EVERY }, wanted.changed()).await;
+    }
+}
+
+async fn copy_once(node: &Arc<Node>, at_least: Revision, deadline: Instant) -> Result<(), ShardError> {
+    let shards = node.shards();
+    let Some(Progress { shard, position: continues, .. }) = shards.progress() else { return Ok(()) };
+    // The search for a host is short, so that a long timeout is spent only on a transfer.
+    let host = shards.find_host(ROOT_GROUP, Instant::now() + ASK_EVERY).await?;
+    let request = Request::Supply { shard, after: continues, at_least };
+    let reply = shards.call_node(host, ROOT_GROUP, request, deadline).await;
+    let Reply::Supply(supply) = reply.inspect_err(|_| shards.forget_host(ROOT_GROUP))? else {
+        return Err(ShardError::UnexpectedReply);
+    };
+    let Some(Supply { position, is_dump, reduces_rights, mut rows }) = supply else { return Ok(()) };
+    if is_dump {
+        // Only expiries and blocks change the copy meanwhile. A dump removes neither, and what it keeps expires again.
+        let reader = node.reader.clone();
+        let whole: Rows = rows.into_iter().collect();
+        rows = read(node, move || Ok(whole.changed_from(reader.present()?.dump(shard)?).into_vec())).await?;
+    }
+    let copy = Step::CopySystem(CopySystem { continues, position, reduces_rights, rows });
+    if propose(node, node.reached_clock(), Command::Shard(Box::new(copy))).await {
+        Ok(())
+    } else {
+        Err(ShardError::failed(&"the copy was not applied"))
+    }
+}
+
+async fn read<T: Send + 'static>(
+    node: &Node,
+    rows: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, ShardError> {
+    let read = node.process.pool.block(rows).await.map_err(|error| ShardError::failed(&error))?;
+    read.map_err(|error| ShardError::failed(&error))
+}
+
+impl<'n> Shards<'n> {
+    /// Returns how far this replica has copied the root; `None` in the root, and in a shard that is not initialised.
+    pub fn progress(self) -> Option<Progress> {
+        self.node.reader.shard_progress().ok().flatten()
+    }
+
+    /// Waits until the root's changes up to `revision` are visible in every shard that serves callers, or in `only` (S6).
+    /// Fails with the names of those that have not confirmed them in time.
+    pub fn await_copies(
+        self,
+        revision: Revision,
+        only: Option<GroupId>,
+        deadline: Instant,
+    ) -> BoxFuture<'n, Result<(), ShardError>> {
+        async move {
+            let node = self.node;
+            let unknown = |error: &dyn std::fmt::Display| {
+                ShardError::Unknown(format!("this node cannot tell whether every shard has the change: {error}"))
+            };
+            // Creating a shard counts as a reduction of rights, so no write that was authorized without seeing it commits.
+            if node.reader.shard_head().map_err(|error| unknown(&error))?.is_none() {
+                return Ok(());
+            }
+            node.group.wait_published(revision.0, deadline).await.map_err(|error| unknown(&error))?;
+            // A later head and later shards only make the wait longer.
+            let head = node.reader.shard_head().map_err(|error| unknown(&error))?.unwrap_or_default();
+            let mut listed = node.reader.present().and_then(|rows| rows.shards()).map_err(|error| unknown(&error))?;
+            listed.retain(|shard| shard.state == Phase::Serving && only.is_none_or(|only| shard.id == only));
+            listed.retain(|shard| self.copied().get(&shard.id).is_none_or(|copied| *copied < head));
+            self.read_directory().await.map_err(|error| unknown(&error))?;
+            let waits = listed.into_iter().map(async |shard| {
+                if self.call(shard.id, Request::AwaitCopy(head), deadline).await.is_err() {
+                    return Some(shard.name);
+                }
+                self.copied().entry(shard.id).and_modify(|copied| *copied = head.max(*copied)).or_insert(head);
+                None
+            });
+            let unconfirmed: Vec<String> = join_all(waits).await.into_iter().flatten().collect();
+            if unconfirmed.is_empty() { Ok(()) } else { Err(ShardError::Unconfirmed(unconfirmed)) }
+        }
+        .boxed()
+    }
+
+    /// Waits until this replica has published a position of the root. A replica applies only what is visible, so no lease holder of
+    /// the shard can then answer without it.
+    pub(super) async fn await_own_copy(self, position: Revision, deadline: Instant) -> Result<(), ShardError> {
+        let node = self.node;
+        let mut published = node.group.published();
+        let mut wake_at = Instant::now();
+        loop {
+            published.mark_unchanged();
+            let rows = node.reader.present().map_err(|error| ShardError::failed(&error))?;
+            let (progress, _) = rows.copied_rights().map_err(|error| ShardError::failed(&error))?;
+            if progress.is_some_and(|progress| progress.position >= position) {
+                let reached = node.group.wait_published(rows.revision().0, deadline).await;
+                return reached.map_err(|error| self.unreachable(node.group_id, &error));
+            }
+            drop(rows);
+            if Instant::now() >= wake_at {
+                // Another replica may be in contact with the leader.
+                if Instant::now() >= deadline || !self.is_ready() {
+                    return Err(self.unreachable(node.group_id, &"it has not copied the change"));
+                }
+                wake_at = (Instant::now() + WAKE_EVERY).min(deadline);
+                if let Some(leader) = node.leader() {
+                    let _ = self.call_node(leader, node.group_id, Request::Wake(position), wake_at).await;
+                }
+            }
+            if let Ok(Err(stopped)) = tokio::time::timeout_at(wake_at, published.changed()).await {
+                return Err(self.unreachable(node.group_id, &stopped));
+            }
+        }
+    }
+
+    /// Reads what a copy lacks from this replica of the root, which holds only visible changes (S1).
+    pub(super) async fn supply(
+        self,
+        shard: GroupId,
+        after: Revision,
+        at_least: Revision,
+        deadline: Instant,
+    ) -> Result<Option<Supply>, ShardError> {
+        let node = self.node;
+        // A replica that is cut off from its own leader would report for ever that there is nothing new.
+        if !self.is_ready() {
+            return Err(self.unreachable(ROOT_GROUP, &format!("node {} has no leader", node.id())));
+        }
+        let reached = node.group.wait_published(at_least.0, deadline.min(Instant::now() + ASK_EVERY)).await;
+        reached.map_err(|error| self.unreachable(ROOT_GROUP, &error))?;
+        if node.reader.shard_head().is_ok_and(|head| head <= Some(after)) {
+            return Ok(None);
+        }
+        let reader = node.reader.clone();
+        read(node, move || reader.present()?.supply(shard, after)).await
+    }
+
+    fn copied(self) -> MutexGuard<'n, std::collections::BTreeMap<GroupId, Revision>> {
+        self.node.process.shards.copied.lock().expect("INVARIANT: nothing panics while holding it")
+    }
+}

@@ -1,0 +1,169 @@
+//! Keeps every node's directory current.
+//!
+//! A member of the root reads it from its own replica. The root's leader sends it to the other nodes when it changes, which
+//! also tells a new node where the root is. They ask for it besides, and so learn that they were removed.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, SystemTime};
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use portcullis_consensus::{NodeRole, NodeStatus};
+use portcullis_model::{NodeId, Revision};
+use portcullis_storage::ROOT_GROUP;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use super::{Directory, Reply, Request, ShardError};
+use crate::facets::Shards;
+use crate::node::Node;
+
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+const ASK_EVERY: Duration = Duration::from_secs(5);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a change of the root's members may take to be applied before the directory is read without it.
+const MEMBERS_TIMEOUT: Duration = Duration::from_millis(200);
+/// The difference from the root's time up to which a node's own clock is good enough to issue its certificates.
+const CLOCK_DIFFERENCE_MS_MAX: u64 = 60_000;
+
+/// The leader's last attempt to send the directory to a node.
+struct Delivery {
+    revision: Revision,
+    /// `None` once the node has taken it.
+    attempt: Option<JoinHandle<bool>>,
+}
+
+/// Runs on the replica of the root until it is dropped.
+pub(crate) async fn follow_directory(node: Weak<Node>) {
+    let mut deliveries = BTreeMap::new();
+    let mut ask_at = Instant::now();
+    loop {
+        let Some(node) = node.upgrade() else { return };
+        let shards = node.shards();
+        if let Err(error) = shards.read_directory().await {
+            tracing::warn!(%error, "cannot read the directory of shards");
+        }
+        if node.process.directory().revision > Revision::default() {
+            shards.reconcile().await;
+        }
+        if node.is_outside() && Instant::now() >= ask_at {
+            ask_at = Instant::now() + ASK_EVERY;
+            let node = Arc::clone(&node);
+            tokio::spawn(async move { node.shards().refresh(ask_at).await });
+        }
+        if node.process.is_sharded() && node.leader() == Some(node.id()) {
+            deliver(&node, &mut deliveries);
+        } else {
+            deliveries.clear();
+        }
+        drop(node);
+        tokio::time::sleep(CHECK_EVERY).await;
+    }
+}
+
+fn deliver(node: &Arc<Node>, deliveries: &mut BTreeMap<NodeId, Delivery>) {
+    let directory = node.process.directory();
+    deliveries.retain(|id, _| directory.nodes.contains_key(id));
+    for (id, _) in directory.outside() {
+        if let Some(delivery) = deliveries.get_mut(&id) {
+            let has_arrived = match delivery.attempt.take_if(|attempt| attempt.is_finished()) {
+                Some(attempt) => matches!(attempt.now_or_never(), Some(Ok(true))),
+                None if delivery.attempt.is_some() => continue,
+                None => true,
+            };
+            if has_arrived && delivery.revision == directory.revision {
+                continue;
+            }
+        }
+        let node = Arc::clone(node);
+        let deadline = Instant::now() + SEND_TIMEOUT;
+        let attempt = tokio::spawn(async move { node.shards().send_directory(&[id], deadline).await.is_ok() });
+        deliveries.insert(id, Delivery { revision: directory.revision, attempt: Some(attempt) });
+    }
+}
+
+impl<'n> Shards<'n> {
+    /// Makes the directory include every change that was acknowledged before the call.
+    pub fn refresh(self, deadline: Instant) -> BoxFuture<'n, Result<(), ShardError>> {
+        async move {
+            let root = self.root()?;
+            if !root.is_outside() {
+                root.prove_fresh(deadline).await.map_err(|error| root.shards().unreachable(ROOT_GROUP, &error))?;
+                return root.shards().read_directory().await;
+            }
+            let known = root.process.directory().revision;
+            let Reply::Directory(directory, time) = self.call(ROOT_GROUP, Request::Follow(known), deadline).await?
+            else {
+                return Err(ShardError::UnexpectedReply);
+            };
+            let own = root.process.clock.wall();
+            let agrees = time.is_some_and(|time| time.0.abs_diff(own.0) <= CLOCK_DIFFERENCE_MS_MAX);
+            root.process.shards.agrees_with_root.store(agrees, Ordering::Release);
+            match directory {
+                Some(directory) => self.adopt(*directory).await.map_err(|error| ShardError::failed(&error)),
+                None => Ok(()),
+            }
+        }
+        .boxed()
+    }
+
+    /// Reads the directory from this replica of the root, if it may have changed.
+    pub(super) async fn read_directory(self) -> Result<(), ShardError> {
+        let node = self.node;
+        let read_at = || node.process.shards.read_at.lock().expect("INVARIANT: nothing panics while holding it");
+        let Some(head) = node.reader.shard_head().map_err(|error| ShardError::failed(&error))? else { return Ok(()) };
+        let mut members = node.group.members().await;
+        let before = read_at().clone();
+        if before.as_ref().is_none_or(|(_, before)| *before != members) {
+            // The members are those of the log. Other nodes order directories by their revisions, so those must include them.
+            let last = node.group.status().last_log.unwrap_or(0);
+            if node.group.wait_published(last, Instant::now() + MEMBERS_TIMEOUT).await.is_err() {
+                let Some((_, before)) = &before else { return Ok(()) };
+                members = before.clone();
+            }
+        }
+        if before.is_some_and(|before| before.0 == head && before.1 == members) {
+            return Ok(());
+        }
+        let present = node.reader.present().map_err(|error| ShardError::failed(&error))?;
+        let listing = present.listing().map_err(|error| ShardError::failed(&error))?;
+        let directory = Directory::new(node.cluster(), present.revision(), listing, members.clone());
+        self.adopt(directory).await.map_err(|error| ShardError::failed(&error))?;
+        *read_at() = Some((head, members));
+        Ok(())
+    }
+
+    /// Gives nodes this node's directory, and returns when they have started the replicas that it assigns to them.
+    pub fn send_directory(self, nodes: &[NodeId], deadline: Instant) -> BoxFuture<'n, Result<(), ShardError>> {
+        let directory = self.node.process.directory();
+        let send = |id: &NodeId| {
+            self.call_node(*id, ROOT_GROUP, Request::Adopt(Directory::clone(&directory).into()), deadline)
+        };
+        join_all(nodes.iter().map(send))
+            .map(|replies| replies.into_iter().try_for_each(|reply| reply.map(drop)))
+            .boxed()
+    }
+
+    /// Returns the nodes outside the root, as the root would see them if they were its learners.
+    pub(crate) fn outside_nodes(self) -> Vec<NodeStatus> {
+        let directory = self.node.process.directory();
+        let status = |(id, peer): (NodeId, &_)| NodeStatus {
+            id,
+            peer: Clone::clone(peer),
+            role: NodeRole::Learner,
+            matched: None,
+        };
+        directory.outside().map(status).collect()
+    }
+
+    /// Returns a time that is confirmed for a node outside the root: by one of its shards, or else by the root.
+    pub(crate) fn time_outside(self) -> Option<SystemTime> {
+        let process = &self.node.process;
+        process.replicas().iter().find_map(|replica| replica.confirmed_time()).or_else(|| {
+            let since_epoch = Duration::from_millis(u64::try_from(process.clock.wall().0).ok()?);
+            process.shards.agrees_with_root.load(Ordering::Acquire).then(|| SystemTime::UNIX_EPOCH + since_epoch)
+        })
+    }
+}

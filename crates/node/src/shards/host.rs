@@ -1,0 +1,319 @@
+//! Keeps the replicas of a process in line with the directory, and finds the shard of a tenant.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use portcullis_consensus::{Peer, Transport};
+use portcullis_machine::shard::Shard;
+use portcullis_model::{ClusterId, GroupId, NodeId, Revision, TenantId};
+use portcullis_storage::ROOT_GROUP;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::Directory;
+use crate::admin::address::Occupant;
+use crate::facets::Shards;
+use crate::node::Node;
+use crate::process::Process;
+use crate::start::ReplicaConfig;
+
+/// The folder in the data folder that has a folder for each hosted shard.
+const FOLDER: &str = "shards";
+/// How long a call for an unknown tenant waits for a newer directory.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the calls of a replica that has left may keep its databases open.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+const CLOSE_POLL: Duration = Duration::from_millis(50);
+
+/// A process's knowledge of shards.
+pub(crate) struct Host {
+    pub(crate) root: OnceLock<Weak<Node>>,
+    is_sharded: AtomicBool,
+    directory: ArcSwap<Directory>,
+    /// Held while the directory or the set of replicas changes.
+    changing: tokio::sync::Mutex<()>,
+    replicas_changed: watch::Sender<()>,
+    transport: Arc<dyn Transport>,
+    /// The head and the members from which the directory was last read, on a member of the root.
+    pub(super) read_at: Mutex<Option<(Revision, BTreeMap<NodeId, Peer>)>>,
+    /// For each shard, the node that last reported that it serves it, and when.
+    pub(super) reached: Mutex<BTreeMap<GroupId, (NodeId, Instant)>>,
+    /// For each shard, a position that is known to be visible there.
+    pub(super) copied: Mutex<BTreeMap<GroupId, Revision>>,
+    /// Whether this node's clock agreed with the root's confirmed time when it last asked.
+    pub(super) agrees_with_root: AtomicBool,
+    /// The registered address that is known not to belong to another process.
+    verified: Mutex<Option<String>>,
+}
+
+impl Host {
+    pub(crate) fn new(transport: Arc<dyn Transport>) -> Self {
+        Self {
+            root: OnceLock::new(),
+            is_sharded: AtomicBool::new(false),
+            directory: ArcSwap::default(),
+            changing: tokio::sync::Mutex::default(),
+            replicas_changed: watch::Sender::new(()),
+            transport,
+            read_at: Mutex::default(),
+            reached: Mutex::default(),
+            copied: Mutex::default(),
+            agrees_with_root: AtomicBool::new(false),
+            verified: Mutex::default(),
+        }
+    }
+
+    /// Takes the saved directory, unless a recovery has made the folder part of another cluster since.
+    pub(crate) fn load(&self, data_dir: &Path, cluster: Option<ClusterId>) -> std::io::Result<()> {
+        self.set(Some(Directory::read(data_dir)?).filter(|saved| saved.cluster == cluster).unwrap_or_default());
+        Ok(())
+    }
+
+    fn set(&self, directory: Directory) {
+        let is_sharded = directory.is_sharded();
+        self.directory.store(Arc::new(directory));
+        self.is_sharded.store(is_sharded, Ordering::Release);
+    }
+}
+
+impl Process {
+    /// Returns whether a call may belong to another replica than this process's replica of the root.
+    pub fn is_sharded(&self) -> bool {
+        self.shards.is_sharded.load(Ordering::Acquire)
+    }
+
+    pub fn directory(&self) -> Arc<Directory> {
+        self.shards.directory.load_full()
+    }
+
+    pub fn hosts_root(&self) -> bool {
+        !self.is_sharded() || self.shards.directory.load().root.contains(&self.config.id)
+    }
+
+    /// Returns this process's replica of a shard, if it is a member of it.
+    pub fn replica(&self, group: GroupId) -> Option<Arc<Node>> {
+        let root = self.root()?;
+        if group == ROOT_GROUP { self.hosts_root().then_some(root) } else { root.hosted.load().get(&group).cloned() }
+    }
+
+    /// Returns the replicas of all shards that it is a member of, beginning with the root.
+    pub fn replicas(&self) -> Vec<Arc<Node>> {
+        let others = self.root().map(|root| root.hosted.load().values().cloned().collect::<Vec<_>>());
+        self.replica(ROOT_GROUP).into_iter().chain(others.unwrap_or_default()).collect()
+    }
+
+    /// Returns a channel that changes when a replica has started or left.
+    pub fn replicas_changed(&self) -> watch::Receiver<()> {
+        self.shards.replicas_changed.subscribe()
+    }
+
+    /// Returns the folder of a replica.
+    pub fn folder_of(&self, group: GroupId) -> PathBuf {
+        let data_dir = &self.config.data_dir;
+        if group == ROOT_GROUP { data_dir.clone() } else { data_dir.join(FOLDER).join(group.to_string()) }
+    }
+
+    pub(crate) fn root(&self) -> Option<Arc<Node>> {
+        self.shards.root.get()?.upgrade()
+    }
+}
+
+impl Node {
+    pub fn is_root(&self) -> bool {
+        self.group_id == ROOT_GROUP
+    }
+
+    /// Returns whether this is the empty replica of the root on a node that is no member of it.
+    pub fn is_outside(&self) -> bool {
+        self.is_root() && !self.process.hosts_root()
+    }
+
+    pub fn shard_name(&self) -> String {
+        self.process.directory().name_of(self.group_id).to_owned()
+    }
+
+    fn has_tenant(&self, tenant: &TenantId) -> bool {
+        self.reader.view().resident.tenant(tenant).is_some()
+    }
+}
+
+impl<'n> Shards<'n> {
+    /// Returns the shard that a call for a tenant should go to.
+    pub async fn locate(self, tenant: &TenantId, deadline: Instant) -> GroupId {
+        if let (group, true) = self.guess(tenant) {
+            return group;
+        }
+        // If that fails, the replica gives its own answer, which is that it is not fresh or has no such tenant.
+        let _ = self.refresh(deadline.min(Instant::now() + REFRESH_TIMEOUT)).await;
+        self.guess(tenant).0
+    }
+
+    /// Also returns `false` if the shard is hosted here and lacks the tenant, which a newer directory may explain.
+    fn guess(self, tenant: &TenantId) -> (GroupId, bool) {
+        let process = &self.node.process;
+        if tenant.as_str() == "system" {
+            return (ROOT_GROUP, true);
+        }
+        let listed = process.shards.directory.load().tenants.get(tenant).copied().unwrap_or(ROOT_GROUP);
+        let replica = process.replica(listed);
+        if replica.as_ref().is_some_and(|replica| replica.has_tenant(tenant)) {
+            return (listed, true);
+        }
+        // A shard may have copied a new tenant just before the root became unreachable.
+        let owner = process.replicas().into_iter().find(|other| !other.is_root() && other.has_tenant(tenant));
+        match owner.filter(|_| listed == ROOT_GROUP) {
+            Some(owner) => (owner.group_id, true),
+            None => (listed, replica.is_none()),
+        }
+    }
+
+    /// Takes a directory unless it is older than the known one.
+    pub(super) async fn adopt(self, directory: Directory) -> std::io::Result<()> {
+        let process = &self.node.process;
+        let _changing = process.shards.changing.lock().await;
+        let known = process.directory();
+        if directory.revision < known.revision || directory.has_content_of(&known) {
+            return Ok(());
+        }
+        let data_dir = process.config.data_dir.clone();
+        let (directory, written) = process
+            .pool
+            .block(move || {
+                let written = directory.write(&data_dir);
+                (directory, written)
+            })
+            .await?;
+        // A full disk must not keep a node from following the directory. Its file is then older, as after any downtime.
+        if let Err(error) = written {
+            tracing::warn!(%error, "cannot save the directory of shards");
+        }
+        process.shards.set(directory);
+        Ok(())
+    }
+
+    /// Starts the replicas that the directory assigns to this node, and deletes those that it has taken away.
+    pub(super) fn reconcile(self) -> BoxFuture<'n, ()> {
+        async move {
+            let process = &self.node.process;
+            let Some(root) = process.root() else { return };
+            let _changing = process.shards.changing.lock().await;
+            let directory = process.directory();
+            let me = root.id();
+            if directory.retired.contains(&me) && !directory.nodes.contains_key(&me) && root.is_outside() {
+                return root.fail_permanently(format!("node id {me} is retired: wipe the node's data folder"));
+            }
+            for shard in directory.shards.values() {
+                let is_running = root.hosted.load().contains_key(&shard.id);
+                if shard.is_deleted() || shard.removed.contains(&me) {
+                    leave(&root, shard).await;
+                } else if shard.members.contains_key(&me) && !is_running && owns_its_id(&root, &directory).await {
+                    start(&root, shard).await;
+                }
+            }
+        }
+        .boxed()
+    }
+
+    /// Stops the replicas of the shards other than the root.
+    pub(crate) async fn stop_replicas(self) {
+        let _changing = self.node.process.shards.changing.lock().await;
+        self.node.is_stopping.store(true, Ordering::Release);
+        let replicas = self.node.hosted.swap(Arc::default());
+        futures::future::join_all(replicas.values().map(|replica| replica.stop())).await;
+    }
+}
+
+/// Returns whether this process may act under its id. One on a copy of the data folder could end the original's lease. A member
+/// of the root is kept silent until the other members have found the same.
+async fn owns_its_id(root: &Node, directory: &Directory) -> bool {
+    let verified = || root.process.shards.verified.lock().expect("INVARIANT: nothing panics while holding it");
+    let id = root.id();
+    let Some(Peer { peer: registered, .. }) = directory.nodes.get(&id) else { return false };
+    if directory.root.contains(&id) || verified().as_ref() == Some(registered) {
+        return true;
+    }
+    let own = &root.process.config.peer;
+    match root.admin().probe_own_address(registered).await {
+        Occupant::OtherProcess => {
+            root.fail_permanently(format!(
+                "node {id} is already running at its registered address `{registered}`, so this is a copy of its data \
+                 folder: to add a node, join an empty folder under a new id"
+            ));
+            false
+        }
+        Occupant::Nobody if registered != own => {
+            tracing::warn!(
+                registered,
+                own,
+                "this node has moved, and hosts no shard until `cluster update-node` is run"
+            );
+            false
+        }
+        Occupant::ThisProcess | Occupant::Nobody => {
+            *verified() = Some(registered.clone());
+            true
+        }
+    }
+}
+
+async fn start(root: &Arc<Node>, shard: &Shard) {
+    let process = &root.process;
+    let name = shard.name.clone();
+    if root.is_stopping.load(Ordering::Acquire) {
+        return;
+    }
+    let Some(transport) = process.shards.transport.for_group(shard.id) else {
+        return root.fail_permanently(format!("cannot host shard `{name}`: the transport serves only the root"));
+    };
+    let config = ReplicaConfig { group: shard.id, folder: process.folder_of(shard.id), transport };
+    let replica = match Node::start_in(Arc::clone(process), config).await {
+        Ok(replica) => replica,
+        Err(error) => {
+            let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
+            let causes: Vec<String> = causes.map(ToString::to_string).collect();
+            return root.fail_permanently(format!("cannot start shard `{name}`: {}", causes.join(": ")));
+        }
+    };
+    tracing::info!(shard = name, "hosting a shard");
+    let mut hosted = BTreeMap::clone(&root.hosted.load());
+    hosted.insert(shard.id, Arc::clone(&replica));
+    root.hosted.store(Arc::new(hosted));
+    process.shards.replicas_changed.send_replace(());
+    let root = Arc::downgrade(root);
+    tokio::spawn(async move {
+        let why = replica.failed().await;
+        if let Some(root) = root.upgrade().filter(|_| !replica.is_stopping.load(Ordering::Acquire)) {
+            root.fail_permanently(format!("shard `{name}` has failed: {why}"));
+        }
+    });
+}
+
+/// Stops a replica and deletes its data, which must not stay on a node outside its shard.
+async fn leave(root: &Node, shard: &Shard) {
+    let mut hosted = BTreeMap::clone(&root.hosted.load());
+    if let Some(replica) = hosted.remove(&shard.id) {
+        root.hosted.store(Arc::new(hosted));
+        root.process.shards.replicas_changed.send_replace(());
+        replica.stop().await;
+        let open = Arc::downgrade(&replica);
+        drop(replica);
+        let deadline = Instant::now() + CLOSE_TIMEOUT;
+        while open.strong_count() > 0 && Instant::now() < deadline {
+            tokio::time::sleep(CLOSE_POLL).await;
+        }
+    }
+    let folder = root.process.folder_of(shard.id);
+    if !folder.exists() {
+        return;
+    }
+    match tokio::fs::remove_dir_all(&folder).await {
+        Ok(()) => tracing::info!(shard = shard.name, "deleted the data of a shard that this node has left"),
+        Err(error) => tracing::warn!(%error, shard = shard.name, "cannot delete the data of a shard yet"),
+    }
+}

@@ -1,0 +1,50 @@
+//! The order in which an erasure visits the shards. Its cursor names the shard, so each step is routed like any other call.
+//!
+//! Every shard is first searched for live references, so that a refusal changes nothing. The root is erased next, and its last
+//! step waits for the copies of `system`. A shard that was erased earlier could copy the name again.
+
+use portcullis_machine::shard::Phase;
+use portcullis_model::GroupId;
+use portcullis_node::ROOT_GROUP;
+
+use crate::Error;
+use crate::call::Call;
+
+/// Begins the cursor of a cluster with shards. That of one replica begins with the version of its encoding.
+const MARK: &[u8] = b"shard";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Stage {
+    pub(super) shard: GroupId,
+    /// Whether it erases, as opposed to searching for live references.
+    pub(super) erases: bool,
+}
+
+impl Stage {
+    /// Splits a cursor into its stage, if the cluster has shards, and the position within that shard.
+    pub(super) fn of(cursor: &[u8]) -> Option<(Option<Self>, &[u8])> {
+        let Some(rest) = cursor.strip_prefix(MARK) else { return Some((None, cursor)) };
+        let (&[erases, ref shard @ ..], within) = rest.split_first_chunk::<5>()?;
+        Some((Some(Self { shard: GroupId(u32::from_be_bytes(*shard)), erases: erases == 1 }), within))
+    }
+
+    pub(super) async fn first<T>(root: &Call<T>) -> Result<Self, Error> {
+        let search = Self { shard: ROOT_GROUP, erases: false };
+        Ok(search.next(root).await?.unwrap_or(Self { erases: true, ..search }))
+    }
+
+    pub(super) fn cursor(self, within: &[u8]) -> Vec<u8> {
+        [MARK, &[u8::from(self.erases)], &self.shard.0.to_be_bytes(), within].concat()
+    }
+
+    pub(super) async fn next<T>(self, call: &Call<T>) -> Result<Option<Self>, Error> {
+        // A stale directory would skip a new shard.
+        call.node.shards().refresh(call.deadline).await?;
+        let directory = call.node.process().directory();
+        let later = directory.shards().find(|shard| shard.id > self.shard && shard.state == Phase::Serving);
+        Ok(match later {
+            Some(shard) => Some(Self { shard: shard.id, ..self }),
+            None => (!self.erases).then_some(Self { shard: ROOT_GROUP, erases: true }),
+        })
+    }
+}

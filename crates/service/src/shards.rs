@@ -1,0 +1,396 @@
+//! `portcullis.v1.Shards`.
+
+mod choice;
+pub(crate) mod routing;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use portcullis_consensus::{NodeRole, Peer};
+use portcullis_identity::api_key;
+use portcullis_machine::shard::{
+    BlockCaller, ChangeShard, CreateShard, Membership, Phase, PlaceTenant, ROOT_NAME, Refusal, Shard, ShardChange,
+};
+use portcullis_model::{GrantFilter, KeyId, NodeId, Object, Region, TenantId};
+use portcullis_node::{Directory, Freshness, Node, ROOT_GROUP, ShardError, WriteError};
+use portcullis_wire::{self as wire, v1};
+use tokio::time::Instant;
+
+use crate::call::{Call, position};
+use crate::cluster::node_id;
+use crate::{Code, Error, Request, Service, error};
+
+const VOTERS_DEFAULT: usize = 3;
+/// How long a change waits for nodes that only have to hear of it. Those that are down hear of it later.
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Service {
+    pub async fn create_shard(
+        &self,
+        request: Request<v1::CreateShardRequest>,
+    ) -> Result<v1::CreateShardResponse, Error> {
+        let (call, message) = Call::streamed(self, request).await?.split();
+        call.node.require_shards().map_err(|problem| error::write(&problem))?;
+        let regions = message.regions.iter().map(|region| wire::field("regions", region));
+        let regions: BTreeSet<Region> = regions.collect::<Result<_, _>>()?;
+        let voters = call.voters(&message, &regions).await?;
+        let options = with_reason(message.reason);
+        let create = CreateShard { name: message.name.clone(), regions, voters };
+        call.write(TenantId::system(), Some(&options), create).await?;
+        let shard = call.listed(&message.name).await?;
+        let shards = call.node.shards();
+        if shard.state == Phase::Forming {
+            shards.form(&shard, call.deadline).await.map_err(|problem| still_forming(&shard, &problem))?;
+        }
+        let formed = ChangeShard { id: shard.id, name: shard.name.clone(), change: ShardChange::Formed };
+        let written = call.write(TenantId::system(), Some(&options), formed).await?;
+        shards.await_copies(written.revision, Some(shard.id), call.deadline).await?;
+        call.notify_all().await;
+        Ok(v1::CreateShardResponse { shard: Some(call.described(&shard.name).await?) })
+    }
+
+    pub async fn list_shards(&self, request: Request<v1::ListShardsRequest>) -> Result<v1::ListShardsResponse, Error> {
+        let (call, _) = Call::new(self, request).await?.split();
+        let nodes = call.nodes().await?.into_iter().map(|(id, Peer { peer, client, region })| v1::ShardHost {
+            id: id.0,
+            region: region.map(|region| region.to_string()).unwrap_or_default(),
+            client,
+            peer,
+        });
+        let directory = call.node.process().directory();
+        let others = directory.shards().map(|shard| describe(&directory, shard));
+        Ok(v1::ListShardsResponse {
+            shards: std::iter::once(describe_root(&call.node)).chain(others).collect(),
+            nodes: nodes.collect(),
+        })
+    }
+
+    pub async fn get_shard_status(
+        &self,
+        request: Request<v1::GetShardStatusRequest>,
+    ) -> Result<v1::GetShardStatusResponse, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        call.require_named(&message.name)?;
+        let source = call.fresh_source(Freshness::MinimizeLatency).await?;
+        let copy = call.node.shards().copy_status(&source)?;
+        let directory = call.node.process().directory();
+        let shard = directory.named(&message.name).map(|shard| describe(&directory, shard));
+        let placed = directory.tenants.iter().filter(|(_, shard)| **shard == call.node.group_id());
+        let block = |lock: &portcullis_model::Lock| v1::Block {
+            caller: lock.target.to_string(),
+            lock: Some(wire::wire_lock(lock)),
+        };
+        Ok(v1::GetShardStatusResponse {
+            shard: Some(shard.unwrap_or_else(|| describe_root(&call.node))),
+            status: Some(crate::cluster::status(&call.node).await),
+            system_revision: copy.position.0,
+            blocks: copy.blocks.iter().map(block).collect(),
+            tenants: placed.map(|(tenant, _)| tenant.to_string()).collect(),
+        })
+    }
+
+    pub async fn delete_shard(
+        &self,
+        request: Request<v1::DeleteShardRequest>,
+    ) -> Result<v1::DeleteShardResponse, Error> {
+        let (call, message) = Call::streamed(self, request).await?.split();
+        let shard = call.listed(&message.name).await?;
+        call.change(&shard, ShardChange::Delete, message.reason).await?;
+        call.notify_all().await;
+        Ok(v1::DeleteShardResponse {})
+    }
+
+    pub async fn add_shard_node(
+        &self,
+        request: Request<v1::AddShardNodeRequest>,
+    ) -> Result<v1::AddShardNodeResponse, Error> {
+        let (call, message) = Call::streamed(self, request).await?.split();
+        let node = node_id("node", message.node)?;
+        let shard = call.listed(&message.name).await?;
+        check_region("node", node, &call.nodes().await?, &shard.regions)?;
+        let membership = if message.learner { Membership::Learner } else { Membership::Voter };
+        if message.learner && shard.members.get(&node) == Some(&Membership::Voter) {
+            return Err(error::invalid(
+                "learner",
+                &format!("node {node} votes in this shard and cannot be demoted: omit the field"),
+            ));
+        }
+        // The node is listed first, so that it starts a replica, and as a voter only once it is one.
+        call.change(&shard, ShardChange::AddNode(node, Membership::Learner), message.reason.clone()).await?;
+        call.node.shards().add_member(shard.id, node, membership, call.deadline).await?;
+        if membership == Membership::Voter {
+            call.change(&shard, ShardChange::AddNode(node, membership), message.reason).await?;
+        }
+        call.notify_all().await;
+        Ok(v1::AddShardNodeResponse { shard: Some(call.described(&shard.name).await?) })
+    }
+
+    pub async fn remove_shard_node(
+        &self,
+        request: Request<v1::RemoveShardNodeRequest>,
+    ) -> Result<v1::RemoveShardNodeResponse, Error> {
+        let (call, message) = Call::streamed(self, request).await?.split();
+        let node = node_id("node", message.node)?;
+        let shard = call.listed(&message.name).await?;
+        if !shard.members.contains_key(&node) && !shard.removed.contains(&node) {
+            return Err(error::invalid(
+                "node",
+                &format!("node {node} does not host `{}`: see `shard list`", shard.name),
+            ));
+        }
+        // The shard's step cannot be undone, so the root's is tried first.
+        let change = ShardChange::RemoveNode(node);
+        let command = ChangeShard { id: shard.id, name: shard.name.clone(), change };
+        let options = with_reason(message.reason.clone());
+        call.dry_run(call.write_request(TenantId::system(), Some(&options), command).await?.untyped()).await?;
+        call.node.shards().remove_member(shard.id, node, call.deadline).await?;
+        call.change(&shard, change, message.reason).await?;
+        call.notify_all().await;
+        Ok(v1::RemoveShardNodeResponse { shard: Some(call.described(&shard.name).await?) })
+    }
+
+    pub async fn block_caller(
+        &self,
+        request: Request<v1::BlockCallerRequest>,
+    ) -> Result<v1::BlockCallerResponse, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        call.require_named(&message.name)?;
+        let (caller, key) = blocked(&message.caller)?;
+        if let Some(key) = key.filter(|_| !call.node.is_root()) {
+            call.require_key(key).await?;
+        }
+        let block = BlockCaller { caller, is_blocked: true };
+        call.node.require_shards().map_err(|problem| error::write(&problem))?;
+        let written = call.write(TenantId::system(), message.options.as_ref(), block).await?;
+        Ok(v1::BlockCallerResponse { position: Some(position(&call.node, &written)) })
+    }
+
+    pub async fn unblock_caller(
+        &self,
+        request: Request<v1::UnblockCallerRequest>,
+    ) -> Result<v1::UnblockCallerResponse, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        call.require_named(&message.name)?;
+        let unblock = BlockCaller { caller: blocked(&message.caller)?.0, is_blocked: false };
+        call.node.require_shards().map_err(|problem| error::write(&problem))?;
+        let written = call.write(TenantId::system(), message.options.as_ref(), unblock).await?;
+        Ok(v1::UnblockCallerResponse { position: Some(position(&call.node, &written)) })
+    }
+
+    pub async fn place_tenant(
+        &self,
+        request: Request<v1::PlaceTenantRequest>,
+    ) -> Result<v1::PlaceTenantResponse, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        let id: TenantId = wire::field("id", &message.id)?;
+        let region: Option<Region> = wire::optional("region", &message.region)?;
+        call.node.shards().refresh(call.deadline).await?;
+        let directory = call.node.process().directory();
+        let shard = match (message.shard.as_str(), region) {
+            ("", Some(region)) => {
+                // A retry must name the shard of the first attempt, which is no longer the least loaded.
+                let placed = directory.tenants.get(&id).map(|shard| directory.name_of(*shard));
+                let chosen = placed.or_else(|| choice::shard(&directory, &region).map(|shard| shard.name.as_str()));
+                let none = format!("no shard is restricted to `{region}`: run `shard create NAME --regions {region}`");
+                chosen.ok_or_else(|| error::invalid("region", &none))?.to_owned()
+            }
+            ("", None) | (_, Some(_)) => return Err(error::invalid("shard", "give either a shard or a region")),
+            (name, None) => name.chars().take(100).collect(),
+        };
+        let options = message.options.as_ref();
+        let written = if shard == ROOT_NAME {
+            call.write(TenantId::system(), options, portcullis_machine::command::CreateTenant { id }).await?
+        } else {
+            let group = directory.named(&shard).map(|shard| shard.id);
+            let group = group.ok_or_else(|| error::refused(&Refusal::Missing(shard.clone()).into()))?;
+            let written = call.write(TenantId::system(), options, PlaceTenant { id, shard: shard.clone() }).await?;
+            call.node.shards().await_copies(written.revision, Some(group), call.deadline).await?;
+            written
+        };
+        let position = Some(position(&call.node, &written));
+        Ok(v1::PlaceTenantResponse { tenant: Some(wire::wire_tenant(&written.outcome)), shard, position })
+    }
+
+    pub async fn join_without_root(&self, request: Request<v1::JoinRequest>) -> Result<v1::JoinResponse, Error> {
+        self.admit_node(request, false).await
+    }
+}
+
+impl Call<()> {
+    /// Returns all nodes of the cluster, and makes the directory current.
+    pub(crate) async fn nodes(&self) -> Result<BTreeMap<NodeId, Peer>, Error> {
+        self.node.shards().refresh(self.deadline).await?;
+        let directory = self.node.process().directory();
+        let outside = directory.outside().map(|(id, peer)| (id, peer.clone()));
+        Ok(outside.chain(self.node.admin().members().await).collect())
+    }
+
+    /// Returns `false` if no grant in `system` matches. A shard asks its copy first, so that the root does not store the name of each
+    /// user who leaves one of its tenants.
+    pub(crate) async fn may_have_rights(&self, filter: &GrantFilter) -> Result<bool, Error> {
+        if self.node.is_root() {
+            return Ok(true);
+        }
+        self.node.shards().catch_up(self.deadline).await?;
+        let source = self.source(None).await?;
+        Ok(!self.node.reads().grants(&source, &TenantId::system(), (filter, true), None, 1)?.found.items.is_empty())
+    }
+
+    async fn voters(
+        &self,
+        message: &v1::CreateShardRequest,
+        regions: &BTreeSet<Region>,
+    ) -> Result<BTreeSet<NodeId>, Error> {
+        let all = self.nodes().await?;
+        if !message.nodes.is_empty() {
+            if message.voters != 0 {
+                return Err(error::invalid("voters", "every node that is named votes: omit the field"));
+            }
+            let voters: BTreeSet<NodeId> = message.nodes.iter().copied().map(NodeId).collect();
+            if voters.len() < message.nodes.len() {
+                return Err(error::invalid("nodes", "a node is named twice: name each once"));
+            }
+            voters.iter().try_for_each(|node| check_region("nodes", *node, &all, regions))?;
+            return Ok(voters);
+        }
+        if regions.is_empty() {
+            return Err(error::invalid("nodes", "name the shard's nodes, or the regions to choose them from"));
+        }
+        let count = if message.voters == 0 { VOTERS_DEFAULT } else { message.voters as usize };
+        let directory = self.node.process().directory();
+        if let Some(earlier) = directory.named(&message.name).filter(|shard| shard.members.len() == count) {
+            return Ok(earlier.members.keys().copied().collect());
+        }
+        if let Some(empty) = regions.iter().find(|region| !all.values().any(|it| it.region.as_ref() == Some(region))) {
+            return Err(error::invalid("regions", &format!("no node is in `{empty}`: see `shard list`")));
+        }
+        let chosen = choice::nodes(&directory, &all, regions, count);
+        if chosen.len() < count {
+            let problem =
+                format!("these regions have {} nodes, and {count} are needed: add nodes, or lower it", chosen.len());
+            return Err(error::invalid("voters", &problem));
+        }
+        Ok(chosen)
+    }
+
+    /// In a cluster without shards, a call reaches the root whichever shard it names.
+    fn require_named(&self, name: &str) -> Result<(), Error> {
+        if self.node.is_root() && name != ROOT_NAME {
+            return Err(error::refused(&Refusal::Missing(name.chars().take(100).collect()).into()));
+        }
+        Ok(())
+    }
+
+    async fn listed(&self, name: &str) -> Result<Shard, Error> {
+        if name == ROOT_NAME {
+            return Err(error::invalid("name", "the root is the cluster's own shard: use the `cluster` commands"));
+        }
+        self.node.shards().refresh(self.deadline).await?;
+        let listed = self.node.process().directory().named(name).cloned();
+        listed.ok_or_else(|| error::refused(&Refusal::Missing(name.chars().take(100).collect()).into()))
+    }
+
+    async fn described(&self, name: &str) -> Result<v1::Shard, Error> {
+        let shard = self.listed(name).await?;
+        Ok(describe(&self.node.process().directory(), &shard))
+    }
+
+    async fn change(&self, shard: &Shard, change: ShardChange, reason: String) -> Result<(), Error> {
+        let command = ChangeShard { id: shard.id, name: shard.name.clone(), change };
+        self.write(TenantId::system(), Some(&with_reason(reason)), command).await?;
+        Ok(self.node.shards().refresh(self.deadline).await?)
+    }
+
+    /// Sends the directory to every node that answers in time.
+    async fn notify_all(&self) {
+        let nodes: Vec<NodeId> = self.node.process().directory().nodes.keys().copied().collect();
+        let _ = self.node.shards().send_directory(&nodes, self.deadline.min(Instant::now() + NOTIFY_TIMEOUT)).await;
+    }
+
+    /// Fails for a key that the shard does not accept, because blocking a mistyped id would stop nobody.
+    async fn require_key(&self, key: KeyId) -> Result<(), Error> {
+        let source = self.source(None).await?;
+        let live = (&GrantFilter::default(), true);
+        let grants = self.node.reads().grants(&source, &TenantId::system(), live, None, usize::MAX)?.found.items;
+        let prefix = format!("{}.", api_key::object_of_id(key));
+        if grants.iter().any(|grant| grant.subject.to_string().starts_with(&prefix)) {
+            return Ok(());
+        }
+        Err(error::not_found("API_KEY_NOT_FOUND", format!("this shard knows no valid API key `{key}`: see `key list`")))
+    }
+}
+
+/// Parses a subject, or the id of an API key with or without its type.
+fn blocked(caller: &str) -> Result<(Object, Option<KeyId>), Error> {
+    let id = caller.strip_prefix(api_key::OBJECT_TYPE).and_then(|rest| rest.strip_prefix(':'));
+    if id.is_none() && caller.contains(':') {
+        return Ok((wire::field("caller", caller)?, None));
+    }
+    // The value is not repeated, because it may be a whole key.
+    let problem = "give a subject such as `service:billing`, or the id of an API key as `key list` shows it";
+    let key: KeyId = id.unwrap_or(caller).parse().map_err(|_| error::invalid("caller", problem))?;
+    Ok((api_key::object_of_id(key), Some(key)))
+}
+
+fn check_region(
+    field: &str,
+    node: NodeId,
+    all: &BTreeMap<NodeId, Peer>,
+    regions: &BTreeSet<Region>,
+) -> Result<(), Error> {
+    let peer = all.get(&node).ok_or_else(|| error::refused(&Refusal::NodeUnknown(node).into()))?;
+    if regions.is_empty() || peer.region.as_ref().is_some_and(|region| regions.contains(region)) {
+        return Ok(());
+    }
+    let regions: Vec<String> = regions.iter().map(ToString::to_string).collect();
+    let problem = format!("node {node} is not in the shard's regions, {}: choose a node there", regions.join(", "));
+    Err(error::invalid(field, &problem))
+}
+
+fn with_reason(reason: String) -> v1::WriteOptions {
+    v1::WriteOptions { reason, ..v1::WriteOptions::default() }
+}
+
+fn still_forming(shard: &Shard, problem: &ShardError) -> Error {
+    let why = if let ShardError::Unreachable { why, .. } = problem { why.clone() } else { problem.to_string() };
+    Error::new(Code::FailedPrecondition, "SHARD_FORMING", format!("{why}; {}", Refusal::Forming(shard.name.clone())))
+}
+
+fn describe(directory: &Directory, shard: &Shard) -> v1::Shard {
+    let with = |kind| shard.members.iter().filter(|(_, is)| **is == kind).map(|(id, _)| id.0).collect();
+    v1::Shard {
+        name: shard.name.clone(),
+        id: shard.id.0,
+        regions: shard.regions.iter().map(ToString::to_string).collect(),
+        voters: with(Membership::Voter),
+        learners: with(Membership::Learner),
+        tenants: directory.tenants.values().filter(|id| **id == shard.id).count() as u64,
+        forming: shard.state == Phase::Forming,
+    }
+}
+
+fn describe_root(root: &Node) -> v1::Shard {
+    let members = root.group_status().nodes;
+    let with =
+        |learns| members.iter().filter(|it| (it.role == NodeRole::Learner) == learns).map(|it| it.id.0).collect();
+    v1::Shard {
+        name: ROOT_NAME.to_owned(),
+        id: ROOT_GROUP.0,
+        voters: with(false),
+        learners: with(true),
+        tenants: root.shards().tenant_count() as u64,
+        ..v1::Shard::default()
+    }
+}
+
+impl From<ShardError> for Error {
+    fn from(problem: ShardError) -> Self {
+        match problem {
+            ShardError::Unreachable { .. } => Self::new(Code::Unavailable, "SHARD_UNREACHABLE", problem.to_string()),
+            ShardError::Failed(why) => Self::new(Code::FailedPrecondition, "SHARD_MEMBERSHIP", why),
+            ShardError::Unknown(_) | ShardError::Unconfirmed(_) | ShardError::UnexpectedReply => {
+                error::keyed_write(&WriteError::from(problem))
+            }
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Decides which shard answers a call. Every call passes here before its caller is authorized.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::{StreamExt, TryStreamExt, stream};
+use http::HeaderMap;
+use portcullis_call::routing::{self, Redirect, Undelivered};
+use portcullis_machine::shard::{Phase, ROOT_NAME, Refusal};
+use portcullis_model::{GroupId, limit};
+use portcullis_node::{ROOT_GROUP, Right};
+use portcullis_wire::{self as wire, SHARD_HEADER, v1};
+use tokio::time::Instant;
+
+use crate::auth::required_permissions::RequiresPermissions;
+use crate::{Code, Error, Request, Service, Streamed, error};
+
+/// Where a call is answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Home<'a> {
+    /// In the shard of the tenant that it names or needs rights over. That of `system` is the root.
+    OfRights,
+    /// In the shard of this tenant.
+    Tenant(&'a str),
+    /// In the shard of this name.
+    Named(&'a str),
+    /// In the shard that its metadata names, or else in the root.
+    Selected,
+    Shard(GroupId),
+    /// Its handler routes it, once it knows the tenant.
+    Later,
+}
+
+/// Reaches the services of other shards, for the one call that spans them: a stream of checks.
+pub trait Router: Send + Sync {
+    /// Returns the service of a shard that this node hosts.
+    fn service(&self, shard: GroupId) -> Option<Service>;
+
+    fn forward_check(
+        &self,
+        shard: GroupId,
+        request: Request<v1::CheckRequest>,
+    ) -> BoxFuture<'_, Result<v1::CheckResponse, Error>>;
+}
+
+impl Service {
+    pub fn with_router(self, router: Weak<dyn Router>) -> Self {
+        Self { router: Some(router), ..self }
+    }
+
+    /// Returns a service whose calls about one Raft group, such as those for an audit log, mean this replica's.
+    pub fn pinned(&self) -> Self {
+        Self { is_pinned: true, ..self.clone() }
+    }
+
+    pub fn is_sharded(&self) -> bool {
+        self.node.process().is_sharded()
+    }
+
+    /// Continues only at a replica of a tenant's shard. A handler calls it before a step that cannot be repeated there.
+    pub async fn route_to_tenant(&self, tenant: &str) -> Result<(), Error> {
+        if !self.is_sharded() {
+            return Ok(());
+        }
+        let deadline = Instant::now() + Duration::from_millis(limit::CHECK_DEADLINE_MS);
+        Box::pin(self.route(Home::Tenant(tenant), &HeaderMap::new(), false, deadline)).await
+    }
+
+    /// Continues only at a replica of the message's shard.
+    pub(crate) async fn route_message<T: RequiresPermissions>(
+        &self,
+        message: &mut T,
+        headers: &HeaderMap,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let rights = message.rights();
+        let reads = |right: &Right| matches!(right, Right::Check | Right::Read | Right::Contextualize | Right::Audit);
+        let is_read = !rights.is_empty() && rights.iter().all(reads);
+        let tenant = match message.tenant_field() {
+            Some(tenant) => tenant.clone(),
+            None => message.over(headers).into_owned(),
+        };
+        let home = match message.home() {
+            Home::OfRights => Home::Tenant(&tenant),
+            home => home,
+        };
+        self.route(home, headers, is_read, deadline).await
+    }
+
+    /// Routes a streamed request by the tenant of its first message.
+    pub(crate) async fn route_stream<M: Send + 'static>(
+        &self,
+        request: Request<Streamed<M>>,
+        default: &str,
+        tenant: fn(&M) -> &str,
+    ) -> Result<Request<Streamed<M>>, Error> {
+        if !self.is_sharded() && !request.headers.contains_key(SHARD_HEADER) {
+            return Ok(request);
+        }
+        let deadline = crate::call::deadline(&request);
+        let Request { headers, connection, message } = request;
+        let mut messages = message.into_stream();
+        let first = messages.try_next().await?;
+        let named = first.as_ref().map(tenant).filter(|named| !named.is_empty()).unwrap_or(default).to_owned();
+        self.route(Home::Tenant(&named), &headers, false, deadline).await?;
+        let message = Streamed::new(stream::iter(first.map(Ok)).chain(messages).boxed());
+        Ok(Request { headers, connection, message })
+    }
+
+    pub(crate) async fn route(
+        &self,
+        home: Home<'_>,
+        headers: &HeaderMap,
+        is_read: bool,
+        deadline: Instant,
+    ) -> Result<(), Error> {
+        let selected = headers.get(SHARD_HEADER).map(|name| name.to_str().unwrap_or("?"));
+        let shard = match (home, selected) {
+            (Home::Later, _) => return Ok(()),
+            (Home::Selected, Some(name)) | (Home::Named(name), None) => self.shard_named(name, deadline).await?,
+            (Home::Selected, None) if self.is_pinned => self.node.group_id(),
+            (Home::Selected | Home::OfRights, None) => ROOT_GROUP,
+            (_, Some(_)) => {
+                return Err(error::invalid(
+                    SHARD_HEADER,
+                    "only a call about one Raft group takes this header: omit it",
+                ));
+            }
+            (Home::Shard(shard), None) => shard,
+            // The root reports an invalid name, after it has authenticated the caller.
+            (Home::Tenant(tenant), None) => match wire::tenant(tenant) {
+                Ok(tenant) if self.is_sharded() => self.node.shards().locate(&tenant, deadline).await,
+                Ok(_) | Err(_) => ROOT_GROUP,
+            },
+        };
+        self.route_to(shard, is_read).await?;
+        // S5. A tenant exists only in a copy that serves.
+        if shard != ROOT_GROUP
+            && !matches!(home, Home::Tenant(_))
+            && self.node.shards().progress().is_none_or(|progress| !progress.is_serving)
+        {
+            let why = self.node.shards().unreachable(shard, &"it has not copied `system` yet");
+            return Err(why.into());
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn route_to(&self, shard: GroupId, is_read: bool) -> Result<(), Error> {
+        if shard == self.node.group_id() && !self.node.is_outside() {
+            return routing::settle().map_err(undelivered);
+        }
+        Err(undelivered(routing::redirect(Redirect { shard, is_read }).await))
+    }
+
+    async fn shard_named(&self, name: &str, deadline: Instant) -> Result<GroupId, Error> {
+        if name == ROOT_NAME {
+            return Ok(ROOT_GROUP);
+        }
+        let find = || self.node.process().directory().named(name).map(|shard| (shard.id, shard.state));
+        if !matches!(find(), Some((_, Phase::Serving))) {
+            self.node.shards().refresh(deadline).await?;
+        }
+        match find() {
+            Some((id, Phase::Serving)) => Ok(id),
+            Some(_) => Err(error::refused(&Refusal::Forming(name.to_owned()).into())),
+            None => Err(error::refused(&Refusal::Missing(name.chars().take(100).collect()).into())),
+        }
+    }
+}
+
+fn undelivered(Undelivered { why, may_have_written }: Undelivered) -> Error {
+    if may_have_written {
+        error::write(&portcullis_node::WriteError::Unknown(why))
+    } else {
+        Error::new(Code::Unavailable, "SHARD_UNREACHABLE", why)
+    }
+}

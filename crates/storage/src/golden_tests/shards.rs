@@ -1,0 +1,137 @@
+//! Samples of the commands, effects and refusals about shards.
+
+use portcullis_machine::Command;
+use portcullis_machine::shard::copy::Row;
+use portcullis_machine::shard::{
+    BlockCaller, ChangeShard, CopySystem, CreateShard, InitialiseShard, Membership, Phase, PlaceTenant, Placement,
+    Progress, Put, Refusal, RegisterNode, Registration, ReleaseTenant, Shard, ShardChange, StampTime, Step,
+};
+use portcullis_model::{ClusterId, GrantState, GroupId, NodeId, Revision, Timestamp};
+
+use super::{GoldenFile, deactivation, elevation, grant, lock, relationship, role, scope, tenant};
+
+const ID: GroupId = GroupId(2);
+const NODE: NodeId = NodeId(300);
+
+pub(super) fn check(frozen: &mut GoldenFile) {
+    frozen.chain("ShardStep", step_after);
+    frozen.chain("ShardChange", change_after);
+    frozen.chain("ShardRow", row_after);
+    frozen.chain("ShardPut", put_after);
+    frozen.chain("ShardRefusal", refusal_after);
+    frozen.value("ShardPhases", &[Phase::Forming, Phase::Serving, Phase::Deleted]);
+    // Audit leaves hash these.
+    let puts = std::iter::successors(put_after(None), |put| put_after(Some(put)));
+    frozen.bytes("ShardPut/texts", puts.map(|put| put.text()).collect::<Vec<_>>().join("\n").as_bytes());
+}
+
+pub(super) fn command() -> Command {
+    Command::Shard(Box::new(Step::StampTime(StampTime)))
+}
+
+fn name() -> String {
+    "eu".to_owned()
+}
+
+fn registration() -> Registration {
+    Registration { node: NODE, peer: "p:1".to_owned(), client: "c:2".to_owned(), region: "north".parse().ok() }
+}
+
+fn step_after(previous: Option<&Step>) -> Option<Step> {
+    Some(match previous {
+        None => Step::RegisterNode(RegisterNode(registration())),
+        Some(Step::RegisterNode(_)) => Step::CreateShard(CreateShard {
+            name: name(),
+            regions: ["north".parse().unwrap()].into(),
+            voters: [NODE].into(),
+        }),
+        Some(Step::CreateShard(_)) => {
+            Step::ChangeShard(ChangeShard { id: ID, name: name(), change: ShardChange::Delete })
+        }
+        Some(Step::ChangeShard(_)) => Step::PlaceTenant(PlaceTenant { id: tenant(), shard: name() }),
+        Some(Step::PlaceTenant(_)) => Step::ReleaseTenant(ReleaseTenant { id: tenant(), generation: Revision(300) }),
+        Some(Step::ReleaseTenant(_)) => Step::InitialiseShard(InitialiseShard {
+            cluster: ClusterId([9; 16]),
+            shard: ID,
+            founder: NODE,
+            version: 10,
+        }),
+        Some(Step::InitialiseShard(_)) => Step::CopySystem(CopySystem {
+            continues: Revision(7),
+            position: Revision(300),
+            reduces_rights: true,
+            rows: vec![Row::Serving],
+        }),
+        Some(Step::CopySystem(_)) => Step::BlockCaller(BlockCaller { caller: scope(), is_blocked: true }),
+        Some(Step::BlockCaller(_)) => Step::StampTime(StampTime),
+        Some(Step::StampTime(_)) => return None,
+    })
+}
+
+fn change_after(previous: Option<&ShardChange>) -> Option<ShardChange> {
+    Some(match previous {
+        None => ShardChange::Formed,
+        Some(ShardChange::Formed) => ShardChange::AddNode(NODE, Membership::Learner),
+        Some(ShardChange::AddNode(..)) => ShardChange::RemoveNode(NODE),
+        Some(ShardChange::RemoveNode(_)) => ShardChange::Delete,
+        Some(ShardChange::Delete) => return None,
+    })
+}
+
+fn row_after(previous: Option<&Row>) -> Option<Row> {
+    let grant = grant(GrantState::Active);
+    Some(match previous {
+        None => Row::Version(10),
+        Some(Row::Version(_)) => Row::Serving,
+        Some(Row::Serving) => Row::Tenant(tenant(), Some(Revision(300))),
+        Some(Row::Tenant(..)) => Row::Role(role().id, Some(role().into())),
+        Some(Row::Role(..)) => Row::Grant(grant.id.clone(), Some(grant.into())),
+        Some(Row::Grant(..)) => Row::Terms(elevation::terms().into()),
+        Some(Row::Terms(_)) => Row::Relationship(relationship(), true),
+        Some(Row::Relationship(..)) => Row::Lock(lock().id, Some(lock().into())),
+        Some(Row::Lock(..)) => Row::Deactivation(deactivation().subject, Some(deactivation().into())),
+        Some(Row::Deactivation(..)) => Row::NotBefore(scope(), Timestamp(2_000)),
+        Some(Row::NotBefore(..)) => return None,
+    })
+}
+
+fn put_after(previous: Option<&Put>) -> Option<Put> {
+    Some(match previous {
+        None => Put::Shard(Box::new(Shard {
+            id: ID,
+            name: name(),
+            regions: ["north".parse().unwrap()].into(),
+            founder: NODE,
+            members: [(NodeId(4), Membership::Learner), (NODE, Membership::Voter)].into(),
+            removed: [NodeId(5)].into(),
+            state: Phase::Serving,
+        })),
+        Some(Put::Shard(_)) => Put::Placement(Placement { tenant: tenant(), shard: ID, generation: Revision(300) }),
+        Some(Put::Placement(_)) => Put::NoPlacement(tenant()),
+        Some(Put::NoPlacement(_)) => Put::Node(registration().into()),
+        Some(Put::Node(_)) => Put::Head { revision: Revision(300), previous: Revision(7) },
+        Some(Put::Head { .. }) => Put::Progress(Progress { shard: ID, position: Revision(300), is_serving: true }),
+        Some(Put::Progress(_)) => return None,
+    })
+}
+
+fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
+    Some(match previous {
+        None => Refusal::Missing(name()),
+        Some(Refusal::Missing(_)) => Refusal::Exists(name()),
+        Some(Refusal::Exists(_)) => Refusal::NameInvalid(name()),
+        Some(Refusal::NameInvalid(_)) => Refusal::TooMany { max: 300 },
+        Some(Refusal::TooMany { .. }) => Refusal::NoVoter,
+        Some(Refusal::NoVoter) => Refusal::NodeUnknown(NODE),
+        Some(Refusal::NodeUnknown(_)) => Refusal::NodeRemoved { node: NODE, shard: name() },
+        Some(Refusal::NodeRemoved { .. }) => Refusal::NodeInUse { node: NODE, shard: name() },
+        Some(Refusal::NodeInUse { .. }) => Refusal::Forming(name()),
+        Some(Refusal::Forming(_)) => Refusal::NotEmpty { shard: name(), tenant: tenant() },
+        Some(Refusal::NotEmpty { .. }) => Refusal::RootOnly,
+        Some(Refusal::RootOnly) => Refusal::NotInRoot,
+        Some(Refusal::NotInRoot) => Refusal::CopyOutOfStep,
+        Some(Refusal::CopyOutOfStep) => Refusal::NotRestorable(name()),
+        Some(Refusal::NotRestorable(_)) => Refusal::LockIdReserved,
+        Some(Refusal::LockIdReserved) => return None,
+    })
+}

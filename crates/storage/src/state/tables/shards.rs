@@ -1,0 +1,219 @@
+//! The directory of shards, and the rows that the root supplies to their copies of `system`.
+
+use portcullis_machine::shard::copy::{Row, Rows};
+use portcullis_machine::shard::{Placement, Progress, Put, Records, Registration, Shard};
+use portcullis_machine::{Effect, Read, elevation};
+use portcullis_model::{GroupId, NodeId, Revision, Tenant, TenantId, Trust, TupleFilter};
+use serde::{Deserialize, Serialize};
+
+use super::cluster::{ADMITTED_NODE, CHANGE, CLUSTER, NOT_BEFORE, RETIRED_NODE, RIGHTS_REDUCED, TRUST, VERSION};
+use super::constraints::TERMS;
+use super::deactivations::DEACTIVATION;
+use super::grants::GRANT;
+use super::locks::LOCK;
+use super::roles::ROLE;
+use crate::state::batch::Batch;
+use crate::state::keys::{suffix, texts};
+use crate::state::latest::LatestReader;
+use crate::state::reader::Reader;
+use crate::state::reads::{Reads, StoreError, decode};
+use crate::state::source::{Page, Source};
+use crate::state::table::{Erase, Global, Kind, Single, Table, tables};
+
+/// The most changes that a shard catches up with one by one. Beyond that, it takes a dump.
+const CHANGES_MAX: usize = 1_000;
+
+tables! {
+    SHARD: Table<Global, u64, Shard> = Table::new(0x12, Kind::Hashed, Erase::Skip);
+    /// In the root, the tenants of all other shards. In another shard, its own.
+    PLACEMENT: Table<Global, TenantId, Placement> = Table::new(0x13, Kind::Hashed, Erase::Skip);
+    REGISTRATION: Table<Global, NodeId, Registration> = Table::new(0x14, Kind::Hashed, Erase::Skip);
+}
+
+pub(in crate::state) static HEAD: Single<Revision> = CLUSTER.single("shard-head");
+pub(in crate::state) static PROGRESS: Single<Progress> = CLUSTER.single("shard-progress");
+
+/// The root's rows that every node follows.
+#[derive(Clone, Debug)]
+pub struct Listing {
+    pub shards: Vec<Shard>,
+    pub placements: Vec<Placement>,
+    /// The nodes that joined without the root and have not been removed.
+    pub registrations: Vec<Registration>,
+    pub retired: Vec<NodeId>,
+    pub trust: Trust,
+    pub version: u32,
+}
+
+/// What brings a shard's copy to the root's head.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Supply {
+    pub position: Revision,
+    /// Whether the rows are the whole copy, instead of its changes.
+    pub is_dump: bool,
+    pub reduces_rights: bool,
+    pub rows: Vec<Row>,
+}
+
+impl Batch<'_> {
+    pub(super) fn write_shards(&mut self, put: &Put) -> Result<(), StoreError> {
+        match put {
+            Put::Shard(shard) => self.put(&SHARD, Global, u64::from(shard.id.0), shard),
+            Put::Placement(placement) => self.put(&PLACEMENT, Global, &placement.tenant, placement),
+            Put::NoPlacement(tenant) => self.delete(&PLACEMENT, Global, tenant),
+            Put::Node(registration) => self.put(&REGISTRATION, Global, registration.node, registration),
+            Put::Head { revision, .. } => self.set(&HEAD, revision),
+            Put::Progress(progress) => self.set(&PROGRESS, progress),
+        }
+    }
+}
+
+impl Records for Reads {
+    fn shards(&self) -> Read<Vec<Shard>> {
+        Ok(self.all(&SHARD, Global)?)
+    }
+
+    fn placement(&self, tenant: &TenantId) -> Read<Option<Placement>> {
+        Ok(self.get(&PLACEMENT, Global, tenant)?)
+    }
+
+    fn placements(&self) -> Read<Vec<Placement>> {
+        Ok(self.all(&PLACEMENT, Global)?)
+    }
+
+    fn shard_head(&self) -> Read<Option<Revision>> {
+        Ok(self.get(&HEAD, Global, ())?)
+    }
+
+    fn shard_progress(&self) -> Read<Option<Progress>> {
+        Ok(self.get(&PROGRESS, Global, ())?)
+    }
+}
+
+impl Reader {
+    /// Returns the root's latest change that shards follow; `None` while the directory is empty.
+    pub fn shard_head(&self) -> Result<Option<Revision>, StoreError> {
+        self.reads().get(&HEAD, Global, ())
+    }
+
+    pub fn shard_progress(&self) -> Result<Option<Progress>, StoreError> {
+        self.reads().get(&PROGRESS, Global, ())
+    }
+
+    pub fn placement(&self, tenant: &TenantId) -> Result<Option<Placement>, StoreError> {
+        self.reads().get(&PLACEMENT, Global, tenant)
+    }
+}
+
+impl LatestReader {
+    pub fn shards(&self) -> Result<Vec<Shard>, StoreError> {
+        self.rows.all(&SHARD, Global)
+    }
+
+    /// Like [`Self::tenants`], with those that are placed in other shards.
+    pub fn all_tenants(&self, after: Option<&[u8]>, max: usize) -> Result<Page<Tenant>, StoreError> {
+        let own = self.tenants(after, max)?;
+        let placed = self.rows.page(&PLACEMENT, Global, after, max)?;
+        let has_more = own.next.is_some() || placed.next.is_some();
+        let placed = placed.items.into_iter().map(|it| Tenant { id: it.tenant, created: it.generation });
+        let mut items: Vec<Tenant> = own.items.into_iter().chain(placed).collect();
+        items.sort_by(|a, b| a.id.as_str().cmp(b.id.as_str()));
+        items.dedup_by(|a, b| a.id == b.id);
+        let has_more = has_more || items.len() > max;
+        items.truncate(max);
+        let cursor = |last: &Tenant| suffix(PLACEMENT.key(self.rows.keys(), Global, &last.id).as_bytes()).to_vec();
+        Ok(Page { next: items.last().filter(|_| has_more).map(cursor), items })
+    }
+
+    /// Returns a shard's progress, and its own last revision at which a caller lost a right.
+    pub fn copied_rights(&self) -> Result<(Option<Progress>, Revision), StoreError> {
+        Ok((self.rows.get(&PROGRESS, Global, ())?, self.rows.get(&RIGHTS_REDUCED, Global, ())?.unwrap_or_default()))
+    }
+
+    pub fn listing(&self) -> Result<Listing, StoreError> {
+        let rows = &self.rows;
+        let node = |key: &[u8], _: &[u8]| {
+            let id = suffix(key).try_into().map_err(|_| StoreError::malformed(key))?;
+            Ok(Some(NodeId(u64::from_be_bytes(id))))
+        };
+        let retired = rows.scan(&RETIRED_NODE.prefix(rows.keys(), Global), None, usize::MAX, node)?.items;
+        let admitted = rows.scan(&ADMITTED_NODE.prefix(rows.keys(), Global), None, usize::MAX, node)?.items;
+        let mut registrations = rows.all(&REGISTRATION, Global)?;
+        registrations.retain(|registered| admitted.contains(&registered.node) && !retired.contains(&registered.node));
+        Ok(Listing {
+            shards: self.shards()?,
+            placements: rows.all(&PLACEMENT, Global)?,
+            registrations,
+            retired,
+            trust: rows.get(&TRUST, Global, ())?.unwrap_or_default(),
+            version: rows.get(&VERSION, Global, ())?.unwrap_or(1),
+        })
+    }
+
+    /// Returns what a shard at the position `after` lacks, if anything. Only for the root.
+    pub fn supply(&self, shard: GroupId, after: Revision) -> Result<Option<Supply>, StoreError> {
+        let Some(position) = self.rows.get(&HEAD, Global, ())?.filter(|head| *head > after) else { return Ok(None) };
+        let Some(effects) = self.followed(after, position)? else {
+            let rows = self.dump(shard)?.into_vec();
+            return Ok(Some(Supply { position, is_dump: true, reduces_rights: true, rows }));
+        };
+        let reduces_rights = effects.iter().any(|effect| matches!(effect, Effect::RightsReduced(_)));
+        let rows: Rows = effects.iter().filter_map(|effect| Row::of(effect, shard)).collect();
+        Ok(Some(Supply { position, is_dump: false, reduces_rights, rows: rows.into_vec() }))
+    }
+
+    /// Returns the effects of the followed changes after a position, oldest first. Returns `None` if they cannot bring a copy up
+    /// to date: it is empty, a record was pruned, or an erasure may have rewritten the names by which rows are deleted.
+    fn followed(&self, after: Revision, head: Revision) -> Result<Option<Vec<Effect>>, StoreError> {
+        if after == Revision::default() {
+            return Ok(None);
+        }
+        let mut changes = Vec::new();
+        let mut next = head;
+        while next > after {
+            let Some(change) = self.rows.get(&CHANGE, Global, next)? else { return Ok(None) };
+            let previous = change.effects.iter().find_map(|effect| {
+                if let Effect::Shard(Put::Head { previous, .. }) = effect { Some(*previous) } else { None }
+            });
+            let erases = change.effects.iter().any(|effect| matches!(effect, Effect::EraseSubject { .. }));
+            let Some(previous) = previous.filter(|_| !erases && changes.len() < CHANGES_MAX) else { return Ok(None) };
+            next = previous;
+            changes.push(change.effects);
+        }
+        Ok((next == after).then(|| changes.into_iter().rev().flatten().collect()))
+    }
+
+    /// Returns the whole copy of a shard: in the root as it should be, and in that shard as it is.
+    pub fn dump(&self, shard: GroupId) -> Result<Rows, StoreError> {
+        let rows = &self.rows;
+        let system = TenantId::system();
+        let tenant = || system.clone();
+        let mut effects = Vec::from_iter(rows.get(&VERSION, Global, ())?.map(Effect::ActiveVersion));
+        let listed = rows.get(&SHARD, Global, u64::from(shard.0))?;
+        effects.extend(listed.map(|listed| Effect::Shard(Put::Shard(listed.into()))));
+        effects.extend(rows.all(&PLACEMENT, Global)?.into_iter().map(|it| Effect::Shard(Put::Placement(it))));
+        effects.extend(rows.all(&ROLE, &system)?.into_iter().map(|role| Effect::PutRole { tenant: tenant(), role }));
+        for grant in rows.all(&GRANT, &system)? {
+            // The first grant of an API key names its default tenant, also after a rotation has ended it.
+            let terms = rows.get(&TERMS, &system, &grant.id)?.filter(|terms| !terms.tags.is_empty());
+            if grant.state.is_live() || terms.is_some() {
+                effects.push(Effect::PutGrant { tenant: tenant(), grant: grant.into() });
+            }
+            let put = terms.map(|terms| elevation::Put::Terms(terms.into()));
+            effects.extend(put.map(|put| Effect::Elevation { tenant: tenant(), put }));
+        }
+        let tuples = self.relationships(&system, &TupleFilter::default(), None, usize::MAX)?.items;
+        effects.extend(tuples.into_iter().map(|tuple| Effect::put(tenant(), tuple)));
+        let locks = rows.all(&LOCK, &system)?.into_iter();
+        effects.extend(locks.map(|lock| Effect::PutLock { tenant: tenant(), lock: lock.into() }));
+        let deactivations = rows.all(&DEACTIVATION, &system)?.into_iter();
+        effects.extend(deactivations.map(|it| Effect::PutDeactivation { tenant: tenant(), deactivation: it.into() }));
+        let not_before = rows.scan(&NOT_BEFORE.prefix(rows.keys(), Global), None, usize::MAX, |key, value| {
+            let subject = texts(suffix(key), 0).first().and_then(|text| text.parse().ok());
+            let subject = subject.ok_or_else(|| StoreError::malformed(key))?;
+            Ok(Some(Effect::PutNotBefore { subject, time: decode(key, value)? }))
+        });
+        effects.extend(not_before?.items);
+        Ok(effects.iter().filter_map(|effect| Row::of(effect, shard)).collect())
+    }
+}
