@@ -9,6 +9,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use portcullis_model::limit;
+use portcullis_service::SessionUser;
 use portcullis_service::{Code, Error, error};
 
 use crate::session::{self, Session};
@@ -21,6 +22,8 @@ const FORM_BYTES_MAX: usize = 3 * limit::MESSAGE_BYTES_MAX;
 const UNVERIFIED_FORM_BYTES_MAX: usize = 32 * 1_024;
 /// The one page that is shown when the session cannot be verified.
 const CLUSTER: &str = "/ui/cluster";
+/// The pages that are about the whole cluster, whichever tenant is selected.
+const ROOT_PAGES: [&str; 2] = [CLUSTER, "/ui/tenants"];
 
 const SECURITY_HEADERS: [(&str, &str); 6] = [
     (
@@ -63,7 +66,7 @@ async fn answer(console: Arc<Console>, head: Parts, body: Body) -> Result<Respon
         return Ok(step.run(&visit).await);
     }
     let Some(session) = Session::read(&visit) else { return Ok(sign_in::require(&visit, None)) };
-    let verified = match session.verify(&visit, visit.query.get("tenant")).await {
+    let verified = match verify(&visit, &session).await {
         Err(error) if session::has_ended(&error) => return Ok(sign_in::require(&visit, Some(&error))),
         verified => verified,
     };
@@ -78,6 +81,17 @@ async fn answer(console: Arc<Console>, head: Parts, body: Body) -> Result<Respon
         Err(error) if error.details().code == Code::Unauthenticated => sign_in::require(&cx.visit, Some(&error)),
         Err(error) => failure::signed_in(&cx, &error),
     })
+}
+
+/// Verifies the session in the shard that has the page's data, which takes the request there.
+async fn verify(visit: &Visit, session: &Session) -> Result<SessionUser, Error> {
+    let tenant = visit.query.get("tenant");
+    let service = &visit.console.service;
+    if !(service.is_sharded() && ROOT_PAGES.contains(&visit.head.uri.path())) {
+        return session.verify(visit, tenant).await;
+    }
+    let user = session.verify(visit, "system").await?;
+    Ok(SessionUser { tenant: portcullis_wire::tenant(tenant).map_err(error::field)?.to_string(), ..user })
 }
 
 async fn run(cx: &Context, received: Result<(), Error>) -> Outcome {

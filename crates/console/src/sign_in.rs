@@ -119,7 +119,7 @@ async fn submit(visit: &Visit) -> Result<Response, Error> {
 /// Verifies a credential, and begins a session with it.
 async fn complete(visit: &Visit, credential: &str, next: &str) -> Result<Response, Error> {
     let next = next_page(next);
-    let query = Params::parse(next.split_once('?').unwrap_or_default().1.as_bytes());
+    let query = next_query(next);
     let mut session = Session::begin(visit, credential)?;
     session.subject = session.verify(visit, query.get("tenant")).await?.subject;
     let mut response = visit.redirect(next);
@@ -135,6 +135,10 @@ fn sign_out(visit: &Visit) -> Result<Response, Error> {
         visit.jar.clear(&cookies::SESSION, response.headers_mut());
     }
     Ok(response)
+}
+
+fn next_query(given: &str) -> Params {
+    Params::parse(next_page(given).split_once('?').unwrap_or_default().1.as_bytes())
 }
 
 /// Returns the page to open after the sign-in. It is always one of the console's, whatever the link says.

@@ -60,7 +60,8 @@ async fn tenant(cx: &Context) -> Result<String, Error> {
 }
 
 fn tenant_field(cx: &Context) -> Markup {
-    html! { (ui::field("Tenants", "all", cx.param("all")).options(&[("", "This one"), ("yes", "All")])) }
+    let all = if cx.service.is_sharded() { "All in its shard" } else { "All" };
+    html! { (ui::field("Tenants", "all", cx.param("all")).options(&[("", "This one"), ("yes", all)])) }
 }
 
 /// Shows an error below the tabs if another tab, or other input, may work.

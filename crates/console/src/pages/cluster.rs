@@ -2,6 +2,7 @@
 
 mod backup;
 mod nodes;
+mod shards;
 mod topology;
 mod unverified;
 
@@ -34,7 +35,10 @@ async fn show(cx: &Context) -> Outcome {
     let live = match &cx.unavailable {
         Some(error) => unverified::draw(cx, error).await,
         None => match View::read(cx).await {
-            Ok(view) => view.draw(),
+            Ok(view) => {
+                let shards = shards::draw(cx).await;
+                html! { (view.draw(cx.service.is_sharded())) (shards) }
+            }
             Err(error) if matches!(error.details().code, Code::Unavailable | Code::DeadlineExceeded) => {
                 unverified::draw(cx, &error).await
             }
@@ -79,7 +83,7 @@ impl View {
         Some(format!("{:.1} ms", time.as_secs_f64() * 1_000.0))
     }
 
-    fn draw(&self) -> Markup {
+    fn draw(&self, is_sharded: bool) -> Markup {
         let status = &self.status;
         let voters = || status.nodes.iter().filter(|node| node.role() != NodeRole::Learner);
         let reached = voters().filter(|node| node.reachable).count();
@@ -99,7 +103,7 @@ impl View {
             ("Cluster version", status.active_version.to_string()),
         ];
         html! {
-            (self.headline(has_majority))
+            (self.headline(has_majority, is_sharded))
             div.card.overview {
                 (topology::draw(self))
                 div {
@@ -111,7 +115,7 @@ impl View {
         }
     }
 
-    fn headline(&self, has_majority: bool) -> Markup {
+    fn headline(&self, has_majority: bool, is_sharded: bool) -> Markup {
         let nodes = &self.status.nodes;
         let me = self.status.answered_by;
         let lost: Vec<String> =
@@ -137,6 +141,9 @@ impl View {
             )
         } else if alarms > 0 {
             (Tone::Warn, "Needs attention", format!("Every node responds, with {} below.", counted(alarms, "alarm")))
+        } else if is_sharded {
+            let text = "Every node of the root responds, and none has an alarm. Other shards are not checked here.";
+            (Tone::Good, "The root is healthy", text.to_owned())
         } else {
             (Tone::Good, "Healthy", "Every node responds, and none has an alarm.".to_owned())
         };

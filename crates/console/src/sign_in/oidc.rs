@@ -48,6 +48,8 @@ pub(super) async fn finish(visit: &Visit) -> Result<Response, Error> {
         let problem = Sanitized::new(visit.query.find("error_description").unwrap_or(code));
         return Err(failed(format!("the identity provider refused the sign-in: {problem}")));
     }
+    // The code can be redeemed only once.
+    visit.console.service.route_to_tenant(super::next_query(attempt.get("next")).get("tenant")).await?;
     let redeem: Exchange = |client, attempt, query| client.redeem(attempt, query.get("code"), query.get("iss"));
     let token = ask_provider(visit, attempt.clone(), redeem).await?;
     let mut response = super::complete(visit, &token, attempt.get("next")).await?;
