@@ -32,10 +32,14 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Records the region of each node in the folder of a cluster with simulated links.
 const REGIONS_FILE: &str = "regions";
+/// Records how many nodes host the root shard, in the folder of a cluster that was started with `--root-nodes`.
+const ROOT_NODES_FILE: &str = "root-nodes";
 
 /// The configuration of a local cluster.
 pub(crate) struct Plan {
     pub nodes: u16,
+    /// How many nodes, from the first, host the root shard. `None` means all.
+    pub root_nodes: Option<u16>,
     /// The regions in which the nodes are placed, in turn. If empty, the nodes connect to each other directly.
     pub regions: Vec<Region>,
     pub link_mbit: Option<u32>,
@@ -84,7 +88,9 @@ impl Cluster {
         if let Some(warning) = memory::own_share(self.plan.nodes)?.and_then(|share| share.warning) {
             eprintln!("warning: {warning}");
         }
+        self.check_root_nodes()?;
         self.record_regions()?;
+        self.record_root_nodes()?;
         // With TLS, the other nodes need join tokens, so the cluster must exist before they start.
         let initialize_first = self.secured.as_ref().is_some_and(|secured| !secured.has_authority());
         for (id, ports) in (1..).zip(ports::for_folder(&self.folder, self.plan.base_port, self.plan.nodes)?) {
@@ -97,7 +103,7 @@ impl Cluster {
             self.initialize().await?;
         }
         let first = self.client(1, CALL_TIMEOUT)?;
-        for id in 2..=self.plan.nodes.into() {
+        for id in 2..=self.plan.root_nodes.unwrap_or(self.plan.nodes).into() {
             self.wait(&format!("node {id} to vote"), async || promote(&first, id).await.then_some(())).await?;
         }
         for id in 1..=self.plan.nodes.into() {
@@ -232,6 +238,37 @@ impl Cluster {
             .with_context(|| format!("cannot write `{}`", file.display()))
     }
 
+    /// A node cannot enter or leave the root shard by a restart, so an existing cluster must keep its root nodes.
+    fn check_root_nodes(&self) -> anyhow::Result<()> {
+        let existing =
+            (1..=crate::NODES_MAX).take_while(|id| self.folder.join(format!("node-{id}/log")).exists()).count();
+        let recorded = std::fs::read_to_string(self.folder.join(ROOT_NODES_FILE)).ok();
+        let recorded = recorded.and_then(|text| text.trim().parse::<u16>().ok());
+        let how = match (recorded, self.plan.root_nodes) {
+            _ if existing == 0 => return Ok(()),
+            (Some(recorded), requested) if requested != Some(recorded) => format!("with --root-nodes {recorded}"),
+            (None, Some(requested)) if usize::from(requested) < existing => "without --root-nodes".to_owned(),
+            (Some(_) | None, _) => return Ok(()),
+        };
+        bail!(
+            "the cluster in `{}` was created {how}: start it the same way, or give another --data-dir",
+            self.folder.display()
+        )
+    }
+
+    fn record_root_nodes(&self) -> anyhow::Result<()> {
+        let file = self.folder.join(ROOT_NODES_FILE);
+        let recorded = match self.plan.root_nodes {
+            Some(count) => {
+                std::fs::create_dir_all(&self.folder).and_then(|()| std::fs::write(&file, count.to_string()))
+            }
+            // An earlier run ended before it created the cluster.
+            None if file.exists() => std::fs::remove_file(&file),
+            None => Ok(()),
+        };
+        recorded.with_context(|| format!("cannot write `{}`", file.display()))
+    }
+
     async fn add(&mut self, id: u64, ports: [u16; 3]) -> anyhow::Result<()> {
         let [listen, _, http_listen] = ports.map(|port| SocketAddr::new(self.plan.bind, port));
         let [client, http] = [listen, http_listen].map(|listener| portcullis_settings::reachable(listener).to_string());
@@ -255,6 +292,9 @@ impl Cluster {
             // During development, webhook receivers run on this machine.
             "--webhook-allow=127.0.0.0/8,::1/128".to_owned(),
         ]);
+        if self.plan.root_nodes.is_some_and(|count| id > count.into()) {
+            flags.push("--without-root".to_owned());
+        }
         if self.plan.bind.is_unspecified() {
             flags.push(format!("--advertise-client={}", info.client));
         }

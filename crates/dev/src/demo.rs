@@ -5,7 +5,7 @@
 //! that holds a read lease is killed, another is cut off, and the leader is killed. An ALLOW for a check that was sent after the
 //! acknowledgement is stale, and a single one fails the demo. Errors and timeouts are counted separately.
 //!
-//! The demo then shows just-in-time elevation and verifies the audit log.
+//! The demo then shows just-in-time elevation, verifies the audit log, and revokes in a shard that is cut off.
 
 /// Like `println!`, but ignores a closed pipe, so that the demo still stops its nodes.
 macro_rules! say {
@@ -20,6 +20,7 @@ mod dataset;
 mod latencies;
 mod read_paths;
 mod revocations;
+mod shard;
 mod summary;
 mod transcript;
 
@@ -64,6 +65,7 @@ pub async fn run(flags: &Flags) -> anyhow::Result<ExitCode> {
     let plan = Plan {
         nodes: crate::node_count(None, &flags.regions)?,
         regions: flags.regions.clone(),
+        root_nodes: None,
         link_mbit: None,
         base_port: 0,
         bind: std::net::Ipv4Addr::LOCALHOST.into(),
@@ -116,7 +118,8 @@ async fn show(flags: &Flags, cluster: &mut Cluster, dataset: &Arc<Dataset>) -> a
     let fresh = summary::print(&revoked, &checked, &read_paths::count(cluster).await?);
     let elevated = transcript::elevation(cluster).await?;
     let audited = transcript::audit(cluster).await?;
-    Ok(fresh && elevated && audited)
+    let sharded = shard::run(cluster).await?;
+    Ok(fresh && elevated && audited && sharded)
 }
 
 fn suggest_commands(cluster: &Cluster, dataset: &Dataset) {

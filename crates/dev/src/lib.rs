@@ -48,6 +48,9 @@ pub struct Flags {
     /// Simulated regions; nodes are placed round-robin, and traffic between them is delayed as on real links.
     #[arg(long, value_name = "REGION,…", value_delimiter = ',', conflicts_with = "secure")]
     regions: Vec<Region>,
+    /// Number of nodes that host the root shard; by default all. The others host only the shards that they are added to.
+    #[arg(long, value_name = "N")]
+    root_nodes: Option<u16>,
     /// Bandwidth limit for each direction of each link between regions, in Mbit/s.
     #[arg(long, value_name = "N", requires = "regions", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     link_mbit: Option<u32>,
@@ -168,9 +171,14 @@ fn plan(flags: &Flags) -> anyhow::Result<Plan> {
              `--insecure` if the network is trusted"
         );
     }
+    let nodes = node_count(flags.nodes, &flags.regions)?;
+    if let Some(count) = flags.root_nodes.filter(|count| !(1..=nodes).contains(count)) {
+        bail!("--root-nodes: `{count}` is out of range for a cluster of {nodes}: use 1 to {nodes}, or change --nodes");
+    }
     Ok(Plan {
         bind,
-        nodes: node_count(flags.nodes, &flags.regions)?,
+        nodes,
+        root_nodes: flags.root_nodes,
         regions: flags.regions.clone(),
         link_mbit: flags.link_mbit,
         base_port: flags.base_port,
@@ -222,6 +230,15 @@ async fn start_and_watch(
         output::line(document);
     } else {
         announce(&ready);
+        let outside = ready.nodes.iter().skip(flags.root_nodes.map_or(usize::MAX, usize::from));
+        let outside: Vec<String> = outside.map(|node| node.id.to_string()).collect();
+        if !outside.is_empty() {
+            println!(
+                "      portcullis --endpoint {} shard create NAME --nodes {}",
+                ready.nodes[0].client,
+                outside.join(",")
+            );
+        }
         if let Some(bind) = flags.bind.filter(|bind| !bind.is_loopback()) {
             let who = if flags.secure { "" } else { "; anyone who can connect has every right" };
             println!("The client and HTTP ports are open on {bind}{who}.");

@@ -1,6 +1,7 @@
 //! The command line and the client commands, one file per resource.
 
 pub(crate) mod access_review;
+mod all_shards;
 mod all_tenants;
 pub(crate) mod audit;
 mod authority;
@@ -47,6 +48,7 @@ pub(crate) mod route;
 pub(crate) mod schema;
 mod schema_file;
 pub(crate) mod scim;
+pub(crate) mod shard;
 mod skip_entry;
 pub(crate) mod sod;
 pub(crate) mod target;
@@ -68,9 +70,9 @@ use anyhow::anyhow;
 use clap::{Parser, Subcommand};
 use portcullis_cli::values::{self, now};
 use portcullis_cli::{Global, connect};
-use portcullis_client::{Client, v1};
+use portcullis_client::{Client, Kind, v1};
 use portcullis_dev::demo;
-use portcullis_model::{Revision, Token};
+use portcullis_model::{GroupId, Revision, Token};
 use portcullis_node::ROOT_GROUP;
 use portcullis_wire::wire_timestamp;
 
@@ -98,6 +100,9 @@ pub(crate) enum Command {
     /// Manage the cluster.
     #[command(subcommand)]
     Cluster(cluster::Command),
+    /// Manage shards: Raft groups that keep their tenants on some of the nodes.
+    #[command(subcommand)]
+    Shard(shard::Command),
     /// Inspect a node on this machine; needs no credential and no majority.
     #[command(subcommand)]
     Node(node::Command),
@@ -273,11 +278,12 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         Command::Validate { files } => return validate::run(output, &files, now()),
         command => command,
     };
+    let global = &if let Command::Shard(command) = &command { command.options(global) } else { global.clone() };
     let client = connect::client(&global.endpoint, global)?;
     verify_endpoints(&client).await?;
     let client = match command {
         // An uninitialised node would answer these itself, and `init` would create a second cluster there.
-        Command::Cluster(cluster::Command::Init { .. } | cluster::Command::Status)
+        Command::Cluster(cluster::Command::Init { .. } | cluster::Command::Status { .. })
             if !client.unverified_endpoints().is_empty() =>
         {
             connect::client(&client.verified_endpoints().into_iter().map(str::to_owned).collect::<Vec<_>>(), global)?
@@ -291,6 +297,7 @@ async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::
     let output = global.output;
     match command {
         Command::Cluster(command) => cluster::run(&client, output, command).await?,
+        Command::Shard(command) => shard::run(&client, output, command).await?,
         Command::Tenant(command) => tenant::run(&client, output, command).await?,
         Command::Role(command) => role::run(&client, output, command).await?,
         Command::Grant(grant) => grants::create(&client, output, grant).await?,
@@ -375,10 +382,10 @@ fn write_options(write: Write) -> v1::WriteOptions {
     }
 }
 
-fn consistency(given: Consistency) -> anyhow::Result<Option<v1::Consistency>> {
+async fn consistency(client: &Client, given: Consistency) -> anyhow::Result<Option<v1::Consistency>> {
     use v1::consistency::Mode as Wire;
     if given.at.is_some() {
-        return as_of(&AsOf { at: given.at });
+        return as_of(client, &AsOf { at: given.at }).await;
     }
     let Some(mode) = given.mode else { return Ok(None) };
     let mode = match mode {
@@ -391,14 +398,13 @@ fn consistency(given: Consistency) -> anyhow::Result<Option<v1::Consistency>> {
 }
 
 /// Converts `--at` to wire format. `None` reads the current state.
-fn as_of(given: &AsOf) -> anyhow::Result<Option<v1::Consistency>> {
+async fn as_of(client: &Client, given: &AsOf) -> anyhow::Result<Option<v1::Consistency>> {
     use v1::consistency::Mode as Wire;
     let Some(at) = given.at.as_ref().filter(|at| !at.eq_ignore_ascii_case("now")) else { return Ok(None) };
-    let mode = match token(at) {
-        Ok(token) => Wire::AtExact(token.to_string()),
-        Err(_) => {
-            Wire::AtExactTime(wire_timestamp(values::time(at).map_err(|cause| invalid_history_point(at, &cause))?))
-        }
+    let mode = if at.parse::<u64>().is_ok() || at.parse::<Token>().is_ok() {
+        Wire::AtExact(token(client, at).await?.to_string())
+    } else {
+        Wire::AtExactTime(wire_timestamp(values::time(at).map_err(|cause| invalid_history_point(at, &cause))?))
     };
     Ok(Some(v1::Consistency { mode: Some(mode) }))
 }
@@ -410,15 +416,27 @@ fn invalid_history_point(given: &str, cause: &anyhow::Error) -> anyhow::Error {
     )
 }
 
-/// Parses a revision number or a consistency token.
-fn token(given: &str) -> anyhow::Result<Token> {
+/// Parses a consistency token, or a revision number in the shard of the client's tenant.
+async fn token(client: &Client, given: &str) -> anyhow::Result<Token> {
     Ok(match given.parse::<u64>() {
         Ok(revision) => {
             values::warn_of_unix_time(revision, "a revision");
-            Token { group: ROOT_GROUP, revision: Revision(revision) }
+            Token { group: tenant_group(client).await?.unwrap_or(ROOT_GROUP), revision: Revision(revision) }
         }
         Err(_) => given.parse()?,
     })
+}
+
+/// Returns the Raft group of the client's tenant, or `None` if the node refuses, which the command's own call then reports.
+async fn tenant_group(client: &Client) -> anyhow::Result<Option<GroupId>> {
+    // Unlike most reads, this one needs no right.
+    let consistency = Some(v1::Consistency { mode: Some(v1::consistency::Mode::MinimizeLatency(true)) });
+    let request = v1::ListEntitlementsRequest { consistency, page_size: 1, ..Default::default() };
+    match client.list_entitlements(request).await {
+        Ok(page) => Ok(page.position.and_then(|position| position.token.parse().ok()).map(|token: Token| token.group)),
+        Err(error) if error.kind() == Kind::Unavailable => Err(error.into()),
+        Err(_) => Ok(None),
+    }
 }
 
 fn duration_text(duration: &portcullis_wire::Duration) -> String {

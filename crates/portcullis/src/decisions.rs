@@ -45,6 +45,15 @@ pub(crate) fn policy(settings: &Settings) -> anyhow::Result<Option<Policy>> {
     Ok(Some(rules.parse().context("decision-log")?))
 }
 
+/// Gives each other shard a log in its own folder, which is deleted with the shard's data.
+pub(crate) fn of_shards(options: Options) -> portcullis_server::DecisionLogs {
+    Arc::new(move |node| {
+        let group = node.group_id();
+        let folder = node.process().folder_of(group).join(folder::NAME);
+        start(Some(Options { group, folder, ..options.clone() }), node).map_err(|error| format!("{error:#}"))
+    })
+}
+
 pub(crate) fn start(options: Option<Options>, node: &Arc<Node>) -> anyhow::Result<Log> {
     let Some(options) = options else { return Ok(Log::default()) };
     let (node, clock) = (Arc::downgrade(node), Arc::downgrade(node));

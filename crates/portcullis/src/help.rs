@@ -16,16 +16,22 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Mirror to other systems", &["broker", "target", "aws-credentials"]),
     ("Govern", &["entitlement", "sod", "external", "risk", "access-review", "report", "audit", "webhook"]),
     ("Authenticate", &["key", "not-before", "whoami", "id", "scim", "transmitter"]),
-    ("Operate", &["serve", "config", "cluster", "node", "health", "tenant", "backup", "bench", "verify"]),
+    ("Operate", &["serve", "config", "cluster", "shard", "node", "health", "tenant", "backup", "bench", "verify"]),
     ("Other", &["completion", "man", "version"]),
 ];
 
 /// Example command lines. Each is shown in the help of its first word.
 const EXAMPLES: &[&str] = &[
     "dev",
+    "dev --regions us-east,us-east,us-east,eu-west,eu-west,eu-west --root-nodes 3",
     "serve --node-id 1 --data-dir ./node-1",
     "cluster init",
     "cluster status",
+    "cluster transfer-leader --shard eu --to 5",
+    "shard create eu --regions eu-west",
+    "shard status eu",
+    "shard block eu service:billing --reason 'leaked key'",
+    "tenant create acme --shard eu",
     "node status --data-dir ./node-1",
     "role create viewer --permission 'document#view'",
     "grant user:alice viewer folder:q3 --for 2h --reason 'quarterly close'",

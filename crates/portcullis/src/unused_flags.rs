@@ -73,12 +73,13 @@ pub(crate) fn refuse(matches: &ArgMatches) -> anyhow::Result<()> {
         Some(("node", given)) => ("node status", given, UNUSED_BY_NODE_STATUS),
         Some(("health", given)) => ("health", given, UNUSED_BY_HEALTH),
         Some((name @ ("exec" | "broker"), given)) => (name, given, ["output"].as_slice()),
-        Some(("verify", given)) => ("verify", given, ["tenant"].as_slice()),
+        Some((name @ ("verify" | "shard"), given)) => (name, given, ["tenant"].as_slice()),
         Some(("aws-credentials", given)) => ("aws-credentials", given, UNUSED_BY_AWS_CREDENTIALS),
         Some(("serve", given)) => ("serve", given, ["tls_server_name"].as_slice()),
         Some(("bench", given)) if is(given, "revoke") => ("bench revoke", given, UNUSED_BY_BENCH_REVOKE),
         Some(("bench", given)) if is(given, "backup") => ("bench backup", given, UNUSED_BY_BENCH_BACKUP),
         _ if let Some(given) = with_all_tenants(matches) => ("--all-tenants", given, ["tenant"].as_slice()),
+        _ if let Some(given) = with_shard(matches) => ("--shard", given, ["tenant"].as_slice()),
         _ => return Ok(()),
     };
     if let Some(id) = unused.iter().find(|id| given.value_source(id) == Some(ValueSource::CommandLine)) {
@@ -92,6 +93,14 @@ fn with_all_tenants(matches: &ArgMatches) -> Option<&ArgMatches> {
     match matches.subcommand() {
         Some((_, inner)) => with_all_tenants(inner),
         None => matches!(matches.try_get_one::<bool>("all_tenants"), Ok(Some(true))).then_some(matches),
+    }
+}
+
+/// Returns the arguments of the innermost command, if it was given `--shard`.
+fn with_shard(matches: &ArgMatches) -> Option<&ArgMatches> {
+    match matches.subcommand() {
+        Some((_, inner)) => with_shard(inner),
+        None => matches!(matches.try_get_one::<String>("shard"), Ok(Some(_))).then_some(matches),
     }
 }
 
@@ -116,6 +125,8 @@ mod tests {
         );
         assert_eq!(refusal("portcullis --tenant a offboard user:eve"), None);
         assert!(refusal("portcullis --tenant a lock remove l --all-tenants").unwrap().starts_with("--tenant does not"));
+        assert_eq!(refusal("portcullis audit tail --shard eu"), None);
+        assert!(refusal("portcullis audit tail --shard eu --tenant a").unwrap().starts_with("--tenant does not"));
         assert!(refusal("portcullis --tenant a demo").unwrap().starts_with("--tenant does not apply to `demo`"));
     }
 }

@@ -37,7 +37,7 @@ const AUDIT: &[(&str, &str)] = &[
 /// Requests, approves, uses and relinquishes a role. Returns whether each step worked and every node denies at the end.
 pub(super) async fn elevation(cluster: &Cluster) -> anyhow::Result<bool> {
     say!("\nJust-in-time access: request a role, approve it, use it and relinquish it.");
-    if !play(cluster, ELEVATION).await? {
+    if !play(&cluster.endpoints(), ELEVATION).await? {
         return Ok(false);
     }
     let item = v1::CheckItem {
@@ -60,11 +60,11 @@ pub(super) async fn elevation(cluster: &Cluster) -> anyhow::Result<bool> {
 /// Verifies the exported audit log, and a copy in which one letter is changed. Returns whether only the copy was rejected.
 pub(super) async fn audit(cluster: &Cluster) -> anyhow::Result<bool> {
     say!("\nThe audit log: export it, verify it, and detect a forged copy.");
-    play(cluster, AUDIT).await
+    play(&cluster.endpoints(), AUDIT).await
 }
 
 /// Runs commands in an empty folder, and returns whether each printed the expected text.
-async fn play(cluster: &Cluster, commands: &[(&str, &str)]) -> anyhow::Result<bool> {
+pub(super) async fn play(endpoints: &[&str], commands: &[(&str, &str)]) -> anyhow::Result<bool> {
     let folder = tempfile::tempdir()?;
     for (command, expected) in commands {
         say!("$ {command}");
@@ -74,7 +74,7 @@ async fn play(cluster: &Cluster, commands: &[(&str, &str)]) -> anyhow::Result<bo
         shell.arg("sh").arg(std::env::current_exe()?).current_dir(folder.path()).kill_on_drop(true);
         remove_settings(&mut shell);
         // The expected texts of `cmp` are English.
-        shell.env("LC_ALL", "C").env("PORTCULLIS_ENDPOINT", cluster.endpoints().join(","));
+        shell.env("LC_ALL", "C").env("PORTCULLIS_ENDPOINT", endpoints.join(","));
         let output = shell.output().await.context("cannot start `sh`")?;
         let printed = String::from_utf8_lossy(&output.stdout);
         say!("{}", printed.trim_end());

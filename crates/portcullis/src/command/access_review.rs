@@ -190,7 +190,7 @@ async fn list(
     let request = v1::ListAccessReviewsRequest {
         to_review,
         state: state.into(),
-        consistency: super::as_of(as_of)?,
+        consistency: super::as_of(client, as_of).await?,
         ..v1::ListAccessReviewsRequest::default()
     };
     let reviews = all_pages!(client.list_access_reviews(request).reviews)?;
@@ -205,7 +205,7 @@ async fn list(
 
 /// Fetches all pages of an access review and prints them as one result.
 async fn get(client: &Client, output: Output, id: &AccessReviewId, as_of: &AsOf) -> anyhow::Result<()> {
-    let consistency = super::as_of(as_of)?;
+    let consistency = super::as_of(client, as_of).await?;
     let mut request =
         v1::GetAccessReviewRequest { id: id.to_string(), consistency, ..v1::GetAccessReviewRequest::default() };
     let mut answer = client.get_access_review(request.clone()).await?;

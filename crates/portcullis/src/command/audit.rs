@@ -14,32 +14,42 @@ use portcullis_client::{Client, v1};
 use portcullis_model::Object;
 use portcullis_service::audit_export::hashes;
 
-use super::{decisions, witness, write_options};
+use super::shard::Selection;
+use super::{all_shards, decisions, witness, write_options};
 use crate::args::Write;
 pub(crate) use verify::{Verify, verify};
 
 /// `portcullis audit`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Print audit log entries: the last 10, or those that match. With `--tenant`, only that tenant's.
+    /// Print audit log entries: the last 10, or those that match. With `--tenant` or `--shard`, only its entries.
     Tail(records::Tail),
     /// Print the whole record of a command, with the values before and after each change.
     Show {
         /// Index of the leaf, as printed by `audit tail`.
         index: u64,
+        #[command(flatten)]
+        shard: Selection,
     },
     /// List the recent calls that the nodes in `--endpoint` refused for lack of rights.
     Refused(records::Refused),
     /// Print the log's signed head (leaf count and root hash). Store it where it cannot be modified.
-    Head,
+    Head {
+        #[command(flatten)]
+        shard: Selection,
+    },
     /// Print the public key that signs heads.
     Keys {
         /// All signing keys, including previous ones.
         #[arg(long)]
         all: bool,
+        #[command(flatten)]
+        shard: Selection,
     },
     /// Generate a new key for signing heads. Keep the previous public keys to verify earlier signatures.
     RotateKey {
+        #[command(flatten)]
+        shard: Selection,
         #[command(flatten)]
         write: Write,
     },
@@ -92,30 +102,36 @@ pub(crate) struct Prove {
     /// Later size of the log; by default its current size.
     #[arg(long, value_name = "SIZE", requires = "from")]
     to: Option<u64>,
+    #[command(flatten)]
+    shard: Selection,
 }
 
 pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> anyhow::Result<()> {
     let output = global.output;
     match command {
         Command::Tail(flags) => records::tail(client, global, flags).await,
-        Command::Show { index } => records::show(client, global, index).await,
+        Command::Show { index, shard } => records::show(client, global, index, &shard).await,
         Command::Refused(flags) => records::refused(client, global, flags).await,
-        Command::Head => {
+        Command::Head { shard } => {
+            let client = &shard.client(client).await?;
             output::one(output, &head(client).await?, |head| head.checkpoint.trim_end().to_owned());
             Ok(())
         }
-        Command::Keys { all: false } => {
+        Command::Keys { all: false, shard } => {
+            let client = &shard.client(client).await?;
             output::one(output, &head(client).await?, |head| head.public_key.clone());
             Ok(())
         }
-        Command::Keys { all: true } => {
+        Command::Keys { all: true, shard } => {
+            let client = shard.client(client).await?;
             let answer = client.list_signing_keys(v1::ListSigningKeysRequest::default()).await?;
             output::many(output, &answer.keys, &["KEY", "SINCE"], |key| {
                 vec![key.public_key.clone(), key.since.as_ref().map_or_else(|| "-".to_owned(), super::grants::time)]
             });
             Ok(())
         }
-        Command::RotateKey { write } => {
+        Command::RotateKey { shard, write } => {
+            let client = shard.client(client).await?;
             let request = v1::RotateSigningKeyRequest { options: Some(write_options(write)) };
             output::one(output, &client.rotate_signing_key(request).await?, |made| made.public_key.clone());
             Ok(())
@@ -128,8 +144,12 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
             });
             Ok(())
         }
-        Command::Prove(Prove { index: Some(index), .. }) => prove_leaf(client, output, index).await,
-        Command::Prove(Prove { from, to, .. }) => prove_growth(client, output, from.unwrap_or_default(), to).await,
+        Command::Prove(Prove { index: Some(index), shard, .. }) => {
+            prove_leaf(&shard.client(client).await?, output, index).await
+        }
+        Command::Prove(Prove { from, to, shard, .. }) => {
+            prove_growth(&shard.client(client).await?, output, from.unwrap_or_default(), to).await
+        }
         Command::Export(flags) => {
             if global.has_tenant_flag && global.tenant != "system" {
                 eprintln!(
@@ -179,6 +199,17 @@ async fn erase(client: &Client, output: Output, mut request: v1::EraseSubjectReq
 
 /// Names the leaves that keep an erased name. The erasure has succeeded, so a failed search is only a warning too.
 async fn warn_of_leaves(client: &Client, subject: &str) {
+    let shards = match all_shards::list(client, &[]).await {
+        Ok(shards) => shards,
+        Err(error) => return output::warnings(&[format!("cannot tell which leaves keep the name: {error}")]),
+    };
+    for shard in &shards {
+        let place = if shards.len() > 1 { format!(" of shard `{}`", shard.name) } else { String::new() };
+        warn_of_leaves_in(&shard.client(client), subject, &place).await;
+    }
+}
+
+async fn warn_of_leaves_in(client: &Client, subject: &str, place: &str) {
     let mut indexes = Vec::new();
     let mut next = Some(0);
     while let Some(from) = next {
@@ -187,13 +218,15 @@ async fn warn_of_leaves(client: &Client, subject: &str) {
                 indexes.extend(part.indexes.iter().map(u64::to_string));
                 next = part.next;
             }
-            Err(error) => return output::warnings(&[format!("cannot tell which leaves keep the name: {error}")]),
+            Err(error) => {
+                return output::warnings(&[format!("cannot tell which leaves{place} keep the name: {error}")]);
+            }
         }
     }
     if !indexes.is_empty() {
         let count = indexes.len();
         let list = indexes.join(", ");
-        output::warnings(&[format!("the name remains in {count} leaves, which cannot be changed: {list}")]);
+        output::warnings(&[format!("the name remains in {count} leaves{place}, which cannot be changed: {list}")]);
     }
 }
 

@@ -21,7 +21,7 @@ pub(crate) async fn run(client: &Client, output: Output, check: Check) -> anyhow
     if check.follow {
         return follow(client, output, item, check.heartbeat).await;
     }
-    let consistency = consistency(check.consistency)?;
+    let consistency = consistency(client, check.consistency).await?;
     let decision = if check.explain {
         let request = v1::ExplainRequest { tenant: String::new(), item, consistency };
         let answer = if check.with.is_empty() {

@@ -6,6 +6,7 @@ use portcullis_client::{Client, v1};
 use portcullis_model::Object;
 use portcullis_wire::json::to_json;
 
+use super::shard::Selection;
 use super::{authority, force_new, join_token, leader_preference, lease_config, prepare_tls, recover, reset_time};
 
 /// `portcullis cluster`.
@@ -30,7 +31,10 @@ pub(crate) enum Command {
     /// Show or skip a log entry that stops a node at every start.
     SkipEntry(super::skip_entry::Flags),
     /// Show the cluster status as seen by the called node.
-    Status,
+    Status {
+        #[command(flatten)]
+        shard: Selection,
+    },
     /// Add a node as a learner before it joins.
     AddNode {
         /// Node id, which must never have been used.
@@ -79,11 +83,19 @@ pub(crate) enum Command {
     /// Create the secrets with which a cluster without TLS migrates to it, and print the CA certificate for its clients.
     PrepareTls(prepare_tls::PrepareTls),
     /// Show or change the read lease configuration.
-    #[command(subcommand)]
-    LeaseConfig(lease_config::Command),
+    LeaseConfig {
+        #[command(subcommand)]
+        command: lease_config::Command,
+        #[command(flatten)]
+        shard: Selection,
+    },
     /// Show or change the preferred regions for the leader.
-    #[command(subcommand)]
-    LeaderPreference(leader_preference::Command),
+    LeaderPreference {
+        #[command(subcommand)]
+        command: leader_preference::Command,
+        #[command(flatten)]
+        shard: Selection,
+    },
     /// Reset the log's time after clocks ran ahead, and list everything that started or ended early.
     ResetTime(reset_time::ResetTime),
     /// Transfer leadership to another voter.
@@ -91,6 +103,8 @@ pub(crate) enum Command {
         /// Id of the new leader; by default the most up-to-date voter.
         #[arg(long, value_name = "ID", default_value_t = 0)]
         to: u64,
+        #[command(flatten)]
+        shard: Selection,
     },
 }
 
@@ -112,7 +126,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             unreachable!("INVARIANT: these commands call no node")
         }
         Command::BootstrapFiles { .. } => unreachable!("INVARIANT: `bootstrap-files` calls no node"),
-        Command::Status => status(client, output).await?,
+        Command::Status { shard } => status(&shard.client(client).await?, output).await?,
         Command::AddNode { id, peer, client: address, region } => {
             let answer = client.add_node(v1::AddNodeRequest { id, peer, client: address, region }).await?;
             output::one(output, &answer, |_| format!("node {id} is a learner"));
@@ -133,11 +147,15 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::JoinToken(command) => join_token::run(client, output, command).await?,
         Command::Authority(command) => authority::run(client, output, command).await?,
         Command::PrepareTls(flags) => prepare_tls::run(client, output, &flags).await?,
-        Command::LeaseConfig(command) => lease_config::run(client, output, command).await?,
+        Command::LeaseConfig { command, shard } => {
+            lease_config::run(&shard.client(client).await?, output, command).await?;
+        }
         Command::ResetTime(command) => reset_time::run(client, output, command).await?,
-        Command::LeaderPreference(command) => leader_preference::run(client, output, command).await?,
-        Command::TransferLeader { to } => {
-            let answer = client.transfer_leader(v1::TransferLeaderRequest { to }).await?;
+        Command::LeaderPreference { command, shard } => {
+            leader_preference::run(&shard.client(client).await?, output, command).await?;
+        }
+        Command::TransferLeader { to, shard } => {
+            let answer = shard.client(client).await?.transfer_leader(v1::TransferLeaderRequest { to }).await?;
             output::one(output, &answer, |answer| format!("node {} is the leader", answer.leader));
         }
     }
@@ -163,7 +181,7 @@ async fn status(client: &Client, output: Output) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn describe(status: &v1::StatusResponse, replication: &v1::GetReplicationStatusResponse) -> String {
+pub(super) fn describe(status: &v1::StatusResponse, replication: &v1::GetReplicationStatusResponse) -> String {
     let leader = if status.leader == 0 { "none".to_owned() } else { format!("node {}", status.leader) };
     let cluster = if status.cluster_id.is_empty() { "not initialised" } else { &status.cluster_id };
     let mut table = comfy_table::Table::new();

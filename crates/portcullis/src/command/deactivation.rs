@@ -55,13 +55,13 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             output::one(output, &answer.deactivation.unwrap_or_default(), |_| format!("{subject} is deactivated"));
         }
         Command::List { as_of } => {
-            let consistency = super::as_of(&as_of)?;
+            let consistency = super::as_of(client, &as_of).await?;
             let request = v1::ListDeactivationsRequest { tenant, consistency, ..Default::default() };
             let all = all_pages!(client.list_deactivations(request).deactivations)?;
             output::many(output, &all, &["subject", "since", "by", "reason"], |one| fields(one).into());
         }
         Command::Get { subject, as_of } => {
-            let consistency = super::as_of(&as_of)?;
+            let consistency = super::as_of(client, &as_of).await?;
             let request = v1::GetDeactivationRequest { tenant, subject: subject.to_string(), consistency };
             let answer = client.get_deactivation(request).await?;
             output::one(output, &answer.deactivation.unwrap_or_default(), |one| {

@@ -11,16 +11,20 @@ use clap::{Subcommand, ValueEnum};
 use portcullis_cli::{Output, output};
 use portcullis_decisions::folder::{self, SegmentPath};
 use portcullis_decisions::{End, Export, Intact, Verifier, VerifyError};
+use portcullis_model::GroupId;
 
 use super::finding::Finding;
 use super::now;
+
+/// The subfolder of a data folder that has one folder for each shard but the root, named after its id.
+const SHARDS: &str = "shards";
 
 /// `portcullis audit decisions`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Export a node's decision log to a file. Exit status: 1 if the log was modified.
     Export {
-        /// Data folder of the node, which may be running.
+        /// Data folder of the node, which may be running. For a shard other than the root, its subfolder `shards/ID`.
         #[arg(long, value_name = "DIR", env = "PORTCULLIS_DATA_DIR")]
         data_dir: PathBuf,
         /// Output file, which must not exist.
@@ -52,6 +56,8 @@ pub(crate) enum Format {
 }
 
 pub(crate) fn run(output: Output, command: &Command) -> anyhow::Result<ExitCode> {
+    let (Command::Export { data_dir: given, .. } | Command::Verify { path: given }) = command;
+    mention_shards(given);
     let found = match command {
         Command::Export { data_dir, out, format } => export(data_dir, out, *format)?,
         Command::Verify { path } if path.is_dir() => verify_folder(path)?,
@@ -64,6 +70,25 @@ pub(crate) fn run(output: Output, command: &Command) -> anyhow::Result<ExitCode>
     let finding = Finding::of(found.as_ref().err().map(|(_, flaw)| flaw.shows_change()));
     print(output, &found, finding);
     Ok(finding.exit_code())
+}
+
+/// Names the logs of other shards in a node's data folder, which a command that is given that folder does not read.
+pub(super) fn mention_shards(data_dir: &Path) {
+    let shards = std::fs::read_dir(data_dir.join(SHARDS)).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut logged: Vec<PathBuf> = shards.filter(|shard| shard.join(folder::NAME).is_dir()).collect();
+    logged.sort_unstable();
+    for shard in logged {
+        output::warnings(&[format!("another shard has its own log: repeat the command with `{}`", shard.display())]);
+    }
+}
+
+/// Returns the shard whose folder is or contains a path, unless that is the root.
+pub(super) fn group_of(path: &Path) -> Option<GroupId> {
+    let path = path.canonicalize().ok()?;
+    let log = path.ancestors().take(2).find(|log| log.ends_with(folder::NAME));
+    let shard = log.and_then(Path::parent).unwrap_or(&path);
+    let id = shard.file_name()?.to_str()?.parse().ok()?;
+    shard.parent()?.ends_with(SHARDS).then_some(GroupId(id))
 }
 
 /// Returns how the log at a path must end. Only a folder, and the segment that a node is writing, have no seal.

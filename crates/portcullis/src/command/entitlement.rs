@@ -218,7 +218,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
         Command::Get { id, as_of } => {
             let id = id.to_string();
-            let consistency = super::as_of(&as_of)?;
+            let consistency = super::as_of(client, &as_of).await?;
             let answer = client.get_entitlement(v1::GetEntitlementRequest { tenant, id, consistency }).await?;
             print(output, &answer.entitlement.unwrap_or_default());
         }
@@ -226,7 +226,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let request = v1::ListEntitlementsRequest {
                 tenant,
                 who: who.map(|who| who.to_string()).unwrap_or_default(),
-                consistency: super::as_of(&as_of)?,
+                consistency: super::as_of(client, &as_of).await?,
                 ..v1::ListEntitlementsRequest::default()
             };
             let entitlements = all_pages!(client.list_entitlements(request).entitlements)?;

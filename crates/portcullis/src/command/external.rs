@@ -86,12 +86,12 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
         Command::Get { subject, as_of } => {
             let subject = subject.to_string();
-            let consistency = super::as_of(&as_of)?;
+            let consistency = super::as_of(client, &as_of).await?;
             let request = v1::GetExternalSubjectRequest { tenant, subject, consistency };
             print(output, &client.get_external_subject(request).await?.external_subject.unwrap_or_default(), 0);
         }
         Command::List { as_of } => {
-            let consistency = super::as_of(&as_of)?;
+            let consistency = super::as_of(client, &as_of).await?;
             let request =
                 v1::ListExternalSubjectsRequest { tenant, consistency, ..v1::ListExternalSubjectsRequest::default() };
             let all = all_pages!(client.list_external_subjects(request).external_subjects)?;

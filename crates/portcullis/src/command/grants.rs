@@ -69,7 +69,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 filter: Some(labelled(filter(subject.as_ref(), role.as_ref(), scope.as_ref()), session, tag)),
                 active_only: active,
                 standing_only: standing,
-                consistency: super::as_of(&as_of)?,
+                consistency: super::as_of(client, &as_of).await?,
                 ..v1::ListGrantsRequest::default()
             };
             let grants = all_pages!(client.list_grants(request).grants)?;
@@ -98,7 +98,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 
 /// Prints a grant, and its state in outside systems.
 async fn get(client: &Client, output: Output, id: String, as_of: &AsOf) -> anyhow::Result<()> {
-    let consistency = super::as_of(as_of)?;
+    let consistency = super::as_of(client, as_of).await?;
     let is_current = consistency.is_none();
     let answer = client.get_grant(v1::GetGrantRequest { tenant: String::new(), id, consistency }).await?;
     let grant = answer.grant.unwrap_or_default();

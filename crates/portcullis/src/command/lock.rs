@@ -89,7 +89,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             output::one(output, &answer.lock.unwrap_or_default(), |lock| lock.id.clone());
         }
         Command::List { as_of } => {
-            let consistency = super::as_of(&as_of)?;
+            let consistency = super::as_of(client, &as_of).await?;
             let request = v1::ListLocksRequest { tenant, consistency, ..v1::ListLocksRequest::default() };
             let locks = all_pages!(client.list_locks(request).locks)?;
             output::many(output, &locks, &["id", "target", "end", "by", "reason"], |lock| {
@@ -98,7 +98,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             });
         }
         Command::Get { id, as_of } => {
-            let request = v1::GetLockRequest { tenant, id: id.to_string(), consistency: super::as_of(&as_of)? };
+            let request =
+                v1::GetLockRequest { tenant, id: id.to_string(), consistency: super::as_of(client, &as_of).await? };
             let answer = client.get_lock(request).await?;
             output::one(output, &answer.lock.unwrap_or_default(), |lock| {
                 let end = lock.end.as_ref().map_or(String::new(), |end| format!(" until {}", time(end)));

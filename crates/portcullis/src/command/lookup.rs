@@ -18,7 +18,7 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
                 tenant: String::new(),
                 subject: subject.to_string(),
                 resource: resource.to_string(),
-                consistency: consistency(given)?,
+                consistency: consistency(client, given).await?,
                 context: context.unwrap_or_default(),
             };
             output::one(output, &lookup_permissions(client, request, with).await?, permissions);
@@ -31,7 +31,7 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
                 subject: subject.to_string(),
                 permission,
                 resource_type: object_type.to_string(),
-                consistency: consistency(given)?,
+                consistency: consistency(client, given).await?,
                 context: context.unwrap_or_default(),
                 page_size: limit.map_or(0, Into::into),
                 page_token: cursor.unwrap_or_default(),
@@ -54,7 +54,7 @@ pub(crate) async fn run(client: &Client, output: Output, lookup: Lookup) -> anyh
                 permission,
                 resource: resource.to_string(),
                 subject_type,
-                consistency: consistency(given)?,
+                consistency: consistency(client, given).await?,
                 context: context.unwrap_or_default(),
                 page_size: limit.map_or(0, Into::into),
                 page_token: cursor.unwrap_or_default(),

@@ -71,7 +71,8 @@ async fn everywhere(client: &Client, request: v1::OffboardSubjectRequest, ended:
         match from_tenant(client, &tenant, request, ended).await {
             Ok(()) => {}
             // This is where the last administrator and the caller itself are refused.
-            Err(error) if tenant == SYSTEM => return Err(error.into()),
+            // A shard that has not confirmed the write must not keep the subject in the tenants of the others.
+            Err(error) if tenant == SYSTEM && error.reason() != "SHARD_UNCONFIRMED" => return Err(error.into()),
             Err(error) => tenants.failed(tenant, error),
         }
     }

@@ -139,7 +139,7 @@ async fn update(
 
 /// Streams all relationships at a single revision.
 async fn export(client: &Client, output: Output, as_of: &AsOf) -> anyhow::Result<()> {
-    let consistency = super::as_of(as_of)?;
+    let consistency = super::as_of(client, as_of).await?;
     let request = v1::ExportRelationshipsRequest { consistency, ..v1::ExportRelationshipsRequest::default() };
     let mut messages = client.export_relationships(request).await?;
     while let Some(message) = messages.try_next().await? {
@@ -158,7 +158,7 @@ fn print(output: Output, relationship: &str) {
 
 async fn read(client: &Client, output: Output, filter: &TupleFilter, as_of: &AsOf) -> anyhow::Result<()> {
     let filter = Some(wire_tuple_filter(filter));
-    let consistency = super::as_of(as_of)?;
+    let consistency = super::as_of(client, as_of).await?;
     let mut request = v1::ReadRelationshipsRequest { filter, consistency, ..v1::ReadRelationshipsRequest::default() };
     loop {
         let page = client.read_relationships(request.clone()).await?;

@@ -2,7 +2,7 @@
 
 mod erased;
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::BufRead;
 use std::path::Path;
@@ -14,7 +14,7 @@ use portcullis_cli::{Global, Output, connect, output};
 use portcullis_client::{Client, Error, Kind as ErrorKind, Options, v1};
 use portcullis_decisions::replay::{Compared, ReplayPoint, Replayed};
 use portcullis_decisions::{Answer, Kind, Recorded, Verifier};
-use portcullis_model::{Contextual, Revision, Token};
+use portcullis_model::{Contextual, GroupId, Revision, Token};
 use portcullis_node::ROOT_GROUP;
 use portcullis_wire::{timestamp, wire_timestamp};
 use serde_json::json;
@@ -70,15 +70,22 @@ struct Tally {
 struct Replay {
     client: Client,
     output: Output,
-    /// A revision that the cluster has reached.
-    reached: Cell<u64>,
+    /// The shard that wrote the log, if its path tells. An export does not record it.
+    group: Option<GroupId>,
+    /// For each tenant, its shard and a revision that the shard has reached.
+    reached: RefCell<BTreeMap<String, Token>>,
 }
 
 pub(super) async fn run(global: &Global, path: &Path) -> anyhow::Result<ExitCode> {
     // A historical decision does not become stale, however long the call takes.
     let options = Options { max_decision_age: global.timeout, ..connect::options(&global.endpoint, global)? };
-    let replay =
-        Replay { client: connect::client_with(options, global)?, output: global.output, reached: Cell::new(0) };
+    let replay = Replay {
+        client: connect::client_with(options, global)?,
+        output: global.output,
+        group: super::decisions::group_of(path),
+        reached: RefCell::default(),
+    };
+    super::decisions::mention_shards(path);
     let mut verifier = Verifier::default();
     let mut tally = Tally::default();
     let mut flaw = None;
@@ -160,6 +167,10 @@ impl Replay {
         }
         let answered = self.answers(&point, &items).await;
         let came: Vec<ReplayResult> = match answered {
+            // The name now belongs to a new tenant in another shard.
+            Ok(None) if self.is_elsewhere(&point.tenant) => {
+                made.iter().map(|_| ReplayResult::Unasked(SkipReason::TenantGone)).collect()
+            }
             Ok(None) => {
                 let never = format!("revision {}, which the cluster has not reached", point.revision);
                 made.iter().map(|_| ReplayResult::Differs(never.clone())).collect()
@@ -192,21 +203,25 @@ impl Replay {
         Ok(made.into_iter().zip(came).collect())
     }
 
-    /// Evaluates checks at a point in history. Returns `None` if the cluster has not reached that revision.
+    /// Evaluates checks at a point in history. Returns `None` if the tenant's shard has not reached that revision, or did not
+    /// write the log.
     async fn answers(
         &self,
         point: &ReplayPoint,
         items: &[v1::CheckItem],
     ) -> Result<Option<v1::BatchCheckResponse>, Error> {
-        if point.revision > self.reached.get() {
+        if self.position(&point.tenant).is_none_or(|reached| point.revision > reached.revision.0) {
             // A linearizable read reflects every revision at which any node has made a decision.
             let fresh = self.call(point, &[], Mode::Linearizable(true)).await?;
             let token = fresh.evaluation.and_then(|evaluation| evaluation.position).map(|position| position.token);
-            let reached = token.and_then(|token| token.parse().ok()).map_or(0, |token: Token| token.revision.0);
-            self.reached.set(reached.max(self.reached.get()));
-            if point.revision > reached {
+            let Some(reached) = token.and_then(|token| token.parse::<Token>().ok()) else { return Ok(None) };
+            self.reached.borrow_mut().insert(point.tenant.clone(), reached);
+            if point.revision > reached.revision.0 {
                 return Ok(None);
             }
+        }
+        if self.is_elsewhere(&point.tenant) {
+            return Ok(None);
         }
         // A read by time uses the last change at that time. If the decision used another revision, read by revision
         // instead.
@@ -217,8 +232,21 @@ impl Replay {
                 return Ok(Some(answer));
             }
         }
-        let token = Token { group: ROOT_GROUP, revision: Revision(point.revision) };
+        let token = Token { group: self.group_of(&point.tenant), revision: Revision(point.revision) };
         self.call(point, items, Mode::AtExact(token.to_string())).await.map(Some)
+    }
+
+    fn position(&self, tenant: &str) -> Option<Token> {
+        self.reached.borrow().get(tenant).copied()
+    }
+
+    /// Returns the shard of a tenant whose decisions have been replayed.
+    fn group_of(&self, tenant: &str) -> GroupId {
+        self.position(tenant).map_or(ROOT_GROUP, |position| position.group)
+    }
+
+    fn is_elsewhere(&self, tenant: &str) -> bool {
+        self.group.zip(self.position(tenant)).is_some_and(|(group, position)| group != position.group)
     }
 
     async fn call(

@@ -71,8 +71,9 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             output::rows(output, &["kind", "id", "last", "unused"], &findings(parts, row).await?);
         }
         Command::Orphans { as_of } => {
-            let parts =
-                client.report_orphans(v1::ReportOrphansRequest { tenant, consistency: super::as_of(&as_of)? }).await?;
+            let parts = client
+                .report_orphans(v1::ReportOrphansRequest { tenant, consistency: super::as_of(client, &as_of).await? })
+                .await?;
             let rows = findings(parts, |one| vec![one.kind, one.id, one.problem]).await?;
             output::rows(output, &["kind", "id", "problem"], &rows);
         }
@@ -82,7 +83,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
 }
 
 async fn live_grants(client: &Client, as_of: &AsOf, elevated: bool) -> anyhow::Result<Vec<v1::Grant>> {
-    let request = v1::ReportGrantsRequest { tenant: String::new(), consistency: super::as_of(as_of)?, elevated };
+    let request =
+        v1::ReportGrantsRequest { tenant: String::new(), consistency: super::as_of(client, as_of).await?, elevated };
     Ok(client.report_grants(request).await?.map_ok(|part| part.grants).try_concat().await?)
 }
 
@@ -98,7 +100,8 @@ async fn access(client: &Client, output: Output, Access { subject, resource, as_
         if subject.is_some() { &["resource", "permission"] } else { &["subject", "permission", "by"] };
     let about = subject.map(|subject| About::Subject(subject.to_string()));
     let about = about.or(resource.map(|resource| About::Resource(resource.to_string())));
-    let request = v1::ReportAccessRequest { tenant: String::new(), consistency: super::as_of(&as_of)?, about };
+    let request =
+        v1::ReportAccessRequest { tenant: String::new(), consistency: super::as_of(client, &as_of).await?, about };
     let mut parts = client.report_access(request).await?;
     let mut rows = Vec::new();
     while let Some(v1::ReportAccessResponse { permission, resources, subjects }) = parts.try_next().await? {

@@ -155,7 +155,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 mine,
                 to_review,
                 state: state.map_or(0, |state| wire_state(state).into()),
-                consistency: super::as_of(&as_of)?,
+                consistency: super::as_of(client, &as_of).await?,
                 ..v1::ListAccessRequestsRequest::default()
             };
             let requests = all_pages!(client.list_access_requests(request).requests)?;
@@ -163,7 +163,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
         Command::Get { id, as_of } => {
             let id = id.to_string();
-            let consistency = super::as_of(&as_of)?;
+            let consistency = super::as_of(client, &as_of).await?;
             let answer = client.get_access_request(v1::GetAccessRequestRequest { tenant, id, consistency }).await?;
             output::one(output, &answer.request.unwrap_or_default(), describe);
         }

@@ -5,6 +5,7 @@ use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 
 use super::grants::time;
+use super::shard::Selection;
 use super::write_options;
 use crate::args::Write;
 
@@ -15,10 +16,13 @@ pub(crate) struct ResetTime {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
+    shard: Selection,
+    #[command(flatten)]
     write: Write,
 }
 
 pub(crate) async fn run(client: &Client, output: Output, command: ResetTime) -> anyhow::Result<()> {
+    let client = command.shard.client(client).await?;
     let request = v1::ResetTimeRequest { dry_run: command.dry_run, options: Some(write_options(command.write)) };
     let answer = client.reset_time(request).await?;
     if matches!(output, Output::Json) {

@@ -54,7 +54,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             output::one(output, &answer, |_| format!("the risk score of {subject} is {score}"));
         }
         Command::Get { subject, as_of } => {
-            let consistency = super::as_of(&as_of)?;
+            let consistency = super::as_of(client, &as_of).await?;
             let request = v1::GetRiskScoreRequest { tenant, subject: subject.to_string(), consistency };
             let answer = client.get_risk_score(request).await?;
             output::one(output, &answer.risk_score.unwrap_or_default(), |risk| {
@@ -63,7 +63,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             });
         }
         Command::List { as_of } => {
-            let consistency = super::as_of(&as_of)?;
+            let consistency = super::as_of(client, &as_of).await?;
             let request = v1::ListRiskScoresRequest { tenant, consistency, ..v1::ListRiskScoresRequest::default() };
             let scores = all_pages!(client.list_risk_scores(request).risk_scores)?;
             output::many(output, &scores, &["subject", "score", "since"], |risk| {

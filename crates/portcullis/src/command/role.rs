@@ -116,12 +116,12 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             warn_about_role(client, Some(&role)).await;
         }
         Command::Get { id, as_of } => {
-            let consistency = super::as_of(&as_of)?;
+            let consistency = super::as_of(client, &as_of).await?;
             let request = v1::GetRoleRequest { tenant, id: id.to_string(), consistency };
             print(output, &client.get_role(request).await?.role.unwrap_or_default());
         }
         Command::List { as_of } => {
-            let consistency = super::as_of(&as_of)?;
+            let consistency = super::as_of(client, &as_of).await?;
             let request = v1::ListRolesRequest { tenant, consistency, ..v1::ListRolesRequest::default() };
             let roles = all_pages!(client.list_roles(request).roles)?;
             // Programs read the CSV form, so it keeps its released wording.

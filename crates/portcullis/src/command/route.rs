@@ -133,7 +133,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             (format!("route rules deleted: {}", request.delete_ids.join(", ")), write)
         }
         Command::List { as_of } => {
-            let request = v1::ListRoutesRequest { tenant: String::new(), consistency: super::as_of(&as_of)? };
+            let request =
+                v1::ListRoutesRequest { tenant: String::new(), consistency: super::as_of(client, &as_of).await? };
             let header = ["id", "methods", "host", "path", "permission", "resource"];
             output::many(output, &client.list_routes(request).await?.routes, &header, |route| {
                 let v1::Route { id, host, methods, path, permission, resource } = route.clone();

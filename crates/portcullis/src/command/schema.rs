@@ -78,7 +78,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             }
         }
         Command::Read { as_of } => {
-            let request = v1::ReadSchemaRequest { tenant: String::new(), consistency: super::as_of(&as_of)? };
+            let request =
+                v1::ReadSchemaRequest { tenant: String::new(), consistency: super::as_of(client, &as_of).await? };
             let answer = client.read_schema(request).await?;
             match output {
                 Output::Table => output::document(answer.schema.trim_end()),

@@ -70,7 +70,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             output::one(output, &client.create_separation(request).await?, |_| text);
         }
         Command::List { as_of } => {
-            let request = v1::ListSeparationsRequest { tenant, consistency: super::as_of(&as_of)? };
+            let request = v1::ListSeparationsRequest { tenant, consistency: super::as_of(client, &as_of).await? };
             let answer = client.list_separations(request).await?;
             output::many(output, &answer.separations, &["id", "roles", "at most", "kind"], |one| {
                 vec![one.id.clone(), one.roles.join(" "), one.max.to_string(), kind_text(one).to_owned()]

@@ -5,18 +5,23 @@ mod file;
 mod import;
 
 use std::array;
+use std::collections::BTreeSet;
 
-use anyhow::anyhow;
+use anyhow::{anyhow, ensure};
 use clap::{Args, Subcommand};
+use futures::future::join_all;
 use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
-use portcullis_model::{Quota as Name, TenantId};
+use portcullis_model::{Quota as Name, Region, TenantId};
+use portcullis_wire::json::to_json;
 
 use super::pages::all_pages;
-use super::write_options;
+use super::{all_shards, shard, write_options};
 use crate::args::Write;
 
 const MIB: u64 = 1_024 * 1_024;
+/// Maximum concurrent calls for the usage of tenants.
+const CALLS_MAX: usize = 64;
 
 /// `portcullis tenant`.
 #[derive(Debug, Subcommand)]
@@ -25,6 +30,12 @@ pub(crate) enum Command {
     Create {
         /// Tenant id.
         id: TenantId,
+        /// Shard to store the tenant in; by default `root`.
+        #[arg(long, value_name = "NAME", value_parser = shard::name)]
+        shard: Option<String>,
+        /// Region to keep the tenant in. Selects the shard with the fewest tenants among those that are restricted to it.
+        #[arg(long, conflicts_with = "shard")]
+        region: Option<Region>,
         #[command(flatten)]
         write: Write,
     },
@@ -89,19 +100,43 @@ enum Limit {
 
 pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Create { id, write } => {
+        Command::Create { id, shard: None, region: None, write } => {
             let request = v1::CreateTenantRequest { id: id.to_string(), options: Some(write_options(write)) };
             let tenant = client.create_tenant(request).await?.tenant.unwrap_or_default();
             output::one(output, &tenant, |tenant| format!("tenant {} created", tenant.id));
         }
+        Command::Create { id, shard, region, write } => {
+            let request = v1::PlaceTenantRequest {
+                id: id.to_string(),
+                shard: shard.unwrap_or_default(),
+                region: region.as_ref().map(ToString::to_string).unwrap_or_default(),
+                options: Some(write_options(write)),
+            };
+            let placed = client.place_tenant(request).await?;
+            if output == Output::Json {
+                let mut document = to_json(&placed.tenant.unwrap_or_default())?;
+                document["shard"] = placed.shard.into();
+                output::line(document);
+            } else {
+                output::one(output, &placed, |placed| format!("tenant {id} created in shard {}", placed.shard));
+            }
+        }
         Command::List => {
             let request = v1::ListTenantsRequest::default();
-            let tenants = all_pages!(client.list_tenants(request).tenants)?;
+            let mut tenants = all_pages!(client.list_tenants(request).tenants)?;
+            let is_sharded = all_shards::list(client, &[]).await?.len() > 1;
+            let unmeasured = if is_sharded { measure(client, &mut tenants).await } else { Vec::new() };
             let header = ["id", "created", "grants", "relationships", "storage", "writes", "checks", "watchers"];
             output::many(output, &tenants, &header, |tenant| {
-                let measures = measures(tenant).map(|(_, measure)| measure);
+                let measures =
+                    measures(tenant).map(|(_, measure)| if tenant.usage.is_some() { measure } else { "-".to_owned() });
                 [tenant.id.clone(), tenant.created_revision.to_string()].into_iter().chain(measures).collect()
             });
+            ensure!(
+                unmeasured.is_empty(),
+                "the usage and quotas of `{}` are unknown: see `shard status`, and repeat the command",
+                unmeasured.join("`, `")
+            );
         }
         Command::Get { id } => output::one(output, &get(client, &id, None).await?, describe),
         Command::Export(export) => export::run(client, output, export).await?,
@@ -119,6 +154,37 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
     }
     Ok(())
+}
+
+/// Reads the usage and quotas of tenants outside the root, for which the list has zeros. Returns the tenants whose shard gave
+/// none, and clears their zeros.
+async fn measure(client: &Client, tenants: &mut [v1::Tenant]) -> Vec<String> {
+    let mut unmeasured = Vec::new();
+    let mut problems = BTreeSet::new();
+    for batch in tenants.chunks_mut(CALLS_MAX) {
+        let is_empty = |tenant: &&mut v1::Tenant| tenant.usage.unwrap_or_default() == v1::TenantUsage::default();
+        let batch: Vec<&mut v1::Tenant> = batch.iter_mut().filter(is_empty).collect();
+        let requests = batch.iter().map(|tenant| v1::GetTenantRequest { id: tenant.id.clone(), consistency: None });
+        let answers = join_all(requests.map(|request| client.get_tenant(request))).await;
+        for (tenant, answer) in batch.into_iter().zip(answers) {
+            match answer {
+                Ok(answer) => *tenant = answer.tenant.unwrap_or_default(),
+                Err(error) => {
+                    tenant.quotas = None;
+                    tenant.usage = None;
+                    // A tenant may have been deleted since it was listed.
+                    if error.reason() != "TENANT_NOT_FOUND" {
+                        unmeasured.push(tenant.id.clone());
+                        problems.insert(error.to_string());
+                    }
+                }
+            }
+        }
+    }
+    for problem in problems {
+        eprintln!("error: {}", output::block(&problem));
+    }
+    unmeasured
 }
 
 impl Quota {

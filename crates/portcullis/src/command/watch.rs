@@ -20,7 +20,10 @@ pub(crate) async fn run(client: &Client, output: Output, watch: Watch) -> anyhow
         ChangeKind::Lock => v1::ChangeKind::Lock,
         ChangeKind::RiskScore => v1::ChangeKind::RiskScore,
     };
-    let since = watch.since.as_deref().map(token).transpose().context("since")?;
+    let since = match &watch.since {
+        Some(since) => Some(token(client, since).await.context("since")?),
+        None => None,
+    };
     let mut stream = client.watch(v1::WatchRequest {
         tenant: String::new(),
         since: since.map(|token| token.to_string()).unwrap_or_default(),

@@ -39,8 +39,8 @@ pub(crate) async fn run(client: &Client, output: Output, who: Who) -> anyhow::Re
         [first, _] if first.eq_ignore_ascii_case("now") => {
             anyhow::bail!("--between: only the second bound can be `now`")
         }
-        [first, last] => (history_point(first)?, history_point(last)?),
-        _ => (None, super::as_of(&who.as_of)?),
+        [first, last] => (history_point(client, first).await?, history_point(client, last).await?),
+        _ => (None, super::as_of(client, &who.as_of).await?),
     };
     let is_span = first.is_some();
     let request = v1::LookupPastSubjectsRequest {
@@ -66,8 +66,8 @@ pub(crate) async fn run(client: &Client, output: Output, who: Who) -> anyhow::Re
     Ok(())
 }
 
-fn history_point(given: &str) -> anyhow::Result<Option<v1::Consistency>> {
-    super::as_of(&AsOf { at: Some(given.to_owned()) })
+async fn history_point(client: &Client, given: &str) -> anyhow::Result<Option<v1::Consistency>> {
+    super::as_of(client, &AsOf { at: Some(given.to_owned()) }).await
 }
 
 /// Returns all results, sorted by subject and then by time.

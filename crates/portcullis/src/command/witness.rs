@@ -2,6 +2,7 @@
 //! conflicting log.
 
 mod folder;
+mod origin;
 mod publish;
 mod restore;
 
@@ -25,15 +26,17 @@ use tokio::time::MissedTickBehavior;
 
 pub(super) use folder::newest;
 use folder::{AuditReader, Folder, Kept};
+pub(super) use origin::is_sibling;
 use publish::{Publisher, Refused};
 
 use super::finding::NOT_INTACT;
 use super::now;
+use super::shard::Selection;
 
 /// `portcullis audit witness`.
 #[derive(Args, Debug)]
 pub(crate) struct Flags {
-    /// Folder for the heads. Keep it where the cluster's administrators cannot modify it.
+    /// Folder for the heads of one shard's log. Keep it where the cluster's administrators cannot modify it.
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
     /// Public key of the log, as printed by `audit keys`; repeatable, to accept heads signed by any of the keys.
@@ -51,8 +54,10 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration)]
     silence: Duration,
     /// Restore to accept, as printed by `backup restore` or `cluster force-new`. It clears the alarm that it caused.
-    #[arg(long, value_name = "LEAF:CLUSTER")]
+    #[arg(long, value_name = "LEAF:CLUSTER", conflicts_with = "shard")]
     accept_restore: Option<restore::Restore>,
+    #[command(flatten)]
+    shard: Selection,
 }
 
 /// A node, and a client connected only to it.
@@ -83,6 +88,7 @@ struct Watching {
 
 pub(super) async fn run(global: &Global, flags: Flags) -> anyhow::Result<ExitCode> {
     let mut watching = Watching::new(global, &flags, Folder::open(&flags.dir)?)?;
+    watching.require_selected_log(&flags.shard).await?;
     if let Some(restore) = flags.accept_restore {
         watching.accept(restore).await?;
     }
@@ -112,12 +118,13 @@ impl Watching {
     fn new(global: &Global, flags: &Flags, folder: Folder) -> anyhow::Result<Self> {
         let mut witness = Witness::new(flags.keys.clone())?;
         if let Some(kept) = newest(&flags.dir)? {
+            origin::require_own_folder(&flags.dir, &kept.checkpoint, &flags.keys)?;
             let last = witness.open(&kept.node, &kept.checkpoint);
             let last = last.context("cannot verify the last stored head: also pass the key that signed it")?;
             witness.take(last, &[])?;
         }
         let node = |address: &String| {
-            let client = connect::client(std::slice::from_ref(address), global)?;
+            let client = flags.shard.unverified_client(&connect::client(std::slice::from_ref(address), global)?);
             anyhow::Ok(Node { address: address.clone(), client })
         };
         // The operator chooses the addresses, so none is forbidden.

@@ -11,6 +11,9 @@ use portcullis_client::{Client, v1};
 use portcullis_service::audit_export::{self, Io, Messages, Pending};
 use tempfile::NamedTempFile;
 
+use crate::command::all_shards;
+use crate::command::shard::Selection;
+
 /// `portcullis audit export`.
 #[derive(Args, Debug)]
 pub(crate) struct Export {
@@ -26,6 +29,8 @@ pub(crate) struct Export {
     /// The whole record of each leaf too, with the values before and after the change.
     #[arg(long)]
     records: bool,
+    #[command(flatten)]
+    shard: Selection,
 }
 
 struct ToFile<'a> {
@@ -34,19 +39,27 @@ struct ToFile<'a> {
 }
 
 pub(super) async fn run(client: &Client, flags: Export) -> anyhow::Result<()> {
-    let Export { out, from, to, records } = flags;
+    let Export { out, from, to, records, shard } = flags;
     let unmade = || format!("cannot create `{}`", out.display());
     ensure!(!out.exists(), "{}: the file exists, so choose another name", unmade());
     // The file gets its final name only once it is complete.
     let folder = out.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let file = BufWriter::new(NamedTempFile::new_in(folder).with_context(unmade)?);
-    let mut io = ToFile { client, file };
+    let mut io = ToFile { client: &shard.client(client).await?, file };
     let head = audit_export::write::<Error>(&mut io, (from, to), records).await?;
     let file = io.file.into_inner()?;
     file.as_file().sync_all()?;
     file.persist_noclobber(&out).with_context(unmade)?;
     let what = if records { "leaves with their records" } else { "leaves" };
     output::line(format!("{} {what}, signed by key {}", head.tree_size - from, head.key_id));
+    // The export is complete, so a failed list only loses the warning.
+    if shard.shard.is_none()
+        && let Ok(shards) = all_shards::list(client, &[]).await
+        && shards.len() > 1
+    {
+        let others: Vec<&str> = shards.iter().skip(1).map(|shard| shard.name.as_str()).collect();
+        eprintln!("warning: this is only the root's log: export those of `{}` with --shard", others.join("`, `"));
+    }
     Ok(())
 }
 

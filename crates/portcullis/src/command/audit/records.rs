@@ -3,21 +3,24 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
+use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
 use portcullis_audit::Leaf;
 use portcullis_audit::csv::{LEAF_HEADER, leaf_cells};
 use portcullis_cli::{Global, Output, connect, output, values};
 use portcullis_client::{Client, v1};
-use portcullis_model::{Subject, Timestamp};
+use portcullis_model::{Subject, Timestamp, Token};
 use portcullis_service::audit_export::join_parts;
 use portcullis_wire::wire_timestamp;
 use serde_json::Value;
 use v1::audit_record::Verification;
 use v1::read_records_request::From;
 
-use crate::command::{grants, token};
+use crate::command::all_shards::{self, Failures, Shard};
+use crate::command::shard::Selection;
+use crate::command::{grants, tenant_group};
 
 /// Number of entries that `tail` prints by default.
 const TAIL: u32 = 10;
@@ -51,6 +54,8 @@ pub(crate) struct Tail {
     /// Continuous output of new entries, until Ctrl-C.
     #[arg(long, short)]
     follow: bool,
+    #[command(flatten)]
+    shard: Selection,
 }
 
 /// `portcullis audit refused`.
@@ -62,13 +67,15 @@ pub(crate) struct Refused {
     /// Earliest time, such as `2026-12-01T09:00:00Z`.
     #[arg(long, value_name = "TIME", value_parser = values::time)]
     since: Option<Timestamp>,
+    #[command(flatten)]
+    shard: Selection,
 }
 
 pub(super) async fn tail(client: &Client, global: &Global, tail: Tail) -> anyhow::Result<()> {
-    let Tail { since, until, actor, subject, command, last, records, follow } = tail;
+    let Tail { since, until, actor, subject, command, last, records, follow, shard } = tail;
     let is_search = since.is_some() || until.is_some() || actor.is_some() || subject.is_some() || command.is_some();
     let mut request = v1::ReadRecordsRequest {
-        tenant: tenant(client, global).await?,
+        tenant: tenant(client, global, &shard).await?,
         from: since.as_deref().map(parse_start).transpose()?,
         until: until.map(wire_timestamp),
         actor: actor.map(|actor| actor.to_string()).unwrap_or_default(),
@@ -78,9 +85,15 @@ pub(super) async fn tail(client: &Client, global: &Global, tail: Tail) -> anyhow
         whole: records,
         ..Default::default()
     };
-    print_header(global.output, records);
+    let shards = shards_to_read(client, &request, &shard, since.as_deref()).await?;
+    let client = &match shards.as_slice() {
+        [] => shard.client(client).await?,
+        [only] => only.client(client),
+        [..] => return tail_shards(client, global.output, &shards, request, follow).await,
+    };
+    print_header(global.output, records, false);
     loop {
-        let next = read(client, request.clone(), |record| print(global.output, &record)).await?;
+        let next = read(client, request.clone(), |record| print(global.output, &record, None)).await?;
         if !follow {
             return Ok(());
         }
@@ -90,8 +103,89 @@ pub(super) async fn tail(client: &Client, global: &Global, tail: Tail) -> anyhow
     }
 }
 
-pub(super) async fn show(client: &Client, global: &Global, index: u64) -> anyhow::Result<()> {
-    let tenant = tenant(client, global).await?;
+/// Returns the shards whose logs `tail` reads, or none if the tenant or `--shard` selects the log.
+async fn shards_to_read(
+    client: &Client,
+    request: &v1::ReadRecordsRequest,
+    selection: &Selection,
+    since: Option<&str>,
+) -> anyhow::Result<Vec<Shard>> {
+    let token = since.and_then(|since| since.parse::<Token>().ok());
+    let since = since.unwrap_or_default();
+    if request.tenant.is_empty() && selection.shard.is_none() {
+        let mut shards = all_shards::list(client, &["audit"]).await?;
+        if shards.len() > 1 && matches!(request.from, Some(From::Index(1..))) {
+            bail!("--since: each shard has its own leaf `{since}`: add --shard or --tenant, or give a time");
+        }
+        if let Some(token) = token.filter(|_| shards.len() > 1) {
+            shards.retain(|shard| shard.group == token.group);
+            let Some(Shard { name, .. }) = shards.first() else {
+                bail!("--since: `{since}` is a token of no current shard: give a time");
+            };
+            eprintln!("warning: only shard `{name}` is read, which issued the token: give a time to read all shards");
+        }
+        return Ok(shards);
+    }
+    let Some(token) = token else { return Ok(Vec::new()) };
+    let group = match &selection.shard {
+        // A shard can be read while the root, which has the list, is unreachable.
+        Some(name) => {
+            let shards = all_shards::list(client, &[]).await.unwrap_or_default();
+            shards.into_iter().find(|shard| shard.name == *name).map(|shard| shard.group)
+        }
+        None => tenant_group(client).await?,
+    };
+    ensure!(
+        group.is_none_or(|group| group == token.group),
+        "--since: `{since}` is a token of another shard: give one of this shard's writes, or a time"
+    );
+    Ok(Vec::new())
+}
+
+/// Prints the entries of several shards with their names: the last ones in the order of time, and otherwise shard by shard.
+async fn tail_shards(
+    client: &Client,
+    output: Output,
+    shards: &[Shard],
+    request: v1::ReadRecordsRequest,
+    follow: bool,
+) -> anyhow::Result<()> {
+    print_header(output, request.whole, true);
+    let mut last = request.last;
+    let mut requests = vec![request; shards.len()];
+    loop {
+        let mut failures = Failures::default();
+        let mut newest = Vec::new();
+        for (shard, request) in shards.iter().zip(&mut requests) {
+            let each = |record: v1::AuditRecord| {
+                if last == 0 {
+                    return print(output, &record, Some(&shard.name));
+                }
+                newest.push((Leaf::from_bytes(record.leaf.as_bytes())?.time.parse::<Timestamp>().ok(), shard, record));
+                Ok(())
+            };
+            match read(&shard.client(client), request.clone(), each).await {
+                Ok(next) => request.from = Some(From::Index(next)),
+                Err(error) => failures.report(shard, &error),
+            }
+            request.last = 0;
+        }
+        newest.sort_by_key(|(time, ..)| *time);
+        for (_, shard, record) in &newest[newest.len().saturating_sub(last as usize)..] {
+            print(output, record, Some(&shard.name))?;
+        }
+        failures.finish()?;
+        if !follow {
+            return Ok(());
+        }
+        last = 0;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+pub(super) async fn show(client: &Client, global: &Global, index: u64, shard: &Selection) -> anyhow::Result<()> {
+    let tenant = tenant(client, global, shard).await?;
+    let client = &shard.client(client).await?;
     let from = Some(From::Index(index));
     let to = Some(index.saturating_add(1));
     let request = v1::ReadRecordsRequest { tenant, from, to, whole: true, ..Default::default() };
@@ -102,33 +196,51 @@ pub(super) async fn show(client: &Client, global: &Global, index: u64) -> anyhow
     };
     read(client, request, keep).await.with_context(|| format!("cannot read record {index}"))?;
     let record = found.with_context(|| format!("record {index} does not belong to this tenant: see `audit tail`"))?;
-    print_header(global.output, true);
-    print(global.output, &record)
+    print_header(global.output, true, false);
+    print(global.output, &record, None)
 }
 
 /// Prints the refused calls of every node in `--endpoint`.
 pub(super) async fn refused(client: &Client, global: &Global, flags: Refused) -> anyhow::Result<()> {
     let request = v1::ListRefusedCallsRequest {
-        tenant: tenant(client, global).await?,
+        tenant: tenant(client, global, &flags.shard).await?,
         actor: flags.actor.map(|actor| actor.to_string()).unwrap_or_default(),
         since: flags.since.map(wire_timestamp),
     };
+    let mut unlisted = None;
+    let shards = if request.tenant.is_empty() && flags.shard.shard.is_none() {
+        all_shards::list(client, &["audit"]).await.unwrap_or_else(|error| {
+            unlisted = Some(error);
+            vec![all_shards::root()]
+        })
+    } else {
+        // The tenant or the flag selects the shard.
+        vec![all_shards::root()]
+    };
+    flags.shard.client(client).await?;
     let mut calls = Vec::new();
-    let mut nodes = BTreeSet::new();
+    let mut replicas = BTreeSet::new();
     let mut failed = Vec::new();
     for endpoint in &global.endpoint {
-        let node = connect::client(std::slice::from_ref(endpoint), global)?;
-        let listed = async { node.list_refused_calls(request.clone()).await?.try_collect::<Vec<_>>().await };
-        match listed.await {
-            Ok(messages) if messages.first().is_some_and(|first| nodes.insert(first.node)) => {
-                calls.extend(messages.into_iter().flat_map(|message| message.calls));
+        let node = flags.shard.unverified_client(&connect::client(std::slice::from_ref(endpoint), global)?);
+        let list = async |shard: &Shard| {
+            shard.client(&node).list_refused_calls(request.clone()).await?.try_collect::<Vec<_>>().await
+        };
+        for (shard, listed) in shards.iter().zip(join_all(shards.iter().map(list)).await) {
+            match listed {
+                Ok(messages) if messages.first().is_some_and(|first| replicas.insert((shard.group, first.node))) => {
+                    calls.extend(messages.into_iter().flat_map(|message| message.calls));
+                }
+                Ok(_) => {}
+                Err(error) if shards.len() > 1 => {
+                    failed.push(format!("shard `{}` at `{endpoint}`: {error}", shard.name));
+                }
+                Err(error) => failed.push(format!("`{endpoint}`: {error}")),
             }
-            Ok(_) => {}
-            Err(error) => failed.push(format!("`{endpoint}`: {error}")),
         }
     }
     calls.sort_by_key(|call| call.time.map(|time| (time.seconds, time.nanos)));
-    if failed.len() < global.endpoint.len() {
+    if failed.len() < global.endpoint.len() * shards.len() {
         let header = ["TIME", "TENANT", "CALLER", "AS", "METHOD", "SUPPRESSED", "ERROR"];
         output::many(global.output, &calls, &header, |call| {
             let v1::RefusedCall { time, tenant, caller, on_behalf_of, method, suppressed, message, .. } = call.clone();
@@ -137,7 +249,7 @@ pub(super) async fn refused(client: &Client, global: &Global, flags: Refused) ->
         });
     }
     ensure!(failed.is_empty(), "cannot list the refused calls of {}", failed.join("; "));
-    Ok(())
+    unlisted.map_or(Ok(()), |error| Err(error).context("cannot list the shards, so only the root's calls are shown"))
 }
 
 /// Passes each record to `each` once its parts are joined, and returns the index at which to continue.
@@ -156,7 +268,10 @@ async fn read(
 }
 
 /// Returns the tenant to read. Only the flag, and not the environment, narrows the log for an auditor of the cluster.
-async fn tenant(client: &Client, global: &Global) -> anyhow::Result<String> {
+async fn tenant(client: &Client, global: &Global, shard: &Selection) -> anyhow::Result<String> {
+    if shard.shard.is_some() {
+        return Ok(String::new());
+    }
     if global.has_tenant_flag || global.tenant.is_empty() {
         return Ok(global.tenant.clone());
     }
@@ -175,7 +290,7 @@ fn parse_start(since: &str) -> anyhow::Result<From> {
         values::warn_of_unix_time(index, "a leaf index");
         return Ok(From::Index(index));
     }
-    if let Ok(token) = token(since) {
+    if let Ok(token) = since.parse::<Token>() {
         return Ok(From::Revision(token.revision.0));
     }
     let time = values::time(since).map_err(|cause| {
@@ -184,25 +299,38 @@ fn parse_start(since: &str) -> anyhow::Result<From> {
     Ok(From::Time(wire_timestamp(time)))
 }
 
-fn print_header(output: Output, is_whole: bool) {
+fn print_header(output: Output, is_whole: bool, names_shards: bool) {
+    let more = is_whole.then_some("record").into_iter().chain(names_shards.then_some("shard"));
     match output {
-        Output::Csv if is_whole => output::csv_row(&[&LEAF_HEADER[..], &["record"][..]].concat()),
-        Output::Csv => output::csv_row(&LEAF_HEADER),
+        Output::Csv => output::csv_row(&LEAF_HEADER.into_iter().chain(more).collect::<Vec<_>>()),
         Output::Json | Output::Table => {}
     }
 }
 
-fn print(output: Output, record: &v1::AuditRecord) -> anyhow::Result<()> {
+/// Prints a record, with the name of its shard if several are read.
+fn print(output: Output, record: &v1::AuditRecord, shard: Option<&str>) -> anyhow::Result<()> {
     let leaf = Leaf::from_bytes(record.leaf.as_bytes())?;
     let whole = Some(record.json.as_str()).filter(|json| !json.is_empty());
+    let headline = || shard.map_or_else(|| words(&leaf), |shard| format!("{shard}  {}", words(&leaf)));
     match (output, whole) {
-        (Output::Json, _) => output::line(whole.unwrap_or(record.leaf.as_str())),
-        (Output::Csv, _) => {
-            output::csv_row(&leaf_cells(&leaf).iter().map(String::as_str).chain(whole).collect::<Vec<_>>());
+        (Output::Json, _) => {
+            let json = whole.unwrap_or(record.leaf.as_str());
+            // The field is spliced in, so that the others keep their order and spelling.
+            match shard.zip(json.strip_prefix('{')) {
+                Some((shard, fields)) => output::line(format!("{{\"shard\":{},{fields}", Value::from(shard))),
+                None => output::line(json),
+            }
         }
-        (Output::Table, None) => output::line(words(&leaf)),
+        (Output::Csv, _) => {
+            output::csv_row(
+                &leaf_cells(&leaf).iter().map(String::as_str).chain(whole).chain(shard).collect::<Vec<_>>(),
+            );
+        }
+        (Output::Table, None) => output::line(headline()),
         (Output::Table, Some(json)) => {
-            print_whole(&leaf, &portcullis_audit::record::parse(json)?, record.verification());
+            let parsed = portcullis_audit::record::parse(json)?;
+            output::line(headline());
+            print_whole(&leaf, &parsed, record.verification());
         }
     }
     Ok(())
@@ -215,7 +343,6 @@ fn print_whole(leaf: &Leaf, record: &Value, verification: Verification) {
         Value::String(text) if !text.contains(char::is_control) => text.clone(),
         value => value.to_string(),
     };
-    output::line(words(leaf));
     output::line(format!("revision {}, authenticated by: {}", leaf.revision, leaf.verified));
     if leaf.refused {
         output::line(format!("request: {}\nrefusal: {}", text(&record["request"]), text(&record["refusal"])));

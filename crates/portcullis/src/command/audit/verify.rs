@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use clap::Args;
 use portcullis_audit::export::{Contents, Verified, VerifyError, verify_with_records};
 use portcullis_audit::record::Counts;
-use portcullis_audit::{Head, PublicKey};
+use portcullis_audit::{Head, HeadError, PublicKey};
 use portcullis_cli::{Output, output};
 use portcullis_storage::state::AuditRecord;
 use serde_json::json;
@@ -32,11 +32,22 @@ pub(crate) struct Verify {
 pub(crate) fn verify(output: Output, verify: &Verify) -> anyhow::Result<ExitCode> {
     let Verify { file, keys, previous_head } = verify;
     let earlier = previous_head.as_ref().map(|path| kept_head(path, keys)).transpose()?;
+    // Each shard has its own log, and the head of one says nothing about another.
+    let is_of_log = |key: &&PublicKey| earlier.is_none_or(|(_, signer)| signer.name() == key.name());
+    let keys = &keys.iter().filter(is_of_log).cloned().collect::<Vec<_>>();
+    let earlier = earlier.map(|(head, _)| head);
     let opened = portcullis_input::open(file).with_context(|| format!("cannot read `{}`", file.display()))?;
     let describe = |index: u64, evidence: &[u8]| Some(AuditRecord::from_evidence(evidence)?.to_json(index, None));
     let found = match verify_with_records(opened.with_one_final_newline(), keys, earlier, &describe) {
         Err(VerifyError::Unreadable(error)) => {
             return Err(error).with_context(|| format!("cannot read `{}`", file.display()));
+        }
+        Err(VerifyError::Head(HeadError::OtherLog { found, expected })) if witness::is_sibling(&found, &expected) => {
+            bail!(
+                "`{}` is the log of another shard, `{}`, not `{expected}`: give that shard's --key and --previous-head",
+                file.display(),
+                output::inline(&found)
+            );
         }
         found => found,
     };
@@ -83,7 +94,8 @@ fn print(verified: Verified, contents: Contents) {
     output::line(format!("the export omits {records} records, {omitted_names} names and {omitted_reasons} reasons"));
 }
 
-fn kept_head(path: &Path, keys: &[PublicKey]) -> anyhow::Result<Head> {
+/// Returns a saved head and the key that signed it.
+fn kept_head<'k>(path: &Path, keys: &'k [PublicKey]) -> anyhow::Result<(Head, &'k PublicKey)> {
     let text = if path.is_dir() {
         let kept = witness::newest(path)?;
         kept.with_context(|| format!("`{}` contains no heads: specify a witness folder", path.display()))?.checkpoint
@@ -91,6 +103,5 @@ fn kept_head(path: &Path, keys: &[PublicKey]) -> anyhow::Result<Head> {
         let text = portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX);
         format!("{}\n", text.with_context(|| format!("cannot read `{}`", path.display()))?.trim())
     };
-    let opened = PublicKey::open_by(keys, &text).with_context(|| format!("--previous-head `{}`", path.display()))?;
-    Ok(opened.0)
+    PublicKey::open_by(keys, &text).with_context(|| format!("--previous-head `{}`", path.display()))
 }

@@ -6,12 +6,15 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::Context as _;
 use futures::TryStreamExt;
 use portcullis_audit::Leaf;
 use portcullis_client::v1;
-use portcullis_model::{Object, Relationship, Subject};
+use portcullis_model::{Object, Relationship, Revision, Subject, Token};
+use portcullis_node::ROOT_GROUP;
 
 use super::{LoggedDecision, Replay, ReplayResult, SkipReason};
+use crate::command::all_shards;
 
 /// A pseudonym that belongs to no subject.
 const UNKNOWN_KEY: &str = "~0000000000000000000000000000000000000000";
@@ -21,7 +24,13 @@ impl Replay {
     pub(super) async fn mark_erased(&self, results: &mut [(LoggedDecision, ReplayResult)]) -> anyhow::Result<()> {
         let mut differing: Vec<_> =
             results.iter_mut().filter(|(_, came)| matches!(came, ReplayResult::Differs(_))).collect();
-        let Some(first) = differing.iter().map(|(made, _)| made.recorded.revision).min() else { return Ok(()) };
+        let first = differing.iter().map(|(made, _)| &made.recorded).min_by_key(|recorded| recorded.revision);
+        // All decisions of a log were made in one shard.
+        let Some(first) =
+            first.map(|first| Token { group: self.group_of(&first.tenant), revision: Revision(first.revision) })
+        else {
+            return Ok(());
+        };
         let erasures = match self.erasures_since(first).await {
             Ok(erasures) => erasures,
             Err(error) => {
@@ -39,9 +48,16 @@ impl Replay {
     }
 
     /// Returns the pseudonyms of the subjects erased from a revision on, each with the last revision of its erasure.
-    async fn erasures_since(&self, revision: u64) -> anyhow::Result<BTreeMap<Object, u64>> {
-        let from = Some(v1::read_leaves_request::From::Revision(revision));
-        let mut messages = self.client.read_leaves(v1::ReadLeavesRequest { from, ..Default::default() }).await?;
+    async fn erasures_since(&self, since: Token) -> anyhow::Result<BTreeMap<Object, u64>> {
+        let shards = if since.group == ROOT_GROUP {
+            vec![all_shards::root()]
+        } else {
+            all_shards::list(&self.client, &[]).await?
+        };
+        let shard = shards.iter().find(|shard| shard.group == since.group);
+        let client = shard.context("finding the shard's name needs `read` on `tenant:system`")?.client(&self.client);
+        let from = Some(v1::read_leaves_request::From::Revision(since.revision.0));
+        let mut messages = client.read_leaves(v1::ReadLeavesRequest { from, ..Default::default() }).await?;
         let mut erasures = BTreeMap::new();
         while let Some(message) = messages.try_next().await? {
             for leaf in &message.leaves {
