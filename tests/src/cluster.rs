@@ -18,7 +18,7 @@ use crate::wait;
 /// The timeout for a cluster to reach an expected state.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The call timeout of a client that uses all nodes.
-const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A cluster of real processes. They are killed when it is dropped.
 pub struct Cluster {

@@ -53,13 +53,24 @@ impl Cluster {
 
     /// Starts a node that joins through node `join` with a join token.
     pub fn launch_with_token(&mut self, id: u64, join: u64, token: &str) -> anyhow::Result<()> {
+        self.launch_with_token_and(id, join, token, &[])
+    }
+
+    /// Adds a node that is no member of the root shard to a TLS cluster, and waits until it forwards reads.
+    pub async fn add_node_without_root(&mut self, id: u64, region: &str) -> anyhow::Result<()> {
+        let token = self.client(1).create_join_token(v1::CreateJoinTokenRequest::default()).await?.token;
+        self.launch_with_token_and(id, 1, &token, &["--without-root", "--region", region])?;
+        self.until_ready(id).await
+    }
+
+    fn launch_with_token_and(&mut self, id: u64, join: u64, token: &str, more: &[&str]) -> anyhow::Result<()> {
         let file = self.folder().join(format!("token-{id}"));
         std::fs::write(&file, token).with_context(|| format!("`{}` cannot be written", file.display()))?;
         let (trust, credential) =
             (self.node(join).trust().context("the cluster has no TLS")?, self.node(join).credential());
         let path = file.display().to_string();
         let flags: Vec<String> = self.flags().iter().cloned().chain(["--join-token-file".to_owned(), path]).collect();
-        let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
+        let flags: Vec<&str> = flags.iter().map(String::as_str).chain(more.iter().copied()).collect();
         self.launch_flagged(id, Some(join), &flags)?;
         self.node_mut(id).set_trust(trust)?;
         self.node_mut(id).set_credential(credential)

@@ -32,8 +32,12 @@ fn assert_kept_nowhere(cluster: &Cluster, key: &str) -> anyhow::Result<()> {
 
 /// Asserts that no node has written these bytes to its log or data folder.
 pub(crate) fn assert_on_no_disk(cluster: &Cluster, secret: &[u8]) -> anyhow::Result<()> {
+    assert_not_on_disks(cluster, &cluster.up(), secret)
+}
+
+pub(crate) fn assert_not_on_disks(cluster: &Cluster, nodes: &[u64], secret: &[u8]) -> anyhow::Result<()> {
     let finder = |bytes: &[u8]| memchr::memmem::find(bytes, secret).is_some();
-    for id in cluster.up() {
+    for &id in nodes {
         assert!(!finder(cluster.node(id).log().as_bytes()), "the log of node {id} holds a secret");
         let mut folders = vec![cluster.node(id).data_dir.clone()];
         while let Some(folder) = folders.pop() {

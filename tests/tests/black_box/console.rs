@@ -1,6 +1,6 @@
 //! The web console's handlers. `tests/interop/console` tests it in a browser.
 
-mod browser;
+pub(crate) mod browser;
 mod pages;
 
 use portcullis_client::v1;

@@ -102,6 +102,7 @@ mod secured_walkthrough;
 mod self_service;
 mod service_config;
 mod serving;
+mod shards;
 mod shared_signals;
 mod shell;
 mod signals;

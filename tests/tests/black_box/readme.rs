@@ -77,6 +77,7 @@ async fn the_demo_passes_outside_the_checkout_and_leaves_nothing_behind() -> any
         "killed the leader",
         "no node allowed the access",
         "Every node denies",
+        "without the other regions",
         "was changed",
     ] {
         assert!(printed.contains(part), "`{part}` is missing from: {printed}");

@@ -32,7 +32,7 @@ pub(crate) async fn key_with(cluster: &Cluster, only: &str, tenant: &str) -> any
 
 impl Provider<'_> {
     /// Sends a request such as `GET /Users` to a node.
-    async fn at(&self, node: u64, line: &str, body: &Value) -> anyhow::Result<Reply> {
+    pub(crate) async fn at(&self, node: u64, line: &str, body: &Value) -> anyhow::Result<Reply> {
         let (method, path) = line.split_once(' ').unwrap_or_default();
         let path = path.replace(' ', "+").replace('"', "%22");
         let url = format!("https://{}/t/{}/scim/v2{path}", self.cluster.node(node).http_address, self.tenant);

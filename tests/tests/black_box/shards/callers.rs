@@ -1,0 +1,169 @@
+//! The copy of `system`: what a shard does with and without the root.
+
+use std::time::Duration;
+
+use portcullis_client::v1;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
+use portcullis_tests::{requests, wait};
+
+use super::{HOST, ROOT, Sharded, id_of};
+use crate::callers::{assert_not_on_disks, right};
+
+const HOSTS: [u64; 3] = [2, 3, 4];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_node_accepts_a_caller_once_its_revocation_has_returned() -> anyhow::Result<()> {
+    let sharded = Sharded::start(3, 0, &[]).await?;
+    let system = sharded.cluster.client(HOST).for_tenant("system");
+    for way in ["key", "right", "lock", "deactivation", "offboarding"] {
+        let subject = format!("service:{way}");
+        let granted = system.create_grant(right(&subject, "reader", "acme")).await?.grant.unwrap_or_default();
+        let key = crate::callers::key_of(&system, &subject).await?;
+        let clients = HOSTS.map(|node| sharded.cluster.node(node).client_of(&key.key).map(|it| it.for_tenant("acme")));
+        let clients = clients.into_iter().collect::<Result<Vec<_>, _>>()?;
+        for client in &clients {
+            client.check(super::views("alice")).await?;
+        }
+        match way {
+            "right" => drop(system.revoke_grants(requests::revoke(&granted.id)).await?),
+            "lock" => drop(system.create_lock(requests::lock("", &subject)).await?),
+            "key" => drop(sharded.must(ROOT, &format!("key revoke {}", id_of(&key))).await?),
+            "deactivation" => {
+                drop(sharded.must(ROOT, &format!("--tenant system deactivation add {subject} --reason left")).await?);
+            }
+            _ => drop(sharded.must(ROOT, &format!("--tenant acme offboard {subject} --reason left")).await?),
+        }
+        for client in &clients {
+            let refused = client.check(super::views("alice")).await.expect_err(way);
+            assert!(["UNAUTHENTICATED", "PERMISSION_DENIED"].contains(&refused.reason()), "{way}: {refused}");
+        }
+        if way == "offboarding" {
+            let whoami = sharded.run_by(&key.key, ROOT, "whoami").await?;
+            whoami.assert_refused(&["was revoked"]);
+        }
+    }
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_works_without_the_root_and_across_its_own_restart() -> anyhow::Result<()> {
+    let mut sharded = Sharded::start(3, 0, &[]).await?;
+    let leaked = sharded.holder("service:web", "reader").await?;
+    let other = crate::callers::key_of(sharded.cluster.client(ROOT), "service:web").await?;
+    sharded.cluster.kill(ROOT)?;
+    for node in HOSTS {
+        sharded.cluster.kill(node)?;
+    }
+    for node in HOSTS {
+        sharded.cluster.restart_unready(node)?;
+    }
+    for node in HOSTS {
+        sharded.until_serves(node).await?;
+    }
+    sharded.acme(3).create_grant(requests::grant("g2", "user:bob", "viewer", "document:plan")).await?;
+    sharded.acme(4).revoke_grants(requests::revoke("g1")).await?;
+    for node in HOSTS {
+        assert!(sharded.may_view(&leaked.key, node, "bob").await??);
+        assert!(!sharded.may_view(&leaked.key, node, "alice").await??);
+    }
+    sharded.run(HOST, "tenant list --timeout 1s").await?.assert_refused(&["shard `root` cannot be reached"]);
+
+    sharded.run(HOST, "shard block eu 0123456789ab").await?.assert_refused(&["key list"]);
+    sharded.must(HOST, &format!("shard block eu {} --reason leaked", id_of(&leaked))).await?;
+    for node in HOSTS {
+        assert_eq!(sharded.refusal(&leaked.key, node).await?, "PERMISSION_DENIED");
+        assert_eq!(sharded.refusal(&other.key, node).await?, "");
+    }
+    sharded.must(3, "shard block eu service:web --reason leaked").await?;
+    assert_eq!(sharded.refusal(&other.key, 4).await?, "PERMISSION_DENIED");
+    wait::until_true("the alarm", WAIT_TIMEOUT, async || {
+        let status = sharded.run(HOST, "shard status eu").await?;
+        Ok(format!("{status:?}").contains("SYSTEM_COPY_STALE"))
+    })
+    .await?;
+
+    // The step in the tenant does not wait for the root.
+    let offboarded = sharded.run(HOST, "--tenant acme offboard user:bob --reason left --timeout 2s").await?;
+    offboarded.assert_refused(&["`root`"]);
+    assert!(!sharded.may_view(&sharded.admin, 3, "bob").await??);
+
+    sharded.cluster.restart(ROOT).await?;
+    sharded.holder("service:new", "reader").await?;
+    assert_eq!(sharded.refusal(&other.key, ROOT).await?, "PERMISSION_DENIED", "a block outlasts the next copy");
+    sharded.must(ROOT, "shard unblock eu service:web").await?;
+    assert_eq!(sharded.refusal(&other.key, HOST).await?, "");
+    assert_eq!(sharded.refusal(&leaked.key, HOST).await?, "PERMISSION_DENIED");
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revocation_names_the_shard_that_it_has_not_reached() -> anyhow::Result<()> {
+    let mut sharded = Sharded::start(1, 0, &[]).await?;
+    let key = sharded.holder("service:web", "reader").await?;
+    let filter = v1::GrantFilter { subject: "service:web".to_owned(), ..Default::default() };
+    let revoke =
+        v1::RevokeGrantsByFilterRequest { tenant: "system".to_owned(), filter: Some(filter), ..Default::default() };
+    sharded.cluster.pause(HOST)?;
+    let impatient = sharded.cluster.node(ROOT).client_within(Duration::from_secs(2))?;
+    // The second call changes nothing, and must wait all the same.
+    for _ in 0..2 {
+        let unconfirmed = impatient.revoke_grants_by_filter(revoke.clone()).await.unwrap_err();
+        assert_eq!(unconfirmed.reason(), "SHARD_UNCONFIRMED", "{unconfirmed}");
+        assert!(unconfirmed.to_string().contains(": eu;"), "{unconfirmed}");
+    }
+    let unreachable = impatient.for_tenant("acme").check(super::views("alice")).await.unwrap_err();
+    assert_eq!(unreachable.reason(), "SHARD_UNREACHABLE", "{unreachable}");
+    // The root's own tenants and its membership do not depend on the shard.
+    sharded.must(ROOT, "role create viewer --permission document#view").await?;
+    sharded.must(ROOT, "cluster join-token create").await?;
+
+    sharded.cluster.resume(HOST)?;
+    sharded.cluster.client(ROOT).revoke_grants_by_filter(revoke).await?;
+    assert_eq!(sharded.refusal(&key.key, HOST).await?, "PERMISSION_DENIED");
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_in_a_tenant_suspends_the_rights_that_the_root_stores() -> anyhow::Result<()> {
+    let sharded = Sharded::start(1, 0, &[]).await?;
+    let key = sharded.holder("user:owner", "admin").await?.key;
+    let delegate = |friend: &str| format!("--tenant system grant user:{friend} reader tenant:acme");
+    sharded.run_by(&key, HOST, &delegate("first")).await?.done();
+    sharded.must(ROOT, "--tenant acme lock add user:owner --reason stolen").await?;
+    for node in [ROOT, HOST] {
+        sharded.run_by(&key, node, &delegate("second")).await?.assert_refused(&["suspended"]);
+    }
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_searches_every_shard_before_it_changes_any() -> anyhow::Result<()> {
+    let sharded = Sharded::start(1, 0, &[]).await?;
+    let subject = "user:zq-marker";
+    sharded.must(ROOT, &format!("--tenant system grant {subject} reader tenant:acme --id right")).await?;
+    sharded.must(ROOT, &format!("--tenant acme grant {subject} viewer document:plan --id live")).await?;
+    sharded.must(ROOT, "--tenant system revoke right").await?;
+    sharded.run(ROOT, &format!("audit erase {subject}")).await?.assert_refused(&["`live`", "`acme`"]);
+    assert!(sharded.must(ROOT, "--tenant system grants get right").await?.contains(subject));
+
+    sharded.must(ROOT, "--tenant acme revoke live").await?;
+    sharded.must(HOST, &format!("audit erase {subject}")).await?;
+    for line in ["--tenant system grants get right", "--tenant acme grants get live", "audit tail --shard eu -o json"] {
+        assert!(!sharded.must(ROOT, line).await?.contains(subject), "{line}");
+    }
+    // The copy goes on after the dump that an erasure causes.
+    let key = sharded.holder("service:web", "reader").await?;
+    assert_eq!(sharded.refusal(&key.key, HOST).await?, "");
+    assert_not_on_disks(&sharded.cluster, &[ROOT], b"document:plan")?;
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_administrator_of_a_tenant_lists_the_rights_over_it() -> anyhow::Result<()> {
+    let sharded = Sharded::start(1, 0, &[]).await?;
+    let boss = sharded.holder("user:boss", "admin").await?;
+    sharded.holder("service:web", "reader").await?;
+    let listed = sharded.run_by(&boss.key, HOST, "--tenant system grants list --scope tenant:acme").await?;
+    assert!(listed.stdout.contains("service:web"), "{listed:?}");
+    sharded.cluster.finish()
+}
