@@ -70,6 +70,8 @@ usage: cargo xtask COMMAND
                     send generated histories through the public API, and check every answer and change
   sim --topologies [--seed N | --from N --seeds N]
                     break links and disks at random, and check that a connected majority keeps serving
+  sim --shards [--seed N | --from N --seeds N] [--seconds N], or sim --shard-costs
+                    run clusters with shards under faults, or measure what shards cost
   differential [--cases N] [--seed S] [--keep-going]
                     compare the evaluator with a real SpiceDB on random data; a seed replays a case exactly
   jepsen ARGS...    inject faults into a cluster of real nodes and check its history; see `jepsen --help`

@@ -8,7 +8,7 @@ use portcullis_consensus::Ack;
 use portcullis_machine::Command;
 use portcullis_machine::command::{ConfigureLeases, CreateGrant, CreateRole, End, RevokeGrants, SetLeaderPreference};
 use portcullis_model::{Actor, Context, GrantId, NodeId, Object, Region, Subject, TenantId, Verified};
-use portcullis_node::{CheckQuery, Contextual, Decision, Freshness, Node, ServedBy, WriteError, WriteRequest};
+use portcullis_node::{CheckQuery, Contextual, Decision, Freshness, InForce, Node, ServedBy, WriteError, WriteRequest};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::clocks::Clocks;
 use crate::history::{By, Key, Operation, Outcome, Window};
 use crate::host::{Host, Order};
+use crate::shards::Home;
 use crate::time::pass;
 use crate::world::{Phase, World};
 
@@ -32,6 +33,8 @@ const LASTS_MS: std::ops::RangeInclusive<u64> = 4_500..=9_000;
 const TRIES_AGAIN: f64 = 0.1;
 /// The longest pause between two calls.
 const PAUSE_MS_MAX: u64 = 40;
+/// The scope of the grants in `system`.
+const RIGHT_SCOPE: &str = "tenant:default";
 
 /// Starts the clients of a node. They end with it.
 pub(crate) fn start(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>, seed: u64) {
@@ -197,14 +200,17 @@ impl Client {
 
     /// Calls the node and records the outcome.
     async fn call(&self, key: Key, asked: Operation) -> Outcome {
+        let home = self.world.shape.shards.home(key);
+        let Some(node) = home.replica(&self.node, self.world.calls()) else { return Outcome::Nothing };
+        let at = Self { world: Arc::clone(&self.world), host: Arc::clone(&self.host), node };
         let place = self.world.call(self.host.id, key, asked);
         let outcome = match asked {
-            Operation::Grant => self.write(key, grant(key), Ack::Everywhere).await,
-            Operation::GrantEarly => self.write(key, grant(key), Ack::Quorum).await,
-            Operation::GrantTimed(window) => self.write(key, grant_within(key, window), Ack::Everywhere).await,
-            Operation::Revoke => self.write(key, RevokeGrants { ids: [grant_id(key)].into() }, Ack::Everywhere).await,
-            Operation::Check => self.check(key, Freshness::Linearizable).await,
-            Operation::CheckClosed => self.check(key, Freshness::FailClosed).await,
+            Operation::Grant => at.write(key, grant_in(home, key), Ack::Everywhere).await,
+            Operation::GrantEarly => at.write(key, grant_in(home, key), Ack::Quorum).await,
+            Operation::GrantTimed(window) => at.write(key, grant_within(home, key, window), Ack::Everywhere).await,
+            Operation::Revoke => at.write(key, RevokeGrants { ids: [grant_id(key)].into() }, Ack::Everywhere).await,
+            Operation::Check => at.check(key, Freshness::Linearizable).await,
+            Operation::CheckClosed => at.check(key, Freshness::FailClosed).await,
         };
         if self.host.trap.is_dead() {
             // The machine has crashed, so the caller never gets a reply.
@@ -220,17 +226,23 @@ impl Client {
     async fn write(&self, key: Key, command: impl portcullis_machine::Operation, ack: Ack) -> Outcome {
         let command = command.proposal();
         let verb = if matches!(command.command(), Command::RevokeGrants(_)) { "revoke" } else { "grant" };
-        let mut write_request = WriteRequest { ack, ..write_request(command) };
+        let tenant = self.world.shape.shards.home(key).tenant();
+        let reason =
+            "r".repeat(self.world.shape.reason_bytes).parse().ok().filter(|_| self.world.shape.reason_bytes > 0);
+        let mut write_request = WriteRequest { tenant, reason, ack, ..write_request(command) };
         // Half of the writes have an idempotency key, like those of the client library, so that they can be retried.
         write_request.idempotency_key = has_key(key).then(|| parsed(&format!("{verb}-{}", key.0)));
-        match self.node.writes().write(write_request, Instant::now() + WRITE_TIMEOUT).await {
+        let in_force = if self.world.shape.shards.skips_wait { InForce::Here } else { InForce::InAllShards };
+        match self.node.writes().write_until(write_request, in_force, Instant::now() + WRITE_TIMEOUT).await {
             Ok(written) => {
                 if !self.host.trap.is_dead() {
                     self.world.wrote(written.revision.0);
                 }
                 Outcome::Done
             }
-            Err(WriteError::Unknown(_) | WriteError::UnexpectedOutcome) => Outcome::Unknown,
+            Err(WriteError::Unknown(_) | WriteError::Unconfirmed(_) | WriteError::UnexpectedOutcome) => {
+                Outcome::Unknown
+            }
             Err(
                 WriteError::Refused { .. }
                 | WriteError::NoLeader
@@ -250,7 +262,12 @@ impl Client {
 
     async fn check(&self, key: Key, freshness: Freshness) -> Outcome {
         let deadline = Instant::now() + CHECK_TIMEOUT;
-        match self.node.checks().check(freshness, &TenantId::default_tenant(), &question(key), deadline).await {
+        let home = self.world.shape.shards.home(key);
+        let mut question = question(key);
+        if home == Home::System {
+            (question.permission, question.resource) = (parsed("read"), parsed(RIGHT_SCOPE));
+        }
+        match self.node.checks().check(freshness, &home.tenant(), &question, deadline).await {
             Err(_) => Outcome::Unknown,
             Ok((answer, served)) => {
                 let by = match served.by {
@@ -306,10 +323,19 @@ pub(crate) fn grant(key: Key) -> Box<CreateGrant> {
     Box::new(CreateGrant { id, subject, role: parsed("viewer"), scope, start: None, end: End::Never })
 }
 
+/// Like [`grant`]. In `system`, it gives a caller's right.
+fn grant_in(home: Home, key: Key) -> Box<CreateGrant> {
+    let mut grant = grant(key);
+    if home == Home::System {
+        (grant.role, grant.scope) = (parsed("reader"), parsed(RIGHT_SCOPE));
+    }
+    grant
+}
+
 /// Returns the command that creates a time-limited grant.
-fn grant_within(key: Key, window: Window) -> Box<CreateGrant> {
+fn grant_within(home: Home, key: Key, window: Window) -> Box<CreateGrant> {
     let (start, end) = (Some(Clocks::true_wall(window.start_ms)), End::At(Clocks::true_wall(window.end_ms)));
-    Box::new(CreateGrant { start, end, ..*grant(key) })
+    Box::new(CreateGrant { start, end, ..*grant_in(home, key) })
 }
 
 /// Returns a grant's ID.

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::client::{role, write_request};
 use crate::host::{Host, name};
 use crate::network::PEER_PORT;
+use crate::shards;
 use crate::time::pass;
 use crate::world::{Phase, World};
 
@@ -26,6 +27,9 @@ pub(crate) fn take_part(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>) 
         return;
     }
     let (world, node) = (Arc::clone(world), Arc::clone(node));
+    if !world.shape.shards.voters.is_empty() {
+        tokio::spawn(shards::formation::create_roles(Arc::clone(&world), Arc::clone(&node)));
+    }
     if host.id == 1 {
         tokio::spawn(async move { lead(&world, &node).await });
     } else {
@@ -48,6 +52,7 @@ async fn lead(world: &World, node: &Node) {
         let addresses = (format!("{}:{PEER_PORT}", name(id)), format!("{}:{}", name(id), PEER_PORT + 1));
         let region = world.shape.region(id);
         let newcomer = Newcomer {
+            hosts_root: id <= world.shape.voters + world.shape.learners,
             id: NodeId(id),
             addresses,
             region,
@@ -70,6 +75,7 @@ async fn lead(world: &World, node: &Node) {
     }
     let made = node.writes().write(write_request(role()), deadline()).await;
     made.expect("the role is made");
+    shards::formation::create(world, node).await;
     while !holds_leases(world) {
         pass(LOOK_EVERY).await;
     }
@@ -81,5 +87,6 @@ fn votes(node: &Node, id: u64) -> bool {
 }
 
 fn holds_leases(world: &World) -> bool {
-    world.hosts.values().all(|host| host.node().is_some_and(|node| node.lease().epoch.is_some()))
+    let all_hold = |node: Arc<Node>| node.process().replicas().iter().all(|replica| replica.lease().epoch.is_some());
+    world.hosts.values().all(|host| host.node().is_some_and(all_hold))
 }

@@ -163,9 +163,13 @@ impl Host {
     }
 
     /// Restores the disk as of the crash, minus what a power loss may discard. The node must no longer be running.
-    /// Returns the number of state bytes lost, if any.
+    /// Returns the number of bytes that the root's state has lost, if any.
     pub fn lose_power(&self) -> Option<u64> {
         Disk::thaw(&self.folder);
+        let shards = std::fs::read_dir(self.folder.join("shards")).into_iter().flatten().flatten();
+        for shard in shards.map(|entry| entry.path()).collect::<std::collections::BTreeSet<_>>() {
+            self.disk.lose_power(&shard.join("state"));
+        }
         self.disk.lose_power(&self.folder.join("state"))
     }
 
@@ -192,7 +196,7 @@ impl Host {
         let seed = self.seed.wrapping_add(start.wrapping_mul(0x9E37_79B9_7F4A_7C15));
         let transport = GrpcTransport::dialling(NodeId(self.id), dial(&self, &world));
         let seams = Dependencies {
-            transport: Arc::new(Counted { transport: Arc::clone(&transport), host: Arc::clone(&self) }),
+            transport: Arc::new(Counted { transport: Arc::clone(&transport) as Arc<_>, host: Arc::clone(&self) }),
             clock: Arc::clone(&self.clocks) as Arc<_>,
             entropy: Arc::new(SeededEntropy(Mutex::new(StdRng::seed_from_u64(seed)))),
             writing: self.disk.writing(&self.trap),
@@ -213,7 +217,7 @@ impl Host {
         let serving = serve_peers(&node, listen(PEER_PORT, &self).await?, stopped);
         formation::take_part(&world, &self, &node);
         client::start(&world, &self, &node, seed);
-        if world.shape.clients > 0 {
+        if world.shape.clients > 0 && world.shape.shards.voters.is_empty() {
             watcher::serve(&world, &self, &node);
         }
         let ordered = async {

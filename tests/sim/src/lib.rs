@@ -5,7 +5,7 @@
 //! and log syncs ([`host`], [`disk`]). It uses turmoil's runtime, in which hosts run in turn for one millisecond each.
 //!
 //! Faults are injected from outside ([`fault`]) and at failpoints ([`trap`]). One seed in ten checks liveness on slow
-//! links instead ([`bulk`]), and [`liveness`] checks it on drawn topologies.
+//! links instead ([`bulk`]), and [`liveness`] checks it on drawn topologies. [`shards`] runs several Raft groups.
 //!
 //! The clients of [`client`] grant, revoke and check by calling the node directly. Those of [`generator`] send random
 //! histories through the whole public API.
@@ -35,6 +35,7 @@ mod network;
 pub mod passed;
 pub mod regions;
 pub mod run;
+pub mod shards;
 pub mod time;
 pub mod watcher;
 pub mod world;

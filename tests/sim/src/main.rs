@@ -2,6 +2,7 @@
 
 mod histories;
 mod mutants;
+mod sharded;
 mod sweep;
 mod table;
 mod topologies;
@@ -30,6 +31,12 @@ struct Flags {
     /// Check that a connected majority makes progress, whatever the other links and disks do.
     #[arg(long, conflicts_with_all = ["histories", "regions", "mutants", "seconds"])]
     topologies: bool,
+    /// Run clusters with shards, and check their tenants and their copies of `system`.
+    #[arg(long, conflicts_with_all = ["histories", "topologies", "regions", "mutants", "fault"])]
+    shards: bool,
+    /// Measure the latency, throughput and messages of shards.
+    #[arg(long, exclusive = true)]
+    shard_costs: bool,
     /// Print a history's findings and coverage as JSON, for the process that runs many.
     #[arg(long, hide = true, requires_all = ["histories", "seed"])]
     quiet: bool,
@@ -72,16 +79,26 @@ fn main() -> Result<ExitCode> {
         table::print()?;
         return Ok(ExitCode::SUCCESS);
     }
+    if flags.shard_costs {
+        sharded::print_costs()?;
+        return Ok(ExitCode::SUCCESS);
+    }
     if flags.mutants {
         return mutants::run(flags.seconds);
     }
     let Some(seed) = flags.seed else {
         let seeds = sweep::Seeds { from: flags.from, least: flags.seeds, budget: Duration::from_secs(flags.budget) };
+        if flags.shards {
+            return sharded::run(&seeds, flags.seconds);
+        }
         if flags.topologies {
             return topologies::run(&seeds);
         }
         return if flags.histories { histories::run(&seeds) } else { sweep::run(&seeds, flags.seconds) };
     };
+    if flags.shards {
+        return sharded::run_one(seed, flags.seconds);
+    }
     if flags.histories {
         return histories::run_one(seed, flags.quiet);
     }

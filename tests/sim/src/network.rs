@@ -11,8 +11,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, stream};
 use portcullis_consensus::{Traffic, Transport, TransportError};
-use portcullis_model::NodeId;
-use portcullis_server::{Connection, Dial, GrpcTransport};
+use portcullis_model::{GroupId, NodeId};
+use portcullis_server::{Connection, Dial};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::{TcpListener, TcpStream};
 
@@ -29,7 +29,7 @@ pub(crate) const PEER_PORT: u16 = 7_001;
 
 /// The server's transport, with a message counter.
 pub(crate) struct Counted {
-    pub(crate) transport: Arc<GrpcTransport>,
+    pub(crate) transport: Arc<dyn Transport>,
     pub(crate) host: Arc<Host>,
 }
 
@@ -58,6 +58,10 @@ impl Transport for Counted {
 
     fn chunks_delivered(&self, to: NodeId, address: &str) -> u64 {
         self.transport.chunks_delivered(to, address)
+    }
+
+    fn for_group(&self, group: GroupId) -> Option<Arc<dyn Transport>> {
+        Some(Arc::new(Self { transport: self.transport.for_group(group)?, host: Arc::clone(&self.host) }))
     }
 
     fn connect(&self, to: NodeId, address: &str) {

@@ -1,6 +1,7 @@
 //! The shared state of a simulation.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use portcullis_model::{ClusterId, Region};
 
 use crate::history::{Call, History, Key, Operation, Outcome, Window};
 use crate::host::Host;
+use crate::shards::Layout;
 use crate::time::TrueTime;
 use crate::watcher::Watchers;
 
@@ -40,6 +42,10 @@ pub struct Shape {
     pub clock_error_ms: u64,
     /// Whether the nodes serve the public API, for the generator of histories.
     pub serves_api: bool,
+    /// The length of the reason that clients give for a write, which sets the size of its entry.
+    pub reason_bytes: usize,
+    /// The shards other than the root, whose members are the voters and learners.
+    pub shards: Layout,
 }
 
 impl Shape {
@@ -55,12 +61,14 @@ impl Shape {
             faults: Faults::default(),
             clock_error_ms: CLOCK_ERROR_MS,
             serves_api: false,
+            reason_bytes: 0,
+            shards: Layout::default(),
         }
     }
 
     /// The ids of all nodes.
     pub fn nodes(&self) -> std::ops::RangeInclusive<u64> {
-        1..=self.voters + self.learners
+        1..=self.voters + self.learners + self.shards.outside
     }
 
     /// Returns a node's region. With WAN timing each node has its own; otherwise there are two, so that some writes are
@@ -96,6 +104,8 @@ pub struct World {
     pub hosts: BTreeMap<u64, Arc<Host>>,
     /// The watchers.
     pub watchers: Watchers,
+    /// The number of shards whose tenant has the granted role.
+    pub(crate) shards_with_role: AtomicUsize,
     shared: Mutex<Shared>,
 }
 
@@ -144,7 +154,15 @@ impl World {
             removed: None,
             proved: Vec::new(),
         };
-        Arc::new(Self { seed, shape, truth, hosts, watchers: Watchers::default(), shared: Mutex::new(shared) })
+        Arc::new(Self {
+            seed,
+            shape,
+            truth,
+            hosts,
+            watchers: Watchers::default(),
+            shards_with_role: AtomicUsize::new(0),
+            shared: Mutex::new(shared),
+        })
     }
 
     /// Returns the current phase.

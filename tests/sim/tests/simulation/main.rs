@@ -6,6 +6,7 @@ mod messages;
 mod power;
 mod regions;
 mod replay;
+mod shards;
 mod slow_links;
 mod succession;
 
