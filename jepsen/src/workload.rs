@@ -73,7 +73,7 @@ impl Kind {
 
     /// Returns whether the workload requires authentication.
     pub fn callers(&self) -> AuthMode {
-        let secured = [keys::KIND.name, revocation::STREAM.name, revocation::LOCKS.name];
+        let secured = [keys::KIND.name, revocation::STREAM.name, revocation::SHARD.name, revocation::LOCKS.name];
         if secured.contains(&self.name) { AuthMode::Proven } else { AuthMode::Believed }
     }
 }
@@ -95,6 +95,7 @@ pub const ALL: &[Kind] = &[
     revocation::JSON,
     revocation::AUTHZEN,
     revocation::STREAM,
+    revocation::SHARD,
     revocation::LOCKS,
 ];
 

@@ -38,6 +38,10 @@ pub(crate) const LINKS: Plan = Plan {
     name: "links",
     args: "--nodes 4 --learners 1 --workload revocation-stream --nemesis mtu,flap --seed 1 --time 35 --clients 12",
 };
+pub(crate) const SHARD: Plan = Plan {
+    name: "shard",
+    args: "--nodes 4 --workload revocation-shard --nemesis partition,pause,kill --seed 7 --time 40 --clients 12",
+};
 pub(crate) const REGIONS: Plan =
     Plan { name: "regions", args: "--nodes 3 --workload locks --nemesis region --seed 1 --time 35 --clients 12" };
 /// With this seed, each operator mistake is injected once.

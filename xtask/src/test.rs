@@ -34,6 +34,9 @@ const HISTORIES_FULL_S: &str = "600";
 /// Drawn topologies of the default run and of a full one.
 const TOPOLOGIES: &str = "30";
 const TOPOLOGIES_FULL: &str = "300";
+/// Simulated clusters with shards of the default run and of a full one.
+const SHARDED: &str = "10";
+const SHARDED_FULL: &str = "100";
 
 /// Runs the steps that the arguments select, prints a summary, and fails if any step failed.
 pub(crate) fn run(checkout: &Path, args: &[&str]) -> Result<ExitCode> {
@@ -109,6 +112,10 @@ impl Run<'_> {
             let seeds = if full { TOPOLOGIES_FULL } else { TOPOLOGIES };
             subprocess::finish(sim::command(self.cargo, &["--topologies", "--seeds", seeds]))
         });
+        steps.check("shards", || {
+            let seeds = if full { SHARDED_FULL } else { SHARDED };
+            subprocess::finish(sim::command(self.cargo, &["--shards", "--seeds", seeds]))
+        });
         steps.check("histories", || {
             let budget = if full { HISTORIES_FULL_S } else { "0" };
             subprocess::finish(sim::command(self.cargo, &["--histories", "--seeds", HISTORIES, "--budget", budget]))
@@ -122,6 +129,7 @@ impl Run<'_> {
             steps.run("bulk", || self.harness(&jepsen::BULK, None));
             steps.run("backup", || self.harness(&jepsen::BACKUP, None));
             steps.run("links", || self.harness(&jepsen::LINKS, None));
+            steps.run("forwarding", || self.harness(&jepsen::SHARD, None));
             steps.run("regions", || self.harness(&jepsen::REGIONS, None));
             steps.run("operator", || self.harness(&jepsen::OPERATOR, None));
             steps.run("clocks", || self.harness(&jepsen::CLOCKS, None));

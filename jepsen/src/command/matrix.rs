@@ -158,6 +158,8 @@ mod tests {
             ("keys", Nemesis::Corrupt),
             ("revocation-stream", Nemesis::Membership),
             ("revocation-stream", Nemesis::Corrupt),
+            ("revocation-shard", Nemesis::Membership),
+            ("revocation-shard", Nemesis::Corrupt),
             ("locks", Nemesis::Membership),
             ("locks", Nemesis::Corrupt),
             ("backup", Nemesis::Membership),

@@ -68,6 +68,13 @@ pub const STREAM: Kind = Kind {
     make: |desk| over_grpc(portcullis::streamed, desk),
     ..KIND
 };
+/// The workload on a secured cluster, in a shard other than the root.
+pub const SHARD: Kind = Kind {
+    name: "revocation-shard",
+    what: "`revocation` with TLS and authentication, in a shard that the first node does not host",
+    make: |desk| over_grpc(|client| portcullis::in_shard(&client), desk),
+    ..KIND
+};
 /// The workload on a secured cluster, where restrictions take the place of revocations.
 pub const LOCKS: Kind = Kind {
     name: "locks",
