@@ -52,6 +52,18 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 1m
         exp_samples: [{ labels: '{alertname="PortcullisNoReadyNode"}', value: 1 }]
+  - name: PortcullisShardUnavailable
+    interval: 1m
+    input_series:
+      - *healthy
+      - series: 'portcullis_shard_ready{job="portcullis",instance="a",shard="root"}'
+        values: 1x60
+      - series: 'portcullis_shard_ready{job="portcullis",instance="a",shard="eu"}'
+        values: 0x60
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples: [{ labels: '{alertname="PortcullisShardUnavailable"}', value: 1 }]
   - name: PortcullisFrequentElections
     interval: 1m
     input_series:

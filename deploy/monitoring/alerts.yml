@@ -57,6 +57,16 @@ groups:
         annotations:
           summary: "No node of {{ $labels.job }} can answer linearizable checks."
           runbook: "docs/runbook.md#portcullisnoreadynode"
+      - alert: PortcullisShardUnavailable
+        expr: |
+          max by (namespace, job, shard) (portcullis_shard_ready) == 0
+            and on (namespace, job) max by (namespace, job) (portcullis_ready) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "No node of {{ $labels.job }} can serve the shard {{ $labels.shard }}."
+          runbook: "docs/runbook.md#portcullisshardunavailable"
       - alert: PortcullisFrequentElections
         expr: max by (namespace, job) (changes(portcullis_raft_term[15m])) > 5
         for: 5m
