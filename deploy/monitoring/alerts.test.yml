@@ -55,7 +55,8 @@ tests:
   - name: PortcullisShardUnavailable
     interval: 1m
     input_series:
-      - *healthy
+      - series: 'portcullis_ready{job="portcullis",instance="a"}'
+        values: 1x60
       - series: 'portcullis_shard_ready{job="portcullis",instance="a",shard="root"}'
         values: 1x60
       - series: 'portcullis_shard_ready{job="portcullis",instance="a",shard="eu"}'
