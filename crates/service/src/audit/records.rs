@@ -120,6 +120,9 @@ impl Service {
 async fn scope(caller: Caller, given: &str, default: &str) -> Result<(Call<()>, Option<TenantId>, Revision), Error> {
     let tenant: Option<TenantId> = wire::optional("tenant", given)?;
     if let Some(call) = caller.having(&[Right::Audit], &TenantId::system()).await? {
+        if let Some(tenant) = &tenant {
+            call.require_unlocked(tenant).await?;
+        }
         return Ok((call, tenant, Revision::default()));
     }
     let tenant = tenant.map_or_else(|| wire::tenant(default), Ok)?;
