@@ -218,8 +218,11 @@ async fn backups_of_one_revision_that_begin_in_the_same_second_are_all_stored() 
     let mut fleet = Fleet::new().await?;
     found(&mut fleet, "--node-id 1", &[]).await?;
     let create = async || must(&fleet, 1, "backup create DIR/backups/").await;
-    tokio::try_join!(create(), create(), create())?;
-    assert_eq!(must(&fleet, 1, "backup list DIR/backups -o json").await?.lines().count(), 3);
+    // A node streams at most two backups at once.
+    for _ in 0..2 {
+        tokio::try_join!(create(), create())?;
+    }
+    assert_eq!(must(&fleet, 1, "backup list DIR/backups -o json").await?.lines().count(), 4);
     Ok(())
 }
 
