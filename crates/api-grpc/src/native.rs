@@ -280,6 +280,7 @@ services! {
         fn block_caller(v1::BlockCallerRequest) -> v1::BlockCallerResponse;
         fn unblock_caller(v1::UnblockCallerRequest) -> v1::UnblockCallerResponse;
         fn place_tenant(v1::PlaceTenantRequest) -> v1::PlaceTenantResponse;
+        fn locate_tenants(v1::LocateTenantsRequest) -> v1::LocateTenantsResponse;
         fn join_without_root(v1::JoinRequest) -> v1::JoinResponse;
     }
     targets_server::{Targets, TargetsServer} {

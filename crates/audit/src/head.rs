@@ -57,7 +57,7 @@ pub struct KeyError(String);
 pub enum HeadError {
     #[error("the head is not a signed checkpoint: it was modified or truncated")]
     Malformed,
-    #[error("the head is for `{found}` but the key is for `{expected}`: they belong to different clusters")]
+    #[error("the head is for `{found}` but the key is for `{expected}`: they belong to different clusters or shards")]
     OtherLog { found: String, expected: String },
     #[error("the head is not signed by key {0:08x}: use the key that was active at the time, see `audit keys`")]
     OtherKey(u32),

@@ -23,7 +23,7 @@ const UNVERIFIED_FORM_BYTES_MAX: usize = 32 * 1_024;
 /// The one page that is shown when the session cannot be verified.
 const CLUSTER: &str = "/ui/cluster";
 /// The pages that are about the whole cluster, whichever tenant is selected.
-const ROOT_PAGES: [&str; 2] = [CLUSTER, "/ui/tenants"];
+const ROOT_PAGES: [&str; 3] = [CLUSTER, "/ui/cluster/backup", "/ui/tenants"];
 
 const SECURITY_HEADERS: [(&str, &str); 6] = [
     (

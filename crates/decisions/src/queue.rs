@@ -24,7 +24,8 @@ pub(crate) struct Open {
     pub(crate) stopped: AtomicBool,
     pub(crate) meter: Meter,
     pub(crate) policy: Policy,
-    pub(crate) queue: SyncSender<QueuedDecision>,
+    /// Its slots are allocated at the start, in each replica, so they hold only pointers.
+    pub(crate) queue: SyncSender<Box<QueuedDecision>>,
     pub(crate) writer: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -44,7 +45,7 @@ impl Open {
         if !selected && grant.is_none_or(|grant| self.standing.has(tenant, grant)) {
             return;
         }
-        if self.queue.try_send(QueuedDecision::new(decided, now(), selected)).is_err() {
+        if self.queue.try_send(Box::new(QueuedDecision::new(decided, now(), selected))).is_err() {
             self.lose(1);
         }
     }

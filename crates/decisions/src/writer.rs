@@ -37,7 +37,7 @@ const TRY_AGAIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Writer {
     open: Arc<Open>,
-    noted: Receiver<QueuedDecision>,
+    noted: Receiver<Box<QueuedDecision>>,
     access_of: AccessOf,
     time: ConfirmedTime,
     /// Whether pruning by age is waiting for a confirmed time.
@@ -61,7 +61,7 @@ pub(crate) struct Writer {
 impl Writer {
     pub(crate) fn new(
         open: Arc<Open>,
-        noted: Receiver<QueuedDecision>,
+        noted: Receiver<Box<QueuedDecision>>,
         access_of: AccessOf,
         time: ConfirmedTime,
         folder: PathBuf,
@@ -114,7 +114,7 @@ impl Writer {
         // Take at most one queue's worth, because new decisions may arrive as fast as they are written.
         for _ in 0..QUEUE_MAX {
             let Ok(noted) = self.noted.try_recv() else { break };
-            self.take(noted);
+            self.take(*noted);
             if self.lines.len() >= BATCH_BYTES {
                 self.write()?;
             }

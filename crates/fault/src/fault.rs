@@ -172,6 +172,18 @@ faults! {
     ShortQuarantine,
     /// A holder that acknowledges slowly is renewed.
     SlowHolderRenewed,
+    /// A shard applies a batch of `system` whichever position it continues.
+    CopyOfAnyPosition,
+    /// A dump of `system` leaves the rows that the root no longer has.
+    DumpKeepsRows,
+    /// A copy of `system` does not count as a reduction of rights.
+    CopyReducesNothing,
+    /// A shard serves callers before its copy includes the entry that lists it as formed.
+    ServesWhileForming,
+    /// A write to `system` does not wait for other shards.
+    NoWaitForShards,
+    /// A write to `system` that changed nothing does not wait for other shards.
+    NoWaitIfUnchanged,
 }
 
 /// The enabled mutants. Empty outside of test builds.

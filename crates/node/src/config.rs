@@ -52,6 +52,8 @@ pub struct Databases {
     pub state_buffer_bytes: usize,
     /// The size of the recent log entries that stay in memory, in bytes.
     pub log_tail_bytes: usize,
+    /// The number of operations that may wait for the log's writer. Their memory is allocated at the start.
+    pub log_queue_max: usize,
     /// The block cache size of the state, in bytes.
     pub state_cache_bytes: usize,
     /// The memory of the lookups that are kept between their pages, in bytes.
@@ -66,6 +68,8 @@ impl Databases {
     /// Returns the settings of one replica. A node may host many shards besides the root, so each gets a share.
     pub(crate) fn of(self, group: GroupId) -> Self {
         const SHARE: usize = 4;
+        const QUEUE_SHARE: usize = 16;
+        const WAL_BYTES_MAX: u64 = 1_024 * 1_024;
         if group == ROOT_GROUP {
             return self;
         }
@@ -75,6 +79,8 @@ impl Databases {
             log_tail_bytes: self.log_tail_bytes / SHARE,
             state_cache_bytes: self.state_cache_bytes / SHARE,
             lookup_cache_bytes: self.lookup_cache_bytes / SHARE,
+            log_queue_max: self.log_queue_max / QUEUE_SHARE,
+            wal_bytes: self.wal_bytes.min(WAL_BYTES_MAX),
             ..self
         }
     }
@@ -88,6 +94,7 @@ impl Default for Databases {
             log_buffer_bytes: log.write_buffer_bytes,
             state_buffer_bytes: state.write_buffer_bytes,
             log_tail_bytes: log.tail_bytes,
+            log_queue_max: log.queue_max,
             state_cache_bytes: state.block_cache_bytes,
             lookup_cache_bytes: 128 * 1_024 * 1_024,
             wal_bytes: u64::MAX,

@@ -42,6 +42,8 @@ pub struct Node {
     pub(crate) process: Arc<Process>,
     pub(crate) group_id: GroupId,
     pub(crate) this: Weak<Self>,
+    /// The runtime that it was started in.
+    pub(crate) runtime: tokio::runtime::Handle,
     pub(crate) lineage: std::sync::OnceLock<portcullis_storage::state::Lineage>,
     pub(crate) group: Arc<Group>,
     pub(crate) reader: Reader,

@@ -10,6 +10,7 @@
 mod copy;
 mod directory;
 mod follow;
+mod health;
 mod host;
 mod manage;
 mod messages;
@@ -19,6 +20,7 @@ mod root_write;
 pub(crate) use copy::{CopyState, keep_copying};
 pub use directory::Directory;
 pub(crate) use follow::follow_directory;
+pub use health::ShardHealth;
 pub(crate) use host::Host;
 pub use manage::CopyStatus;
 pub(crate) use manage::follow_addresses;

@@ -170,6 +170,7 @@ impl Node {
                 process: Arc::clone(&process),
                 group_id: replica.group,
                 this: this.clone(),
+                runtime: tokio::runtime::Handle::current(),
                 lineage: OnceLock::new(),
                 group,
                 refused: RefusedCalls::new(reader.subscribe_to_erasures()),
@@ -258,10 +259,10 @@ fn open(process: &Process, replica: &ReplicaConfig) -> Result<(log::Log, Reading
         faults,
         write_buffer_bytes: log_buffer_bytes,
         tail_bytes: databases.log_tail_bytes,
+        queue_max: databases.log_queue_max,
         wal_bytes,
         opening_threads,
         points: points.clone(),
-        ..log::Options::default()
     };
     let log = log::Log::open(&log_folder, &options, log::Owner { group: replica.group.0, node: config.id.0 });
     let log = log.map_err(|error| {

@@ -99,6 +99,8 @@ fn with_all_tenants(matches: &ArgMatches) -> Option<&ArgMatches> {
 /// Returns the arguments of the innermost command, if it was given `--shard`.
 fn with_shard(matches: &ArgMatches) -> Option<&ArgMatches> {
     match matches.subcommand() {
+        // These read one tenant's part of the selected log.
+        Some(("tail" | "show" | "refused", _)) => None,
         Some((_, inner)) => with_shard(inner),
         None => matches!(matches.try_get_one::<String>("shard"), Ok(Some(_))).then_some(matches),
     }
@@ -125,8 +127,8 @@ mod tests {
         );
         assert_eq!(refusal("portcullis --tenant a offboard user:eve"), None);
         assert!(refusal("portcullis --tenant a lock remove l --all-tenants").unwrap().starts_with("--tenant does not"));
-        assert_eq!(refusal("portcullis audit tail --shard eu"), None);
-        assert!(refusal("portcullis audit tail --shard eu --tenant a").unwrap().starts_with("--tenant does not"));
+        assert_eq!(refusal("portcullis audit tail --shard eu --tenant a"), None);
+        assert!(refusal("portcullis audit head --shard eu --tenant a").unwrap().starts_with("--tenant does not"));
         assert!(refusal("portcullis --tenant a demo").unwrap().starts_with("--tenant does not apply to `demo`"));
     }
 }

@@ -215,8 +215,7 @@ impl Service {
     pub async fn authorize_monitoring(&self, request: &Request<()>, deadline: Instant) -> Result<(), Error> {
         let needed = || Ok(RequiredPermissions { rights: &[Right::Read], tenant: TenantId::system() });
         let process = self.node.process();
-        let serves =
-            |replica: &Arc<Node>| replica.is_root() || replica.shards().progress().is_some_and(|copy| copy.is_serving);
+        let serves = |replica: &Arc<Node>| replica.shards().is_serving();
         // A node must stay observable while the root is unreachable, so any replica that can answer will do.
         let replica = process.replicas().into_iter().filter(serves).min_by_key(|replica| !replica.holds_lease());
         let Some(replica) = replica.or_else(|| (!self.callers.are_authenticated()).then(|| Arc::clone(&self.node)))

@@ -123,6 +123,7 @@ async fn execute(
             batch.write(later, &mut report).await?;
         }
     }
+    own.call.await_child_tenants(&own.tenant).await?;
     Ok(report.response)
 }
 

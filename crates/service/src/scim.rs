@@ -201,13 +201,14 @@ impl Session {
     async fn delete(&mut self, kind: Kind, id: String) -> Result<(), Error> {
         let entry = self.read(move |directory| directory.require(kind, &id)).await?;
         if kind == Kind::User {
-            if !self.call.node.is_root() {
-                // The root may be unreachable, and the user's access must end nevertheless.
+            if self.call.node.process().is_sharded() {
+                // Another shard may be unreachable, and the user's access must end nevertheless.
                 let deactivation = || Ok(Edit::Remove(Removals::deactivation()));
                 self.edit(protocol::Kind::User, entry.id.as_str(), deactivation).await?;
             }
             self.delete_aliases(&entry).await?;
             self.revoke_rights(entry.subject()).await?;
+            self.call.with(()).await_child_tenants(&self.tenant).await?;
         } else {
             self.leave_parents_of_other_form(entry.clone()).await?;
         }

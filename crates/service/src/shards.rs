@@ -1,21 +1,25 @@
 //! `portcullis.v1.Shards`.
 
 mod choice;
+mod listing;
 pub(crate) mod routing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use portcullis_consensus::{NodeRole, Peer};
+use portcullis_consensus::Peer;
 use portcullis_identity::api_key;
 use portcullis_machine::shard::{
     BlockCaller, ChangeShard, CreateShard, Membership, Phase, PlaceTenant, ROOT_NAME, Refusal, Shard, ShardChange,
 };
-use portcullis_model::{GrantFilter, KeyId, NodeId, Object, Region, TenantId};
-use portcullis_node::{Directory, Freshness, Node, ROOT_GROUP, ShardError, WriteError};
+use portcullis_model::{
+    GrantFilter, KeyId, NodeId, Object, Reason, Region, SubjectFilter, TenantId, TupleFilter, Which,
+};
+use portcullis_node::{Right, ShardError, WriteError};
 use portcullis_wire::{self as wire, v1};
 use tokio::time::Instant;
 
+use self::listing::describe;
 use crate::call::{Call, position};
 use crate::cluster::node_id;
 use crate::{Code, Error, Request, Service, error};
@@ -34,7 +38,7 @@ impl Service {
         let regions = message.regions.iter().map(|region| wire::field("regions", region));
         let regions: BTreeSet<Region> = regions.collect::<Result<_, _>>()?;
         let voters = call.voters(&message, &regions).await?;
-        let options = with_reason(message.reason);
+        let options = with_reason(message.reason)?;
         let create = CreateShard { name: message.name.clone(), regions, voters };
         call.write(TenantId::system(), Some(&options), create).await?;
         let shard = call.listed(&message.name).await?;
@@ -47,46 +51,6 @@ impl Service {
         shards.await_copies(written.revision, Some(shard.id), call.deadline).await?;
         call.notify_all().await;
         Ok(v1::CreateShardResponse { shard: Some(call.described(&shard.name).await?) })
-    }
-
-    pub async fn list_shards(&self, request: Request<v1::ListShardsRequest>) -> Result<v1::ListShardsResponse, Error> {
-        let (call, _) = Call::new(self, request).await?.split();
-        let nodes = call.nodes().await?.into_iter().map(|(id, Peer { peer, client, region })| v1::ShardHost {
-            id: id.0,
-            region: region.map(|region| region.to_string()).unwrap_or_default(),
-            client,
-            peer,
-        });
-        let directory = call.node.process().directory();
-        let others = directory.shards().map(|shard| describe(&directory, shard));
-        Ok(v1::ListShardsResponse {
-            shards: std::iter::once(describe_root(&call.node)).chain(others).collect(),
-            nodes: nodes.collect(),
-        })
-    }
-
-    pub async fn get_shard_status(
-        &self,
-        request: Request<v1::GetShardStatusRequest>,
-    ) -> Result<v1::GetShardStatusResponse, Error> {
-        let (call, message) = Call::new(self, request).await?.split();
-        call.require_named(&message.name)?;
-        let source = call.fresh_source(Freshness::MinimizeLatency).await?;
-        let copy = call.node.shards().copy_status(&source)?;
-        let directory = call.node.process().directory();
-        let shard = directory.named(&message.name).map(|shard| describe(&directory, shard));
-        let placed = directory.tenants.iter().filter(|(_, shard)| **shard == call.node.group_id());
-        let block = |lock: &portcullis_model::Lock| v1::Block {
-            caller: lock.target.to_string(),
-            lock: Some(wire::wire_lock(lock)),
-        };
-        Ok(v1::GetShardStatusResponse {
-            shard: Some(shard.unwrap_or_else(|| describe_root(&call.node))),
-            status: Some(crate::cluster::status(&call.node).await),
-            system_revision: copy.position.0,
-            blocks: copy.blocks.iter().map(block).collect(),
-            tenants: placed.map(|(tenant, _)| tenant.to_string()).collect(),
-        })
     }
 
     pub async fn delete_shard(
@@ -141,7 +105,7 @@ impl Service {
         // The shard's step cannot be undone, so the root's is tried first.
         let change = ShardChange::RemoveNode(node);
         let command = ChangeShard { id: shard.id, name: shard.name.clone(), change };
-        let options = with_reason(message.reason.clone());
+        let options = with_reason(message.reason.clone())?;
         call.dry_run(call.write_request(TenantId::system(), Some(&options), command).await?.untyped()).await?;
         call.node.shards().remove_member(shard.id, node, call.deadline).await?;
         call.change(&shard, change, message.reason).await?;
@@ -203,6 +167,10 @@ impl Service {
         } else {
             let group = directory.named(&shard).map(|shard| shard.id);
             let group = group.ok_or_else(|| error::refused(&Refusal::Missing(shard.clone()).into()))?;
+            if directory.tenants.get(&id) == Some(&group) {
+                // A caller that repeats the call concludes from the refusal that the tenant can be used.
+                call.node.shards().await_copies(directory.revision, Some(group), call.deadline).await?;
+            }
             let written = call.write(TenantId::system(), options, PlaceTenant { id, shard: shard.clone() }).await?;
             call.node.shards().await_copies(written.revision, Some(group), call.deadline).await?;
             written
@@ -234,6 +202,22 @@ impl Call<()> {
         self.node.shards().catch_up(self.deadline).await?;
         let source = self.source(None).await?;
         Ok(!self.node.reads().grants(&source, &TenantId::system(), (filter, true), None, 1)?.found.items.is_empty())
+    }
+
+    /// Waits for all shards if the rights over a tenant extend to others, which any shard may own. It follows the revocation of such
+    /// rights, also one that found none, because an earlier call may have revoked them.
+    pub(crate) async fn await_child_tenants(&self, tenant: &TenantId) -> Result<(), Error> {
+        if !self.node.process().is_sharded() {
+            return Ok(());
+        }
+        let Object { object_type, key } = Right::scope(tenant);
+        let subject = SubjectFilter { object_type, which: Some(Which::One(key)), relation: None };
+        let filter = TupleFilter { subject: Some(subject), ..TupleFilter::default() };
+        let source = self.source(None).await?;
+        if !self.node.reads().relationships(&source, &TenantId::system(), &filter, None, 1)?.found.items.is_empty() {
+            self.node.shards().await_all(self.deadline).await?;
+        }
+        Ok(())
     }
 
     async fn voters(
@@ -297,7 +281,7 @@ impl Call<()> {
 
     async fn change(&self, shard: &Shard, change: ShardChange, reason: String) -> Result<(), Error> {
         let command = ChangeShard { id: shard.id, name: shard.name.clone(), change };
-        self.write(TenantId::system(), Some(&with_reason(reason)), command).await?;
+        self.write(TenantId::system(), Some(&with_reason(reason)?), command).await?;
         Ok(self.node.shards().refresh(self.deadline).await?)
     }
 
@@ -347,40 +331,14 @@ fn check_region(
     Err(error::invalid(field, &problem))
 }
 
-fn with_reason(reason: String) -> v1::WriteOptions {
-    v1::WriteOptions { reason, ..v1::WriteOptions::default() }
+fn with_reason(reason: String) -> Result<v1::WriteOptions, Error> {
+    wire::optional::<Reason>("reason", &reason)?;
+    Ok(v1::WriteOptions { reason, ..v1::WriteOptions::default() })
 }
 
 fn still_forming(shard: &Shard, problem: &ShardError) -> Error {
     let why = if let ShardError::Unreachable { why, .. } = problem { why.clone() } else { problem.to_string() };
     Error::new(Code::FailedPrecondition, "SHARD_FORMING", format!("{why}; {}", Refusal::Forming(shard.name.clone())))
-}
-
-fn describe(directory: &Directory, shard: &Shard) -> v1::Shard {
-    let with = |kind| shard.members.iter().filter(|(_, is)| **is == kind).map(|(id, _)| id.0).collect();
-    v1::Shard {
-        name: shard.name.clone(),
-        id: shard.id.0,
-        regions: shard.regions.iter().map(ToString::to_string).collect(),
-        voters: with(Membership::Voter),
-        learners: with(Membership::Learner),
-        tenants: directory.tenants.values().filter(|id| **id == shard.id).count() as u64,
-        forming: shard.state == Phase::Forming,
-    }
-}
-
-fn describe_root(root: &Node) -> v1::Shard {
-    let members = root.group_status().nodes;
-    let with =
-        |learns| members.iter().filter(|it| (it.role == NodeRole::Learner) == learns).map(|it| it.id.0).collect();
-    v1::Shard {
-        name: ROOT_NAME.to_owned(),
-        id: ROOT_GROUP.0,
-        voters: with(false),
-        learners: with(true),
-        tenants: root.shards().tenant_count() as u64,
-        ..v1::Shard::default()
-    }
 }
 
 impl From<ShardError> for Error {

@@ -145,7 +145,8 @@ async fn apply(call: Call<()>, tenant: TenantId, receiver: &Receiver, event: &Se
     if not_before {
         let call = call.needing(&[Right::Signal], &TenantId::system()).await?;
         let advance = AdvanceNotBefore { subject, time: event.issued.plus_ms(SECOND_MS) };
-        write(&call, TenantId::system(), reason, advance).await?;
+        // The event's types and its transmitter stay in the tenant's shard.
+        write(&call, TenantId::system(), reason.filter(|_| call.node.is_root()), advance).await?;
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use portcullis_machine::shard::ReleaseTenant;
 use portcullis_model::{Tenant, TenantId};
 use portcullis_node::Node;
 use portcullis_wire::{self as wire, v1};
+use tokio::time::Instant;
 
 use crate::call::{Call, position};
 use crate::{Error, Request, Service, error, paging};
@@ -87,15 +88,24 @@ async fn delete_placed(call: &Call<v1::DeleteTenantRequest>, id: TenantId) -> Re
     let missing = || error::refused(&Refusal::TenantMissing(id.clone()));
     let generation = call.node.shards().placement(&id)?.ok_or_else(missing)?.generation;
     let options = call.message.options.as_ref();
-    if let Err(problem) = call.write(TenantId::system(), options, DeleteTenant { id: id.clone() }).await
+    // A repetition of an earlier tenant's deletion must spare this one, and gets its result from the root.
+    if !is_repetition(call).await?
+        && let Err(problem) = call.write(TenantId::system(), options, DeleteTenant { id: id.clone() }).await
         && !matches!(problem.details().cause, Some(error::Cause::Refused(Refusal::TenantMissing(_))))
     {
         return Err(problem);
     }
     let later = options.map(|options| v1::WriteOptions { preconditions: Vec::new(), ..options.clone() });
-    let written =
-        call.in_force_here().write(TenantId::system(), later.as_ref(), ReleaseTenant { id, generation }).await?;
+    let written = call.write(TenantId::system(), later.as_ref(), ReleaseTenant { id, generation }).await?;
     Ok(v1::DeleteTenantResponse { position: Some(position(&call.node, &written)) })
+}
+
+/// Returns whether the root knows the call's idempotency key. An unreachable root does not prevent a deletion.
+async fn is_repetition(call: &Call<v1::DeleteTenantRequest>) -> Result<bool, Error> {
+    let Some(key) = wire::idempotency_key(call.message.options.as_ref())? else { return Ok(false) };
+    let now = Instant::now();
+    let halfway = now + call.deadline.saturating_duration_since(now) / 2;
+    Ok(call.node.shards().is_recorded(call.admission.actor.caller.clone(), key, halfway).await.unwrap_or(false))
 }
 
 impl<T> Call<T> {

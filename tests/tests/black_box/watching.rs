@@ -322,7 +322,7 @@ async fn invalid_watches_are_refused_with_a_reason() -> anyhow::Result<()> {
     };
     for (request, reason, says) in [
         (since("nonsense"), "INVALID_FIELD", "since: `nonsense` is not a valid token"),
-        (since(&other_group), "TOKEN_OF_OTHER_GROUP", "the token belongs to group 7"),
+        (since(&other_group), "TOKEN_OF_OTHER_GROUP", "the token is of the shard with id 7"),
         (since(&ahead), "NOT_FRESH", "was not visible here by the deadline"),
         (tenant("nobody"), "TENANT_NOT_FOUND", "tenant `nobody` does not exist"),
         (tenant("a!b"), "INVALID_FIELD", "tenant: "),

@@ -87,6 +87,14 @@ impl Client {
         place_tenant: ShardsClient, PlaceTenantRequest => PlaceTenantResponse, write, key
     );
     method!(
+        /// Returns the shards of up to 1,000 tenants, and omits those that do not exist.
+        ///
+        /// # Errors
+        ///
+        /// The [common errors](Error#common-errors).
+        locate_tenants: ShardsClient, LocateTenantsRequest => LocateTenantsResponse, call
+    );
+    method!(
         /// Joins a node to the cluster without making it a member of the root shard.
         ///
         /// # Errors

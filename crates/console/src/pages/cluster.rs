@@ -11,6 +11,7 @@ use maud::{Markup, html};
 use portcullis_service::{Code, Error};
 use portcullis_wire::v1::{self, NodeRole};
 
+use self::shards::Shards;
 use super::access::counted;
 use crate::ui::{self, Tone};
 use crate::{Context, Outcome, Page, Route};
@@ -34,15 +35,12 @@ struct View {
 async fn show(cx: &Context) -> Outcome {
     let live = match &cx.unavailable {
         Some(error) => unverified::draw(cx, error).await,
-        None => match View::read(cx).await {
-            Ok(view) => {
-                let shards = shards::draw(cx).await;
-                html! { (view.draw(cx.service.is_sharded())) (shards) }
-            }
-            Err(error) if matches!(error.details().code, Code::Unavailable | Code::DeadlineExceeded) => {
+        None => match join(View::read(cx), Shards::read(cx)).await {
+            (Ok(view), shards) => html! { (view.draw(&shards)) (shards.draw()) },
+            (Err(error), _) if matches!(error.details().code, Code::Unavailable | Code::DeadlineExceeded) => {
                 unverified::draw(cx, &error).await
             }
-            Err(error) => return Err(error),
+            (Err(error), _) => return Err(error),
         },
     };
     let body = html! {
@@ -83,7 +81,7 @@ impl View {
         Some(format!("{:.1} ms", time.as_secs_f64() * 1_000.0))
     }
 
-    fn draw(&self, is_sharded: bool) -> Markup {
+    fn draw(&self, shards: &Shards) -> Markup {
         let status = &self.status;
         let voters = || status.nodes.iter().filter(|node| node.role() != NodeRole::Learner);
         let reached = voters().filter(|node| node.reachable).count();
@@ -103,7 +101,7 @@ impl View {
             ("Cluster version", status.active_version.to_string()),
         ];
         html! {
-            (self.headline(has_majority, is_sharded))
+            (self.headline(has_majority, shards))
             div.card.overview {
                 (topology::draw(self))
                 div {
@@ -115,7 +113,7 @@ impl View {
         }
     }
 
-    fn headline(&self, has_majority: bool, is_sharded: bool) -> Markup {
+    fn headline(&self, has_majority: bool, shards: &Shards) -> Markup {
         let nodes = &self.status.nodes;
         let me = self.status.answered_by;
         let lost: Vec<String> =
@@ -133,6 +131,8 @@ impl View {
                 "No leader",
                 format!("Node {me} reaches a majority, but no leader. Writes wait for an election."),
             )
+        } else if let Some(problem @ (Tone::Bad, ..)) = shards.problem() {
+            problem
         } else if !lost.is_empty() {
             (
                 Tone::Warn,
@@ -141,9 +141,8 @@ impl View {
             )
         } else if alarms > 0 {
             (Tone::Warn, "Needs attention", format!("Every node responds, with {} below.", counted(alarms, "alarm")))
-        } else if is_sharded {
-            let text = "Every node of the root responds, and none has an alarm. Other shards are not checked here.";
-            (Tone::Good, "The root is healthy", text.to_owned())
+        } else if let Some(problem) = shards.problem() {
+            problem
         } else {
             (Tone::Good, "Healthy", "Every node responds, and none has an alarm.".to_owned())
         };

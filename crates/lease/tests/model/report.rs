@@ -169,6 +169,12 @@ fn noticed_in(fault: Fault) -> Option<&'static str> {
         | Fault::PlainPreVote
         | Fault::ShortQuarantine
         | Fault::SlowHolderRenewed
+        | Fault::CopyOfAnyPosition
+        | Fault::DumpKeepsRows
+        | Fault::CopyReducesNothing
+        | Fault::ServesWhileForming
+        | Fault::NoWaitForShards
+        | Fault::NoWaitIfUnchanged
         | Fault::GrantEndsByLocalClock => return None,
     })
 }

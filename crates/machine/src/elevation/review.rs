@@ -302,9 +302,9 @@ pub(super) fn is_relay<S: State>(
     let system = TenantId::system();
     let filter = GrantFilter { subject: Some(caller.clone()), role: None, scope: Some(scope) };
     for grant in state.live_grants(&system, &filter, portcullis_model::limit::ENDED_BY_FILTER_MAX)? {
-        // An older grant was meant for a deleted tenant of the same name.
+        // An older grant was meant for a deleted tenant of the same name. A shard may copy a tenant together with a later grant.
         let is_valid =
-            grant.created > created && grant.state.gives() && grant.window.end.is_none_or(|end| clock.latest() < end);
+            grant.created >= created && grant.state.gives() && grant.window.end.is_none_or(|end| clock.latest() < end);
         let role = state.role(&system, &grant.role)?;
         if is_valid && role.is_some_and(|role| role.permissions.iter().any(|named| named.to_string() == RELAY)) {
             return Ok(true);

@@ -74,7 +74,9 @@ impl CreateShard {
             let is_repeated = same.regions == self.regions && same.members.keys().eq(&self.voters);
             return if is_repeated { Ok(((), Vec::new())) } else { Err(Refusal::Exists(self.name.clone()).into()) };
         }
-        let founder = *self.voters.first().ok_or(Refusal::NoVoter)?;
+        // The founder is the first leader, so this spreads the leaders of shards that share nodes.
+        let led_by = |node: &&NodeId| others.iter().filter(|shard| shard.founder == **node).count();
+        let founder = *self.voters.iter().min_by_key(led_by).ok_or(Refusal::NoVoter)?;
         self.voters.iter().try_for_each(|node| require_node(state, *node))?;
         let last = state.shards()?.last().map_or(GroupId::FIRST, |shard| shard.id);
         let id = last.0.checked_add(1).filter(|_| others.len() < SHARDS_MAX);

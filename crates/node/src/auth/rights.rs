@@ -420,6 +420,11 @@ impl<'n> Auth<'n> {
     }
 }
 
+/// Returns the object by which a block names an API key with all its secrets.
+fn key_object(id: KeyId, secret: &Object) -> Object {
+    format!("{}:{id}", secret.object_type).parse().expect("INVARIANT: the id of a key is the key of an object")
+}
+
 /// Evaluates authorization against one snapshot of the `system` tenant.
 struct Authorizer<'a, S> {
     snapshot: &'a S,
@@ -440,9 +445,7 @@ impl<S: Snapshot> Authorizer<'_, S> {
                 Some(Ok(subject)) => {
                     // A block may name the key instead of its owner.
                     if self.has_blocks {
-                        let blocked = format!("{}:{id}", key.object_type).parse();
-                        let blocked = blocked.expect("INVARIANT: the id of a key is the key of an object");
-                        match self.lacks(&blocked, &[], &[], &request.tenant)? {
+                        match self.lacks(&key_object(*id, key), &[], &[], &request.tenant)? {
                             Lacks::Nothing => {}
                             Lacks::Unclear => return Ok(None),
                             Lacks::Everything(_) | Lacks::This(..) => return Ok(Some(Finding::Locked(subject))),

@@ -9,7 +9,7 @@ use portcullis_storage::golden::GoldenFile;
 use portcullis_storage::state::Supply;
 
 use super::write_request;
-use crate::shards::{Directory, Reply, Request, ShardError, Suspect};
+use crate::shards::{Directory, Reply, Request, ShardError, ShardHealth, Suspect};
 use crate::write::propose::InForce;
 
 pub(super) fn check(frozen: &mut GoldenFile) {
@@ -59,11 +59,15 @@ fn request_after(previous: Option<&Request>) -> Option<Request> {
             groups: vec!["group:g".parse().unwrap()],
             needs: vec!["read".to_owned()],
             is_lockable: true,
+            key: "api_key:k".parse().ok(),
         })),
         Some(Request::IsSuspended(_)) => Request::Found,
         Some(Request::Found) => Request::AddMember(NodeId(300), peer(), Membership::Learner),
         Some(Request::AddMember(..)) => Request::RemoveMember(NodeId(300)),
-        Some(Request::RemoveMember(_)) => return None,
+        Some(Request::RemoveMember(_)) => Request::Health,
+        Some(Request::Health) => Request::AwaitAll,
+        Some(Request::AwaitAll) => Request::IsRecorded("user:a".parse().unwrap(), "k".parse().unwrap()),
+        Some(Request::IsRecorded(..)) => return None,
     })
 }
 
@@ -80,7 +84,13 @@ fn reply_after(previous: Option<&Reply>) -> Option<Reply> {
         Some(Reply::Wrote(..)) => Reply::Head(Revision(300)),
         Some(Reply::Head(_)) => Reply::IsSuspended(true),
         Some(Reply::IsSuspended(_)) => Reply::Failed(ShardError::UnexpectedReply),
-        Some(Reply::Failed(_)) => return None,
+        Some(Reply::Failed(_)) => Reply::Health(ShardHealth {
+            leader: Some(NodeId(4)),
+            unreachable: vec![NodeId(300)],
+            alarms: vec![(NodeId(4), "why".to_owned())],
+        }),
+        Some(Reply::Health(_)) => Reply::IsRecorded(true),
+        Some(Reply::IsRecorded(_)) => return None,
     })
 }
 

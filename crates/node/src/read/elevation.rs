@@ -189,16 +189,20 @@ impl Reads<'_> {
         source.read(|past| past.access_request(tenant, id), |present| present.access_request(tenant, id))
     }
 
-    /// Returns the request that a caller's earlier call with this idempotency key created, as far as this node knows.
-    pub fn requested_with(self, key: &IdempotencyRecordKey) -> Result<Option<AccessRequest>, ViewError> {
+    /// Returns the result that a repetition under an idempotency key would get, as far as this node knows.
+    pub(crate) fn recorded(
+        self,
+        key: &IdempotencyRecordKey,
+    ) -> Result<Option<Result<Outcome, portcullis_machine::Refusal>>, ViewError> {
         let record = self.node.reader.idempotency_record(key).map_err(|error| ViewError::failed(&error))?;
         let now = self.node.wall().reading.0;
         let record = record.filter(|record| now.saturating_sub(record.at.0) < limit::IDEMPOTENCY_RETENTION_MS);
-        Ok(if let Some(Ok(Outcome::Request(request))) = record.map(|record| record.result) {
-            Some(*request)
-        } else {
-            None
-        })
+        Ok(record.map(|record| record.result))
+    }
+
+    /// Returns the request that a caller's earlier call with this idempotency key created, as far as this node knows.
+    pub fn requested_with(self, key: &IdempotencyRecordKey) -> Result<Option<AccessRequest>, ViewError> {
+        Ok(if let Some(Ok(Outcome::Request(request))) = self.recorded(key)? { Some(*request) } else { None })
     }
 
     /// Lists the requests that match the filter and `predicate` and, if a reviewer is given, await its review.

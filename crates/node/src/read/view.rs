@@ -104,7 +104,7 @@ pub enum ViewError {
     #[error("this node cannot prove that its answer would be fresh: {0}")]
     NotFresh(#[from] ReadError),
     #[error(
-        "the token belongs to group {given}, and this is group {own}: use a token that this cluster returned for the same tenant"
+        "the token is of the shard with id {given}, and the tenant is in that with id {own}: use a token that this cluster returned for the same tenant"
     )]
     OtherGroup { given: GroupId, own: GroupId },
     #[error(

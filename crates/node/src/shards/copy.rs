@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
+use portcullis_fault::Fault;
 use portcullis_machine::Command;
 use portcullis_machine::shard::copy::Rows;
 use portcullis_machine::shard::{CopySystem, Phase, Progress, Step};
@@ -26,7 +27,7 @@ use crate::tasks::scheduler::propose;
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// The pause before a failed attempt is repeated while a write waits.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// The first timeout of a request to the root. It doubles up to the second, because a dump may be large.
+/// The first timeout of a request to the root. Each time it runs out, it doubles up to the second, because a dump may be large.
 const SUPPLY_TIMEOUTS: (Duration, Duration) = (Duration::from_secs(2), Duration::from_mins(2));
 /// How often a waiting follower tells its leader again, which may have changed.
 const WAKE_EVERY: Duration = Duration::from_millis(250);
@@ -80,7 +81,9 @@ pub(crate) async fn keep_copying(node: Weak<Node>) {
                 }
                 Err(error) => {
                     tracing::debug!(%error, "cannot copy `system` from the root");
-                    timeout = (2 * timeout).min(SUPPLY_TIMEOUTS.1);
+                    if begun.elapsed() >= timeout {
+                        timeout = (2 * timeout).min(SUPPLY_TIMEOUTS.1);
+                    }
                 }
             }
         } else {
@@ -98,12 +101,12 @@ async fn copy_once(node: &Arc<Node>, at_least: Revision, deadline: Instant) -> R
     // The search for a host is short, so that a long timeout is spent only on a transfer.
     let host = shards.find_host(ROOT_GROUP, Instant::now() + ASK_EVERY).await?;
     let request = Request::Supply { shard, after: continues, at_least };
-    let reply = shards.call_node(host, ROOT_GROUP, request, deadline).await;
+    let reply = shards.call_host(host, ROOT_GROUP, request, deadline).await;
     let Reply::Supply(supply) = reply.inspect_err(|_| shards.forget_host(ROOT_GROUP))? else {
         return Err(ShardError::UnexpectedReply);
     };
     let Some(Supply { position, is_dump, reduces_rights, mut rows }) = supply else { return Ok(()) };
-    if is_dump {
+    if is_dump && !node.process.faults.has(Fault::DumpKeepsRows) {
         // Only expiries and blocks change the copy meanwhile. A dump removes neither, and what it keeps expires again.
         let reader = node.reader.clone();
         let whole: Rows = rows.into_iter().collect();
@@ -131,6 +134,12 @@ impl<'n> Shards<'n> {
         self.node.reader.shard_progress().ok().flatten()
     }
 
+    /// Returns whether this replica may authorize callers: in a shard, writes to `system` must wait for it (S5).
+    pub fn is_serving(self) -> bool {
+        let is_early = self.node.process.faults.has(Fault::ServesWhileForming);
+        self.node.is_root() || self.progress().is_some_and(|progress| progress.is_serving || is_early)
+    }
+
     /// Waits until the root's changes up to `revision` are visible in every shard that serves callers, or in `only` (S6).
     /// Fails with the names of those that have not confirmed them in time.
     pub fn await_copies(
@@ -151,6 +160,10 @@ impl<'n> Shards<'n> {
             node.group.wait_published(revision.0, deadline).await.map_err(|error| unknown(&error))?;
             // A later head and later shards only make the wait longer.
             let head = node.reader.shard_head().map_err(|error| unknown(&error))?.unwrap_or_default();
+            let faults = node.process.faults;
+            if faults.has(Fault::NoWaitForShards) || (faults.has(Fault::NoWaitIfUnchanged) && head < revision) {
+                return Ok(());
+            }
             let mut listed = node.reader.present().and_then(|rows| rows.shards()).map_err(|error| unknown(&error))?;
             listed.retain(|shard| shard.state == Phase::Serving && only.is_none_or(|only| shard.id == only));
             listed.retain(|shard| self.copied().get(&shard.id).is_none_or(|copied| *copied < head));

@@ -45,8 +45,11 @@ pub(crate) async fn follow_directory(node: Weak<Node>) {
         if let Err(error) = shards.read_directory().await {
             tracing::warn!(%error, "cannot read the directory of shards");
         }
-        if node.process.directory().revision > Revision::default() {
-            shards.reconcile().await;
+        if node.process.directory().revision > Revision::default()
+            && let Err(error) = shards.reconcile().await
+            && error.is_panic()
+        {
+            std::panic::resume_unwind(error.into_panic());
         }
         if node.is_outside() && Instant::now() >= ask_at {
             ask_at = Instant::now() + ASK_EVERY;

@@ -7,13 +7,12 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use portcullis_consensus::{Peer, Transport};
 use portcullis_machine::shard::Shard;
 use portcullis_model::{ClusterId, GroupId, NodeId, Revision, TenantId};
 use portcullis_storage::ROOT_GROUP;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::Directory;
@@ -198,9 +197,13 @@ impl<'n> Shards<'n> {
     }
 
     /// Starts the replicas that the directory assigns to this node, and deletes those that it has taken away.
-    pub(super) fn reconcile(self) -> BoxFuture<'n, ()> {
-        async move {
-            let process = &self.node.process;
+    ///
+    /// It is a task of the root's runtime. A replica must not be left half started by a caller that gives up, and must not run on
+    /// the runtime of a client's call, where a flood of checks would delay its leases.
+    pub(super) fn reconcile(self) -> JoinHandle<()> {
+        let node = self.node.shared();
+        self.node.runtime.spawn(async move {
+            let process = &node.process;
             let Some(root) = process.root() else { return };
             let _changing = process.shards.changing.lock().await;
             let directory = process.directory();
@@ -216,8 +219,7 @@ impl<'n> Shards<'n> {
                     start(&root, shard).await;
                 }
             }
-        }
-        .boxed()
+        })
     }
 
     /// Stops the replicas of the shards other than the root.

@@ -6,13 +6,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_consensus::Peer;
 use portcullis_machine::shard::Membership;
-use portcullis_machine::{Outcome, Refusal};
-use portcullis_model::{GroupId, NodeId, Object, Revision, TenantId, Timestamp};
+use portcullis_machine::{IdempotencyRecordKey, Outcome, Refusal};
+use portcullis_model::{GroupId, IdempotencyKey, NodeId, Object, Revision, Subject, TenantId, Timestamp};
 use portcullis_storage::state::Supply;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{Directory, ShardError};
+use super::{Directory, ShardError, ShardHealth};
 use crate::facets::Shards;
 use crate::node::Node;
 use crate::write::propose::InForce;
@@ -46,6 +46,11 @@ pub(crate) enum Request {
     Found,
     AddMember(NodeId, Peer, Membership),
     RemoveMember(NodeId),
+    Health,
+    /// Asks the root to reply when its changes so far are visible in every shard.
+    AwaitAll,
+    /// Asks the root whether it has the result of a caller's write to `system` under an idempotency key.
+    IsRecorded(Subject, IdempotencyKey),
 }
 
 /// A subject that uses rights over a tenant.
@@ -57,6 +62,8 @@ pub(crate) struct Suspect {
     /// The names of the rights.
     pub(crate) needs: Vec<String>,
     pub(crate) is_lockable: bool,
+    /// The API key of the call.
+    pub(crate) key: Option<Object>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +78,8 @@ pub(crate) enum Reply {
     Head(Revision),
     IsSuspended(bool),
     Failed(ShardError),
+    Health(ShardHealth),
+    IsRecorded(bool),
 }
 
 impl Request {
@@ -97,7 +106,10 @@ impl<'n> Shards<'n> {
                 | Request::IsSuspended(_)
                 | Request::Found
                 | Request::AddMember(..)
-                | Request::RemoveMember(_) => self.node.process.replica(group),
+                | Request::RemoveMember(_)
+                | Request::Health
+                | Request::AwaitAll
+                | Request::IsRecorded(..) => self.node.process.replica(group),
             };
             let Some(replica) = replica else {
                 return Reply::Failed(self.unreachable(group, &format!("node {} does not serve it", self.node.id())));
@@ -113,10 +125,7 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
     match request {
         Request::Adopt(directory) => {
             shards.adopt(*directory).await.map_err(|error| ShardError::failed(&error))?;
-            // The sender may give up, and a replica must not be left half started.
-            let node = Arc::clone(node);
-            let reconciled = tokio::spawn(async move { node.shards().reconcile().await });
-            reconciled.await.map_err(|error| ShardError::failed(&error))?;
+            shards.reconcile().await.map_err(|error| ShardError::failed(&error))?;
         }
         Request::Ping => return Ok(Reply::IsReady(shards.is_ready())),
         Request::Follow(known) => {
@@ -143,6 +152,16 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
         Request::Found => shards.found(deadline).await?,
         Request::AddMember(id, peer, membership) => shards.admit_member(id, peer, membership, deadline).await?,
         Request::RemoveMember(id) => shards.dismiss_member(id, deadline).await?,
+        Request::Health => return Ok(Reply::Health(shards.own_health().await)),
+        Request::AwaitAll => {
+            node.prove_fresh(deadline).await.map_err(|error| shards.unreachable(node.group_id, &error))?;
+            shards.await_copies(node.visible(), None, deadline).await?;
+        }
+        Request::IsRecorded(caller, key) => {
+            node.prove_fresh(deadline).await.map_err(|error| shards.unreachable(node.group_id, &error))?;
+            let record = node.reads().recorded(&IdempotencyRecordKey { tenant: TenantId::system(), caller, key });
+            return Ok(Reply::IsRecorded(record.map_err(|error| ShardError::failed(&error))?.is_some()));
+        }
     }
     Ok(Reply::Done)
 }

@@ -30,7 +30,7 @@ const REPLY_TIME_MAX: Duration = Duration::from_millis(300);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ShardError {
     /// A retry is safe. A change of members may have taken effect.
-    #[error("shard `{shard}` cannot be reached ({why}): check its nodes, which `shard list` names")]
+    #[error("shard `{shard}` cannot be reached ({why}): check its nodes and the links to them")]
     Unreachable { shard: String, why: String },
     /// The request had no effect.
     #[error("{0}")]
@@ -106,7 +106,7 @@ impl<'n> Shards<'n> {
     }
 
     /// Asks all hosts at once. Without one that is ready, any that answers can still serve stale reads and say what is wrong.
-    async fn ping(self, group: GroupId) -> Result<NodeId, ShardError> {
+    pub(super) async fn ping(self, group: GroupId) -> Result<NodeId, ShardError> {
         let deadline = Instant::now() + self.node.process.config.timing.query_timeout();
         let hosts = self.node.process.directory().hosts(group).into_iter();
         let mut pings: FuturesUnordered<_> =
@@ -136,7 +136,7 @@ impl<'n> Shards<'n> {
         async move {
             loop {
                 let host = self.find_host(group, deadline).await?;
-                match self.call_node(host, group, request.clone(), deadline).await {
+                match self.call_host(host, group, request.clone(), deadline).await {
                     Err(ShardError::Unreachable { .. }) if Instant::now() + RETRY_PAUSE < deadline => {
                         self.forget_host(group);
                         tokio::time::sleep(RETRY_PAUSE).await;
@@ -146,6 +146,25 @@ impl<'n> Shards<'n> {
             }
         }
         .boxed()
+    }
+
+    /// Like [`Self::call_node`], but gives up on a host that has fallen silent, while there is time to ask another.
+    pub(super) async fn call_host(
+        self,
+        host: NodeId,
+        group: GroupId,
+        request: Request,
+        deadline: Instant,
+    ) -> Result<Reply, ShardError> {
+        let called = self.call_node(host, group, request, deadline);
+        if host == self.node.id() {
+            return called.await;
+        }
+        tokio::select! {
+            biased;
+            reply = called => reply,
+            () = self.until_silent(group, host) => Err(self.unreachable(group, &format!("node {host} has stopped answering"))),
+        }
     }
 
     pub(super) fn call_node(

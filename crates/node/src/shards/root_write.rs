@@ -4,7 +4,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_consensus::Acked;
 use portcullis_machine::{Precondition, Refusal};
-use portcullis_model::TenantId;
+use portcullis_model::{IdempotencyKey, Subject, TenantId};
 use portcullis_storage::ROOT_GROUP;
 use tokio::time::Instant;
 
@@ -45,6 +45,24 @@ impl<'n> Shards<'n> {
                 return Err(ShardError::UnexpectedReply);
             };
             self.await_own_copy(position, deadline).await
+        }
+        .boxed()
+    }
+
+    /// Waits until every shard has copied every change that the root acknowledged before the call.
+    pub fn await_all(self, deadline: Instant) -> BoxFuture<'n, Result<(), ShardError>> {
+        async move { self.call(ROOT_GROUP, Request::AwaitAll, deadline).await.map(drop) }.boxed()
+    }
+
+    /// Returns whether the root would answer a caller's write to `system` under this key with an earlier result.
+    pub fn is_recorded(
+        self,
+        caller: Subject,
+        key: IdempotencyKey,
+        deadline: Instant,
+    ) -> BoxFuture<'n, Result<bool, ShardError>> {
+        async move {
+            Ok(self.call(ROOT_GROUP, Request::IsRecorded(caller, key), deadline).await? == Reply::IsRecorded(true))
         }
         .boxed()
     }

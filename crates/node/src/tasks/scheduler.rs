@@ -9,10 +9,10 @@ use std::time::Duration;
 use futures::FutureExt;
 use portcullis_consensus::{Ack, ProposeError};
 use portcullis_machine::command::{
-    DueEnd, DueRelationship, ExpireGrants, ExpireLocks, ExpireRelationships, StartGrants,
+    DueEnd, DueRelationship, DueStart, ExpireGrants, ExpireLocks, ExpireRelationships, StartGrants,
 };
 use portcullis_machine::elevation::{Elevation, ExpireRequests};
-use portcullis_machine::{Command, Envelope, Stamp};
+use portcullis_machine::{Command, Envelope, Stamp, shard};
 use portcullis_model::{Actor, Clock, Grant, Subject, TenantId, Terms, Timestamp, Verified};
 use tokio::time::Instant;
 
@@ -107,11 +107,27 @@ async fn propose_due(node: &Arc<Node>, failing: &mut Failing) -> Duration {
     for review in due.access_reviews.into_iter().take(REVIEWS_MAX) {
         failing.propose(vec![&review], |_| send(Command::Elevate(Elevation::CompleteReview(review.clone())))).await;
     }
-    // Only the root starts the grants of `system`, because it may have revoked one that this copy still holds.
-    due.starts.retain(|due| node.is_root() || due.tenant != TenantId::system());
+    if !node.is_root() {
+        leave_out_copied(node, &mut due.starts, clock);
+    }
     failing.propose(due.starts, |due| send(Command::StartGrants(StartGrants { due }))).await;
     failing.propose(due.locks, |due| send(Command::ExpireLocks(ExpireLocks { due }))).await;
     wait
+}
+
+/// Only the root starts the grants of `system`, because it may have revoked one that this copy still holds. While the root is
+/// unreachable they stay due, and must not crowd out the starts in tenants.
+fn leave_out_copied(node: &Node, starts: &mut Vec<DueStart>, clock: Clock) {
+    let mut max = BATCH_MAX;
+    loop {
+        let is_all = starts.len() < max;
+        starts.retain(|due| due.tenant != TenantId::system());
+        if is_all || !starts.is_empty() {
+            return starts.truncate(BATCH_MAX);
+        }
+        max *= 2;
+        *starts = node.reader.due(clock.earliest(), Timestamp(0), max).map(|due| due.starts).unwrap_or_default();
+    }
 }
 
 /// Returns whether a relationship restricts access and has not certainly expired yet. The state machine would ignore
@@ -145,7 +161,10 @@ async fn try_propose(node: &Node, clock: Clock, command: Command) -> Proposal {
     match node.group.propose(&envelope, Ack::Everywhere, None).await {
         Ok(proposed) => {
             let Err(refusal) = &proposed.reply.result else { return Proposal::Applied };
-            tracing::error!(%refusal, "the state machine refused an internal command of the leader");
+            // A leader may have lost and regained its office while the root's reply was under way.
+            if *refusal != shard::Refusal::CopyOutOfStep.into() {
+                tracing::error!(%refusal, "the state machine refused an internal command of the leader");
+            }
             Proposal::Refused
         }
         Err(ProposeError::NotLeader { .. } | ProposeError::Unknown | ProposeError::Stopped) => Proposal::Interrupted,

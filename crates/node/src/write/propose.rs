@@ -12,7 +12,7 @@ use portcullis_fault::Point;
 use portcullis_lease::Fault;
 use portcullis_machine::command::{Adds, RevokeByFilter, RevokeGrants};
 use portcullis_machine::elevation::Elevation;
-use portcullis_machine::{Command, Operation, Outcome, Output, Proposal, Refusal};
+use portcullis_machine::{Command, Operation, Outcome, Output, Proposal, Refusal, RefusalKind};
 use portcullis_model::{Actor, NodeId, Revision, Subject, TenantId, Verified, limit};
 use portcullis_storage::codec;
 use tokio::time::Instant;
@@ -148,8 +148,8 @@ pub enum WriteError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum InForce {
     InAllShards,
-    /// In the root and in this shard. That suffices for the rights over a tenant of this shard, which no other shard reads, and
-    /// if a later write of the call waits for all.
+    /// In the root and in this shard. That suffices if the write only adds, or if the call waits for all shards later whenever
+    /// another one may read what it removed.
     Here,
 }
 
@@ -230,8 +230,11 @@ impl<'n> Writes<'n> {
         loop {
             match self.attempt(&write_request, deadline).await {
                 Attempt::Done(Proposed { reply: Reply { revision, result }, acked }) => {
-                    // A caller that repeats a lock concludes from this refusal that it is in force.
-                    if waits_for_shards && matches!(result, Ok(_) | Err(Refusal::LockExists(_))) {
+                    // A caller that repeats a write concludes from these refusals that it is in force.
+                    let is_done = |refusal: &Refusal| {
+                        matches!(refusal.kind(), RefusalKind::NotFound | RefusalKind::AlreadyExists)
+                    };
+                    if waits_for_shards && result.as_ref().err().is_none_or(is_done) {
                         self.node.shards().await_copies(revision, None, deadline).await?;
                     }
                     let outcome = result.map_err(|refusal| WriteError::Refused { revision, refusal })?;

@@ -1,5 +1,7 @@
 //! Repeats a read in each shard, for commands that cover the whole cluster.
 
+use std::collections::BTreeMap;
+
 use anyhow::ensure;
 use portcullis_cli::output;
 use portcullis_client::{Client, Error, Kind, v1};
@@ -8,6 +10,9 @@ use portcullis_model::GroupId;
 use portcullis_node::ROOT_GROUP;
 
 use super::all_tenants::SYSTEM;
+
+/// The most tenants that one call locates.
+const LOCATED_MAX: usize = 1_000;
 
 /// A shard that has been created.
 pub(super) struct Shard {
@@ -34,6 +39,18 @@ pub(super) async fn list(client: &Client, rights: &[&str]) -> Result<Vec<Shard>,
     Ok(std::iter::once(root()).chain(others).collect())
 }
 
+/// Returns the shard of each of these tenants that exists. It is empty whenever [`list`] has only the root.
+pub(super) async fn locate(client: &Client, tenants: &[String]) -> Result<BTreeMap<String, String>, Error> {
+    let mut shards = BTreeMap::new();
+    if list(client, &[]).await?.len() > 1 {
+        for ids in tenants.chunks(LOCATED_MAX) {
+            let located = client.locate_tenants(v1::LocateTenantsRequest { ids: ids.to_vec() }).await?;
+            shards.extend(located.tenants.into_iter().map(|tenant| (tenant.id, tenant.shard)));
+        }
+    }
+    Ok(shards)
+}
+
 pub(super) fn root() -> Shard {
     Shard { name: ROOT_NAME.to_owned(), group: ROOT_GROUP }
 }
@@ -44,7 +61,7 @@ async fn others(client: &Client, rights: &[&str]) -> Result<Vec<Shard>, Error> {
     if !rights.iter().chain(&["read"]).all(|right| held.iter().any(|held| held == right)) {
         return Ok(Vec::new());
     }
-    let listed = client.list_shards(v1::ListShardsRequest {}).await?.shards.into_iter();
+    let listed = client.list_shards(v1::ListShardsRequest::default()).await?.shards.into_iter();
     let others = listed.filter(|shard| !shard.forming && shard.id != ROOT_GROUP.0);
     Ok(others.map(|shard| Shard { name: shard.name, group: GroupId(shard.id) }).collect())
 }

@@ -1,46 +1,130 @@
 //! `--all-tenants`, which repeats a write in each tenant.
+//!
+//! The shards are visited at the same time, so that one which is down does not delay a revocation in the others.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use anyhow::{Context, bail};
-use portcullis_client::{Client, Error, v1};
+use futures::FutureExt;
+use futures::future::{join, join_all};
+use portcullis_client::{Client, Error, Kind, v1};
+
+use super::all_shards;
 
 /// The tenant that holds the rights of callers.
 pub(super) const SYSTEM: &str = "system";
+/// How long the other tenants wait for the write in `system`, which itself waits for every shard.
+const HEAD_START: Duration = Duration::from_secs(1);
 
-/// Lists the tenants. `system` is first, because a restriction there stops a caller everywhere.
-pub(super) async fn list(client: &Client) -> anyhow::Result<Vec<String>> {
-    let mut request = v1::ListTenantsRequest::default();
-    let mut tenants = vec![SYSTEM.to_owned()];
-    loop {
-        let page = client.list_tenants(request.clone()).await.context("--all-tenants: cannot list the tenants")?;
-        tenants.extend(page.tenants.into_iter().map(|tenant| tenant.id).filter(|id| id != SYSTEM));
-        if page.next_page_token.is_empty() {
-            return Ok(tenants);
+/// The tenants in which a write failed.
+#[must_use]
+pub(super) struct Failed(Vec<String>);
+
+/// Runs a write in every tenant. `system` is first, because a restriction there stops a caller everywhere. A failure does not keep
+/// the write from the other tenants, unless it is in `system` and `is_fatal`.
+pub(super) async fn write(
+    client: &Client,
+    is_fatal: impl Fn(&Error) -> bool,
+    write: impl AsyncFn(&str) -> Result<(), Error>,
+) -> anyhow::Result<Failed> {
+    let by_shard = list(client).await.context("--all-tenants: cannot list the tenants")?;
+    let is_sharded = by_shard.keys().any(Option::is_some);
+    let in_system = write(SYSTEM).shared();
+    let others = async {
+        let first = if is_sharded {
+            tokio::time::timeout(HEAD_START, in_system.clone()).await.ok()
+        } else {
+            Some(in_system.clone().await)
+        };
+        if first.is_some_and(|first| first.is_err_and(|error| is_fatal(&error))) {
+            return Vec::new();
         }
-        request.page_token = page.next_page_token;
+        join_all(by_shard.values().map(|tenants| write_in_turn(tenants, is_sharded, &write))).await.concat()
+    };
+    let (first, mut failed) = join(in_system.clone(), others).await;
+    match first {
+        Err(error) if is_fatal(&error) => return Err(error.into()),
+        Err(error) => {
+            report(SYSTEM, error);
+            failed.insert(0, SYSTEM.to_owned());
+        }
+        Ok(()) => {}
     }
+    Ok(Failed(failed))
 }
 
-/// The tenants in which a write failed. One failure does not keep the write from the other tenants.
-#[derive(Default)]
-pub(super) struct Tenants {
-    failed: Vec<String>,
+/// Removes an item from every tenant. Returns a row with its name for each tenant that did not answer with the reason `absent`.
+pub(super) async fn remove(
+    client: &Client,
+    name: &str,
+    absent: &str,
+    remove: impl AsyncFn(&str) -> Result<(), Error>,
+) -> anyhow::Result<(Vec<Vec<String>>, Failed)> {
+    let rows = RefCell::new(Vec::new());
+    let remove = async |tenant: &str| match remove(tenant).await {
+        Err(error) if error.reason() == absent => Ok(()),
+        removed => removed.map(|()| rows.borrow_mut().push(vec![tenant.to_owned(), name.to_owned()])),
+    };
+    let failed = write(client, |_| false, remove).await?;
+    Ok((rows.into_inner(), failed))
 }
 
-impl Tenants {
-    /// Reports a failure, unless the tenant has been deleted since it was listed.
-    pub(super) fn failed(&mut self, tenant: String, error: Error) {
-        if error.reason() != "TENANT_NOT_FOUND" {
-            let problem = format!("{:#}", anyhow::Error::new(error));
-            eprintln!("error: tenant `{tenant}`: {}", portcullis_cli::output::block(&problem));
-            self.failed.push(tenant);
-        }
-    }
-
+impl Failed {
     /// Fails if the write failed in any tenant.
     pub(super) fn finish(self) -> anyhow::Result<()> {
-        if !self.failed.is_empty() {
-            bail!("the command failed in `{}` and succeeded in the other tenants: repeat it", self.failed.join("`, `"));
+        if !self.0.is_empty() {
+            bail!("the command failed in `{}` and succeeded in the other tenants: repeat it", self.0.join("`, `"));
         }
         Ok(())
     }
+}
+
+/// Lists the tenants other than `system` by their shards, which are unknown in a cluster without shards.
+async fn list(client: &Client) -> Result<BTreeMap<Option<String>, Vec<String>>, Error> {
+    let mut request = v1::ListTenantsRequest::default();
+    let mut tenants = Vec::new();
+    loop {
+        let page = client.list_tenants(request.clone()).await?;
+        tenants.extend(page.tenants.into_iter().map(|tenant| tenant.id).filter(|id| id != SYSTEM));
+        if page.next_page_token.is_empty() {
+            break;
+        }
+        request.page_token = page.next_page_token;
+    }
+    let mut shards = all_shards::locate(client, &tenants).await?;
+    let mut by_shard: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for tenant in tenants {
+        by_shard.entry(shards.remove(&tenant)).or_default().push(tenant);
+    }
+    Ok(by_shard)
+}
+
+/// Returns the tenants of one shard in which the write failed or was not tried.
+async fn write_in_turn(
+    tenants: &[String],
+    is_sharded: bool,
+    write: &impl AsyncFn(&str) -> Result<(), Error>,
+) -> Vec<String> {
+    let mut failed = Vec::new();
+    for (position, tenant) in tenants.iter().enumerate() {
+        // A tenant may have been deleted since it was listed.
+        let Some(error) = write(tenant).await.err().filter(|error| error.reason() != "TENANT_NOT_FOUND") else {
+            continue;
+        };
+        let is_down = is_sharded && error.kind() == Kind::Unavailable && error.reason() != "SHARD_UNCONFIRMED";
+        report(tenant, error);
+        if is_down {
+            // Each further tenant would cost a whole timeout.
+            return [&failed, &tenants[position..]].concat();
+        }
+        failed.push(tenant.clone());
+    }
+    failed
+}
+
+fn report(tenant: &str, error: Error) {
+    let problem = format!("{:#}", anyhow::Error::new(error));
+    eprintln!("error: tenant `{tenant}`: {}", portcullis_cli::output::block(&problem));
 }

@@ -108,22 +108,23 @@ pub(crate) struct Prove {
 
 pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> anyhow::Result<()> {
     let output = global.output;
+    let of_log = async |shard: Selection| shard.or_of_tenant(client, global).await?.client(client).await;
     match command {
         Command::Tail(flags) => records::tail(client, global, flags).await,
         Command::Show { index, shard } => records::show(client, global, index, &shard).await,
         Command::Refused(flags) => records::refused(client, global, flags).await,
         Command::Head { shard } => {
-            let client = &shard.client(client).await?;
+            let client = &of_log(shard).await?;
             output::one(output, &head(client).await?, |head| head.checkpoint.trim_end().to_owned());
             Ok(())
         }
         Command::Keys { all: false, shard } => {
-            let client = &shard.client(client).await?;
+            let client = &of_log(shard).await?;
             output::one(output, &head(client).await?, |head| head.public_key.clone());
             Ok(())
         }
         Command::Keys { all: true, shard } => {
-            let client = shard.client(client).await?;
+            let client = of_log(shard).await?;
             let answer = client.list_signing_keys(v1::ListSigningKeysRequest::default()).await?;
             output::many(output, &answer.keys, &["KEY", "SINCE"], |key| {
                 vec![key.public_key.clone(), key.since.as_ref().map_or_else(|| "-".to_owned(), super::grants::time)]
@@ -131,7 +132,7 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
             Ok(())
         }
         Command::RotateKey { shard, write } => {
-            let client = shard.client(client).await?;
+            let client = of_log(shard).await?;
             let request = v1::RotateSigningKeyRequest { options: Some(write_options(write)) };
             output::one(output, &client.rotate_signing_key(request).await?, |made| made.public_key.clone());
             Ok(())
@@ -145,18 +146,18 @@ pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> a
             Ok(())
         }
         Command::Prove(Prove { index: Some(index), shard, .. }) => {
-            prove_leaf(&shard.client(client).await?, output, index).await
+            prove_leaf(&of_log(shard).await?, output, index).await
         }
         Command::Prove(Prove { from, to, shard, .. }) => {
-            prove_growth(&shard.client(client).await?, output, from.unwrap_or_default(), to).await
+            prove_growth(&of_log(shard).await?, output, from.unwrap_or_default(), to).await
         }
         Command::Export(flags) => {
             if global.has_tenant_flag && global.tenant != "system" {
                 eprintln!(
-                    "warning: an export covers all tenants; for one, use `audit tail --since 0 --records -o json`"
+                    "warning: an export covers all tenants of a log; for one, use `audit tail --since 0 --records -o json`"
                 );
             }
-            export::run(client, flags).await
+            export::run(client, global, flags).await
         }
         Command::Erase { subject, reason, forget_not_before } => {
             let options = v1::WriteOptions { reason: reason.unwrap_or_default(), ..Default::default() };

@@ -5,7 +5,7 @@ use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::Object;
 
-use super::all_tenants::{self, Tenants};
+use super::all_tenants;
 use super::grants::time;
 use super::pages::all_pages;
 use super::write_options;
@@ -88,17 +88,10 @@ async fn reactivate_everywhere(
     output: Output,
     request: v1::ReactivateSubjectRequest,
 ) -> anyhow::Result<()> {
-    let mut tenants = Tenants::default();
-    let mut rows = Vec::new();
-    for tenant in all_tenants::list(client).await? {
-        match client.for_tenant(&tenant).reactivate_subject(request.clone()).await {
-            Ok(_) => rows.push(vec![tenant, request.subject.clone()]),
-            Err(error) if error.reason() == "DEACTIVATION_NOT_FOUND" => {}
-            Err(error) => tenants.failed(tenant, error),
-        }
-    }
+    let reactivate = async |tenant: &str| client.for_tenant(tenant).reactivate_subject(request.clone()).await.map(drop);
+    let (rows, failed) = all_tenants::remove(client, &request.subject, "DEACTIVATION_NOT_FOUND", reactivate).await?;
     output::rows(output, &["tenant", "reactivated"], &rows);
-    tenants.finish()?;
+    failed.finish()?;
     anyhow::ensure!(!rows.is_empty(), "`{}` is not deactivated in any tenant", request.subject);
     Ok(())
 }

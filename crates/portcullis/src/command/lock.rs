@@ -1,5 +1,6 @@
 //! `portcullis lock`.
 
+use std::cell::RefCell;
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -10,7 +11,7 @@ use portcullis_client::{Client, v1};
 use portcullis_model::{LockId, LockTarget, Timestamp};
 use portcullis_wire::wire_timestamp;
 
-use super::all_tenants::{self, Tenants};
+use super::all_tenants;
 use super::grants::{time, wire_duration};
 use super::pages::all_pages;
 use super::write_options;
@@ -122,24 +123,25 @@ async fn add_everywhere(client: &Client, output: Output, mut request: v1::Create
     if request.id.is_empty() {
         request.id = format!("l-{:032x}", rand::random::<u128>());
     }
-    let mut tenants = Tenants::default();
-    let mut rows = Vec::new();
-    for tenant in all_tenants::list(client).await? {
-        let client = client.for_tenant(&tenant);
+    let rows = RefCell::new(Vec::new());
+    let add = async |tenant: &str| {
+        let client = client.for_tenant(tenant);
         match client.create_lock(request.clone()).await {
-            Err(error) if error.reason() == "LAST_ADMINISTRATOR" => return Err(error.into()),
             // The target can have no access in a tenant whose schema cannot express it.
             Err(error) if ["TYPE_NOT_FOUND", "RELATION_NOT_FOUND", "SCHEMA_REQUIRED"].contains(&error.reason()) => {
                 eprintln!("warning: tenant `{tenant}` is skipped, because it does not define `{}`", request.target);
             }
             Err(error) if error.reason() != "LOCK_EXISTS" || !is_repeated(&client, &request).await => {
-                tenants.failed(tenant, error);
+                return Err(error);
             }
-            Ok(_) | Err(_) => rows.push(vec![tenant, request.id.clone()]),
+            Ok(_) | Err(_) => rows.borrow_mut().push(vec![tenant.to_owned(), request.id.clone()]),
         }
-    }
+        Ok(())
+    };
+    let failed = all_tenants::write(client, |error| error.reason() == "LAST_ADMINISTRATOR", add).await?;
+    let rows = rows.into_inner();
     output::rows(output, &["tenant", "id"], &rows);
-    tenants.finish()?;
+    failed.finish()?;
     anyhow::ensure!(!rows.is_empty(), "no tenant defines `{}`", request.target);
     Ok(())
 }
@@ -161,17 +163,10 @@ async fn is_repeated(client: &Client, request: &v1::CreateLockRequest) -> bool {
 }
 
 async fn remove_everywhere(client: &Client, output: Output, request: v1::DeleteLockRequest) -> anyhow::Result<()> {
-    let mut tenants = Tenants::default();
-    let mut rows = Vec::new();
-    for tenant in all_tenants::list(client).await? {
-        match client.for_tenant(&tenant).delete_lock(request.clone()).await {
-            Ok(_) => rows.push(vec![tenant, request.id.clone()]),
-            Err(error) if error.reason() == "LOCK_NOT_FOUND" => {}
-            Err(error) => tenants.failed(tenant, error),
-        }
-    }
+    let delete = async |tenant: &str| client.for_tenant(tenant).delete_lock(request.clone()).await.map(drop);
+    let (rows, failed) = all_tenants::remove(client, &request.id, "LOCK_NOT_FOUND", delete).await?;
     output::rows(output, &["tenant", "removed"], &rows);
-    tenants.finish()?;
+    failed.finish()?;
     anyhow::ensure!(!rows.is_empty(), "no tenant has a lock `{}`", request.id);
     Ok(())
 }

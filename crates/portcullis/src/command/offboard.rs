@@ -1,5 +1,6 @@
 //! `portcullis offboard`.
 
+use std::cell::RefCell;
 use std::collections::HashSet;
 
 use anyhow::Context;
@@ -9,7 +10,7 @@ use portcullis_client::v1::OffboardedKind;
 use portcullis_client::{Client, Error, v1};
 use portcullis_model::Object;
 
-use super::all_tenants::{self, SYSTEM, Tenants};
+use super::all_tenants::{self, SYSTEM};
 use super::write_options;
 use crate::args::Write;
 
@@ -44,13 +45,19 @@ pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) ->
     let subject = subject.to_string();
     let options = Some(write_options(write));
     let request = v1::OffboardSubjectRequest { tenant: String::new(), subject, dry_run, keep_credentials, options };
-    let mut ended = Ended::default();
+    let ended = RefCell::new(Ended::default());
     let result = if all_tenants {
-        everywhere(client, request, &mut ended).await
+        everywhere(client, request, &ended).await
     } else {
-        from_tenant(client, &global.tenant, request, &mut ended).await.map_err(anyhow::Error::new)
+        from_tenant(client, &global.tenant, request, &ended).await.map_err(anyhow::Error::new)
     };
+    let ended = ended.into_inner();
     if ended.rows.is_empty() {
+        let is_of_shard =
+            |error: &anyhow::Error| error.downcast_ref().is_some_and(|it: &Error| it.reason().starts_with("SHARD_"));
+        if !dry_run && result.as_ref().is_err_and(is_of_shard) {
+            return result.context("the offboarding may be partly done, and is safe to repeat");
+        }
         return result;
     }
     output::rows(global.output, &["tenant", "kind", "id"], &ended.rows);
@@ -64,33 +71,33 @@ pub(crate) async fn run(client: &Client, global: &Global, offboard: Offboard) ->
     result.context("the offboarding is incomplete, and is safe to repeat")
 }
 
-async fn everywhere(client: &Client, request: v1::OffboardSubjectRequest, ended: &mut Ended) -> anyhow::Result<()> {
-    let mut tenants = Tenants::default();
-    for tenant in all_tenants::list(client).await? {
+async fn everywhere(
+    client: &Client,
+    request: v1::OffboardSubjectRequest,
+    ended: &RefCell<Ended>,
+) -> anyhow::Result<()> {
+    // This is where the last administrator and the caller itself are refused. A shard that has not confirmed the write must not
+    // keep the subject in the tenants of the others.
+    let is_fatal = |error: &Error| error.reason() != "SHARD_UNCONFIRMED";
+    let offboard = async |tenant: &str| {
         let request = v1::OffboardSubjectRequest { keep_credentials: tenant != SYSTEM, ..request.clone() };
-        match from_tenant(client, &tenant, request, ended).await {
-            Ok(()) => {}
-            // This is where the last administrator and the caller itself are refused.
-            // A shard that has not confirmed the write must not keep the subject in the tenants of the others.
-            Err(error) if tenant == SYSTEM && error.reason() != "SHARD_UNCONFIRMED" => return Err(error.into()),
-            Err(error) => tenants.failed(tenant, error),
-        }
-    }
-    tenants.finish()
+        from_tenant(client, tenant, request, ended).await
+    };
+    all_tenants::write(client, is_fatal, offboard).await?.finish()
 }
 
 async fn from_tenant(
     client: &Client,
     tenant: &str,
     mut request: v1::OffboardSubjectRequest,
-    ended: &mut Ended,
+    ended: &RefCell<Ended>,
 ) -> Result<(), Error> {
     tenant.clone_into(&mut request.tenant);
     loop {
         let response = client.offboard_subject(request.clone()).await?;
-        ended.add([&response.tenant, "deactivation", &request.subject]);
+        ended.borrow_mut().add([&response.tenant, "deactivation", &request.subject]);
         for item in &response.items {
-            ended.add([&item.tenant, kind(item), &item.id]);
+            ended.borrow_mut().add([&item.tenant, kind(item), &item.id]);
         }
         if !request.keep_credentials && !response.credentials_ended {
             eprintln!(

@@ -25,7 +25,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_mins(1);
 pub(crate) enum Command {
     /// Create a shard, and wait until it can take tenants; by default for up to one minute. Safe to repeat.
     Create(Create),
-    /// List the shards, and the nodes with their regions and shards.
+    /// List the shards with their health, and the nodes with their regions and shards.
     List,
     /// Show a shard's status as seen by one of its nodes; works while the root is unreachable.
     Status {
@@ -139,7 +139,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             });
             eprintln!("warning: backups do not cover shards, and those made while a shard exists cannot be restored");
         }
-        Command::List => list(output, &client.list_shards(v1::ListShardsRequest {}).await?),
+        Command::List => list(output, &client.list_shards(v1::ListShardsRequest { with_health: true }).await?),
         Command::Status { name } => status(client, output, name).await?,
         Command::Delete { name, reason } => {
             let request = v1::DeleteShardRequest { name: name.clone(), reason: reason.reason.unwrap_or_default() };
@@ -176,12 +176,13 @@ fn list(output: Output, listed: &v1::ListShardsResponse) {
     if output == Output::Json {
         return output::one(output, listed, |_| String::new());
     }
-    let header = ["name", "id", "state", "regions", "voters", "learners", "tenants"];
+    let header = ["name", "id", "state", "leader", "regions", "voters", "learners", "tenants"];
     output::many(output, &listed.shards, &header, |shard| {
         vec![
             shard.name.clone(),
             shard.id.to_string(),
-            if shard.forming { "forming" } else { "created" }.to_owned(),
+            state(shard).to_owned(),
+            cell(shard.health.as_ref().map(|health| health.leader).filter(|id| *id != 0).as_slice()),
             cell(&shard.regions),
             cell(&shard.voters),
             cell(&shard.learners),
@@ -194,6 +195,15 @@ fn list(output: Output, listed: &v1::ListShardsResponse) {
             let region = if node.region.is_empty() { "-" } else { &node.region };
             vec![node.id.to_string(), region.to_owned(), node.client.clone(), cell(&hosted(&listed.shards, node.id))]
         });
+    }
+}
+
+fn state(shard: &v1::Shard) -> &'static str {
+    match &shard.health {
+        None => "forming",
+        Some(health) if health.leader == 0 => "unavailable",
+        Some(health) if health.unreachable.is_empty() && health.alarms.is_empty() => "healthy",
+        Some(_) => "degraded",
     }
 }
 

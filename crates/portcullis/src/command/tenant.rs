@@ -3,25 +3,21 @@
 mod export;
 mod file;
 mod import;
+mod listing;
 
 use std::array;
-use std::collections::BTreeSet;
 
-use anyhow::{anyhow, ensure};
+use anyhow::anyhow;
 use clap::{Args, Subcommand};
-use futures::future::join_all;
 use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Quota as Name, Region, TenantId};
 use portcullis_wire::json::to_json;
 
-use super::pages::all_pages;
-use super::{all_shards, shard, write_options};
+use super::{shard, write_options};
 use crate::args::Write;
 
 const MIB: u64 = 1_024 * 1_024;
-/// Maximum concurrent calls for the usage of tenants.
-const CALLS_MAX: usize = 64;
 
 /// `portcullis tenant`.
 #[derive(Debug, Subcommand)]
@@ -39,7 +35,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         write: Write,
     },
-    /// List tenants with their usage and quotas.
+    /// List tenants with their usage and quotas, and their shards if the cluster has any.
     List,
     /// Show a tenant with its usage and quotas.
     Get {
@@ -121,24 +117,8 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 output::one(output, &placed, |placed| format!("tenant {id} created in shard {}", placed.shard));
             }
         }
-        Command::List => {
-            let request = v1::ListTenantsRequest::default();
-            let mut tenants = all_pages!(client.list_tenants(request).tenants)?;
-            let is_sharded = all_shards::list(client, &[]).await?.len() > 1;
-            let unmeasured = if is_sharded { measure(client, &mut tenants).await } else { Vec::new() };
-            let header = ["id", "created", "grants", "relationships", "storage", "writes", "checks", "watchers"];
-            output::many(output, &tenants, &header, |tenant| {
-                let measures =
-                    measures(tenant).map(|(_, measure)| if tenant.usage.is_some() { measure } else { "-".to_owned() });
-                [tenant.id.clone(), tenant.created_revision.to_string()].into_iter().chain(measures).collect()
-            });
-            ensure!(
-                unmeasured.is_empty(),
-                "the usage and quotas of `{}` are unknown: see `shard status`, and repeat the command",
-                unmeasured.join("`, `")
-            );
-        }
-        Command::Get { id } => output::one(output, &get(client, &id, None).await?, describe),
+        Command::List => listing::list(client, output).await?,
+        Command::Get { id } => listing::show(client, output, &id).await?,
         Command::Export(export) => export::run(client, output, export).await?,
         Command::Import(import) => import::run(client, output, import).await?,
         Command::Quota(quota) => {
@@ -154,37 +134,6 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         }
     }
     Ok(())
-}
-
-/// Reads the usage and quotas of tenants outside the root, for which the list has zeros. Returns the tenants whose shard gave
-/// none, and clears their zeros.
-async fn measure(client: &Client, tenants: &mut [v1::Tenant]) -> Vec<String> {
-    let mut unmeasured = Vec::new();
-    let mut problems = BTreeSet::new();
-    for batch in tenants.chunks_mut(CALLS_MAX) {
-        let is_empty = |tenant: &&mut v1::Tenant| tenant.usage.unwrap_or_default() == v1::TenantUsage::default();
-        let batch: Vec<&mut v1::Tenant> = batch.iter_mut().filter(is_empty).collect();
-        let requests = batch.iter().map(|tenant| v1::GetTenantRequest { id: tenant.id.clone(), consistency: None });
-        let answers = join_all(requests.map(|request| client.get_tenant(request))).await;
-        for (tenant, answer) in batch.into_iter().zip(answers) {
-            match answer {
-                Ok(answer) => *tenant = answer.tenant.unwrap_or_default(),
-                Err(error) => {
-                    tenant.quotas = None;
-                    tenant.usage = None;
-                    // A tenant may have been deleted since it was listed.
-                    if error.reason() != "TENANT_NOT_FOUND" {
-                        unmeasured.push(tenant.id.clone());
-                        problems.insert(error.to_string());
-                    }
-                }
-            }
-        }
-    }
-    for problem in problems {
-        eprintln!("error: {}", output::block(&problem));
-    }
-    unmeasured
 }
 
 impl Quota {

@@ -103,12 +103,12 @@ impl Service {
 }
 
 impl Service {
-    /// Routes a read of records to the shard of its tenant. Without one, it covers the tenants of one shard.
+    /// Routes a read of records to the selected shard, or else to that of its tenant.
     async fn route_records<T>(&self, request: &Request<T>, given: &str, default: &str) -> Result<(), Error> {
         let is_selected = request.headers.contains_key(wire::SHARD_HEADER);
         let home = match (given, default) {
+            _ if is_selected => crate::Home::Selected,
             ("", "") => crate::Home::Selected,
-            ("", _) if is_selected => crate::Home::Selected,
             ("", tenant) | (tenant, _) => crate::Home::Tenant(tenant),
         };
         self.route(home, &request.headers, true, crate::call::deadline(request)).await
@@ -128,9 +128,12 @@ async fn scope(caller: Caller, given: &str, default: &str) -> Result<(Call<()>, 
     let tenant = tenant.map_or_else(|| wire::tenant(default), Ok)?;
     let call = caller.needing(&[Right::Audit], &tenant).await?;
     let source = call.source(None).await?;
+    // The root has the changes to the rights over the tenants of all shards.
+    let placed = call.node.shards().placement(&tenant)?.filter(|_| call.node.is_root());
     let found = call.node.reads().tenant(&source, &tenant)?.found;
-    let found = found.ok_or_else(|| error::refused(&Refusal::TenantMissing(tenant.clone())))?;
-    Ok((call, Some(tenant), found.created))
+    let created = found.map(|found| found.created).or(placed.map(|placed| placed.generation));
+    let created = created.ok_or_else(|| error::refused(&Refusal::TenantMissing(tenant.clone())))?;
+    Ok((call, Some(tenant), created))
 }
 
 /// Parses a command's name, ignoring case and hyphens.

@@ -96,7 +96,7 @@ impl Service {
     /// one, so only the absence of the key has to be confirmed by a fresh read.
     async fn look_up_default(&self, id: KeyId, deadline: Instant) -> Result<Option<Option<TenantId>>, Error> {
         let mut replicas = self.node.process().replicas();
-        replicas.retain(|replica| replica.is_root() || replica.shards().progress().is_some_and(|copy| copy.is_serving));
+        replicas.retain(|replica| replica.shards().is_serving());
         let Some(freshest) = replicas.iter().min_by_key(|replica| !replica.holds_lease()) else {
             return self.route_to(ROOT_GROUP, false).await.map(|()| None);
         };

@@ -285,6 +285,7 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::BlockCallerRequest: [Administer] in |message| Home::Named(&message.name);
     v1::UnblockCallerRequest: [Administer] in |message| Home::Named(&message.name);
     v1::PlaceTenantRequest: [Administer];
+    v1::LocateTenantsRequest: [Read];
 
     v1::CreateApiKeyRequest: [Administer, Escalate];
     v1::CreateTenantApiKeyRequest: [Administer, Escalate];

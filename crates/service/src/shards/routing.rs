@@ -136,10 +136,7 @@ impl Service {
         };
         self.route_to(shard, is_read).await?;
         // S5. A tenant exists only in a copy that serves.
-        if shard != ROOT_GROUP
-            && !matches!(home, Home::Tenant(_))
-            && self.node.shards().progress().is_none_or(|progress| !progress.is_serving)
-        {
+        if !matches!(home, Home::Tenant(_)) && !self.node.shards().is_serving() {
             let why = self.node.shards().unreachable(shard, &"it has not copied `system` yet");
             return Err(why.into());
         }

@@ -149,11 +149,17 @@ impl Store {
     /// # Panics
     ///
     /// If `id` is not after the last applied entry, which is a bug in the caller.
-    pub fn apply(&mut self, id: LogId, envelope: Envelope) -> Result<Applied, ApplyError> {
+    pub fn apply(&mut self, id: LogId, mut envelope: Envelope) -> Result<Applied, ApplyError> {
         let version = envelope.version;
+        if self.options.faults.has(Broken::CopyOfAnyPosition) {
+            self.reads.make_copy_fit(&mut envelope.command);
+        }
         let is_fatal = |command: &Command| matches!(command, Command::DeleteRole(_));
         assert!(!(self.options.faults.has(Broken::ApplyPanics) && is_fatal(&envelope.command)), "a mutant panics");
-        let applied = portcullis_machine::apply(&self.reads, Revision(id.index), envelope)?;
+        let mut applied = portcullis_machine::apply(&self.reads, Revision(id.index), envelope)?;
+        if self.options.faults.has(Broken::CopyReducesNothing) && applied.change.command.name() == "CopySystem" {
+            applied.change.effects.retain(|effect| !matches!(effect, Effect::RightsReduced(_)));
+        }
         if let Change { result: Err(refusal @ Refusal::InvariantBroken(_)), repeats: None, .. } = &applied.change {
             tracing::error!(revision = id.index, command = applied.change.command.name(), "{refusal}");
             self.shared.broken_invariant.store(Arc::new(Some((applied.revision, applied.change.at))));

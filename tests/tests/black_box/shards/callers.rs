@@ -167,3 +167,17 @@ async fn the_administrator_of_a_tenant_lists_the_rights_over_it() -> anyhow::Res
     assert!(listed.stdout.contains("service:web"), "{listed:?}");
     sharded.cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_blocked_caller_cannot_pass_on_its_rights_through_the_root() -> anyhow::Result<()> {
+    let sharded = Sharded::start(1, 0, &[]).await?;
+    let key = sharded.holder("user:owner", "admin").await?;
+    let delegate = "--tenant system grant user:friend admin tenant:acme";
+    for blocked in ["user:owner", id_of(&key)] {
+        sharded.must(ROOT, &format!("shard block eu {blocked}")).await?;
+        sharded.run_by(&key.key, ROOT, delegate).await?.assert_refused(&["suspended"]);
+        sharded.must(ROOT, &format!("shard unblock eu {blocked}")).await?;
+    }
+    sharded.run_by(&key.key, ROOT, delegate).await?.done();
+    sharded.cluster.finish()
+}

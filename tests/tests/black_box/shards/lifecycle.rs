@@ -164,3 +164,35 @@ async fn each_shard_signs_its_own_audit_log() -> anyhow::Result<()> {
     assert!(sharded.must(ROOT, "audit head --shard eu").await?.contains("/shard-2"));
     sharded.cluster.finish()
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_deletion_spares_a_later_tenant_in_another_shard() -> anyhow::Result<()> {
+    let sharded = Sharded::start(1, 0, &[]).await?;
+    for line in [
+        "tenant create moved",
+        "tenant delete moved --idempotency-key once",
+        "tenant create moved --shard eu",
+        "--tenant moved role create viewer --permission document#view",
+        "tenant delete moved --idempotency-key once",
+    ] {
+        sharded.must(ROOT, line).await?;
+    }
+    assert!(sharded.must(ROOT, "--tenant moved role list").await?.contains("viewer"));
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_auditor_of_a_tenant_reads_who_changed_the_rights_over_it() -> anyhow::Result<()> {
+    let sharded = Sharded::start(1, 0, &[]).await?;
+    let auditor = sharded.holder("user:auditor", "auditor").await?.key;
+    sharded.must(ROOT, "--tenant system grant user:new admin tenant:acme --reason TICKET-7").await?;
+    sharded.must(ROOT, "--tenant system grant user:new admin tenant:default --reason TICKET-8").await?;
+    let own = sharded.run_by(&auditor, HOST, "--tenant acme audit tail").await?;
+    assert!(own.stderr.contains("add --shard root"), "{own:?}");
+    let rights = sharded.run_by(&auditor, HOST, "--tenant acme audit tail --shard root").await?;
+    assert!(rights.stdout.contains("TICKET-7") && !rights.stdout.contains("TICKET-8"), "{rights:?}");
+    sharded.run_by(&auditor, HOST, "--tenant default audit tail --shard root").await?.assert_refused(&["audit"]);
+    let key = sharded.must(ROOT, "--tenant acme audit keys").await?;
+    assert_eq!(key, sharded.must(ROOT, "audit keys --shard eu").await?);
+    sharded.cluster.finish()
+}

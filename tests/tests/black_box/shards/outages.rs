@@ -1,9 +1,12 @@
 //! Calls that take several steps, in the root and in a shard, while one of them or a third is down.
 
+use portcullis_tests::cluster::WAIT_TIMEOUT;
+use portcullis_tests::wait;
 use serde_json::{Value, json};
 
 use super::{HOST, ROOT, Sharded};
 use crate::callers::assert_not_on_disks;
+use crate::console::browser::Browser;
 use crate::scim::Provider;
 
 /// The only node of the shard `other`.
@@ -38,7 +41,10 @@ async fn a_shard_that_is_down_keeps_no_access_alive_in_the_others() -> anyhow::R
     assert_eq!(sharded.refusal(&alice.key, HOST).await?, "PERMISSION_DENIED");
     let key = sharded.must(ROOT, "key create user:root --timeout 4s").await?;
     assert_eq!(sharded.refusal(key.trim(), HOST).await?, "");
-    sharded.must(HOST, "tenant delete gone --idempotency-key once").await?;
+    for _ in 0..2 {
+        sharded.run(HOST, "tenant delete gone --idempotency-key once --timeout 4s").await?.assert_refused(&["other"]);
+    }
+    sharded.run(HOST, "tenant delete gone --timeout 4s").await?.assert_refused(&["other"]);
 
     sharded.cluster.resume(OTHER)?;
     sharded.must(ROOT, "tenant create gone").await?;
@@ -65,5 +71,64 @@ async fn a_user_is_deleted_without_the_root_and_leaves_no_trace_there() -> anyho
     sharded.cluster.resume(ROOT)?;
     sharded.cluster.until_ready(ROOT).await?;
     assert_eq!(sharded.provider().at(HOST, &delete, &Value::Null).await?.status, 204);
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_end_of_rights_over_a_parent_tenant_waits_for_the_shards_of_its_children() -> anyhow::Result<()> {
+    let mut sharded = with_scim().await?;
+    sharded.must(ROOT, "tenant create child --shard other").await?;
+    sharded.must(ROOT, "--tenant system relationship create tenant:child#parent@tenant:acme").await?;
+    let user = sharded.provider().create("/Users", json!({"userName": "alice"})).await?;
+    let keys = [sharded.holder("user:alice", "reader").await?, sharded.holder("user:bob", "reader").await?];
+    let delete = format!("DELETE {user}");
+    let offboard = "--tenant acme offboard user:bob --keep-credentials";
+    sharded.cluster.pause(OTHER)?;
+    // The second call finds no right to revoke.
+    for _ in 0..2 {
+        sharded.run(HOST, &format!("{offboard} --timeout 4s")).await?.assert_refused(&["other"]);
+    }
+    assert_eq!(sharded.provider().at(HOST, &delete, &Value::Null).await?.status, 503);
+    assert!(!sharded.may_view(&sharded.admin, HOST, "alice").await??);
+
+    sharded.cluster.resume(OTHER)?;
+    sharded.must(HOST, offboard).await?;
+    assert_eq!(sharded.provider().at(HOST, &delete, &Value::Null).await?.status, 204);
+    for key in keys {
+        sharded.run_by(&key.key, OTHER, "--tenant child role list").await?.assert_refused(&["read"]);
+    }
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_over_all_shards_name_one_that_is_down_and_finish_in_the_others() -> anyhow::Result<()> {
+    let mut sharded = with_scim().await?;
+    for tenant in ["a1", "a2", "a3"] {
+        sharded.must(ROOT, &format!("tenant create {tenant} --shard other")).await?;
+    }
+    let row = |table: &str, first: &str| {
+        let row = table.lines().find(|line| line.trim_start().starts_with(first)).unwrap_or_default();
+        row.split_whitespace().map(str::to_owned).collect::<Vec<_>>()
+    };
+    assert_eq!(row(&sharded.must(ROOT, "tenant list").await?, "a1").last().map(String::as_str), Some("other"));
+    assert_eq!(row(&sharded.must(ROOT, "tenant get acme").await?, "shard"), ["shard", "eu"]);
+    assert_eq!(row(&sharded.must(ROOT, "shard list").await?, "other")[3], "3");
+    sharded.cluster.pause(OTHER)?;
+
+    assert_eq!(row(&sharded.must(ROOT, "shard list").await?, "other")[2..4], ["unavailable", "-"]);
+    let page = Browser::with_key(&sharded.cluster, &sharded.admin).await?.get("/ui/cluster").await?.body;
+    assert!(page.contains("This node reaches no leader of: other."), "{page}");
+    let listed = sharded.run(ROOT, "tenant list --timeout 4s").await?;
+    assert!(listed.status == Some(2) && listed.stderr.contains("the tenants in `other`"), "{listed:?}");
+    let locked = sharded.run(ROOT, "lock add user:bob --all-tenants --reason stolen --timeout 4s").await?;
+    assert!(locked.status == Some(2) && locked.stderr.contains("`a1`, `a2`, `a3`"), "{locked:?}");
+    assert!(!locked.stderr.contains("tenant `a2`:"), "each tenant would cost a timeout: {locked:?}");
+
+    let is_locked = async || Ok(!sharded.may_view(&sharded.admin, HOST, "alice").await??);
+    tokio::select! {
+        ended = sharded.run(ROOT, "lock add user:alice --all-tenants --reason stolen --timeout 10m") => panic!("{ended:?}"),
+        locked = wait::until_true("the lock in `acme`", WAIT_TIMEOUT, is_locked) => locked?,
+    }
+    sharded.cluster.resume(OTHER)?;
     sharded.cluster.finish()
 }

@@ -164,7 +164,8 @@ async fn the_console_of_a_root_node_shows_the_shards_and_their_tenants() -> anyh
     let sharded = Sharded::start(1, 0, &[]).await?;
     let browser = Browser::with_key(&sharded.cluster, &sharded.admin).await?;
     let cluster = browser.get("/ui/cluster?tenant=acme").await?.body;
-    assert!(cluster.contains("<td>eu</td><td>eu-west</td><td>2</td><td></td><td>1</td>"), "{cluster}");
+    assert!(cluster.contains("<td>2</td><td>eu-west</td><td>2</td><td></td><td>1</td>"), "{cluster}");
+    assert!(browser.get("/ui/cluster/backup?tenant=acme").await?.body.contains("cover only the root"));
     assert!(browser.get("/ui/tenants?tenant=acme").await?.body.contains("tenant=acme"));
     let grants = browser.get("/ui/access?tenant=acme").await?.body;
     assert!(grants.contains("user:alice"), "{grants}");

@@ -27,6 +27,8 @@ struct Holder<'a> {
     needs: &'a [Right],
     /// Whether a lock suspends these rights.
     is_lockable: bool,
+    /// The credential of the call.
+    claim: Option<&'a Credential>,
 }
 
 /// Returns the caller and the subject that it acts for, if they use rights over a tenant other than `system`.
@@ -40,6 +42,7 @@ fn holders<'a>(request: &'a Request, actor: &'a Actor) -> impl Iterator<Item = H
         groups,
         needs,
         is_lockable: !only_reads && (*needs != [Right::Review] || !groups.is_empty()),
+        claim: Some(claim),
     };
     let groups = match claim {
         Credential::Proven { groups, .. } => groups.as_slice(),
@@ -89,7 +92,13 @@ impl<'n> Auth<'n> {
             if ReadContext::served(&decided.served).not_before(subject).is_some_and(|time| began < time) {
                 return Err(RightsError::Outdated(subject.clone()));
             }
-            let holder = Holder { subject, groups: admission.groups(), needs: &[Right::Administer], is_lockable: true };
+            let holder = Holder {
+                subject,
+                groups: admission.groups(),
+                needs: &[Right::Administer],
+                is_lockable: true,
+                claim: None,
+            };
             self.check_holder(&holder, tenant, &decided.served, deadline).await.map(drop)
         })
     }
@@ -104,7 +113,7 @@ impl<'n> Auth<'n> {
     ) -> BoxFuture<'n, Result<(), RightsError>> {
         Box::pin(async move {
             let Subject::Object(subject) = &admission.actor.caller else { return Ok(()) };
-            let holder = Holder { subject, groups: admission.groups(), needs: &[], is_lockable: true };
+            let holder = Holder { subject, groups: admission.groups(), needs: &[], is_lockable: true, claim: None };
             let stored = Holder { groups: &[], ..holder };
             if !holder.groups.is_empty()
                 && self.is_locked(&holder, tenant, deadline).await?
@@ -220,7 +229,7 @@ impl<'n> Auth<'n> {
         'n: 'a,
     {
         Box::pin(async move {
-            let Holder { subject, groups, needs, is_lockable } = *holder;
+            let Holder { subject, groups, needs, is_lockable, claim } = *holder;
             let mut is_exempt = true;
             for right in needs {
                 is_exempt &= self.holds_right((subject, groups), *right, &TenantId::system(), None, deadline).await?;
@@ -235,6 +244,10 @@ impl<'n> Auth<'n> {
                 groups: groups.to_vec(),
                 needs: needs.iter().map(|right| right.as_str().to_owned()).collect(),
                 is_lockable,
+                key: claim.and_then(|claim| match claim {
+                    Credential::Key(id, key) => Some(super::key_object(*id, key)),
+                    Credential::Proven { .. } => None,
+                }),
             };
             let reply = self.node.shards().call(shard, shards::Request::IsSuspended(suspect.into()), deadline).await?;
             if reply == Reply::IsSuspended(false) {
@@ -247,10 +260,17 @@ impl<'n> Auth<'n> {
 
     /// Answers the root's question about a holder of rights over a tenant of this shard.
     pub(crate) async fn is_suspended(self, suspect: &Suspect, deadline: Instant) -> Result<bool, RightsError> {
-        let Suspect { tenant, subject, groups, needs, is_lockable } = suspect;
+        let Suspect { tenant, subject, groups, needs, is_lockable, key } = suspect;
+        // A blocked caller could otherwise give its rights over the tenant to another.
+        let source = self.node.reads().source(Freshness::Linearizable, deadline).await.map_err(DecideError::from)?;
+        let blocks = self.node.shards().copy_status(&source).map_err(DecideError::from)?.blocks;
+        let is_caller = |blocked: &Object| blocked == subject || key.as_ref() == Some(blocked);
+        if blocks.iter().any(|block| matches!(block.target.as_subject(), Subject::Object(it) if is_caller(it))) {
+            return Ok(true);
+        }
         let is_needed = |right: &Right| needs.iter().any(|name| name == right.as_str());
         let needs: Vec<Right> = Right::ALL.iter().copied().filter(is_needed).collect();
-        let holder = Holder { subject, groups, needs: &needs, is_lockable: *is_lockable };
+        let holder = Holder { subject, groups, needs: &needs, is_lockable: *is_lockable, claim: None };
         let served = self.node.prove_fresh(deadline).await.map_err(DecideError::from)?;
         match self.check_holder(&holder, tenant, &served, deadline).await {
             Err(RightsError::Suspended(..)) => Ok(true),

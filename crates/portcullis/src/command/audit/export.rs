@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Error, ensure};
 use clap::Args;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
-use portcullis_cli::output;
+use portcullis_cli::{Global, output};
 use portcullis_client::{Client, v1};
 use portcullis_service::audit_export::{self, Io, Messages, Pending};
 use tempfile::NamedTempFile;
@@ -38,8 +38,9 @@ struct ToFile<'a> {
     file: BufWriter<NamedTempFile>,
 }
 
-pub(super) async fn run(client: &Client, flags: Export) -> anyhow::Result<()> {
+pub(super) async fn run(client: &Client, global: &Global, flags: Export) -> anyhow::Result<()> {
     let Export { out, from, to, records, shard } = flags;
+    let shard = shard.or_of_tenant(client, global).await?;
     let unmade = || format!("cannot create `{}`", out.display());
     ensure!(!out.exists(), "{}: the file exists, so choose another name", unmade());
     // The file gets its final name only once it is complete.

@@ -12,6 +12,7 @@ use portcullis_audit::csv::{LEAF_HEADER, leaf_cells};
 use portcullis_cli::{Global, Output, connect, output, values};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Subject, Timestamp, Token};
+use portcullis_node::ROOT_GROUP;
 use portcullis_service::audit_export::join_parts;
 use portcullis_wire::wire_timestamp;
 use serde_json::Value;
@@ -91,6 +92,9 @@ pub(super) async fn tail(client: &Client, global: &Global, tail: Tail) -> anyhow
         [only] => only.client(client),
         [..] => return tail_shards(client, global.output, &shards, request, follow).await,
     };
+    if !request.tenant.is_empty() && shard.shard.is_none() {
+        mention_other_logs(client).await?;
+    }
     print_header(global.output, records, false);
     loop {
         let next = read(client, request.clone(), |record| print(global.output, &record, None)).await?;
@@ -101,6 +105,19 @@ pub(super) async fn tail(client: &Client, global: &Global, tail: Tail) -> anyhow
         request.last = 0;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Says so if another shard's log may have more records of the client's tenant.
+async fn mention_other_logs(client: &Client) -> anyhow::Result<()> {
+    match tenant_group(client).await? {
+        Some(ROOT_GROUP) => {}
+        Some(_) => eprintln!("note: the root's log shows who changed the rights over this tenant: add --shard root"),
+        None if all_shards::list(client, &[]).await.is_ok_and(|shards| shards.len() > 1) => {
+            eprintln!("note: the records of a deleted tenant stay in the log of its shard: add --shard");
+        }
+        None => {}
+    }
+    Ok(())
 }
 
 /// Returns the shards whose logs `tail` reads, or none if the tenant or `--shard` selects the log.
@@ -269,7 +286,7 @@ async fn read(
 
 /// Returns the tenant to read. Only the flag, and not the environment, narrows the log for an auditor of the cluster.
 async fn tenant(client: &Client, global: &Global, shard: &Selection) -> anyhow::Result<String> {
-    if shard.shard.is_some() {
+    if shard.shard.is_some() && !global.has_tenant_flag {
         return Ok(String::new());
     }
     if global.has_tenant_flag || global.tenant.is_empty() {

@@ -1,9 +1,12 @@
 //! `--shard`, which directs a command about one Raft group to a shard other than the root.
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
+use portcullis_cli::Global;
 use portcullis_client::{Client, v1};
 use portcullis_machine::shard::ROOT_NAME;
+
+use crate::command::all_shards;
 
 const NAME_BYTES_MAX: usize = 63;
 
@@ -21,9 +24,23 @@ impl Selection {
         self.shard.as_deref().filter(|name| *name != ROOT_NAME)
     }
 
+    /// Selects the shard of the tenant that `--tenant` names, for a command about that tenant's log.
+    pub(crate) async fn or_of_tenant(self, client: &Client, global: &Global) -> anyhow::Result<Self> {
+        if self.shard.is_some() || !global.has_tenant_flag {
+            return Ok(self);
+        }
+        let tenant = &global.tenant;
+        let unknown = || format!("cannot find the shard of tenant `{tenant}`: give --shard instead");
+        if all_shards::list(client, &[]).await.with_context(unknown)?.len() == 1 {
+            return Ok(self);
+        }
+        let mut located = all_shards::locate(client, std::slice::from_ref(tenant)).await.with_context(unknown)?;
+        Ok(Self { shard: Some(located.remove(tenant).context("it does not exist").with_context(unknown)?) })
+    }
+
     /// Returns a client for the calls about the shard's Raft group, without calling a node.
     pub(crate) fn unverified_client(&self, client: &Client) -> Client {
-        self.other().map_or_else(|| client.clone(), |name| client.for_shard(name))
+        self.shard.as_ref().map_or_else(|| client.clone(), |name| client.for_shard(name))
     }
 
     /// Like [`Self::unverified_client`], but fails if the node would ignore the selection and act on the root.

@@ -1,9 +1,9 @@
 //! The directory of shards, and the rows that the root supplies to their copies of `system`.
 
 use portcullis_machine::shard::copy::{Row, Rows};
-use portcullis_machine::shard::{Placement, Progress, Put, Records, Registration, Shard};
-use portcullis_machine::{Effect, Read, elevation};
-use portcullis_model::{GroupId, NodeId, Revision, Tenant, TenantId, Trust, TupleFilter};
+use portcullis_machine::shard::{Placement, Progress, Put, Records, Registration, Shard, Step};
+use portcullis_machine::{Command, Effect, Read, elevation};
+use portcullis_model::{GroupId, NodeId, Object, Revision, Tenant, TenantId, Trust, TupleFilter};
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{ADMITTED_NODE, CHANGE, CLUSTER, NOT_BEFORE, RETIRED_NODE, RIGHTS_REDUCED, TRUST, VERSION};
@@ -90,6 +90,19 @@ impl Records for Reads {
     }
 }
 
+impl Reads {
+    /// Makes a batch continue the present position, for the mutant `CopyOfAnyPosition`.
+    pub(in crate::state) fn make_copy_fit(&self, command: &mut Command) {
+        if let Command::Shard(step) = command
+            && let Step::CopySystem(copy) = &mut **step
+            && let Ok(Some(Progress { position, .. })) = self.shard_progress()
+        {
+            copy.continues = position;
+            copy.position = copy.position.max(Revision(position.0 + 1));
+        }
+    }
+}
+
 impl Reader {
     /// Returns the root's latest change that shards follow; `None` while the directory is empty.
     pub fn shard_head(&self) -> Result<Option<Revision>, StoreError> {
@@ -154,12 +167,29 @@ impl LatestReader {
     pub fn supply(&self, shard: GroupId, after: Revision) -> Result<Option<Supply>, StoreError> {
         let Some(position) = self.rows.get(&HEAD, Global, ())?.filter(|head| *head > after) else { return Ok(None) };
         let Some(effects) = self.followed(after, position)? else {
-            let rows = self.dump(shard)?.into_vec();
+            let rows = self.rows_for(shard, &self.whole(shard)?)?;
             return Ok(Some(Supply { position, is_dump: true, reduces_rights: true, rows }));
         };
         let reduces_rights = effects.iter().any(|effect| matches!(effect, Effect::RightsReduced(_)));
-        let rows: Rows = effects.iter().filter_map(|effect| Row::of(effect, shard)).collect();
-        Ok(Some(Supply { position, is_dump: false, reduces_rights, rows: rows.into_vec() }))
+        Ok(Some(Supply { position, is_dump: false, reduces_rights, rows: self.rows_for(shard, &effects)? }))
+    }
+
+    /// Converts the root's effects. A relay's grant that is older than its tenant is void, which the shard could not tell if it
+    /// copied both at once.
+    fn rows_for(&self, shard: GroupId, effects: &[Effect]) -> Result<Vec<Row>, StoreError> {
+        let mut rows = Rows::default();
+        for effect in effects {
+            let Some(row) = Row::of(effect, shard) else { continue };
+            if let Effect::PutGrant { grant, .. } = effect
+                && let Some(tenant) = relayed_tenant(&grant.scope)
+                && self.rows.get(&PLACEMENT, Global, &tenant)?.is_some_and(|placed| grant.created < placed.generation)
+            {
+                rows.insert(Row::Grant(grant.id.clone(), None));
+            } else {
+                rows.insert(row);
+            }
+        }
+        Ok(rows.into_vec())
     }
 
     /// Returns the effects of the followed changes after a position, oldest first. Returns `None` if they cannot bring a copy up
@@ -183,8 +213,13 @@ impl LatestReader {
         Ok((next == after).then(|| changes.into_iter().rev().flatten().collect()))
     }
 
-    /// Returns the whole copy of a shard: in the root as it should be, and in that shard as it is.
+    /// Returns the whole copy of a shard as it is in that shard.
     pub fn dump(&self, shard: GroupId) -> Result<Rows, StoreError> {
+        Ok(self.whole(shard)?.iter().filter_map(|effect| Row::of(effect, shard)).collect())
+    }
+
+    /// Returns effects that write all rows of a copy.
+    fn whole(&self, shard: GroupId) -> Result<Vec<Effect>, StoreError> {
         let rows = &self.rows;
         let system = TenantId::system();
         let tenant = || system.clone();
@@ -214,6 +249,12 @@ impl LatestReader {
             Ok(Some(Effect::PutNotBefore { subject, time: decode(key, value)? }))
         });
         effects.extend(not_before?.items);
-        Ok(effects.iter().filter_map(|effect| Row::of(effect, shard)).collect())
+        Ok(effects)
     }
+}
+
+/// Returns the tenant of a scope `entitlement:TENANT/ID`.
+fn relayed_tenant(scope: &Object) -> Option<TenantId> {
+    let (tenant, _) = scope.key.as_str().split_once('/').filter(|_| scope.object_type.as_str() == "entitlement")?;
+    tenant.parse().ok()
 }

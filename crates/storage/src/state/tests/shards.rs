@@ -145,3 +145,22 @@ fn prune(bench: &mut Bench, now: Timestamp, rng: &mut TestRng) {
         propose(bench, now, Command::PruneChanges(prune)).result.unwrap();
     }
 }
+
+#[test]
+fn a_relay_that_is_copied_with_its_tenant_is_valid_only_if_it_is_the_later() {
+    let relay = |id: &str| format!("create-grant {id} service:bot relay entitlement:t/prod");
+    // A shard without a copy takes a dump.
+    for has_copy in [false, true] {
+        let (mut root, mut shard) = (Root::new(), Follower::new(GroupId(2), u64::MAX));
+        if has_copy {
+            shard.copy(&root, &mut Coverage::default());
+        }
+        for line in ["create-role relay entitlement#relay", &relay("old"), "shard place t eu", &relay("new")] {
+            assert!(run(&mut root.bench, NOW, line), "{line}");
+        }
+        shard.copy(&root, &mut Coverage::default());
+        let copy = &shard.bench.store.reads;
+        let created = |id: &str| copy.grant(&TenantId::system(), &id.parse().unwrap()).unwrap().map(|it| it.created);
+        assert_eq!([created("old"), created("new")], [None, copy.tenant(&tenant("t")).unwrap().map(|it| it.created)]);
+    }
+}
