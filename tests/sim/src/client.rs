@@ -8,7 +8,7 @@ use portcullis_consensus::Ack;
 use portcullis_machine::Command;
 use portcullis_machine::command::{ConfigureLeases, CreateGrant, CreateRole, End, RevokeGrants, SetLeaderPreference};
 use portcullis_model::{Actor, Context, GrantId, NodeId, Object, Region, Subject, TenantId, Verified};
-use portcullis_node::{CheckQuery, Contextual, Decision, Freshness, InForce, Node, ServedBy, WriteError, WriteRequest};
+use portcullis_node::{CheckQuery, Contextual, Decision, Freshness, Node, ServedBy, WriteError, WriteRequest};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::Instant;
@@ -232,8 +232,7 @@ impl Client {
         let mut write_request = WriteRequest { tenant, reason, ack, ..write_request(command) };
         // Half of the writes have an idempotency key, like those of the client library, so that they can be retried.
         write_request.idempotency_key = has_key(key).then(|| parsed(&format!("{verb}-{}", key.0)));
-        let in_force = if self.world.shape.shards.skips_wait { InForce::Here } else { InForce::InAllShards };
-        match self.node.writes().write_until(write_request, in_force, Instant::now() + WRITE_TIMEOUT).await {
+        match self.node.writes().write(write_request, Instant::now() + WRITE_TIMEOUT).await {
             Ok(written) => {
                 if !self.host.trap.is_dead() {
                     self.world.wrote(written.revision.0);

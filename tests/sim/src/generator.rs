@@ -21,10 +21,12 @@ mod ledger;
 mod model;
 mod port;
 mod probes;
+mod replicas;
 mod request;
 mod restore;
 mod run;
 mod session;
+mod shards;
 mod values;
 mod workload;
 

@@ -3,9 +3,10 @@
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use portcullis_machine::command::ConfigureLeases;
 use portcullis_model::{NodeId, Region, limit};
 use portcullis_node::{ClockSync, Config, Databases, Dependencies, Entropy, Node};
@@ -62,6 +63,9 @@ pub enum Order {
     KeepRevoking(Vec<Key>, Duration),
 }
 
+/// Something that a scenario does at a node.
+pub(crate) type Task = Box<dyn FnOnce(Arc<Node>) -> BoxFuture<'static, ()> + Send>;
+
 /// A machine.
 pub struct Host {
     /// The id of its node.
@@ -89,6 +93,7 @@ pub struct Host {
     starts: AtomicU64,
     node: Mutex<Weak<Node>>,
     orders: Mutex<VecDeque<Order>>,
+    tasks: Mutex<Vec<Task>>,
     /// Whether the process is stopped, during which clients do not call it.
     suspended: AtomicBool,
 }
@@ -124,6 +129,7 @@ impl Host {
             starts: AtomicU64::new(0),
             node: Mutex::default(),
             orders: Mutex::default(),
+            tasks: Mutex::default(),
             suspended: AtomicBool::new(false),
         })
     }
@@ -141,6 +147,11 @@ impl Host {
     /// Queues a command.
     pub fn order(&self, order: Order) {
         self.orders.lock().expect("INVARIANT: nothing panics while holding the orders").push_back(order);
+    }
+
+    /// Returns the tasks that the node spawns in its next step.
+    pub(crate) fn tasks(&self) -> MutexGuard<'_, Vec<Task>> {
+        self.tasks.lock().expect("INVARIANT: nothing panics while holding the tasks")
     }
 
     /// Returns when its client began the revocation that it is waiting for, or whose check it is waiting for.
@@ -212,7 +223,7 @@ impl Host {
         *self.node.lock().expect("INVARIANT: nothing panics while holding the node") = Arc::downgrade(&node);
         let (stop, stopped) = watch::channel(false);
         if world.shape.serves_api {
-            Port::serve(&self, &node, &self.folder.with_extension("jwks"), stopped.clone())?;
+            Port::serve(&self, &node, Arc::clone(&transport), &self.folder.with_extension("jwks"), stopped.clone())?;
         }
         let serving = serve_peers(&node, listen(PEER_PORT, &self).await?, stopped);
         formation::take_part(&world, &self, &node);
@@ -223,6 +234,9 @@ impl Host {
         let ordered = async {
             loop {
                 pass(TICK).await;
+                for task in std::mem::take(&mut *self.tasks()) {
+                    tokio::spawn(task(Arc::clone(&node)));
+                }
                 match self.take_order() {
                     Some(Order::Stop) => return,
                     Some(Order::Transfer(to)) => {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use futures::FutureExt;
 use portcullis_consensus::Timing;
 use portcullis_lease::Faults;
 use portcullis_model::Revision;
@@ -190,6 +191,23 @@ impl Run {
             answered.is_some()
         })?;
         answered.context("it was waited for")
+    }
+
+    /// Runs a task at a node, and waits for its result.
+    pub(crate) fn at<T, F>(&mut self, node: u64, task: impl FnOnce(Arc<Node>) -> F + Send + 'static) -> Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+    {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        let task = move |node| task(node).map(move |result| drop(sender.send(result))).boxed();
+        self.world.hosts[&node].tasks().push(Box::new(task));
+        let mut result = None;
+        self.until("a task", ANSWER_MAX, |_| {
+            result = receiver.try_recv().ok();
+            result.is_some()
+        })?;
+        result.context("it was waited for")
     }
 
     /// Waits until the cluster has formed, all nodes hold leases, and clients have started.

@@ -10,7 +10,7 @@ use portcullis_sim::shards::{self, costs};
 use crate::sweep::Seeds;
 
 pub(crate) fn run_one(seed: u64, seconds: u64) -> Result<ExitCode> {
-    let history = shards::run(seed, Duration::from_secs(seconds), false)?;
+    let history = shards::run(seed, Duration::from_secs(seconds), <_>::default())?;
     println!("seed {seed}: {} calls; history {:016x}", history.calls.len(), history.digest());
     Ok(ExitCode::SUCCESS)
 }

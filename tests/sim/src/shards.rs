@@ -6,12 +6,14 @@
 
 pub mod costs;
 pub(crate) mod formation;
+pub mod rules;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use portcullis_lease::Faults;
 use portcullis_model::{GroupId, Revision, TenantId};
 use portcullis_node::{Node, ROOT_GROUP};
 use rand::rngs::StdRng;
@@ -39,8 +41,6 @@ pub struct Layout {
     pub voters: Vec<Vec<u64>>,
     /// How many unused tenants each shard has, besides the one of its clients.
     pub idle_tenants: usize,
-    /// Enables the mutant in which a write to `system` does not wait for other shards.
-    pub skips_wait: bool,
 }
 
 /// Where a grant is stored.
@@ -83,7 +83,8 @@ impl Home {
             Self::Shard(index) => process.replica(process.directory().named(&name(index))?.id),
             Self::Root => process.replica(ROOT_GROUP),
             Self::System => {
-                let replicas = process.replicas();
+                let mut replicas = process.replicas();
+                replicas.retain(|replica| replica.shards().is_serving());
                 replicas.get(turn % replicas.len().max(1)).cloned()
             }
         }
@@ -124,16 +125,16 @@ pub fn violations(layout: &Layout, history: &History) -> Vec<Violation> {
 }
 
 /// Runs a seed: injects faults for `chaos`, heals the cluster, and checks it. Returns the history.
-pub fn run(seed: u64, chaos: Duration, skips_wait: bool) -> Result<History> {
+pub fn run(seed: u64, chaos: Duration, faults: Faults) -> Result<History> {
     let mut rng = StdRng::seed_from_u64(seed ^ 0x54A2D);
     let (voters, outside, shards) = match rng.random_range(0..3) {
         0 => (3, 3, vec![vec![4, 5, 6]]),
         1 => (3, 2, vec![vec![1, 4, 5], vec![3, 4, 5]]),
         _ => (1, 3, vec![vec![2, 3, 4], vec![2]]),
     };
-    let shards = Layout { outside, voters: shards, idle_tenants: 0, skips_wait };
+    let shards = Layout { outside, voters: shards, idle_tenants: 0 };
     let snapshot_every = Shape::draw(seed).snapshot_every;
-    let mut run = formed(seed, Shape { voters, clients: 3, snapshot_every, shards, ..Shape::plain() })?;
+    let mut run = formed(seed, Shape { voters, clients: 3, snapshot_every, faults, shards, ..Shape::plain() })?;
     let end = run.sim.elapsed() + chaos;
     while run.sim.elapsed() < end {
         let faults = draw_faults(&mut rng, &run.world.shape);

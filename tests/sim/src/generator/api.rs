@@ -7,7 +7,7 @@ use portcullis_wire::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, SerializeOptions};
 use serde_json::Value;
 
-/// The methods and whole services that are never sent, each with the reason.
+/// The methods that are never sent, each with the reason.
 const EXCLUDED: [(&str, &str); 8] = [
     ("Webhooks/TestWebhook", "connects to a real network"),
     ("Backups/CreateBackup", "runs on a thread of its own; every run restores a dump instead"),
@@ -16,11 +16,11 @@ const EXCLUDED: [(&str, &str); 8] = [
     ("Cluster/PromoteNode", "the nemesis changes the members"),
     ("Cluster/UpdateNode", "the nemesis changes the members"),
     ("Cluster/RemoveNode", "the nemesis changes the members"),
-    ("Shards", "the simulated nodes have no dispatcher, and all host the root"),
+    ("Shards/JoinWithoutRoot", "a history with shards has one node"),
 ];
 
 /// How the names of writes begin, if their requests have no write options.
-const WRITES: [&str; 5] = ["Write", "Delete", "Import", "BulkImport", "Init"];
+const WRITES: [&str; 8] = ["Write", "Delete", "Import", "BulkImport", "Init", "CreateShard", "AddShard", "RemoveShard"];
 
 /// All methods that are sent.
 pub(super) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
@@ -33,7 +33,7 @@ pub(super) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
             methods.extend(service.methods().map(Method::new));
         }
     }
-    methods.retain(|method| EXCLUDED.iter().all(|(name, _)| *name != method.path && *name != method.service()));
+    methods.retain(|method| EXCLUDED.iter().all(|(name, _)| *name != method.path));
     methods
 });
 

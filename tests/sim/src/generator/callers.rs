@@ -68,7 +68,11 @@ impl Caller {
             Proof::Token { issued_ms } => {
                 moment.facts.not_before.get(&self.subjects[0]).is_none_or(|time| issued_ms >= time)
             }
-            Proof::Key { .. } => self.key_grant(moment.facts).is_some_and(|grant| moment.is_in_force(grant)),
+            Proof::Key { id, .. } => {
+                let is_blocked =
+                    || moment.facts.tenants[SYSTEM].blocks().any(|it| it.strip_prefix("api_key:") == Some(id));
+                self.key_grant(moment.facts).is_some_and(|grant| moment.is_in_force(grant) && !is_blocked())
+            }
         }
     }
 

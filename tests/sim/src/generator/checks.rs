@@ -104,9 +104,9 @@ impl Answered<'_> {
     fn leaves(&self, is_so: &dyn Fn(&State) -> bool) -> bool {
         let is_write = self.call.method.is_write && self.reply.error.is_none() && !writes::is_dry_run(self.call);
         let Some(revision) = self.reply.revision().filter(|_| is_write) else { return true };
-        // An offboarding has several commits, and names only the last.
-        let first =
-            if self.call.method.name() == "OffboardSubject" { self.revisions.0.min(revision) } else { revision };
+        // These may have several commits, and name only the last.
+        let has_steps = ["OffboardSubject", "DeleteTenant"].contains(&self.call.method.name());
+        let first = if has_steps { self.revisions.0.min(revision) } else { revision };
         self.earlier.is_some() || self.ledger.between(first, revision).iter().any(|(_, state)| is_so(state))
     }
 }

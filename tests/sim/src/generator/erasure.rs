@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use portcullis_machine::Effect;
 use portcullis_machine::elevation::Put;
+use portcullis_model::GroupId;
 use portcullis_storage::state::ArchivedChange;
 use serde_json::{Value, json};
 
@@ -11,6 +12,7 @@ use super::api::METHODS;
 use super::call::text;
 use super::features::{OTHER_TENANT, TENANT, pick};
 use super::model::SYSTEM;
+use super::restore::Image;
 use super::workload::{Workload, until};
 
 const RULE: &str = "nothing returns or stores an erased name or reason";
@@ -93,8 +95,8 @@ impl Workload<'_> {
         host.port.queues().wants_rows = true;
         until(&|| host.port.queues().rows.is_some()).await;
         let image = host.port.queues().rows.take().expect("INVARIANT: they were awaited");
-        match image.and_then(|image| image.texts()) {
-            Ok(rows) => rows.iter().for_each(|row| self.search(marks, "a row", row)),
+        match image.and_then(|images| images.iter().map(Image::texts).collect::<anyhow::Result<Vec<_>>>()) {
+            Ok(rows) => rows.iter().flatten().for_each(|row| self.search(marks, "a row", row)),
             Err(error) => self.session.borrow_mut().found(RULE, "a row", format!("cannot read the rows: {error:#}")),
         }
         self.session.borrow_mut().coverage.count("check", "Erasure");
@@ -111,10 +113,10 @@ impl Workload<'_> {
 
 /// Returns the name, and the reasons that occur only in records and rows with that name. Debug output stands in for the product's
 /// own knowledge of where names are.
-fn marks(archive: &[ArchivedChange]) -> BTreeSet<String> {
+fn marks(archive: &[(GroupId, ArchivedChange)]) -> BTreeSet<String> {
     let name = format!("`{ID}`");
     let (mut reasons, mut elsewhere) = (BTreeSet::new(), String::new());
-    for ArchivedChange { change, .. } in archive {
+    for (_, ArchivedChange { change, .. }) in archive {
         let effects = || change.effects.iter().filter(|effect| !matches!(effect, Effect::Forget { .. }));
         let record = format!("{:?}", (&change.actor, &change.command, &change.result, effects().collect::<Vec<_>>()));
         let reason = change.reason.as_ref().map(ToString::to_string).unwrap_or_default();

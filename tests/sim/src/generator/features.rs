@@ -17,6 +17,8 @@ use super::model::SYSTEM;
 pub(super) const TENANT: &str = "acme";
 /// Another tenant, which may not exist.
 pub(super) const OTHER_TENANT: &str = "beta";
+/// The shard of both, in a history with shards.
+pub(super) const SHARD: &str = "eu";
 
 /// The weight of a write of an enabled service is drawn from these. Other methods weigh less than any but the first.
 const WRITE_WEIGHTS: [f64; 5] = [0.5, 2.0, 4.0, 6.0, 9.0];
@@ -53,8 +55,10 @@ pub(super) struct Features {
 
 impl Features {
     /// `always` names methods that are enabled in any case.
-    pub(super) fn draw(rng: &mut StdRng, always: &[&str]) -> Self {
-        let services: BTreeSet<&str> = METHODS.iter().filter(|it| it.is_write).map(Method::service).collect();
+    pub(super) fn draw(rng: &mut StdRng, always: &[&str], has_shards: bool) -> Self {
+        let is_possible = |method: &Method| has_shards || !method.is_write || method.service() != "Shards";
+        let services: BTreeSet<&str> =
+            METHODS.iter().filter(|it| it.is_write && is_possible(it)).map(Method::service).collect();
         let (services, count) = (Vec::from_iter(services), rng.random_range(1..=2));
         let chosen = services.choose_multiple_weighted(rng, count, |service| complexity(service));
         let chosen: Vec<&str> = chosen.expect("INVARIANT: weights are positive").copied().collect();
@@ -69,9 +73,9 @@ impl Features {
                 (true, _) => pick(rng, &WRITE_WEIGHTS) * depth(method),
                 (false, true) => pick(rng, &WRITE_WEIGHTS) * depth(method) / 4.0,
             };
-        let weights = METHODS.iter().map(|method| (method, weight(method))).collect();
+        let weights = METHODS.iter().filter(|it| is_possible(it)).map(|method| (method, weight(method))).collect();
         // Every tenant begins with roles and grants.
-        referred.retain(|service| !["Roles", "Grants"].contains(service));
+        referred.retain(|service| !["Roles", "Grants", "Shards"].contains(service));
         let creates = |service| METHODS.iter().find(|it| it.service() == service && it.name().starts_with("Create"));
         Self {
             prerequisites: referred.into_iter().filter_map(creates).collect(),

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portcullis_machine::elevation::Put;
+use portcullis_machine::shard::{self, Progress};
 use portcullis_machine::{Change, Effect};
 use portcullis_model::{AccessRequest, Entitlement, Grant, GrantState, Qualifier, Relationship, TenantId, Terms};
 
-use super::model::{self, Edge, Facts, Moment};
+use super::model::{self, Edge, Facts, Moment, SYSTEM};
 
 /// The state at one revision.
 #[derive(Clone, Default)]
@@ -18,6 +19,8 @@ pub(super) struct State {
     pub(super) erasures: u64,
     /// The lease length, if it was ever changed.
     pub(super) lease_length: Option<Duration>,
+    /// In a shard, how far it has copied the root.
+    pub(super) progress: Option<Progress>,
     records: BTreeMap<String, Arc<Records>>,
 }
 
@@ -89,6 +92,13 @@ impl State {
         self.records.get(tenant).cloned().unwrap_or_default()
     }
 
+    /// Adds the tenants of a shard to the root's.
+    pub(super) fn add_tenants_of(&mut self, shard: &Self) {
+        let is_own = |id: &String| id != SYSTEM;
+        self.facts.tenants.extend(shard.facts.tenants.clone().into_iter().filter(|(id, _)| is_own(id)));
+        self.records.extend(shard.records.clone().into_iter().filter(|(id, _)| is_own(id)));
+    }
+
     fn apply(&mut self, effect: &Effect) {
         match effect {
             Effect::PutTenant(tenant) => {
@@ -103,6 +113,7 @@ impl State {
                 self.edit(tenant).is_importing = progress.imported < progress.content.records;
             }
             Effect::Leases(leases) => self.lease_length = Some(leases.parameters().length()),
+            Effect::Shard(shard::Put::Progress(progress)) => self.progress = Some(*progress),
             Effect::PutSchema { tenant, schema } => self.edit(tenant).schema = Some(schema.text.as_str().into()),
             Effect::PutRole { tenant, role } => {
                 let permissions = role.permissions.iter().map(ToString::to_string).collect();

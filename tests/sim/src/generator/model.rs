@@ -11,6 +11,8 @@ use std::sync::Arc;
 
 /// The tenant that holds the rights of callers.
 pub(super) const SYSTEM: &str = "system";
+/// Begins the id of each lock of `system` that is a block of one shard.
+pub(super) const BLOCK_PREFIX: &str = "shard-block-";
 
 /// Everything that decisions depend on. Times are milliseconds since 1970.
 #[derive(Clone, Default)]
@@ -34,11 +36,13 @@ pub(super) struct Tenant {
     pub(super) risks: BTreeMap<String, u32>,
 }
 
+#[derive(Debug)]
 pub(super) struct Role {
     pub(super) permissions: Vec<String>,
     pub(super) inherits: Vec<String>,
 }
 
+#[derive(Debug)]
 pub(super) struct Grant {
     pub(super) subject: String,
     pub(super) role: String,
@@ -171,6 +175,11 @@ impl Tenant {
         let matches = |(of, name)| of == object_type && (name == permission || name == "*");
         role.permissions.iter().any(|pattern| pattern.split_once('#').is_some_and(matches))
             || role.inherits.iter().any(|role| self.gives(role, object_type, permission))
+    }
+
+    /// Returns the callers that a shard's copy of `system` blocks.
+    pub(super) fn blocks(&self) -> impl Iterator<Item = &str> {
+        self.locks.iter().filter(|(id, _)| id.starts_with(BLOCK_PREFIX)).map(|(_, lock)| lock.target.as_str())
     }
 
     /// Returns the times at which something ends.

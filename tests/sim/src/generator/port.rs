@@ -4,18 +4,18 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::channel::mpsc;
 use h2::client::SendRequest;
 use http::HeaderMap;
-use portcullis_node::Node;
-use portcullis_service::{Backups, Callers, Dependencies, EventSender, Service, Webhooks};
-use portcullis_transport::{Connection, Services, serve_local_clients};
+use portcullis_node::{Node, ROOT_GROUP};
+use portcullis_service::{Callers, Service};
+use portcullis_transport::{Connection, Dispatcher, GrpcTransport, Services, serve_local_clients};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -23,6 +23,7 @@ use tonic_types::StatusExt;
 
 use super::call::Failure;
 use super::callers::{self, Caller, ROOT};
+use super::replicas::Served;
 use super::restore::Image;
 use crate::clocks::Clocks;
 use crate::host::Host;
@@ -45,9 +46,9 @@ pub(super) struct Queues {
     pub(super) replies: Vec<Incoming>,
     pub(super) wants_image: bool,
     pub(super) image: Option<Image>,
-    /// Like the image, for a search of the rows.
+    /// Like the image, for a search of the rows of all replicas.
     pub(super) wants_rows: bool,
-    pub(super) rows: Option<Result<Image>>,
+    pub(super) rows: Option<Result<Vec<Image>>>,
 }
 
 /// An encoded call.
@@ -75,27 +76,25 @@ impl Port {
     pub(crate) fn serve(
         host: &Arc<Host>,
         node: &Arc<Node>,
+        transport: Arc<GrpcTransport>,
         key_file: &Path,
         stopped: watch::Receiver<bool>,
     ) -> Result<()> {
-        let dependencies = Dependencies {
-            backups: Backups::new(<_>::default(), None),
-            callers: Callers::authenticated(&callers::trusted(key_file)?)?,
-            gateway_users: Callers::unauthenticated(),
-            credentials: None,
-            decisions: portcullis_decisions::Log::default(),
-            denials: None,
-            post: EventSender::new(node, Webhooks::default(), None),
-            stopped: stopped.clone(),
-        };
-        let service = Service::new(node, dependencies);
+        let served = Served::new(node, Callers::authenticated(&callers::trusted(key_file)?)?, stopped.clone());
+        let (service, handlers) = served.find(ROOT_GROUP).context("the root has no services")?;
         await_issuer_key(&service)?;
-        let (routes, inline) =
-            (portcullis_api_grpc::apis(&service, None), portcullis_api_grpc::inline_methods(&service, None));
+        let dispatcher = Dispatcher::new(node, transport, tokio::runtime::Handle::current());
+        dispatcher.serve(Arc::downgrade(&served) as Weak<_>);
+        let inline = portcullis_api_grpc::inline_methods(&service, None);
+        let inline = dispatcher.inline(portcullis_api_grpc::INLINE_PATHS.into_iter().zip(inline).collect());
         let (listener, connections) = mpsc::unbounded();
-        serve_local_clients(connections, Services::of_clients(node, routes, inline), stopped);
+        serve_local_clients(
+            connections,
+            Services::of_clients(node, dispatcher.grpc(handlers.grpc.clone()), inline),
+            stopped,
+        );
         host.port.queues().calls.clear();
-        tokio::spawn(forward(Arc::clone(host), listener));
+        tokio::spawn(forward(Arc::clone(host), listener).map(move |()| drop(served)));
         Ok(())
     }
 
@@ -131,7 +130,7 @@ async fn forward(host: Arc<Host>, listener: mpsc::UnboundedSender<Box<dyn Connec
         }
         let wants_rows = std::mem::take(&mut host.port.queues().wants_rows);
         if let Some(node) = wants_rows.then(|| host.node()).flatten() {
-            let rows = Image::take(&node).await;
+            let rows = futures::future::try_join_all(node.process().replicas().iter().map(Image::take)).await;
             host.port.queues().rows = Some(rows);
         }
         let calls = std::mem::take(&mut host.port.queues().calls);

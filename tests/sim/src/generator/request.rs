@@ -102,7 +102,7 @@ impl Memory {
 
     /// Notes the id or the subject of what a write has created or deleted.
     fn learn_name(&mut self, call: &Call) {
-        if call.method.name() == "CreateTenant" {
+        if ["CreateTenant", "PlaceTenant"].contains(&call.method.name()) {
             self.0.retain(|name, _| !name.starts_with(text(&call.request["id"])));
         }
         let mut found = None;
@@ -164,6 +164,7 @@ impl Draw<'_> {
     fn presence(&self, message: &MessageDescriptor, field: &str) -> f64 {
         match (message.name(), field) {
             (_, "tenant") => 1.0,
+            (_, "name" | "shard" | "caller" | "node" | "nodes") if self.method.service() == "Shards" => 0.97,
             ("EraseSubjectRequest", "options") | (_, "elevated_only") => 0.1,
             ("CreateAccessRequestRequest" | "CreateAccessRequestWithKeepAliveRequest", "scope") => 0.06,
             ("CreateAccessRequestWithKeepAliveRequest", "keep_alive") | ("Consistency", _) => 0.95,

@@ -41,14 +41,15 @@ impl Image {
     }
 
     /// Fails unless the image and the changes after it, up to `revision`, give a state with this hash.
-    pub(super) fn check(self, changes: &[ArchivedChange], revision: u64, hash: [u8; 32]) -> Result<()> {
+    pub(super) fn check(self, changes: &[(GroupId, ArchivedChange)], revision: u64, hash: [u8; 32]) -> Result<()> {
         let folder = crate::run::folder()?;
         let options = Options { wal_bytes: 64 * 1_024, opening_threads: 1, ..Options::new(GroupId::FIRST) };
         let mut store = Store::open(&folder.path().join("state"), &options, &mut |_| ())?;
         let received = store.inbox().load(&self.header, &mut self.chunks.into_iter())?;
         store.install(&received)?;
         let dumped = store.applied().map_or(0, |applied| applied.index);
-        for record in changes.iter().filter(|record| (dumped + 1..=revision).contains(&record.change.revision.0)) {
+        let of_root = changes.iter().filter(|(group, _)| *group == GroupId::FIRST).map(|(_, record)| record);
+        for record in of_root.filter(|record| (dumped + 1..=revision).contains(&record.change.revision.0)) {
             store.replay(record)?;
         }
         ensure!(store.state_hash() == hash, "a dump of revision {dumped}, replayed up to {revision}, has another hash");

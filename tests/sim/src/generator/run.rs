@@ -44,9 +44,10 @@ pub struct Report {
 ///
 /// If a node does.
 pub fn run(seed: u64, prints: bool) -> Result<Report> {
-    let mut session = run_once(seed, Mode { prints, inverts_metadata: false })?;
+    let mode = Mode { prints, inverts_metadata: false, has_shards: seed % KINDS == 3 };
+    let mut session = run_once(seed, mode)?;
     if seed % KINDS == 1 && session.findings.is_empty() {
-        let mut twin = run_once(seed, Mode { prints, inverts_metadata: true })?;
+        let mut twin = run_once(seed, Mode { inverts_metadata: true, ..mode })?;
         // When one change closes several streams, their order varies. Each result names its call or its revision.
         session.results.sort();
         twin.results.sort();
@@ -108,7 +109,7 @@ fn send_history(run: &mut Run, session: &RefCell<Session>) -> Result<()> {
         run.step()?;
         let session = &mut *session.borrow_mut();
         session.observe()?;
-        if !is_dumped && session.ledger.revision >= dump_at {
+        if !is_dumped && session.revision() >= dump_at {
             (is_dumped, run.world.hosts[&1].port.queues().wants_image) = (true, true);
         }
         if !is_cluster {
@@ -149,7 +150,7 @@ fn check_replicas(run: &mut Run, session: &mut Session) -> Result<()> {
     run.world.begin(Phase::Quiet);
     until(run, "the last calls", &|_, session| session.is_idle())?;
     let (revision, _) = if run.world.hosts.len() > 1 { run.converge()? } else { run.agree()? };
-    until(run, "the last changes", &|_, session| session.ledger.revision >= revision)?;
+    until(run, "the last changes", &|_, session| session.revision() >= revision)?;
     let (id, world) = (run.world.members()[0], run.world.clone());
     let hash_at = |revision| world.hosts[&id].node().and_then(|node| node.state_hash(Revision(revision)));
     let hash = hash_at(revision).context("the agreed state hash is not kept")?;

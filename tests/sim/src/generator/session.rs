@@ -1,5 +1,7 @@
 //! The generator's state between the steps of the simulation: the calls in flight, the ledger, and what was found.
 
+mod judge;
+
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,9 +9,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use portcullis_machine::Change;
-use portcullis_model::{Revision, Verified};
+use anyhow::Result;
+use portcullis_model::GroupId;
+use portcullis_node::ROOT_GROUP;
 use portcullis_storage::state::ArchivedChange;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -20,14 +22,14 @@ use tokio::runtime::{Builder, Runtime};
 use super::api::Method;
 use super::call::{Call, Failure, Reply};
 use super::callers::Callers;
-use super::checks::{self, Answered, Applied};
 use super::coverage::Coverage;
 use super::features::Features;
-use super::ledger::{Ledger, is_bookkeeping};
+use super::ledger::{Ledger, State};
 use super::model::SYSTEM;
 use super::port::{Incoming, Outgoing};
 use super::probes::Probes;
 use super::request::{Draw, Memory};
+use super::shards::{self, Ledgers, Revisions};
 use super::values::METADATA;
 use crate::clocks::Clocks;
 use crate::world::World;
@@ -55,8 +57,8 @@ pub(super) struct Flight {
     id: u64,
     pub(super) call: Call,
     invoked: Duration,
-    /// The last revision that was visible or acknowledged anywhere when the call began.
-    first: u64,
+    /// The last revisions that were visible or acknowledged anywhere when the call began.
+    first: Revisions,
     pub(super) landed: OnceCell<Landing>,
     /// The earlier call that this one repeats.
     repeats: Option<Rc<Flight>>,
@@ -65,8 +67,8 @@ pub(super) struct Flight {
 pub(super) struct Landing {
     pub(super) reply: Reply,
     returned: Duration,
-    /// The last revision that the reply can reflect.
-    last: u64,
+    /// The last revisions that the reply can reflect.
+    last: Revisions,
 }
 
 #[derive(Clone, Copy)]
@@ -75,6 +77,8 @@ pub(super) struct Mode {
     pub(super) prints: bool,
     /// Whether each write has metadata exactly if it was drawn without.
     pub(super) inverts_metadata: bool,
+    /// Whether the tenants are placed in a shard. The cluster then has one node.
+    pub(super) has_shards: bool,
 }
 
 pub(super) struct Session {
@@ -82,24 +86,26 @@ pub(super) struct Session {
     pub(super) rng: StdRng,
     pub(super) features: Features,
     pub(super) callers: Callers,
-    pub(super) ledger: Ledger,
+    pub(super) ledgers: Ledgers,
+    /// The present state of the root, with the tenants of all shards.
+    pub(super) latest: Arc<State>,
     pub(super) probes: Probes,
     pub(super) coverage: Coverage,
     pub(super) findings: Vec<Finding>,
 
     /// The result of each call and command, without anything that metadata may change.
     pub(super) results: Vec<String>,
-    pub(super) archive: Vec<ArchivedChange>,
+    pub(super) archive: Vec<(GroupId, ArchivedChange)>,
     /// Whether the lease length has changed since this was last taken.
     pub(super) is_reconfigured: bool,
-    mode: Mode,
+    pub(super) mode: Mode,
     memory: Memory,
     sent: u64,
     in_flight: BTreeMap<u64, Rc<Flight>>,
     /// The calls that may reflect a revision that no running node has shown yet.
     unjudged: Vec<Rc<Flight>>,
     by_reason: BTreeMap<String, Rc<Flight>>,
-    acknowledged: u64,
+    acknowledged: Revisions,
     /// Runs the node's reads of its own disk, which never wait.
     runtime: Runtime,
 }
@@ -116,10 +122,11 @@ impl Session {
         let mut rng = StdRng::seed_from_u64(world.seed ^ 0x6E6E);
         Ok(Self {
             world: Arc::clone(world),
-            features: Features::draw(&mut rng, &[]),
+            features: Features::draw(&mut rng, &[], false),
             rng,
             callers: Callers::new(),
-            ledger: Ledger::new(),
+            ledgers: [(ROOT_GROUP, Ledger::new())].into(),
+            latest: Arc::default(),
             probes: Probes::default(),
             coverage: Coverage::default(),
             findings: Vec::new(),
@@ -133,9 +140,20 @@ impl Session {
             in_flight: BTreeMap::new(),
             unjudged: Vec::new(),
             by_reason: BTreeMap::new(),
-            acknowledged: 0,
+            acknowledged: Revisions::new(),
             runtime: Builder::new_current_thread().build()?,
         })
+    }
+
+    /// Returns the root's last revision that has been read.
+    pub(super) fn revision(&self) -> u64 {
+        self.ledgers[&ROOT_GROUP].revision
+    }
+
+    /// Returns the last revision of each shard that has been read or acknowledged.
+    fn revisions(&self) -> Revisions {
+        let acknowledged = |group| self.acknowledged.get(group).copied().unwrap_or_default();
+        self.ledgers.iter().map(|(group, ledger)| (*group, ledger.revision.max(acknowledged(group)))).collect()
     }
 
     /// Returns the true time in milliseconds since 1970.
@@ -146,19 +164,8 @@ impl Session {
     /// Begins to draw a request.
     pub(super) fn draw<'a>(&'a mut self, method: &'static Method, tenant: &'a str) -> Draw<'a> {
         let now_ms = self.now_ms();
-        let Self { rng, features, memory, callers, ledger, .. } = self;
-        Draw {
-            rng,
-            features,
-            memory,
-            callers,
-            state: ledger.latest(),
-            now_ms,
-            method,
-            tenant,
-            owner: None,
-            is_vain: false,
-        }
+        let Self { rng, features, memory, callers, latest, .. } = self;
+        Draw { rng, features, memory, callers, state: latest, now_ms, method, tenant, owner: None, is_vain: false }
     }
 
     /// Returns the nodes that clients can call.
@@ -190,7 +197,7 @@ impl Session {
     /// Sends a call in the next step.
     pub(super) fn send(&mut self, node: u64, call: Call, repeats: Option<Rc<Flight>>) -> Rc<Flight> {
         self.sent += 1;
-        let (id, first) = (self.sent, self.ledger.revision.max(self.acknowledged));
+        let (id, first) = (self.sent, self.revisions());
         self.note(format_args!("call {id} at node {node}, {call}"));
         let outgoing = self.encode(id, &call).expect("INVARIANT: requests are drawn from their descriptors");
         if self.running_nodes().contains(&node) {
@@ -221,7 +228,7 @@ impl Session {
             self.land(Incoming { id: oldest.id, error, ..Incoming::default() });
         }
         for flight in std::mem::take(&mut self.unjudged) {
-            match flight.landed.get().filter(|landing| landing.last <= self.ledger.revision) {
+            match flight.landed.get().filter(|landing| self.has_read(&landing.last)) {
                 Some(landing) => self.judge(&flight, landing),
                 None => self.unjudged.push(flight),
             }
@@ -265,82 +272,20 @@ impl Session {
         });
         let reply = Reply { messages, error, is_cut: !is_complete };
         let written = reply.revision().filter(|_| method.is_write);
-        if reply.messages.last().is_some_and(|message| message["position"]["acked"] == "ACK_EVERYWHERE") {
-            self.acknowledged = self.acknowledged.max(written.unwrap_or_default());
+        let group = shards::named_by(&reply).unwrap_or(ROOT_GROUP);
+        let mut last = self.revisions();
+        raise(&mut last, ROOT_GROUP, visible);
+        raise(&mut last, group, written.unwrap_or_default());
+        if is_acknowledged(&reply) {
+            raise(&mut self.acknowledged, group, written.unwrap_or_default());
         }
         self.note(format_args!("call {id}: {reply}"));
         self.results.push(format!("call {id}, {}: {} {written:?}", method.path, reply.reason()));
         self.coverage.add_call(method, &reply);
         self.memory.learn(&flight.call, &reply);
         self.callers.keep_key(reply.message());
-        let last =
-            [self.ledger.revision, visible, flight.first, written.unwrap_or_default()].into_iter().fold(0, u64::max);
         flight.landed.get_or_init(|| Landing { reply, returned: self.world.now(), last });
         self.unjudged.push(flight);
-    }
-
-    fn judge(&mut self, flight: &Flight, landing: &Landing) {
-        let answered = Answered {
-            call: &flight.call,
-            reply: &landing.reply,
-            earlier: flight.repeats.as_ref().map(|earlier| earlier.reply()),
-            ledger: &self.ledger,
-            revisions: (flight.first, landing.last),
-            // A node treats something as ended once its own clock, which may be ahead, is within its error bound of the end.
-            times: (
-                wall_ms(flight.invoked),
-                wall_ms(landing.returned + Duration::from_millis(2 * self.world.shape.clock_error_ms)),
-            ),
-        };
-        for (rule, problem) in checks::of_call(&answered) {
-            let detail = format!("{problem}: call {}, at revisions {} to {}", flight.id, flight.first, landing.last);
-            self.found(rule, &flight.call.method.path, detail);
-        }
-    }
-
-    /// Reads the new change records as the archive does, so that they are as they were before any erasure.
-    fn read_changes(&mut self) -> Result<()> {
-        let world = Arc::clone(&self.world);
-        let Some(cluster) = world.cluster() else { return Ok(()) };
-        for node in world.hosts.values().filter_map(|host| host.node()) {
-            let after = Revision(self.ledger.revision);
-            if node.visible() <= after {
-                continue;
-            }
-            if node.history().archived().is_none() {
-                self.runtime.block_on(node.history().mark_archived(Some((cluster, after))))?;
-            }
-            let segment = self
-                .runtime
-                .block_on(node.history().archive_segment(cluster, after))
-                .context("cannot read the changes")?;
-            for record in segment.into_iter().flat_map(|segment| segment.records) {
-                self.apply(&record.change);
-                self.archive.push(record);
-            }
-            self.ledger.revision = node.visible().0;
-        }
-        Ok(())
-    }
-
-    fn apply(&mut self, change: &Change) {
-        let before = Arc::clone(self.ledger.latest());
-        self.ledger.apply(change);
-        let after = Arc::clone(self.ledger.latest());
-        let summary =
-            format!("revision {} in {}: {}", change.revision.0, change.tenant, self.coverage.add_change(change));
-        self.note(format_args!("{summary}"));
-        self.results.push(summary);
-        let flight = change.reason.as_ref().and_then(|reason| self.by_reason.get(reason.as_str())).cloned();
-        // Some commands copy the reason of an earlier call.
-        let call = flight.as_ref().map(|flight| &flight.call).filter(|_| change.actor.verified != Verified::Internal);
-        for (rule, problem) in checks::of_change(&Applied { change, before: &before, after: &after, call }) {
-            self.found(rule, change.command.name(), format!("{problem}: revision {}", change.revision.0));
-        }
-        if !change.effects.iter().all(is_bookkeeping) {
-            self.aim_probes(&before, &after);
-            self.is_reconfigured |= before.lease_length != after.lease_length;
-        }
     }
 
     /// Returns a call by the administrator.
@@ -354,6 +299,14 @@ impl Session {
             request,
         }
     }
+}
+
+fn raise(revisions: &mut Revisions, group: GroupId, to: u64) {
+    revisions.entry(group).and_modify(|revision| *revision = to.max(*revision)).or_insert(to);
+}
+
+fn is_acknowledged(reply: &Reply) -> bool {
+    reply.messages.last().is_some_and(|message| message["position"]["acked"] == "ACK_EVERYWHERE")
 }
 
 fn wall_ms(time: Duration) -> i64 {

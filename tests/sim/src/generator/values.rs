@@ -12,7 +12,7 @@ use rand::seq::IndexedRandom;
 use serde_json::{Value, json};
 
 use super::callers::{self, Proof, ROOT};
-use super::features::{OTHER_TENANT, TENANT, pick};
+use super::features::{OTHER_TENANT, SHARD, TENANT, pick};
 use super::model::{Question, SYSTEM, type_of};
 use super::request::Draw;
 
@@ -44,6 +44,10 @@ impl Draw<'_> {
         match (message, field.strip_prefix("optional_").unwrap_or(field)) {
             (_, "tenant" | "default_tenant") => self.tenant.to_owned(),
             (_, "id" | "ids" | "delete_ids") => self.id(),
+            (_, "name" | "shard") if self.method.service() == "Shards" => {
+                self.pick(&[SHARD, SHARD, SHARD, "us", "root"])
+            }
+            (_, "caller") if self.chance(0.3) => self.key(),
             ("DecideAccessReviewRequest", "grants") if self.chance(0.95) => {
                 let records = self.state.records(self.tenant);
                 let reviewed = records.reviewed.iter().filter(|(review, _)| records.reviews.get(review) == Some(&true));
@@ -61,7 +65,7 @@ impl Draw<'_> {
                 self.known(self.method.service())
             }
             (_, "entitlement") => self.known("Entitlements"),
-            (_, "subject" | "beneficiary" | "sponsor" | "actor" | "admin") => self.user(),
+            (_, "subject" | "beneficiary" | "sponsor" | "actor" | "admin" | "caller") => self.user(),
             ("Route", "permission") if self.chance(0.3) => self.pick(&["@public", "@preflight"]),
             ("Route", "resource") if self.chance(0.3) => String::new(),
             (_, "target") if self.chance(0.7) => self.subject(),
@@ -95,6 +99,7 @@ impl Draw<'_> {
             (_, "score") => &[10, 80],
             (_, "approvals" | "denials") => &[1, 1, 2, 2, 2],
             (_, "max") => &[1, 1, 1, 2],
+            ("CreateShardRequest", "nodes") => &[1, 1, 1, 1, 9],
             (_, "nodes" | "to") => &[1, 1, 2, 3, 9],
             _ => &[1, 1, 2, 3],
         };
@@ -216,7 +221,7 @@ impl Draw<'_> {
                 role
             }
             "Roles" => self.role(),
-            "Tenants" => self.pick(&[TENANT, TENANT, TENANT, OTHER_TENANT, OTHER_TENANT, SYSTEM]),
+            "Tenants" | "Shards" => self.pick(&[TENANT, TENANT, TENANT, OTHER_TENANT, OTHER_TENANT, SYSTEM]),
             "Credentials" => self.key(),
             service if !self.method.creates() => self.known(service),
             service => {

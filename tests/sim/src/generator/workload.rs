@@ -20,7 +20,7 @@ use super::api::Method;
 use super::call::{Call, list, text};
 use super::callers::{Caller, ROOT};
 use super::export_edit;
-use super::features::{Features, OTHER_TENANT, TENANT, is_step, pick};
+use super::features::{Features, OTHER_TENANT, SHARD, TENANT, is_step, pick};
 use super::model::{Decision, SYSTEM};
 use super::session::{Flight, Session};
 use super::values::{ROLES, USERS, schema};
@@ -53,9 +53,11 @@ impl Workload<'_> {
     /// Runs episodes until there have been `episodes`, or calls have taken the administrator's rights.
     pub(super) async fn run(self, episodes: usize) {
         self.by_root("Init", json!({"admin": ROOT})).await;
+        let has_shards = self.session.borrow().mode.has_shards;
         for episode in 0..episodes {
             let is_cluster = self.session.borrow().world.hosts.len() > 1;
-            let features = self.roll(|rng| Features::draw(rng, if is_cluster { &UNDER_FAULTS } else { &[] }));
+            let features =
+                self.roll(|rng| Features::draw(rng, if is_cluster { &UNDER_FAULTS } else { &[] }, has_shards));
             self.session.borrow_mut().features = features;
             self.session.borrow().note(format_args!("episode {episode}"));
             if !self.prepare(self.is_large && episode == 0).await {
@@ -86,7 +88,7 @@ impl Workload<'_> {
         let mut sweeps_left = if !is_cluster && calls == EPISODE_CALLS { SWEEPS_MAX } else { 0 };
         for _ in 0..calls {
             let call = self.draw_any();
-            let state = self.session.borrow().ledger.latest().clone();
+            let state = self.session.borrow().latest.clone();
             if call.method.name() == "ImportTenant"
                 || self.chance(if state.records(TENANT).has_open() { imports } else { imports / 8.0 })
             {
@@ -118,7 +120,7 @@ impl Workload<'_> {
 
     /// Replaces the tenant or the users' rights, if calls have removed them.
     async fn repair(self) {
-        let state = self.session.borrow().ledger.latest().clone();
+        let state = self.session.borrow().latest.clone();
         if state.facts.tenants.contains_key(TENANT) {
             self.give_rights().await;
         } else {
@@ -146,7 +148,7 @@ impl Workload<'_> {
         let (tenant, now) = (session.features.tenant(&mut session.rng), session.now_ms());
         let mut draw = session.draw(method, tenant);
         let (request, owner, is_vain) = (draw.request(), draw.owner, draw.is_vain);
-        let Session { rng, callers, features, ledger, .. } = session;
+        let Session { rng, callers, features, latest, .. } = session;
         let (tenant, mut users) = (if method.has_tenant { tenant } else { SYSTEM }, callers.users());
         let owns = |user: &Rc<Caller>| Some(&user.subjects[0]) == owner.as_ref();
         if users.iter().any(owns) && rng.random_bool(0.7) {
@@ -155,7 +157,7 @@ impl Workload<'_> {
         } else if rng.random_bool(if tenant == SYSTEM { 0.8 } else { 0.05 }) {
             users.clear();
         } else if rng.random_bool(0.85) {
-            let (moment, subject) = (ledger.latest().at(now), |user: &Rc<Caller>| user.subjects[0].clone());
+            let (moment, subject) = (latest.at(now), |user: &Rc<Caller>| user.subjects[0].clone());
             users
                 .retain(|user| user.is_valid(moment) && moment.is_locked(tenant, &subject(user), "") == Decision::Deny);
         }
@@ -190,7 +192,7 @@ impl Workload<'_> {
 
     /// Lifts what would block the users, and usually replaces the tenant. Returns `false` if the administrator cannot.
     async fn prepare(self, is_large: bool) -> bool {
-        let state = self.session.borrow().ledger.latest().clone();
+        let state = self.session.borrow().latest.clone();
         self.session.borrow_mut().callers.sign_in_again(&state.facts);
         let system = state.tenant(SYSTEM);
         if !system.grants.is_empty() && !state.at(i64::MIN).has_right(&[ROOT.to_owned()], "administer", SYSTEM) {
@@ -198,6 +200,11 @@ impl Workload<'_> {
         }
         for id in system.locks.keys() {
             self.by_root("DeleteLock", json!({"tenant": SYSTEM, "id": id})).await;
+        }
+        let copies: Vec<_> =
+            self.session.borrow().ledgers.values().skip(1).map(|it| it.latest().tenant(SYSTEM)).collect();
+        for caller in copies.iter().flat_map(|copy| copy.blocks()) {
+            self.by_root("UnblockCaller", json!({"name": SHARD, "caller": caller})).await;
         }
         let rights =
             system.grants.iter().filter(|(_, grant)| grant.subject != ROOT && grant.scope.starts_with("tenant:"));
@@ -232,7 +239,9 @@ impl Workload<'_> {
 
     /// Creates the tenant with roles, a group and some grants.
     async fn furnish(self, is_large: bool) {
-        self.by_root("CreateTenant", json!({"id": TENANT})).await;
+        if !self.place(TENANT).await {
+            self.by_root("CreateTenant", json!({"id": TENANT})).await;
+        }
         if is_large || self.chance(0.5) {
             self.by_root("WriteSchema", json!({"tenant": TENANT, "schema": self.roll(schema)})).await;
         }
@@ -253,6 +262,16 @@ impl Workload<'_> {
         self.give_rights().await;
     }
 
+    /// Creates a tenant in the shard. Returns `false` in a history without shards.
+    async fn place(self, tenant: &str) -> bool {
+        let has_shards = self.session.borrow().mode.has_shards;
+        if has_shards {
+            self.by_root("CreateShard", json!({"name": SHARD, "nodes": [1]})).await;
+            self.by_root("PlaceTenant", json!({"id": tenant, "shard": SHARD})).await;
+        }
+        has_shards
+    }
+
     async fn touch(self, relationships: Vec<String>) {
         let update = |relationship| json!({"operation": "OPERATION_TOUCH", "relationship": relationship});
         let updates: Vec<Value> = relationships.into_iter().map(update).collect();
@@ -260,7 +279,7 @@ impl Workload<'_> {
     }
 
     async fn give_rights(self) {
-        let (system, scope) = (self.session.borrow().ledger.latest().tenant(SYSTEM), format!("tenant:{TENANT}"));
+        let (system, scope) = (self.session.borrow().latest.tenant(SYSTEM), format!("tenant:{TENANT}"));
         let are_limited = self.session.borrow().features.are_rights_limited;
         for &user in if are_limited { &USERS[..] } else { &["user:*"] } {
             if !system.grants.values().any(|grant| grant.subject == user && grant.scope == scope) {
@@ -290,7 +309,7 @@ impl Workload<'_> {
 
     /// Whether an access request or a review with this id is still open.
     fn is_pending(self, id: &Value) -> bool {
-        let records = self.session.borrow().ledger.latest().records(TENANT);
+        let records = self.session.borrow().latest.records(TENANT);
         records.requests.get(text(id)).is_some_and(|request| request.record.is_open())
             || records.reviews.get(text(id)) == Some(&true)
     }
@@ -329,6 +348,7 @@ impl Workload<'_> {
         if deletes {
             self.by_root("DeleteTenant", json!({"id": tenant})).await;
         }
+        self.place(tenant).await;
         let checksum = BASE64.encode(ring::digest::digest(&ring::digest::SHA256, records.join("\n").as_bytes()));
         let half = if self.chance(0.1) { records.len() / 2 } else { 0 };
         let skipped = usize::from(self.chance(0.02));

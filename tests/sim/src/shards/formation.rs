@@ -19,7 +19,7 @@ use crate::world::World;
 const STEP: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-fn deadline() -> Instant {
+pub(super) fn deadline() -> Instant {
     Instant::now() + STEP
 }
 
@@ -47,7 +47,7 @@ async fn create_one(world: &World, root: &Node, index: usize) {
     shards.await_copies(placed, Some(shard.id), deadline()).await.expect("the shard creates its tenant");
 }
 
-async fn write(root: &Node, command: impl Operation) -> Revision {
+pub(super) async fn write(root: &Node, command: impl Operation) -> Revision {
     let request = WriteRequest { tenant: TenantId::system(), ..write_request(command) };
     root.writes().write(request, deadline()).await.expect("the root takes a write").revision
 }

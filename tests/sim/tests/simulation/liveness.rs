@@ -14,14 +14,9 @@ use portcullis_sim::nemesis::leader;
 use portcullis_sim::run::Run;
 use portcullis_sim::world::{Shape, World};
 
-const SECOND: Duration = Duration::from_secs(1);
+use crate::needs;
 
-fn needs(mutant: Fault, failure: &str, scenario: impl Fn(Faults) -> Result<()>) -> Result<()> {
-    scenario(Faults::default())?;
-    let error = scenario(Faults::plant(mutant)).expect_err("the mutant passes");
-    assert!(error.to_string().contains(failure), "{error}");
-    Ok(())
-}
+const SECOND: Duration = Duration::from_secs(1);
 
 fn shape(voters: u64, timing: Timing, faults: Faults) -> Shape {
     Shape { voters, timing, faults, ..Shape::plain() }

@@ -11,6 +11,7 @@ mod slow_links;
 mod succession;
 
 use anyhow::Result;
+use portcullis_lease::{Fault, Faults};
 use portcullis_sim::history::{Key, Operation, Outcome};
 use portcullis_sim::nemesis::leader;
 use portcullis_sim::run::Run;
@@ -29,6 +30,14 @@ fn granted(seed: u64) -> Result<Run> {
         assert!(matches!(answer.outcome, Outcome::Allow(_)), "{answer}");
     }
     Ok(run)
+}
+
+/// Checks that a scenario passes, and that it fails with a mutant.
+fn needs(mutant: Fault, failure: &str, scenario: impl Fn(Faults) -> Result<()>) -> Result<()> {
+    scenario(Faults::default())?;
+    let error = scenario(Faults::plant(mutant)).expect_err("the mutant passes");
+    assert!(error.to_string().contains(failure), "{error}");
+    Ok(())
 }
 
 /// Returns a node that is not the leader.

@@ -6,7 +6,11 @@ use anyhow::{Result, ensure};
 
 /// Runs a seed in its own process and returns its output.
 fn run(seed: u64) -> Result<String> {
-    let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(["--seed", &seed.to_string()]).output()?;
+    run_with(seed, &[])
+}
+
+fn run_with(seed: u64, flags: &[&str]) -> Result<String> {
+    let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(["--seed", &seed.to_string()]).args(flags).output()?;
     let printed = String::from_utf8(output.stdout)?;
     ensure!(output.status.success(), "seed {seed} failed: {printed}{}", String::from_utf8_lossy(&output.stderr));
     Ok(printed)
@@ -22,6 +26,13 @@ fn a_seed_replays_a_run() -> Result<()> {
         );
         assert_eq!(output, run(seed)?);
     }
+    Ok(())
+}
+
+#[test]
+fn a_seed_replays_a_run_with_shards() -> Result<()> {
+    let run = || run_with(7, &["--shards", "--seconds", "10"]);
+    assert_eq!(run()?, run()?);
     Ok(())
 }
 

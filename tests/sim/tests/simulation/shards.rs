@@ -3,12 +3,16 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use portcullis_lease::Fault as Mutant;
 use portcullis_sim::fault::Fault;
 use portcullis_sim::history::{Operation, Outcome};
 use portcullis_sim::run::Run;
 use portcullis_sim::shards::costs::{self, cluster};
-use portcullis_sim::shards::{self, Home, formed, ocean, violations};
+use portcullis_sim::shards::{self, Home, formed, ocean, rules, violations};
 
+use crate::needs;
+
+const LATE_ALLOW: &str = "an allow after the revocation returned";
 /// Longer than any lease.
 const OUTAGE: Duration = Duration::from_secs(6);
 
@@ -117,10 +121,31 @@ fn the_messages_of_a_node_do_not_grow_with_the_cluster() -> Result<()> {
 }
 
 #[test]
-fn a_seed_replays_a_run_and_notices_a_revocation_that_does_not_wait_for_the_shards() -> Result<()> {
-    let chaos = Duration::from_secs(10);
-    assert_eq!(shards::run(7, chaos, false)?.digest(), shards::run(7, chaos, false)?.digest());
-    let wrong = shards::run(7, chaos, true).unwrap_err().to_string();
-    assert!(wrong.contains("an allow after the revocation returned"), "{wrong}");
-    Ok(())
+fn a_revocation_waits_for_the_shards() -> Result<()> {
+    needs(Mutant::NoWaitForShards, LATE_ALLOW, |faults| shards::run(7, Duration::from_secs(10), faults).map(drop))
+}
+
+#[test]
+fn a_late_batch_restores_no_right() -> Result<()> {
+    needs(Mutant::CopyOfAnyPosition, LATE_ALLOW, rules::late_batch)
+}
+
+#[test]
+fn a_dump_removes_what_the_root_has_revoked() -> Result<()> {
+    needs(Mutant::DumpKeepsRows, LATE_ALLOW, rules::dump)
+}
+
+#[test]
+fn a_copied_revocation_stops_the_writes_that_were_authorized_before_it() -> Result<()> {
+    needs(Mutant::CopyReducesNothing, "a write committed after", rules::authorized_earlier)
+}
+
+#[test]
+fn a_new_shard_serves_nobody_until_writes_wait_for_it() -> Result<()> {
+    needs(Mutant::ServesWhileForming, LATE_ALLOW, rules::forming)
+}
+
+#[test]
+fn a_revocation_that_changes_nothing_waits_for_the_shards_too() -> Result<()> {
+    needs(Mutant::NoWaitIfUnchanged, LATE_ALLOW, rules::cut_off)
 }

@@ -49,7 +49,9 @@ pub(super) fn refuses_rightly(answered: &Answered<'_>) -> Result<()> {
                 .get(&call.tenant)
                 .is_some_and(|tenant| tenant.deactivated.contains(&call.subjects()[0]))
         };
-        let may_refuse = |moment: Moment<'_>| !holds(moment, call, "check", &call.tenant) || is_deactivated(moment);
+        let may_refuse = |moment: Moment<'_>| {
+            !holds(moment, call, "check", &call.tenant) || is_deactivated(moment) || !call.caller.is_valid(moment)
+        };
         ensure!(answered.ever(&may_refuse), "the caller had the right");
     }
     Ok(())

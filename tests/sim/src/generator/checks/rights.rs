@@ -1,8 +1,8 @@
 //! The rules of callers and tenants: suspension, quotas, reserved ids, and tenants that reuse a name.
 
 use anyhow::{Result, ensure};
-use portcullis_machine::Effect;
 use portcullis_machine::elevation::Put;
+use portcullis_machine::{Effect, shard};
 
 use super::admission::{holds, holds_any};
 use super::{Answered, Applied};
@@ -93,8 +93,9 @@ pub(super) fn keys_stay_revoked(applied: &Applied<'_>) -> Result<()> {
 
 pub(super) fn predecessor_gives_no_rights(applied: &Applied<'_>) -> Result<()> {
     let Applied { change, after, .. } = applied;
-    for effect in &change.effects {
-        let Effect::DropTenant(tenant) = effect else { continue };
+    // The rights over a shard's tenant end when the root releases its name.
+    for effect in change.effects.iter().filter(|_| after.progress.is_none()) {
+        let (Effect::DropTenant(tenant) | Effect::Shard(shard::Put::NoPlacement(tenant))) = effect else { continue };
         let (scope, system, records) = (format!("tenant:{tenant}"), after.tenant(SYSTEM), after.records(SYSTEM));
         ensure!(!system.grants.values().any(|grant| grant.scope == scope), "a grant on {scope} remains");
         let parents = format!("{scope}#parent@");

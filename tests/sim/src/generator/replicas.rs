@@ -1,0 +1,80 @@
+//! Gives each replica of a simulated node its gRPC services, as the server does.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use portcullis_model::GroupId;
+use portcullis_node::{Node, ROOT_GROUP};
+use portcullis_service::{
+    Backups, Callers, Code, Dependencies, Error, EventSender, Request, Router, Service, Webhooks,
+};
+use portcullis_transport::{Handlers, Replicas};
+use portcullis_wire::v1;
+use tokio::sync::watch;
+
+pub(super) struct Served {
+    this: Weak<Self>,
+    root: Arc<Node>,
+    callers: Callers,
+    stopped: watch::Receiver<bool>,
+    started: Mutex<BTreeMap<GroupId, (Service, Arc<Handlers>)>>,
+}
+
+impl Served {
+    pub(super) fn new(root: &Arc<Node>, callers: Callers, stopped: watch::Receiver<bool>) -> Arc<Self> {
+        let root = Arc::clone(root);
+        Arc::new_cyclic(|this| Self { this: this.clone(), root, callers, stopped, started: Mutex::default() })
+    }
+
+    pub(super) fn find(&self, shard: GroupId) -> Option<(Service, Arc<Handlers>)> {
+        let replica =
+            |shard| if shard == ROOT_GROUP { Some(Arc::clone(&self.root)) } else { self.root.process().replica(shard) };
+        let mut started = self.started.lock().expect("INVARIANT: nothing panics while holding the services");
+        started.retain(|shard, _| replica(*shard).is_some());
+        let node = replica(shard)?;
+        Some(started.entry(shard).or_insert_with(|| self.start(&node)).clone())
+    }
+
+    fn start(&self, node: &Arc<Node>) -> (Service, Arc<Handlers>) {
+        let dependencies = Dependencies {
+            backups: Backups::new(<_>::default(), None),
+            callers: self.callers.clone(),
+            gateway_users: Callers::unauthenticated(),
+            credentials: None,
+            decisions: portcullis_decisions::Log::default(),
+            denials: None,
+            post: EventSender::new(node, Webhooks::default(), None),
+            stopped: self.stopped.clone(),
+        };
+        let service = Service::new(node, dependencies).with_router(self.this.clone());
+        let handlers = Handlers {
+            grpc: portcullis_api_grpc::apis(&service, None).prepare(),
+            inline: portcullis_api_grpc::inline_methods(&service, None),
+            http: Arc::new(axum::Router::new()),
+        };
+        (service, Arc::new(handlers))
+    }
+}
+
+impl Replicas for Served {
+    fn handlers(&self, shard: GroupId) -> Option<Arc<Handlers>> {
+        Some(self.find(shard)?.1)
+    }
+}
+
+impl Router for Served {
+    fn service(&self, shard: GroupId) -> Option<Service> {
+        Some(self.find(shard)?.0)
+    }
+
+    fn forward_check(
+        &self,
+        _: GroupId,
+        _: Request<v1::CheckRequest>,
+    ) -> BoxFuture<'_, Result<v1::CheckResponse, Error>> {
+        let why = "a history with shards has one node, so there is no other to ask".to_owned();
+        std::future::ready(Err(Error::new(Code::Unavailable, "SHARD_UNREACHABLE", why))).boxed()
+    }
+}

@@ -1,0 +1,99 @@
+//! What a history with shards adds: which shard may have answered a call, and the rules of the copies of `system`.
+//!
+//! Each shard has its own ledger, with its own copy of `system`, and the other rules judge a call by the ledger of its shard.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Result, ensure};
+use portcullis_model::{GroupId, Token};
+use portcullis_node::ROOT_GROUP;
+
+use super::call::{Call, Reply, text};
+use super::ledger::{Ledger, State};
+use super::model::{BLOCK_PREFIX, SYSTEM};
+
+/// A revision of each shard.
+pub(super) type Revisions = BTreeMap<GroupId, u64>;
+
+/// The ledger of each shard that has existed.
+pub(super) type Ledgers = BTreeMap<GroupId, Ledger>;
+
+/// Returns the shard that a reply names in its token.
+pub(super) fn named_by(reply: &Reply) -> Option<GroupId> {
+    let last = reply.messages.last()?;
+    let token = last["position"]["token"].as_str().or(last["evaluation"]["position"]["token"].as_str())?;
+    Some(token.parse::<Token>().ok()?.group)
+}
+
+/// Returns the shards that may have answered a call, which lasted from the revisions `first` to `last`.
+pub(super) fn candidates(
+    ledgers: &Ledgers,
+    call: &Call,
+    reply: &Reply,
+    first: &Revisions,
+    last: &Revisions,
+) -> Vec<GroupId> {
+    if let Some(group) = named_by(reply) {
+        return vec![group];
+    }
+    if ["Shards", "Audit"].contains(&call.method.service()) {
+        return last.keys().copied().collect();
+    }
+    let tenant = if call.method.service() == "Tenants" { text(&call.request["id"]) } else { &call.tenant };
+    let mut found = Vec::new();
+    for (group, last) in last.iter().filter(|(group, _)| **group != ROOT_GROUP && tenant != SYSTEM) {
+        let states = ledgers[group].between(first.get(group).copied().unwrap_or_default(), *last);
+        let owning = states.iter().filter(|(_, state)| state.facts.tenants.contains_key(tenant)).count();
+        if owning == states.len() {
+            return vec![*group];
+        }
+        found.extend((owning > 0).then_some(*group));
+    }
+    found.push(ROOT_GROUP);
+    found
+}
+
+/// Checks that a copy has what the root had at its position. A shard ends what is due by itself, and has blocks.
+pub(super) fn copy_matches(root: &Ledger, copy: &State) -> Result<()> {
+    let Some(position) = copy.progress.map(|progress| progress.position.0).filter(|position| *position > 0) else {
+        return Ok(());
+    };
+    let original = &root.between(position, position)[0].1;
+    let (has, needs) = (rows(copy), rows(original));
+    let extra: Vec<_> = has.difference(&needs).filter(|row| !row.starts_with("not before")).collect();
+    let missing: Vec<_> = needs.difference(&has).filter(|row| !row.contains("end: Some")).collect();
+    ensure!(extra.is_empty() && missing.is_empty(), "at {position}, it also has {extra:?}, and lacks {missing:?}");
+    Ok(())
+}
+
+/// Checks that a change of `system` has reached every serving shard by the time its call returns.
+pub(super) fn is_in_force_everywhere(
+    ledgers: &Ledgers,
+    written: u64,
+    last: &Revisions,
+    live: &BTreeSet<GroupId>,
+) -> Result<()> {
+    let states = ledgers[&ROOT_GROUP].between(written.saturating_sub(1), written);
+    let [(_, before), (_, after)] = states else { return Ok(()) };
+    if live.len() == 1 || rows(before) == rows(after) {
+        return Ok(());
+    }
+    for (group, last) in last.iter().filter(|(group, _)| live.contains(group)) {
+        let progress = ledgers[group].between(*last, *last)[0].1.progress.filter(|progress| progress.is_serving);
+        ensure!(progress.is_none_or(|it| it.position.0 >= written), "shard {group} lacks revision {written}");
+    }
+    Ok(())
+}
+
+/// Returns the facts of `system` that authorize callers, as text.
+fn rows(state: &State) -> BTreeSet<String> {
+    let system = state.tenant(SYSTEM);
+    let roles = system.roles.iter().map(|role| format!("{role:?}"));
+    let grants = system.grants.iter().map(|grant| format!("{grant:?}"));
+    let locks = system.locks.iter().filter(|(id, _)| !id.starts_with(BLOCK_PREFIX));
+    let locks = locks.map(|(id, lock)| format!("lock {id} on {}, end: {:?}", lock.target, lock.end));
+    let relationships = system.relationships.keys().map(ToString::to_string);
+    let deactivated = system.deactivated.iter().map(|subject| format!("deactivated {subject}"));
+    let not_before = state.facts.not_before.iter().map(|time| format!("not before {time:?}"));
+    roles.chain(grants).chain(locks).chain(relationships).chain(deactivated).chain(not_before).collect()
+}
