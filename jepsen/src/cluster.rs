@@ -17,6 +17,7 @@ pub mod network;
 mod node;
 mod reported;
 pub mod rig;
+pub mod shard;
 mod shell;
 pub mod shim;
 pub mod switch;
@@ -93,9 +94,12 @@ impl Cluster {
         for id in 2..=count {
             cluster.until_joined(id).await?;
             cluster.prove_clock(id).await?;
-            if id + cluster.rig.learners <= count {
+            if !cluster.rig.has_shard && id + cluster.rig.learners <= count {
                 membership::promote(&cluster.client(1, LOOK_TIMEOUT)?, id).await?;
             }
+        }
+        if cluster.rig.has_shard {
+            cluster.create_shard().await?;
         }
         for id in 1..=count {
             cluster.until_ready(id).await?;
@@ -230,7 +234,7 @@ impl Cluster {
     pub async fn state_hashes(&self) -> anyhow::Result<Vec<StateHash>> {
         let mut clients = Vec::new();
         for id in self.ids().filter(|id| self.runs(*id)) {
-            clients.push((id, self.client(id, LOOK_TIMEOUT)?));
+            clients.push((id, self.group_client(id, LOOK_TIMEOUT)?));
         }
         let last = clients.iter().map(|(_, client)| client.state_hash(v1::StateHashRequest { revision: 0 }));
         let reported = join_all(last).await.into_iter().filter_map(Result::ok);
@@ -358,11 +362,12 @@ impl Cluster {
     }
 
     async fn until_ready(&mut self, id: u64) -> anyhow::Result<()> {
-        let client = self.client(id, LOOK_TIMEOUT)?;
+        let client = self.tenant_client(id, LOOK_TIMEOUT)?;
         let node = self.node_mut(id);
         wait::until_true(&format!("node {id} to serve reads"), PATIENCE, async || {
             node.ensure_runs()?;
-            Ok(client.list_tenants(v1::ListTenantsRequest::default()).await.is_ok())
+            let tenants = client.list_tenants(v1::ListTenantsRequest::default()).await;
+            Ok(tenants.is_ok() && client.list_roles(v1::ListRolesRequest::default()).await.is_ok())
         })
         .await
     }

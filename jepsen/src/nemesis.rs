@@ -26,6 +26,7 @@ mod leases;
 mod links;
 mod loss;
 mod membership;
+mod ocean;
 mod operator;
 mod outage;
 mod partition;
@@ -115,11 +116,13 @@ pub enum Nemesis {
     Flap,
     /// Delays a lease holder's packets.
     Lag,
+    /// Cuts the root off from a shard.
+    Ocean,
 }
 
 impl Nemesis {
     /// All nemeses.
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 32] = [
         Self::Partition,
         Self::Kill,
         Self::Pause,
@@ -151,6 +154,7 @@ impl Nemesis {
         Self::Minority,
         Self::Flap,
         Self::Lag,
+        Self::Ocean,
     ];
 
     /// Returns the nemesis's implementation.
@@ -187,6 +191,7 @@ impl Nemesis {
             Self::Minority => &links::Defect::Minority,
             Self::Flap => &links::Defect::Flap,
             Self::Lag => &links::Defect::Lag,
+            Self::Ocean => &ocean::Ocean,
         }
     }
 

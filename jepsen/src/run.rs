@@ -83,6 +83,7 @@ pub async fn run(plan: &Plan, network: Network) -> anyhow::Result<Assessment> {
     let mut rig = Rig::make(&plan.needs, Mark::own()?, &plan.folder)?;
     rig.serves_http = plan.workload.uses_http();
     rig.learners = plan.learners;
+    rig.has_shard = plan.workload.has_shard();
     let callers = plan.workload.callers();
     let first = plan.upgrade_from.as_ref().unwrap_or(&plan.binary);
     let mut cluster = Cluster::start(network, rig, callers, plan.nodes, first, &plan.folder).await?;
@@ -120,7 +121,7 @@ async fn torment(
     let recorder = &desk.recorder;
     let mut looks = BTreeMap::new();
     for node in cluster.ids() {
-        looks.insert(node, cluster.client(node, observer::TIMEOUT)?);
+        looks.insert(node, cluster.group_client(node, observer::TIMEOUT)?);
     }
     let comparison = hashes::Comparison::start(recorder, looks.clone());
     let observer = Observer::start(recorder, looks);
@@ -157,7 +158,7 @@ async fn torment(
 /// Returns connections to every node.
 fn connections(cluster: &Cluster) -> anyhow::Result<Vec<Connections>> {
     let of = |node| {
-        let client = |timeout| cluster.client(node, timeout);
+        let client = |timeout| cluster.tenant_client(node, timeout);
         let (check, last) = (client(CHECK_TIMEOUT)?, client(FINAL_TIMEOUT)?);
         let (write, impatient) = (client(WRITE_TIMEOUT)?, client(SHORT_TIMEOUT)?);
         Ok(Connections {

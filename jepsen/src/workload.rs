@@ -58,6 +58,12 @@ impl Kind {
                  other violations",
             );
         }
+        if nemesis == Nemesis::Ocean && !self.has_shard() {
+            return Some("it cuts the root off from a shard, and this workload has none");
+        }
+        if self.has_shard() && matches!(nemesis, Nemesis::Leases | Nemesis::Operator | Nemesis::Snapshot) {
+            return Some("it takes every node for a member of the root");
+        }
         let lets_in = matches!(nemesis, Nemesis::Membership | Nemesis::Corrupt);
         if lets_in && self.name == backup::KIND.name {
             return Some("it retires nodes, and the restored cluster is rebuilt from all of the original ones");
@@ -71,10 +77,15 @@ impl Kind {
         [revocation::JSON.name, revocation::AUTHZEN.name].contains(&self.name)
     }
 
+    /// Returns whether the workload's tenant is in a [shard](crate::cluster::shard).
+    pub fn has_shard(&self) -> bool {
+        [revocation::SHARD.name, keys::SHARD.name].contains(&self.name)
+    }
+
     /// Returns whether the workload requires authentication.
     pub fn callers(&self) -> AuthMode {
-        let secured = [keys::KIND.name, revocation::STREAM.name, revocation::SHARD.name, revocation::LOCKS.name];
-        if secured.contains(&self.name) { AuthMode::Proven } else { AuthMode::Believed }
+        let secured = [keys::KIND.name, revocation::STREAM.name, revocation::LOCKS.name];
+        if self.has_shard() || secured.contains(&self.name) { AuthMode::Proven } else { AuthMode::Believed }
     }
 }
 
@@ -97,6 +108,7 @@ pub const ALL: &[Kind] = &[
     revocation::STREAM,
     revocation::SHARD,
     revocation::LOCKS,
+    keys::SHARD,
 ];
 
 /// A workload instance for one run.

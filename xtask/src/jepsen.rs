@@ -42,6 +42,14 @@ pub(crate) const SHARD: Plan = Plan {
     name: "shard",
     args: "--nodes 4 --workload revocation-shard --nemesis partition,pause,kill --seed 7 --time 40 --clients 12",
 };
+pub(crate) const OCEAN: Plan = Plan {
+    name: "ocean",
+    args: "--nodes 4 --workload revocation-shard --nemesis ocean,pause --seed 7 --time 40 --clients 12",
+};
+pub(crate) const SHARD_KEYS: Plan = Plan {
+    name: "shard-keys",
+    args: "--nodes 4 --workload keys-shard --nemesis partition,pause,kill --seed 7 --time 40 --clients 12",
+};
 pub(crate) const REGIONS: Plan =
     Plan { name: "regions", args: "--nodes 3 --workload locks --nemesis region --seed 1 --time 35 --clients 12" };
 /// With this seed, each operator mistake is injected once.

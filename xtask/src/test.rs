@@ -130,6 +130,8 @@ impl Run<'_> {
             steps.run("backup", || self.harness(&jepsen::BACKUP, None));
             steps.run("links", || self.harness(&jepsen::LINKS, None));
             steps.run("forwarding", || self.harness(&jepsen::SHARD, None));
+            steps.run("ocean", || self.harness(&jepsen::OCEAN, None));
+            steps.run("callers", || self.harness(&jepsen::SHARD_KEYS, None));
             steps.run("regions", || self.harness(&jepsen::REGIONS, None));
             steps.run("operator", || self.harness(&jepsen::OPERATOR, None));
             steps.run("clocks", || self.harness(&jepsen::CLOCKS, None));

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use crate::history::{Event, EventOutcome, History, TypedEvent};
-use crate::workload::keys::{Answer, CallKind, ClientAction, KEPT_OUT};
+use crate::workload::keys::{Answer, CallKind, ClientAction, KEPT_OUT, SHARD};
 
 use super::{Checker, Findings, Rule, Violation, about, unreadable};
 
@@ -65,6 +65,7 @@ fn analyse(history: &History) -> Findings {
     let mut findings = Findings::default();
     let mut seen = Seen::default();
     let keys = keys(&events);
+    let has_shard = history.run.workload == SHARD.name;
     for key in keys.values() {
         for call in &key.calls {
             seen.add(key, call);
@@ -72,7 +73,7 @@ fn analyse(history: &History) -> Findings {
         }
         // One violation of each kind per key is enough.
         findings.violations.extend(key.calls.iter().find_map(|call| key.let_in_after_revoke(call)));
-        findings.violations.extend(key.calls.iter().find_map(|call| key.kept_out(call)));
+        findings.violations.extend(key.calls.iter().find_map(|call| key.kept_out(call, has_shard)));
     }
     findings.untried = seen.lacks();
     let Seen { let_in, without_key, without_right } = seen;
@@ -152,12 +153,20 @@ impl<'a> Key<'a> {
     }
 
     /// Finds a rejection that no concurrent operation explains.
-    fn kept_out(&self, call: &Call<'a>) -> Option<Violation> {
+    fn kept_out(&self, call: &Call<'a>, has_shard: bool) -> Option<Violation> {
         let made = *self.made.get(&call.secret)?;
         let is_of = |of: u32| of == 0 || of == call.secret;
         let may_be_revoked =
             self.revoked.iter().any(|(revoked, of)| is_of(*of) && revoked.invoked_us <= call.event.completed_us);
         if call.is_accepted || may_be_revoked || made.completed_us >= call.event.invoked_us {
+            return None;
+        }
+        // A new secret is returned even if a shard has not copied it. Any later write that succeeds has waited for that.
+        let mut later = self.rounds.values().flat_map(|round| round.given.iter().chain(&round.taken));
+        let confirms = |write: &&Event| {
+            write.is_ok() && made.completed_us < write.invoked_us && write.completed_us < call.event.invoked_us
+        };
+        if has_shard && !later.any(confirms) {
             return None;
         }
         if !call.kind.needs_right() {

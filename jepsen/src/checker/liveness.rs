@@ -8,8 +8,10 @@ use std::collections::BTreeSet;
 
 use super::{Checker, Findings, Rule, Violation, about};
 use crate::cluster::facility::Facility;
-use crate::history::{Action, Call, FaultStart, History, Phase};
+use crate::cluster::shard::ROOT_NODE;
+use crate::history::{Action, Call, FaultStart, History, Phase, Run};
 use crate::nemesis::Nemesis;
+use crate::workload;
 
 /// The checker.
 pub const CHECKER: Checker = Checker {
@@ -25,7 +27,7 @@ const WIDE_AREA_STALL_US_MAX: u64 = 14_500_000;
 /// A stall is a violation only if at least this many calls were attempted during it.
 const ATTEMPTS_MIN: usize = 3;
 /// Faults that take their victims out of the cluster without affecting the other nodes.
-const OUTAGES: [Nemesis; 11] = [
+const OUTAGES: [Nemesis; 12] = [
     Nemesis::Kill,
     Nemesis::Pause,
     Nemesis::Stall,
@@ -37,6 +39,7 @@ const OUTAGES: [Nemesis; 11] = [
     Nemesis::Minority,
     Nemesis::Flap,
     Nemesis::Lag,
+    Nemesis::Ocean,
 ];
 
 /// An interval during which the same faults are active.
@@ -98,12 +101,23 @@ fn periods(history: &History) -> Vec<Period> {
         let retired = history.retired.iter().filter(|retired| retired.at_us < pair[1]).map(|retired| retired.node);
         let affected: BTreeSet<u64> = active().flat_map(|strike| strike.victims.clone()).chain(retired).collect();
         let are_outages = active().all(|strike| OUTAGES.iter().any(|outage| outage.name() == strike.nemesis));
-        let voters = history.run.nodes.saturating_sub(history.run.learners);
-        let is_learner = |node: &&u64| (voters + 1..=history.run.nodes).contains(*node);
-        let is_minority = (affected.iter().filter(|node| !is_learner(node)).count() as u64) * 2 < voters;
-        (are_outages && is_minority).then_some(Period { from_us: pair[0], until_us: pair[1], affected })
+        (are_outages && has_majority(&history.run, &affected)).then_some(Period {
+            from_us: pair[0],
+            until_us: pair[1],
+            affected,
+        })
     };
     changes.windows(2).filter_map(period).collect()
+}
+
+/// Returns whether the Raft groups that the workload writes to have majorities without these nodes.
+fn has_majority(run: &Run, affected: &BTreeSet<u64>) -> bool {
+    let has_shard = workload::find(&run.workload).is_some_and(workload::Kind::has_shard);
+    let last_voter = run.nodes.saturating_sub(run.learners);
+    let has_no_vote = |node: u64| (last_voter + 1..=run.nodes).contains(&node) || (has_shard && node == ROOT_NODE);
+    let lost = affected.iter().filter(|node| !has_no_vote(**node)).count() as u64;
+    let needs_root = run.workload == workload::keys::SHARD.name;
+    lost * 2 < last_voter.saturating_sub(u64::from(has_shard)) && !(needs_root && affected.contains(&ROOT_NODE))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use super::tripwires::Tripwires;
 
 /// The fault-injection facilities of a run.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "each is an independent option of a run")]
 pub struct Rig {
     cpu: Option<Cgroups>,
     io: Option<Cgroups>,
@@ -26,6 +27,8 @@ pub struct Rig {
     is_wide_area: bool,
     /// The number of initial nodes, from the last, that stay learners.
     pub learners: u64,
+    /// Whether the cluster has the [layout](super::shard) with a shard.
+    pub has_shard: bool,
     /// Whether nodes serve the HTTP APIs. Without authentication, a node that is not on loopback must be told to.
     pub serves_http: bool,
     /// The number of entries after which a node snapshots and purges its log, if not the default.
@@ -156,7 +159,8 @@ impl Rig {
         let region = self.has_regions.then(|| format!("--region={}", region_of(node)));
         let http = self.serves_http.then(|| "--http-api-host=localhost".to_owned());
         let wide_area = self.is_wide_area.then(|| "--wide-area".to_owned());
-        snapshots.into_iter().chain(region).chain(wide_area).chain(http).collect()
+        let outside = (self.has_shard && node != super::shard::ROOT_NODE).then(|| "--without-root".to_owned());
+        snapshots.into_iter().chain(region).chain(wide_area).chain(http).chain(outside).collect()
     }
 
     /// Moves a newly started node into its control groups.

@@ -156,6 +156,8 @@ mod tests {
             ("elevation", Nemesis::ClockRate),
             ("keys", Nemesis::Membership),
             ("keys", Nemesis::Corrupt),
+            ("keys-shard", Nemesis::Membership),
+            ("keys-shard", Nemesis::Corrupt),
             ("revocation-stream", Nemesis::Membership),
             ("revocation-stream", Nemesis::Corrupt),
             ("revocation-shard", Nemesis::Membership),
@@ -167,6 +169,11 @@ mod tests {
         ];
         let others = workload::ALL.iter().filter(|kind| kind.name != "revocation");
         impossible.extend(others.map(|kind| (kind.name, Nemesis::ClockWild)));
+        for kind in workload::ALL {
+            let with_shard = [Nemesis::Leases, Nemesis::Operator, Nemesis::Snapshot];
+            let nemeses: &[Nemesis] = if kind.has_shard() { &with_shard } else { &[Nemesis::Ocean] };
+            impossible.extend(nemeses.iter().map(|nemesis| (kind.name, *nemesis)));
+        }
         assert_eq!(only(&[]).len() + impossible.len(), workload::ALL.len() * (Nemesis::ALL.len() + TOGETHER.len()));
         for kind in workload::ALL {
             for nemesis in Nemesis::ALL {

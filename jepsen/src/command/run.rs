@@ -196,6 +196,11 @@ fn run_external(flags: &Flags) -> anyhow::Result<ExitCode> {
 fn check_learners(flags: &Flags) -> anyhow::Result<()> {
     let Flags { nodes, learners, .. } = flags;
     anyhow::ensure!(learners < nodes, "--learners {learners} leaves no voter among {nodes} nodes: give more --nodes");
+    anyhow::ensure!(
+        !flags.workload.has_shard() || (*nodes > 1 && *learners == 0),
+        "`{}` needs a node for the root and voters for the shard: give --nodes 4, and no --learners",
+        flags.workload.name
+    );
     let replaces_voters = |asked: &Asked| matches!(asked, Asked::Somebody(Nemesis::Operator | Nemesis::Corrupt));
     let needs_voters = flags.workload.name == workload::backup::KIND.name || flags.nemesis.iter().any(replaces_voters);
     anyhow::ensure!(

@@ -204,6 +204,12 @@ pub const ALL: &[Mutant] = &[
         what: "a grant expires by the node's own wall clock, even if the expiry is not visible",
         hunt: runs("expiry", &[Nemesis::ClockFar]),
     },
+    Mutant {
+        name: "shards",
+        fault: "NoWaitForShards",
+        what: "the revocation of an API key or a right returns before every shard has copied it",
+        hunt: runs("keys-shard", PARTITION),
+    },
 ];
 
 const PARTITION: &[Nemesis] = &[Nemesis::Partition];

@@ -16,8 +16,6 @@ pub(super) const VIEWER: &str = "viewer";
 const MAY_VIEW: &str = "document#view";
 /// The permission that replaces `view` in a role in order to revoke access.
 pub(super) const MAY_LIST: &str = "document#list";
-/// The name of a shard, and of its tenant.
-const PLACED: &str = "placed";
 
 /// A Portcullis cluster, and how its nodes are called.
 pub struct Portcullis(pub Vec<Connections>, pub fn(Client) -> Box<dyn NodeClient>);
@@ -45,40 +43,6 @@ pub fn unary(client: Client) -> Box<dyn NodeClient> {
 pub fn streamed(client: Client) -> Box<dyn NodeClient> {
     let stream = client.check_stream();
     Box::new(Own(client, Some(stream)))
-}
-
-/// Returns a connection for a tenant in a shard.
-pub fn in_shard(client: &Client) -> Box<dyn NodeClient> {
-    Box::new(InShard(Own(client.for_tenant(PLACED), None)))
-}
-
-/// A connection whose set-up creates a shard on every node but the first, which therefore forwards its calls.
-struct InShard(Own);
-
-impl NodeClient for InShard {
-    fn set_up(&self) -> BoxFuture<'_, anyhow::Result<()>> {
-        async move {
-            let (client, name) = (&self.0.0, PLACED.to_owned());
-            let all = client.list_shards(v1::ListShardsRequest {}).await?.nodes;
-            let nodes = all.iter().skip(usize::from(all.len() > 1)).map(|node| node.id).collect();
-            client.create_shard(v1::CreateShardRequest { name: name.clone(), nodes, ..<_>::default() }).await?;
-            client.place_tenant(v1::PlaceTenantRequest { id: name.clone(), shard: name, ..<_>::default() }).await?;
-            self.0.set_up().await
-        }
-        .boxed()
-    }
-
-    fn prepare(&self, access: Access) -> BoxFuture<'_, ()> {
-        self.0.prepare(access)
-    }
-
-    fn change(&self, access: Access, change: Change) -> BoxFuture<'_, Outcome> {
-        self.0.change(access, change)
-    }
-
-    fn check(&self, access: Access) -> BoxFuture<'_, Outcome> {
-        self.0.check(access)
-    }
 }
 
 /// A connection to one Portcullis node.

@@ -23,6 +23,7 @@ use rand::seq::IteratorRandom;
 use serde::{Deserialize, Serialize};
 
 use super::{Kind, Workload};
+use crate::cluster::shard::PLACED;
 use crate::history::{self, EventOutcome};
 use crate::messages::{create_role, revision};
 use crate::traffic::{Connections, FINAL_READS_AT_ONCE, SharedState, Worker};
@@ -35,7 +36,14 @@ pub const KIND: Kind = Kind {
      permissions are granted and revoked",
     checkers: &[checker::keys::CHECKER],
     for_elle: super::as_recorded,
-    make: |desk| Arc::new(Keys { desk, next_key: AtomicU64::new(1), recent: Mutex::default() }),
+    make: |desk| Arc::new(Keys { desk, tenant: "default", next_key: AtomicU64::new(1), recent: Mutex::default() }),
+};
+/// The workload with its callers in a shard, which authorizes them from its copy of `system`.
+pub const SHARD: Kind = Kind {
+    name: "keys-shard",
+    what: "`keys` with the callers' tenant in a shard on all nodes but the first, which alone hosts the root",
+    make: |desk| Arc::new(Keys { desk, tenant: PLACED, next_key: AtomicU64::new(1), recent: Mutex::default() }),
+    ..KIND
 };
 
 /// A request.
@@ -186,6 +194,8 @@ struct Held {
 
 struct Keys {
     desk: Arc<SharedState>,
+    /// The tenant that the service accounts call.
+    tenant: &'static str,
     next_key: AtomicU64,
     recent: Mutex<VecDeque<Pass>>,
 }
@@ -260,7 +270,7 @@ impl Keys {
             // Half of the writers use a short timeout, and retry on another node while the outcome is unknown.
             let client = if (worker.id / WRITERS_SHARE).is_multiple_of(2) { &at.impatient } else { &at.write };
             let call = async {
-                let changed = calls::change(client, id, deed).await;
+                let changed = calls::change(client, self.tenant, id, deed).await;
                 outcome::written(changed.map(|position| (Answer::Done, revision(position))))
             };
             let came = self.desk.ask(worker.id, at.node, &deed, call).await;

@@ -71,8 +71,7 @@ pub const STREAM: Kind = Kind {
 /// The workload on a secured cluster, in a shard other than the root.
 pub const SHARD: Kind = Kind {
     name: "revocation-shard",
-    what: "`revocation` with TLS and authentication, in a shard that the first node does not host",
-    make: |desk| over_grpc(|client| portcullis::in_shard(&client), desk),
+    what: "`revocation` with TLS and authentication, in a shard on all nodes but the first, which alone hosts the root",
     ..KIND
 };
 /// The workload on a secured cluster, where restrictions take the place of revocations.

@@ -31,7 +31,12 @@ pub(super) async fn make(client: &Client, key: u64, id: Option<&str>) -> Result<
 }
 
 /// Revokes a secret of the key with this public ID, or grants or revokes its service account's permission.
-pub(super) async fn change(client: &Client, id: &str, deed: ClientAction) -> Result<Option<v1::Position>, Error> {
+pub(super) async fn change(
+    client: &Client,
+    over: &str,
+    id: &str,
+    deed: ClientAction,
+) -> Result<Option<v1::Position>, Error> {
     let tenant = SYSTEM.to_owned();
     Ok(match deed {
         ClientAction::Revoke { secret, .. } => {
@@ -39,7 +44,7 @@ pub(super) async fn change(client: &Client, id: &str, deed: ClientAction) -> Res
             client.revoke_api_key(request).await?.position
         }
         ClientAction::Give { key, round } => {
-            let right = grant(&right(key, round), &service(key), SERVICE, "tenant:default");
+            let right = grant(&right(key, round), &service(key), SERVICE, &format!("tenant:{over}"));
             client.create_grant(v1::CreateGrantRequest { tenant, ..right }).await?.position
         }
         ClientAction::Take { key, round } => {
