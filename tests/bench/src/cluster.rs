@@ -9,7 +9,7 @@ use portcullis_client::{Client, Credential, Options, Trust, v1};
 use serde::Deserialize;
 use tempfile::TempDir;
 
-use crate::process::{self, Process};
+use crate::process::{self, Observed, Process};
 
 /// The client port of the first node. Each further node's is ten higher, and the HTTP port is two higher.
 const BASE_PORT: u16 = 28_620;
@@ -18,7 +18,7 @@ const BASE_PORT: u16 = 28_620;
 pub(crate) struct Cluster {
     binary: PathBuf,
     is_secure: bool,
-    _process: Process,
+    process: Process,
     folder: TempDir,
 }
 
@@ -45,15 +45,25 @@ impl Cluster {
         is_secure: bool,
         environment: &[(&str, &Path)],
     ) -> Result<Self> {
+        Self::start_with(binary, &format!("--nodes {nodes}"), is_secure, environment).await
+    }
+
+    /// Like [`Self::start`], with flags of `dev` that give the nodes.
+    pub(crate) async fn start_with(
+        binary: &Path,
+        flags: &str,
+        is_secure: bool,
+        environment: &[(&str, &Path)],
+    ) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let (ready, log) = (folder.path().join("ready"), folder.path().join("log"));
-        let mut dev = process::command(binary, &format!("dev --nodes {nodes} --base-port {BASE_PORT}"));
+        let mut dev = process::command(binary, &format!("dev {flags} --base-port {BASE_PORT}"));
         dev.arg("--data-dir").arg(folder.path().join("data")).arg("--ready-file").arg(&ready);
         dev.args(is_secure.then_some("--secure")).envs(environment.iter().copied());
         let process = Process::start(&mut dev, &log)?;
         let started = process::until("the cluster", async || Ok(ready.metadata()?)).await;
         started.with_context(|| std::fs::read_to_string(&log).unwrap_or_default())?;
-        Ok(Self { binary: binary.to_owned(), is_secure, _process: process, folder })
+        Ok(Self { binary: binary.to_owned(), is_secure, process, folder })
     }
 
     /// Returns the client address of a node. The first node leads.
@@ -72,6 +82,15 @@ impl Cluster {
             command.env("PORTCULLIS_CA_FILE", self.ca_file()).env("PORTCULLIS_API_KEY_FILE", self.key_file());
         }
         command
+    }
+
+    pub(crate) fn run(&self, arguments: &str) -> Result<()> {
+        process::output(&mut self.command(arguments)).map(drop)
+    }
+
+    /// Returns the process of a node.
+    pub(crate) fn node(&self, id: u16) -> Result<Observed> {
+        self.process.child_with(&format!("node-{id}"))
     }
 
     pub(crate) fn load(&self, world: &str, size: u32) -> Result<Dataset> {

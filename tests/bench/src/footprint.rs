@@ -53,10 +53,10 @@ async fn measure(binary: &Path, cli: &Path) -> Result<Footprint> {
     let running = node.start()?;
     process::until("the node", async || call("cluster init")).await?;
     tokio::time::sleep(SETTLE).await;
-    let idle_mib = running.memory_mib("VmRSS")?;
+    let idle_mib = running.observed().memory_mib("VmRSS")?;
     let dataset: Dataset =
         serde_json::from_slice(&call(&format!("--timeout 60s -o json bench dataset --size {SIZE}"))?)?;
-    let peak_mib = running.memory_mib("VmHWM")?;
+    let peak_mib = running.observed().memory_mib("VmHWM")?;
     drop(running);
 
     let mut starts = Vec::new();

@@ -13,6 +13,7 @@ mod json;
 mod lookups;
 mod process;
 mod report;
+mod shards;
 mod watches;
 mod writes;
 
@@ -52,6 +53,7 @@ enum Group {
     Lookups,
     Footprint,
     Large,
+    Shards,
 }
 
 #[tokio::main]
@@ -70,6 +72,7 @@ async fn main() -> Result<()> {
             Group::Lookups => lookups::run(&args).await?,
             Group::Footprint => footprint::run(&args).await?,
             Group::Large => checks::large(&args.portcullis).await?,
+            Group::Shards => shards::run(&args.portcullis).await?,
         };
         for row in &rows {
             println!("{row}");

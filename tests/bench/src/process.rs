@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -15,6 +15,10 @@ const READY_WITHIN: Duration = Duration::from_mins(2);
 
 /// A program that is stopped when this value is dropped.
 pub(crate) struct Process(Child);
+
+/// The id of a process that this one has started, or that one of those has.
+#[derive(Clone, Copy)]
+pub(crate) struct Observed(u32);
 
 impl Process {
     /// Starts a program, with its output in `log`.
@@ -33,11 +37,57 @@ impl Process {
         Ok((process, until(argument, printed).await?))
     }
 
+    pub(crate) fn observed(&self) -> Observed {
+        Observed(self.0.id())
+    }
+
+    /// Returns the child that has an argument with this ending.
+    pub(crate) fn child_with(&self, ending: &str) -> Result<Observed> {
+        for thread in std::fs::read_dir(format!("/proc/{}/task", self.0.id()))? {
+            for child in std::fs::read_to_string(thread?.path().join("children"))?.split_whitespace() {
+                let child = Observed(child.parse()?);
+                if child.read("cmdline")?.split('\0').any(|argument| argument.ends_with(ending)) {
+                    return Ok(child);
+                }
+            }
+        }
+        bail!("no child process has the argument `{ending}`")
+    }
+}
+
+impl Observed {
     /// Returns a field of `/proc/PID/status` in MiB.
-    pub(crate) fn memory_mib(&self, field: &str) -> Result<f64> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.0.id()))?;
-        let kib = status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().nth(1));
-        Ok(kib.with_context(|| format!("the kernel does not report {field}"))?.parse::<f64>()? / 1_024.0)
+    pub(crate) fn memory_mib(self, field: &str) -> Result<f64> {
+        Ok(self.field("status", field)? / 1_024.0)
+    }
+
+    /// Returns the KiB that it has caused to be written to disk.
+    pub(crate) fn written_kib(self) -> Result<f64> {
+        Ok(self.field("io", "write_bytes")? / 1_024.0)
+    }
+
+    /// Returns the CPU time of its present threads.
+    pub(crate) fn cpu_time(self) -> Result<Duration> {
+        let mut nanoseconds = 0;
+        for thread in std::fs::read_dir(format!("/proc/{}/task", self.0))? {
+            let counters = std::fs::read_to_string(thread?.path().join("schedstat")).unwrap_or_default();
+            nanoseconds += counters.split(' ').next().and_then(|first| first.parse().ok()).unwrap_or(0);
+        }
+        Ok(Duration::from_nanos(nanoseconds))
+    }
+
+    pub(crate) fn signal(self, signal: Signal) -> Result<()> {
+        Ok(kill(Pid::from_raw(self.0.cast_signed()), signal)?)
+    }
+
+    fn field(self, file: &str, field: &str) -> Result<f64> {
+        let text = self.read(file)?;
+        let value = text.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().nth(1));
+        Ok(value.with_context(|| format!("the kernel does not report {field}"))?.parse()?)
+    }
+
+    fn read(self, file: &str) -> Result<String> {
+        Ok(std::fs::read_to_string(format!("/proc/{}/{file}", self.0))?)
     }
 }
 
