@@ -64,7 +64,7 @@ pub use read::lookup::{
 };
 pub use read::trace::Traced;
 pub use read::view::{Freshness, Served, ServedBy, ViewError};
-pub use shards::{CopyStatus, Directory, ShardError, ShardHealth};
+pub use shards::{CopyStatus, Directory, ShardError, ShardHealth, Unconfirmed};
 pub use start::{ReplicaConfig, StartError};
 pub use tasks::certificate_alarms::CertificateTimes;
 pub use tasks::erasure::{Blockers, Erasing, ErasureError, ErasureStep};

@@ -25,4 +25,4 @@ pub(crate) use host::Host;
 pub use manage::CopyStatus;
 pub(crate) use manage::follow_addresses;
 pub(crate) use messages::{Reply, Request, Suspect};
-pub use remote::ShardError;
+pub use remote::{ShardError, Unconfirmed};

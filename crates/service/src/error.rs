@@ -256,8 +256,8 @@ pub(crate) fn keyed_write(error: &WriteError) -> Error {
         WriteError::ClockDeviates(_) => Error::new(Code::Unavailable, "CLOCK_DEVIATES", message),
         WriteError::NoLeader | WriteError::NoCluster => Error::new(Code::Unavailable, "NO_LEADER", message),
         WriteError::Unknown(_) => Error::new(Code::Unavailable, "OUTCOME_UNKNOWN", message),
-        WriteError::Unconfirmed(shards) => Error::new(Code::Unavailable, "SHARD_UNCONFIRMED", message)
-            .with(|details| details.metadata = [("shards".to_owned(), shards.join(","))].into()),
+        WriteError::Unconfirmed(unconfirmed) => Error::new(Code::Unavailable, "SHARD_UNCONFIRMED", message)
+            .with(|details| details.metadata = [("shards".to_owned(), unconfirmed.shards.join(","))].into()),
         WriteError::UnexpectedOutcome => Error::new(Code::Internal, "UNEXPECTED_OUTCOME", message),
         WriteError::RightLost(_) => denied(message),
         WriteError::RightsChanging => Error::new(Code::Unavailable, "RIGHTS_CHANGING", message),

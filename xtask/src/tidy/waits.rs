@@ -11,6 +11,7 @@ const POLLERS: &[&str] = &[
     "crates/consensus/src/tests/wires.rs",
     "tests/bench/src/footprint.rs",
     "tests/bench/src/process.rs",
+    "tests/bench/src/shards.rs",
     "tests/bench/src/watches.rs",
 ];
 

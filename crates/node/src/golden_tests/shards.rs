@@ -9,7 +9,7 @@ use portcullis_storage::golden::GoldenFile;
 use portcullis_storage::state::Supply;
 
 use super::write_request;
-use crate::shards::{Directory, Reply, Request, ShardError, ShardHealth, Suspect};
+use crate::shards::{Directory, Reply, Request, ShardError, ShardHealth, Suspect, Unconfirmed};
 use crate::write::propose::InForce;
 
 pub(super) fn check(frozen: &mut GoldenFile) {
@@ -100,7 +100,9 @@ fn error_after(previous: Option<&ShardError>) -> Option<ShardError> {
         None => ShardError::Unreachable { shard, why },
         Some(ShardError::Unreachable { .. }) => ShardError::Failed(why),
         Some(ShardError::Failed(_)) => ShardError::Unknown(why),
-        Some(ShardError::Unknown(_)) => ShardError::Unconfirmed(vec![shard]),
+        Some(ShardError::Unknown(_)) => {
+            ShardError::Unconfirmed(Unconfirmed { shards: vec![shard], refusal: Some(why) })
+        }
         Some(ShardError::Unconfirmed(_)) => ShardError::UnexpectedReply,
         Some(ShardError::UnexpectedReply) => return None,
     })

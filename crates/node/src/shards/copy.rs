@@ -18,7 +18,7 @@ use portcullis_storage::state::{StoreError, Supply};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{Reply, Request, ShardError};
+use super::{Reply, Request, ShardError, Unconfirmed};
 use crate::facets::Shards;
 use crate::node::Node;
 use crate::tasks::health::Alarm;
@@ -176,7 +176,11 @@ impl<'n> Shards<'n> {
                 None
             });
             let unconfirmed: Vec<String> = join_all(waits).await.into_iter().flatten().collect();
-            if unconfirmed.is_empty() { Ok(()) } else { Err(ShardError::Unconfirmed(unconfirmed)) }
+            if unconfirmed.is_empty() {
+                Ok(())
+            } else {
+                Err(ShardError::Unconfirmed(Unconfirmed { shards: unconfirmed, refusal: None }))
+            }
         }
         .boxed()
     }

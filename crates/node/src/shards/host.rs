@@ -142,7 +142,7 @@ impl Node {
     }
 }
 
-impl<'n> Shards<'n> {
+impl Shards<'_> {
     /// Returns the shard that a call for a tenant should go to.
     pub async fn locate(self, tenant: &TenantId, deadline: Instant) -> GroupId {
         if let (group, true) = self.guess(tenant) {

@@ -38,11 +38,34 @@ pub enum ShardError {
     /// A write in the root may have been applied.
     #[error("{0}")]
     Unknown(String),
-    /// A write in the root was applied, and these shards have not confirmed it.
-    #[error("the shards {0:?} have not confirmed the change")]
-    Unconfirmed(Vec<String>),
+    /// A write in the root was applied, and some shards have not confirmed it.
+    #[error("{0}")]
+    Unconfirmed(Unconfirmed),
     #[error("another node sent an unexpected reply")]
     UnexpectedReply,
+}
+
+/// The shards that may lack a change of `system`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unconfirmed {
+    pub shards: Vec<String>,
+    /// Why the write itself changed nothing, if so. An earlier attempt may have made its change.
+    pub refusal: Option<String>,
+}
+
+impl Display for Unconfirmed {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.refusal {
+            None => write!(f, "the change is committed, but is")?,
+            Some(refusal) => write!(f, "this call changed nothing ({refusal}), and earlier changes are")?,
+        }
+        write!(
+            f,
+            " not yet in force in these shards, which cannot be reached: {}; repeat the call to wait for them. If it \
+             revokes a caller, `shard block` stops that caller there now",
+            self.shards.join(", ")
+        )
+    }
 }
 
 impl ShardError {

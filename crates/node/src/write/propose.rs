@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use crate::facets::Writes;
 use crate::internal::Answer;
 use crate::quotas::quota::OverQuota;
+use crate::shards::{ShardError, Unconfirmed};
 use crate::span::{Kind, Span, Value};
 use crate::tasks::health::LowDisk;
 use crate::write::fair_queue::{self, Overloaded, SlotLimits};
@@ -133,12 +134,8 @@ pub enum WriteError {
     Failed(String),
     /// It was applied in the root, and these shards may still accept what it revoked. A retry with the same idempotency key waits
     /// for them again.
-    #[error(
-        "the change is committed, but is not yet in force in these shards, which cannot be reached: {}; repeat the call to \
-         wait for them. If it revokes a caller, `shard block` stops that caller there now",
-        .0.join(", ")
-    )]
-    Unconfirmed(Vec<String>),
+    #[error("{0}")]
+    Unconfirmed(Unconfirmed),
     /// The leader's reply belongs to another kind of command, which only a faulty build can cause.
     #[error("the write was applied, but returned an outcome of an unexpected type")]
     UnexpectedOutcome,
@@ -230,12 +227,8 @@ impl<'n> Writes<'n> {
         loop {
             match self.attempt(&write_request, deadline).await {
                 Attempt::Done(Proposed { reply: Reply { revision, result }, acked }) => {
-                    // A caller that repeats a write concludes from these refusals that it is in force.
-                    let is_done = |refusal: &Refusal| {
-                        matches!(refusal.kind(), RefusalKind::NotFound | RefusalKind::AlreadyExists)
-                    };
-                    if waits_for_shards && result.as_ref().err().is_none_or(is_done) {
-                        self.node.shards().await_copies(revision, None, deadline).await?;
+                    if waits_for_shards {
+                        self.confirm(&write_request, revision, result.as_ref().err(), deadline).await?;
                     }
                     let outcome = result.map_err(|refusal| WriteError::Refused { revision, refusal })?;
                     return Ok(Written { revision, outcome, acked });
@@ -259,6 +252,29 @@ impl<'n> Writes<'n> {
             }
             tokio::time::sleep(LEADER_PAUSE).await;
         }
+    }
+
+    /// Waits until a write to `system` is in force in every shard. So does a refusal from which a caller that repeats a write
+    /// concludes that it is.
+    async fn confirm(
+        self,
+        request: &WriteRequest,
+        revision: Revision,
+        refusal: Option<&Refusal>,
+        deadline: Instant,
+    ) -> Result<(), ShardError> {
+        let is_done = |refusal: &Refusal| {
+            refusal.kind() == RefusalKind::AlreadyExists
+                || (refusal.kind() == RefusalKind::NotFound && request.adds() != Adds::Only)
+        };
+        if !refusal.is_none_or(is_done) {
+            return Ok(());
+        }
+        let mut confirmed = self.node.shards().await_copies(revision, None, deadline).await;
+        if let Err(ShardError::Unconfirmed(unconfirmed)) = &mut confirmed {
+            unconfirmed.refusal = refusal.map(ToString::to_string);
+        }
+        confirmed
     }
 
     /// Replaces a revocation filter with the ids of the grants that currently match on this node.

@@ -18,9 +18,13 @@ pub(super) const SYSTEM: &str = "system";
 /// How long the other tenants wait for the write in `system`, which itself waits for every shard.
 const HEAD_START: Duration = Duration::from_secs(1);
 
-/// The tenants in which a write failed.
+/// Where a write failed.
 #[must_use]
-pub(super) struct Failed(Vec<String>);
+pub(super) struct Failed {
+    tenants: Vec<String>,
+    /// The refusal in `system` that ends the command. If it came late, other tenants have the write.
+    fatal: Option<Error>,
+}
 
 /// Runs a write in every tenant. `system` is first, because a restriction there stops a caller everywhere. A failure does not keep
 /// the write from the other tenants, unless it is in `system` and `is_fatal`.
@@ -44,15 +48,16 @@ pub(super) async fn write(
         join_all(by_shard.values().map(|tenants| write_in_turn(tenants, is_sharded, &write))).await.concat()
     };
     let (first, mut failed) = join(in_system.clone(), others).await;
+    let mut fatal = None;
     match first {
-        Err(error) if is_fatal(&error) => return Err(error.into()),
+        Err(error) if is_fatal(&error) => fatal = Some(error),
         Err(error) => {
             report(SYSTEM, error);
             failed.insert(0, SYSTEM.to_owned());
         }
         Ok(()) => {}
     }
-    Ok(Failed(failed))
+    Ok(Failed { tenants: failed, fatal })
 }
 
 /// Removes an item from every tenant. Returns a row with its name for each tenant that did not answer with the reason `absent`.
@@ -72,10 +77,18 @@ pub(super) async fn remove(
 }
 
 impl Failed {
+    pub(super) fn is_refused(&self) -> bool {
+        self.fatal.is_some()
+    }
+
     /// Fails if the write failed in any tenant.
     pub(super) fn finish(self) -> anyhow::Result<()> {
-        if !self.0.is_empty() {
-            bail!("the command failed in `{}` and succeeded in the other tenants: repeat it", self.0.join("`, `"));
+        self.fatal.map_or(Ok(()), Err)?;
+        if !self.tenants.is_empty() {
+            bail!(
+                "the command failed in `{}` and succeeded in the other tenants: repeat it",
+                self.tenants.join("`, `")
+            );
         }
         Ok(())
     }

@@ -140,7 +140,9 @@ async fn add_everywhere(client: &Client, output: Output, mut request: v1::Create
     };
     let failed = all_tenants::write(client, |error| error.reason() == "LAST_ADMINISTRATOR", add).await?;
     let rows = rows.into_inner();
-    output::rows(output, &["tenant", "id"], &rows);
+    if !(rows.is_empty() && failed.is_refused()) {
+        output::rows(output, &["tenant", "id"], &rows);
+    }
     failed.finish()?;
     anyhow::ensure!(!rows.is_empty(), "no tenant defines `{}`", request.target);
     Ok(())

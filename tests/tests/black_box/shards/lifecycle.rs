@@ -194,5 +194,9 @@ async fn the_auditor_of_a_tenant_reads_who_changed_the_rights_over_it() -> anyho
     sharded.run_by(&auditor, HOST, "--tenant default audit tail --shard root").await?.assert_refused(&["audit"]);
     let key = sharded.must(ROOT, "--tenant acme audit keys").await?;
     assert_eq!(key, sharded.must(ROOT, "audit keys --shard eu").await?);
+    sharded.run(ROOT, "--tenant absent audit keys").await?.assert_refused(&["does not exist"]);
+    sharded.must(ROOT, "--tenant system role create only-audit --permission tenant#audit").await?;
+    sharded.must(ROOT, "--tenant system grant user:auditor only-audit tenant:system").await?;
+    sharded.run_by(&auditor, HOST, "--tenant acme audit keys").await?.assert_refused(&["give --shard"]);
     sharded.cluster.finish()
 }

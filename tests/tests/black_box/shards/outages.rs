@@ -44,7 +44,12 @@ async fn a_shard_that_is_down_keeps_no_access_alive_in_the_others() -> anyhow::R
     for _ in 0..2 {
         sharded.run(HOST, "tenant delete gone --idempotency-key once --timeout 4s").await?.assert_refused(&["other"]);
     }
-    sharded.run(HOST, "tenant delete gone --timeout 4s").await?.assert_refused(&["other"]);
+    sharded.run(HOST, "tenant delete gone --timeout 4s").await?.assert_refused(&[
+        "changed nothing",
+        "not exist",
+        "other",
+    ]);
+    sharded.run(ROOT, "--tenant system grant user:x absent tenant:acme").await?.assert_refused(&["`absent`"]);
 
     sharded.cluster.resume(OTHER)?;
     sharded.must(ROOT, "tenant create gone").await?;

@@ -5,8 +5,9 @@ use clap::Args;
 use portcullis_cli::Global;
 use portcullis_client::{Client, v1};
 use portcullis_machine::shard::ROOT_NAME;
+use portcullis_node::ROOT_GROUP;
 
-use crate::command::all_shards;
+use crate::command::{all_shards, tenant_group};
 
 const NAME_BYTES_MAX: usize = 63;
 
@@ -32,6 +33,8 @@ impl Selection {
         let tenant = &global.tenant;
         let unknown = || format!("cannot find the shard of tenant `{tenant}`: give --shard instead");
         if all_shards::list(client, &[]).await.with_context(unknown)?.len() == 1 {
+            // The caller may only lack the right to list the shards.
+            ensure!(tenant_group(client).await?.is_none_or(|group| group == ROOT_GROUP), unknown());
             return Ok(self);
         }
         let mut located = all_shards::locate(client, std::slice::from_ref(tenant)).await.with_context(unknown)?;
