@@ -34,14 +34,19 @@ pub fn late_batch(faults: Faults) -> Result<()> {
     for root in 1..=3 {
         run.sim.set_link_latency(name(root), name(LEADER), Duration::from_millis(100));
     }
-    // Some of these pauses end while a reply with the grant is under way.
-    for pause_ms in (0..600).step_by(40) {
+    // Some of these pauses end while the leader waits for a reply with the grant.
+    for pause_ms in (0..400).step_by(25) {
+        // The mutant skips one change of the root after each late batch, which must not be the next grant.
+        granted(&mut run)?;
+        granted(&mut run)?;
         let right = Home::System.new_grant(&run.world);
         run.ask(1, right, Operation::GrantEarly)?;
         // A write that waits makes the leader ask at once.
         run.world.hosts[&1].order(Order::Ask(Home::System.new_grant(&run.world), Operation::Grant));
         run.pass(Duration::from_millis(20 + pause_ms))?;
         (1..=3).for_each(|root| run.sim.hold(name(root), name(LEADER)));
+        // A request that was under way reaches the root before the revocation does.
+        run.pass(Duration::from_millis(120))?;
         run.world.hosts[&1].order(Order::Ask(right, Operation::Revoke));
         transfer(&mut run, FOLLOWER)?;
         run.pass(Duration::from_millis(20))?;
