@@ -59,11 +59,17 @@ impl Run {
 
     /// Returns the output of an interrupted run, which must have this exit status and leave no tenant.
     async fn result(self, status: i32) -> anyhow::Result<Value> {
+        let (found, result) = self.finish().await?;
+        assert_eq!(found, Some(status), "{result}");
+        Ok(result)
+    }
+
+    async fn finish(self) -> anyhow::Result<(Option<i32>, Value)> {
         let output = tokio::time::timeout(3 * WAIT_TIMEOUT, self.process.wait_with_output()).await??;
         let result: Value = serde_json::from_slice(&output.stdout)?;
-        assert_eq!((output.status.code(), &result["tenantDeleted"]), (Some(status), &true.into()), "{result}");
+        assert_eq!(result["tenantDeleted"], true, "{result}");
         assert_eq!(own_tenant(&self.client).await?, None);
-        Ok(result)
+        Ok((output.status.code(), result))
     }
 }
 
@@ -172,7 +178,23 @@ async fn a_partitioned_node_gives_stale_answers_with_minimize_latency() -> anyho
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_secured_node_that_ignores_the_expiry_of_its_lease_is_caught() -> anyhow::Result<()> {
+    const CUTS_MAX: usize = 5;
     let _machine = schedule::exclusive().await;
+    let has_mutants = run_in(&[], &["version"]).await?.done().contains("planted faults");
+    // If the cut leaves the revocations in flight pending at the node, it blocks their checks and gives no stale answer.
+    for _ in 0..CUTS_MAX {
+        let (status, result) = cut_off_a_learner(has_mutants).await?;
+        let is_caught = result["endpoints"][1]["staleAnswers"] != 0;
+        assert!(status == Some(i32::from(is_caught)) && (has_mutants || !is_caught), "{result}");
+        if is_caught == has_mutants {
+            return Ok(());
+        }
+    }
+    anyhow::bail!("none of {CUTS_MAX} cuts showed a stale answer")
+}
+
+/// Runs `verify` while a learner loses its leader, and returns the exit status and the output.
+async fn cut_off_a_learner(has_mutants: bool) -> anyhow::Result<(Option<i32>, Value)> {
     let mut cluster = Cluster::start_authenticated(1, &[]).await?;
     let admin = cluster.client(1).clone();
     let request = v1::CreateApiKeyRequest { subject: "user:root".to_owned(), ..<_>::default() };
@@ -187,7 +209,6 @@ async fn a_secured_node_that_ignores_the_expiry_of_its_lease_is_caught() -> anyh
     let relay = tokio::spawn(relay(listener, cluster.node(2).peer_address.clone()));
     cluster.terminate(2).await?;
     admin.update_node(v1::UpdateNodeRequest { id: 2, peer: peer.clone(), ..<_>::default() }).await?;
-    let has_mutants = run_in(&[], &["version"]).await?.done().contains("planted faults");
     cluster.restart_adjusted(2, |command| {
         command.args(["--advertise-peer", &peer]).envs(has_mutants.then_some(("PORTCULLIS_PLANTED_FAULT", "NoExpiry")));
     })?;
@@ -199,9 +220,9 @@ async fn a_secured_node_that_ignores_the_expiry_of_its_lease_is_caught() -> anyh
     relay.abort();
     run.until_more_revocations().await?;
     run.interrupt()?;
-    let result = run.result(i32::from(has_mutants)).await?;
-    assert_eq!(result["endpoints"][1]["staleAnswers"] != 0, has_mutants, "{result}");
-    cluster.finish()
+    let ended = run.finish().await?;
+    cluster.finish()?;
+    Ok(ended)
 }
 
 /// Forwards connections. Dropping the future closes them all.
