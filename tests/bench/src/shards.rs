@@ -13,7 +13,6 @@ use crate::cluster::{self, Cluster};
 use crate::drive::percentile;
 use crate::process::Observed;
 use crate::report::Row;
-use crate::writes;
 
 const REVOCATIONS: usize = 300;
 const DELETED_ROWS: usize = 100_000;
@@ -55,10 +54,10 @@ async fn isolation(binary: &Path) -> Result<Vec<Row>> {
 
     let outside = [cluster.node(4)?, cluster.node(5)?];
     let (idle_share, _) = usage(outside[0], tokio::time::sleep(IDLE_TIME).map(Ok)).await?;
-    let load = writes::load(vec![acme.clone()]);
     let busy = async {
-        for _ in 0..4 {
-            load.run(1).await?;
+        let end = Instant::now() + IDLE_TIME;
+        while Instant::now() < end {
+            revoke(&acme).await?;
         }
         Ok(())
     };
