@@ -24,6 +24,8 @@ use crate::write::propose::WriteError;
 
 /// How often a shard's leader compares its members' addresses with the directory.
 const ADDRESSES_EVERY: Duration = Duration::from_secs(2);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+const REPORT_POLL: Duration = Duration::from_millis(1);
 
 /// What only a shard other than the root has.
 #[derive(Clone, Debug, Default)]
@@ -164,6 +166,11 @@ impl Admin<'_> {
             }
             if let Err(error) = self.add_admitted(id, peer).await {
                 return self.administered(Err(error));
+            }
+            // Raft replies before it reports the new member, and a promotion depends on that report.
+            let deadline = Instant::now() + REPORT_TIMEOUT;
+            while role().is_none() && Instant::now() < deadline {
+                tokio::time::sleep(REPORT_POLL).await;
             }
         }
         if is_voter && role().is_none_or(|role| role == NodeRole::Learner) {
