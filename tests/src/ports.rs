@@ -5,10 +5,11 @@
 //! range.
 
 use std::collections::HashSet;
-use std::net::TcpListener;
+use std::net::Ipv4Addr;
 use std::sync::{LazyLock, Mutex};
 
 use anyhow::bail;
+use tokio::net::TcpSocket;
 
 /// The lowest port that is tried.
 const LOWEST: u16 = 10_000;
@@ -25,12 +26,21 @@ pub fn free() -> anyhow::Result<u16> {
     let mut taken = TAKEN.lock().expect("INVARIANT: nothing panics while holding the ports");
     for _ in 0..ATTEMPTS_MAX {
         let port = rand::random_range(LOWEST..end);
-        if !taken.contains(&port) && TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        if !taken.contains(&port) && probe(port).is_ok() {
             taken.insert(port);
             return Ok(port);
         }
     }
     bail!("no port between {LOWEST} and {end} is free")
+}
+
+/// Binds a port without listening. A process that another thread is starting inherits the socket for a moment, and a listening
+/// one would keep the port from its user.
+fn probe(port: u16) -> std::io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
+    Ok(socket)
 }
 
 fn ephemeral() -> u16 {
@@ -40,6 +50,8 @@ fn ephemeral() -> u16 {
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
     use super::*;
 
     #[test]
@@ -47,5 +59,13 @@ mod tests {
         let (one, other) = (free().unwrap(), free().unwrap());
         assert_ne!(one, other);
         assert!(one < ephemeral() && TcpListener::bind(("127.0.0.1", one)).is_ok());
+    }
+
+    #[test]
+    fn a_probe_notices_a_listener_and_does_not_hinder_one() {
+        let port = free().unwrap();
+        let _inherited = probe(port).unwrap();
+        let _listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
+        assert!(probe(port).is_err());
     }
 }
