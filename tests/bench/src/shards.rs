@@ -38,7 +38,7 @@ async fn regional(binary: &Path) -> Result<Row> {
     let wide = Cluster::start_with(binary, &flags, false, &[]).await?;
     wide.run("shard create eu --nodes 4,5,6")?;
     let ours = median_revocation(&tenant(&wide, 4, "acme", "eu")?).await?;
-    let name = "Revocation in a one-region shard of a root on three continents, median";
+    let name = "Revocation in a regional shard, root on three continents";
     Ok(Row::times(name, (ours, reference), "a one-region cluster", 2.0))
 }
 
@@ -69,13 +69,8 @@ async fn isolation(binary: &Path) -> Result<Vec<Row>> {
     outside.iter().try_for_each(|node| node.signal(Signal::SIGCONT))?;
     let per_second = Duration::from_secs_f64;
     Ok(vec![
-        Row::times(
-            "Slowest revocation while another shard deletes 100,000 rows",
-            (beside, within),
-            "in the same shard",
-            0.1,
-        ),
-        Row::times("Revocation while another shard has no majority, median", (after?, before), "before", 1.2),
+        Row::times("Slowest revocation beside a 100,000-row deletion", (beside, within), "in the same shard", 0.1),
+        Row::times("Revocation while another shard has no majority", (after?, before), "before", 1.2),
         Row::times(
             "CPU time per second of a node outside a busy shard",
             (per_second(busy_share), per_second(idle_share)),
