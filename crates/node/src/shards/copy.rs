@@ -101,7 +101,8 @@ async fn copy_once(node: &Arc<Node>, at_least: Revision, deadline: Instant) -> R
     // The search for a host is short, so that a long timeout is spent only on a transfer.
     let host = shards.find_host(ROOT_GROUP, Instant::now() + ASK_EVERY).await?;
     let request = Request::Supply { shard, after: continues, at_least };
-    let reply = shards.call_host(host, ROOT_GROUP, request, deadline).await;
+    // A dump may fill a slow link, where the host would seem silent. Only the timeout, which grows, may end it.
+    let reply = shards.call_node(host, ROOT_GROUP, request, deadline).await;
     let Reply::Supply(supply) = reply.inspect_err(|_| shards.forget_host(ROOT_GROUP))? else {
         return Err(ShardError::UnexpectedReply);
     };
