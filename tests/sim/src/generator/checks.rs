@@ -105,7 +105,8 @@ impl Answered<'_> {
         let is_write = self.call.method.is_write && self.reply.error.is_none() && !writes::is_dry_run(self.call);
         let Some(revision) = self.reply.revision().filter(|_| is_write) else { return true };
         // These may have several commits, and name only the last.
-        let has_steps = ["OffboardSubject", "DeleteTenant"].contains(&self.call.method.name());
+        let (name, is_in_shard) = (self.call.method.name(), self.ledger.latest().progress.is_some());
+        let has_steps = name == "OffboardSubject" || (name == "DeleteTenant" && is_in_shard);
         let first = if has_steps { self.revisions.0.min(revision) } else { revision };
         self.earlier.is_some() || self.ledger.between(first, revision).iter().any(|(_, state)| is_so(state))
     }
