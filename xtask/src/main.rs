@@ -58,7 +58,7 @@ usage: cargo xtask COMMAND
                     rebuild `portcullis` and run only black-box tests
   interop [NAME]    test against other programs in pinned versions: authzed-python, spicedb, oidc-provider, keycloak,
                     stock-clients, zed, authzed-node
-  bench [GROUP...] [--baseline BINARY]
+  bench [GROUP...] [--baseline BINARY] [--move-size N]
                     compare the release binary with its references: checks, protocols, writes, watches, lookups, footprint, large
   failover [FAULT...]
                     measure failed checks and latency of the Rust, Python and Go clients during faults

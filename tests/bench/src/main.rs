@@ -11,6 +11,7 @@ mod footprint;
 mod gateway;
 mod json;
 mod lookups;
+mod moves;
 mod process;
 mod report;
 mod shards;
@@ -37,6 +38,9 @@ struct Args {
     /// A release build of an earlier version, whose start `footprint` compares.
     #[arg(long)]
     baseline: Option<PathBuf>,
+    /// The number of relationships in the tenant of `moves`.
+    #[arg(long, default_value_t = 1_000_000)]
+    move_size: u32,
     /// The folder with `benchmarks.md`. Without it, the results are only printed.
     #[arg(long)]
     docs: Option<PathBuf>,
@@ -54,6 +58,7 @@ enum Group {
     Footprint,
     Large,
     Shards,
+    Moves,
 }
 
 #[tokio::main]
@@ -73,6 +78,7 @@ async fn main() -> Result<()> {
             Group::Footprint => footprint::run(&args).await?,
             Group::Large => checks::large(&args.portcullis).await?,
             Group::Shards => shards::run(&args.portcullis).await?,
+            Group::Moves => moves::run(&args).await?,
         };
         for row in &rows {
             println!("{row}");

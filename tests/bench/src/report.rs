@@ -54,6 +54,12 @@ impl Row {
         self
     }
 
+    /// Shows a reference that the result does not depend on.
+    pub(crate) fn beside(mut self, reference: String) -> Self {
+        self.0[2] = reference;
+        self
+    }
+
     fn parse(line: &str) -> Option<Self> {
         let cells = line.strip_prefix('|')?.strip_suffix('|')?.split('|').map(|cell| cell.trim().replace("**", ""));
         cells.collect::<Vec<_>>().try_into().ok().map(Self)

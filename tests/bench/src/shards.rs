@@ -117,7 +117,7 @@ fn tenant(cluster: &Cluster, node: u16, id: &str, shard: &str) -> Result<Client>
 }
 
 /// Creates a grant, and returns how long its revocation takes.
-async fn revoke(client: &Client) -> Result<Duration> {
+pub(crate) async fn revoke(client: &Client) -> Result<Duration> {
     let [subject, role, scope] = ["user:ann", "viewer", "document:plan"].map(str::to_owned);
     let grant = client.create_grant(v1::CreateGrantRequest { subject, role, scope, ..<_>::default() }).await?.grant;
     let begun = Instant::now();

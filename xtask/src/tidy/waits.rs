@@ -10,6 +10,7 @@ const POLLERS: &[&str] = &[
     "tests/sim/src/time.rs",
     "crates/consensus/src/tests/wires.rs",
     "tests/bench/src/footprint.rs",
+    "tests/bench/src/moves.rs",
     "tests/bench/src/process.rs",
     "tests/bench/src/shards.rs",
     "tests/bench/src/watches.rs",
