@@ -85,7 +85,7 @@ recovery:
   from: ""
   # A Secret whose key `identity` is the file of `portcullis backup keygen`. Required to verify and to restore; `force-new` uses it if set.
   identitySecret: ""
-  # More flags, such as `--to=TIME` or `--confirm-others-stopped`.
+  # More flags, such as `--to=TIME`, `--shard=NAME` or `--confirm-others-stopped`.
   extraArgs: []
   # Runs `backup verify` as a Job with a scratch volume of `persistence.size`. It touches neither the nodes nor their claims.
   verify: false

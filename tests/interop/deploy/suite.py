@@ -22,7 +22,7 @@ from updates import Updates  # noqa: F401 (unittest finds it here)
 
 DEPLOY = Path(__file__).resolve().parents[3] / "deploy"
 CHART = DEPLOY / "helm/portcullis"
-REGIONS = ["us-east", "us-west", "eu-west"]
+BACKUPS = "/var/backups/portcullis"
 SCHEMA = "definition user {}\ndefinition document {\n relation viewer: user\n permission view = viewer\n}\n"
 ENTRY = "/usr/bin/portcullis"
 SERVE = [ENTRY, "serve", "--node-id=1", "--data-dir=/var/lib/portcullis/data", "--clock-sync=ignore"]
@@ -241,6 +241,8 @@ class Deployment(unittest.TestCase):
         for scheme in ["s3", "gs", "az"]:
             values = f"backup.to={scheme}://a/b,backup.recipients={{age1a}}"
             self.assertIn(f"--backup-to={scheme}://a/b", run("helm", "template", CHART, "--set", values))
+        restore = "recovery.mode=restore,recovery.from=s3://a,recovery.identitySecret=a,recovery.extraArgs={--node-id=9}"
+        self.assertNotIn("--node-id=1", run("helm", "template", CHART, "--set", restore))
         run("helm", "lint", "--strict", CHART)
         rules = f"monitoring.rules={DEPLOY}/monitoring/alerts.yml"
         rendered = run("helm", "template", CHART, "--set", "monitoring.podMonitor=true", "--set-file", rules)
@@ -273,19 +275,23 @@ class Deployment(unittest.TestCase):
             cwd=self.folder,
         )
 
-    def install_all(self):
-        """Returns the objects of each stage by its name, so that the control plane can stop before any node starts."""
-        identity, stages = self.folder / "identity", {}
+    def prepare_namespace(self, namespace):
+        """Creates it with the Secrets and a claim for backups. Returns the recipient of the backups."""
+        identity = self.folder / "identity"
         recipient = portcullis("backup", "keygen", identity).strip()
-        for namespace in ["single", "portcullis"]:
-            kubernetes.create_namespace(namespace)
-            create = ["kubectl", "-n", namespace, "create", "secret", "generic"]
-            run(*create, "portcullis-bootstrap", f"--from-file={self.secrets}")
-            run(*create, "backup-identity", f"--from-file=identity={identity}")
-        self.create_serving_certificate("single")
+        kubernetes.create_namespace(namespace)
+        create = ["kubectl", "-n", namespace, "create", "secret", "generic"]
+        run(*create, "portcullis-bootstrap", f"--from-file={self.secrets}")
+        run(*create, "backup-identity", f"--from-file=identity={identity}")
         claim = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}}
         claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"}, "spec": claim}
-        run("kubectl", "-n", "single", "create", "-f", "-", input=json.dumps(claim))
+        run("kubectl", "-n", namespace, "create", "-f", "-", input=json.dumps(claim))
+        return recipient
+
+    def install_all(self):
+        """Returns the objects of each stage by its name, so that the control plane can stop before any node starts."""
+        recipient, stages = self.prepare_namespace("single"), {}
+        self.create_serving_certificate("single")
 
         def single(pods, values="", callers=""):
             backup = f"backup.to=/var/backups/portcullis,backup.existingClaim=backups,backup.recipients={{{recipient}}}"
@@ -306,11 +312,6 @@ class Deployment(unittest.TestCase):
         run("kubectl", "-n", "single", "delete", "pvc/data-portcullis-0")
         kubernetes.read("single", 0)
         stages["restore"] = single(1, f"recovery.mode=restore,{decrypt}")
-        example = DEPLOY / "helm/three-regions"
-        for region in REGIONS:
-            stages[region] = self.install(
-                "portcullis", 1, "-f", example / "common.yaml", "-f", example / f"{region}.yaml"
-            )
         return stages
 
     def machines_of(self, objects, domain="cluster.local"):
@@ -344,9 +345,6 @@ class Deployment(unittest.TestCase):
         self.replace_volume(machines, lambda: self.machines_of(formed)[0])
         self.restore(machines, stages)
         self.force_new(machines, stages)
-        for machine in machines:
-            machine.kill()
-        self.three_regions(stages)
 
     def scale(self, machines, stages):
         machines.append(self.start(self.machines_of(stages["larger"])[3]))
@@ -410,11 +408,74 @@ class Deployment(unittest.TestCase):
         self.recover(machines, stages, "restore")
         self.assert_views(machines, "bob", allowed=False)
 
-    def three_regions(self, stages):
-        machines = [self.start(self.machines_of(stages[region], f"{region}.example.com")[0]) for region in REGIONS]
-        self.assertCountEqual([node["region"] for node in self.until_voters(machines)["nodes"]], REGIONS)
-        self.write_example(machines[0])
-        self.assert_views(machines, "alice")
+    def install_regions(self):
+        """Returns the objects of each region, and those of a restore of the shard. Folders take the place of the buckets."""
+        recipient, example = self.prepare_namespace("portcullis"), DEPLOY / "helm/three-regions"
+        backup = f"backup.to={BACKUPS}/root,backup.existingClaim=backups,backup.recipients={{{recipient}}}"
+
+        def install(region, pods, values=""):
+            files = ["-f", example / "common.yaml", "-f", example / f"{region}.yaml"]
+            return self.install("portcullis", pods, *files, "--set", f"{backup},{values}")
+
+        stages = {region: install(region, 2) for region in ["us-east", "us-west"]}
+        stages["eu-west"] = install("eu-west", 3, f"settings.shard-backup-to=eu={BACKUPS}/eu")
+        restore = f"recovery.mode=restore,recovery.from={BACKUPS}/eu,recovery.identitySecret=backup-identity"
+        flags = "recovery.extraArgs={--shard=eu,--confirm-others-stopped}"
+        stages["restore"] = install("eu-west", 1, f"{restore},{flags}")
+        return stages
+
+    def test_three_regions(self):
+        with kubernetes.control_plane(self.folder / "control-plane"):
+            stages = self.install_regions()
+
+        def pods(region, stage=None):
+            machines = self.machines_of(stages[stage or region], f"{region}.example.com")
+            for machine in machines:
+                # Every region reaches the buckets.
+                machine.mounts[BACKUPS] = self.folder / "us-east.example.com/backups"
+            return machines
+
+        us = [self.start(machine) for machine in pods("us-east") + pods("us-west")]
+        eu = [self.start(machine) for machine in pods("eu-west")]
+
+        def until_hosted():
+            nodes = self.until_voters(us + eu)["nodes"]
+            hosts = {node["id"] for node in nodes if node["region"] == "eu-west"}
+            shards = json.loads(self.call(us[0], "--output=json", "shard", "list"))["shards"]
+            self.assertEqual([set(shard["voters"]) for shard in shards if shard["name"] == "eu"], [hosts])
+            until("the tenant", lambda: self.call(us[0], "--tenant=acme", "check", "user:alice", "view", "document:plan"))
+
+        self.until_voters(us + eu)
+        self.call(us[0], "--timeout=1m", "shard", "create", "eu", "--regions=eu-west")
+        self.call(us[0], "tenant", "create", "acme", "--shard=eu")
+        self.call(us[0], "--tenant=acme", "schema", "write", "-", input=SCHEMA)
+        self.call(us[0], "--tenant=acme", "relationship", "create", "document:plan#viewer@user:alice")
+        until_hosted()
+        until("backups of both shards", lambda: self.call(us[0], "backup", "status"))
+
+        eu[0].kill()
+        joins = eu[0].log.read_text().count("joined the cluster")
+        shutil.rmtree(eu[0].mounts["/var/lib/portcullis"])
+        eu[0] = self.start(pods("eu-west")[0])
+        until("a new id", lambda: eu[0].log.read_text().count("joined the cluster") > joins)
+        until_hosted()
+
+        for machine in eu:
+            machine.kill()
+            shutil.rmtree(machine.mounts["/var/lib/portcullis"])
+        until("the root without eu-west", lambda: self.call(us[0], "role", "create", "viewer", "--permission=document#view"))
+        eu[:] = [self.start(machine) for machine in pods("eu-west")]
+        for machine in eu:
+            until("a learner", lambda machine=machine: self.get(machine, "/readyz")[0] == 200)
+        for machine in eu:
+            machine.stop()
+        (job,) = pods("eu-west", "restore")
+        self.assertEqual(self.start(job).wait(), 0, job.log.read_text())
+        eu[:] = [self.start(machine) for machine in pods("eu-west")]
+        for node in self.until_voters(us + eu)["nodes"]:
+            if node["region"] == "eu-west":
+                until("a voter", lambda node=node: self.call(us[0], "shard", "add-node", "eu", node["id"]))
+        until_hosted()
 
 
 if __name__ == "__main__":

@@ -186,7 +186,7 @@ class Updates(unittest.TestCase):
 
     def test_a_region_waits_for_approval(self):
         self.use("portcullis")
-        self.helm("install", "portcullis", self.old_chart, *REGION)
+        self.helm("install", "portcullis", self.old_chart, *REGION, "--set", "replicas=1,backup.to=")
         self.start(1)
         with self.untouched():
             self.upgrade("settings.log-level=debug")

@@ -3,10 +3,13 @@
 {{- $claim := printf "data-%s-%d" $name (int .Values.recovery.ordinal) }}
 {{- $restores := eq .Values.recovery.mode "restore" }}
 {{- $decrypts := or $restores .Values.recovery.identitySecret }}
+{{- $extra := join " " .Values.recovery.extraArgs }}
+{{- /* A shard is restored into the volume of a node that has joined, under that node's id. */}}
+{{- $newNode := and $restores (not (regexMatch "(^| )--shard[ =]" $extra)) }}
 {{- if ge (int .Values.recovery.ordinal) (int .Values.replicas) }}
 {{- fail (printf "recovery.ordinal %d names no pod: use one below replicas" (int .Values.recovery.ordinal)) }}
 {{- end }}
-{{- if $restores }}
+{{- if $newNode }}
 # The StatefulSet finds this claim by its name.
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -45,7 +48,9 @@ spec:
             - backup
             - restore
             - {{ .Values.recovery.from | default .Values.backup.to | required "a restore needs recovery.from or backup.to" | quote }}
+            {{- if and $newNode (not (contains "--node-id" $extra)) }}
             - --node-id=1
+            {{- end }}
             - --identity-file=/etc/portcullis/identity/identity
             {{- else }}
             - cluster
