@@ -152,8 +152,8 @@ groups:
           runbook: "docs/runbook.md#portcullisstoragestalled"
       - alert: PortcullisBackupOverdue
         expr: |
-          time() - max by (namespace, job) (portcullis_backup_last_success_timestamp_seconds)
-            > 2 * max by (namespace, job) (portcullis_backup_interval_seconds)
+          time() - max by (namespace, job, group) (portcullis_backup_last_success_timestamp_seconds)
+            > 2 * max by (namespace, job, group) (portcullis_backup_interval_seconds)
         for: 15m
         labels:
           severity: critical
@@ -162,8 +162,8 @@ groups:
           runbook: "docs/runbook.md#portcullisbackupoverdue"
       - alert: PortcullisBackupMissing
         expr: |
-          group by (namespace, job) (portcullis_backup_interval_seconds)
-            unless on (namespace, job) portcullis_backup_last_success_timestamp_seconds
+          group by (namespace, job, group) (portcullis_backup_interval_seconds)
+            unless on (namespace, job, group) portcullis_backup_last_success_timestamp_seconds
         for: 30m
         labels:
           severity: critical

@@ -58,9 +58,27 @@ impl Cluster {
 
     /// Adds a node that is no member of the root shard to a TLS cluster, and waits until it forwards reads.
     pub async fn add_node_without_root(&mut self, id: u64, region: &str) -> anyhow::Result<()> {
-        let token = self.client(1).create_join_token(v1::CreateJoinTokenRequest::default()).await?.token;
-        self.launch_with_token_and(id, 1, &token, &["--without-root", "--region", region])?;
+        self.add_node_without_root_at(id, 1, region).await
+    }
+
+    /// Like [`Self::add_node_without_root`], through the node `join`.
+    pub async fn add_node_without_root_at(&mut self, id: u64, join: u64, region: &str) -> anyhow::Result<()> {
+        let token = self.client(join).create_join_token(v1::CreateJoinTokenRequest::default()).await?.token;
+        self.launch_with_token_and(id, join, &token, &["--without-root", "--region", region])?;
         self.until_ready(id).await
+    }
+
+    /// Returns the data folder that a node with this id has, or will have.
+    pub fn data_dir(&self, id: u64) -> PathBuf {
+        self.folder().join(format!("node-{id}"))
+    }
+
+    /// Starts a node on a data folder that a restore has built. Its clients have the credential of the node `like`.
+    pub fn launch_restored(&mut self, id: u64, like: u64) -> anyhow::Result<()> {
+        self.launch(id, None)?;
+        self.reload_trust_bundle(id)?;
+        let credential = self.node(like).credential();
+        self.node_mut(id).set_credential(credential)
     }
 
     fn launch_with_token_and(&mut self, id: u64, join: u64, token: &str, more: &[&str]) -> anyhow::Result<()> {

@@ -281,6 +281,9 @@ services! {
         fn unblock_caller(v1::UnblockCallerRequest) -> v1::UnblockCallerResponse;
         fn place_tenant(v1::PlaceTenantRequest) -> v1::PlaceTenantResponse;
         fn locate_tenants(v1::LocateTenantsRequest) -> v1::LocateTenantsResponse;
+        fn move_tenant(v1::MoveTenantRequest) -> v1::MoveTenantResponse;
+        fn cancel_tenant_move(v1::CancelTenantMoveRequest) -> v1::CancelTenantMoveResponse;
+        fn get_tenant_move(v1::GetTenantMoveRequest) -> v1::GetTenantMoveResponse;
         fn join_without_root(v1::JoinRequest) -> v1::JoinResponse;
     }
     targets_server::{Targets, TargetsServer} {

@@ -20,6 +20,6 @@ pub use checksum::Checksum;
 pub use file::{BackupReader, BackupWriter, Totals, WriteError};
 pub use frames::{Format, FrameReader, FrameWriter, ReadError};
 pub use keys::{Identities, KeyError, Recipients, generate_identity};
-pub use manifest::{Manifest, Secret};
+pub use manifest::{BackedUpShard, Manifest, Secret};
 pub use receipt::{Depth, Receipt};
 pub use store::{Entry, Store, StoreError, Upload};

@@ -1,10 +1,11 @@
 //! The first frame of a backup, which describes the rest.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use data_encoding::HEXLOWER;
 use portcullis_machine::VERSION_SUPPORTED;
-use portcullis_model::{ClusterId, Revision, Timestamp};
+use portcullis_model::{ClusterId, GroupId, Region, Revision, Timestamp};
 use portcullis_storage::state::{Dump, Header};
 use serde_json::{Value, json};
 
@@ -13,7 +14,10 @@ use crate::frames::ReadError;
 /// What a backup contains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
+    /// The id in its name, which is the cluster id only for a root that was never recovered beside its shards.
     pub cluster: ClusterId,
+    /// `None` for the root.
+    pub shard: Option<BackedUpShard>,
     /// The last entry that is included.
     pub revision: Revision,
     /// The term of that entry.
@@ -39,6 +43,13 @@ pub struct Manifest {
     pub cluster_key: Option<Secret>,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BackedUpShard {
+    pub id: GroupId,
+    pub name: String,
+    pub regions: BTreeSet<Region>,
+}
+
 /// A key that is never printed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(pub [u8; 32]);
@@ -49,6 +60,7 @@ impl Manifest {
         let (term, index) = dump.header.applied?;
         Some(Self {
             cluster: dump.cluster?,
+            shard: None,
             revision: Revision(index),
             term,
             changed_at: dump.changed_at,
@@ -65,6 +77,10 @@ impl Manifest {
         })
     }
 
+    pub fn group(&self) -> GroupId {
+        self.shard.as_ref().map_or(GroupId::FIRST, |shard| shard.id)
+    }
+
     /// Returns the header with which a state store receives the rows.
     pub fn header(&self) -> Header {
         Header {
@@ -75,7 +91,7 @@ impl Manifest {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let json = json!({
+        let mut json = json!({
             "cluster": self.cluster.to_string(),
             "revision": self.revision.0,
             "term": self.term,
@@ -91,6 +107,10 @@ impl Manifest {
             "rows_estimate": self.rows_estimate,
             "cluster_key": self.cluster_key.as_ref().map(|key| HEXLOWER.encode(&key.0)),
         });
+        if let Some(BackedUpShard { id, name, regions }) = &self.shard {
+            let regions: Vec<String> = regions.iter().map(ToString::to_string).collect();
+            json["shard"] = json!({ "id": id.0, "name": name, "regions": regions });
+        }
         json.to_string().into_bytes()
     }
 
@@ -110,7 +130,16 @@ impl Manifest {
         let time = |name: &str| json.get(name)?.as_i64().map(Timestamp);
         let bytes = |name: &str| HEXLOWER.decode(json.get(name)?.as_str()?.as_bytes()).ok();
         let hash = |name: &str| <[u8; 32]>::try_from(bytes(name)?).ok();
+        let shard = |json: &Value| {
+            let regions = json.get("regions")?.as_array()?.iter().map(|region| region.as_str()?.parse().ok());
+            Some(BackedUpShard {
+                id: GroupId(json.get("id")?.as_u64()?.try_into().ok()?),
+                name: json.get("name")?.as_str()?.to_owned(),
+                regions: regions.collect::<Option<_>>()?,
+            })
+        };
         Some(Self {
+            shard: if let Some(json) = json.get("shard") { Some(shard(json)?) } else { None },
             cluster: json.get("cluster")?.as_str()?.parse().ok()?,
             revision: Revision(number("revision")?),
             term: number("term")?,

@@ -219,7 +219,9 @@ impl Clusters {
 fn lineage(file: Box<dyn std::io::Read + Send>, identities: &Identities) -> Result<Lineage, ReadError> {
     let mut backup = BackupReader::new(file, identities)?;
     while let Some(chunk) = backup.next_chunk()? {
-        if let Some(lineage) = Lineage::in_chunk(&chunk).map_err(|_| ReadError::Damaged("its lineage is malformed"))? {
+        if let Some(lineage) = Lineage::in_chunk(backup.manifest().group(), &chunk)
+            .map_err(|_| ReadError::Damaged("its lineage is malformed"))?
+        {
             return Ok(lineage);
         }
     }

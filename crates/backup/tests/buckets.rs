@@ -103,6 +103,15 @@ fn errors_have_the_servers_words_and_no_secret() {
 }
 
 #[test]
+fn a_bucket_may_have_its_own_region() {
+    let keys = "AWS_ACCESS_KEY_ID=k AWS_SECRET_ACCESS_KEY=s AWS_REGION=us-east-2";
+    let Some(mock) = Mock::start(&[S3, keys, "PORTCULLIS_BACKUP_S3_REGIONS=other=ap-south-1,bucket=eu-west-1"]) else {
+        return;
+    };
+    mock.check_authorization(&Store::open("s3://bucket").unwrap(), "/eu-west-1/s3/");
+}
+
+#[test]
 fn the_credentials_file_is_read_for_each_request() {
     let Some(mock) = Mock::start(&[S3, "AWS_SHARED_CREDENTIALS_FILE=keys AWS_PROFILE=own"]) else { return };
     let rotate = |key| fs::write("keys", format!("[own]\naws_access_key_id={key}\naws_secret_access_key=s")).unwrap();

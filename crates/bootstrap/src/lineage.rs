@@ -116,7 +116,10 @@ impl<'a> Guard<'a> {
 
     /// Tells the peers the node's serving state, and returns its cluster's predecessors.
     fn report(&self, bootstrap: &Bootstrap) -> Vec<String> {
-        let predecessors: Vec<String> = self.node.history().predecessors().iter().map(ToString::to_string).collect();
+        let mut predecessors: Vec<String> =
+            self.node.history().predecessors().iter().map(ToString::to_string).collect();
+        // A root that was recovered beside its shards has kept its cluster id.
+        predecessors.retain(|earlier| *earlier != self.cluster);
         let voters =
             self.node.group_status().voters.last().map(std::collections::BTreeSet::len).filter(|count| *count > 0);
         bootstrap.report(Report {

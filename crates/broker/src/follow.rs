@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use portcullis_client::{Client, Error, v1};
+use portcullis_model::Token;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
@@ -63,7 +64,7 @@ pub(crate) struct Follower {
     timing: Timing,
     desired: watch::Sender<Desired>,
     /// When the last list began, and the revision of its first page; `None` if another is needed.
-    listed: Option<(Instant, u64)>,
+    listed: Option<(Instant, Option<Token>)>,
     /// When the watch last delivered a message.
     watched: Option<Instant>,
     is_cut_off: bool,
@@ -136,9 +137,11 @@ impl Follower {
         if self.watched.replace(Instant::now()).is_none() {
             self.listed = None;
         }
-        let revision = message.position.map_or(0, |position| position.revision);
-        if self.listed.is_some_and(|(_, listed)| revision <= listed) {
-            return;
+        match (self.listed.and_then(|(_, listed)| listed), message.position.as_ref().and_then(token)) {
+            // The tenant has moved, and the revisions of two shards cannot be compared.
+            (Some(listed), Some(watched)) if watched.group != listed.group => self.listed = None,
+            (Some(listed), Some(watched)) if watched.revision <= listed.revision => return,
+            _ => {}
         }
         // A commit is published whole, so that its removals are one batch.
         self.desired.send_if_modified(|desired| {
@@ -176,9 +179,9 @@ impl Follower {
         let locks = v1::ListLocksRequest { page_size: 1, ..v1::ListLocksRequest::default() };
         let mut listed = None;
         if !is_recent || !is_watching || !self.client.list_locks(locks).await?.locks.is_empty() {
-            let (grants, revision) = self.list().await?;
+            let (grants, token) = self.list().await?;
             listed = Some(grants);
-            self.listed = Some((began, revision));
+            self.listed = Some((began, token));
         }
         self.desired.send_if_modified(|desired| {
             let was_silent = desired.confirmed.elapsed() >= self.timing.max_silence;
@@ -192,7 +195,7 @@ impl Follower {
         Ok(())
     }
 
-    async fn list(&self) -> Result<(BTreeMap<String, ActiveGrant>, u64), Error> {
+    async fn list(&self) -> Result<(BTreeMap<String, ActiveGrant>, Option<Token>), Error> {
         let mut grants = BTreeMap::new();
         let mut first = None;
         for (role, scope) in self.selectors.iter().cloned() {
@@ -202,11 +205,11 @@ impl Follower {
                 let page = match self.client.list_grants(request.clone()).await {
                     Err(error) if error.reason() == "TENANT_NOT_FOUND" => {
                         tracing::warn!(%error, "the tenant has no grants");
-                        return Ok((BTreeMap::new(), 0));
+                        return Ok((BTreeMap::new(), None));
                     }
                     page => page?,
                 };
-                first = first.or(page.position.map(|position| position.revision));
+                first = first.or(page.position.as_ref().and_then(token));
                 grants.extend(page.grants.iter().filter_map(ActiveGrant::of).map(|active| (active.id.clone(), active)));
                 if page.next_page_token.is_empty() {
                     break;
@@ -218,8 +221,12 @@ impl Follower {
             // A target without rules still needs to know whether the cluster answers.
             self.client.list_targets(v1::ListTargetsRequest::default()).await?;
         }
-        Ok((grants, first.unwrap_or(0)))
+        Ok((grants, first))
     }
+}
+
+fn token(position: &v1::Position) -> Option<Token> {
+    position.token.parse().ok()
 }
 
 /// Forwards watch messages. After a failure, it sends `None` and starts at the cluster's current revision.

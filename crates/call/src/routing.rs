@@ -3,14 +3,16 @@
 //! Only the handler of a protocol knows where its calls name a tenant, and only the listener can repeat a call elsewhere. So the
 //! handler stops at the point where it would authorize the caller, and the listener drops it. No protocol needs code for this.
 //!
-//! INVARIANT: a call is redirected only by its first decision. After that it may have written, and must not be repeated.
+//! The listener also repeats a call whose tenant has moved while its handler ran, so no handler needs code for that either.
+//!
+//! INVARIANT: a call is repeated only if it has not written.
 
 use std::cell::RefCell;
 use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::task::Poll;
 
-use portcullis_model::GroupId;
+use portcullis_model::{GroupId, Revision};
 
 /// The shard that a call belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +20,15 @@ pub struct Redirect {
     pub shard: GroupId,
     /// Whether the call certainly changes nothing, so that it may be sent again.
     pub is_read: bool,
+    /// The root's revision as of which that shard owns the call's tenant, or 0.
+    pub epoch: Revision,
+}
+
+/// Keeps the result of a call only if its replica has owned its tenant all along.
+pub struct Stay {
+    pub has_lasted: Box<dyn Fn() -> bool + Send>,
+    /// How to repeat the call otherwise.
+    pub again: Redirect,
 }
 
 /// Why a call did not reach its shard.
@@ -29,8 +40,10 @@ pub struct Undelivered {
 }
 
 enum State {
-    Open,
-    Settled,
+    /// Has the redirect that brought the call here.
+    Open(Option<Redirect>),
+    Settled(Option<Stay>),
+    Written,
     Redirected(Redirect),
     /// The call is run again only to report this in its own protocol.
     Failed(Undelivered),
@@ -40,17 +53,17 @@ tokio::task_local! {
     static STATE: RefCell<State>;
 }
 
-/// Runs a handler until it completes or asks for another shard.
-pub async fn routed<T>(handler: impl Future<Output = T>) -> Result<T, Redirect> {
+/// Runs a handler until it completes or asks for another shard. `by` is the redirect that brought the call here.
+pub async fn routed<T>(by: Option<Redirect>, handler: impl Future<Output = T>) -> Result<T, Redirect> {
     let until_redirected = async {
         let mut handler = pin!(handler);
         poll_fn(|context| match handler.as_mut().poll(context) {
-            Poll::Ready(output) => Poll::Ready(Ok(output)),
+            Poll::Ready(output) => Poll::Ready(overtaken().map_or(Ok(output), Err)),
             Poll::Pending => requested().map_or(Poll::Pending, |redirect| Poll::Ready(Err(redirect))),
         })
         .await
     };
-    STATE.scope(RefCell::new(State::Open), until_redirected).await
+    STATE.scope(RefCell::new(State::Open(by)), until_redirected).await
 }
 
 /// Runs a handler whose redirect has failed, so that it reports the failure.
@@ -59,13 +72,14 @@ pub async fn failing<T>(failure: Undelivered, handler: impl Future<Output = T>) 
 }
 
 /// Keeps the call at its replica, or fails if the listener has given it up.
-pub fn settle() -> Result<(), Undelivered> {
+pub fn settle(stay: Option<Stay>) -> Result<(), Undelivered> {
     let settled = STATE.try_with(|state| {
         let mut state = state.borrow_mut();
-        if let State::Failed(failure) = &*state {
-            return Err(failure.clone());
+        match &*state {
+            State::Failed(failure) => return Err(failure.clone()),
+            State::Open(_) | State::Redirected(_) | State::Settled(None) => *state = State::Settled(stay),
+            State::Settled(Some(_)) | State::Written => {}
         }
-        *state = State::Settled;
         Ok(())
     });
     settled.unwrap_or(Ok(()))
@@ -80,8 +94,8 @@ pub async fn redirect(redirect: Redirect) -> Undelivered {
     let failure = STATE.try_with(|state| {
         let mut state = state.borrow_mut();
         match &*state {
-            State::Open | State::Redirected(_) => *state = State::Redirected(redirect),
-            State::Settled => return Some(changed()),
+            State::Open(_) | State::Redirected(_) => *state = State::Redirected(redirect),
+            State::Settled(_) | State::Written => return Some(changed()),
             State::Failed(failure) => return Some(failure.clone()),
         }
         None
@@ -97,17 +111,40 @@ pub fn requested() -> Option<Redirect> {
     STATE.try_with(|state| if let State::Redirected(to) = *state.borrow() { Some(to) } else { None }).ok().flatten()
 }
 
+/// Returns the redirect that brought a call here, unless the call has been routed at this replica.
+pub fn origin() -> Option<Redirect> {
+    STATE.try_with(|state| if let State::Open(by) = *state.borrow() { by } else { None }).ok().flatten()
+}
+
+/// Returns whether the call has yet to be routed at this replica.
+pub fn is_open() -> bool {
+    STATE.try_with(|state| matches!(*state.borrow(), State::Open(_))).unwrap_or(false)
+}
+
+/// Records that the call may have changed something.
+pub fn note_write() {
+    let _ = STATE.try_with(|state| state.replace(State::Written));
+}
+
+/// Returns how to repeat a call whose tenant has come or gone since it was routed.
+fn overtaken() -> Option<Redirect> {
+    STATE.with(|state| {
+        let State::Settled(Some(stay)) = &*state.borrow() else { return None };
+        (!(stay.has_lasted)()).then_some(stay.again)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const OTHER: Redirect = Redirect { shard: GroupId(2), is_read: false };
+    const OTHER: Redirect = Redirect { shard: GroupId(2), is_read: false, epoch: Revision(0) };
 
     #[tokio::test]
     async fn only_the_first_decision_of_a_call_redirects_it() {
-        assert_eq!(routed(redirect(OTHER)).await, Err(OTHER));
-        let late = routed(async {
-            settle().unwrap();
+        assert_eq!(routed(None, redirect(OTHER)).await, Err(OTHER));
+        let late = routed(None, async {
+            settle(None).unwrap();
             redirect(OTHER).await
         });
         assert!(!late.await.unwrap().may_have_written);
@@ -118,6 +155,18 @@ mod tests {
     async fn a_call_that_was_given_up_cannot_run_anywhere() {
         let failure = Undelivered { why: "cut off".to_owned(), may_have_written: true };
         assert_eq!(failing(failure.clone(), redirect(OTHER)).await, failure);
-        assert_eq!(failing(failure.clone(), async { settle() }).await, Err(failure));
+        assert_eq!(failing(failure.clone(), async { settle(None) }).await, Err(failure));
+    }
+
+    #[tokio::test]
+    async fn a_call_is_repeated_if_its_tenant_has_moved_and_it_has_not_written() {
+        for (has_lasted, writes, expected) in [(true, false, Ok(())), (false, false, Err(OTHER)), (false, true, Ok(()))]
+        {
+            let handler = async {
+                settle(Some(Stay { has_lasted: Box::new(move || has_lasted), again: OTHER })).unwrap();
+                writes.then(note_write);
+            };
+            assert_eq!(routed(None, handler).await, expected);
+        }
     }
 }

@@ -287,7 +287,9 @@ impl Leases {
         }
         for (position, command) in entries {
             registered = Some(core.holder.appended(*position));
-            core.entries.push_back(Pending::new(*position, command.clone()));
+            let is_hidden =
+                |command: &Bytes| self.faults.has(Fault::MoveFenceUndeclared) && pending::is_move_step(command);
+            core.entries.push_back(Pending::new(*position, command.clone().filter(|command| !is_hidden(command))));
         }
         let Some(registered) = registered else { return };
         core.syncs.0.get_or_insert(now);

@@ -184,6 +184,18 @@ faults! {
     NoWaitForShards,
     /// A write to `system` that changed nothing does not wait for other shards.
     NoWaitIfUnchanged,
+    /// The source of a move accepts writes after its fence.
+    MoveWritesAfterFence,
+    /// The fence of a move is visible while lease holders can still answer without it.
+    MoveFenceUndeclared,
+    /// The destination of a move takes over without the changes just before the fence.
+    MoveSkipsLastChanges,
+    /// The destination of a move takes over with an older copy of `system` than the source had.
+    MoveIgnoresPosition,
+    /// The destination of a move takes over without the undelivered events.
+    MoveDropsEvents,
+    /// A move is cancelled although its source has fenced the tenant.
+    MoveCancelledAfterFence,
 }
 
 /// The enabled mutants. Empty outside of test builds.

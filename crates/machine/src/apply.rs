@@ -3,6 +3,7 @@
 use portcullis_model::{Clock, Revision, TenantId, Verified, limit};
 
 use crate::command::{Context, Stop};
+use crate::shard::moves;
 use crate::{
     Change, Effect, Envelope, Idempotency, IdempotencyRecord, IdempotencyRecordKey, Invariant, Outcome, Read, Refusal,
     State, Unreadable, VERSION_SUPPORTED, administrators, diagnostics, import, restriction, rights, shard, since,
@@ -46,14 +47,15 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
 
     // The lookup precedes the decision, because a retry must get the original result even if the state has changed.
     // Eviction is lazy, so an expired record may still be stored.
-    let key = envelope.idempotency.as_ref().map(|idempotency| record_key(&envelope, idempotency));
+    let is_held = moves::is_held(state, envelope.version, &envelope.tenant)?;
+    let key = envelope.idempotency.as_ref().filter(|_| !is_held).map(|idempotency| record_key(&envelope, idempotency));
     let repeated = match &key {
         Some(key) => state.idempotency_record(key)?.filter(|old| !is_expired(old, clock)),
         None => None,
     };
     // Evictions are the first effects, so that evicting an expired record cannot delete a new one with the same key.
     // They also accompany refusals, which add records too.
-    let mut effects = evictions(state, &envelope.tenant, clock)?;
+    let mut effects = if is_held { Vec::new() } else { evictions(state, &envelope.tenant, clock)? };
     let mut repeats = None;
     let mut decided_at = revision;
     let Envelope { version, tenant, actor, reason, .. } = &envelope;
@@ -91,8 +93,8 @@ pub fn apply<S: State>(state: &S, revision: Revision, envelope: Envelope) -> Res
                 Ok(outcome) => Ok(outcome.clone()),
                 Err(refusal) => Err(diagnostics::stored(&context, &envelope, refusal)?),
             };
-            // Not recorded, because the request is authorized again and retried under the same key.
-            let is_final = !matches!(result, Err(Refusal::RightsChanged(_)));
+            // Not recorded, because the request is retried under the same key.
+            let is_final = !is_held && !result.as_ref().is_err_and(Refusal::is_retried);
             // The record follows the command's effects, which may create or delete the tenant that stores it.
             if let (Some(idempotency), true) =
                 (idempotency, is_final && can_store_record(state, &envelope.tenant, &effects)?)
@@ -143,14 +145,20 @@ fn decide<S: State>(context: &Context<'_, S>, envelope: &Envelope) -> Result<(Ou
     if envelope.version >= since::SYSTEM_ONLY && command.is_system_command() && *tenant != TenantId::system() {
         return Err(Stop::Refused(Refusal::TenantNotSystem(tenant.clone())));
     }
-    // This precedes the preconditions, which would otherwise be evaluated on partly imported data.
-    import::check_complete(context, command)?;
+    // This precedes the preconditions, which would otherwise be evaluated on partial data.
+    if !moves::is_copying(command) {
+        if moves::is_held(state, *version, tenant)? {
+            return Err(shard::Refusal::Moving(tenant.clone()).into());
+        }
+        import::check_complete(context, command)?;
+    }
     // Preconditions precede the command, so that a request with outdated authorization is authorized again instead of
     // receiving the command's own refusal.
     for precondition in &envelope.preconditions {
         precondition.check(context, command)?;
     }
     let (outcome, mut effects) = command.decide(context)?;
+    moves::check_effects(context, command, &effects)?;
     // Readers rely on the write sets of pending commands. Every replica finds the same violation, so it refuses the
     // command instead of stopping the node.
     let write_set = command.write_set(tenant);

@@ -172,6 +172,11 @@ pub enum Effect {
     },
     /// Changes the directory of shards, or the progress of a shard's copy of `system`. No check reads these.
     Shard(crate::shard::Put),
+    /// A step of a tenant's move to or from this shard.
+    Move {
+        tenant: TenantId,
+        put: crate::shard::moves::Put,
+    },
 }
 
 impl Effect {

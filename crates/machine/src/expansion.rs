@@ -65,6 +65,7 @@ pub fn expansion<S: Holdings>(before: &S, after: &S, change: &Change) -> Read<Op
             | Effect::PutRoute { .. }
             | Effect::DeleteRoute { .. }
             | Effect::Idp { .. }
+            | Effect::Move { .. }
             | inert_effect!() => None,
         };
         if by.is_some() {

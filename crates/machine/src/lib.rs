@@ -74,6 +74,7 @@ pub use refusal::{Refusal, RefusalKind};
 pub use restriction::Restriction;
 pub use state::{IdempotencyRecordKey, Read, RoleUser, State, Unreadable};
 pub use suspension::NotSuspended;
+pub use webhooks::event;
 pub use write_set::{StrictHolders, Touch, WriteSet};
 
 #[cfg(test)]

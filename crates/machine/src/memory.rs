@@ -50,6 +50,7 @@ struct Contents {
     schema: Option<(StoredSchema, Schema)>,
     quotas: Quotas,
     import: Option<crate::import::Progress>,
+    arrival: Option<crate::shard::moves::Arrival>,
     holdings_reduced: Revision,
     idp: idp::Idp,
     entitlements: BTreeMap<EntitlementId, Entitlement>,
@@ -86,6 +87,7 @@ impl Memory {
         match effect {
             Effect::Cluster(cluster) => self.cluster = Some(*cluster),
             Effect::Shard(put) => self.shards.apply(put),
+            Effect::Move { tenant, put } => self.apply_move(tenant, put),
             Effect::ActiveVersion(version) => self.active_version = Some(*version),
             Effect::Leases(leases) => self.leases = (**leases).clone(),
             Effect::Trust(trust) => self.trust = (**trust).clone(),
@@ -110,7 +112,8 @@ impl Memory {
                 self.retired.insert(*node);
             }
             Effect::PutTenant(tenant) => {
-                self.tenants.insert(tenant.id.clone(), Contents::new(tenant.clone()));
+                let contents = self.tenants.entry(tenant.id.clone()).or_insert_with(|| Contents::new(tenant.clone()));
+                contents.tenant = tenant.clone();
             }
             Effect::DropTenant(tenant) => drop(self.tenants.remove(tenant)),
             Effect::PutRole { tenant, role } => {
@@ -156,11 +159,12 @@ impl Memory {
                 let key = IdempotencyRecordKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
                 self.contents_mut(tenant).remember(key, (**idempotency_record).clone());
             }
-            Effect::Forget { tenant, caller, key, revision } => {
+            Effect::Forget { tenant, caller, key, .. } => {
                 let key = IdempotencyRecordKey { tenant: tenant.clone(), caller: caller.clone(), key: key.clone() };
                 let contents = self.contents_mut(tenant);
-                contents.idempotency_record.remove(&key);
-                contents.idempotency_records_by_age.remove(&(*revision, key));
+                if let Some(record) = contents.idempotency_record.remove(&key) {
+                    contents.idempotency_records_by_age.remove(&(record.revision, key));
+                }
             }
         }
     }
@@ -192,6 +196,7 @@ impl Contents {
             schema: None,
             quotas: Quotas::new(),
             import: None,
+            arrival: None,
             holdings_reduced: Revision::default(),
             idp: idp::Idp::default(),
             entitlements: BTreeMap::new(),

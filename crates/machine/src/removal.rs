@@ -206,6 +206,7 @@ impl Removals {
             | Effect::DeleteLock { .. }
             | Effect::DeleteDeactivation { .. }
             | Effect::Webhook { .. }
+            | Effect::Move { .. }
             | inert_effect!() => None,
         })
     }

@@ -122,6 +122,7 @@ fn weakened<S: State>(context: &Context<'_, S>, who: &Object, effect: &Effect) -
         | Effect::PutRoute { .. }
         | Effect::DeleteRoute { .. }
         | Effect::Idp { .. }
+        | Effect::Move { .. }
         | inert_effect!() => None,
     })
 }

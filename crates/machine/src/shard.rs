@@ -12,12 +12,14 @@
 mod block;
 pub mod copy;
 mod directory;
+pub mod moves;
 mod placement;
+pub mod recovery;
 mod refusal;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use portcullis_model::{GroupId, NodeId, Region, Revision, TenantId};
+use portcullis_model::{ClusterId, GroupId, NodeId, Object, Region, Revision, TenantId};
 use serde::{Deserialize, Serialize};
 
 pub use block::{BlockCaller, is_block};
@@ -26,6 +28,8 @@ pub use directory::{ChangeShard, CreateShard, RegisterNode, ShardChange};
 pub use placement::{PlaceTenant, ReleaseTenant};
 pub use refusal::Refusal;
 
+use self::moves::{AdvanceMove, Arrival, ListedMove, ReceiveRows, StartMove, StepMove, TakeOver, Transit};
+use self::recovery::{AwaitShards, Incarnation, ReclaimShard, Reconcile, RecoverGroup, RootRecovery};
 use crate::command::declaration::commands;
 use crate::command::{Context, Decided, Scope, Stop};
 use crate::{Command, Effect, Read, State, WriteSet, since};
@@ -45,6 +49,15 @@ commands! {
         CopySystem(CopySystem) = shard(SHARDS, AddsNot, Stamps, Writes);
         BlockCaller(BlockCaller) -> () = shard(SHARDS, AddsNot, Stamps, Writes);
         StampTime(StampTime) -> () = shard(SHARDS, AddsNot, Stamps, Writes);
+        StartMove(StartMove) -> () = cluster(SHARDS, AddsNot, Stamps, Ignored);
+        AdvanceMove(AdvanceMove) -> () = cluster(SHARDS, AddsNot, Stamps, Ignored);
+        StepMove(StepMove) -> () = shard(SHARDS, AddsNot, Stamps, Ignored);
+        ReceiveRows(ReceiveRows) = tenant(SHARDS, AddsNot, Free, Stamps, Ignored);
+        TakeOver(TakeOver) = tenant(SHARDS, AddsNot, Free, Stamps, Ignored), blank { it.blank_secrets(); };
+        AwaitShards(AwaitShards) -> () = cluster(SHARDS, AddsNot, Stamps, Ignored);
+        RecoverGroup(RecoverGroup) -> () = shard(SHARDS, AddsNot, Stamps, Ignored);
+        ReclaimShard(ReclaimShard) -> () = cluster(SHARDS, AddsNot, Stamps, Ignored);
+        Reconcile(Reconcile) -> () = cluster(SHARDS, AddsNot, Stamps, Ignored), blank { it.blank_secrets(); };
     }
 }
 
@@ -65,6 +78,12 @@ pub struct Shard {
     /// Its former members. They have lost their votes, so they cannot return.
     pub removed: BTreeSet<NodeId>,
     pub state: Phase,
+    /// The voters that are being removed from the cluster, each with the node that takes its place.
+    pub replacements: BTreeMap<NodeId, NodeId>,
+    /// The number of its [`Incarnation`], or 0 if it was never recovered.
+    pub incarnation: Revision,
+    /// The members of earlier incarnations. They must be able to connect after their removal, in order to learn of it.
+    pub former: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +98,8 @@ pub enum Phase {
     Forming,
     Serving,
     Deleted,
+    /// It was lost. It serves no caller until it has a member, and the root has decided which tenants it owns.
+    Recovering,
 }
 
 /// The shard that owns a tenant. The root's own tenants have none.
@@ -103,6 +124,8 @@ pub struct Registration {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     pub shard: GroupId,
+    /// The id under which the cluster was first initialised.
+    pub origin: ClusterId,
     /// The root's last revision that the copy includes.
     pub position: Revision,
     /// Whether the copy includes the change from which writes to `system` wait for this shard.
@@ -122,6 +145,9 @@ pub enum Put {
         previous: Revision,
     },
     Progress(Progress),
+    Move(Box<ListedMove>),
+    Incarnation(Incarnation),
+    Recovery(Box<RootRecovery>),
 }
 
 /// The rows about shards that commands read.
@@ -135,6 +161,20 @@ pub trait Records {
     fn shard_head(&self) -> Read<Option<Revision>>;
     /// `None` in the root.
     fn shard_progress(&self) -> Read<Option<Progress>>;
+
+    /// A tenant's last move, in the root.
+    fn listed_move(&self, tenant: &TenantId) -> Read<Option<ListedMove>>;
+
+    /// The last move of each tenant, in the root.
+    fn listed_moves(&self) -> Read<Vec<ListedMove>>;
+
+    /// Every command asks for that of its tenant, so this must be cheap.
+    fn transit(&self, tenant: &TenantId) -> Read<Option<Transit>>;
+
+    fn transits(&self) -> Read<Vec<Transit>>;
+
+    fn arrival(&self, tenant: &TenantId) -> Read<Option<Arrival>>;
+    fn root_recovery(&self) -> Read<Option<RootRecovery>>;
 }
 
 #[expect(clippy::unused_self, clippy::unnecessary_wraps, reason = "every command has these methods")]
@@ -149,6 +189,30 @@ impl StampTime {
 }
 
 impl Shard {
+    /// Returns a forming shard without members.
+    fn new(id: GroupId, name: String, regions: BTreeSet<Region>, founder: NodeId) -> Self {
+        let (members, removed, replacements, former) = Default::default();
+        let (state, incarnation) = (Phase::Forming, Revision::default());
+        Self { id, name, regions, founder, members, removed, state, replacements, incarnation, former }
+    }
+
+    fn without_members(self) -> Self {
+        Self { members: BTreeMap::new(), removed: BTreeSet::new(), replacements: BTreeMap::new(), ..self }
+    }
+
+    fn put(self) -> Effect {
+        Effect::Shard(Put::Shard(Box::new(self)))
+    }
+
+    pub fn require_serving(&self) -> Result<(), Refusal> {
+        match self.state {
+            Phase::Serving => Ok(()),
+            Phase::Forming => Err(Refusal::Forming(self.name.clone())),
+            Phase::Recovering => Err(Refusal::Recovering(self.name.clone())),
+            Phase::Deleted => Err(Refusal::Missing(self.name.clone())),
+        }
+    }
+
     pub fn is_deleted(&self) -> bool {
         self.state == Phase::Deleted
     }
@@ -163,6 +227,7 @@ impl Put {
                     Phase::Forming => "forming",
                     Phase::Serving => "serving",
                     Phase::Deleted => "deleted",
+                    Phase::Recovering => "recovering",
                 };
                 let members: Vec<String> = shard.members.keys().map(ToString::to_string).collect();
                 format!("shard {} {phase} on nodes [{}]", shard.name, members.join(", "))
@@ -171,6 +236,9 @@ impl Put {
             Self::NoPlacement(tenant) => format!("tenant {tenant} released"),
             Self::Node(registration) => format!("node {} registered at {}", registration.node, registration.peer),
             Self::Head { revision, .. } => format!("shards follow revision {revision}"),
+            Self::Move(listed) => listed.text(),
+            Self::Incarnation(incarnation) => format!("recovered as {}", incarnation.series),
+            Self::Recovery(recovery) => format!("root awaits shards [{}]", recovery.awaited().join(", ")),
             Self::Progress(progress) => format!("system copied up to revision {}", progress.position),
         }
     }
@@ -221,6 +289,12 @@ pub(crate) fn advance_head<S: State>(context: &Context<'_, S>, effects: &[Effect
     let begins = effects.iter().any(|effect| matches!(effect, Effect::Shard(_)));
     let previous = state.shard_head()?.or(begins.then(Revision::default));
     Ok(previous.map(|previous| Effect::Shard(Put::Head { revision, previous })))
+}
+
+/// Returns the tenant of a relay's scope, `entitlement:TENANT/ID`.
+pub fn relayed_tenant(scope: &Object) -> Option<TenantId> {
+    let (tenant, _) = scope.key.as_str().split_once('/').filter(|_| scope.object_type.as_str() == "entitlement")?;
+    tenant.parse().ok()
 }
 
 /// Returns the shards that have not been deleted.

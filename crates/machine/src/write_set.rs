@@ -247,6 +247,7 @@ fn is_declared<'a>(effect: &Effect, adds: &mut Declared<'a>, removes: &mut Decla
         | Effect::Trust(_)
         | Effect::Import { .. }
         | Effect::Idp { .. }
+        | Effect::Move { .. }
         | Effect::PutQuotas { .. }
         | Effect::Elevation { .. }
         | Effect::Webhook { .. }

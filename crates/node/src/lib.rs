@@ -33,6 +33,7 @@ pub use admin::address::{Occupant, Replies};
 pub use admin::administer::{AdministerError, Newcomer};
 pub use admin::bootstrap::{ATTEMPT_LIFETIME, Applicant};
 pub use admin::identity::AdoptError;
+pub use admin::rebuild::sharded::{Confirmed, ShardPlace};
 pub use admin::rebuild::skip::{UnappliedEntry, probe_log};
 pub use admin::rebuild::{Contents, Rebuild, RebuildError};
 pub use admin::recovery::Recovery;
@@ -64,7 +65,9 @@ pub use read::lookup::{
 };
 pub use read::trace::Traced;
 pub use read::view::{Freshness, Served, ServedBy, ViewError};
-pub use shards::{CopyStatus, Directory, ShardError, ShardHealth, Unconfirmed};
+pub use shards::{
+    CopyStatus, Directory, Location, MoveStatus, Residence, ShardError, ShardHealth, ShardIdentity, Unconfirmed,
+};
 pub use start::{ReplicaConfig, StartError};
 pub use tasks::certificate_alarms::CertificateTimes;
 pub use tasks::erasure::{Blockers, Erasing, ErasureError, ErasureStep};

@@ -24,7 +24,7 @@ use crate::process::Process;
 use crate::quotas::accounts::Accounts;
 use crate::read::lookup::LookupCache;
 use crate::read::past::HistoricalViewCache;
-use crate::shards::CopyState;
+use crate::shards::{CopyState, Obstacles};
 use crate::tasks::health::{Alarm, Health};
 use crate::tasks::replication::RaisedAlarms;
 use crate::time::Time;
@@ -79,6 +79,14 @@ pub struct Node {
     /// In the root's replica, the process's replicas of other shards.
     pub(crate) hosted: ArcSwap<BTreeMap<GroupId, Arc<Node>>>,
     pub(crate) copy: CopyState,
+    pub(crate) obstacles: Obstacles,
+    pub(crate) incarnation: std::sync::OnceLock<portcullis_model::Revision>,
+    /// Whether the group has a later incarnation.
+    pub(crate) is_superseded: AtomicBool,
+    /// Whether the replica is known to serve every call, which it then does until it stops.
+    pub(crate) is_serving: AtomicBool,
+    /// The revision of the newest backup as far as this node has led, or the highest without a schedule.
+    pub(crate) backed_up: std::sync::atomic::AtomicU64,
     /// Whether it was told to stop, so that the end of its tasks is no failure.
     pub(crate) is_stopping: AtomicBool,
 }

@@ -1,7 +1,7 @@
 //! Node startup and shutdown. Futures are boxed so that they are compiled here, and not again in the binary.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -23,7 +23,10 @@ use crate::process::{Dependencies, Process};
 use crate::quotas::accounts::Accounts;
 use crate::read::lookup::{LookupCache, expire_cached_lookups};
 use crate::read::past::HistoricalViewCache;
-use crate::shards::{CopyState, follow_addresses, follow_directory, keep_copying};
+use crate::shards::{
+    CopyState, Directory, Obstacles, follow_addresses, follow_directory, keep_copying, run_moves, run_recovery,
+    superseded_by,
+};
 use crate::tasks::compare::keep_comparing;
 use crate::tasks::erasure::purge_erased_subjects;
 use crate::tasks::health::{Health, monitor_health};
@@ -106,6 +109,12 @@ pub enum StartError {
         /// The last entry that the state includes.
         applied: u64,
     },
+    #[error(
+        "this node was removed, or the root was recovered without this node, so the data in `{}` is out of date: empty the folder, and let the node join \
+         under a new id",
+        .0.display()
+    )]
+    Superseded(PathBuf),
     #[error(transparent)]
     Identity(#[from] AdoptError),
     #[error(transparent)]
@@ -142,6 +151,7 @@ impl Node {
             process.identity.attach(&log)?;
             if replica.group == ROOT_GROUP {
                 let loaded = process.shards.load(&replica.folder, process.identity.cluster());
+                let loaded = loaded.and_then(|()| list_recovered_root(&process, &store));
                 loaded.map_err(|source| StartError::Folder { path: replica.folder.clone(), source })?;
             }
             let log_stats = log.stats();
@@ -193,6 +203,11 @@ impl Node {
                 removal: tokio::sync::Mutex::new(()),
                 hosted: arc_swap::ArcSwap::default(),
                 copy: CopyState::default(),
+                obstacles: Obstacles::default(),
+                incarnation: OnceLock::new(),
+                is_superseded: AtomicBool::new(false),
+                is_serving: AtomicBool::new(false),
+                backed_up: AtomicU64::new(u64::MAX),
                 is_stopping: AtomicBool::new(false),
             });
             if node.is_root() {
@@ -220,8 +235,10 @@ impl Node {
         self.spawn_essential("link monitor", monitor_links(Arc::downgrade(self)).boxed());
         self.spawn_essential("freshness", keep_fresh(Arc::downgrade(self)).boxed());
         self.spawn_essential("state comparison", keep_comparing(Arc::downgrade(self)).boxed());
+        self.spawn_essential("moves", run_moves(Arc::downgrade(self)).boxed());
         if self.is_root() {
             self.spawn_essential("directory", follow_directory(Arc::downgrade(self)).boxed());
+            self.spawn_essential("recovery", run_recovery(Arc::downgrade(self)).boxed());
         } else {
             self.spawn_essential("copy of system", keep_copying(Arc::downgrade(self)).boxed());
             self.spawn_essential("shard addresses", follow_addresses(Arc::downgrade(self)).boxed());
@@ -250,6 +267,9 @@ fn open(process: &Process, replica: &ReplicaConfig) -> Result<(log::Log, Reading
         let made = std::fs::create_dir_all(&path);
         made.map(|()| path.clone()).map_err(|source| StartError::Folder { path, source })
     };
+    if superseded_by(&replica.folder).is_some() {
+        return Err(StartError::Superseded(replica.folder.clone()));
+    }
     let log_folder = folder("log")?;
     let state_folder = folder("state")?;
     let databases = config.databases.of(replica.group);
@@ -297,6 +317,23 @@ fn open(process: &Process, replica: &ReplicaConfig) -> Result<(log::Log, Reading
     offline::register_address(&log, &store, config.id, peer)
         .map_err(|source| StartError::Folder { path: log_folder, source })?;
     Ok((log, locked, store))
+}
+
+/// Gives a recovered root its directory before it serves, because only routed calls wait for its shards.
+fn list_recovered_root(process: &Process, store: &state::Store) -> std::io::Result<()> {
+    let reader = store.reader();
+    let recovery = reader.root_recovery().map_err(std::io::Error::other)?;
+    if recovery.is_none_or(|recovery| recovery.first <= process.directory().revision) {
+        return Ok(());
+    }
+    let Config { id, peer, client, region, .. } = process.config.clone();
+    let mut members = offline::members(store)?;
+    members.insert(id, Peer { peer, client, region });
+    let rows = reader.present().map_err(std::io::Error::other)?;
+    let listing = rows.listing().map_err(std::io::Error::other)?;
+    // The next reading replaces it, and is saved.
+    process.shards.set(Directory::new(process.identity.cluster(), <_>::default(), listing, members));
+    Ok(())
 }
 
 /// Returns the error for a failure that is known not to be corruption, so that operators are not advised to wipe intact

@@ -21,7 +21,7 @@ use std::time::Duration;
 use portcullis_consensus::ReadError;
 use portcullis_fault::Point;
 use portcullis_lease::Fault;
-use portcullis_machine::{Change, Effect};
+use portcullis_machine::{Change, Effect, Item};
 use portcullis_model::{Actor, Context, Reason, Revision, TenantId, Timestamp, Token};
 use tokio::time::Instant;
 
@@ -136,6 +136,7 @@ impl Watches<'_> {
         self.node.process.points.wait(Point::WatchBegun).await;
         // Subscribe first, so that every later change wakes the watcher.
         let subscription = notifier::subscribe(&self.node.shared(), &watched.tenant);
+        let since = since.map(|token| self.after_move(&watched.tenant, token)).transpose()?;
         let served = match since {
             Some(token) => {
                 // The token is a position here, which only this shard's revisions can be.
@@ -145,6 +146,9 @@ impl Watches<'_> {
             None => self.node.prove_fresh(deadline).await?,
         };
         let position = since.map_or(served.view.revision, |token| token.revision);
+        if served.view.resident.is_held(&watched.tenant) {
+            return Err(ViewError::Moving(watched.tenant).into());
+        }
         let created = served.view.resident.created(&watched.tenant);
         let exists = created.is_some();
         if !exists && position >= served.view.revision {
@@ -163,10 +167,21 @@ impl Watches<'_> {
             reached: position,
             created,
             exists,
+            has_left: false,
             subscription,
             next_checkpoint: Instant::now(),
             permit,
         })
+    }
+
+    /// Continues a watch of a tenant's previous shard if it has missed nothing there.
+    fn after_move(self, tenant: &TenantId, token: Token) -> Result<Token, ViewError> {
+        match self.node.reader.view().resident.arrival(tenant) {
+            Some(arrival) if token.group == arrival.from && token.revision >= arrival.last_watched => {
+                Ok(Token { group: self.node.group_id, revision: arrival.revision })
+            }
+            Some(_) | None => self.node.shards().require_since_arrival(tenant, token, false).map(|()| token),
+        }
     }
 
     fn check_not_stale(self) -> Result<(), WatchError> {
@@ -214,6 +229,8 @@ pub struct Watcher {
     created: Option<Revision>,
     /// Whether the tenant was seen to exist.
     exists: bool,
+    /// Whether the position is that of the fence of a move.
+    has_left: bool,
     subscription: Subscription,
     next_checkpoint: Instant,
     permit: Permit,
@@ -233,9 +250,16 @@ impl Watcher {
     /// Waits for the next event. The first event is a checkpoint. Cancel-safe.
     pub async fn next(&mut self) -> Result<WatchEvent, WatchError> {
         loop {
+            if self.has_left {
+                return Err(ViewError::Moving(self.watched.tenant.clone()).into());
+            }
             if let Some(commit) = self.next_buffered()? {
                 self.permit.node.process.points.pass(Point::WatchBeforeCommit);
                 return Ok(WatchEvent::Commit(commit));
+            }
+            // The next shard accepts this position.
+            if self.has_left {
+                return Ok(WatchEvent::Checkpoint(self.position));
             }
             let quiet = self.permit.node.watchers.notifier.quiet();
             if self.subscription.is_quiet().map_err(|_| ViewError::from(ReadError::Stopped))? {
@@ -296,6 +320,15 @@ impl Watcher {
             }
             if successor.is_some() {
                 continue;
+            }
+            let leaves =
+                |effect: &Effect| matches!(effect.item(), Some((of, Item::Moved)) if *of == self.watched.tenant);
+            if change.effects.iter().any(leaves) {
+                if self.is_of_deleted_tenant() {
+                    return Err(WatchError::TenantMissing(self.watched.tenant.clone()));
+                }
+                self.has_left = true;
+                return Ok(None);
             }
             if let Some(commit) = self.watched.commit(&change) {
                 return Ok(Some(commit));

@@ -36,6 +36,7 @@ mod pages;
 mod point_in_time;
 mod prepare_tls;
 mod recover;
+mod recovery_goal;
 pub(crate) mod relationship;
 mod replay;
 pub(crate) mod report;
@@ -278,7 +279,10 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
         Command::Validate { files } => return validate::run(output, &files, now()),
         command => command,
     };
-    let global = &if let Command::Shard(command) = &command { command.options(global) } else { global.clone() };
+    let is_slow = matches!(&command, Command::Shard(command) if command.is_slow())
+        || matches!(command, Command::Cluster(cluster::Command::RemoveNode { .. }));
+    let timeout = if is_slow && !global.has_timeout_flag { shard::CHANGE_TIMEOUT } else { global.timeout };
+    let global = &Global { timeout, ..global.clone() };
     let client = connect::client(&global.endpoint, global)?;
     verify_endpoints(&client).await?;
     let client = match command {

@@ -20,6 +20,7 @@ use portcullis_service::BackupLocation;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::replicas::labels;
 use crate::serving::Serving;
 
 /// The pause between segments, unless there is a backlog. Each segment is a file.
@@ -58,7 +59,7 @@ pub(crate) fn start(node: &Arc<Node>, serving: &Serving) {
         });
         return;
     };
-    counter!("portcullis_archive_failures_total").increment(0);
+    counter!("portcullis_archive_failures_total", labels(node)).increment(0);
     let archiver = Archiver {
         node: Arc::downgrade(node),
         store: schedule.store.clone(),
@@ -72,10 +73,12 @@ pub(crate) fn start(node: &Arc<Node>, serving: &Serving) {
 }
 
 /// Waits briefly until a leader's changes are archived.
-pub(crate) async fn drain(node: &Weak<Node>) {
-    let Some(node) = node.upgrade() else { return };
+pub(crate) async fn drain(node: &Node) {
     let archived = async {
-        while node.represents_cluster() && matches!(node.history().oldest_unarchived().await, Ok(Some(_))) {
+        while node.represents_cluster()
+            && node.history().archived().is_some()
+            && matches!(node.history().oldest_unarchived().await, Ok(Some(_)))
+        {
             sleep(DRAIN_POLL).await;
         }
     };
@@ -108,7 +111,7 @@ impl Archiver {
                     if !is_failing {
                         tracing::warn!(%error, "cannot archive changes; retrying");
                     }
-                    counter!("portcullis_archive_failures_total").increment(1);
+                    counter!("portcullis_archive_failures_total", labels(&node)).increment(1);
                     self.read_at = None;
                 }
             }
@@ -124,12 +127,12 @@ impl Archiver {
     /// Writes the next segment if that is this node's job. Returns whether more changes were already waiting.
     async fn step(&mut self) -> Result<bool, Failure> {
         let node = self.node()?;
-        let Some(cluster) = node.cluster() else {
+        let Some(cluster) = node.history().series() else {
             // An erasure may arrive before the next step, and keeps the originals only if some position is recorded.
             node.history().mark_archived(Some((ClusterId([0; 16]), Revision(0)))).await?;
             return Ok(false);
         };
-        let leads = node.group_status().leads && node.process().withheld().is_none();
+        let leads = node.group_status().leads && node.process().withheld().is_none() && node.shards().is_serving();
         let visible = node.visible();
         if leads || self.led {
             self.owed = visible;
@@ -175,7 +178,7 @@ impl Archiver {
         let audit = self.node()?.history().audit_mark().await?;
         let recipients = self.recipients.clone();
         let (head, bytes) = in_thread(move || archive.append(&before, &segment, audit, &recipients))?.await??;
-        counter!("portcullis_archive_bytes_total").increment(bytes);
+        counter!("portcullis_archive_bytes_total", labels(&*self.node()?)).increment(bytes);
         self.advance(cluster, head).await?;
         Ok(head.revision < visible)
     }
@@ -186,7 +189,7 @@ impl Archiver {
         self.node()?.history().mark_archived(Some((cluster, position))).await?;
         #[expect(clippy::cast_precision_loss, reason = "revisions are below 2^53")]
         let revision = position.0 as f64;
-        gauge!("portcullis_archive_revision").set(revision);
+        gauge!("portcullis_archive_revision", labels(&*self.node()?)).set(revision);
         Ok(())
     }
 
@@ -201,7 +204,7 @@ async fn export_lag(node: &Weak<Node>) {
     // If the records cannot be read, the archiver fails too, and reports why.
     let Ok(oldest) = oldest else { return };
     let lag_ms = oldest.map_or(0, |oldest| u64::try_from(node.wall().reading.0 - oldest.0).unwrap_or(0));
-    gauge!("portcullis_archive_lag_seconds").set(Duration::from_millis(lag_ms));
+    gauge!("portcullis_archive_lag_seconds", labels(&node)).set(Duration::from_millis(lag_ms));
 }
 
 /// Runs a request on its own thread, so that one that hangs cannot delay the exit of the process.

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use portcullis_backup::catalog::{self, Listed};
 use portcullis_backup::{Checksum, Depth, Receipt, StoreError};
+use portcullis_model::Revision;
 use portcullis_node::{AuditMark, Node};
 use portcullis_pki::tls::Credentials;
 use portcullis_service::{
@@ -22,6 +23,7 @@ use portcullis_service::{
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::replicas::labels;
 use crate::serving::Serving;
 
 /// How often a node checks whether it leads and a backup is due.
@@ -55,6 +57,7 @@ struct Scheduler {
     stopping: watch::Receiver<bool>,
     /// False if change records are pruned from the state, because the archive is then their only copy.
     prunes_archive: bool,
+    labels: Vec<metrics::Label>,
 }
 
 /// What a node knows about the location since it became the leader.
@@ -78,8 +81,12 @@ struct Term {
 struct Summed<'a>(&'a mut dyn Write, Checksum);
 
 pub(crate) fn start(node: &Arc<Node>, serving: &Serving, stopping: watch::Receiver<bool>) {
+    if serving.backups.schedule.is_some() || serving.backups.lacks_location.is_some() {
+        node.shards().set_backed_up(Revision::default());
+    }
+    node.monitor().set_backup_failure(serving.backups.lacks_location.clone());
     let Some(schedule) = serving.backups.schedule.clone() else { return };
-    metrics::gauge!("portcullis_backup_interval_seconds").set(schedule.every);
+    metrics::gauge!("portcullis_backup_interval_seconds", labels(node)).set(schedule.every);
     let prunes_archive = schedule.archives && serving.change_retention.is_none();
     let scheduler = Scheduler {
         backups: serving.backups.clone(),
@@ -87,6 +94,7 @@ pub(crate) fn start(node: &Arc<Node>, serving: &Serving, stopping: watch::Receiv
         credentials: serving.credentials.clone(),
         stopping,
         prunes_archive,
+        labels: labels(node),
     };
     node.spawn_essential("backup schedule", Box::pin(scheduler.run(Arc::downgrade(node))));
 }
@@ -107,7 +115,8 @@ impl Scheduler {
             let awaits_archive = self.schedule.archives
                 && node.history().archived().is_none_or(|revision| revision.0 == 0)
                 && term.began.elapsed() < FIRST_SEGMENT_TIMEOUT;
-            if awaits_archive || (Instant::now() < term.examine_at && term.keys == Some(location.keys)) {
+            let is_awaited = self.is_awaited(&node) && Instant::now() >= term.retry_at;
+            if awaits_archive || (!is_awaited && Instant::now() < term.examine_at && term.keys == Some(location.keys)) {
                 continue;
             }
             term.keys = Some(location.keys);
@@ -124,7 +133,12 @@ impl Scheduler {
     }
 
     fn is_responsible(&self, node: &Node) -> bool {
-        node.represents_cluster() && !*self.stopping.borrow()
+        node.represents_cluster() && node.shards().is_serving() && !*self.stopping.borrow()
+    }
+
+    /// Returns whether a move waits for a backup. An archive has the tenant sooner.
+    fn is_awaited(&self, node: &Node) -> bool {
+        !self.schedule.archives && node.shards().awaits_backup()
     }
 
     /// Examines the location, and backs up if that is due or would mend it. Fails if it is not known to be restorable.
@@ -143,7 +157,7 @@ impl Scheduler {
             finding => finding,
         };
         if let Ok(LocationFinding::Forked { why, .. }) = finding {
-            term.failure = None;
+            (term.failure, term.retry_at) = (None, term.examine_at);
             return Err(why.into());
         }
         if matches!(finding, Ok(LocationFinding::Defect(_))) {
@@ -151,7 +165,7 @@ impl Scheduler {
             term.read_at = term.read_at.min(began.max(term.retry_at));
         }
         let left = self.time_left(node, location).await.unwrap_or_default();
-        let is_due = left.is_zero();
+        let is_due = left.is_zero() || self.is_awaited(node);
         let mends = matches!(finding, Ok(LocationFinding::Defect(_))) && began >= term.mend_at;
         term.failure.take_if(|_| !(is_due || mends));
         if !(is_due || mends) || began < term.retry_at {
@@ -176,6 +190,7 @@ impl Scheduler {
             }
         };
         count_backup("schedule", true);
+        node.shards().set_backed_up(receipt.revision);
         (term.failure, term.examine_at) = (None, term.examine_at.min(began + every));
         let finding = self.examine(node, location, if is_due { Depth::Names } else { Depth::Contents }).await?;
         if finding != LocationFinding::Restorable {
@@ -231,7 +246,8 @@ impl Scheduler {
         let cluster = location.cluster;
         let listed = in_background(move || catalog::list_of(&store, cluster))?.await??;
         let Some(newest) = listed.last() else { return Ok(Duration::ZERO) };
-        export(newest);
+        self.export(newest);
+        node.shards().set_backed_up(newest.revision);
         // The clock of the previous leader may be ahead, but must not postpone the backup by more than an interval.
         let age = Duration::from_millis(node.wall().reading.0.abs_diff(newest.created_at.0));
         Ok(self.schedule.every.saturating_sub(age))
@@ -291,9 +307,18 @@ impl Scheduler {
         let written = written.ok_or_else(|| format!("`{location}` is not listed with its size"))?;
         receipt.write(store)?;
         tracing::info!(location, revision = written.revision.0, bytes, "wrote a scheduled backup");
-        export(written);
-        metrics::gauge!("portcullis_backup_last_duration_seconds").set(began.elapsed());
+        self.export(written);
+        metrics::gauge!("portcullis_backup_last_duration_seconds", self.labels.clone()).set(began.elapsed());
         Ok(receipt)
+    }
+
+    #[expect(clippy::cast_precision_loss, reason = "gauges are floating-point numbers")]
+    fn export(&self, newest: &Listed) {
+        let labels = || self.labels.clone();
+        metrics::gauge!("portcullis_backup_last_success_timestamp_seconds", labels())
+            .set(newest.created_at.0 as f64 / 1_000.0);
+        metrics::gauge!("portcullis_backup_last_revision", labels()).set(newest.revision.0 as f64);
+        metrics::gauge!("portcullis_backup_last_size_bytes", labels()).set(newest.bytes as f64);
     }
 
     /// Deletes what the retention no longer covers, now that the backup of `receipt` is complete.
@@ -351,11 +376,4 @@ fn restorable(finding: LocationFinding) -> Result<(), Failure> {
         LocationFinding::Restorable => Ok(()),
         LocationFinding::Defect(why) | LocationFinding::Forked { why, .. } => Err(why.into()),
     }
-}
-
-#[expect(clippy::cast_precision_loss, reason = "gauges are floating-point numbers")]
-fn export(newest: &Listed) {
-    metrics::gauge!("portcullis_backup_last_success_timestamp_seconds").set(newest.created_at.0 as f64 / 1_000.0);
-    metrics::gauge!("portcullis_backup_last_revision").set(newest.revision.0 as f64);
-    metrics::gauge!("portcullis_backup_last_size_bytes").set(newest.bytes as f64);
 }

@@ -73,8 +73,7 @@ pub struct Running {
     /// Ends the watches and other streams of clients, which would keep their listeners open.
     end_streams: watch::Sender<bool>,
     replicas: Arc<Hosted>,
-    /// The node, if it archives its changes.
-    archiving: Weak<Node>,
+    node: Weak<Node>,
     /// The TLS configurations of the client and HTTP listeners, if TLS is enabled.
     client_tls: Option<[watch::Sender<Arc<ServerConfig>>; 2]>,
 }
@@ -137,15 +136,10 @@ impl Listeners {
             serve_peer_listener(node, Arc::clone(&dispatcher), self.peer, peers, stopped)
         });
         let _within = clients.enter();
-        if let Some(retention) = serving.change_retention {
-            crate::pruning::start(node, retention);
-        }
         let client = handed_over(self.client)?;
         let http = handed_over(self.http)?;
         let hosts = Hosts::new(http.local_addr()?, serving.callers.are_authenticated(), &serving.http_api_hosts);
         let (announce, stopping) = watch::channel(false);
-        crate::archive::start(node, serving);
-        crate::backup_schedule::start(node, serving, stopping.clone());
         let (reporter, ready) = watch::channel(false);
         node.spawn_essential("readiness", Box::pin(ready::report(Arc::downgrade(node), reporter, stopping.clone())));
         portcullis_transport::meter_calls(
@@ -157,7 +151,6 @@ impl Listeners {
                 .chain([portcullis_api_http::kubernetes_method()])
                 .collect(),
         );
-        let archives = serving.backups.schedule.as_ref().is_some_and(|schedule| schedule.archives);
         let (end_streams, stopped) = watch::channel(false);
         let health = Health {
             root: Arc::downgrade(node),
@@ -187,7 +180,7 @@ impl Listeners {
             stopping: announce,
             end_streams,
             replicas,
-            archiving: if archives { Arc::downgrade(node) } else { Weak::new() },
+            node: Arc::downgrade(node),
             client_tls,
             served: [
                 Served::start("client", |stopped| {
@@ -239,7 +232,8 @@ impl Running {
             served.stop().await;
         }
         self.replicas.stop();
-        crate::archive::drain(&self.archiving).await;
+        let replicas = self.node.upgrade().map(|node| node.process().replicas()).unwrap_or_default();
+        futures::future::join_all(replicas.iter().map(|replica| crate::archive::drain(replica))).await;
     }
 }
 
@@ -268,8 +262,11 @@ fn secured(node: &Arc<Node>, serving: &Serving) -> std::io::Result<Option<[Arc<S
     let node = Arc::downgrade(node);
     // Accept any node that has not been removed. If this node does not know it yet, its certificate proves that it was
     // admitted.
-    let members: Members =
-        Arc::new(move |id| node.upgrade().is_some_and(|node| node.is_excluded(id).is_ok_and(|is| !is)));
+    let members: Members = Arc::new(move |id| {
+        let Some(node) = node.upgrade() else { return false };
+        // Each call of a former member of a recovered group is refused with the reason, so that it stops.
+        node.is_excluded(id).is_ok_and(|is| !is) || node.process().directory().is_former_member(id)
+    });
     let configs = [
         credentials.accept_peers(members),
         credentials.accept_clients(&serving.callers.authorities()),

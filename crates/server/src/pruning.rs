@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use metrics::gauge;
 use portcullis_machine::Change;
+use portcullis_machine::event::events;
 use portcullis_model::{EventPlace, TenantId, Webhook};
 use portcullis_node::Node;
-use portcullis_service::events;
 
 /// How often the leader looks for records to prune.
 const POLL_EVERY: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ async fn run(node: Weak<Node>, retention: Duration) {
         if let Ok(upto) = node.history().pruned() {
             #[expect(clippy::cast_precision_loss, reason = "revisions are far below 2^53")]
             let upto = upto.0 as f64;
-            gauge!("portcullis_changes_pruned_revision").set(upto);
+            gauge!("portcullis_changes_pruned_revision", crate::replicas::labels(&node)).set(upto);
         }
     }
 }

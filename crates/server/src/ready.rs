@@ -73,6 +73,7 @@ fn check_process(node: &Node, stopping: &watch::Receiver<bool>) -> Result<(), Un
 
 async fn check_replica(node: &Node, stopping: &watch::Receiver<bool>) -> Result<(), Unready> {
     check_process(node, stopping)?;
+    node.shards().require_serving(None).map_err(Unready::Shard)?;
     // The proof waits for every pending write, which a dead lease holder stalls. Checks wait only for writes that affect them.
     let timeout = if node.holds_lease() { LEASED_TIMEOUT } else { TIMEOUT };
     match node.prove_fresh(Instant::now() + timeout).await {

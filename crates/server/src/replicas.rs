@@ -8,7 +8,7 @@ use portcullis_api_http::Hosts;
 use portcullis_decisions::Log;
 use portcullis_model::GroupId;
 use portcullis_node::{Node, ROOT_GROUP};
-use portcullis_service::{Dependencies, Error, EventSender, Request, Router, Service};
+use portcullis_service::{Backups, Dependencies, Error, EventSender, Redirect, Request, Router, Service};
 use portcullis_transport::{Dispatcher, Handlers, HttpHandler, InlineRequest, Replicas, Services, require_own_cluster};
 use portcullis_wire::{Message, v1};
 use tokio::runtime::Handle;
@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 
 use crate::serving::Serving;
-use crate::{http, webhook_delivery};
+use crate::{archive, backup_schedule, http, pruning, webhook_delivery};
 
 /// The bytes before a gRPC message: its flags and its length.
 const PREFIX_BYTES: usize = 5;
@@ -118,13 +118,21 @@ impl Hosted {
                 Ok(decisions) => decisions.unwrap_or_default(),
                 Err(why) => return watched.node.fail_permanently(why),
             };
-            let serving = Serving { decisions, signals: serving.signals.for_another_replica(), ..serving.clone() };
+            let backups = replica.shards().identity().map(|shard| serving.backups.of_shard(&shard));
+            let backups = backups.unwrap_or_else(|| Backups::new(serving.backups.recipients.clone(), None));
+            let serving =
+                Serving { decisions, backups, signals: serving.signals.for_another_replica(), ..serving.clone() };
             served.insert(replica.group_id(), self.serve(replica, &serving, service(replica, &serving, stopped)));
         }
     }
 
     fn serve(&self, node: &Arc<Node>, serving: &Serving, service: Service) -> Served {
         let Shared { health, watched, hosts, .. } = &self.shared;
+        if let Some(retention) = serving.change_retention {
+            pruning::start(node, retention);
+        }
+        archive::start(node, serving);
+        backup_schedule::start(node, serving, watched.stopping.clone());
         webhook_delivery::start_delivery(node, &post(node, serving));
         serving.signals.run_scanner(node);
         let service = service.with_router(self.this.clone());
@@ -158,14 +166,14 @@ impl Router for Hosted {
 
     fn forward_check(
         &self,
-        shard: GroupId,
+        to: Redirect,
         Request { mut headers, connection, message }: Request<v1::CheckRequest>,
     ) -> BoxFuture<'_, Result<v1::CheckResponse, Error>> {
         // That is the timeout of the whole stream.
         headers.remove("grpc-timeout");
         let request = InlineRequest { headers, connection, message: message.encode_to_vec().into() };
         Box::pin(async move {
-            let frame = self.shared.dispatcher.unary(shard, portcullis_api_grpc::INLINE_PATHS[0], request).await;
+            let frame = self.shared.dispatcher.unary(to, portcullis_api_grpc::INLINE_PATHS[0], request).await;
             let frame = frame.map_err(|status| portcullis_api_grpc::from_status(&status))?;
             let response = frame.get(PREFIX_BYTES..).and_then(|message| v1::CheckResponse::decode(message).ok());
             response
@@ -190,4 +198,9 @@ pub(crate) fn service(node: &Arc<Node>, serving: &Serving, stopped: &watch::Rece
         stopped: stopped.clone(),
     };
     Service::new(node, dependencies)
+}
+
+/// Returns the labels of a replica's metrics about backups. The root's had none before there were shards.
+pub(crate) fn labels(node: &Node) -> Vec<metrics::Label> {
+    (!node.is_root()).then(|| metrics::Label::new("group", node.group_id().to_string())).into_iter().collect()
 }

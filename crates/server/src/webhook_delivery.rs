@@ -15,10 +15,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use portcullis_machine::command::Deliveries;
+use portcullis_machine::event::{About, event, events};
 use portcullis_machine::{Change, Effect};
 use portcullis_model::{ClusterId, DeadLetter, EventPlace, Revision, TenantId, Webhook, WebhookId};
 use portcullis_node::{ErasureCount, Node, ViewError, WebhookStatus};
-use portcullis_service::{About, Destination, EventSender, event, events};
+use portcullis_service::{Destination, EventSender};
 use portcullis_webhook::{Failure, Next, Outbox, Progress, Settled, Waiting};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
@@ -303,7 +304,8 @@ impl DeliveryWorker {
 
     /// Returns the tenant whose events the webhook delivers. Deleting a tenant moves its webhooks to `system`.
     async fn source(&self) -> Result<Source, ViewError> {
-        let created = self.node.events().change(self.webhook.created).await?;
+        let may_drain = self.tenant == TenantId::system();
+        let created = if may_drain { self.node.events().change(self.webhook.created).await? } else { None };
         let deleted = created.into_iter().flat_map(|change| change.effects).find_map(|effect| match effect {
             Effect::DropTenant(tenant) => Some(Source { tenant, deleted: Some(self.webhook.created) }),
             _ => None,
@@ -330,7 +332,7 @@ impl DeliveryWorker {
         subscribed.map(move |(effect, event)| Waiting {
             place: EventPlace { revision: change.revision, effect },
             kind: event.kind,
-            at: change.at,
+            at: event.carried.map_or(change.at, |carried| carried.at),
             attempts: 0,
             event: (Arc::clone(change), erasures),
         })

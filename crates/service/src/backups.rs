@@ -6,6 +6,7 @@ pub(crate) mod job;
 pub(crate) mod location;
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use portcullis_backup::archive::Archive;
 use portcullis_backup::{Depth, Recipients, Store, StoreError, Totals, WriteError, catalog};
 use portcullis_machine::since;
 use portcullis_model::{Revision, Timestamp};
-use portcullis_node::{Alarm, Node, ViewError};
+use portcullis_node::{Alarm, Node, ShardIdentity, ViewError};
 use portcullis_wire::{self as wire, v1};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -40,7 +41,12 @@ const ARCHIVE_LAG_MAX: Duration = Duration::from_mins(1);
 pub struct Backups {
     /// The keys for which scheduled backups are encrypted, and others by default.
     pub recipients: Recipients,
+    /// That of one replica: the root's, until [`Self::of_shard`] is called.
     pub schedule: Option<BackupSchedule>,
+    /// The schedules of the shards that have a location of their own.
+    pub shards: BTreeMap<String, BackupSchedule>,
+    /// Why a shard has no schedule although others have.
+    pub lacks_location: Option<String>,
     streams: Arc<Semaphore>,
     /// Held while a status examines the location, which may outlast the call.
     examining: Arc<tokio::sync::Mutex<()>>,
@@ -70,10 +76,26 @@ impl Backups {
         Self {
             recipients,
             schedule,
+            shards: BTreeMap::new(),
+            lacks_location: None,
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             examining: Arc::default(),
             tenant_exports: Arc::new(Semaphore::new(crate::tenant_export::STREAMS_MAX)),
         }
+    }
+
+    /// Returns the settings for a shard other than the root. One that is restricted to regions never uses the root's location, which
+    /// may be elsewhere.
+    pub fn of_shard(&self, ShardIdentity { name, regions, .. }: &ShardIdentity) -> Self {
+        let beside_root = |root: &BackupSchedule| {
+            let store = Store::open(&root.store.locate(&format!("shards/{name}"))).ok()?;
+            regions.is_empty().then(|| BackupSchedule { store, ..root.clone() })
+        };
+        let schedule = self.shards.get(name).cloned().or_else(|| beside_root(self.schedule.as_ref()?));
+        let lacks_location = (schedule.is_none() && self.schedule.is_some()).then(|| {
+            format!("shard `{name}` has no location in its regions: start its nodes with `--shard-backup-to {name}=LOCATION`")
+        });
+        Self { schedule, lacks_location, ..self.clone() }
     }
 }
 
@@ -119,15 +141,9 @@ impl Service {
         request: Request<v1::GetBackupStatusRequest>,
     ) -> Result<v1::GetBackupStatusResponse, Error> {
         let call = Call::new(self, request).await?;
-        if let Some(shard) = call.node.process().directory().shards().next() {
-            let message = format!(
-                "backups cover only the root, and cannot be restored while shard `{}` exists: export its tenants instead",
-                shard.name
-            );
-            return Err(Error::new(Code::FailedPrecondition, "SHARDS_NOT_BACKED_UP", message));
-        }
-        let (Some(schedule), Some(cluster)) = (&self.backups.schedule, call.node.cluster()) else {
-            return Ok(v1::GetBackupStatusResponse::default());
+        let (Some(schedule), Some(cluster)) = (&self.backups.schedule, call.node.history().series()) else {
+            let problems = self.backups.lacks_location.iter().cloned().collect();
+            return Ok(v1::GetBackupStatusResponse { problems, ..<_>::default() });
         };
         let store = schedule.store.clone();
         let listing = in_background(move || catalog::list_of(&store, cluster))?;

@@ -24,6 +24,7 @@ use crate::auth::Handle;
 use crate::auth::refusals::Origin;
 use crate::auth::required_permissions::{self, RequiresPermissions};
 use crate::check::denials::Denials;
+use crate::shards::routing::Routed;
 use crate::{Code, Error, Guarded, Request, Service, Stream, Transaction, error, meter};
 pub(crate) use caller::Caller;
 pub(crate) use premises::Premise;
@@ -45,6 +46,7 @@ pub struct Call<T> {
     pub(crate) denials: Option<Arc<Denials>>,
     origin: Origin,
     in_force: InForce,
+    routed: Routed,
 }
 
 impl<T: RequiresPermissions> Call<T> {
@@ -64,12 +66,17 @@ impl<T: RequiresPermissions> Call<T> {
     ) -> Result<Self, Error> {
         check_serves(&service.node)?;
         if let Some(tenant) = message.tenant_field() {
+            if !service.node.shards().has_learnt_of_shards() {
+                Box::pin(service.node.shards().learn_of_shards(deadline)).await?;
+            }
             service.fill_tenant(tenant, &request.headers, request.connection.as_ref(), deadline).await?;
         }
-        if service.is_sharded() || request.headers.contains_key(wire::SHARD_HEADER) {
+        let routed = if service.is_sharded() || request.headers.contains_key(wire::SHARD_HEADER) {
             // Boxed so that it does not enlarge the future of every call.
-            Box::pin(service.route_message(&mut message, &request.headers, deadline)).await?;
-        }
+            Box::pin(service.route_message(&mut message, &request.headers, deadline)).await?
+        } else {
+            Routed::Not
+        };
         let needed = || required_permissions::needed(&message, &request.headers);
         let origin = Origin::of(request).with_message::<T>();
         let admission = service
@@ -80,7 +87,7 @@ impl<T: RequiresPermissions> Call<T> {
         let decisions = service.decisions.clone();
         let denials = service.denials.clone();
         let (premises, in_force) = (Premises::default(), InForce::InAllShards);
-        Ok(Self { node, admission, deadline, message, premises, decisions, denials, origin, in_force })
+        Ok(Self { node, admission, deadline, message, premises, decisions, denials, origin, in_force, routed })
     }
 
     /// Like [`Call::new`], for streaming methods, which have a longer default deadline.
@@ -117,6 +124,7 @@ impl<T> Call<T> {
             origin,
             decisions: Log::default(),
             in_force: InForce::InAllShards,
+            routed: Routed::ToShard,
         })
     }
 
@@ -131,6 +139,7 @@ impl<T> Call<T> {
             denials: self.denials.clone(),
             origin: self.origin,
             in_force: self.in_force,
+            routed: self.routed.clone(),
         }
     }
 
@@ -156,9 +165,30 @@ impl<T> Call<T> {
     /// Waits for a read source that satisfies `freshness`, and that the caller may still read.
     pub(crate) async fn fresh_source(&self, freshness: Freshness) -> Result<Source, Error> {
         let source = self.node.reads().source(freshness, self.deadline).await;
+        self.check_moves(freshness, source.as_ref().ok())?;
         let source = source.map_err(|error| self.record_failure(error::view(&error)))?;
         self.confirm_rights_at(source.revision()).await?;
         Ok(source)
+    }
+
+    /// Fails if a read is from before the call's tenant moved here, or the call was not routed although tenants have moved.
+    fn check_moves(&self, freshness: Freshness, source: Option<&Source>) -> Result<(), Error> {
+        let shards = self.node.shards();
+        match (&self.routed, freshness, source) {
+            (Routed::Not, ..) if shards.has_moved_tenants() => {
+                Err(Error::new(Code::Unavailable, "NOT_FRESH", "this node has just learnt of shards: retry".to_owned()))
+            }
+            (Routed::ToTenant(tenant), Freshness::Exactly(token), _) => {
+                Ok(shards.require_since_arrival(tenant, token, false)?)
+            }
+            (Routed::ToTenant(tenant), Freshness::ExactlyAt(_), Some(source)) => {
+                Ok(shards.require_since_arrival(tenant, self.token(source.revision()), true)?)
+            }
+            (Routed::ToTenant(tenant), Freshness::ExactlyAt(time), None) => {
+                Ok(shards.require_after_arrival(tenant, time)?)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Waits for a read source that includes a write, which may be acknowledged before this node has applied it.
@@ -356,6 +386,9 @@ impl Call<()> {
         async move {
             let begun = Instant::now();
             let written = self.write_on_premises(write_request).await;
+            if !matches!(written, Err(WriteError::Refused { .. })) {
+                portcullis_call::routing::note_write();
+            }
             meter::wrote(&written, begun.elapsed());
             written
         }

@@ -254,6 +254,7 @@ fn check_error(node: &Node, tenant: &TenantId, error: &CheckError) -> Error {
         CheckError::Caveat { .. } => Some(Cause::Caveat),
         CheckError::TenantMissing(_)
         | CheckError::TenantImporting(_)
+        | CheckError::TenantMoving(_)
         | CheckError::VisitedExceeded { .. }
         | CheckError::ExclusionCycle
         | CheckError::Contextual(_)

@@ -267,6 +267,7 @@ pub(crate) fn keyed_write(error: &WriteError) -> Error {
 
 pub(crate) fn refused(refusal: &Refusal) -> Error {
     let code = match refusal.kind() {
+        _ if matches!(refusal, Refusal::Shard(portcullis_machine::shard::Refusal::Moving(_))) => Code::Unavailable,
         RefusalKind::NotFound => Code::NotFound,
         RefusalKind::AlreadyExists => Code::AlreadyExists,
         RefusalKind::FailedPrecondition => Code::FailedPrecondition,
@@ -283,12 +284,18 @@ pub(crate) fn view(error: &ViewError) -> Error {
     match error {
         ViewError::NotFresh(_) => Error::new(Code::Unavailable, "NOT_FRESH", message),
         ViewError::OtherGroup { .. } => Error::new(Code::InvalidArgument, "TOKEN_OF_OTHER_GROUP", message),
-        ViewError::NotRetained { .. } => Error::new(Code::OutOfRange, "REVISION_NOT_RETAINED", message),
         ViewError::Lost { .. } => Error::new(Code::OutOfRange, "REVISION_LOST", message),
+        ViewError::Moving(_) => Error::new(Code::Unavailable, "TENANT_MOVING", message),
+        // After a move, callers need no new code: they read the current state, as for any history that is gone.
+        ViewError::NotRetained { .. } | ViewError::Moved { is_time: false, .. } => {
+            Error::new(Code::OutOfRange, "REVISION_NOT_RETAINED", message)
+        }
         ViewError::Pruned { .. } => Error::new(Code::OutOfRange, "CHANGES_PRUNED", message),
         ViewError::TimeNotOver { .. } => Error::new(Code::OutOfRange, "TIME_NOT_OVER", message),
-        ViewError::TimeNotRetained { begins, .. } => Error::new(Code::OutOfRange, "TIME_NOT_RETAINED", message)
-            .with(|details| details.cause = Some(Cause::HistoryBegins(*begins))),
+        ViewError::TimeNotRetained { begins, .. } | ViewError::Moved { at: begins, .. } => {
+            Error::new(Code::OutOfRange, "TIME_NOT_RETAINED", message)
+                .with(|details| details.cause = Some(Cause::HistoryBegins(*begins)))
+        }
         ViewError::TimeNotSettled { .. } => Error::new(Code::Unavailable, "TIME_NOT_SETTLED", message),
         ViewError::PastTooLarge(_) => Error::new(Code::ResourceExhausted, "PAST_TOO_LARGE", message),
         ViewError::PartlyErased(_) => Error::new(Code::Unavailable, "ERASURE_INCOMPLETE", message),
@@ -332,7 +339,9 @@ fn check_code(error: &CheckError) -> Code {
         }
         CheckError::Caveat { .. } | CheckError::Contextual(_) => Code::InvalidArgument,
         CheckError::DeadlineExceeded => Code::DeadlineExceeded,
-        CheckError::Undecided | CheckError::Overtaken | CheckError::Unreadable => Code::Unavailable,
+        CheckError::Undecided | CheckError::Overtaken | CheckError::Unreadable | CheckError::TenantMoving(_) => {
+            Code::Unavailable
+        }
     }
 }
 

@@ -75,6 +75,7 @@ pub use error::{Code, Error};
 pub use gateway::{CheckRouteRequest, Forwarded, PREFLIGHT_HEADERS, Rejection, SUBJECT_HEADER, is_override};
 pub use lookup::ActiveLookup;
 pub use portcullis_call::Guarded;
+pub use portcullis_call::routing::Redirect;
 pub use portcullis_node::{
     Alternatives, Answer, Beginning, ChangeKind, CheckError, CheckQuery, Commit, Contact, Contextual, Cursor,
     CursorError, CursorKey, Decision, Found, Freshness, LookupQuery, Reach, WatchEvent, WatchFilter, Watched, Who,
@@ -89,7 +90,6 @@ pub use signals::{SIGNAL_ERROR, SignalRequest};
 pub use tenant_export::RECORD_BYTES_MAX;
 pub use tenant_export::format::from_line as parse_record;
 pub use tenant_export::json::RecordError;
-pub use webhooks::event::{About, Event, event, events};
 pub use webhooks::post::{Destination, EventSender, Webhooks};
 
 /// The services of one replica.

@@ -2,6 +2,7 @@
 
 mod choice;
 mod listing;
+mod moves;
 pub(crate) mod routing;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,6 +59,9 @@ impl Service {
         request: Request<v1::DeleteShardRequest>,
     ) -> Result<v1::DeleteShardResponse, Error> {
         let (call, message) = Call::streamed(self, request).await?.split();
+        if call.node.shards().give_up(&message.name, call.deadline).await? {
+            return Ok(v1::DeleteShardResponse {});
+        }
         let shard = call.listed(&message.name).await?;
         call.change(&shard, ShardChange::Delete, message.reason).await?;
         call.notify_all().await;
@@ -204,7 +208,7 @@ impl Call<()> {
         Ok(!self.node.reads().grants(&source, &TenantId::system(), (filter, true), None, 1)?.found.items.is_empty())
     }
 
-    /// Waits for all shards if the rights over a tenant extend to others, which any shard may own. It follows the revocation of such
+    /// Waits for all shards if the rights over a tenant extend to others, which any shard may own, or it has just moved. It follows the revocation of such
     /// rights, also one that found none, because an earlier call may have revoked them.
     pub(crate) async fn await_child_tenants(&self, tenant: &TenantId) -> Result<(), Error> {
         if !self.node.process().is_sharded() {
@@ -214,7 +218,9 @@ impl Call<()> {
         let subject = SubjectFilter { object_type, which: Some(Which::One(key)), relation: None };
         let filter = TupleFilter { subject: Some(subject), ..TupleFilter::default() };
         let source = self.source(None).await?;
-        if !self.node.reads().relationships(&source, &TenantId::system(), &filter, None, 1)?.found.items.is_empty() {
+        let children = self.node.reads().relationships(&source, &TenantId::system(), &filter, None, 1)?.found.items;
+        // A later fence has the revocation in its position (M2), and an earlier one may not.
+        if !children.is_empty() || self.node.shards().residence(tenant).is_none() {
             self.node.shards().await_all(self.deadline).await?;
         }
         Ok(())

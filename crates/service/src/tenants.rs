@@ -95,6 +95,8 @@ async fn delete_placed(call: &Call<v1::DeleteTenantRequest>, id: TenantId) -> Re
     {
         return Err(problem);
     }
+    // A shard that a tenant has left lacks it too, and its name must not be freed.
+    call.node.shards().placement(&id)?.ok_or_else(missing)?;
     let later = options.map(|options| v1::WriteOptions { preconditions: Vec::new(), ..options.clone() });
     let written = call.write(TenantId::system(), later.as_ref(), ReleaseTenant { id, generation }).await?;
     Ok(v1::DeleteTenantResponse { position: Some(position(&call.node, &written)) })

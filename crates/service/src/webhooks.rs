@@ -1,6 +1,6 @@
 //! `portcullis.v1.Webhooks`.
 
-pub(crate) mod event;
+mod object;
 pub(crate) mod post;
 mod rotation;
 mod slack;
@@ -175,11 +175,9 @@ impl Service {
         let source = call.source(None).await?;
         let read = call.node.events().dead_letters(&source, &tenant, &webhook, after.as_deref(), max)?;
         let cluster = cluster(&call)?;
-        let letters = read
-            .found
-            .items
-            .iter()
-            .map(|letter| wire::wire_dead_letter(letter, id(cluster, call.node.group_id(), letter.place)));
+        let origins = call.node.events().origins(&tenant, &read.found.items).await?;
+        let letters = read.found.items.iter().zip(origins);
+        let letters = letters.map(|(letter, (shard, place))| wire::wire_dead_letter(letter, id(cluster, shard, place)));
         Ok(v1::ListDeadLettersResponse {
             dead_letters: letters.collect(),
             next_page_token: paging::token(&call, &list, read.found.next.as_deref()),

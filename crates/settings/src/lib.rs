@@ -201,6 +201,9 @@ settings! {
     signals(value_name = "RULES"): String => Rules = rules;
     /// Folder or `s3://BUCKET/PREFIX` to which the leader writes scheduled backups. Use the same value on all nodes.
     backup_to(value_name = "FOLDER|s3://…"): String => Option<String> = Ok;
+    /// Locations for the backups of single shards, in place of `shards/NAME` under `backup-to`. A shard that is restricted to
+    /// regions needs one. Use the same value on all nodes of that shard.
+    shard_backup_to(value_name = "NAME=LOCATION,...", value_delimiter = ','): Vec<String> => Vec<String> = list;
     /// Time between scheduled backups, in seconds.
     backup_every_s(value_name = "SECONDS"): u64 => u64 = or(BACKUP_EVERY_S);
     /// Number of scheduled backups that are kept.

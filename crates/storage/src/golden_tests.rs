@@ -13,6 +13,7 @@ mod effects;
 pub(crate) mod elevation;
 mod idp;
 mod imports;
+mod moves;
 mod refusals;
 mod routes;
 mod shards;

@@ -11,6 +11,7 @@ mod deactivations;
 mod hash_index;
 mod links;
 mod locks;
+mod moves;
 mod names;
 mod overlay;
 mod prefetch;
@@ -27,6 +28,7 @@ use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use imbl::shared_ptr::DefaultSharedPtr;
+use portcullis_machine::shard::moves::{Arrival, Transit};
 use portcullis_model::{
     Grant, Lock, LockId, Object, Quotas, Relationship, Revision, Role, RoleId, Tenant, TenantId, Timestamp, Tuple,
     Webhook, WebhookId,
@@ -66,6 +68,8 @@ pub struct Resident {
     /// The webhooks that the leader delivers events to. No decision depends on them. The map is copied when one is
     /// created or deleted.
     webhooks: Arc<Webhooks>,
+    transits: Map<TenantId, Arc<Transit>>,
+    arrivals: Map<TenantId, Arrival>,
 }
 
 impl Resident {
@@ -139,9 +143,14 @@ impl Resident {
             self.spilled -= usize::from(dropped.is_spilled());
             self.quotas.remove(tenant);
             self.created.remove(tenant);
-            if self.webhooks.keys().any(|(of, _)| of == tenant) {
-                Arc::make_mut(&mut self.webhooks).retain(|(of, _), _| of != tenant);
-            }
+            self.arrivals.remove(tenant);
+            self.drop_webhooks(tenant);
+        }
+    }
+
+    fn drop_webhooks(&mut self, tenant: &TenantId) {
+        if self.webhooks.keys().any(|(of, _)| of == tenant) {
+            Arc::make_mut(&mut self.webhooks).retain(|(of, _), _| of != tenant);
         }
     }
 

@@ -36,7 +36,7 @@ use crate::{
 use replay::Replay;
 
 /// The most redirects of one call. Nodes whose directories disagree could otherwise pass it around until its deadline.
-const HOPS_MAX: u32 = 6;
+const HOPS_MAX: u32 = 12;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The most of a call's time that is kept for reporting a failure.
 const REPORT_TIME_MAX: Duration = Duration::from_millis(100);
@@ -94,7 +94,7 @@ impl Dispatcher {
             let this = Arc::clone(&this);
             async move {
                 if this.is_sharded() {
-                    this.dispatch(Call::new(Protocol::Grpc, request, 0), ROOT_GROUP).await
+                    this.dispatch(Call::new(Protocol::Grpc, request, 0), None).await
                 } else {
                     next.run(request).await
                 }
@@ -116,7 +116,7 @@ impl Dispatcher {
     }
 
     /// Makes a unary gRPC call at a shard, and returns the response message with its prefix.
-    pub async fn unary(&self, shard: GroupId, path: &str, request: InlineRequest) -> Result<Bytes, Status> {
+    pub async fn unary(&self, to: Redirect, path: &str, request: InlineRequest) -> Result<Bytes, Status> {
         let InlineRequest { mut headers, connection, message } = request;
         let length = u32::try_from(message.len()).map_err(|_| Status::internal("the message is too large"))?;
         let mut frame = vec![0];
@@ -130,7 +130,7 @@ impl Dispatcher {
         if let Some(connection) = connection {
             request.extensions_mut().insert(connection);
         }
-        let redirect = Redirect { shard, is_read: true };
+        let redirect = Redirect { is_read: true, ..to };
         let (head, body) = self.follow(Call::new(Protocol::Grpc, request, 0), redirect).await.into_parts();
         let body = body.collect().await.map_err(|error| Status::unavailable(error.to_string()))?;
         match Status::from_header_map(body.trailers().unwrap_or(&head.headers)) {
@@ -155,12 +155,13 @@ impl Dispatcher {
     }
 
     /// Runs a call at a replica of this process, and wherever that redirects it.
-    fn dispatch(&self, call: Call, shard: GroupId) -> BoxFuture<'_, Response> {
+    fn dispatch(&self, call: Call, by: Option<Redirect>) -> BoxFuture<'_, Response> {
         async move {
+            let shard = by.map_or(ROOT_GROUP, |by| by.shard);
             let Some(handlers) = self.handlers(shard).or_else(|| self.handlers(ROOT_GROUP)) else {
                 return stopping(&call);
             };
-            match routing::routed(call.at(&handlers)).await {
+            match routing::routed(by, call.at(&handlers)).await {
                 Ok(response) => call.finish(response),
                 Err(redirect) => self.follow(call, redirect).await,
             }
@@ -168,7 +169,8 @@ impl Dispatcher {
         .boxed()
     }
 
-    async fn follow(&self, mut call: Call, Redirect { shard, is_read }: Redirect) -> Response {
+    async fn follow(&self, mut call: Call, to: Redirect) -> Response {
+        let Redirect { shard, is_read, .. } = to;
         let shards = self.root.shards();
         call.hops += 1;
         let mut may_have_written = false;
@@ -177,14 +179,14 @@ impl Dispatcher {
                 break "the nodes do not agree yet on the shard of this call: retry it".to_owned();
             }
             if self.hosted(shard).is_some() {
-                return self.dispatch(call, shard).await;
+                return self.dispatch(call, Some(to)).await;
             }
             let host = match shards.find_host(shard, call.deadline).await {
-                Ok(host) if host == self.root.id() => return self.dispatch(call, shard).await,
+                Ok(host) if host == self.root.id() => return self.dispatch(call, Some(to)).await,
                 Ok(host) => host,
                 Err(error) => break error.to_string(),
             };
-            let failure = match forward::send(self, &call, shard, host).await {
+            let failure = match forward::send(self, &call, to, host).await {
                 Ok(response) => return call.finish(response),
                 Err(failure) => failure,
             };
@@ -249,7 +251,7 @@ struct Http {
 impl HttpHandler for Http {
     fn call(&self, request: Request) -> BoxFuture<'_, Response> {
         if self.dispatcher.is_sharded() {
-            self.dispatcher.dispatch(Call::new(Protocol::Http, request, 0), ROOT_GROUP)
+            self.dispatcher.dispatch(Call::new(Protocol::Http, request, 0), None)
         } else {
             self.root.call(request)
         }
@@ -275,18 +277,18 @@ impl InlineMethod for Inline {
             return self.root.call(request);
         }
         Box::pin(async move {
-            let mut shard = match routing::routed(self.root.call(request.clone())).await {
+            let mut to = match routing::routed(None, self.root.call(request.clone())).await {
                 Ok(answer) => return answer,
-                Err(redirect) => redirect.shard,
+                Err(redirect) => redirect,
             };
             for _ in 0..HOPS_MAX {
-                let Some(handlers) = self.dispatcher.hosted(shard) else { break };
-                match routing::routed(handlers.inline[self.index].call(request.clone())).await {
+                let Some(handlers) = self.dispatcher.hosted(to.shard) else { break };
+                match routing::routed(Some(to), handlers.inline[self.index].call(request.clone())).await {
                     Ok(answer) => return answer,
-                    Err(redirect) => shard = redirect.shard,
+                    Err(redirect) => to = redirect,
                 }
             }
-            let frame = Box::pin(self.dispatcher.unary(shard, self.path, request)).await?;
+            let frame = Box::pin(self.dispatcher.unary(to, self.path, request)).await?;
             Ok(Guarded::forwarded(Encoded { bytes: frame, is_forwarded: true }))
         })
     }

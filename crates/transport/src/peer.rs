@@ -1,12 +1,13 @@
 //! `portcullis.peer.v1.Peer`: calls from other nodes.
 
 mod exchange;
+pub(crate) mod sender;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use portcullis_consensus::AnswerError;
-use portcullis_model::{ClusterId, GroupId, NodeId};
+use portcullis_model::{GroupId, NodeId};
 use portcullis_node::{Node, TypeErased};
 use portcullis_wire::peer::peer_server::Peer;
 use portcullis_wire::peer::{CallRequest, CallResponse, ExchangeRequest, ForwardPart, PostResponse, forward_part};
@@ -131,7 +132,7 @@ impl Service {
     /// Returns the replica that a call is for. Rejects calls addressed to another cluster, group or node.
     fn addressee(&self, request: &CallRequest) -> Result<TypeErased<Arc<Node>>, Status> {
         let own = self.node.cluster();
-        let theirs = <[u8; 16]>::try_from(request.cluster.as_slice()).ok().map(ClusterId);
+        let (theirs, incarnation) = sender::decode(&request.cluster).unzip();
         match (own, theirs) {
             (Some(own), Some(theirs)) if own == theirs => {}
             (Some(own), Some(theirs)) => {
@@ -150,10 +151,20 @@ impl Service {
                 request.to
             )));
         }
-        if request.group == self.node.group_id().0 {
-            return Ok(self.node.clone());
+        let incarnation = incarnation.unwrap_or_default();
+        let latest = self.node.process().learn_incarnation(GroupId(request.group), incarnation);
+        if latest > incarnation {
+            // A node outside the root would only wait for a directory.
+            check_sender(&self.node, request.from)?;
+            return Err(sender::superseded(request.group, latest));
         }
-        let replica = self.node.process().replica(GroupId(request.group)).map(TypeErased::from);
+        let is_root = request.group == self.node.group_id().0;
+        let replica = if is_root {
+            Some(self.node.clone())
+        } else {
+            self.node.process().replica(GroupId(request.group)).map(TypeErased::from)
+        };
+        let replica = replica.filter(|replica| !replica.is_superseded());
         replica.ok_or_else(|| Status::failed_precondition(format!("this node has no group {}", request.group)))
     }
 

@@ -27,6 +27,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
 use crate::connection::{CONNECT_TIMEOUT, ConnectError, Dial, Dialler};
+use crate::peer::sender;
 use crate::serving::PEER_MESSAGE_BYTES_MAX;
 use crate::{meter, peer, tls};
 use queue::{Channels, Queue};
@@ -136,10 +137,8 @@ impl GrpcTransport {
         self.channel_for(node, address, Purpose::Forwarding).map(client)
     }
 
-    /// Returns the node, if a peer's word that it was removed is about the whole cluster. It leaves another shard when the
-    /// directory says so.
-    fn removable(&self) -> Option<Weak<Node>> {
-        self.links.node.get().filter(|_| self.group == ROOT_GROUP).cloned()
+    fn caller(&self) -> (Option<Weak<Node>>, GroupId) {
+        (self.links.node.get().cloned(), self.group)
     }
 
     /// Attaches the node, so that calls carry its cluster id. Until then they carry none.
@@ -162,7 +161,8 @@ impl GrpcTransport {
 
     fn cluster(&self) -> Vec<u8> {
         let node = self.links.node.get().and_then(Weak::upgrade);
-        node.and_then(|node| node.cluster()).map(|cluster| cluster.0.to_vec()).unwrap_or_default()
+        let encode = |node: Arc<Node>| Some(sender::encode(node.cluster()?, node.process().incarnation(self.group)));
+        node.and_then(encode).unwrap_or_default()
     }
 
     /// Returns the control connection to a node.
@@ -247,7 +247,7 @@ impl GrpcTransport {
         let address = address.to_owned();
         meter::called();
         let request = self.request(to, message);
-        let node = self.removable();
+        let node = self.caller();
         async move {
             let channel = channel.map_err(|error| not_connected(to, &address, &error))?;
             let mut request = Request::new(request);
@@ -323,7 +323,7 @@ impl Transport for GrpcTransport {
         meter::called();
         let reply = self.queue(to, address, traffic).map(|queue| queue.push(self.request(to, message)));
         let address = address.to_owned();
-        let node = self.removable();
+        let node = self.caller();
         async move {
             let reply = reply.map_err(|error| not_connected(to, &address, &error))?;
             let reply = reply.await.unwrap_or_else(|_| Err(Status::unavailable("this node is stopping")));
@@ -366,13 +366,22 @@ fn client(channel: Channel) -> PeerClient<Channel> {
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
 }
 
-/// Converts the error of a call. If it says that this node was removed, stops the node.
-fn failure(node: Option<Weak<Node>>, to: NodeId, address: String, status: &Status) -> TransportError {
+/// Converts the error of a call. If it says that this node was removed, or its replica superseded, stops that.
+fn failure(
+    (node, group): (Option<Weak<Node>>, GroupId),
+    to: NodeId,
+    address: String,
+    status: &Status,
+) -> TransportError {
     let why = cause(status);
-    if peer::says_removed(status)
-        && let Some(node) = node.and_then(|node| node.upgrade())
-    {
-        node.fail_permanently(why.clone());
+    if let Some(node) = node.and_then(|node| node.upgrade()) {
+        if let Some(later) = sender::later_incarnation(status) {
+            node.process().learn_incarnation(group, later);
+        }
+        // A node leaves another shard than the root when the directory says so.
+        if group == ROOT_GROUP && peer::says_removed(status) {
+            node.stop_as_removed(why.clone());
+        }
     }
     match status.code() {
         Code::FailedPrecondition => TransportError::Refused { to, why },

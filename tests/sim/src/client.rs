@@ -38,6 +38,13 @@ const RIGHT_SCOPE: &str = "tenant:default";
 
 /// Starts the clients of a node. They end with it.
 pub(crate) fn start(world: &Arc<World>, host: &Arc<Host>, node: &Arc<Node>, seed: u64) {
+    if world.shape.shards.has_moves {
+        tokio::spawn(crate::shards::moves::keep_moving(
+            Arc::clone(world),
+            Arc::clone(node),
+            StdRng::seed_from_u64(seed),
+        ));
+    }
     for nth in 0..world.shape.clients {
         let client = Client { world: Arc::clone(world), host: Arc::clone(host), node: Arc::clone(node) };
         tokio::spawn(client.run(StdRng::seed_from_u64(seed ^ (nth + 1).wrapping_mul(0xC11E)), nth));

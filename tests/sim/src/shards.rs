@@ -6,6 +6,7 @@
 
 pub mod costs;
 pub(crate) mod formation;
+pub mod moves;
 pub mod rules;
 
 use std::collections::BTreeMap;
@@ -41,6 +42,8 @@ pub struct Layout {
     pub voters: Vec<Vec<u64>>,
     /// How many unused tenants each shard has, besides the one of its clients.
     pub idle_tenants: usize,
+    /// Whether the tenants of the clients keep moving between all shards.
+    pub has_moves: bool,
 }
 
 /// Where a grant is stored.
@@ -80,7 +83,11 @@ impl Home {
     pub(crate) fn replica(self, root: &Arc<Node>, turn: usize) -> Option<Arc<Node>> {
         let process = root.process();
         match self {
-            Self::Shard(index) => process.replica(process.directory().named(&name(index))?.id),
+            Self::Shard(_) => {
+                let (mut replicas, tenant) = (process.replicas(), self.tenant());
+                replicas.retain(|replica| replica.shards().residence(&tenant).is_some());
+                replicas.get(turn % replicas.len().max(1)).cloned()
+            }
             Self::Root => process.replica(ROOT_GROUP),
             Self::System => {
                 let mut replicas = process.replicas();
@@ -132,7 +139,7 @@ pub fn run(seed: u64, chaos: Duration, faults: Faults) -> Result<History> {
         1 => (3, 2, vec![vec![1, 4, 5], vec![3, 4, 5]]),
         _ => (1, 3, vec![vec![2, 3, 4], vec![2]]),
     };
-    let shards = Layout { outside, voters: shards, idle_tenants: 0 };
+    let shards = Layout { outside, voters: shards, idle_tenants: 0, has_moves: !seed.is_multiple_of(7) };
     let snapshot_every = Shape::draw(seed).snapshot_every;
     let mut run = formed(seed, Shape { voters, clients: 3, snapshot_every, faults, shards, ..Shape::plain() })?;
     let end = run.sim.elapsed() + chaos;
@@ -180,6 +187,7 @@ fn converge(run: &mut Run) -> Result<()> {
     run.world.begin(Phase::Proving);
     run.until("a write through every node", HEALING_MAX, |world| world.shape.nodes().all(|id| world.has_proved(id)))?;
     run.world.begin(Phase::Quiet);
+    run.until("every move to finish", 2 * HEALING_MAX, |world| moves::are_finished(world))?;
     let deadline = run.sim.elapsed() + HEALING_MAX;
     while run.ask(1, Home::System.new_grant(&run.world), Operation::Grant)?.outcome != Outcome::Done {
         ensure!(run.sim.elapsed() < deadline, "some shard no longer copies `system`");

@@ -58,7 +58,10 @@ async fn one_cluster_forms_despite_crashes_and_replaces_a_lost_founder() -> anyh
         fleet.start(name, host, FLAGS)?;
     }
     let formed = fleet.until_voters(&[1, 2, 3]).await?;
-    fleet.run(1, "tenant create kept").await?.done();
+    for shard in ["one", "two"] {
+        fleet.run(1, &format!("shard create {shard} --nodes 1,2,3")).await?.done();
+    }
+    fleet.run(1, "tenant create kept --shard two").await?.done();
 
     // The founder loses its volume while the others are unreachable.
     for (name, _) in NODES {
@@ -76,6 +79,8 @@ async fn one_cluster_forms_despite_crashes_and_replaces_a_lost_founder() -> anyh
     assert_eq!(replaced.cluster_id, formed.cluster_id);
     assert!(ids(&formed).contains(&1) && !ids(&replaced).contains(&1), "{replaced:?}");
     assert!(fleet.run(host, "tenant list").await?.done().contains("kept"));
+    let shards = fleet.run(host, "shard list -o csv").await?.done();
+    assert_eq!(shards.matches("\"2,3,4\"").count(), 3, "{shards}");
     Ok(())
 }
 

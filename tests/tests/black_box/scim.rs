@@ -44,7 +44,7 @@ impl Provider<'_> {
         send(&url, &args, body.as_deref().map(str::as_bytes)).await
     }
 
-    async fn get(&self, path: &str) -> anyhow::Result<Value> {
+    pub(crate) async fn get(&self, path: &str) -> anyhow::Result<Value> {
         Ok(self.at(1, &format!("GET {path}"), &Value::Null).await?.ok())
     }
 

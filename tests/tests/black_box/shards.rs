@@ -2,7 +2,10 @@
 
 mod callers;
 mod lifecycle;
+mod moves;
 mod outages;
+mod recovery;
+mod replacement;
 mod routing;
 
 use std::time::Duration;

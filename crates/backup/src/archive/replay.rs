@@ -5,7 +5,9 @@ use std::ops::ControlFlow;
 
 use portcullis_machine::erasure::Erasure;
 use portcullis_machine::removal::{Removals, Survey};
-use portcullis_machine::{Change, Effect, Unreadable};
+use portcullis_machine::shard::Step;
+use portcullis_machine::shard::moves::Put;
+use portcullis_machine::{Change, Command, Effect, Unreadable};
 use portcullis_model::{Object, Revision, TenantId, Timestamp};
 use portcullis_storage::state::{ApplyError, ReadLimits, ReapplyError, Store, StoreError};
 
@@ -134,6 +136,17 @@ impl Chain {
 }
 
 impl Later {
+    /// Returns the tenants that moved to this shard after the restore point.
+    pub fn arrivals(&self) -> Result<BTreeSet<TenantId>, ReplayError> {
+        let mut tenants = BTreeSet::new();
+        self.each(&mut |change| {
+            let is_arrival = |effect: &Effect| matches!(effect, Effect::Move { put: Put::Arrival(_), .. });
+            tenants.extend(change.effects.iter().any(is_arrival).then(|| change.tenant.clone()));
+            Ok(())
+        })?;
+        Ok(tenants)
+    }
+
     /// Shows each change that removed access, in order and without the names of erased subjects.
     pub fn list(&self, store: &Store, show: &mut dyn FnMut(Listed)) -> Result<(), ReplayError> {
         let erasures: Vec<Erasure> = self.survey.erased().keys().cloned().map(Erasure::masking).collect();
@@ -185,7 +198,9 @@ impl Later {
 
     fn each(&self, visit: &mut dyn FnMut(&Change) -> Result<(), ReplayError>) -> Result<(), ReplayError> {
         self.chain.each::<ReplayError>(self.after, &mut |segment| {
-            segment.records.iter().try_for_each(|record| visit(&record.change))?;
+            // A restored shard takes `system` from the root.
+            let is_own = |change: &&Change| !matches!(&change.command, Command::Shard(step) if matches!(**step, Step::CopySystem(_)));
+            segment.records.iter().map(|record| &record.change).filter(is_own).try_for_each(&mut *visit)?;
             Ok(ControlFlow::Continue(()))
         })
     }

@@ -21,6 +21,8 @@ use ureq::tls::{Certificate, PemItem};
 use super::http::Connector;
 
 const INSTANCE_CREDENTIALS: &str = "PORTCULLIS_BACKUP_INSTANCE_CREDENTIALS";
+/// A node that hosts several shards may write to buckets in several regions.
+const BUCKET_REGIONS: &str = "PORTCULLIS_BACKUP_S3_REGIONS";
 
 /// What the operator has to change.
 type Remedy = String;
@@ -45,7 +47,7 @@ pub(super) trait Client: ObjectStore + MultipartStore + PaginatedListStore {
 }
 
 pub(super) fn s3(bucket: &str) -> Result<Clients, Remedy> {
-    let region = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION"));
+    let region = region_of(bucket)?.or_else(|| variable("AWS_REGION")).or_else(|| variable("AWS_DEFAULT_REGION"));
     let endpoint = endpoint(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])?;
     if region.is_none() && endpoint.is_none() {
         return Err("set AWS_REGION, or AWS_ENDPOINT_URL for another service".to_owned());
@@ -71,6 +73,16 @@ pub(super) fn s3(bucket: &str) -> Result<Clients, Remedy> {
         .with_client_options(options().with_default_headers(condition));
     let conditional = conditional.build().map_err(|error| error.to_string())?;
     Ok(Clients { main: Box::new(client), conditional: Some(Box::new(conditional)) })
+}
+
+fn region_of(bucket: &str) -> Result<Option<String>, Remedy> {
+    let mut found = None;
+    for entry in variable(BUCKET_REGIONS).iter().flat_map(|entries| entries.split(',')) {
+        let pair = entry.trim().split_once('=').filter(|(name, region)| !name.is_empty() && !region.is_empty());
+        let (name, region) = pair.ok_or_else(|| format!("write `{entry}` in {BUCKET_REGIONS} as BUCKET=REGION"))?;
+        found = found.or((name == bucket).then(|| region.to_owned()));
+    }
+    Ok(found)
 }
 
 fn with_aws_credentials(builder: AmazonS3Builder) -> Result<AmazonS3Builder, Remedy> {

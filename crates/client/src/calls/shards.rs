@@ -95,6 +95,31 @@ impl Client {
         locate_tenants: ShardsClient, LocateTenantsRequest => LocateTenantsResponse, call
     );
     method!(
+        /// Starts moving a tenant to another shard. [`Client::get_tenant_move`] shows when the move is complete.
+        ///
+        /// # Errors
+        ///
+        /// `TENANT_NOT_FOUND`, `SHARD_NOT_FOUND` or `SHARD_FORMING`; `SHARD_INVALID` for a built-in tenant, and `MOVE_UNFINISHED`
+        /// during another move of the tenant. Also the [common errors](Error#common-errors).
+        move_tenant: ShardsClient, MoveTenantRequest => MoveTenantResponse, call
+    );
+    method!(
+        /// Asks that a tenant's move be cancelled. [`Client::get_tenant_move`] shows whether it was.
+        ///
+        /// # Errors
+        ///
+        /// `MOVE_NOT_FOUND`, and the [common errors](Error#common-errors).
+        cancel_tenant_move: ShardsClient, CancelTenantMoveRequest => CancelTenantMoveResponse, call
+    );
+    method!(
+        /// Returns the last move of a tenant.
+        ///
+        /// # Errors
+        ///
+        /// The [common errors](Error#common-errors).
+        get_tenant_move: ShardsClient, GetTenantMoveRequest => GetTenantMoveResponse, call
+    );
+    method!(
         /// Joins a node to the cluster without making it a member of the root shard.
         ///
         /// # Errors

@@ -30,6 +30,11 @@ enum Content {
     Unknown,
 }
 
+/// For the mutant `MoveFenceUndeclared`.
+pub(super) fn is_move_step(command: &Bytes) -> bool {
+    envelope(command).is_some_and(|envelope| envelope.command.name() == "StepMove")
+}
+
 impl Pending {
     pub(super) fn new(position: Position, command: Option<Bytes>) -> Arc<Self> {
         let content = command.map_or(Content::Nothing, Content::Command);

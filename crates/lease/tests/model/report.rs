@@ -175,6 +175,12 @@ fn noticed_in(fault: Fault) -> Option<&'static str> {
         | Fault::ServesWhileForming
         | Fault::NoWaitForShards
         | Fault::NoWaitIfUnchanged
+        | Fault::MoveWritesAfterFence
+        | Fault::MoveFenceUndeclared
+        | Fault::MoveSkipsLastChanges
+        | Fault::MoveIgnoresPosition
+        | Fault::MoveDropsEvents
+        | Fault::MoveCancelledAfterFence
         | Fault::GrantEndsByLocalClock => return None,
     })
 }

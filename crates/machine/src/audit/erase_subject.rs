@@ -24,11 +24,15 @@ impl EraseSubject {
         WriteSet { may_add: may_add.into_iter().collect(), may_remove: Vec::new() }
     }
 
-    pub(crate) fn decide<S: State>(&self, _context: &Context<'_, S>) -> Result<Decided, Stop> {
+    pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let given = self.rows.len() as u64;
         let max = limit::ERASED_ROWS_MAX as u64;
         if given > max {
             return Err(Refusal::TooMany { what: "rows".to_owned(), given, max }.into());
+        }
+        // The copy of a moving tenant would keep the name, or bring it back.
+        if let Some(transit) = context.state.transits()?.into_iter().find(|transit| !transit.stage.is_finished()) {
+            return Err(crate::shard::Refusal::MoveUnfinished(transit.of.tenant).into());
         }
         let Self { subject, rows, last } = self.clone();
         Ok(((), vec![Effect::EraseSubject { subject, rows, last }]))

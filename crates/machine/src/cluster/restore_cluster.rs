@@ -27,6 +27,7 @@ pub struct RestoreCluster {
 /// The point at which a cluster took over the state of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Succession {
+    /// Its id in the names of its backups, which differs from the cluster id in a shard and after a recovery.
     pub previous: ClusterId,
     /// The last revision that the previous cluster is known to have committed.
     pub committed: Revision,
@@ -44,22 +45,32 @@ impl RestoreCluster {
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         // The shards would keep serving under the old cluster's rights.
-        if let Some(shard) = crate::shard::live(context.state)?.into_iter().next() {
-            return Err(crate::shard::Refusal::NotRestorable(shard.name).into());
+        if let Some(shard) = crate::shard::live(context.state)?.into_iter().find(|shard| !shard.members.is_empty()) {
+            return Err(crate::shard::Refusal::NotConfirmed(shard.name).into());
         }
-        let mut effects = vec![Effect::Cluster(self.cluster), Effect::AdmitNode(self.node)];
-        let trust = Trust { authorities: self.authorities.clone(), join_tokens: BTreeMap::new() };
-        if trust != context.state.trust()? {
-            effects.push(Effect::Trust(Box::new(trust)));
-        }
-        let leases = context.state.leases()?;
-        if *leases.roster() != Roster::Everyone {
-            let everyone = leases.changed(leases.parameters(), Roster::Everyone, context.revision.0);
-            effects.push(Effect::Leases(Box::new(everyone)));
-        }
-        effects.extend(forget_joins(context)?);
-        Ok(((), effects))
+        Ok(((), restart_group(context, self.cluster, self.node, self.authorities.clone())?))
     }
+}
+
+/// Returns the effects that leave a group with a single member, and without anything that its earlier ones could use.
+pub(crate) fn restart_group<S: State>(
+    context: &Context<'_, S>,
+    cluster: ClusterId,
+    node: NodeId,
+    authorities: Vec<Authority>,
+) -> Result<Vec<Effect>, Stop> {
+    let mut effects = vec![Effect::Cluster(cluster), Effect::AdmitNode(node)];
+    let trust = Trust { authorities, join_tokens: BTreeMap::new() };
+    if trust != context.state.trust()? {
+        effects.push(Effect::Trust(Box::new(trust)));
+    }
+    let leases = context.state.leases()?;
+    if *leases.roster() != Roster::Everyone {
+        let everyone = leases.changed(leases.parameters(), Roster::Everyone, context.revision.0);
+        effects.push(Effect::Leases(Box::new(everyone)));
+    }
+    effects.extend(forget_joins(context)?);
+    Ok(effects)
 }
 
 /// Evicts the idempotency records of nodes, with which a repeated join request would succeed without being admitted.

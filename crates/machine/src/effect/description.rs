@@ -8,6 +8,7 @@ use portcullis_model::{
 use super::{Effect, StoredSchema, WebhookEffect};
 use crate::elevation::Put;
 use crate::import::Progress;
+use crate::shard::moves::{self, Stage};
 
 /// The facts about an effect. The names that it holds are [declared for erasure](crate::erasure::Personal).
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +51,8 @@ pub enum Item<'a> {
     Alert(&'a Alert),
     Import(&'a Progress),
     TenantDeleted,
+    /// This shard has stopped or begun to own the tenant.
+    Moved,
 }
 
 /// The new state of a relationship.
@@ -126,13 +129,20 @@ impl Effect {
             Self::Elevation { tenant, put: Put::Request(request) } => watched(tenant, Neutral, Item::Request(request)),
             Self::Elevation { tenant, put: Put::ElevatedOnly(_) } => watched(tenant, Neutral, Item::ElevatedOnly),
             Self::Alert { tenant, alert } => watched(tenant, Neutral, Item::Alert(alert)),
+            Self::Move { tenant, put: moves::Put::Transit(transit) }
+                if matches!(transit.stage, Stage::Fenced { .. }) =>
+            {
+                watched(tenant, Neutral, Item::Moved)
+            }
+            Self::Move { tenant, put: moves::Put::Arrival(_) } => watched(tenant, Neutral, Item::Moved),
             // A contract caps grants, and one route rule can hide another.
             Self::Elevation { tenant, put: Put::External(_) }
             | Self::PutRoute { tenant, .. }
             | Self::DeleteRoute { tenant, .. } => unwatched(tenant, MayRemove),
-            Self::Elevation { tenant, .. } | Self::PutQuotas { tenant, .. } | Self::Idp { tenant, .. } => {
-                unwatched(tenant, Neutral)
-            }
+            Self::Elevation { tenant, .. }
+            | Self::PutQuotas { tenant, .. }
+            | Self::Idp { tenant, .. }
+            | Self::Move { tenant, .. } => unwatched(tenant, Neutral),
             Self::Webhook { tenant, effect, .. } => {
                 Description { has_secrets: matches!(effect, WebhookEffect::Put(_)), ..unwatched(tenant, Neutral) }
             }

@@ -299,6 +299,8 @@ pub(super) fn is_relay<S: State>(
     let Context { state, tenant, clock, .. } = context;
     let Ok(scope) = format!("entitlement:{tenant}/{}", request.entitlement).parse() else { return Ok(false) };
     let Some(created) = state.tenant(tenant)?.map(|tenant| tenant.created) else { return Ok(false) };
+    // A move revokes the older grants, and translates the tenant's revision.
+    let created = if state.arrival(tenant)?.is_some() { portcullis_model::Revision::default() } else { created };
     let system = TenantId::system();
     let filter = GrantFilter { subject: Some(caller.clone()), role: None, scope: Some(scope) };
     for grant in state.live_grants(&system, &filter, portcullis_model::limit::ENDED_BY_FILTER_MAX)? {

@@ -6,14 +6,19 @@ use portcullis_model::{GroupId, Revision, TenantId};
 
 use super::Memory;
 use crate::Read;
+use crate::shard::moves::{self, Arrival, ListedMove, Transit};
+use crate::shard::recovery::RootRecovery;
 use crate::shard::{Placement, Progress, Put, Records, Shard};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Shards {
     listed: BTreeMap<GroupId, Shard>,
     placements: BTreeMap<TenantId, Placement>,
+    moves: BTreeMap<TenantId, ListedMove>,
+    transits: BTreeMap<TenantId, Transit>,
     head: Option<Revision>,
     progress: Option<Progress>,
+    recovery: Option<RootRecovery>,
 }
 
 impl Shards {
@@ -22,15 +27,52 @@ impl Shards {
             Put::Shard(shard) => drop(self.listed.insert(shard.id, Shard::clone(shard))),
             Put::Placement(placement) => drop(self.placements.insert(placement.tenant.clone(), placement.clone())),
             Put::NoPlacement(tenant) => drop(self.placements.remove(tenant)),
-            // No command reads addresses.
-            Put::Node(_) => {}
+            Put::Move(listed) => drop(self.moves.insert(listed.of.tenant.clone(), ListedMove::clone(listed))),
+            // No command reads these.
+            Put::Node(_) | Put::Incarnation(_) => {}
+            Put::Recovery(recovery) => self.recovery = Some(RootRecovery::clone(recovery)),
             Put::Head { revision, .. } => self.head = Some(*revision),
             Put::Progress(progress) => self.progress = Some(*progress),
         }
     }
 }
 
+impl Memory {
+    pub(super) fn apply_move(&mut self, tenant: &TenantId, put: &moves::Put) {
+        match put {
+            moves::Put::Transit(transit) => drop(self.shards.transits.insert(tenant.clone(), Transit::clone(transit))),
+            moves::Put::Copy { rows } => rows.iter().for_each(|row| self.apply_effect(row)),
+            moves::Put::Arrival(arrival) => self.contents_mut(tenant).arrival = Some(*arrival),
+            moves::Put::Event(_) => {}
+        }
+    }
+}
+
 impl Records for Memory {
+    fn root_recovery(&self) -> Read<Option<RootRecovery>> {
+        Ok(self.shards.recovery.clone())
+    }
+
+    fn listed_move(&self, tenant: &TenantId) -> Read<Option<ListedMove>> {
+        Ok(self.shards.moves.get(tenant).cloned())
+    }
+
+    fn listed_moves(&self) -> Read<Vec<ListedMove>> {
+        Ok(self.shards.moves.values().cloned().collect())
+    }
+
+    fn transit(&self, tenant: &TenantId) -> Read<Option<Transit>> {
+        Ok(self.shards.transits.get(tenant).cloned())
+    }
+
+    fn transits(&self) -> Read<Vec<Transit>> {
+        Ok(self.shards.transits.values().cloned().collect())
+    }
+
+    fn arrival(&self, tenant: &TenantId) -> Read<Option<Arrival>> {
+        Ok(self.contents(tenant).and_then(|contents| contents.arrival))
+    }
+
     fn shards(&self) -> Read<Vec<Shard>> {
         Ok(self.shards.listed.values().cloned().collect())
     }

@@ -231,6 +231,7 @@ impl Reapplication {
             | Effect::PutDeactivation { .. }
             | Effect::DeleteDeactivation { .. }
             | Effect::Import { .. }
+            | Effect::Move { .. }
             | inert_effect!() => Vec::new(),
         })
     }

@@ -75,6 +75,7 @@ pub(super) fn effect(effect: &Effect) -> String {
         Effect::PruneChanges { upto, .. } => format!("changes pruned up to {upto}"),
         Effect::HistoryRetention { seconds } => format!("history for {seconds} s"),
         Effect::Shard(put) => put.text(),
+        Effect::Move { tenant, put } => put.text(tenant),
         Effect::HistoryFloor(floor) => format!("history from {floor}"),
         Effect::EraseSubject { subject, rows, last } => {
             format!("erase {subject} in {} rows{}", rows.len(), if *last { ", the last" } else { "" })

@@ -1,16 +1,18 @@
 //! Script syntax for shards. Each command starts with `shard`.
 //!
 //! - In the root: `register-node NODE`, `create NAME NODE…`, `change ID NAME CHANGE`, `place TENANT SHARD` and `release TENANT
-//!   GENERATION`. A change is `formed`, `voter NODE`, `learner NODE`, `remove NODE` or `delete`.
+//!   GENERATION`. A change is `formed`, `voter NODE`, `learner NODE`, `replace NODE NODE`, `remove NODE` or `delete`.
 //! - In another shard: `initialise CLUSTER ID FOUNDER`, `copy CONTINUES POSITION ROW…`, `block CALLER` and `unblock CALLER`. A
 //!   row is `TENANT=GENERATION` or `TENANT=none`.
-//! - In any shard: `stamp-time`.
+//! - In any shard: `stamp-time`, and `step TENANT ID FROM TO STEP` of a move, whose tenant has generation 1. A step is `leave`,
+//!   `fence`, `cancel`, `release`, `resume`, `arrive` or `discard`.
 
 use portcullis_model::{GroupId, NodeId, Revision};
 
 use super::{LineError, number};
 use crate::VERSION_SUPPORTED;
 use crate::shard::copy::Row;
+use crate::shard::moves::{Move, MoveStep, StepMove};
 use crate::shard::{
     BlockCaller, ChangeShard, CopySystem, CreateShard, InitialiseShard, Membership, PlaceTenant, RegisterNode,
     Registration, ReleaseTenant, ShardChange, StampTime, Step,
@@ -40,6 +42,7 @@ pub(super) fn step(words: &[&str]) -> Result<Step, LineError> {
         }
         ["initialise", cluster, id, founder] => Step::InitialiseShard(InitialiseShard {
             cluster: cluster.parse()?,
+            origin: cluster.parse()?,
             shard: GroupId(number(id)?),
             founder: node(founder)?,
             version: VERSION_SUPPORTED,
@@ -54,6 +57,24 @@ pub(super) fn step(words: &[&str]) -> Result<Step, LineError> {
             Step::BlockCaller(BlockCaller { caller: caller.parse()?, is_blocked: *verb == "block" })
         }
         ["stamp-time"] => Step::StampTime(StampTime),
+        ["step", tenant, id, from, to, step] => {
+            let (id, from, to) = (Revision(number(id)?), GroupId(number(from)?), GroupId(number(to)?));
+            let of = Move { tenant: tenant.parse()?, id, generation: Revision(1), from, to };
+            Step::StepMove(StepMove { of, step: move_step(step, id)? })
+        }
+        _ => return Err(LineError::Unclear),
+    })
+}
+
+fn move_step(word: &str, id: Revision) -> Result<MoveStep, LineError> {
+    Ok(match word {
+        "leave" => MoveStep::Leave,
+        "fence" => MoveStep::Fence(Vec::new()),
+        "cancel" => MoveStep::Cancel,
+        "release" => MoveStep::Release(id),
+        "resume" => MoveStep::Resume(id),
+        "arrive" => MoveStep::Arrive,
+        "discard" => MoveStep::Discard,
         _ => return Err(LineError::Unclear),
     })
 }
@@ -63,6 +84,7 @@ fn change(words: &[&str]) -> Result<ShardChange, LineError> {
         ["formed"] => ShardChange::Formed,
         ["voter", id] => ShardChange::AddNode(node(id)?, Membership::Voter),
         ["learner", id] => ShardChange::AddNode(node(id)?, Membership::Learner),
+        ["replace", old, new] => ShardChange::Replace(node(old)?, node(new)?),
         ["remove", id] => ShardChange::RemoveNode(node(id)?),
         ["delete"] => ShardChange::Delete,
         _ => return Err(LineError::Unclear),

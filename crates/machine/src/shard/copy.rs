@@ -56,6 +56,8 @@ pub struct Rows(BTreeMap<Key, Row>);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InitialiseShard {
     pub cluster: ClusterId,
+    /// The id under which the cluster was first initialised.
+    pub origin: ClusterId,
     pub shard: GroupId,
     pub founder: NodeId,
     /// The cluster's active version.
@@ -91,7 +93,12 @@ impl Row {
                     (placed.shard == shard).then(|| Self::Tenant(placed.tenant.clone(), Some(placed.generation)))
                 }
                 Put::NoPlacement(tenant) => Some(Self::Tenant(tenant.clone(), None)),
-                Put::Node(_) | Put::Head { .. } | Put::Progress(_) => None,
+                Put::Node(_)
+                | Put::Head { .. }
+                | Put::Progress(_)
+                | Put::Move(_)
+                | Put::Incarnation(_)
+                | Put::Recovery(_) => None,
             }
         } else if let Effect::ActiveVersion(version) = effect {
             Some(Self::Version(*version))
@@ -136,6 +143,7 @@ impl Row {
             | Item::Risk(..)
             | Item::Alert(_)
             | Item::Import(_)
+            | Item::Moved
             | Item::TenantDeleted => None,
         }
     }
@@ -169,7 +177,7 @@ impl Row {
         }
     }
 
-    fn declare(&self, WriteSet { may_add, may_remove }: &mut WriteSet) {
+    pub(super) fn declare(&self, WriteSet { may_add, may_remove }: &mut WriteSet) {
         let system = TenantId::system;
         let mut either = |touch: Touch| {
             may_add.push(touch.clone());
@@ -211,15 +219,26 @@ impl Row {
         progress: &mut Progress,
         effects: &mut Vec<Effect>,
     ) -> Read<()> {
+        if let Self::Version(version) = self {
+            effects.extend((*version > context.state.active_version()?).then_some(Effect::ActiveVersion(*version)));
+        } else if let Self::Tenant(id, generation) = self {
+            write_tenant(context, (id, *generation), progress.shard, effects)?;
+        }
+        progress.is_serving |= *self == Self::Serving;
+        self.write_right(context, effects)
+    }
+
+    /// Returns whether it is a row of `system`, and not about the shard itself.
+    pub fn is_right(&self) -> bool {
+        !matches!(self, Self::Version(_) | Self::Serving | Self::Tenant(..))
+    }
+
+    /// Like [`Self::write`], for the rows of `system` only.
+    pub(super) fn write_right<S: State>(&self, context: &Context<'_, S>, effects: &mut Vec<Effect>) -> Read<()> {
         let Context { state, revision, .. } = *context;
         let tenant = TenantId::system();
         match self {
-            Self::Version(version) if *version > state.active_version()? => {
-                effects.push(Effect::ActiveVersion(*version));
-            }
-            Self::Version(_) => {}
-            Self::Serving => progress.is_serving = true,
-            Self::Tenant(id, generation) => write_tenant(context, (id, *generation), progress.shard, effects)?,
+            Self::Version(_) | Self::Serving | Self::Tenant(..) => {}
             Self::Role(id, role) => match (state.role(&tenant, id)?, role) {
                 (old, Some(role)) => {
                     let created = old.map_or(revision, |old| old.created);
@@ -275,7 +294,8 @@ fn write_tenant<S: State>(
     effects: &mut Vec<Effect>,
 ) -> Read<()> {
     let known = context.state.placement(id)?.map(|placement| placement.generation);
-    if known == generation {
+    // While the tenant moves, the root lags behind the shards.
+    if known == generation || context.state.transit(id)?.is_some_and(|transit| !transit.stage.is_finished()) {
         return Ok(());
     }
     if known.is_some() && context.state.has_tenant(id)? {
@@ -352,7 +372,8 @@ impl InitialiseShard {
         if context.state.cluster()?.is_some() {
             return Err(crate::Refusal::AlreadyInitialised.into());
         }
-        let progress = Progress { shard: self.shard, position: Revision::default(), is_serving: false };
+        let progress =
+            Progress { shard: self.shard, origin: self.origin, position: Revision::default(), is_serving: false };
         let effects = vec![
             Effect::Cluster(self.cluster),
             Effect::AdmitNode(self.founder),

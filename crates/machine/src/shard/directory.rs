@@ -40,6 +40,8 @@ pub enum ShardChange {
     /// The node has left the shard's Raft group.
     RemoveNode(NodeId),
     Delete,
+    /// Adds the second node as a learner, to take the place of the first.
+    Replace(NodeId, NodeId),
 }
 
 impl RegisterNode {
@@ -62,9 +64,8 @@ impl CreateShard {
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided, Stop> {
         let state = context.state;
-        if !is_valid(&self.name) {
-            return Err(Refusal::NameInvalid(self.name.chars().take(2 * NAME_BYTES_MAX).collect()).into());
-        }
+        check_name(&self.name)?;
+        super::recovery::require_recovered(state)?;
         // A copy has no schema. Only a cluster version from before authentication could write one.
         if state.schema(context.tenant)?.is_some() {
             return Err(crate::Refusal::SchemaOfSystem.into());
@@ -80,17 +81,11 @@ impl CreateShard {
         self.voters.iter().try_for_each(|node| require_node(state, *node))?;
         let last = state.shards()?.last().map_or(GroupId::FIRST, |shard| shard.id);
         let id = last.0.checked_add(1).filter(|_| others.len() < SHARDS_MAX);
-        let shard = Shard {
-            id: GroupId(id.ok_or(Refusal::TooMany { max: SHARDS_MAX as u64 })?),
-            name: self.name.clone(),
-            regions: self.regions.clone(),
-            founder,
-            members: self.voters.iter().map(|node| (*node, Membership::Voter)).collect(),
-            removed: BTreeSet::new(),
-            state: Phase::Forming,
-        };
+        let id = GroupId(id.ok_or(Refusal::TooMany { max: SHARDS_MAX as u64 })?);
+        let members = self.voters.iter().map(|node| (*node, Membership::Voter)).collect();
+        let shard = Shard { members, ..Shard::new(id, self.name.clone(), self.regions.clone(), founder) };
         // A node that has not seen the shard would not wait for it, so it must authorize its writes again.
-        Ok(((), vec![Effect::Shard(Put::Shard(Box::new(shard))), Effect::RightsReduced(context.revision)]))
+        Ok(((), vec![shard.put(), Effect::RightsReduced(context.revision)]))
     }
 }
 
@@ -109,11 +104,14 @@ impl ChangeShard {
         }
         let mut shard = before.clone();
         match self.change {
-            ShardChange::Formed => shard.state = Phase::Serving,
-            ShardChange::AddNode(..) | ShardChange::RemoveNode(_) if shard.state == Phase::Forming => {
-                return Err(Refusal::Forming(name()).into());
+            ShardChange::Formed if shard.state == Phase::Forming => shard.state = Phase::Serving,
+            ShardChange::Formed => shard.require_serving()?,
+            ShardChange::AddNode(..) | ShardChange::RemoveNode(_) | ShardChange::Replace(..)
+                if let Err(refusal) = shard.require_serving() =>
+            {
+                return Err(refusal.into());
             }
-            ShardChange::AddNode(node, _) if shard.removed.contains(&node) => {
+            ShardChange::AddNode(node, _) | ShardChange::Replace(_, node) if shard.removed.contains(&node) => {
                 return Err(Refusal::NodeRemoved { node, shard: name() }.into());
             }
             ShardChange::AddNode(node, membership) => {
@@ -124,7 +122,15 @@ impl ChangeShard {
                     *current = membership;
                 }
             }
+            ShardChange::Replace(old, new) => {
+                require_node(state, new)?;
+                if shard.members.contains_key(&old) && old != new {
+                    shard.members.entry(new).or_insert(Membership::Learner);
+                    shard.replacements.insert(old, new);
+                }
+            }
             ShardChange::RemoveNode(node) => {
+                shard.replacements.retain(|old, new| *old != node && *new != node);
                 shard.removed.extend(shard.members.remove(&node).map(|_| node));
                 if !shard.members.values().any(|membership| *membership == Membership::Voter) {
                     return Err(Refusal::NoVoter.into());
@@ -134,24 +140,31 @@ impl ChangeShard {
                 if let Some(placement) = state.placements()?.into_iter().find(|placed| placed.shard == shard.id) {
                     return Err(Refusal::NotEmpty { shard: name(), tenant: placement.tenant }.into());
                 }
-                shard.state = Phase::Deleted;
-                shard.members.clear();
-                shard.removed.clear();
+                let mut moves = state.listed_moves()?.into_iter().filter(|listed| !listed.phase.is_finished());
+                if let Some(listed) = moves.find(|listed| [listed.of.from, listed.of.to].contains(&shard.id)) {
+                    return Err(Refusal::MoveUnfinished(listed.of.tenant).into());
+                }
+                // A shard that has yet to report may have tenants that the root does not know.
+                if shard.state != Phase::Forming && !shard.members.is_empty() {
+                    super::recovery::require_recovered(state)?;
+                }
+                shard = Shard { state: Phase::Deleted, ..shard.without_members() };
             }
         }
-        let changed = (shard != before).then(|| Effect::Shard(Put::Shard(Box::new(shard))));
+        let changed = (shard != before).then(|| shard.put());
         Ok(((), Vec::from_iter(changed)))
     }
 }
 
-fn require_node<S: State>(state: &S, node: NodeId) -> Result<(), Stop> {
+pub(super) fn require_node<S: State>(state: &S, node: NodeId) -> Result<(), Stop> {
     if state.is_admitted(node)? && !state.is_retired(node)? { Ok(()) } else { Err(Refusal::NodeUnknown(node).into()) }
 }
 
 /// Names appear in headers, metric labels and the origin of an audit log.
-fn is_valid(name: &str) -> bool {
-    name != ROOT_NAME
+pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
+    let is_valid = name != ROOT_NAME
         && name.len() <= NAME_BYTES_MAX
         && name.starts_with(|first: char| first.is_ascii_lowercase())
-        && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
+        && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
+    if is_valid { Ok(()) } else { Err(Refusal::NameInvalid(name.chars().take(2 * NAME_BYTES_MAX).collect())) }
 }

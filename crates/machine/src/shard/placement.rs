@@ -3,7 +3,7 @@
 use portcullis_model::{Revision, Tenant, TenantId};
 use serde::{Deserialize, Serialize};
 
-use super::{Phase, Placement, Put, Refusal, named};
+use super::{Placement, Put, named};
 use crate::command::{Context, Decided, DeleteTenant, Stop};
 use crate::{Effect, State, WriteSet};
 
@@ -30,12 +30,11 @@ impl PlaceTenant {
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Tenant>, Stop> {
         let Context { state, revision, .. } = *context;
         let shard = named(state, &self.shard)?;
-        if shard.state != Phase::Serving {
-            return Err(Refusal::Forming(shard.name).into());
-        }
+        shard.require_serving()?;
         if state.has_tenant(&self.id)? || state.placement(&self.id)?.is_some() {
             return Err(crate::Refusal::TenantExists(self.id.clone()).into());
         }
+        super::moves::require_at_rest(context, &self.id)?;
         let placement = Placement { tenant: self.id.clone(), shard: shard.id, generation: revision };
         Ok((Tenant { id: self.id.clone(), created: revision }, vec![Effect::Shard(Put::Placement(placement))]))
     }

@@ -28,21 +28,39 @@ pub enum Refusal {
     NodeInUse { node: NodeId, shard: String },
     #[error("shard `{0}` is still forming: start its nodes and repeat `shard create`, or delete it")]
     Forming(String),
-    #[error("shard `{shard}` has tenants, such as `{tenant}`: delete them first")]
+    #[error("shard `{shard}` has tenants, such as `{tenant}`: move or delete them first")]
     NotEmpty { shard: String, tenant: TenantId },
     #[error("only the root shard applies this command: send it without a shard")]
     RootOnly,
     #[error("the root shard has no blocks: lock or deactivate the subject in tenant `system`, or revoke the key")]
     NotInRoot,
-    #[error("the copy of `system` has changed since this batch was read: read it again")]
+    #[error("the copy has changed since this batch was read: read it again")]
     CopyOutOfStep,
     #[error(
-        "the cluster has the shard `{0}`, and backups do not cover shards: recover the root's nodes, or use a backup \
-         from before the first shard"
+        "the cluster has the shard `{0}`: name each shard with `--running-shards` or `--lost-shards`, as the guide to \
+         recovering shards describes"
     )]
-    NotRestorable(String),
+    NotConfirmed(String),
     #[error("in tenant `system`, lock ids that begin with `{ID_PREFIX}` are reserved for blocks: choose another id")]
     LockIdReserved,
+    #[error("tenant `{0}` is being handed over to another shard: retry the request, and see `tenant get {0}`")]
+    Moving(TenantId),
+    #[error("tenant `{0}` is being moved: wait until that has finished, or run `tenant move {0} --cancel`")]
+    MoveUnfinished(TenantId),
+    #[error("tenant `{0}` always stays in the root shard: move another tenant")]
+    Immovable(TenantId),
+    #[error(
+        "the source blocks a caller that the destination does not: run `shard block` there, or revoke the caller and run \
+         `shard unblock` in the source"
+    )]
+    BlocksDiffer,
+    #[error("shard `{0}` is being recovered: restore it if that is still to do, and see `shard list`")]
+    Recovering(String),
+    #[error(
+        "the root was recovered, and has yet to hear from these shards: {}; start their nodes, or restore them",
+        .0.join(", ")
+    )]
+    AwaitsShards(Vec<String>),
 }
 
 impl Refusal {
@@ -50,15 +68,20 @@ impl Refusal {
         match self {
             Self::Missing(_) => "SHARD_NOT_FOUND",
             Self::Exists(_) => "SHARD_EXISTS",
-            Self::NameInvalid(_) | Self::NoVoter | Self::NotInRoot | Self::RootOnly | Self::LockIdReserved => {
-                "SHARD_INVALID"
-            }
+            Self::NameInvalid(_)
+            | Self::NoVoter
+            | Self::NotInRoot
+            | Self::RootOnly
+            | Self::LockIdReserved
+            | Self::Immovable(_) => "SHARD_INVALID",
             Self::TooMany { .. } => "TOO_MANY",
             Self::NodeUnknown(_) | Self::NodeRemoved { .. } | Self::NodeInUse { .. } => "SHARD_MEMBERSHIP",
             Self::Forming(_) => "SHARD_FORMING",
             Self::NotEmpty { .. } => "SHARD_NOT_EMPTY",
+            Self::Moving(_) => "TENANT_MOVING",
+            Self::MoveUnfinished(_) | Self::BlocksDiffer => "MOVE_UNFINISHED",
             Self::CopyOutOfStep => "CONCURRENT_CHANGE",
-            Self::NotRestorable(_) => "SHARDS_NOT_BACKED_UP",
+            Self::NotConfirmed(_) | Self::Recovering(_) | Self::AwaitsShards(_) => "SHARD_RECOVERING",
         }
     }
 
@@ -66,9 +89,12 @@ impl Refusal {
         match self {
             Self::Missing(_) => RefusalKind::NotFound,
             Self::Exists(_) => RefusalKind::AlreadyExists,
-            Self::NameInvalid(_) | Self::NoVoter | Self::NotInRoot | Self::RootOnly | Self::LockIdReserved => {
-                RefusalKind::InvalidArgument
-            }
+            Self::NameInvalid(_)
+            | Self::NoVoter
+            | Self::NotInRoot
+            | Self::RootOnly
+            | Self::LockIdReserved
+            | Self::Immovable(_) => RefusalKind::InvalidArgument,
             Self::TooMany { .. } => RefusalKind::ResourceExhausted,
             Self::NodeUnknown(_)
             | Self::NodeRemoved { .. }
@@ -76,8 +102,20 @@ impl Refusal {
             | Self::Forming(_)
             | Self::NotEmpty { .. }
             | Self::CopyOutOfStep
-            | Self::NotRestorable(_) => RefusalKind::FailedPrecondition,
+            | Self::Moving(_)
+            | Self::MoveUnfinished(_)
+            | Self::BlocksDiffer
+            | Self::NotConfirmed(_)
+            | Self::Recovering(_)
+            | Self::AwaitsShards(_) => RefusalKind::FailedPrecondition,
         }
+    }
+}
+
+impl crate::Refusal {
+    /// Returns whether the node repeats the request, after it has authorized or routed it again.
+    pub(crate) fn is_retried(&self) -> bool {
+        matches!(self, Self::RightsChanged(_) | Self::Shard(Refusal::Moving(_)))
     }
 }
 

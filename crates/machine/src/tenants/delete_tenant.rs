@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::{Context, Decided, Stop};
 use crate::elevation::{DeleteEntitlement, Put};
 use crate::rbac::revoke_grants::revoke;
+use crate::shard::moves;
 use crate::{Effect, Read, Refusal, State, Touch, WebhookEffect, WriteSet, since};
 
 /// Deletes a tenant and all its data except change records, and removes whatever gives rights over it. Runs in
@@ -57,6 +58,7 @@ impl DeleteTenant {
         if context.state.tenant(&self.id)?.is_none() {
             return Err(Refusal::TenantMissing(self.id.clone()).into());
         }
+        moves::require_at_rest(context, &self.id)?;
         let mut effects = if context.version >= since::WEBHOOK_DRAINING { self.drain(context)? } else { Vec::new() };
         effects.push(Effect::DropTenant(self.id.clone()));
         // Another shard leaves that to `ReleaseTenant` in the root.

@@ -421,7 +421,12 @@ impl Admin<'_> {
     /// Retires the id before removing the member, so that the node can never rejoin with it.
     #[expect(clippy::wildcard_enum_match_arm, reason = "every other failure is passed on")]
     pub(crate) async fn remove_as_leader(self, id: NodeId) -> Answer {
+        let replace =
+            async || self.node.shards().replace_everywhere(id).boxed().await.map_err(|error| error.to_string());
         if self.is_registered(id) {
+            if let Err(why) = replace().await {
+                return Answer::Failed(why);
+            }
             return self.change_directory(RetireNode { node: id }).boxed().await;
         }
         if !self.node.group.status().nodes.iter().any(|node| node.id == id) {
@@ -432,6 +437,9 @@ impl Admin<'_> {
         }
         if id == self.node.id() {
             return self.transfer_before_removal().await;
+        }
+        if let Err(why) = replace().await {
+            return Answer::Failed(why);
         }
         match self
             .node

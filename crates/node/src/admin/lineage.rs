@@ -12,7 +12,15 @@ impl<'n> History<'n> {
     /// it survives a restore, and
     /// so do the audit log's name and keys, and the secrets and event ids of webhooks. `None` until the node has a state.
     pub fn original_cluster(self) -> Option<ClusterId> {
+        if !self.node.is_root() {
+            return self.node.shards().progress().map(|progress| progress.origin);
+        }
         self.lineage().ok()??.origin().or_else(|| self.node.cluster())
+    }
+
+    /// Returns the id in the names of this group's backups. `None` until the node has a state.
+    pub fn series(self) -> Option<ClusterId> {
+        self.node.reader.series().ok()?
     }
 
     /// Returns the ids of the clusters whose state this one took over, oldest first.

@@ -6,10 +6,11 @@
 //! Tokens and cursors name only a revision. So that none of the previous cluster is taken for one of the new, revisions
 //! continue at the Unix time in microseconds: no cluster commits a million entries a second.
 
+pub(crate) mod sharded;
 pub(crate) mod skip;
 mod staging;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -18,8 +19,7 @@ use portcullis_consensus::{Peer, offline};
 use portcullis_lease::Faults;
 use portcullis_machine::command::{RaiseVersion, RestoreCluster, Succession};
 use portcullis_machine::{Applied, Command, Envelope, Stamp, since};
-use portcullis_model::{Actor, Authority, ClusterId, NodeId, Reason, Revision, TenantId, Timestamp, Verified};
-use portcullis_storage::ROOT_GROUP;
+use portcullis_model::{Actor, Authority, ClusterId, GroupId, NodeId, Reason, Revision, TenantId, Timestamp, Verified};
 use portcullis_storage::log::{self, Log, LogId};
 use portcullis_storage::state::{self, Store};
 
@@ -40,6 +40,7 @@ pub struct Rebuild {
     /// The survivor's log, whose lock keeps its node from starting.
     survivor: Option<Log>,
     staging: Staging,
+    group: GroupId,
     node: NodeId,
     /// The revision after which the state may differ from what the previous cluster committed.
     diverges_after: Option<Revision>,
@@ -50,6 +51,8 @@ pub struct Rebuild {
 pub struct Contents {
     /// The cluster that the state belongs to.
     pub cluster: ClusterId,
+    /// The id in the names of its backups.
+    pub series: ClusterId,
     /// The term of the last entry.
     pub term: u64,
     /// The revision of the last entry.
@@ -86,6 +89,15 @@ pub enum RebuildError {
     NoNode(PathBuf),
     #[error("there is nothing to recover: this node has not received the state of any cluster")]
     NoCluster,
+    #[error(
+        "the data in `{}` is from before a recovery or the node's removal, and lacks the revocations since: use another node or a \
+         backup, or delete `log/SUPERSEDED` in that folder to lose them",
+        .0.display()
+    )]
+    Superseded(PathBuf),
+    /// The state does not fit the cluster, or what the operator said about its shards.
+    #[error("{0}")]
+    Shard(String),
     #[error(transparent)]
     Open(#[from] StartError),
     #[error("the state cannot be rebuilt")]
@@ -94,10 +106,11 @@ pub enum RebuildError {
 
 impl Rebuild {
     /// Begins a restore for `node` into a folder that is missing or empty.
-    pub fn empty(data_dir: &Path, node: NodeId) -> Result<Self, RebuildError> {
+    pub fn empty(data_dir: &Path, group: GroupId, node: NodeId) -> Result<Self, RebuildError> {
         let staging = Staging::in_empty(data_dir)?;
         Ok(Self {
-            store: open_state(&staging.path(), Faults::default())?,
+            store: open_state(&staging.path(), group, Faults::default())?,
+            group,
             survivor: None,
             staging,
             node,
@@ -107,11 +120,14 @@ impl Rebuild {
 
     /// Begins with a copy of a stopped node's state, and applies the rest of its log.
     pub fn of_survivor(data_dir: &Path) -> Result<Self, RebuildError> {
-        let Stopped { mut store, log, staging, node } = Stopped::copy(data_dir, Faults::default())?;
+        if crate::shards::superseded_by(data_dir).is_some() {
+            return Err(RebuildError::Superseded(data_dir.to_owned()));
+        }
+        let Stopped { mut store, log, staging, group, node } = Stopped::copy(data_dir, Faults::default())?;
         let applied = store.applied().map_or(0, |applied| applied.index);
         // An entry that is not known to be committed may be a revocation that was acknowledged.
         offline::apply_remaining(&log, &mut store, &mut |_| ()).map_err(failed)?;
-        Ok(Self { store, survivor: Some(log), staging, node, diverges_after: Some(Revision(applied)) })
+        Ok(Self { store, survivor: Some(log), staging, group, node, diverges_after: Some(Revision(applied)) })
     }
 
     /// Completes or discards an interrupted rebuild. A node calls this before it reads its data folder.
@@ -150,6 +166,7 @@ impl Rebuild {
         let last = Revision(applied.index);
         Ok(Contents {
             cluster,
+            series: reader.series().map_err(failed)?.unwrap_or(cluster),
             term: applied.term,
             last,
             committed: self.diverges_after.unwrap_or(last),
@@ -160,27 +177,44 @@ impl Rebuild {
     }
 
     /// Makes the state that of the new cluster `cluster`, and returns the index of the audit leaf that records this.
-    /// `authorities` are the current ones, encrypted for that cluster.
+    /// `authorities` are the current ones, encrypted for that cluster. `lost` are the shards that will be restored next.
     pub fn take_new_identity(
         &mut self,
         cluster: ClusterId,
         authorities: Vec<Authority>,
+        lost: &BTreeSet<String>,
         reason: Option<Reason>,
     ) -> Result<u64, RebuildError> {
-        let Contents { cluster: previous, term, last, committed, changed_at, .. } = self.contents()?;
-        let first = first_revision(last, changed_at, SystemClock.wall());
-        offline::make_sole_voter(&mut self.store, LogId { term: term + 1, index: first.0 }, self.node)
-            .map_err(failed)?;
-        let reader = self.store.reader();
-        if reader.active_version().map_err(failed)? < since::RESTORE {
-            let raise = Command::RaiseVersion(RaiseVersion { version: since::RESTORE });
-            self.apply(TenantId::system(), raise, None)?.result.map_err(failed)?;
-        }
-        let leaf = reader.present().and_then(|present| present.tree_size()).map_err(failed)?;
-        let succession = Succession { previous, committed, last, first };
+        let before = self.contents()?;
+        let succession = self.succeed(&before, before.last)?;
+        self.raise_to(since::RESTORE)?;
+        self.await_lost(lost, &before)?;
+        let leaf = self.next_leaf()?;
         let restore = RestoreCluster { cluster, node: self.node, succession, authorities };
         self.apply(TenantId::system(), Command::RestoreCluster(Box::new(restore)), reason)?.result.map_err(failed)?;
         Ok(leaf)
+    }
+
+    /// Makes the node the only voter, at a revision that the previous group cannot have reached.
+    fn succeed(&mut self, before: &Contents, above: Revision) -> Result<Succession, RebuildError> {
+        let Contents { series: previous, term, last, committed, changed_at, .. } = *before;
+        let first = first_revision(last.max(above), changed_at, SystemClock.wall());
+        offline::make_sole_voter(&mut self.store, LogId { term: term + 1, index: first.0 }, self.node)
+            .map_err(failed)?;
+        Ok(Succession { previous, committed, last, first })
+    }
+
+    fn raise_to(&mut self, version: u32) -> Result<(), RebuildError> {
+        if self.store.reader().active_version().map_err(failed)? < version {
+            self.apply(TenantId::system(), Command::RaiseVersion(RaiseVersion { version }), None)?
+                .result
+                .map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    fn next_leaf(&self) -> Result<u64, RebuildError> {
+        self.store.reader().present().and_then(|present| present.tree_size()).map_err(failed)
     }
 
     /// Applies a command of the node itself at the next revision. A refusal is part of the result.
@@ -217,11 +251,11 @@ impl Rebuild {
     pub fn commit(mut self) -> Result<(), RebuildError> {
         let Contents { cluster, term, last, .. } = self.contents()?;
         self.store.sync().map_err(failed)?;
-        let Self { store, survivor, staging, node, .. } = self;
+        let Self { store, survivor, staging, group, node, .. } = self;
         drop(store);
         let folder = staging.path();
         fs::create_dir_all(folder.join("log")).map_err(folder_error(&folder))?;
-        let log = open_log(&folder, node)?;
+        let log = open_log(&folder, log::Owner { group: group.0, node: node.0 })?;
         log.adopter().adopt(cluster.0).map_err(folder_error(&folder))?;
         offline::begin_log(&log, LogId { term, index: last.0 }, node).map_err(folder_error(&folder))?;
         drop(log);
@@ -236,28 +270,30 @@ struct Stopped {
     store: Store,
     log: Log,
     staging: Staging,
+    group: GroupId,
     node: NodeId,
 }
 
 impl Stopped {
     fn copy(data_dir: &Path, faults: Faults) -> Result<Self, RebuildError> {
-        let (node, log) = Self::log(data_dir)?;
+        let (owner, log) = Self::log(data_dir)?;
+        let (group, node) = (GroupId(owner.group), NodeId(owner.node));
         let staging = Staging::in_existing(data_dir)?;
-        open_state(data_dir, faults)?.copy_to(&staging.path().join("state")).map_err(failed)?;
-        let store = open_state(&staging.path(), faults)?;
+        open_state(data_dir, group, faults)?.copy_to(&staging.path().join("state")).map_err(failed)?;
+        let store = open_state(&staging.path(), group, faults)?;
         let applied = store.applied().map_or(0, |applied| applied.index);
         if let Some(purged) = log.bounds().purged.map(|purged| purged.index).filter(|purged| *purged > applied) {
             return Err(StartError::StateLost { path: data_dir.join("state"), applied, purged }.into());
         }
-        Ok(Self { store, log, staging, node })
+        Ok(Self { store, log, staging, group, node })
     }
 
     /// Opens the log, whose lock keeps the node from starting.
-    fn log(data_dir: &Path) -> Result<(NodeId, Log), RebuildError> {
+    fn log(data_dir: &Path) -> Result<(log::Owner, Log), RebuildError> {
         staging::recover(data_dir)?;
         let owner = Log::owner(&data_dir.join("log")).map_err(StartError::from)?;
-        let node = NodeId(owner.ok_or_else(|| RebuildError::NoNode(data_dir.to_owned()))?.node);
-        Ok((node, open_log(data_dir, node)?))
+        let owner = owner.ok_or_else(|| RebuildError::NoNode(data_dir.to_owned()))?;
+        Ok((owner, open_log(data_dir, owner)?))
     }
 }
 
@@ -267,8 +303,7 @@ fn first_revision(last: Revision, changed_at: Timestamp, now: Timestamp) -> Revi
     Revision(if now >= changed_at && micros > last.0 { micros } else { micros.max(last.0) + SKIPPED_WITHOUT_CLOCK })
 }
 
-fn open_log(data_dir: &Path, node: NodeId) -> Result<Log, RebuildError> {
-    let owner = log::Owner { group: ROOT_GROUP.0, node: node.0 };
+fn open_log(data_dir: &Path, owner: log::Owner) -> Result<Log, RebuildError> {
     Log::open(&data_dir.join("log"), &log::Options::default(), owner).map_err(|error| {
         let log::OpenError::RocksDb { path, source } = &error else { return StartError::from(error).into() };
         if source.to_string().contains("While lock file") {
@@ -278,9 +313,8 @@ fn open_log(data_dir: &Path, node: NodeId) -> Result<Log, RebuildError> {
     })
 }
 
-fn open_state(data_dir: &Path, faults: Faults) -> Result<Store, StartError> {
-    let options =
-        state::Options { memory_budget_bytes: MEMORY_BUDGET_BYTES, faults, ..state::Options::new(ROOT_GROUP) };
+fn open_state(data_dir: &Path, group: GroupId, faults: Faults) -> Result<Store, StartError> {
+    let options = state::Options { memory_budget_bytes: MEMORY_BUDGET_BYTES, faults, ..state::Options::new(group) };
     Store::open(&data_dir.join("state"), &options, &mut |_| ()).map_err(|error| {
         let state::OpenError::RocksDb { path, source } = &error else { return error.into() };
         inaccessible(path, source.to_string()).unwrap_or_else(|| error.into())

@@ -2,20 +2,28 @@
 
 use portcullis_consensus::Peer;
 use portcullis_machine::shard::copy::Row;
+use portcullis_machine::shard::moves::{Batch, Cursor, ListedMove, Move, MovePhase, MoveStep, Stage, Transit};
+use portcullis_machine::shard::recovery::{ReclaimShard, RootRecovery};
 use portcullis_machine::shard::{Membership, Phase, Shard};
 use portcullis_machine::{Action, Outcome, command};
 use portcullis_model::{ClusterId, GroupId, NodeId, Revision, Timestamp, Trust};
 use portcullis_storage::golden::GoldenFile;
-use portcullis_storage::state::Supply;
+use portcullis_storage::state::{Claim, Stay, Supply};
 
 use super::write_request;
-use crate::shards::{Directory, Reply, Request, ShardError, ShardHealth, Suspect, Unconfirmed};
+use crate::shards::moves::{Outbox, Supplied};
+use crate::shards::{
+    Directory, Location, MoveReply, MoveRequest, MoveStatus, Reply, Request, ShardError, ShardHealth, Suspect,
+    Unconfirmed,
+};
 use crate::write::propose::InForce;
 
 pub(super) fn check(frozen: &mut GoldenFile) {
     frozen.chain("ShardRequest", request_after);
     frozen.chain("ShardReply", reply_after);
     frozen.chain("ShardError", error_after);
+    frozen.chain("MoveRequest", move_request_after);
+    frozen.chain("MoveReply", move_reply_after);
 }
 
 pub(super) fn peer() -> Peer {
@@ -33,10 +41,15 @@ fn directory() -> Box<Directory> {
         members: [(node, Membership::Voter)].into(),
         removed: [].into(),
         state: Phase::Serving,
+        replacements: [].into(),
+        incarnation: Revision(100),
+        former: [NodeId(3)].into(),
     };
     let (nodes, shards, tenants) = (vec![(node, peer())], vec![(id, shard)], vec![("t", id)]);
     let (cluster, root, retired) = (Some(ClusterId([9; 16])), vec![NodeId(1)], vec![NodeId(3)]);
     let fields = (Revision(300), cluster, nodes, root, shards, tenants, retired, Trust::default(), 10_u32);
+    let fields = (fields, vec![("t", ListedMove { of: of(), phase: MovePhase::Copying })], Revision(200));
+    let fields = (fields, Revision(150), Some(RootRecovery::default()), vec![ClusterId([8; 16])]);
     portcullis_storage::codec::decode(&portcullis_storage::codec::encode(&fields)).unwrap()
 }
 
@@ -45,7 +58,12 @@ fn request_after(previous: Option<&Request>) -> Option<Request> {
         None => Request::Adopt(directory()),
         Some(Request::Adopt(_)) => Request::Ping,
         Some(Request::Ping) => Request::Follow(Revision(300)),
-        Some(Request::Follow(_)) => Request::Supply { shard: GroupId(2), after: Revision(7), at_least: Revision(300) },
+        Some(Request::Follow(_)) => Request::Supply {
+            shard: GroupId(2),
+            incarnation: Revision(100),
+            after: Revision(7),
+            at_least: Revision(300),
+        },
         Some(Request::Supply { .. }) => {
             let write = write_request(Action::RaiseVersion(command::RaiseVersion { version: 2 }));
             Request::Write(Box::new(write), InForce::Here)
@@ -60,6 +78,7 @@ fn request_after(previous: Option<&Request>) -> Option<Request> {
             needs: vec!["read".to_owned()],
             is_lockable: true,
             key: "api_key:k".parse().ok(),
+            location: Location { epoch: Revision(300), shard: GroupId(2) },
         })),
         Some(Request::IsSuspended(_)) => Request::Found,
         Some(Request::Found) => Request::AddMember(NodeId(300), peer(), Membership::Learner),
@@ -67,7 +86,15 @@ fn request_after(previous: Option<&Request>) -> Option<Request> {
         Some(Request::RemoveMember(_)) => Request::Health,
         Some(Request::Health) => Request::AwaitAll,
         Some(Request::AwaitAll) => Request::IsRecorded("user:a".parse().unwrap(), "k".parse().unwrap()),
-        Some(Request::IsRecorded(..)) => return None,
+        Some(Request::IsRecorded(..)) => Request::Move(Box::new((of(), MoveRequest::Status))),
+        Some(Request::Move(_)) => Request::Directory,
+        Some(Request::Directory) => {
+            let (id, name, regions) = (GroupId(2), "eu".to_owned(), [].into());
+            Request::Reclaim(ReclaimShard { id, name, regions, node: NodeId(4), incarnation: Revision(300) })
+        }
+        Some(Request::Reclaim(_)) => Request::Claim { incarnation: Revision(300), restored: [GroupId(2)].into() },
+        Some(Request::Claim { .. }) => Request::Rights,
+        Some(Request::Rights) => return None,
     })
 }
 
@@ -90,7 +117,14 @@ fn reply_after(previous: Option<&Reply>) -> Option<Reply> {
             alarms: vec![(NodeId(4), "why".to_owned())],
         }),
         Some(Reply::Health(_)) => Reply::IsRecorded(true),
-        Some(Reply::IsRecorded(_)) => return None,
+        Some(Reply::IsRecorded(_)) => Reply::Move(Box::new(move_reply_after(None)?)),
+        Some(Reply::Move(_)) => {
+            let stays = [(of().tenant, Stay { generation: Revision(7), arrival: Revision(200) })].into();
+            let transits = [(of().tenant, Transit { of: of(), stage: Stage::Settled })].into();
+            Reply::Claim(Box::new(Claim { position: Revision(300), stays, transits }))
+        }
+        Some(Reply::Claim(_)) => Reply::Rights(Revision(300), vec![Row::Serving]),
+        Some(Reply::Rights(..)) => return None,
     })
 }
 
@@ -105,5 +139,39 @@ fn error_after(previous: Option<&ShardError>) -> Option<ShardError> {
         }
         Some(ShardError::Unconfirmed(_)) => ShardError::UnexpectedReply,
         Some(ShardError::UnexpectedReply) => return None,
+    })
+}
+
+fn of() -> Move {
+    Move { tenant: "t".parse().unwrap(), id: Revision(200), generation: Revision(7), from: GroupId(1), to: GroupId(2) }
+}
+
+fn cursor() -> Cursor {
+    Cursor { since: Revision(20), table: None, key: Vec::new(), reached: Revision(300), last_watched: Revision(30) }
+}
+
+fn move_request_after(previous: Option<&MoveRequest>) -> Option<MoveRequest> {
+    Some(match previous {
+        None => MoveRequest::Step(MoveStep::Pause),
+        Some(MoveRequest::Step(_)) => MoveRequest::Fence(vec!["user:a".parse().unwrap()]),
+        Some(MoveRequest::Fence(_)) => MoveRequest::Rows { cursor: Some(cursor()), at_least: Revision(300) },
+        Some(MoveRequest::Rows { .. }) => MoveRequest::Events { after: Revision(7), at_least: Revision(300) },
+        Some(MoveRequest::Events { .. }) => MoveRequest::Status,
+        Some(MoveRequest::Status) => return None,
+    })
+}
+
+fn move_reply_after(previous: Option<&MoveReply>) -> Option<MoveReply> {
+    Some(match previous {
+        None => MoveReply::Status(MoveStatus { stage: Some(Stage::Settled), obstacle: Some("why".to_owned()) }),
+        Some(MoveReply::Status(_)) => {
+            let batch = Batch { rows: Vec::new(), thresholds: vec![Revision(9)], next: cursor() };
+            MoveReply::Rows(Supplied { batch, upto: Revision(300), position: Revision(7), stage: Stage::Left })
+        }
+        Some(MoveReply::Rows(_)) => {
+            let (webhooks, events) = (Vec::new(), Vec::new());
+            MoveReply::Events(Outbox { webhooks, events, reached: Revision(300), is_complete: true, letters_bytes: 9 })
+        }
+        Some(MoveReply::Events(_)) => return None,
     })
 }

@@ -125,6 +125,8 @@ pub enum CheckError {
          with `tenant delete {0}`"
     )]
     TenantImporting(TenantId),
+    #[error("{}", portcullis_machine::shard::Refusal::Moving(.0.clone()))]
+    TenantMoving(TenantId),
     #[error("the check exceeds the maximum depth of {max}: flatten the group or folder hierarchy")]
     DepthExceeded { max: u32 },
     #[error("the check visits more than {max} tuples: reduce the number of groups or grants involved")]
@@ -172,6 +174,7 @@ impl CheckError {
     /// Returns why a view has no data to evaluate for a tenant.
     pub(crate) fn unusable(view: &portcullis_storage::state::View, tenant: &TenantId) -> Self {
         match view.resident.tenant(tenant) {
+            Some(_) if view.resident.is_held(tenant) => Self::TenantMoving(tenant.clone()),
             Some(_) => Self::TenantImporting(tenant.clone()),
             None => Self::TenantMissing(tenant.clone()),
         }
@@ -182,6 +185,7 @@ impl CheckError {
         match self {
             Self::TenantMissing(_) => "TENANT_NOT_FOUND",
             Self::TenantImporting(_) => "TENANT_IMPORTING",
+            Self::TenantMoving(_) => "TENANT_MOVING",
             Self::DepthExceeded { .. } => "DEPTH_EXCEEDED",
             Self::VisitedExceeded { .. } => "VISITED_EXCEEDED",
             Self::NestingExceeded { .. } => "NESTING_EXCEEDED",

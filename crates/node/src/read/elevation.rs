@@ -261,7 +261,10 @@ impl Reads<'_> {
     /// Returns the terms that a grant had after the change that last modified it. Once that history is compacted, returns the
     /// current terms.
     pub fn terms_of(self, tenant: &TenantId, grant: &Grant) -> Result<Option<Terms>, ViewError> {
-        let terms = match self.node.reader.past(grant.modified).terms(tenant, &grant.id) {
+        // A move keeps only the last state, and earlier revisions of this shard have only a part of it.
+        let arrival = self.node.reader.view().resident.arrival(tenant);
+        let modified = arrival.map_or(grant.modified, |arrival| arrival.revision.max(grant.modified));
+        let terms = match self.node.reader.past(modified).terms(tenant, &grant.id) {
             Err(HistoryError::Compacted { .. }) => self
                 .node
                 .reader
@@ -271,7 +274,7 @@ impl Reads<'_> {
             terms => terms,
         };
         // A later tenant of the same name may have a grant with the same id.
-        let is_same_tenant = self.tenant_created(tenant).is_some_and(|created| created <= grant.modified);
+        let is_same_tenant = self.tenant_created(tenant).is_some_and(|created| created <= modified);
         Ok(terms?.filter(|_| is_same_tenant))
     }
 

@@ -195,8 +195,8 @@ impl Checks<'_> {
         request: Arc<Request>,
         deadline: Instant,
     ) -> Result<Lookup, DecideError> {
-        let past = self.node.past(token, deadline).await?;
         let tenant = request.tenant.clone();
+        let past = self.node.past_of(&tenant, token, false, deadline).await?;
         let erased = past.last_erasure(&tenant).map_err(ViewError::from)?;
         let erased = erased.ok_or_else(|| CheckError::TenantMissing(tenant.clone()))?;
         let Some(prepared) = self.node.lookups.get(&request, (token.revision, now), erased) else {

@@ -63,6 +63,7 @@ impl Node {
         tenant: &TenantId,
         deadline: Instant,
     ) -> Result<Served, DecideError> {
+        self.shards().require_after_arrival(tenant, time)?;
         let token = self.token_at(time, deadline).await?;
         self.at_revision(token, Some(time), tenant, deadline).await
     }
@@ -75,7 +76,7 @@ impl Node {
         tenant: &TenantId,
         deadline: Instant,
     ) -> Result<Served, DecideError> {
-        let past = self.past(token, deadline).await?;
+        let past = self.past_of(tenant, token, time.is_some(), deadline).await?;
         let revision = token.revision;
         let there = past.clone();
         let of = tenant.clone();
@@ -91,6 +92,19 @@ impl Node {
         };
         let then = Some(Clock { reading: time.unwrap_or(stamp), error_ms: 0 });
         Ok(Served { view, token: revision, by: ServedBy::Nothing, counted: None, then, age: None })
+    }
+
+    /// Like [`Self::past`], for a read of a tenant, which must have been in this shard then.
+    pub(crate) async fn past_of(
+        &self,
+        tenant: &TenantId,
+        token: Token,
+        is_time: bool,
+        deadline: Instant,
+    ) -> Result<HistoricalReader, ViewError> {
+        let past = self.past(token, deadline).await;
+        self.shards().require_since_arrival(tenant, token, is_time)?;
+        if self.reader.view().resident.is_held(tenant) { Err(ViewError::Moving(tenant.clone())) } else { past }
     }
 
     /// The state as it was at a token, once it is visible here.

@@ -174,6 +174,19 @@ pub enum ViewError {
         /// The last revision that the restore is known to have kept.
         kept: Revision,
     },
+    #[error("{}", portcullis_machine::shard::Refusal::Moving(.0.clone()))]
+    Moving(TenantId),
+    #[error(
+        "tenant `{tenant}` was moved from shard `{from}` at {at}, and its history begins there: read its current state \
+         without the token or cursor, or request a later time"
+    )]
+    Moved {
+        tenant: TenantId,
+        from: String,
+        at: Timestamp,
+        /// Whether a time was requested, as opposed to a revision.
+        is_time: bool,
+    },
 }
 
 impl From<HistoryError> for ViewError {

@@ -100,7 +100,8 @@ async fn copy_once(node: &Arc<Node>, at_least: Revision, deadline: Instant) -> R
     let Some(Progress { shard, position: continues, .. }) = shards.progress() else { return Ok(()) };
     // The search for a host is short, so that a long timeout is spent only on a transfer.
     let host = shards.find_host(ROOT_GROUP, Instant::now() + ASK_EVERY).await?;
-    let request = Request::Supply { shard, after: continues, at_least };
+    let incarnation = node.incarnation().unwrap_or_default();
+    let request = Request::Supply { shard, incarnation, after: continues, at_least };
     // A dump may fill a slow link, where the host would seem silent. Only the timeout, which grows, may end it.
     let reply = shards.call_node(host, ROOT_GROUP, request, deadline).await;
     let Reply::Supply(supply) = reply.inspect_err(|_| shards.forget_host(ROOT_GROUP))? else {
@@ -121,7 +122,7 @@ async fn copy_once(node: &Arc<Node>, at_least: Revision, deadline: Instant) -> R
     }
 }
 
-async fn read<T: Send + 'static>(
+pub(super) async fn read<T: Send + 'static>(
     node: &Node,
     rows: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, ShardError> {
@@ -133,12 +134,6 @@ impl<'n> Shards<'n> {
     /// Returns how far this replica has copied the root; `None` in the root, and in a shard that is not initialised.
     pub fn progress(self) -> Option<Progress> {
         self.node.reader.shard_progress().ok().flatten()
-    }
-
-    /// Returns whether this replica may authorize callers: in a shard, writes to `system` must wait for it (S5).
-    pub fn is_serving(self) -> bool {
-        let is_early = self.node.process.faults.has(Fault::ServesWhileForming);
-        self.node.is_root() || self.progress().is_some_and(|progress| progress.is_serving || is_early)
     }
 
     /// Waits until the root's changes up to `revision` are visible in every shard that serves callers, or in `only` (S6).
@@ -220,7 +215,7 @@ impl<'n> Shards<'n> {
     /// Reads what a copy lacks from this replica of the root, which holds only visible changes (S1).
     pub(super) async fn supply(
         self,
-        shard: GroupId,
+        (shard, incarnation): (GroupId, Revision),
         after: Revision,
         at_least: Revision,
         deadline: Instant,
@@ -235,6 +230,7 @@ impl<'n> Shards<'n> {
         if node.reader.shard_head().is_ok_and(|head| head <= Some(after)) {
             return Ok(None);
         }
+        self.require_reconciled(shard, incarnation)?;
         let reader = node.reader.clone();
         read(node, move || reader.present()?.supply(shard, after)).await
     }

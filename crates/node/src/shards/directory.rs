@@ -6,12 +6,16 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use portcullis_consensus::Peer;
+use portcullis_machine::shard::moves::{ListedMove, MovePhase};
+use portcullis_machine::shard::recovery::RootRecovery;
 use portcullis_machine::shard::{ROOT_NAME, Registration, Shard};
 use portcullis_model::{ClusterId, GroupId, NodeId, Revision, TenantId, Trust};
 use portcullis_storage::state::Listing;
 use portcullis_storage::{ROOT_GROUP, codec};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+
+use super::Location;
 
 const FILE: &str = "directory";
 
@@ -21,7 +25,7 @@ const FILE: &str = "directory";
 pub struct Directory {
     /// The root's revision at which it was read.
     pub revision: Revision,
-    pub(super) cluster: Option<ClusterId>,
+    pub(crate) cluster: Option<ClusterId>,
     pub nodes: BTreeMap<NodeId, Peer>,
     /// The members of the root.
     pub root: BTreeSet<NodeId>,
@@ -29,17 +33,37 @@ pub struct Directory {
     pub tenants: BTreeMap<TenantId, GroupId>,
     pub(crate) retired: BTreeSet<NodeId>,
     pub(crate) trust: Trust,
-    pub(super) version: u32,
+    pub(crate) version: u32,
+    /// The moves that have not finished.
+    pub moves: BTreeMap<TenantId, ListedMove>,
+    /// The id of the latest move, or 0.
+    pub last_move: Revision,
+    /// The number of the root's incarnation, or 0.
+    root_incarnation: Revision,
+    pub recovery: Option<RootRecovery>,
+    /// The clusters that this one was restored from, oldest first.
+    pub(crate) predecessors: Vec<ClusterId>,
 }
 
 impl Directory {
-    pub(super) fn new(
+    pub(crate) fn new(
         cluster: Option<ClusterId>,
         revision: Revision,
         listing: Listing,
         members: BTreeMap<NodeId, Peer>,
     ) -> Self {
-        let Listing { shards, placements, registrations, retired, trust, version } = listing;
+        let Listing {
+            shards,
+            placements,
+            moves,
+            registrations,
+            retired,
+            trust,
+            version,
+            incarnation,
+            recovery,
+            predecessors,
+        } = listing;
         let outside = registrations
             .into_iter()
             .map(|Registration { node, peer, client, region }| (node, Peer { peer, client, region }));
@@ -54,6 +78,15 @@ impl Directory {
             // Only the root admits nodes.
             trust: Trust { join_tokens: BTreeMap::new(), ..trust },
             version,
+            root_incarnation: incarnation,
+            recovery,
+            predecessors,
+            last_move: moves.iter().map(|listed| listed.of.id).max().unwrap_or_default(),
+            moves: moves
+                .into_iter()
+                .filter(|it| !it.phase.is_finished())
+                .map(|it| (it.of.tenant.clone(), it))
+                .collect(),
         }
     }
 
@@ -70,9 +103,37 @@ impl Directory {
         self.shards.get(&group).map_or(ROOT_NAME, |shard| &shard.name)
     }
 
+    pub(super) fn location(&self, tenant: &TenantId) -> Location {
+        match self.moves.get(tenant).filter(|listed| listed.phase != MovePhase::Releasing) {
+            Some(listed) => Location::before(&listed.of),
+            None => Location { epoch: self.revision, shard: self.tenants.get(tenant).copied().unwrap_or(ROOT_GROUP) },
+        }
+    }
+
     /// Returns whether a shard exists or has existed.
     pub(crate) fn has_listed(&self, group: GroupId) -> bool {
         group == ROOT_GROUP || self.shards.contains_key(&group)
+    }
+
+    pub(crate) fn incarnation(&self, group: GroupId) -> Revision {
+        let listed = self.shards.get(&group).map(|shard| shard.incarnation);
+        if group == ROOT_GROUP { self.root_incarnation } else { listed.unwrap_or_default() }
+    }
+
+    /// Returns the id under which the cluster was first initialised.
+    pub(crate) fn origin(&self) -> Option<ClusterId> {
+        self.predecessors.first().copied().or(self.cluster)
+    }
+
+    /// Returns whether a node was a member of a group that has been recovered without it.
+    pub fn is_former_member(&self, node: NodeId) -> bool {
+        let groups = self.shards.values().map(|shard| &shard.former).chain(self.recovery.iter().map(|it| &it.former));
+        groups.into_iter().any(|former| former.contains(&node))
+    }
+
+    /// Returns the number of shards that a node hosts, with the root.
+    pub fn load(&self, node: NodeId) -> usize {
+        usize::from(self.root.contains(&node)) + self.shards().filter(|it| it.members.contains_key(&node)).count()
     }
 
     /// Returns the nodes that host a shard.
@@ -94,9 +155,7 @@ impl Directory {
     }
 
     pub(super) fn has_content_of(&self, other: &Self) -> bool {
-        let Self { revision: _, cluster: _, nodes, root, shards, tenants, retired, trust, version } = other;
-        (&self.nodes, &self.root, &self.shards, &self.tenants, &self.retired, &self.trust, &self.version)
-            == (nodes, root, shards, tenants, retired, trust, version)
+        *other == Self { revision: other.revision, cluster: other.cluster, ..self.clone() }
     }
 
     /// Reads the copy in a data folder.

@@ -22,6 +22,8 @@ use crate::node::Node;
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 const ASK_EVERY: Duration = Duration::from_secs(5);
+/// How many nodes a node calls each time that it does not reach the root.
+const GREETED: usize = 5;
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a change of the root's members may take to be applied before the directory is read without it.
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(200);
@@ -38,7 +40,7 @@ struct Delivery {
 /// Runs on the replica of the root until it is dropped.
 pub(crate) async fn follow_directory(node: Weak<Node>) {
     let mut deliveries = BTreeMap::new();
-    let mut ask_at = Instant::now();
+    let (mut ask_at, mut turns) = (Instant::now(), 0..);
     loop {
         let Some(node) = node.upgrade() else { return };
         let shards = node.shards();
@@ -54,9 +56,22 @@ pub(crate) async fn follow_directory(node: Weak<Node>) {
         if node.is_outside() && Instant::now() >= ask_at {
             ask_at = Instant::now() + ASK_EVERY;
             let node = Arc::clone(&node);
-            tokio::spawn(async move { node.shards().refresh(ask_at).await });
+            let turn = turns.next().unwrap_or_default();
+            tokio::spawn(async move {
+                let shards = node.shards();
+                if shards.refresh(Instant::now() + ASK_EVERY / 5).await.is_err() {
+                    futures::join!(shards.greet_others(turn, ask_at), shards.refresh(ask_at).map(drop));
+                }
+            });
         }
-        if node.process.is_sharded() && node.leader() == Some(node.id()) {
+        if node.process.is_sharded() && !node.is_outside() && !shards.is_ready() && Instant::now() >= ask_at {
+            ask_at = Instant::now() + ASK_EVERY;
+            let node = Arc::clone(&node);
+            let turn = turns.next().unwrap_or_default();
+            tokio::spawn(async move { node.shards().greet_others(turn, ask_at).await });
+        }
+        // A recovered root still needs the directories that the other nodes have.
+        if node.process.is_sharded() && node.leader() == Some(node.id()) && shards.is_serving() {
             deliver(&node, &mut deliveries);
         } else {
             deliveries.clear();
@@ -136,6 +151,15 @@ impl<'n> Shards<'n> {
         self.adopt(directory).await.map_err(|error| ShardError::failed(&error))?;
         *read_at() = Some((head, members));
         Ok(())
+    }
+
+    /// Calls a few nodes outside the root. A former member of a recovered group may know only former members of the root, and any
+    /// other node tells it to stop.
+    async fn greet_others(self, turn: usize, deadline: Instant) {
+        let directory = self.node.process.directory();
+        let others: Vec<NodeId> = directory.outside().map(|(id, _)| id).filter(|id| *id != self.node.id()).collect();
+        let chosen = others.iter().cycle().skip(turn * GREETED % others.len().max(1)).take(GREETED.min(others.len()));
+        join_all(chosen.map(|id| self.call_node(*id, ROOT_GROUP, Request::Ping, deadline))).await;
     }
 
     /// Gives nodes this node's directory, and returns when they have started the replicas that it assigns to them.

@@ -1,4 +1,4 @@
-//! Keeps the replicas of a process in line with the directory, and finds the shard of a tenant.
+//! Keeps the replicas of a process in line with the directory.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,23 +9,22 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use portcullis_consensus::{Peer, Transport};
 use portcullis_machine::shard::Shard;
-use portcullis_model::{ClusterId, GroupId, NodeId, Revision, TenantId};
+use portcullis_model::{ClusterId, GroupId, NodeId, Revision};
 use portcullis_storage::ROOT_GROUP;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::Directory;
+use super::{Directory, ShardIdentity, superseded_by};
 use crate::admin::address::Occupant;
+use crate::admin::rebuild::{Rebuild, RebuildError};
 use crate::facets::Shards;
 use crate::node::Node;
 use crate::process::Process;
 use crate::start::ReplicaConfig;
 
 /// The folder in the data folder that has a folder for each hosted shard.
-const FOLDER: &str = "shards";
-/// How long a call for an unknown tenant waits for a newer directory.
-const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const FOLDER: &str = "shards";
 /// How long the calls of a replica that has left may keep its databases open.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOSE_POLL: Duration = Duration::from_millis(50);
@@ -74,8 +73,10 @@ impl Host {
         Ok(())
     }
 
-    fn set(&self, directory: Directory) {
-        let is_sharded = directory.is_sharded();
+    pub(crate) fn set(&self, directory: Directory) {
+        // Calls for a tenant that has moved need routing to tell where its history begins.
+        let is_sharded =
+            directory.is_sharded() || directory.last_move > Revision::default() || directory.recovery.is_some();
         self.directory.store(Arc::new(directory));
         self.is_sharded.store(is_sharded, Ordering::Release);
     }
@@ -114,13 +115,16 @@ impl Process {
 
     /// Returns the folder of a replica.
     pub fn folder_of(&self, group: GroupId) -> PathBuf {
-        let data_dir = &self.config.data_dir;
-        if group == ROOT_GROUP { data_dir.clone() } else { data_dir.join(FOLDER).join(group.to_string()) }
+        folder(&self.config.data_dir, group)
     }
 
     pub(crate) fn root(&self) -> Option<Arc<Node>> {
         self.shards.root.get()?.upgrade()
     }
+}
+
+pub(crate) fn folder(data_dir: &Path, group: GroupId) -> PathBuf {
+    if group == ROOT_GROUP { data_dir.to_owned() } else { data_dir.join(FOLDER).join(group.to_string()) }
 }
 
 impl Node {
@@ -136,48 +140,17 @@ impl Node {
     pub fn shard_name(&self) -> String {
         self.process.directory().name_of(self.group_id).to_owned()
     }
-
-    fn has_tenant(&self, tenant: &TenantId) -> bool {
-        self.reader.view().resident.tenant(tenant).is_some()
-    }
 }
 
 impl Shards<'_> {
-    /// Returns the shard that a call for a tenant should go to.
-    pub async fn locate(self, tenant: &TenantId, deadline: Instant) -> GroupId {
-        if let (group, true) = self.guess(tenant) {
-            return group;
-        }
-        // If that fails, the replica gives its own answer, which is that it is not fresh or has no such tenant.
-        let _ = self.refresh(deadline.min(Instant::now() + REFRESH_TIMEOUT)).await;
-        self.guess(tenant).0
-    }
-
-    /// Also returns `false` if the shard is hosted here and lacks the tenant, which a newer directory may explain.
-    fn guess(self, tenant: &TenantId) -> (GroupId, bool) {
-        let process = &self.node.process;
-        if tenant.as_str() == "system" {
-            return (ROOT_GROUP, true);
-        }
-        let listed = process.shards.directory.load().tenants.get(tenant).copied().unwrap_or(ROOT_GROUP);
-        let replica = process.replica(listed);
-        if replica.as_ref().is_some_and(|replica| replica.has_tenant(tenant)) {
-            return (listed, true);
-        }
-        // A shard may have copied a new tenant just before the root became unreachable.
-        let owner = process.replicas().into_iter().find(|other| !other.is_root() && other.has_tenant(tenant));
-        match owner.filter(|_| listed == ROOT_GROUP) {
-            Some(owner) => (owner.group_id, true),
-            None => (listed, replica.is_none()),
-        }
-    }
-
     /// Takes a directory unless it is older than the known one.
     pub(super) async fn adopt(self, directory: Directory) -> std::io::Result<()> {
         let process = &self.node.process;
         let _changing = process.shards.changing.lock().await;
         let known = process.directory();
-        if directory.revision < known.revision || directory.has_content_of(&known) {
+        if directory.revision < known.revision
+            || (known.revision > Revision::default() && directory.has_content_of(&known))
+        {
             return Ok(());
         }
         let data_dir = process.config.data_dir.clone();
@@ -211,12 +184,45 @@ impl Shards<'_> {
             if directory.retired.contains(&me) && !directory.nodes.contains_key(&me) && root.is_outside() {
                 return root.fail_permanently(format!("node id {me} is retired: wipe the node's data folder"));
             }
+            let hosted: Vec<Weak<Node>> = root.hosted.load().values().map(Arc::downgrade).collect();
+            for replica in hosted.iter().filter_map(Weak::upgrade) {
+                replica.learn_incarnation(directory.incarnation(replica.group_id));
+                if replica.is_superseded() {
+                    let shard = replica.group_id;
+                    drop(replica);
+                    stop(&root, shard).await;
+                }
+            }
+            let is_running = |shard: GroupId| root.hosted.load().contains_key(&shard);
+            for shard in ShardIdentity::find(&process.config.data_dir) {
+                let is_gone = |listed: &Shard| listed.is_deleted() || listed.removed.contains(&me);
+                let is_over = directory.shards.get(&shard.id).is_some_and(is_gone)
+                    || superseded_by(&process.folder_of(shard.id)).is_some();
+                if !is_running(shard.id)
+                    && !is_over
+                    && let Some(replica) = start(&root, shard.id, &shard.name).await
+                {
+                    tokio::spawn(shard.reclaim(replica));
+                }
+            }
             for shard in directory.shards.values() {
-                let is_running = root.hosted.load().contains_key(&shard.id);
                 if shard.is_deleted() || shard.removed.contains(&me) {
                     leave(&root, shard).await;
-                } else if shard.members.contains_key(&me) && !is_running && owns_its_id(&root, &directory).await {
-                    start(&root, shard).await;
+                } else if shard.members.contains_key(&me)
+                    && !is_running(shard.id)
+                    && owns_its_id(&root, &directory).await
+                {
+                    match superseded_by(&process.folder_of(shard.id)) {
+                        Some(later) if later > shard.incarnation => {}
+                        // It was added to the incarnation that superseded it.
+                        Some(_) => {
+                            leave(&root, shard).await;
+                            if !process.folder_of(shard.id).exists() {
+                                start(&root, shard.id, &shard.name).await;
+                            }
+                        }
+                        None => drop(start(&root, shard.id, &shard.name).await),
+                    }
                 }
             }
         })
@@ -264,42 +270,57 @@ async fn owns_its_id(root: &Node, directory: &Directory) -> bool {
     }
 }
 
-async fn start(root: &Arc<Node>, shard: &Shard) {
+async fn start(root: &Arc<Node>, shard: GroupId, name: &str) -> Option<Weak<Node>> {
     let process = &root.process;
-    let name = shard.name.clone();
+    let (name, folder) = (name.to_owned(), process.folder_of(shard));
     if root.is_stopping.load(Ordering::Acquire) {
-        return;
+        return None;
     }
-    let Some(transport) = process.shards.transport.for_group(shard.id) else {
-        return root.fail_permanently(format!("cannot host shard `{name}`: the transport serves only the root"));
+    let Some(transport) = process.shards.transport.for_group(shard) else {
+        root.fail_permanently(format!("cannot host shard `{name}`: the transport serves only the root"));
+        return None;
     };
-    let config = ReplicaConfig { group: shard.id, folder: process.folder_of(shard.id), transport };
+    match Rebuild::recover(&folder) {
+        Ok(()) => {}
+        Err(RebuildError::InUse(_)) => return None,
+        Err(error) => {
+            root.fail_permanently(format!("cannot start shard `{name}`: {error}"));
+            return None;
+        }
+    }
+    let config = ReplicaConfig { group: shard, folder, transport };
     let replica = match Node::start_in(Arc::clone(process), config).await {
         Ok(replica) => replica,
         Err(error) => {
             let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
             let causes: Vec<String> = causes.map(ToString::to_string).collect();
-            return root.fail_permanently(format!("cannot start shard `{name}`: {}", causes.join(": ")));
+            root.fail_permanently(format!("cannot start shard `{name}`: {}", causes.join(": ")));
+            return None;
         }
     };
+    replica.learn_incarnation(process.directory().incarnation(shard));
+    if replica.is_superseded() {
+        replica.stop().await;
+        return None;
+    }
     tracing::info!(shard = name, "hosting a shard");
     let mut hosted = BTreeMap::clone(&root.hosted.load());
-    hosted.insert(shard.id, Arc::clone(&replica));
+    hosted.insert(shard, Arc::clone(&replica));
     root.hosted.store(Arc::new(hosted));
     process.shards.replicas_changed.send_replace(());
-    let root = Arc::downgrade(root);
+    let (root, started) = (Arc::downgrade(root), Arc::downgrade(&replica));
     tokio::spawn(async move {
         let why = replica.failed().await;
         if let Some(root) = root.upgrade().filter(|_| !replica.is_stopping.load(Ordering::Acquire)) {
             root.fail_permanently(format!("shard `{name}` has failed: {why}"));
         }
     });
+    Some(started)
 }
 
-/// Stops a replica and deletes its data, which must not stay on a node outside its shard.
-async fn leave(root: &Node, shard: &Shard) {
+async fn stop(root: &Node, shard: GroupId) {
     let mut hosted = BTreeMap::clone(&root.hosted.load());
-    if let Some(replica) = hosted.remove(&shard.id) {
+    if let Some(replica) = hosted.remove(&shard) {
         root.hosted.store(Arc::new(hosted));
         root.process.shards.replicas_changed.send_replace(());
         replica.stop().await;
@@ -310,6 +331,11 @@ async fn leave(root: &Node, shard: &Shard) {
             tokio::time::sleep(CLOSE_POLL).await;
         }
     }
+}
+
+/// Stops a replica and deletes its data, which must not stay on a node outside its shard.
+async fn leave(root: &Node, shard: &Shard) {
+    stop(root, shard.id).await;
     let folder = root.process.folder_of(shard.id);
     if !folder.exists() {
         return;

@@ -110,7 +110,13 @@ impl<'n> Shards<'n> {
             Ok(()) | Err(MembershipError::Initialised) => {}
             Err(error) => return Err(ShardError::failed(&error)),
         }
-        let first = InitialiseShard { cluster, shard: node.group_id, founder: node.id(), version: directory.version };
+        let first = InitialiseShard {
+            cluster,
+            origin: directory.origin().unwrap_or(cluster),
+            shard: node.group_id,
+            founder: node.id(),
+            version: directory.version,
+        };
         match node.writes().write_internal(first, deadline).await {
             Ok(_) | Err(WriteError::Refused { refusal: Refusal::AlreadyInitialised, .. }) => {}
             Err(error) => return Err(self.unreachable(node.group_id, &error)),

@@ -1,18 +1,22 @@
 //! The messages between shards, and their handlers. They travel between the replicas of the root, which every node has.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use portcullis_consensus::Peer;
 use portcullis_machine::shard::Membership;
+use portcullis_machine::shard::copy::Row;
+use portcullis_machine::shard::moves::Move;
+use portcullis_machine::shard::recovery::ReclaimShard;
 use portcullis_machine::{IdempotencyRecordKey, Outcome, Refusal};
 use portcullis_model::{GroupId, IdempotencyKey, NodeId, Object, Revision, Subject, TenantId, Timestamp};
-use portcullis_storage::state::Supply;
+use portcullis_storage::state::{Claim, Supply};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{Directory, ShardError, ShardHealth};
+use super::{Directory, Location, MoveReply, MoveRequest, ShardError, ShardHealth};
 use crate::facets::Shards;
 use crate::node::Node;
 use crate::write::propose::InForce;
@@ -29,6 +33,7 @@ pub(crate) enum Request {
     /// Asks the root for what a copy lacks, once it has applied `at_least`.
     Supply {
         shard: GroupId,
+        incarnation: Revision,
         after: Revision,
         at_least: Revision,
     },
@@ -51,6 +56,18 @@ pub(crate) enum Request {
     AwaitAll,
     /// Asks the root whether it has the result of a caller's write to `system` under an idempotency key.
     IsRecorded(Subject, IdempotencyKey),
+    Move(Box<(Move, MoveRequest)>),
+    /// Asks any node for the directory that it has.
+    Directory,
+    /// Asks the root to list a recovered shard.
+    Reclaim(ReclaimShard),
+    /// Asks a shard for its tenants, after it has discarded what it was copying from `restored`.
+    Claim {
+        incarnation: Revision,
+        restored: BTreeSet<GroupId>,
+    },
+    /// Asks a shard for its copy of `system`.
+    Rights,
 }
 
 /// A subject that uses rights over a tenant.
@@ -64,6 +81,8 @@ pub(crate) struct Suspect {
     pub(crate) is_lockable: bool,
     /// The API key of the call.
     pub(crate) key: Option<Object>,
+    /// The location by which the question came to its receiver.
+    pub(crate) location: Location,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,12 +99,24 @@ pub(crate) enum Reply {
     Failed(ShardError),
     Health(ShardHealth),
     IsRecorded(bool),
+    Move(Box<MoveReply>),
+    Claim(Box<Claim>),
+    /// A copy of `system` and its position.
+    Rights(Revision, Vec<Row>),
 }
 
 impl Request {
     /// Returns whether the request or its reply may be so large that lease messages must not wait behind it.
     pub(super) fn may_be_large(&self) -> bool {
-        matches!(self, Self::Adopt(_) | Self::Follow(_) | Self::Supply { .. })
+        matches!(
+            self,
+            Self::Adopt(_)
+                | Self::Follow(_)
+                | Self::Supply { .. }
+                | Self::Directory
+                | Self::Claim { .. }
+                | Self::Rights
+        ) || matches!(self, Self::Move(it) if matches!(it.1, MoveRequest::Rows { .. } | MoveRequest::Events { .. }))
     }
 }
 
@@ -94,7 +125,7 @@ impl<'n> Shards<'n> {
     pub(crate) fn handle(self, group: GroupId, request: Request, deadline: Instant) -> BoxFuture<'n, Reply> {
         async move {
             let replica = match request {
-                Request::Adopt(_) => self.node.process.root(),
+                Request::Adopt(_) | Request::Directory => self.node.process.root(),
                 _ if self.node.process.withheld().is_some() => None,
                 Request::Ping
                 | Request::Follow(_)
@@ -109,6 +140,10 @@ impl<'n> Shards<'n> {
                 | Request::RemoveMember(_)
                 | Request::Health
                 | Request::AwaitAll
+                | Request::Reclaim(_)
+                | Request::Claim { .. }
+                | Request::Rights
+                | Request::Move(_)
                 | Request::IsRecorded(..) => self.node.process.replica(group),
             };
             let Some(replica) = replica else {
@@ -122,6 +157,9 @@ impl<'n> Shards<'n> {
 
 async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result<Reply, ShardError> {
     let shards = node.shards();
+    if node.is_root() && !matches!(request, Request::Ping | Request::Claim { .. } | Request::Health) {
+        shards.require_serving(None)?;
+    }
     match request {
         Request::Adopt(directory) => {
             shards.adopt(*directory).await.map_err(|error| ShardError::failed(&error))?;
@@ -134,8 +172,19 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
             let newer = (directory.revision > known).then(|| Box::new(Directory::clone(&directory)));
             return Ok(Reply::Directory(newer, node.confirmed_clock().map(|clock| clock.reading)));
         }
-        Request::Supply { shard, after, at_least } => {
-            return shards.supply(shard, after, at_least, deadline).await.map(Reply::Supply);
+        Request::Directory => {
+            return Ok(Reply::Directory(Some(Directory::clone(&node.process.directory()).into()), None));
+        }
+        Request::Reclaim(shard) => shards.commit(shard, deadline).await?,
+        Request::Claim { incarnation, .. } if node.incarnation() != Some(incarnation) => {
+            return Err(shards.unreachable(node.group_id, &format!("node {} has another incarnation", node.id())));
+        }
+        Request::Claim { restored, .. } => {
+            return shards.claim(&restored, deadline).await.map(|it| Reply::Claim(it.into()));
+        }
+        Request::Rights => return shards.own_rights().await,
+        Request::Supply { shard, incarnation, after, at_least } => {
+            return shards.supply((shard, incarnation), after, at_least, deadline).await.map(Reply::Supply);
         }
         Request::Write(request, in_force) => return shards.write_for_shard(*request, in_force, deadline).await,
         Request::Head => {
@@ -148,6 +197,11 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
         Request::IsSuspended(suspect) => {
             let is_suspended = node.auth().is_suspended(&suspect, deadline).await;
             return is_suspended.map(Reply::IsSuspended).map_err(|error| shards.unreachable(node.group_id, &error));
+        }
+        Request::Move(request) => {
+            shards.require_serving(None)?;
+            let (of, request) = *request;
+            return shards.answer_move(of, request, deadline).await.map(|reply| Reply::Move(Box::new(reply)));
         }
         Request::Found => shards.found(deadline).await?,
         Request::AddMember(id, peer, membership) => shards.admit_member(id, peer, membership, deadline).await?,

@@ -25,7 +25,9 @@ pub type HasEvent = fn(&Change, &TenantId, &Webhook, EventPlace) -> bool;
 impl History<'_> {
     /// Prunes the next records that are older than `retention`, if this node leads. Returns whether it pruned any.
     pub async fn prune_changes(self, retention: Duration, has_event: HasEvent) -> Result<bool, ViewError> {
+        // A recovery merges the root's own changes from their records.
         let may_prune = self.node.leader() == Some(self.node.id())
+            && self.node.shards().root_recovery().is_ok_and(|recovery| !recovery.is_pending())
             && self.node.active_version().is_some_and(|version| version >= since::CHANGE_PRUNING);
         let Some(clock) = self.node.confirmed_clock().filter(|_| may_prune) else { return Ok(false) };
         let by = clock.earliest().minus_ms(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX));

@@ -12,8 +12,8 @@ use portcullis_machine::command::{
     DueEnd, DueRelationship, DueStart, ExpireGrants, ExpireLocks, ExpireRelationships, StartGrants,
 };
 use portcullis_machine::elevation::{Elevation, ExpireRequests};
-use portcullis_machine::{Command, Envelope, Stamp, shard};
-use portcullis_model::{Actor, Clock, Grant, Subject, TenantId, Terms, Timestamp, Verified};
+use portcullis_machine::{Command, Envelope, Refusal, Stamp, shard};
+use portcullis_model::{Actor, Clock, Grant, Revision, Subject, TenantId, Terms, Timestamp, Verified};
 use tokio::time::Instant;
 
 use crate::node::Node;
@@ -143,12 +143,21 @@ pub(crate) async fn propose(node: &Arc<Node>, clock: Clock, command: Command) ->
     try_propose(node, clock, command).await == Proposal::Applied
 }
 
+/// Proposes an internal command in a tenant, and returns its revision if it was applied.
+pub(crate) async fn propose_in(node: &Node, tenant: TenantId, command: Command) -> Option<Revision> {
+    submit(node, node.reached_clock(), tenant, command).await.ok()
+}
+
 async fn try_propose(node: &Node, clock: Clock, command: Command) -> Proposal {
-    let Ok(Some(version)) = node.version_to_propose() else { return Proposal::Interrupted };
+    submit(node, clock, TenantId::system(), command).await.map_or_else(|failure| failure, |_| Proposal::Applied)
+}
+
+async fn submit(node: &Node, clock: Clock, tenant: TenantId, command: Command) -> Result<Revision, Proposal> {
+    let Ok(Some(version)) = node.version_to_propose() else { return Err(Proposal::Interrupted) };
     let caller: Subject = format!("node:{}", node.id()).parse().expect("INVARIANT: a node id is a subject");
     let envelope = Envelope {
         version,
-        tenant: TenantId::system(),
+        tenant,
         actor: Actor { caller, on_behalf_of: None, verified: Verified::Internal },
         reason: None,
         idempotency: None,
@@ -159,15 +168,20 @@ async fn try_propose(node: &Node, clock: Clock, command: Command) -> Proposal {
         command,
     };
     match node.group.propose(&envelope, Ack::Everywhere, None).await {
-        Ok(proposed) => {
-            let Err(refusal) = &proposed.reply.result else { return Proposal::Applied };
-            // A leader may have lost and regained its office while the root's reply was under way.
-            if *refusal != shard::Refusal::CopyOutOfStep.into() {
+        Ok(proposed) => match &proposed.reply.result {
+            Ok(_) => Ok(proposed.reply.revision),
+            // A fence came first. The next proposal leaves that tenant out.
+            Err(Refusal::Shard(shard::Refusal::Moving(_))) => Err(Proposal::Interrupted),
+            // Another leader has continued the copy, or a move has ended.
+            Err(Refusal::Shard(shard::Refusal::CopyOutOfStep) | Refusal::TenantMissing(_)) => Err(Proposal::Refused),
+            Err(refusal) => {
                 tracing::error!(%refusal, "the state machine refused an internal command of the leader");
+                Err(Proposal::Refused)
             }
-            Proposal::Refused
+        },
+        Err(ProposeError::NotLeader { .. } | ProposeError::Unknown | ProposeError::Stopped) => {
+            Err(Proposal::Interrupted)
         }
-        Err(ProposeError::NotLeader { .. } | ProposeError::Unknown | ProposeError::Stopped) => Proposal::Interrupted,
     }
 }
 

@@ -7,9 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use portcullis_machine::command::{Deliveries, NoteDeliveries};
+use portcullis_machine::event::{About, Event, event, events};
 use portcullis_machine::{Change, Command, Effect, since};
 use portcullis_model::{
-    DeadLetter, EventKind, EventPlace, Grant, GrantId, Revision, TenantId, Webhook, WebhookId, WebhookProgress, limit,
+    DeadLetter, EventKind, EventPlace, Grant, GrantId, GroupId, Revision, TenantId, Webhook, WebhookId,
+    WebhookProgress, limit,
 };
 use portcullis_storage::resident::Webhooks;
 use portcullis_storage::state::{HistoryError, LatestReader, Page, StoreError};
@@ -41,6 +43,16 @@ pub enum Confirmation {
 }
 
 impl WebhookStatus {
+    /// Returns the status of a grant from before its tenant moved here. `event` is its position if it was taken over.
+    fn moved_confirmation(&self, event: Option<EventPlace>, is_discarded: Option<bool>) -> Confirmation {
+        match self.letters.iter().find(|letter| Some(letter.place) == event) {
+            Some(letter) => Confirmation::Failed(letter.error.clone()),
+            None if event.is_some_and(|event| self.progress.upto < event) => Confirmation::Pending,
+            None if is_discarded.unwrap_or(self.progress.forgotten > 0) => Confirmation::Unknown,
+            None => Confirmation::Confirmed,
+        }
+    }
+
     /// Returns the status of the grant whose event is at `event`. `is_discarded` is `None` if discarded events are only counted.
     fn confirmation(&self, event: EventPlace, is_discarded: Option<bool>) -> Confirmation {
         let is_of_it =
@@ -84,8 +96,28 @@ impl Events<'_> {
         blocking(move || if revision > reader.view().revision { Ok(None) } else { Ok(reader.change(revision)?) }).await
     }
 
+    /// Returns the shards and positions at which the events of dead letters happened.
+    pub async fn origins(
+        self,
+        tenant: &TenantId,
+        letters: &[DeadLetter],
+    ) -> Result<Vec<(GroupId, EventPlace)>, ViewError> {
+        let arrived = self.node.reader.view().resident.arrival(tenant).map(|arrival| arrival.revision);
+        let takeover = match arrived.filter(|arrived| letters.iter().any(|letter| letter.place.revision == *arrived)) {
+            Some(arrived) => self.change(arrived).await?,
+            None => None,
+        };
+        let origin = |&DeadLetter { place, .. }: &DeadLetter| {
+            let change = takeover.as_ref().filter(|change| change.revision == place.revision);
+            let carried = change.and_then(|change| event(change, place.effect)?.carried);
+            carried.map_or((self.node.group_id, place), |carried| (carried.shard, carried.place))
+        };
+        Ok(letters.iter().map(origin).collect())
+    }
+
     /// Records webhook delivery progress and returns whether that succeeded. Idempotent.
-    pub async fn note_deliveries(self, webhooks: BTreeMap<(TenantId, WebhookId), Deliveries>) -> bool {
+    pub async fn note_deliveries(self, mut webhooks: BTreeMap<(TenantId, WebhookId), Deliveries>) -> bool {
+        webhooks.retain(|(tenant, _), _| !self.node.reader.view().resident.is_held(tenant));
         propose(&self.node.shared(), self.node.reached_clock(), Command::NoteDeliveries(NoteDeliveries { webhooks }))
             .await
     }
@@ -124,17 +156,38 @@ impl Events<'_> {
                 *tenant == TenantId::system() && webhook.id.as_str().starts_with("deleted-tenant-")
             };
             let mut found = Confirmations::new();
+            let arrived = self.node.reader.view().resident.arrival(tenant).map(|it| it.revision).unwrap_or_default();
+            let has_moved = confirming.clone().next().is_some() && grants.iter().any(|grant| grant.created < arrived);
+            let taken_over = if has_moved { self.taken_over(tenant, arrived)? } else { BTreeMap::new() };
             for webhook in confirming.filter(|webhook| !is_moved(webhook)) {
                 let Some(status) = read_status(present, tenant, &webhook.id)? else { continue };
                 for grant in grants.iter().filter(|grant| grant.created > webhook.created) {
                     let is_discarded = present.is_discarded(tenant, &webhook.id, grant.created)?;
-                    let confirmation = status.confirmation(self.event_of(grant, status.progress.upto)?, is_discarded);
+                    let confirmation = if grant.created < arrived {
+                        let event = taken_over.get(&grant.id).copied();
+                        // Events that are discarded here have the revision of the takeover.
+                        let later = event.map(|_| present.is_discarded(tenant, &webhook.id, arrived)).transpose()?;
+                        status.moved_confirmation(event, is_discarded.max(later.flatten()))
+                    } else {
+                        status.confirmation(self.event_of(grant, status.progress.upto)?, is_discarded)
+                    };
                     found.entry(grant.id.clone()).or_default().push((webhook.id.clone(), confirmation));
                 }
             }
             Ok(found)
         });
         read.map(|read| read.found)
+    }
+
+    /// Returns the positions of the `grant.created` events that came with a tenant.
+    fn taken_over(self, tenant: &TenantId, revision: Revision) -> Result<BTreeMap<GrantId, EventPlace>, StoreError> {
+        let Some(change) = self.node.reader.change(revision)? else { return Ok(BTreeMap::new()) };
+        let created = events(&change, tenant).filter(|(_, event)| event.kind == EventKind::GrantCreated);
+        let place = |(effect, event): (u32, Event<'_>)| {
+            let About::Grant(grant) = event.about else { return None };
+            Some((grant.id.clone(), EventPlace { revision, effect }))
+        };
+        Ok(created.filter_map(place).collect())
     }
 
     /// Returns the position of a grant's creation, as exactly as a comparison with `upto` needs it.

@@ -46,7 +46,9 @@ impl Affected {
             },
             Item::Lock(_, target, _) => self.add_lock(target.as_subject(), links),
             Item::Deactivation(subject, _) | Item::Risk(subject, _) => self.add_subject(subject),
-            Item::Role(..) | Item::Schema(_) | Item::Import(_) | Item::TenantDeleted => self.is_all = true,
+            Item::Role(..) | Item::Schema(_) | Item::Import(_) | Item::TenantDeleted | Item::Moved => {
+                self.is_all = true;
+            }
             Item::Request(_) | Item::ElevatedOnly | Item::Alert(_) => {}
         }
     }

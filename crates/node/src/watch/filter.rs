@@ -47,7 +47,7 @@ impl WatchFilter {
             // A lock on a subject affects objects of every type.
             Item::Lock(..) | Item::Deactivation(..) => self.has(ChangeKind::Lock),
             Item::Risk(..) => self.has(ChangeKind::RiskScore),
-            Item::Alert(_) | Item::Import(_) | Item::TenantDeleted => false,
+            Item::Alert(_) | Item::Import(_) | Item::TenantDeleted | Item::Moved => false,
         }
     }
 

@@ -12,7 +12,7 @@ use portcullis_fault::Point;
 use portcullis_lease::Fault;
 use portcullis_machine::command::{Adds, RevokeByFilter, RevokeGrants};
 use portcullis_machine::elevation::Elevation;
-use portcullis_machine::{Command, Operation, Outcome, Output, Proposal, Refusal, RefusalKind};
+use portcullis_machine::{Command, Operation, Outcome, Output, Proposal, Refusal, RefusalKind, shard};
 use portcullis_model::{Actor, NodeId, Revision, Subject, TenantId, Verified, limit};
 use portcullis_storage::codec;
 use tokio::time::Instant;
@@ -229,6 +229,16 @@ impl<'n> Writes<'n> {
                 Attempt::Done(Proposed { reply: Reply { revision, result }, acked }) => {
                     if waits_for_shards {
                         self.confirm(&write_request, revision, result.as_ref().err(), deadline).await?;
+                    }
+                    if let Err(Refusal::TenantMissing(_) | Refusal::Shard(shard::Refusal::Moving(_))) = &result
+                        && self.node.process.is_sharded()
+                    {
+                        // The tenant's idempotency records may have moved with it.
+                        if let Some(why) = unknown {
+                            return Err(WriteError::Unknown(why));
+                        }
+                        // The call is routed again by this replica's state.
+                        self.node.group.wait_published(revision.0, deadline).await.map_err(|_| WriteError::NoLeader)?;
                     }
                     let outcome = result.map_err(|refusal| WriteError::Refused { revision, refusal })?;
                     return Ok(Written { revision, outcome, acked });

@@ -8,26 +8,28 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
 use indicatif::HumanBytes;
 use portcullis_audit::tree::hex;
-use portcullis_backup::{Identities, Store, catalog};
+use portcullis_backup::{Identities, Manifest, Store, catalog};
 use portcullis_cli::{Global, Output, connect, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::NodeId;
+use portcullis_node::Rebuild;
 use serde_json::{Value, json};
 
 use super::identity_file::IdentityFlag;
-use super::new_cluster;
 use super::point_in_time::{ArchiveFlags, ReplayFlags};
+use super::recovery_goal::Goal;
 use super::restore::Staged;
+use super::{all_shards, new_cluster};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Back up the running cluster at one revision, which includes every acknowledged write.
     Create(create::Flags),
-    /// Show the backup schedule, its newest backup and the change archive. Fails if either is failing or late.
+    /// Show the backup schedule, its newest backup and the change archive, for each shard. Fails if any is failing or late.
     Status,
     /// Generate an age key for encrypting backups, and print its recipient.
     Keygen {
@@ -48,7 +50,7 @@ pub(crate) enum Command {
         work_dir: Option<PathBuf>,
     },
     /// Build the data folder of a new single-voter cluster from a backup. Needs no cluster.
-    Restore(super::restore::Flags),
+    Restore(Box<super::restore::Flags>),
     /// List the backups in a folder or under a prefix, oldest first. Needs no cluster and no key.
     List {
         /// The folder or prefix.
@@ -70,7 +72,7 @@ pub(crate) async fn run(global: &Global, command: Command) -> anyhow::Result<Exi
             let work = move || verify(output, &source, &identity.read()?, &archive.into(), &folder);
             return new_cluster::interruptibly(Box::new(work)).await;
         }
-        Command::Restore(flags) => return super::restore::run(output, flags).await,
+        Command::Restore(flags) => return super::restore::run(output, *flags).await,
         Command::List { location } => list(output, &location)?,
     }
     Ok(ExitCode::SUCCESS)
@@ -83,31 +85,60 @@ async fn connect(global: &Global) -> anyhow::Result<Client> {
 }
 
 async fn status(client: &Client, output: Output) -> anyhow::Result<()> {
-    let status = client.get_backup_status(v1::GetBackupStatusRequest {}).await?;
-    output::one(output, &status, |status| {
-        let Some(interval) = &status.interval else {
-            return "backups are not scheduled: start the nodes with `--backup-to`".to_owned();
-        };
-        let newest = status.newest.as_ref().map_or("-".to_owned(), |newest| {
-            let time = newest.created_at.unwrap_or_default();
-            let size = HumanBytes(newest.size_bytes);
-            format!("{time}, revision {}, {size}\nfile      {}", newest.revision, newest.location)
-        });
-        let archive = status.archive_lag.as_ref().map_or("-".to_owned(), |lag| {
-            format!("up to revision {}, lag {}", status.archived_revision, super::duration_text(lag))
-        });
-        format!(
-            "location  {}\nevery     {}\nbackups   {} (keeping {})\nnewest    {newest}\narchive   {archive}",
-            status.location,
-            super::duration_text(interval),
-            status.backups,
-            status.keep
-        )
-    });
-    if !status.problems.is_empty() {
-        bail!("{}", status.problems.join("; "));
+    let shards = all_shards::list(client, &[]).await?;
+    let ask =
+        async |shard: &all_shards::Shard| shard.client(client).get_backup_status(v1::GetBackupStatusRequest {}).await;
+    let mut statuses = futures::future::join_all(shards.iter().map(ask)).await;
+    if shards.len() == 1 {
+        let status = statuses.remove(0)?;
+        output::one(output, &status, describe);
+        ensure!(status.problems.is_empty(), "{}", status.problems.join("; "));
+        return Ok(());
     }
+    let is_scheduled = statuses.iter().flatten().any(|status| status.interval.is_some());
+    let mut problems = Vec::new();
+    for (all_shards::Shard { name, .. }, status) in shards.iter().zip(statuses) {
+        let mut status = status.unwrap_or_else(|error| v1::GetBackupStatusResponse {
+            problems: vec![error.to_string()],
+            ..<_>::default()
+        });
+        if is_scheduled && status.interval.is_none() && status.problems.is_empty() {
+            status
+                .problems
+                .push("it has no backups: start its nodes with `--backup-to` or `--shard-backup-to`".to_owned());
+        }
+        if output == Output::Json {
+            let mut document = portcullis_wire::json::to_json(&status)?;
+            document["shard"] = name.as_str().into();
+            output::line(document);
+        } else if status.interval.is_some() || status.problems.is_empty() {
+            output::line(format!("shard     {name}\n{}\n", describe(&status)));
+        }
+        problems.extend(status.problems.iter().map(|problem| format!("shard `{name}`: {problem}")));
+    }
+    ensure!(problems.is_empty(), "{}", problems.join("; "));
     Ok(())
+}
+
+fn describe(status: &v1::GetBackupStatusResponse) -> String {
+    let Some(interval) = &status.interval else {
+        return "backups are not scheduled: start the nodes with `--backup-to`".to_owned();
+    };
+    let newest = status.newest.as_ref().map_or("-".to_owned(), |newest| {
+        let time = newest.created_at.unwrap_or_default();
+        let size = HumanBytes(newest.size_bytes);
+        format!("{time}, revision {}, {size}\nfile      {}", newest.revision, newest.location)
+    });
+    let archive = status.archive_lag.as_ref().map_or("-".to_owned(), |lag| {
+        format!("up to revision {}, lag {}", status.archived_revision, super::duration_text(lag))
+    });
+    format!(
+        "location  {}\nevery     {}\nbackups   {} (keeping {})\nnewest    {newest}\narchive   {archive}",
+        status.location,
+        super::duration_text(interval),
+        status.backups,
+        status.keep
+    )
 }
 
 fn keygen(output: Output, path: &Path) -> anyhow::Result<()> {
@@ -132,15 +163,24 @@ fn verify(
     flags: &ReplayFlags,
     folder: &Path,
 ) -> anyhow::Result<()> {
-    let staged = Staged::new(output, source, identities, flags, folder, NodeId(1));
-    let Staged { rebuild, cluster, replay, backup: reader, location } =
-        staged.with_context(|| format!("`{source}` cannot be verified"))?;
+    let load = || {
+        let begin = |backup: &Manifest| Ok(Rebuild::empty(folder, backup.group(), NodeId(1))?);
+        let mut staged = Staged::new(output, source, identities, flags, &begin)?;
+        let contents = staged.rebuild.contents()?;
+        if staged.backup.manifest().shard.is_none() {
+            let shards = staged.rebuild.shards()?;
+            staged.found(Goal::Cluster(shards))?;
+        }
+        anyhow::Ok((staged, contents))
+    };
+    let (Staged { rebuild, replay, backup: reader, location }, contents) =
+        load().with_context(|| format!("`{source}` cannot be verified"))?;
     drop(rebuild);
     let manifest = reader.manifest();
     let totals = reader.totals();
     let mut facts = vec![
         ("location", json!(location)),
-        ("cluster", json!(manifest.cluster.to_string())),
+        ("cluster", json!(contents.cluster.to_string())),
         ("revision", json!(manifest.revision.0)),
         ("created", json!(manifest.created_at.to_string())),
         ("last change", json!(manifest.changed_at.to_string())),
@@ -153,7 +193,8 @@ fn verify(
         ("audit size", json!(manifest.audit_size)),
         ("audit root", json!(hex(&manifest.audit_root))),
     ];
-    facts.extend(replay.facts(flags, &cluster.previous));
+    facts.extend(manifest.shard.as_ref().map(|shard| ("shard", json!(shard.name))));
+    facts.extend(replay.facts(flags, &contents));
     if output == Output::Json {
         output::line(Value::Object(facts.into_iter().map(|(name, value)| (camel_case(name), value)).collect()));
         return Ok(());

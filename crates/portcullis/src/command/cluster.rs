@@ -69,7 +69,8 @@ pub(crate) enum Command {
         #[arg(long, group = "change")]
         region: Option<String>,
     },
-    /// Remove a node permanently; its id cannot be reused.
+    /// Remove a node permanently, after replacing it in each of its shards; waits by default for up to one minute. Its id cannot be
+    /// reused.
     RemoveNode {
         /// Node id.
         id: u64,

@@ -10,13 +10,14 @@ use portcullis_backup::archive::Archive;
 use portcullis_backup::{Identities, Receipt, Store, catalog, source};
 use portcullis_cli::{Output, output};
 use portcullis_model::NodeId;
-use portcullis_node::{Contents, Rebuild};
+use portcullis_node::{Contents, Rebuild, ShardPlace};
 use portcullis_pki::NodeCredentials;
 use portcullis_storage::state::Continuity;
 use serde_json::json;
 
 use super::identity_file::IdentityFlag;
 use super::new_cluster::{self, NewCluster};
+use super::recovery_goal::{Goal, ShardFlags};
 use crate::serve::backups::last_location;
 
 /// What the operator types to confirm.
@@ -27,6 +28,7 @@ const DANGER: &str = "a node that is only cut off may still belong to a majority
 
 /// `portcullis cluster force-new`.
 #[derive(Args, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Flags {
     /// Data folder of the surviving node, which must be stopped.
     #[arg(long, value_name = "DIR")]
@@ -45,6 +47,11 @@ pub(crate) struct Flags {
     no_archive: bool,
     #[command(flatten)]
     identity: IdentityFlag,
+    #[command(flatten)]
+    shards: ShardFlags,
+    /// With `--shard`: give up all data of a shard that has no survivor and no backup. Its tenants start empty.
+    #[arg(long, requires = "shard", conflicts_with_all = ["dry_run", "archive", "no_archive"])]
+    empty: bool,
 }
 
 pub(super) async fn run(output: Output, flags: Flags) -> anyhow::Result<ExitCode> {
@@ -53,8 +60,19 @@ pub(super) async fn run(output: Output, flags: Flags) -> anyhow::Result<ExitCode
 }
 
 fn force_new(output: Output, flags: &Flags) -> anyhow::Result<()> {
-    let mut rebuild = Rebuild::of_survivor(&flags.data_dir)?;
-    let contents = rebuild.contents()?;
+    let place = flags.shards.shard.as_ref().map(|name| ShardPlace::find(&flags.data_dir, name, None)).transpose()?;
+    let mut rebuild = match &place {
+        Some(place) if flags.empty => Rebuild::of_nothing(place)?,
+        Some(ShardPlace { folder, shard, node, .. }) if !folder.join("log").exists() => {
+            bail!(
+                "node {node} has no data of shard `{}`: choose one of its members, or run `backup restore`",
+                shard.name
+            )
+        }
+        place => Rebuild::of_survivor(place.as_ref().map_or(&flags.data_dir, |place| &place.folder))?,
+    };
+    let mut contents = rebuild.contents()?;
+    contents.members.extend(place.iter().flat_map(ShardPlace::others));
     let node = rebuild.node();
     if flags.dry_run {
         output::line(match output {
@@ -74,8 +92,11 @@ fn force_new(output: Output, flags: &Flags) -> anyhow::Result<()> {
     }
     let key = NodeCredentials::read(&flags.data_dir)?.map(|credentials| credentials.cluster_key);
     eprintln!("{}", describe(&contents, node));
-    if !flags.no_archive {
-        match flags.archive.clone().map_or_else(|| last_location(&flags.data_dir), |given| Ok(Some(given)))? {
+    let shard = place.as_ref().map(|place| place.shard.clone());
+    let goal =
+        place.map_or_else(|| flags.shards.of_root(&mut rebuild, true), |place| Ok(Goal::Shard(Box::new(place))))?;
+    if !flags.no_archive && !flags.empty {
+        match flags.archive.clone().map_or_else(|| last_location(&flags.data_dir, shard.as_ref()), |given| Ok(Some(given)))? {
             Some(location) => catch_up(&mut rebuild, &location, &flags.identity.read()?).with_context(|| {
                 format!(
                     "nothing was changed, because `{location}` may hold revocations that this node lacks: run `backup restore` \
@@ -90,9 +111,13 @@ fn force_new(output: Output, flags: &Flags) -> anyhow::Result<()> {
         }
     }
     if !flags.confirm_others_stopped {
-        confirm()?;
+        confirm(if matches!(goal, Goal::Cluster(_)) {
+            "all other nodes"
+        } else {
+            "the other members of the lost shard"
+        })?;
     }
-    let cluster = NewCluster::found(&mut rebuild, key, &format!("forced from node {node}"))?;
+    let cluster = NewCluster::found(&mut rebuild, goal, key, &format!("forced from node {node}"))?;
     cluster.commit(rebuild)?;
     output::line(match output {
         Output::Json => cluster.json().to_string(),
@@ -103,7 +128,7 @@ fn force_new(output: Output, flags: &Flags) -> anyhow::Result<()> {
 
 /// Applies the archived changes that the survivor lacks. Fails if the location has any that cannot be applied.
 fn catch_up(rebuild: &mut Rebuild, location: &str, identities: &Identities) -> anyhow::Result<()> {
-    let Contents { cluster, last, .. } = rebuild.contents()?;
+    let Contents { series: cluster, last, .. } = rebuild.contents()?;
     let reached = || {
         let store = Store::open(location)?;
         ensure!(
@@ -178,11 +203,11 @@ fn describe(contents: &Contents, node: NodeId) -> String {
     lines.join("\n")
 }
 
-fn confirm() -> anyhow::Result<()> {
+pub(super) fn confirm(others: &str) -> anyhow::Result<()> {
     if !io::stdin().is_terminal() {
-        bail!("nothing was changed: stop all other nodes, then add `--confirm-others-stopped`; {DANGER}");
+        bail!("nothing was changed: stop {others}, then add `--confirm-others-stopped`; {DANGER}");
     }
-    eprint!("{DANGER}\ntype `{CONFIRMATION}` if all other nodes are stopped and cannot restart: ");
+    eprint!("{DANGER}\ntype `{CONFIRMATION}` if {others} are stopped and cannot restart: ");
     let mut answer = String::new();
     io::stdin().read_line(&mut answer)?;
     ensure!(answer.trim() == CONFIRMATION, "not confirmed, so nothing was changed");

@@ -1,5 +1,6 @@
 //! The steps that `backup restore` and `cluster force-new` share.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::SystemTime;
@@ -16,9 +17,13 @@ use portcullis_storage::state::{ReadLimits, Reader};
 use serde_json::{Value, json};
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::recovery_goal::Goal;
+
 /// A staged state that has taken a new identity.
 pub(super) struct NewCluster {
+    /// The id in the names of its backups, which is the cluster id if that is new.
     id: ClusterId,
+    goal: Goal,
     node: NodeId,
     /// The state that was taken over.
     pub(super) previous: Contents,
@@ -52,22 +57,11 @@ pub(super) async fn interruptibly(work: Box<dyn FnOnce() -> anyhow::Result<()> +
 }
 
 impl NewCluster {
-    /// Gives the staged state a new cluster id. `how` begins the reason in the audit record.
-    pub(super) fn found(rebuild: &mut Rebuild, key: Option<ClusterKey>, how: &str) -> anyhow::Result<Self> {
+    /// Gives the staged state its new identity. `how` begins the reason in the audit record.
+    pub(super) fn found(rebuild: &mut Rebuild, goal: Goal, key: Option<ClusterKey>, how: &str) -> anyhow::Result<Self> {
         let previous = rebuild.contents()?;
-        let id = ClusterId(rand::random());
-        let authorities = match (&key, previous.authorities.as_slice()) {
-            (None, []) => Vec::new(),
-            (None, _) => bail!("the cluster has TLS, but its cluster key is missing, so no certificate can be issued"),
-            (Some(_), []) => bail!("the node has TLS, but its cluster has no certificate authority yet"),
-            (Some(key), all) => {
-                let resealed = all.iter().map(|authority| {
-                    let private = key.open(previous.cluster, &authority.sealed_key)?;
-                    anyhow::Ok(Authority { sealed_key: key.seal(id, &private), ..authority.clone() })
-                });
-                resealed.collect::<Result<_, _>>().context("cannot decrypt the key of the certificate authority")?
-            }
-        };
+        // The node of a shard has its credentials already.
+        let key = key.filter(|_| !matches!(goal, Goal::Shard(_)));
         let Contents { cluster, last, changed_at, .. } = &previous;
         if *changed_at > now() {
             eprintln!(
@@ -78,8 +72,19 @@ impl NewCluster {
         }
         let reason = Reason::new(&format!("{how} of cluster {cluster}, with its changes up to revision {last}"))?;
         let retention_s = unknown_retention_s(&rebuild.store().reader(), previous.last)?;
-        let leaf = rebuild.take_new_identity(id, authorities, Some(reason))?;
-        Ok(Self { id, node: rebuild.node(), previous, leaf, key, retention_s })
+        let (id, leaf) = match &goal {
+            Goal::Cluster(lost) => {
+                let id = ClusterId(rand::random());
+                let authorities = reseal(&previous, key.as_ref(), id)?;
+                (id, rebuild.take_new_identity(id, authorities, lost, Some(reason))?)
+            }
+            Goal::Root(shards) => {
+                reseal(&previous, key.as_ref(), previous.cluster)?;
+                rebuild.recover_root(shards, reason)?
+            }
+            Goal::Shard(place) => rebuild.recover_shard(place, reason)?,
+        };
+        Ok(Self { id, goal, node: rebuild.node(), previous, leaf, key, retention_s })
     }
 
     /// Issues the node's credentials, and replaces the contents of the data folder.
@@ -88,18 +93,28 @@ impl NewCluster {
         if let (Some(key), Some(signer)) = (&self.key, authorities.last()) {
             // The node adds its host names when it starts.
             let applicant = PendingKey::new()?;
-            let name = NodeName { cluster: self.id, node: self.node };
+            let name = NodeName { cluster: self.cluster(), node: self.node };
             let certificate = authority::issue(signer, key, name, &[], &applicant.request, SystemTime::now())?;
             applicant.admitted(name, certificate, &authorities, key.clone()).write(&rebuild.staged_dir())?;
         }
-        ServingState::Restored.write(&rebuild.staged_dir())?;
+        if matches!(self.goal, Goal::Cluster(_)) {
+            ServingState::Restored.write(&rebuild.staged_dir())?;
+        }
         Ok(rebuild.commit()?)
+    }
+
+    fn cluster(&self) -> ClusterId {
+        match &self.goal {
+            Goal::Cluster(_) => self.id,
+            Goal::Root(_) => self.previous.cluster,
+            Goal::Shard(place) => place.cluster,
+        }
     }
 
     /// Returns the result for `-o json`.
     pub(super) fn json(&self) -> Value {
         json!({
-            "clusterId": self.id.to_string(),
+            "clusterId": self.cluster().to_string(),
             "previousClusterId": self.previous.cluster.to_string(),
             "nodeId": self.node.0,
             "revision": self.previous.last.0,
@@ -114,12 +129,41 @@ impl NewCluster {
         let Self { id, node, leaf, .. } = self;
         let tls = if self.key.is_some() { " --tls" } else { "" };
         let retention = self.retention_s.map(|seconds| format!(" --history-retention-s {seconds}")).unwrap_or_default();
-        format!(
-            "node {node} is the only voter of the new cluster {id}\n\
-             start it with: portcullis serve --data-dir {} --node-id {node}{tls}{retention}\n\
-             restart audit witnesses with: --accept-restore {leaf}:{id}",
+        let start = format!(
+            "start it with: portcullis serve --data-dir {} --node-id {node}{tls}{retention}",
             data_dir.display()
-        )
+        );
+        let next = |lost: &BTreeSet<String>| {
+            lost.iter().map(|name| format!("then recover shard `{name}` with `--shard {name}`")).collect::<Vec<_>>()
+        };
+        let mut lines = match &self.goal {
+            Goal::Cluster(lost) => [vec![format!("node {node} is the only voter of the new cluster {id}"), start], next(lost)].concat(),
+            Goal::Root(shards) => {
+                [vec![format!("node {node} is the only voter of the root of cluster {}", self.cluster()), start], next(&shards.lost)].concat()
+            }
+            Goal::Shard(place) => vec![
+                format!("node {node} is the only voter of shard `{}`", place.shard.name),
+                "start the node if it is stopped, wait until `shard list` shows the shard as healthy, and add voters with `shard add-node`".to_owned(),
+            ],
+        };
+        lines.push(format!("restart audit witnesses with: --accept-restore {leaf}:{id}"));
+        lines.join("\n")
+    }
+}
+
+/// Returns the certificate authorities with their keys encrypted for a cluster id.
+fn reseal(previous: &Contents, key: Option<&ClusterKey>, id: ClusterId) -> anyhow::Result<Vec<Authority>> {
+    match (key, previous.authorities.as_slice()) {
+        (None, []) => Ok(Vec::new()),
+        (None, _) => bail!("the cluster has TLS, but its cluster key is missing, so no certificate can be issued"),
+        (Some(_), []) => bail!("the node has TLS, but its cluster has no certificate authority yet"),
+        (Some(key), all) => {
+            let resealed = all.iter().map(|authority| {
+                let private = key.open(previous.cluster, &authority.sealed_key)?;
+                anyhow::Ok(Authority { sealed_key: key.seal(id, &private), ..authority.clone() })
+            });
+            resealed.collect::<Result<_, _>>().context("cannot decrypt the key of the certificate authority")
+        }
     }
 }
 

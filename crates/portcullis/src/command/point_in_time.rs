@@ -42,6 +42,9 @@ pub(crate) struct ReplayFlags {
     /// With `--reapply all`: the changes to leave out.
     #[arg(long, value_name = "REVISION,...", value_delimiter = ',', requires = "reapply")]
     except: Vec<u64>,
+    /// With `--to`: lose the changes, revocations included, of the tenants that moved to the restored shard later.
+    #[arg(long, requires = "to")]
+    without_later_arrivals: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -118,6 +121,10 @@ impl From<ArchiveFlags> for ReplayFlags {
 }
 
 impl ReplayFlags {
+    pub(super) fn has_target(&self) -> bool {
+        self.to.is_some()
+    }
+
     /// Returns the names of the backups that can be restored, best first: the given file, or those that are not after `--to`.
     pub(super) fn backups(&self, source: &Source) -> Vec<String> {
         let backups = match source {
@@ -159,7 +166,7 @@ impl ReplayFlags {
         let store = self.location.archive.as_deref().map(Store::open).transpose()?;
         let store = store.as_ref().unwrap_or(source.store());
         let is_file = matches!(source, Source::File(..));
-        let Contents { cluster, last, .. } = rebuild.contents()?;
+        let Contents { series: cluster, last, .. } = rebuild.contents()?;
         let reader = rebuild.store().reader();
         let doubts = || {
             let mut doubts = Vec::new();
@@ -286,6 +293,12 @@ impl ReplayFlags {
         }
         let mut listed = BTreeSet::new();
         if let Some(later) = &later {
+            if let Some(tenant) = later.arrivals()?.first().filter(|_| !self.without_later_arrivals) {
+                bail!(
+                    "nothing was restored, because tenant `{tenant}` moved to this shard after `--to`, and would lose its data or \
+                     its later revocations: choose a later point, or give `--without-later-arrivals`"
+                );
+            }
             later.list(rebuild.store(), &mut |change| {
                 listed.insert(change.revision);
                 show(output, &change, self.is_chosen(change.revision));

@@ -1,23 +1,24 @@
 //! `portcullis backup restore`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use portcullis_backup::source::Source;
-use portcullis_backup::{BackupReader, Identities};
+use portcullis_backup::{BackedUpShard, BackupReader, Identities, Manifest};
 use portcullis_cli::backup::progress_bar;
 use portcullis_cli::{Output, output};
 use portcullis_machine::Command;
 use portcullis_machine::command::DeleteWebhook;
 use portcullis_model::{NodeId, Reason};
-use portcullis_node::{Contents, Rebuild};
+use portcullis_node::{Contents, ROOT_GROUP, Rebuild, RebuildError, ShardIdentity, ShardPlace};
 use portcullis_pki::ClusterKey;
 
 use super::identity_file::IdentityFlag;
 use super::new_cluster::{self, NewCluster};
 use super::point_in_time::{Replay, ReplayFlags};
+use super::recovery_goal::{Goal, ShardFlags};
 
 /// The number of chunks, of about 1 MiB each, that are read ahead of the thread that writes the state.
 const CHUNKS_AHEAD: usize = 8;
@@ -28,12 +29,12 @@ pub(crate) struct Flags {
     /// Backup to restore: a file, `s3://BUCKET/KEY`, or a folder or prefix, whose newest backup is used.
     #[arg(value_name = "FILE|s3://…")]
     source: String,
-    /// Data folder to create. If it exists, it must be empty.
+    /// Data folder to create. If it exists, it must be empty. With `--shard`, that of a node of the cluster, which may be running.
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Id of the node that will use the folder. It may be one that the backed-up cluster used.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
-    node_id: u64,
+    /// Id of the node that will use the folder. It may be one that the backed-up cluster used, unless its other nodes go on running.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..), required_unless_present = "shard", conflicts_with = "shard")]
+    node_id: Option<u64>,
     #[command(flatten)]
     identity: IdentityFlag,
     #[command(flatten)]
@@ -41,12 +42,16 @@ pub(crate) struct Flags {
     /// Delete all webhooks, so that a drill or a copy sends nothing to the receivers of the original cluster.
     #[arg(long)]
     without_webhooks: bool,
+    #[command(flatten)]
+    shards: ShardFlags,
+    /// With `--shard` or `--running-shards`: confirm that the other members of the lost shard or root are stopped.
+    #[arg(long)]
+    confirm_others_stopped: bool,
 }
 
-/// A restore that has done everything but commit.
+/// A backup and its archive, loaded into a staging folder.
 pub(super) struct Staged {
     pub(super) rebuild: Rebuild,
-    pub(super) cluster: NewCluster,
     pub(super) replay: Replay,
     /// The backup, which has been read to its end, and its path or URL.
     pub(super) backup: BackupReader,
@@ -60,8 +65,43 @@ pub(super) async fn run(output: Output, flags: Flags) -> anyhow::Result<ExitCode
 
 fn restore(output: Output, flags: &Flags) -> anyhow::Result<()> {
     let identities = flags.identity.read()?;
-    let Staged { mut rebuild, cluster, replay, .. } =
-        Staged::new(output, &flags.source, &identities, &flags.replay, &flags.data_dir, NodeId(flags.node_id))?;
+    if flags.shards.keeps_cluster() && !flags.confirm_others_stopped {
+        super::force_new::confirm("the other members of the lost shard")?;
+    }
+    let place = |backup: &Manifest| match (&flags.shards.shard, backup.shard.clone()) {
+        (Some(given), Some(BackedUpShard { id, name, regions })) => {
+            Ok(Some(ShardPlace::find(&flags.data_dir, given, Some(ShardIdentity { id, name, regions }))?))
+        }
+        (Some(given), None) => bail!("the backup is of the root, not of shard `{given}`: give that shard's location"),
+        (None, Some(BackedUpShard { name, .. })) => {
+            bail!("the backup is of shard `{name}`: give `--shard {name}` and the data folder of a node of the cluster")
+        }
+        (None, None) => Ok(None),
+    };
+    ensure!(
+        flags.shards.shard.is_some() || !flags.shards.keeps_cluster() || !flags.replay.has_target(),
+        "`--to` cannot take the root back while shards run, because they keep their later rights: leave it out, or restore the whole cluster"
+    );
+    let begin = |backup: &Manifest| {
+        match place(backup)? {
+        Some(ShardPlace { folder, shard, node, .. }) => Rebuild::empty(&folder, shard.id, node).map_err(|error| match error {
+            RebuildError::NotEmpty { .. } => anyhow!(
+                "node {node} has data of shard `{}`: run `cluster force-new --shard` there, or stop the node and delete `{}`",
+                shard.name,
+                folder.display()
+            ),
+            error => error.into(),
+        }),
+        None => Ok(Rebuild::empty(&flags.data_dir, ROOT_GROUP, NodeId(flags.node_id.unwrap_or(1)))?),
+    }
+    };
+    let mut staged = Staged::new(output, &flags.source, &identities, &flags.replay, &begin)?;
+    let goal = match place(staged.backup.manifest())? {
+        Some(place) => Goal::Shard(Box::new(place)),
+        None => flags.shards.of_root(&mut staged.rebuild, false)?,
+    };
+    let cluster = staged.found(goal)?;
+    let Staged { mut rebuild, replay, .. } = staged;
     let webhooks = keep_or_delete_webhooks(&mut rebuild, flags.without_webhooks)?;
     cluster.commit(rebuild)?;
 
@@ -73,7 +113,9 @@ fn restore(output: Output, flags: &Flags) -> anyhow::Result<()> {
         return Ok(());
     }
     let Contents { cluster: previous, last, changed_at, .. } = &cluster.previous;
-    output::line(format!("restored cluster {previous} with its changes up to revision {last}, made at {changed_at}"));
+    let what =
+        flags.shards.shard.as_ref().map_or_else(|| format!("cluster {previous}"), |name| format!("shard `{name}`"));
+    output::line(format!("restored {what} with its changes up to revision {last}, made at {changed_at}"));
     output::line(replay.text());
     if webhooks > 0 {
         output::line(format!("webhooks that resume delivery when the node starts: {webhooks}"));
@@ -83,14 +125,13 @@ fn restore(output: Output, flags: &Flags) -> anyhow::Result<()> {
 }
 
 impl Staged {
-    /// Builds the state of a new cluster in a staging folder within `data_dir`.
+    /// Loads the state into the rebuild that `begin` makes for a backup.
     pub(super) fn new(
         output: Output,
         source: &str,
         identities: &Identities,
         flags: &ReplayFlags,
-        data_dir: &Path,
-        node: NodeId,
+        begin: &dyn Fn(&Manifest) -> anyhow::Result<Rebuild>,
     ) -> anyhow::Result<Self> {
         let source = Source::resolve(source, identities)?;
         let store = source.store();
@@ -99,7 +140,7 @@ impl Staged {
             let unreadable = || format!("cannot restore `{}`", store.locate(name));
             let mut backup = BackupReader::new(store.get(name)?, identities).with_context(unreadable)?;
             let archive = flags.open(store, backup.manifest(), identities)?;
-            let mut rebuild = Rebuild::empty(data_dir, node)?;
+            let mut rebuild = begin(backup.manifest())?;
             load(&mut rebuild, &mut backup).with_context(unreadable)?;
             anyhow::Ok((backup, store.locate(name), archive, rebuild))
         };
@@ -109,12 +150,17 @@ impl Staged {
                 loaded => break loaded?,
             }
         };
-        let mut replay = flags.replay(output, archive, &mut rebuild)?;
+        let replay = flags.replay(output, archive, &mut rebuild)?;
         flags.check_newest(&source, &replay, &mut rebuild, identities)?;
-        let key = backup.manifest().cluster_key.as_ref().and_then(|secret| ClusterKey::from_bytes(&secret.0));
-        let cluster = NewCluster::found(&mut rebuild, key, &replay.origin())?;
-        replay.reapply(&mut rebuild)?;
-        Ok(Self { rebuild, cluster, replay, backup, location })
+        Ok(Self { rebuild, replay, backup, location })
+    }
+
+    /// Does everything else but commit.
+    pub(super) fn found(&mut self, goal: Goal) -> anyhow::Result<NewCluster> {
+        let key = self.backup.manifest().cluster_key.as_ref().and_then(|secret| ClusterKey::from_bytes(&secret.0));
+        let cluster = NewCluster::found(&mut self.rebuild, goal, key, &self.replay.origin())?;
+        self.replay.reapply(&mut self.rebuild)?;
+        Ok(cluster)
     }
 }
 

@@ -1,11 +1,12 @@
 //! `portcullis shard`.
 
+mod rebalance;
 mod selection;
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use portcullis_cli::{Global, Output, output};
+use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_machine::shard::ROOT_NAME;
 use portcullis_model::Region;
@@ -18,7 +19,7 @@ use super::{cluster, write_options};
 use crate::args::Write;
 
 /// The default timeout of a change that takes several commits in two Raft groups, which may span continents.
-const CHANGE_TIMEOUT: Duration = Duration::from_mins(1);
+pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// `portcullis shard`.
 #[derive(Debug, Subcommand)]
@@ -68,6 +69,15 @@ pub(crate) enum Command {
     Block(Block),
     /// Remove a block; the caller's rights apply in the shard again.
     Unblock(Block),
+    /// Print moves that even out the stored data among the shards that have the same regions.
+    Rebalance {
+        /// Also make the moves, one at a time.
+        #[arg(long)]
+        apply: bool,
+        /// Reason for the moves, stored in their change records.
+        #[arg(long, value_name = "TEXT", requires = "apply")]
+        reason: Option<String>,
+    },
 }
 
 /// `portcullis shard create`.
@@ -112,14 +122,12 @@ pub(crate) struct Reason {
 }
 
 impl Command {
-    /// Returns the global options with this command's default timeout.
-    pub(crate) fn options(&self, global: &Global) -> Global {
-        let is_slow = match self {
+    /// Returns whether its default timeout is [`CHANGE_TIMEOUT`].
+    pub(crate) fn is_slow(&self) -> bool {
+        match self {
             Self::Create(_) | Self::Delete { .. } | Self::AddNode { .. } | Self::RemoveNode { .. } => true,
-            Self::List | Self::Status { .. } | Self::Block(_) | Self::Unblock(_) => false,
-        };
-        let timeout = if is_slow && !global.has_timeout_flag { CHANGE_TIMEOUT } else { global.timeout };
-        Global { timeout, ..global.clone() }
+            Self::List | Self::Status { .. } | Self::Block(_) | Self::Unblock(_) | Self::Rebalance { .. } => false,
+        }
     }
 }
 
@@ -137,9 +145,11 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             output::one(output, &shard, |shard| {
                 format!("shard {} created on nodes {}", shard.name, cell(&shard.voters))
             });
-            eprintln!("warning: backups do not cover shards, and those made while a shard exists cannot be restored");
         }
         Command::List => list(output, &client.list_shards(v1::ListShardsRequest { with_health: true }).await?),
+        Command::Rebalance { apply, reason } => {
+            rebalance::run(client, output, apply, reason.unwrap_or_default()).await?;
+        }
         Command::Status { name } => status(client, output, name).await?,
         Command::Delete { name, reason } => {
             let request = v1::DeleteShardRequest { name: name.clone(), reason: reason.reason.unwrap_or_default() };
@@ -200,6 +210,7 @@ fn list(output: Output, listed: &v1::ListShardsResponse) {
 
 fn state(shard: &v1::Shard) -> &'static str {
     match &shard.health {
+        _ if shard.recovering => "recovering",
         None => "forming",
         Some(health) if health.leader == 0 => "unavailable",
         Some(health) if health.unreachable.is_empty() && health.alarms.is_empty() => "healthy",

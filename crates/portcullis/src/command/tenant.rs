@@ -4,6 +4,7 @@ mod export;
 mod file;
 mod import;
 mod listing;
+mod relocate;
 
 use std::array;
 
@@ -13,6 +14,9 @@ use portcullis_cli::{Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Quota as Name, Region, TenantId};
 use portcullis_wire::json::to_json;
+
+pub(crate) use listing::{Measured, measured};
+pub(crate) use relocate::move_tenant;
 
 use super::{shard, write_options};
 use crate::args::Write;
@@ -55,6 +59,8 @@ pub(crate) enum Command {
     Export(export::Export),
     /// Create a tenant from an export, or continue an interrupted import.
     Import(import::Import),
+    /// Move a tenant to another shard while it is in use, and wait until that is complete. Safe to repeat.
+    Move(relocate::Move),
 }
 
 /// `portcullis tenant quota`.
@@ -121,6 +127,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::Get { id } => listing::show(client, output, &id).await?,
         Command::Export(export) => export::run(client, output, export).await?,
         Command::Import(import) => import::run(client, output, import).await?,
+        Command::Move(command) => relocate::run(client, output, command).await?,
         Command::Quota(quota) => {
             let id = quota.id.clone();
             let position = client.configure_tenant(quota.request()).await?.position.unwrap_or_default();
@@ -201,7 +208,7 @@ fn measures(tenant: &v1::Tenant) -> array::IntoIter<(&'static str, String), 6> {
     .into_iter()
 }
 
-fn mib(bytes: u64) -> String {
+pub(crate) fn mib(bytes: u64) -> String {
     format!("{}.{} MiB", bytes / MIB, bytes % MIB * 10 / MIB)
 }
 

@@ -59,10 +59,12 @@ fn shard(replica: &Node) -> serde_json::Value {
 pub(crate) fn render_shards(node: &Node) -> String {
     let process = node.process();
     let directory = process.directory();
-    let serving = directory.shards().filter(|shard| shard.state == Phase::Serving).map(|shard| shard.id);
+    let serving = directory.shards().filter(|shard| shard.state != Phase::Forming).map(|shard| shard.id);
     let series = std::iter::once(ROOT_GROUP).chain(serving).filter_map(|group| {
         let replica = process.replica(group);
-        let is_ready = replica.as_ref().is_some_and(|it| process.withheld().is_none() && it.shards().is_ready());
+        let is_ready = replica
+            .as_ref()
+            .is_some_and(|it| process.withheld().is_none() && it.shards().is_ready() && it.shards().is_serving());
         let labels = format!("group=\"{group}\",shard=\"{}\"", directory.name_of(group));
         let series = format!("{SHARD_READY}{{{labels}}} {}\n", u8::from(is_ready));
         (replica.is_some() || process.hosts_root()).then_some(series)

@@ -111,7 +111,7 @@ impl Service {
             ("", "") => crate::Home::Selected,
             ("", tenant) | (tenant, _) => crate::Home::Tenant(tenant),
         };
-        self.route(home, &request.headers, true, crate::call::deadline(request)).await
+        self.route(home, &request.headers, true, crate::call::deadline(request)).await.map(drop)
     }
 }
 
@@ -127,12 +127,16 @@ async fn scope(caller: Caller, given: &str, default: &str) -> Result<(Call<()>, 
     }
     let tenant = tenant.map_or_else(|| wire::tenant(default), Ok)?;
     let call = caller.needing(&[Right::Audit], &tenant).await?;
-    let source = call.source(None).await?;
-    // The root has the changes to the rights over the tenants of all shards.
-    let placed = call.node.shards().placement(&tenant)?.filter(|_| call.node.is_root());
-    let found = call.node.reads().tenant(&source, &tenant)?.found;
-    let created = found.map(|found| found.created).or(placed.map(|placed| placed.generation));
-    let created = created.ok_or_else(|| error::refused(&Refusal::TenantMissing(tenant.clone())))?;
+    call.source(None).await?;
+    let missing = || match call.node.shards().residence(&tenant) {
+        None if !call.node.is_root() && call.node.process().directory().last_move > Revision::default() => {
+            error::denied(format!(
+                "tenant `{tenant}` is not in this shard: reading its records from before a move needs `audit` on `system`"
+            ))
+        }
+        _ => error::refused(&Refusal::TenantMissing(tenant.clone())),
+    };
+    let created = call.node.shards().records_begin(&tenant)?.ok_or_else(missing)?;
     Ok((call, Some(tenant), created))
 }
 

@@ -248,8 +248,8 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::TransferLeaderRequest: [Administer] in selected;
     v1::StateHashRequest: [Audit] in selected;
     // A backup holds all data, the audit log and the cluster key.
-    v1::CreateBackupRequest: [Administer, Audit, Escalate, Read];
-    v1::GetBackupStatusRequest: [Read];
+    v1::CreateBackupRequest: [Administer, Audit, Escalate, Read] in selected;
+    v1::GetBackupStatusRequest: [Read] in selected;
     // The audit log covers all tenants.
     v1::GetTreeHeadRequest: [Audit] in selected;
     v1::ReadLeavesRequest: [Audit] in selected;
@@ -286,6 +286,9 @@ needs! { |_, _| Cow::Borrowed(SYSTEM) =>
     v1::UnblockCallerRequest: [Administer] in |message| Home::Named(&message.name);
     v1::PlaceTenantRequest: [Administer];
     v1::LocateTenantsRequest: [Read];
+    v1::MoveTenantRequest: [Administer];
+    v1::CancelTenantMoveRequest: [Administer];
+    v1::GetTenantMoveRequest: [Read];
 
     v1::CreateApiKeyRequest: [Administer, Escalate];
     v1::CreateTenantApiKeyRequest: [Administer, Escalate];

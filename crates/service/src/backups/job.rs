@@ -2,8 +2,8 @@
 
 use std::io::{self, Write};
 
-use portcullis_backup::{BackupWriter, Manifest, Recipients, Secret, Totals, WriteError};
-use portcullis_node::{Dump, Node};
+use portcullis_backup::{BackedUpShard, BackupWriter, Manifest, Recipients, Secret, Totals, WriteError};
+use portcullis_node::{Dump, Node, ShardIdentity};
 use portcullis_pki::tls::Credentials;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -38,6 +38,9 @@ impl BackupJob {
         let manifest = Manifest::of(&dump, node.id().0, node.wall().reading, key).ok_or_else(|| {
             Error::new(Code::Unavailable, "BACKUP_INTERRUPTED", "the cluster is still being initialised".to_owned())
         })?;
+        let shard =
+            node.shards().identity().map(|ShardIdentity { id, name, regions }| BackedUpShard { id, name, regions });
+        let manifest = Manifest { shard, ..manifest };
         Ok(Self { manifest, recipients, dump })
     }
 

@@ -58,7 +58,7 @@ impl Location {
             keys.update(credentials.node_credentials().cluster_key.reveal());
         }
         let keys = keys.chain_update(recipients.join(",")).finalize().into();
-        Some(Self { cluster: node.cluster()?, schedule: schedule.clone(), keys })
+        Some(Self { cluster: node.history().series()?, schedule: schedule.clone(), keys })
     }
 
     /// Returns the archive, whether or not this node writes it.

@@ -136,18 +136,18 @@ impl Session {
         message: v1::CheckRequest,
         deadline: Instant,
     ) -> Result<Guarded<v1::CheckResponse>, Error> {
-        let mut shard = match routed(self.check_at(&self.service, message.clone(), deadline)).await {
+        let mut to = match routed(None, self.check_at(&self.service, message.clone(), deadline)).await {
             Ok(checked) => return checked,
-            Err(redirect) => redirect.shard,
+            Err(redirect) => redirect,
         };
-        if let Some(service) = router.service(shard) {
-            shard = match routed(self.check_at(&service, message.clone(), deadline)).await {
+        if let Some(service) = router.service(to.shard) {
+            to = match routed(Some(to), self.check_at(&service, message.clone(), deadline)).await {
                 Ok(checked) => return checked,
-                Err(redirect) => redirect.shard,
+                Err(redirect) => redirect,
             };
         }
         let Request { headers, connection, message: () } = self.request.clone();
-        router.forward_check(shard, Request { headers, connection, message }).await.map(Guarded::forwarded)
+        router.forward_check(to, Request { headers, connection, message }).await.map(Guarded::forwarded)
     }
 
     async fn check_at(

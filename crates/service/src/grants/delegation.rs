@@ -89,9 +89,8 @@ pub(super) async fn may_list(
         if let Some(over) = scope.and_then(|scope| managed(tenant, &scope))
             && call.has(MANAGES_RIGHTS, &over).await?
         {
-            let source = call.source(None).await?;
-            let placed = call.node.shards().placement(&over)?.map(|placement| placement.generation);
-            if let Some(created) = call.node.reads().tenant(&source, &over)?.found.map(|it| it.created).or(placed) {
+            call.source(None).await?;
+            if let Some(created) = call.node.shards().records_begin(&over)? {
                 return Ok((call.needing(MANAGES_RIGHTS, &over).await?, Reader::Manager(created)));
             }
         }

@@ -15,14 +15,11 @@ pub(super) fn nodes(
     count: usize,
 ) -> BTreeSet<NodeId> {
     let region = |id: &NodeId| all.get(id).and_then(|peer| peer.region.as_ref());
-    let load = |id: &NodeId| {
-        usize::from(directory.root.contains(id)) + directory.shards().filter(|it| it.members.contains_key(id)).count()
-    };
     let mut chosen = BTreeSet::new();
     while chosen.len() < count {
         let free = all.keys().filter(|id| !chosen.contains(*id) && region(id).is_some_and(|it| regions.contains(it)));
         let beside = |id: &NodeId| chosen.iter().filter(|other| region(other) == region(id)).count();
-        let Some(next) = free.min_by_key(|id| (beside(id), load(id))) else { break };
+        let Some(next) = free.min_by_key(|id| (beside(id), directory.load(**id))) else { break };
         chosen.insert(*next);
     }
     chosen

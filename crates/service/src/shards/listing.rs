@@ -102,6 +102,7 @@ pub(super) fn describe(directory: &Directory, shard: &Shard) -> v1::Shard {
         learners: with(Membership::Learner),
         tenants: directory.tenants.values().filter(|id| **id == shard.id).count() as u64,
         forming: shard.state == Phase::Forming,
+        recovering: shard.state == Phase::Recovering,
         health: None,
     }
 }

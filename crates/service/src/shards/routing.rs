@@ -1,15 +1,15 @@
 //! Decides which shard answers a call. Every call passes here before its caller is authorized.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use http::HeaderMap;
-use portcullis_call::routing::{self, Redirect, Undelivered};
-use portcullis_machine::shard::{Phase, ROOT_NAME, Refusal};
-use portcullis_model::{GroupId, limit};
-use portcullis_node::{ROOT_GROUP, Right};
+use portcullis_call::routing::{self, Redirect, Stay, Undelivered};
+use portcullis_machine::shard::{ROOT_NAME, Refusal};
+use portcullis_model::{GroupId, Revision, TenantId, limit};
+use portcullis_node::{Location, ROOT_GROUP, Right};
 use portcullis_wire::{self as wire, SHARD_HEADER, v1};
 use tokio::time::Instant;
 
@@ -32,6 +32,15 @@ pub enum Home<'a> {
     Later,
 }
 
+/// How a call came to its replica.
+#[derive(Clone, Debug)]
+pub(crate) enum Routed {
+    /// The node knew of no shard.
+    Not,
+    ToShard,
+    ToTenant(TenantId),
+}
+
 /// Reaches the services of other shards, for the one call that spans them: a stream of checks.
 pub trait Router: Send + Sync {
     /// Returns the service of a shard that this node hosts.
@@ -39,7 +48,7 @@ pub trait Router: Send + Sync {
 
     fn forward_check(
         &self,
-        shard: GroupId,
+        to: Redirect,
         request: Request<v1::CheckRequest>,
     ) -> BoxFuture<'_, Result<v1::CheckResponse, Error>>;
 }
@@ -64,7 +73,7 @@ impl Service {
             return Ok(());
         }
         let deadline = Instant::now() + Duration::from_millis(limit::CHECK_DEADLINE_MS);
-        Box::pin(self.route(Home::Tenant(tenant), &HeaderMap::new(), false, deadline)).await
+        Box::pin(self.route(Home::Tenant(tenant), &HeaderMap::new(), false, deadline)).await.map(drop)
     }
 
     /// Continues only at a replica of the message's shard.
@@ -73,7 +82,7 @@ impl Service {
         message: &mut T,
         headers: &HeaderMap,
         deadline: Instant,
-    ) -> Result<(), Error> {
+    ) -> Result<Routed, Error> {
         let rights = message.rights();
         let reads = |right: &Right| matches!(right, Right::Check | Right::Read | Right::Contextualize | Right::Audit);
         let is_read = !rights.is_empty() && rights.iter().all(reads);
@@ -114,10 +123,10 @@ impl Service {
         headers: &HeaderMap,
         is_read: bool,
         deadline: Instant,
-    ) -> Result<(), Error> {
+    ) -> Result<Routed, Error> {
         let selected = headers.get(SHARD_HEADER).map(|name| name.to_str().unwrap_or("?"));
         let shard = match (home, selected) {
-            (Home::Later, _) => return Ok(()),
+            (Home::Later, _) => return Ok(Routed::ToShard),
             (Home::Selected, Some(name)) | (Home::Named(name), None) => self.shard_named(name, deadline).await?,
             (Home::Selected, None) if self.is_pinned => self.node.group_id(),
             (Home::Selected | Home::OfRights, None) => ROOT_GROUP,
@@ -130,39 +139,56 @@ impl Service {
             (Home::Shard(shard), None) => shard,
             // The root reports an invalid name, after it has authenticated the caller.
             (Home::Tenant(tenant), None) => match wire::tenant(tenant) {
-                Ok(tenant) if self.is_sharded() => self.node.shards().locate(&tenant, deadline).await,
+                Ok(tenant) if self.is_sharded() => return self.route_by_tenant(tenant, is_read, deadline).await,
                 Ok(_) | Err(_) => ROOT_GROUP,
             },
         };
         self.route_to(shard, is_read).await?;
-        // S5. A tenant exists only in a copy that serves.
-        if !matches!(home, Home::Tenant(_)) && !self.node.shards().is_serving() {
-            let why = self.node.shards().unreachable(shard, &"it has not copied `system` yet");
-            return Err(why.into());
+        self.node.shards().require_serving(None)?;
+        Ok(Routed::ToShard)
+    }
+
+    async fn route_by_tenant(&self, tenant: TenantId, is_read: bool, deadline: Instant) -> Result<Routed, Error> {
+        let known = routing::origin().map(|by| Location { epoch: by.epoch, shard: by.shard });
+        let shards = self.node.shards();
+        loop {
+            let before = shards.residence(&tenant);
+            let Location { epoch, shard } = shards.locate(&tenant, known, routing::is_open(), deadline).await?;
+            let to = Redirect { shard, is_read, epoch };
+            if shard != self.node.group_id() || self.node.is_outside() {
+                return Err(undelivered(routing::redirect(to).await));
+            }
+            // Otherwise a fence may have been published just after the tenant was located.
+            if shards.residence(&tenant) == before {
+                let (node, of) = (Arc::clone(&self.node), tenant.clone());
+                let has_lasted = Box::new(move || node.shards().residence(&of) == before);
+                routing::settle(Some(Stay { has_lasted, again: to })).map_err(undelivered)?;
+                shards.require_serving(Some(&tenant))?;
+                return Ok(Routed::ToTenant(tenant));
+            }
         }
-        Ok(())
     }
 
     pub(crate) async fn route_to(&self, shard: GroupId, is_read: bool) -> Result<(), Error> {
         if shard == self.node.group_id() && !self.node.is_outside() {
-            return routing::settle().map_err(undelivered);
+            return routing::settle(None).map_err(undelivered);
         }
-        Err(undelivered(routing::redirect(Redirect { shard, is_read }).await))
+        Err(undelivered(routing::redirect(Redirect { shard, is_read, epoch: Revision::default() }).await))
     }
 
     async fn shard_named(&self, name: &str, deadline: Instant) -> Result<GroupId, Error> {
         if name == ROOT_NAME {
             return Ok(ROOT_GROUP);
         }
-        let find = || self.node.process().directory().named(name).map(|shard| (shard.id, shard.state));
-        if !matches!(find(), Some((_, Phase::Serving))) {
+        let find = || {
+            let directory = self.node.process().directory();
+            let shard = directory.named(name).ok_or_else(|| Refusal::Missing(name.chars().take(100).collect()))?;
+            shard.require_serving().map(|()| shard.id)
+        };
+        if find().is_err() {
             self.node.shards().refresh(deadline).await?;
         }
-        match find() {
-            Some((id, Phase::Serving)) => Ok(id),
-            Some(_) => Err(error::refused(&Refusal::Forming(name.to_owned()).into())),
-            None => Err(error::refused(&Refusal::Missing(name.chars().take(100).collect()).into())),
-        }
+        find().map_err(|refusal| error::refused(&refusal.into()))
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use http::StatusCode;
 use portcullis_machine::Change;
+use portcullis_machine::event::{About, event};
 use portcullis_model::GroupId;
 use portcullis_model::{
     Actor, ClusterId, EventPlace, Reason, Revision, TenantId, Terms, Timestamp, Webhook, WebhookUrl, limit,
@@ -18,7 +19,7 @@ use portcullis_webhook::send::{Message, SendError, Sender};
 use portcullis_wire::{self as wire, v1};
 use serde_json::json;
 
-use super::event::{About, event};
+use super::object::object;
 use super::slack;
 use crate::grants::Derived;
 
@@ -121,22 +122,24 @@ impl EventSender {
         terms: Option<&Terms>,
     ) -> Result<(), SendError> {
         let event = event(change, effect).expect("INVARIANT: only events are queued for delivery");
-        let mut object = event.about.object(terms);
+        let mut object = object(&event.about, terms);
         if let (About::Grant(grant), v1::event_data::Object::Grant(shown), Some(node)) =
             (&event.about, &mut object, self.node.upgrade())
         {
             let derived = Derived::of_change(&node, event.tenant, change.revision, std::slice::from_ref(*grant)).await;
             **shown = derived.add_to(grant, std::mem::take(&mut **shown));
         }
+        let own = (self.shard, EventPlace { revision: change.revision, effect });
+        let (shard, place) = event.carried.map_or(own, |it| (it.shard, it.place));
         let letter = OutgoingEvent {
             tenant,
-            shard: self.shard,
-            id: id(cluster, self.shard, EventPlace { revision: change.revision, effect }),
+            shard,
+            id: id(cluster, shard, place),
             kind: event.kind.name(),
-            at: change.at,
-            actor: &change.actor,
-            reason: change.reason.as_ref(),
-            revision: change.revision,
+            at: event.carried.map_or(change.at, |it| it.at),
+            actor: event.carried.map_or(&change.actor, |it| &it.actor),
+            reason: event.carried.map_or(&change.reason, |it| &it.reason).as_ref(),
+            revision: place.revision,
             object: Some(object),
         };
         self.send(webhook, secret, letter).await

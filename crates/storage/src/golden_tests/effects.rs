@@ -120,7 +120,8 @@ fn effect_after(previous: Option<&Effect>) -> Option<Effect> {
         Some(Effect::DeleteRoute { .. }) => portcullis_machine::idp::Put::NoScimSettings.in_tenant(&tenant),
         Some(Effect::Idp { .. }) => Effect::HistoryRetention { seconds: 300 },
         Some(Effect::HistoryRetention { .. }) => Effect::Shard(portcullis_machine::shard::Put::NoPlacement(tenant)),
-        Some(Effect::Shard(_)) => return None,
+        Some(Effect::Shard(_)) => super::moves::effect(),
+        Some(Effect::Move { .. }) => return None,
     })
 }
 

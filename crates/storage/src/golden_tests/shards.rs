@@ -1,25 +1,32 @@
 //! Samples of the commands, effects and refusals about shards.
 
 use portcullis_machine::Command;
+use portcullis_machine::command::Succession;
 use portcullis_machine::shard::copy::Row;
+use portcullis_machine::shard::moves::{AdvanceMove, MovePhase, MoveStep, ReceiveRows, StartMove, StepMove};
+use portcullis_machine::shard::recovery::{
+    Assignment, AwaitShards, Incarnation, Owners, Ownership, ReclaimShard, Reconcile, RecoverGroup, RootRecovery,
+};
 use portcullis_machine::shard::{
     BlockCaller, ChangeShard, CopySystem, CreateShard, InitialiseShard, Membership, Phase, PlaceTenant, Placement,
     Progress, Put, Refusal, RegisterNode, Registration, ReleaseTenant, Shard, ShardChange, StampTime, Step,
 };
 use portcullis_model::{ClusterId, GrantState, GroupId, NodeId, Revision, Timestamp};
 
-use super::{GoldenFile, deactivation, elevation, grant, lock, relationship, role, scope, tenant};
+use super::{GoldenFile, deactivation, elevation, grant, lock, moves, relationship, role, scope, tenant};
 
 const ID: GroupId = GroupId(2);
 const NODE: NodeId = NodeId(300);
 
 pub(super) fn check(frozen: &mut GoldenFile) {
+    moves::check(frozen);
     frozen.chain("ShardStep", step_after);
     frozen.chain("ShardChange", change_after);
+    frozen.chain("ShardReconcile", reconcile_after);
     frozen.chain("ShardRow", row_after);
     frozen.chain("ShardPut", put_after);
     frozen.chain("ShardRefusal", refusal_after);
-    frozen.value("ShardPhases", &[Phase::Forming, Phase::Serving, Phase::Deleted]);
+    frozen.value("ShardPhases", &[Phase::Forming, Phase::Serving, Phase::Deleted, Phase::Recovering]);
     // Audit leaves hash these.
     let puts = std::iter::successors(put_after(None), |put| put_after(Some(put)));
     frozen.bytes("ShardPut/texts", puts.map(|put| put.text()).collect::<Vec<_>>().join("\n").as_bytes());
@@ -37,6 +44,55 @@ fn registration() -> Registration {
     Registration { node: NODE, peer: "p:1".to_owned(), client: "c:2".to_owned(), region: "north".parse().ok() }
 }
 
+fn listed() -> Shard {
+    Shard {
+        id: ID,
+        name: name(),
+        regions: ["north".parse().unwrap()].into(),
+        founder: NODE,
+        members: [(NodeId(4), Membership::Learner), (NODE, Membership::Voter)].into(),
+        removed: [NodeId(5)].into(),
+        state: Phase::Serving,
+        replacements: [(NODE, NodeId(4))].into(),
+        incarnation: Revision(200),
+        former: [NodeId(6)].into(),
+    }
+}
+
+fn recovery() -> RootRecovery {
+    let (known, adopted, first) = (Revision(7), Revision(8), Revision(300));
+    RootRecovery {
+        known,
+        first,
+        adopted,
+        running: [name()].into(),
+        lost: ["us".to_owned()].into(),
+        former: [NODE].into(),
+    }
+}
+
+fn reconcile_after(previous: Option<&Reconcile>) -> Option<Reconcile> {
+    Some(match previous {
+        None => Reconcile::Directory {
+            shards: vec![listed()],
+            nodes: vec![registration()],
+            retired: vec![NODE],
+            version: 10,
+        },
+        Some(Reconcile::Directory { .. }) => Reconcile::Authorities(<_>::default()),
+        Some(Reconcile::Authorities(_)) => {
+            Reconcile::Rights { head: Revision(300), position: Revision(7), rows: vec![Row::Serving] }
+        }
+        Some(Reconcile::Rights { .. }) => {
+            let after = Ownership { owner: Some((ID, Revision(7))), listed: Some(moves::listed()) };
+            let assignments = vec![Assignment { tenant: tenant(), before: Ownership::default(), after }];
+            Reconcile::Owners(Owners { assignments, reported: [name()].into() })
+        }
+        Some(Reconcile::Owners(_)) => Reconcile::Serve(vec![(ID, Revision(300))]),
+        Some(Reconcile::Serve(_)) => return None,
+    })
+}
+
 fn step_after(previous: Option<&Step>) -> Option<Step> {
     Some(match previous {
         None => Step::RegisterNode(RegisterNode(registration())),
@@ -52,6 +108,7 @@ fn step_after(previous: Option<&Step>) -> Option<Step> {
         Some(Step::PlaceTenant(_)) => Step::ReleaseTenant(ReleaseTenant { id: tenant(), generation: Revision(300) }),
         Some(Step::ReleaseTenant(_)) => Step::InitialiseShard(InitialiseShard {
             cluster: ClusterId([9; 16]),
+            origin: ClusterId([8; 16]),
             shard: ID,
             founder: NODE,
             version: 10,
@@ -64,7 +121,41 @@ fn step_after(previous: Option<&Step>) -> Option<Step> {
         }),
         Some(Step::CopySystem(_)) => Step::BlockCaller(BlockCaller { caller: scope(), is_blocked: true }),
         Some(Step::BlockCaller(_)) => Step::StampTime(StampTime),
-        Some(Step::StampTime(_)) => return None,
+        Some(Step::StampTime(_)) => Step::StartMove(StartMove { tenant: tenant(), to: name() }),
+        Some(Step::StartMove(_)) => {
+            Step::AdvanceMove(AdvanceMove { tenant: tenant(), id: Revision(300), phase: MovePhase::Done })
+        }
+        Some(Step::AdvanceMove(_)) => Step::StepMove(StepMove { of: moves::of(), step: MoveStep::Pause }),
+        Some(Step::StepMove(_)) => {
+            Step::ReceiveRows(ReceiveRows { id: Revision(300), continues: 2, batch: moves::batch() })
+        }
+        Some(Step::ReceiveRows(_)) => Step::TakeOver(moves::take_over()),
+        Some(Step::TakeOver(_)) => Step::AwaitShards(AwaitShards {
+            known: Revision(300),
+            running: [name()].into(),
+            lost: ["us".to_owned()].into(),
+            nodes: Some(vec![registration()]),
+            former: [NODE].into(),
+        }),
+        Some(Step::AwaitShards(_)) => {
+            let (committed, last, first) = (Revision(7), Revision(8), Revision(300));
+            let succession = Succession { previous: ClusterId([8; 16]), committed, last, first };
+            Step::RecoverGroup(RecoverGroup {
+                cluster: ClusterId([9; 16]),
+                node: NODE,
+                succession,
+                series: ClusterId([7; 16]),
+            })
+        }
+        Some(Step::RecoverGroup(_)) => Step::ReclaimShard(ReclaimShard {
+            id: ID,
+            name: name(),
+            regions: listed().regions,
+            node: NODE,
+            incarnation: Revision(300),
+        }),
+        Some(Step::ReclaimShard(_)) => Step::Reconcile(reconcile_after(None)?),
+        Some(Step::Reconcile(_)) => return None,
     })
 }
 
@@ -74,7 +165,8 @@ fn change_after(previous: Option<&ShardChange>) -> Option<ShardChange> {
         Some(ShardChange::Formed) => ShardChange::AddNode(NODE, Membership::Learner),
         Some(ShardChange::AddNode(..)) => ShardChange::RemoveNode(NODE),
         Some(ShardChange::RemoveNode(_)) => ShardChange::Delete,
-        Some(ShardChange::Delete) => return None,
+        Some(ShardChange::Delete) => ShardChange::Replace(NodeId(4), NODE),
+        Some(ShardChange::Replace(..)) => return None,
     })
 }
 
@@ -97,21 +189,18 @@ fn row_after(previous: Option<&Row>) -> Option<Row> {
 
 fn put_after(previous: Option<&Put>) -> Option<Put> {
     Some(match previous {
-        None => Put::Shard(Box::new(Shard {
-            id: ID,
-            name: name(),
-            regions: ["north".parse().unwrap()].into(),
-            founder: NODE,
-            members: [(NodeId(4), Membership::Learner), (NODE, Membership::Voter)].into(),
-            removed: [NodeId(5)].into(),
-            state: Phase::Serving,
-        })),
+        None => Put::Shard(Box::new(listed())),
         Some(Put::Shard(_)) => Put::Placement(Placement { tenant: tenant(), shard: ID, generation: Revision(300) }),
         Some(Put::Placement(_)) => Put::NoPlacement(tenant()),
         Some(Put::NoPlacement(_)) => Put::Node(registration().into()),
         Some(Put::Node(_)) => Put::Head { revision: Revision(300), previous: Revision(7) },
-        Some(Put::Head { .. }) => Put::Progress(Progress { shard: ID, position: Revision(300), is_serving: true }),
-        Some(Put::Progress(_)) => return None,
+        Some(Put::Head { .. }) => {
+            Put::Progress(Progress { shard: ID, origin: ClusterId([8; 16]), position: Revision(300), is_serving: true })
+        }
+        Some(Put::Progress(_)) => Put::Move(moves::listed().into()),
+        Some(Put::Move(_)) => Put::Incarnation(Incarnation { number: Revision(300), series: ClusterId([7; 16]) }),
+        Some(Put::Incarnation(_)) => Put::Recovery(Box::new(recovery())),
+        Some(Put::Recovery(_)) => return None,
     })
 }
 
@@ -130,8 +219,14 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::NotEmpty { .. }) => Refusal::RootOnly,
         Some(Refusal::RootOnly) => Refusal::NotInRoot,
         Some(Refusal::NotInRoot) => Refusal::CopyOutOfStep,
-        Some(Refusal::CopyOutOfStep) => Refusal::NotRestorable(name()),
-        Some(Refusal::NotRestorable(_)) => Refusal::LockIdReserved,
-        Some(Refusal::LockIdReserved) => return None,
+        Some(Refusal::CopyOutOfStep) => Refusal::NotConfirmed(name()),
+        Some(Refusal::NotConfirmed(_)) => Refusal::LockIdReserved,
+        Some(Refusal::LockIdReserved) => Refusal::Moving(tenant()),
+        Some(Refusal::Moving(_)) => Refusal::MoveUnfinished(tenant()),
+        Some(Refusal::MoveUnfinished(_)) => Refusal::Immovable(tenant()),
+        Some(Refusal::Immovable(_)) => Refusal::BlocksDiffer,
+        Some(Refusal::BlocksDiffer) => Refusal::Recovering(name()),
+        Some(Refusal::Recovering(_)) => Refusal::AwaitsShards(vec![name()]),
+        Some(Refusal::AwaitsShards(_)) => return None,
     })
 }

@@ -19,7 +19,7 @@ use super::row;
 use super::source::Source;
 use super::sum::Sum;
 use super::table::{Global, Single};
-use super::tables::cluster::{ID, META};
+use super::tables::cluster::META;
 
 /// The revision up to which a cluster's archive is durable. Absent if the node has no archive.
 static ARCHIVED: Single<(ClusterId, Revision)> = META.single("archived");
@@ -55,7 +55,7 @@ impl Reader {
     /// Returns the revision up to which this cluster's archive is known to be durable, or `None` without an archive.
     pub fn archived(&self) -> Result<Option<Revision>, StoreError> {
         let reads = self.reads();
-        let cluster = reads.get(&ID, Global, ())?;
+        let cluster = self.series()?;
         Ok(reads.get(&ARCHIVED, Global, ())?.filter(|(of, _)| Some(*of) == cluster).map(|(_, revision)| revision))
     }
 

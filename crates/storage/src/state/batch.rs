@@ -45,6 +45,8 @@ pub(super) struct Batch<'a> {
     pub(super) revision: Revision,
     pub(super) totals: BTreeMap<TenantId, Totals>,
     pub(super) sum: Sum,
+    /// Whether a move is copying rows, whose earlier versions nobody may read.
+    pub(super) is_copying: bool,
     /// The subject that the change erases, if any.
     erasure: Option<Erasure>,
     /// The rows that the current effect has replaced.
@@ -61,6 +63,7 @@ impl<'a> Batch<'a> {
             revision,
             totals: BTreeMap::new(),
             sum,
+            is_copying: false,
             erasure: None,
             replaced: previous::Replaced::default(),
             previous: Vec::new(),
@@ -69,9 +72,7 @@ impl<'a> Batch<'a> {
 
     /// Writes the rows of a change, its record included.
     pub(super) fn change(&mut self, change: &Change) -> Result<(), StoreError> {
-        if let (Command::RestoreCluster(restore), Ok(_)) = (&change.command, &change.result) {
-            self.succeed(restore)?;
-        }
+        self.note_succession(change)?;
         self.note_erasure(change)?;
         for (position, effect) in (0..).zip(&change.effects) {
             self.effect(effect)?;
@@ -177,6 +178,9 @@ impl<'a> Batch<'a> {
         old: Option<&[u8]>,
         value: Option<Vec<u8>>,
     ) -> Result<(), StoreError> {
+        if self.is_copying {
+            return self.swap(tenant, table, key, old, value);
+        }
         if let Some(old) = old {
             self.replaced.push(&key, old);
         }

@@ -50,7 +50,7 @@ pub(super) fn compactable(
             break;
         }
         changes += 1;
-        effects += change.effects.len();
+        effects += change.effects.iter().map(|effect| effect.unwrapped().len()).sum::<usize>();
         if compactable.is_some() && (changes > CHANGES_MAX || effects > EFFECTS_MAX) {
             return Ok(compactable.map(|compactable| CompactionRange { more: true, ..compactable }));
         }

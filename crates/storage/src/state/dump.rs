@@ -23,6 +23,7 @@ use super::tables;
 use super::tables::audit::{LEAF, TREE_HASH, TREE_SIZE};
 use super::tables::cluster::{APPLIED, ID, MEMBERSHIP, META, STAMP, STATE_HASH, VERSION};
 use super::tables::relationships::TUPLE;
+use super::tables::shards::INCARNATION;
 use crate::codec::{self, DecodeError};
 
 /// The size in bytes at which a chunk ends.
@@ -31,7 +32,7 @@ const CHUNK_BYTES: usize = 1_024 * 1_024;
 /// The state as of one entry. Space that later writes would free stays in use until the dump is dropped.
 pub struct Dump {
     pub header: Header,
-    /// The cluster, if it is initialised.
+    /// The id in the names of its backups, if it is initialised.
     pub cluster: Option<ClusterId>,
     pub cluster_version: u32,
     /// The time of the last command.
@@ -82,7 +83,11 @@ impl Reader {
                 membership: rows.read(&MEMBERSHIP.key(keys, Global, ()))?,
                 sum: rows.read(&STATE_HASH.key(keys, Global, ()))?.unwrap_or_default(),
             },
-            cluster: rows.read(&ID.key(keys, Global, ()))?,
+            cluster: super::lineage::series(
+                keys.group,
+                rows.read(&ID.key(keys, Global, ()))?,
+                rows.read(&INCARNATION.key(keys, Global, ()))?,
+            ),
             cluster_version: rows.read(&VERSION.key(keys, Global, ()))?.unwrap_or(1),
             changed_at: Timestamp(rows.read(&STAMP.key(keys, Global, ()))?.unwrap_or_default()),
             audit_size,

@@ -1,6 +1,6 @@
 //! Reads everything that belongs to a tenant as the records of an export.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use portcullis_machine::command::{CreateWebhook, WriteSchema};
 use portcullis_machine::import::{GrantRecord, Record, RequestRecord};
@@ -148,6 +148,21 @@ impl Reads {
     }
 }
 
+/// Puts each role after those that it inherits. Returns `None` if one of those is missing.
+pub(super) fn in_order_of_inheritance(mut waiting: Vec<Role>) -> Option<Vec<Role>> {
+    let mut ordered = Vec::new();
+    let mut done = BTreeSet::<RoleId>::new();
+    while !waiting.is_empty() {
+        let ready: Vec<Role> = waiting.extract_if(.., |role| role.inherits.is_subset(&done)).collect();
+        if ready.is_empty() {
+            return None;
+        }
+        done.extend(ready.iter().map(|role| role.id.clone()));
+        ordered.extend(ready);
+    }
+    Some(ordered)
+}
+
 /// A tenant's rows after a cursor.
 struct Rows<'a> {
     reader: &'a LatestReader,
@@ -167,30 +182,13 @@ impl Rows<'_> {
 
     /// Returns all roles, each after those that it inherits. A node holds every role in memory anyway.
     fn roles(&self) -> Result<Page<Record>, StoreError> {
-        let mut waiting: Vec<Role> = self.reader.rows.all(&ROLE, self.tenant)?;
-        let mut rounds = BTreeMap::<RoleId, u32>::new();
-        let mut items = Vec::new();
-        for round in 0.. {
-            let before = items.len();
-            for role in std::mem::take(&mut waiting) {
-                if role.inherits.iter().all(|inherited| rounds.get(inherited).is_some_and(|of| *of < round)) {
-                    rounds.insert(role.id.clone(), round);
-                    let elevated_only = self.reader.is_elevated_only(self.tenant, &role.id)?;
-                    items.push(Record::Role(role.into(), elevated_only));
-                } else {
-                    waiting.push(role);
-                }
-            }
-            if items.len() == before {
-                break;
-            }
-        }
-        match waiting.first() {
-            Some(role) => {
-                Err(StoreError::malformed(ROLE.key(self.reader.rows.keys(), self.tenant, &role.id).as_bytes()))
-            }
-            None => Ok(Page { items, next: None }),
-        }
+        let malformed = || StoreError::malformed(ROLE.prefix(self.reader.rows.keys(), self.tenant).as_bytes());
+        let roles = in_order_of_inheritance(self.reader.rows.all(&ROLE, self.tenant)?).ok_or_else(malformed)?;
+        let record = |role: Role| {
+            let elevated_only = self.reader.is_elevated_only(self.tenant, &role.id)?;
+            Ok(Record::Role(role.into(), elevated_only))
+        };
+        Ok(Page { items: roles.into_iter().map(record).collect::<Result<_, StoreError>>()?, next: None })
     }
 
     fn grant(&self, grant: Grant) -> Result<Record, StoreError> {
@@ -219,6 +217,7 @@ mod tests {
             &webhooks::DEAD_LETTER.info,
             &webhooks::DISCARDED.info,
             &imports::IMPORT.info,
+            &tables::moves::ARRIVAL.info,
             &idp::SCIM_ORDER.info,
             &idp::SCIM_POSITION.info,
             &idp::SCIM_COUNT.info,

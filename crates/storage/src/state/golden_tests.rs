@@ -12,7 +12,7 @@ use super::tables::grant_lists::{ENDED_GRANT, GrantList};
 use super::tables::requests::List;
 use super::tables::{
     self, access_reviews, audit, cluster, constraints, deactivations, entitlements, externals, grants, idempotency,
-    locks, relationships, requests, risk, roles, shards, strict, tenants, webhooks,
+    locks, moves, relationships, requests, risk, roles, shards, strict, tenants, webhooks,
 };
 use super::{Sum, row};
 use crate::golden_tests::GoldenFile;
@@ -49,6 +49,9 @@ fn global_keys() -> Vec<(&'static str, Key)> {
         ("Shard", shards::SHARD.key(KEYS, Global, 0x0506)),
         ("Placement", shards::PLACEMENT.key(KEYS, Global, tenant)),
         ("Registration", shards::REGISTRATION.key(KEYS, Global, NodeId(3))),
+        ("ListedMove", moves::LISTED_MOVE.key(KEYS, Global, tenant)),
+        ("Transit", moves::TRANSIT.key(KEYS, Global, tenant)),
+        ("Arrival", moves::ARRIVAL.key(KEYS, tenant, ())),
     ]
 }
 
@@ -151,7 +154,7 @@ fn table_kinds_never_change() {
     let hashed =
         [0x02, 0x03, 0x04, 0x05, 0x08, 0x0a, 0x0c, 0x40, 0x43, 0x70, 0x71, 0x72, 0x73, 0x7a, 0x80, 0x82, 0x8a, 0x8b];
     let idp = [0xa0, 0xa1, 0xa3, 0xa4, 0xa5, 0xa6, 0xa7, 0xa8, 0xa9, 0xaa, 0xab];
-    let shards = [0x12, 0x13, 0x14];
+    let shards = [0x12, 0x13, 0x14, 0x15, 0x16, 0x45];
     let versioned = [
         0x10, 0x20, 0x24, 0x25, 0x26, 0x30, 0x32, 0x44, 0x5a, 0x5b, 0x5c, 0x60, 0x62, 0x65, 0x68, 0x69, 0x6a, 0x6c,
         0x6e, 0x98, 0xb0, 0xb1, 0xb2,
@@ -190,6 +193,8 @@ fn keys_and_rows_match_golden_bytes() {
         ("Cluster/erased", cluster::ERASED.key(keys, Global, ())),
         ("Cluster/shard-head", shards::HEAD.key(keys, Global, ())),
         ("Cluster/shard-progress", shards::PROGRESS.key(keys, Global, ())),
+        ("Cluster/incarnation", shards::INCARNATION.key(keys, Global, ())),
+        ("Cluster/root-recovery", shards::RECOVERY.key(keys, Global, ())),
     ] {
         frozen.bytes(&format!("key/{name}"), key.as_bytes());
     }

@@ -1,7 +1,10 @@
 //! The clusters whose state this one took over, by a restore or after a lost majority.
 
-use portcullis_machine::command::{RestoreCluster, Succession};
-use portcullis_model::{ClusterId, NodeId, Revision};
+use portcullis_machine::command::Succession;
+use portcullis_machine::shard::Step;
+use portcullis_machine::shard::recovery::Incarnation;
+use portcullis_machine::{Change, Command};
+use portcullis_model::{ClusterId, GroupId, NodeId, Revision};
 use serde::{Deserialize, Serialize};
 
 use super::batch::Batch;
@@ -12,7 +15,8 @@ use super::row;
 use super::snapshot::Chunk;
 use super::source::Source;
 use super::table::Global;
-use super::tables::cluster::{ADMITTED_NODE, LINEAGE, RETIRED_NODE};
+use super::tables::cluster::{ADMITTED_NODE, ID, LINEAGE, RETIRED_NODE};
+use super::tables::shards::{INCARNATION, REGISTRATION};
 use crate::ROOT_GROUP;
 use crate::codec::DecodeError;
 
@@ -31,14 +35,14 @@ impl Lineage {
         &self.0
     }
 
-    /// Returns the ids of the previous clusters, oldest first.
+    /// Returns the ids in the names of the previous clusters' backups, oldest first.
     pub fn predecessors(&self) -> Vec<ClusterId> {
         self.0.iter().map(|succession| succession.previous).collect()
     }
 
     /// Looks for the lineage in the next chunk of a dump. Returns `None` if it may be in a later one.
-    pub fn in_chunk(chunk: &Chunk) -> Result<Option<Self>, DecodeError> {
-        let lineage_key = LINEAGE.key(Keys { group: ROOT_GROUP }, Global, ());
+    pub fn in_chunk(group: GroupId, chunk: &Chunk) -> Result<Option<Self>, DecodeError> {
+        let lineage_key = LINEAGE.key(Keys { group }, Global, ());
         match chunk.decode_rows()?.into_iter().find(|(key, _)| *key >= lineage_key.as_bytes()) {
             Some((key, value)) if key == lineage_key.as_bytes() => row::decode(value).map(Some),
             found => Ok((found.is_some() || chunk.last).then(Self::default)),
@@ -63,20 +67,63 @@ impl Reader {
     pub fn lineage(&self) -> Result<Lineage, StoreError> {
         Lineage::read(&self.reads())
     }
+
+    /// Returns the number of the group's incarnation, which is 0 if it was never recovered. `None` without a state.
+    pub fn incarnation(&self) -> Result<Option<Revision>, StoreError> {
+        let reads = self.reads();
+        // A snapshot brings both rows at once, so the id is read first.
+        let Some(_) = reads.get(&ID, Global, ())? else { return Ok(None) };
+        Ok(Some(reads.get(&INCARNATION, Global, ())?.map(|it| it.number).unwrap_or_default()))
+    }
+
+    /// Returns the id in the names of the group's backups. `None` without a state.
+    pub fn series(&self) -> Result<Option<ClusterId>, StoreError> {
+        let reads = self.reads();
+        Ok(series(reads.keys.group, reads.get(&ID, Global, ())?, reads.get(&INCARNATION, Global, ())?))
+    }
 }
 
 impl Batch<'_> {
-    /// Records a succession, and frees the node ids of the previous cluster.
-    pub(super) fn succeed(&mut self, restore: &RestoreCluster) -> Result<(), StoreError> {
-        for table in [&ADMITTED_NODE, &RETIRED_NODE] {
+    /// Records the succession that a change makes, if any, and frees the node ids that nothing uses any more.
+    pub(super) fn note_succession(&mut self, change: &Change) -> Result<(), StoreError> {
+        let (succession, frees_ids) = if change.result.is_err() {
+            return Ok(());
+        } else if let Command::RestoreCluster(restore) = &change.command {
+            if self.reads.get(&INCARNATION, Global, ())?.is_some() {
+                self.delete(&INCARNATION, Global, ())?;
+            }
+            (restore.succession, true)
+        } else if let Command::Shard(step) = &change.command
+            && let Step::RecoverGroup(recover) = &**step
+        {
+            (recover.succession, self.keys.group != ROOT_GROUP)
+        } else {
+            return Ok(());
+        };
+        for table in [&ADMITTED_NODE, &RETIRED_NODE].into_iter().filter(|_| frees_ids) {
             let rows: Vec<_> = self.reads.rows(&table.prefix(self.keys, Global)).collect::<Result<_, _>>()?;
             for (key, _) in rows {
-                let node = suffix(&key).try_into().map_err(|_| StoreError::malformed(&key))?;
-                self.delete(table, Global, NodeId(u64::from_be_bytes(node)))?;
+                let node =
+                    NodeId(u64::from_be_bytes(suffix(&key).try_into().map_err(|_| StoreError::malformed(&key))?));
+                self.delete(table, Global, node)?;
+                if self.reads.get(&REGISTRATION, Global, node)?.is_some() {
+                    self.delete(&REGISTRATION, Global, node)?;
+                }
             }
         }
         let mut lineage = Lineage::read(self.reads)?;
-        lineage.0.push(restore.succession);
+        lineage.0.push(succession);
         self.set(&LINEAGE, &lineage)
     }
+}
+
+/// Each group has its own id, so that two which are given the same location do not overwrite each other. The root's is the cluster id.
+pub(super) fn series(
+    group: GroupId,
+    cluster: Option<ClusterId>,
+    incarnation: Option<Incarnation>,
+) -> Option<ClusterId> {
+    let of_group =
+        |id: ClusterId| ClusterId((u128::from_be_bytes(id.0) ^ u128::from(group.0 ^ ROOT_GROUP.0)).to_be_bytes());
+    cluster.map(|cluster| incarnation.map_or(of_group(cluster), |incarnation| incarnation.series))
 }

@@ -2,11 +2,11 @@
 
 mod parsed;
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, mpsc};
 
 use portcullis_model::{Grant, Role, TenantId};
 
+use super::export::in_order_of_inheritance;
 use super::keys::{Key, suffix, texts};
 use super::open::Progress;
 use super::reads::{RawRow, Reads, StoreError, decode};
@@ -15,6 +15,7 @@ use super::table::{Global, TableInfo};
 use super::tables;
 use super::tables::cluster::NOT_BEFORE;
 use super::tables::grants::GRANT;
+use super::tables::moves::TRANSIT;
 use super::tables::relationships::{SCHEMA, TUPLE, compiled};
 use super::tables::roles::ROLE;
 use super::tables::tenants::TENANT;
@@ -52,6 +53,9 @@ pub(super) fn everything(reads: &Reads, budget: u64, progress: Progress<'_>) -> 
         loader.resident.create_tenant(&tenant);
         loader.tenant(&tenant.id)?;
         spill_to_budget(&mut loader.resident, budget);
+    }
+    for transit in reads.all(&TRANSIT, Global)? {
+        loader.resident.put_transit(&transit);
     }
     for row in reads.rows(&NOT_BEFORE.prefix(reads.keys, Global)) {
         let (key, value) = row?;
@@ -185,18 +189,8 @@ impl<'a, R: Rows> Loader<'a, R> {
             self.measure(&ROLE.info, &key, &value);
             waiting.push(role);
         }
-        let mut loaded = BTreeSet::new();
-        while !waiting.is_empty() {
-            let before = waiting.len();
-            waiting.retain(|role| {
-                let ready = role.inherits.is_subset(&loaded);
-                if ready {
-                    self.resident.put_role(tenant, role);
-                    loaded.insert(role.id.clone());
-                }
-                !ready
-            });
-            assert!(waiting.len() < before, "INVARIANT: role inheritance is acyclic and complete");
+        for role in in_order_of_inheritance(waiting).expect("INVARIANT: role inheritance is acyclic and complete") {
+            self.resident.put_role(tenant, &role);
             self.count();
         }
         Ok(())

@@ -72,9 +72,10 @@ impl View {
         Some(Self::in_memory(resident, revision))
     }
 
-    /// A tenant, unless it does not exist or its import is incomplete. Every evaluation gets its data here.
+    /// A tenant, unless this shard does not own it or its import is incomplete. Every evaluation gets its data here.
     pub fn tenant<'a>(&'a self, tenant: &'a TenantId) -> Option<Stored<'a>> {
-        let index = self.resident.tenant(tenant).filter(|index| !index.is_importing)?;
+        let index =
+            self.resident.tenant(tenant).filter(|index| !index.is_importing && !self.resident.is_held(tenant))?;
         if !index.is_spilled() {
             return Some(Stored::Resident(index));
         }

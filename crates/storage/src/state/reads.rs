@@ -4,6 +4,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ use super::schemas::Schemas;
 use super::selection::ScanFloors;
 use super::source::{Page, Source, first_page};
 use super::table::{DueIndex, Global, KeyType, Scope, Table};
+use super::tables::moves::TRANSIT;
 use crate::codec::DecodeError;
 use crate::resident::{Resident, UsageDelta};
 
@@ -184,15 +186,38 @@ impl Reads {
         let last = prefix.clone().time(by);
         let times_end = last.as_bytes().len();
         let end = last.end_of_prefix();
+        // Only the owner of a tenant ends its items, and those of a held one must not crowd out the others.
+        let mut held = BTreeMap::new();
+        let mut is_held = |key: &[u8]| {
+            let tenant = texts(key, times_end).first().and_then(|tenant| tenant.parse::<TenantId>().ok());
+            Ok::<_, StoreError>(match held.entry(tenant.ok_or_else(|| StoreError::malformed(key))?) {
+                Entry::Occupied(known) => *known.get(),
+                Entry::Vacant(unknown) => {
+                    let transit = self.get(&TRANSIT, Global, unknown.key())?;
+                    *unknown.insert(transit.is_some_and(|transit| transit.stage.is_held()))
+                }
+            })
+        };
         let keys = self.db.due_floors.scan(&prefix, &end, |from| {
             let mut options = ReadOptions::default();
             options.set_iterate_upper_bound(end.clone());
             let rows = self.db.iterator_opt(IteratorMode::From(from, Direction::Forward), options);
-            // An empty result must mean that there is no row.
-            rows.take(max.max(1)).map(|row| row.map(|(key, _)| key)).collect()
+            // The first row is the new floor, whether it is used or not.
+            let mut keys: Vec<Box<[u8]>> = Vec::new();
+            for row in rows {
+                let (key, _) = row?;
+                if keys.is_empty() || !is_held(&key)? {
+                    keys.push(key);
+                }
+                if keys.len() > max {
+                    break;
+                }
+            }
+            Ok::<_, StoreError>(keys)
         })?;
+        let skipped = keys.first().map(|first| is_held(first)).transpose()?.map_or(0, usize::from);
         let mut due = Vec::new();
-        for key in keys.into_iter().take(max) {
+        for key in keys.into_iter().skip(skipped).take(max) {
             let [tenant, id] = texts(&key, times_end)[..] else { return Err(StoreError::malformed(&key)) };
             let (Ok(tenant), Ok(id)) = (tenant.parse(), id.parse()) else { return Err(StoreError::malformed(&key)) };
             due.extend(find(tenant, id)?);

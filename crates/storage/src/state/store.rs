@@ -154,6 +154,13 @@ impl Store {
         if self.options.faults.has(Broken::CopyOfAnyPosition) {
             self.reads.make_copy_fit(&mut envelope.command);
         }
+        if self.options.faults.has(Broken::MoveWritesAfterFence)
+            && self.resident().is_held(&envelope.tenant)
+            && !matches!(envelope.command, Command::Shard(_))
+        {
+            // That version knows no fences.
+            envelope.version = since::SHARDS - 1;
+        }
         let is_fatal = |command: &Command| matches!(command, Command::DeleteRole(_));
         assert!(!(self.options.faults.has(Broken::ApplyPanics) && is_fatal(&envelope.command)), "a mutant panics");
         let mut applied = portcullis_machine::apply(&self.reads, Revision(id.index), envelope)?;
@@ -180,7 +187,7 @@ impl Store {
         }
         let resident = self.resident_mut();
         let mut dropped = Vec::new();
-        for effect in &change.effects {
+        for effect in change.effects.iter().flat_map(Effect::unwrapped) {
             if let Effect::DropTenant(tenant) = effect {
                 dropped.extend(
                     resident.tenant(tenant).filter(|index| index.bytes_estimate() > FREED_INLINE_BYTES).cloned(),
@@ -210,7 +217,7 @@ impl Store {
     /// Drops the retained versions that are more than [`EFFECTS_KEPT`] effects old, except the newest.
     fn limit_versions(&mut self, change: &Change) {
         let (recent, effects) = &mut self.recent;
-        let count = change.effects.len().max(1);
+        let count = change.effects.iter().map(|effect| effect.unwrapped().len()).sum::<usize>().max(1);
         recent.push_back((change.revision, count));
         *effects += count;
         let mut too_old = None;

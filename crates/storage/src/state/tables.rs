@@ -16,6 +16,7 @@ pub(super) mod idempotency;
 pub(super) mod idp;
 pub(super) mod imports;
 pub(super) mod locks;
+pub(super) mod moves;
 pub(super) mod relationships;
 pub(super) mod requests;
 pub(super) mod risk;
@@ -53,6 +54,7 @@ static FEATURES: &[&[&TableInfo]] = &[
     idp::TABLES,
     imports::TABLES,
     locks::TABLES,
+    moves::TABLES,
     relationships::TABLES,
     requests::TABLES,
     risk::TABLES,
@@ -167,6 +169,7 @@ impl Batch<'_> {
             Effect::DeleteRisk { tenant, subject } => self.delete(&risk::RISK, tenant, subject),
             Effect::Idp { tenant, put } => self.write_idp(tenant, put),
             Effect::Shard(put) => self.write_shards(put),
+            Effect::Move { tenant, put } => self.write_move(tenant, put),
             Effect::Elevation { tenant, put } => self.elevation(tenant, put),
             Effect::Webhook { tenant, id, effect } => self.write_webhook(tenant, id, effect),
             // An alert is stored only in the change record and the audit leaf.
@@ -247,6 +250,7 @@ pub(super) fn replaced(keys: Keys, effect: &Effect) -> Option<Key> {
         | Effect::DropTenant(_)
         | Effect::PutQuotas { .. }
         | Effect::PutNotBefore { .. }
+        | Effect::Move { .. }
         | Effect::Webhook { .. } | inert_effect!() => return None,
     })
 }
@@ -280,6 +284,7 @@ pub(super) fn update(resident: &mut Resident, effect: &Effect) {
     match effect {
         Effect::PutTenant(tenant) => resident.create_tenant(tenant),
         Effect::DropTenant(tenant) => resident.drop_tenant(tenant),
+        Effect::Move { tenant, put } => moves::update(resident, tenant, put),
         Effect::PutRole { tenant, role } => resident.put_role(tenant, role),
         Effect::DeleteRole { tenant, role } => resident.delete_role(tenant, role),
         Effect::PutRoute { tenant, route } => {

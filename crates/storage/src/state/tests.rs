@@ -14,6 +14,7 @@ mod idp;
 mod lists;
 mod memberships;
 mod moments;
+mod moves;
 mod overlay;
 mod pruning;
 mod releases;

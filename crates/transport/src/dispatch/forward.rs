@@ -16,7 +16,8 @@ use futures::{Stream, StreamExt, future};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
-use portcullis_model::{GroupId, NodeId};
+use portcullis_call::routing::Redirect;
+use portcullis_model::{GroupId, NodeId, Revision};
 use portcullis_wire::peer::forward_part::Kind;
 use portcullis_wire::peer::peer_client::PeerClient;
 use portcullis_wire::peer::{ForwardEnd, ForwardHeader, ForwardPart, ForwardRequest, ForwardResponse, ForwardedCaller};
@@ -39,7 +40,8 @@ pub(super) struct Failure {
 }
 
 /// Sends a call to a host, and returns once its response begins.
-pub(super) async fn send(from: &Dispatcher, call: &Call, shard: GroupId, host: NodeId) -> Result<Response, Failure> {
+pub(super) async fn send(from: &Dispatcher, call: &Call, to: Redirect, host: NodeId) -> Result<Response, Failure> {
+    let shard = to.shard;
     let sent = Arc::new(AtomicBool::new(false));
     let failed = |why: String| Failure { why: format!("node {host}: {why}"), was_sent: sent.load(Ordering::Acquire) };
     let directory = from.root.process().directory();
@@ -61,6 +63,7 @@ pub(super) async fn send(from: &Dispatcher, call: &Call, shard: GroupId, host: N
         uri: call.head.uri.to_string(),
         headers: encode_headers(&headers),
         hops: call.hops,
+        epoch: to.epoch.0,
         caller: call.head.extensions.get().map(encode_caller),
     };
     let is_sent = Arc::clone(&sent);
@@ -122,7 +125,8 @@ pub(crate) async fn serve(
     // A flood of forwarded calls must not delay the traffic between nodes.
     let clients = dispatcher.clients.clone();
     let mut answered = tokio::task::JoinSet::new();
-    answered.spawn_on(async move { dispatcher.dispatch(call, GroupId(head.shard)).await }, &clients);
+    let by = Redirect { shard: GroupId(head.shard), is_read: false, epoch: Revision(head.epoch) };
+    answered.spawn_on(async move { dispatcher.dispatch(call, Some(by)).await }, &clients);
     let Some(Ok(response)) = answered.join_next().await else {
         return Err(Status::unavailable("the node is stopping"));
     };

@@ -20,7 +20,18 @@ const EXCLUDED: [(&str, &str); 8] = [
 ];
 
 /// How the names of writes begin, if their requests have no write options.
-const WRITES: [&str; 8] = ["Write", "Delete", "Import", "BulkImport", "Init", "CreateShard", "AddShard", "RemoveShard"];
+const WRITES: [&str; 10] = [
+    "Write",
+    "Delete",
+    "Import",
+    "BulkImport",
+    "Init",
+    "CreateShard",
+    "AddShard",
+    "RemoveShard",
+    "Move",
+    "CancelTenant",
+];
 
 /// All methods that are sent.
 pub(super) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use portcullis_machine::elevation::Put;
-use portcullis_machine::shard::{self, Progress};
+use portcullis_machine::shard::{self, Progress, moves};
 use portcullis_machine::{Change, Effect};
 use portcullis_model::{AccessRequest, Entitlement, Grant, GrantState, Qualifier, Relationship, TenantId, Terms};
 
@@ -22,6 +22,8 @@ pub(super) struct State {
     /// In a shard, how far it has copied the root.
     pub(super) progress: Option<Progress>,
     records: BTreeMap<String, Arc<Records>>,
+    /// The facts of the tenants that are arriving or fenced.
+    pub(super) held: BTreeMap<String, Arc<model::Tenant>>,
 }
 
 /// What a tenant stores besides the facts that decisions depend on.
@@ -94,7 +96,7 @@ impl State {
 
     /// Adds the tenants of a shard to the root's.
     pub(super) fn add_tenants_of(&mut self, shard: &Self) {
-        let is_own = |id: &String| id != SYSTEM;
+        let is_own = |id: &String| id != SYSTEM && !shard.held.contains_key(id);
         self.facts.tenants.extend(shard.facts.tenants.clone().into_iter().filter(|(id, _)| is_own(id)));
         self.records.extend(shard.records.clone().into_iter().filter(|(id, _)| is_own(id)));
     }
@@ -103,7 +105,18 @@ impl State {
         match effect {
             Effect::PutTenant(tenant) => {
                 let empty = model::Tenant { created: tenant.created.0, ..model::Tenant::default() };
-                self.facts.tenants.insert(tenant.id.to_string(), Arc::new(empty));
+                self.facts.tenants.entry(tenant.id.to_string()).or_insert_with(|| Arc::new(empty));
+            }
+            Effect::Move { tenant, put: moves::Put::Transit(transit) } => self.hold(tenant, transit.stage.is_held()),
+            Effect::Move { tenant, put: moves::Put::Copy { rows } } => {
+                self.hold(tenant, false);
+                for row in rows {
+                    self.apply(row);
+                }
+                // As after an import, the entitlement may have changed since a request was made.
+                if let Some(records) = self.records.get_mut(tenant.as_str()) {
+                    Arc::make_mut(records).requests.values_mut().for_each(|request| request.made_under = None);
+                }
             }
             Effect::DropTenant(tenant) => {
                 self.facts.tenants.remove(tenant.as_str());
@@ -156,6 +169,12 @@ impl State {
             // If decisions depend on a new effect, they differ from the model's until it is added here.
             _ => {}
         }
+    }
+
+    fn hold(&mut self, tenant: &TenantId, is_held: bool) {
+        let (owned, held) = (&mut self.facts.tenants, &mut self.held);
+        let (from, to) = if is_held { (owned, held) } else { (held, owned) };
+        to.extend(from.remove_entry(tenant.as_str()));
     }
 
     fn edit(&mut self, tenant: &TenantId) -> &mut model::Tenant {

@@ -21,7 +21,7 @@ pub(super) struct Facts {
     pub(super) not_before: BTreeMap<String, i64>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Tenant {
     pub(super) created: u64,
     pub(super) is_importing: bool,
@@ -52,7 +52,7 @@ pub(super) struct Grant {
     pub(super) end: Option<i64>,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Edge {
     pub(super) has_caveat: bool,
     /// The caveat's parameter, if the relationship stores it.
@@ -60,7 +60,7 @@ pub(super) struct Edge {
     pub(super) end: Option<i64>,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(super) struct Lock {
     pub(super) target: String,
     pub(super) end: Option<i64>,

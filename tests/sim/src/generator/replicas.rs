@@ -71,7 +71,7 @@ impl Router for Served {
 
     fn forward_check(
         &self,
-        _: GroupId,
+        _: portcullis_service::Redirect,
         _: Request<v1::CheckRequest>,
     ) -> BoxFuture<'_, Result<v1::CheckResponse, Error>> {
         let why = "a history with shards has one node, so there is no other to ask".to_owned();

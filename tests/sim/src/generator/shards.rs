@@ -5,7 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
-use portcullis_model::{GroupId, Token};
+use portcullis_machine::shard::Step;
+use portcullis_machine::shard::moves::Put;
+use portcullis_machine::{Change, Command, Effect};
+use portcullis_model::{AccessRequest, GroupId, Token};
 use portcullis_node::ROOT_GROUP;
 
 use super::call::{Call, Reply, text};
@@ -66,16 +69,44 @@ pub(super) fn copy_matches(root: &Ledger, copy: &State) -> Result<()> {
     Ok(())
 }
 
+/// Checks that a takeover gives the destination what the source had at its fence.
+pub(super) fn arrives_whole(ledgers: &Ledgers, change: &Change, after: &State) -> Result<()> {
+    let Command::Shard(step) = &change.command else { return Ok(()) };
+    let (Step::TakeOver(take_over), Some(Effect::Move { put: Put::Transit(transit), .. })) =
+        (&**step, change.effects.first())
+    else {
+        return Ok(());
+    };
+    let (tenant, last) = (change.tenant.as_str(), take_over.fence.revision.0 - 1);
+    let describe = |state: &State| {
+        let (facts, records) =
+            (super::model::Tenant { created: 0, ..(*state.tenant(tenant)).clone() }, state.records(tenant));
+        let is_current = |request: &AccessRequest| {
+            records.entitlements.get(request.entitlement.as_str()).map(|it| it.modified == request.entitlement_version)
+        };
+        let requests: Vec<_> = records.requests.values().map(|it| (&it.record.state, is_current(&it.record))).collect();
+        format!("{facts:?} {requests:?} {:?} {:?} {:?}", records.terms, records.reviews, records.reviewed)
+    };
+    let (fenced, arrived) = (describe(&ledgers[&transit.of.from].between(last, last)[0].1), describe(after));
+    ensure!(fenced == arrived, "it was {fenced}, and is {arrived}");
+    Ok(())
+}
+
 /// Checks that a change of `system` has reached every serving shard by the time its call returns.
 pub(super) fn is_in_force_everywhere(
     ledgers: &Ledgers,
+    call: &Call,
     written: u64,
     last: &Revisions,
     live: &BTreeSet<GroupId>,
 ) -> Result<()> {
     let states = ledgers[&ROOT_GROUP].between(written.saturating_sub(1), written);
     let [(_, before), (_, after)] = states else { return Ok(()) };
-    if live.len() == 1 || rows(before) == rows(after) {
+    // The end of rights over a tenant of the root leaves no access in another shard.
+    let is_local = |row: &String| {
+        call.method.path.ends_with("/OffboardSubject") && row.contains(&format!("\"tenant:{}\"", call.tenant))
+    };
+    if live.len() == 1 || rows(before).symmetric_difference(&rows(after)).all(is_local) {
         return Ok(());
     }
     for (group, last) in last.iter().filter(|(group, _)| live.contains(group)) {

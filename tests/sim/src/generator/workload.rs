@@ -27,6 +27,8 @@ use super::values::{ROLES, USERS, schema};
 
 /// The number of calls that are drawn in an episode.
 const EPISODE_CALLS: usize = 120;
+/// The probability that the tenant starts moving to another shard before a call.
+const MOVES: f64 = 0.03;
 /// The longest pause between the calls of a client of a cluster, which spreads them over the faults.
 const PAUSE_MS_MAX: u64 = 120;
 /// The number of times that a client follows a cursor or a page token.
@@ -89,6 +91,12 @@ impl Workload<'_> {
         for _ in 0..calls {
             let call = self.draw_any();
             let state = self.session.borrow().latest.clone();
+            let has_shards = self.session.borrow().mode.has_shards;
+            if has_shards && self.chance(MOVES) {
+                let shard = self.roll(|rng| pick(rng, &[SHARD, "root"]));
+                self.by_root("MoveTenant", json!({"id": TENANT, "shard": shard})).await;
+                self.pause(self.roll(|rng| rng.random_range(0..1_200))).await;
+            }
             if call.method.name() == "ImportTenant"
                 || self.chance(if state.records(TENANT).has_open() { imports } else { imports / 8.0 })
             {

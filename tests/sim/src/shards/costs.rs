@@ -27,7 +27,7 @@ const IDLE_TIME: Duration = Duration::from_secs(5);
 /// Returns a cluster whose root has three nodes, and whose other nodes host its shards in groups of three.
 pub fn cluster(outside: u64, shards: u64, idle_tenants: usize) -> Shape {
     let voters = (0..shards).map(|index| (0..3).map(|nth| 4 + (3 * index + nth) % outside).collect()).collect();
-    Shape { shards: Layout { outside, voters, idle_tenants }, ..Shape::plain() }
+    Shape { shards: Layout { outside, voters, idle_tenants, has_moves: false }, ..Shape::plain() }
 }
 
 /// Returns the grants per second of shards on separate nodes, over links that are the limit.

@@ -8,7 +8,7 @@ use portcullis_sim::fault::Fault;
 use portcullis_sim::history::{Operation, Outcome};
 use portcullis_sim::run::Run;
 use portcullis_sim::shards::costs::{self, cluster};
-use portcullis_sim::shards::{self, Home, formed, ocean, rules, violations};
+use portcullis_sim::shards::{self, Home, formed, moves, ocean, rules, violations};
 
 use crate::needs;
 
@@ -148,4 +148,39 @@ fn a_new_shard_serves_nobody_until_writes_wait_for_it() -> Result<()> {
 #[test]
 fn a_revocation_that_changes_nothing_waits_for_the_shards_too() -> Result<()> {
     needs(Mutant::NoWaitIfUnchanged, LATE_ALLOW, rules::cut_off)
+}
+
+#[test]
+fn tenants_move_back_and_forth_under_faults() -> Result<()> {
+    (1..=3).try_for_each(|seed| shards::run(seed, Duration::from_secs(15), <_>::default()).map(drop))
+}
+
+#[test]
+fn a_fence_stops_the_writes_that_follow_it() -> Result<()> {
+    needs(Mutant::MoveWritesAfterFence, LATE_ALLOW, moves::revocations)
+}
+
+#[test]
+fn a_fence_stops_every_lease_holder() -> Result<()> {
+    needs(Mutant::MoveFenceUndeclared, LATE_ALLOW, moves::distant_holder)
+}
+
+#[test]
+fn a_takeover_has_every_write_before_the_fence() -> Result<()> {
+    needs(Mutant::MoveSkipsLastChanges, LATE_ALLOW, moves::revocations)
+}
+
+#[test]
+fn a_takeover_waits_for_the_rights_that_the_source_had() -> Result<()> {
+    needs(Mutant::MoveIgnoresPosition, "is accepted again", moves::older_rights)
+}
+
+#[test]
+fn a_fenced_move_cannot_be_cancelled() -> Result<()> {
+    needs(Mutant::MoveCancelledAfterFence, "has no owner", moves::late_cancellation)
+}
+
+#[test]
+fn undelivered_events_move_with_their_tenant() -> Result<()> {
+    needs(Mutant::MoveDropsEvents, "events were skipped", moves::undelivered_events)
 }

@@ -42,7 +42,6 @@ async fn wrong_input_is_refused_with_its_remedy() -> anyhow::Result<()> {
         ("tenant create default --shard eu", "exists"),
         ("tenant create other --shard absent", "`absent` does not exist"),
         ("tenant create other --region us-east", "no shard is restricted to `us-east`"),
-        ("backup status", "shard `eu`"),
     ] {
         let refused = sharded.run(3, line).await?;
         assert!(refused.status == Some(2) && refused.stderr.contains(says), "{line}: {refused:?}");

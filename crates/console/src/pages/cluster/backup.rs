@@ -9,7 +9,13 @@ use crate::{Context, Outcome, Page};
 
 pub(super) async fn show(cx: &Context) -> Outcome {
     let status = cx.service.get_backup_status(cx.request(v1::GetBackupStatusRequest {})).await?;
-    let body = html! { div #backup { (ui::card("Backups", &describe(&status))) } };
+    let described = html! {
+        (describe(&status))
+        @if cx.service.is_sharded() {
+            p.muted { "These figures cover only the root. " code { "portcullis backup status" } " covers every shard." }
+        }
+    };
+    let body = html! { div #backup { (ui::card("Backups", &described)) } };
     Ok(Page::new("Last backup", body).back("Cluster", cx.url(super::PATH, &[])).into())
 }
 

@@ -1,6 +1,7 @@
 //! The personal data in commands.
 
 use crate::elevation::{self, access_review};
+use crate::shard::moves;
 use crate::{command, idp, import, shard};
 
 structs! {
@@ -62,6 +63,10 @@ enums! {
         Version(a), Serving, Tenant(a, b), Role(a, b), Grant(a, b), Terms(a), Relationship(a, b), Lock(a, b),
         Deactivation(a, b), NotBefore(a, b)
     }
+    shard::recovery::Reconcile {
+        Directory { shards, nodes, retired, version }, Authorities(a), Rights { head, position, rows },
+        Owners(a), Serve(a)
+    }
     command::Update { Create(a), Touch(a), Delete(a), CreateQualified(a), TouchQualified(a), CreateIfAbsent(a) }
     import::Record {
         Schema(a), Role(a, b), Separation(a), Entitlement(a, b), Lock(a), Deactivation(a), External(a), Risk(a),
@@ -73,4 +78,22 @@ enums! {
         Emergency(a), ApproveIf(a as quoted), DenyIf(a as quoted), Require(a as quoted), Justification(a),
         RequestTtl(a), MaxHolders(a), CoolDown(a), MaxUses(a), KeepAlive(a), Schedule(a), OnNarrow(a), Strict(a)
     }
+}
+
+// Moves. A cursor's key is that of a row in the same record.
+structs! {
+    moves::Batch { rows, thresholds, next }
+    moves::Cursor { since, table, key as digest, reached, last_watched }
+    moves::ReceiveRows { id, continues, batch }
+    moves::StepMove { of, step }
+    moves::TakeOver { id, fence, webhooks, events }
+    moves::Transfer { base, thresholds, cursor, batches, rows }
+    moves::Transit { of, stage }
+    crate::event::Carried { shard, place, kind, at, actor, reason, effects }
+}
+
+enums! {
+    moves::MoveStep { Leave, Pause, Fence(a), Cancel, Release(a), Arrive, Discard, Settle(a), Resume(a) }
+    moves::Put { Transit(a), Copy { rows }, Arrival(a), Event(a) }
+    moves::Stage { Leaving { since, paused }, Fenced { since, fence }, Left, Arriving(a), Arrived, Settled, Cancelled }
 }

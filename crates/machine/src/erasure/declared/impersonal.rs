@@ -7,6 +7,7 @@ use portcullis_lease as lease;
 use portcullis_model as model;
 
 use crate::elevation::{self, access_review};
+use crate::shard::{moves, recovery};
 use crate::{command, idp, import, shard};
 
 impersonal! {
@@ -31,6 +32,9 @@ impersonal! {
     import::BeginImport, import::Content, import::Progress, import::Refusal,
     shard::ChangeShard, shard::CreateShard, shard::InitialiseShard, shard::PlaceTenant, shard::Placement, shard::Put,
     shard::Refusal, shard::RegisterNode, shard::Registration, shard::ReleaseTenant, shard::Shard, shard::StampTime,
+    moves::AdvanceMove, moves::Arrival, moves::Fence, moves::ListedMove, moves::Move, moves::MovedWebhook, moves::StartMove,
+    recovery::AwaitShards, recovery::Owners, recovery::ReclaimShard, recovery::RecoverGroup,
+    model::EventKind, model::GroupId,
     model::AccessReviewId, model::AlertRule, model::CaveatName, model::ClusterId, model::DeadLetter,
     model::EntitlementId, model::EventPlace, model::Fate, model::Fingerprint, model::GrantId, model::JoinTokenId,
     model::Justification, model::Label, model::LockId, model::Narrowed, model::NodeId, model::PermissionPattern,

@@ -11,7 +11,7 @@ use portcullis_consensus::offline;
 use portcullis_lease::Faults;
 use portcullis_machine::command::SkipEntry;
 use portcullis_machine::{Command, Envelope};
-use portcullis_model::{Actor, Revision, TenantId, Verified};
+use portcullis_model::{Actor, GroupId, Revision, TenantId, Verified};
 use portcullis_storage::codec;
 use portcullis_storage::log::Log;
 use sha2::{Digest, Sha256};
@@ -40,8 +40,11 @@ pub struct UnappliedEntry {
 impl UnappliedEntry {
     /// Reads the entry. Returns `None` if it is applied already, or is not a command.
     pub fn read(data_dir: &Path, revision: Revision) -> Result<Option<Self>, RebuildError> {
-        let (_, log) = Stopped::log(data_dir)?;
-        if open_state(data_dir, Faults::default())?.applied().is_some_and(|applied| applied.index >= revision.0) {
+        let (owner, log) = Stopped::log(data_dir)?;
+        if open_state(data_dir, GroupId(owner.group), Faults::default())?
+            .applied()
+            .is_some_and(|applied| applied.index >= revision.0)
+        {
             return Ok(None);
         }
         let envelope = offline::command_at(&log, revision.0).map_err(failed)?;

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use portcullis_consensus::{ReadWatermark, View};
 use portcullis_eval::{self as eval, Bounds, Budget};
 use portcullis_machine::{NotSuspended, Precondition, since};
-use portcullis_model::{Actor, Contextual, GroupId, Object, Subject, TenantId, Timestamp};
+use portcullis_model::{Actor, Contextual, Object, Subject, TenantId, Timestamp};
 use tokio::time::Instant;
 
 use super::{Admission, Credential, Decided, Request, RightsError};
@@ -18,7 +18,7 @@ use crate::read::contextual;
 use crate::read::decide::{DecideError, Evaluated, ReadContext};
 use crate::read::over::over;
 use crate::read::view::{Freshness, Served};
-use crate::shards::{self, Reply, Suspect};
+use crate::shards::{self, Location, Reply, Suspect};
 
 /// A subject whose rights a request uses.
 struct Holder<'a> {
@@ -152,6 +152,9 @@ impl<'n> Auth<'n> {
     ) -> bool {
         let tenant = &request.tenant;
         holders(request, actor).all(|holder| {
+            if view.state.resident.is_elsewhere(tenant) {
+                return false;
+            }
             let read_context = || ReadContext::with_pending(view, tenant, false);
             if holder.is_lockable {
                 // Membership of a locked group can depend on the time, so it is evaluated even if nothing was written.
@@ -188,11 +191,17 @@ impl<'n> Auth<'n> {
     ) -> Result<bool, RightsError> {
         let who = (holder.subject, holder.groups);
         let system = TenantId::system();
-        if self.node.is_root()
-            && served.view.resident.tenant(tenant).is_none()
-            && let Some(placement) = self.node.shards().placement(tenant).map_err(DecideError::from)?
-        {
-            return self.check_in_shard(holder, tenant, placement.shard, deadline).await.map(|()| true);
+        if self.node.is_root() && !served.view.resident.owns(tenant) {
+            let placed = self.node.shards().placement(tenant).map_err(DecideError::from)?;
+            let transit = served.view.resident.transit(tenant).filter(|transit| transit.stage.is_held());
+            // The shard that is asked passes the question on if a move has overtaken this.
+            let location = match (transit, placed) {
+                (Some(transit), None) => Some(Location { epoch: transit.of.id, shard: transit.of.to }),
+                (_, placed) => placed.map(|placed| Location { epoch: placed.generation, shard: placed.shard }),
+            };
+            if let Some(location) = location {
+                return self.check_in_shard(holder, tenant, location, deadline).await.map(|()| true);
+            }
         }
         if !self.is_deactivated(holder.subject, tenant, served, deadline).await? {
             if !holder.is_lockable || !self.is_locked(holder, tenant, deadline).await? {
@@ -222,7 +231,7 @@ impl<'n> Auth<'n> {
         self,
         holder: &'a Holder<'a>,
         tenant: &'a TenantId,
-        shard: GroupId,
+        location: Location,
         deadline: Instant,
     ) -> BoxFuture<'a, Result<(), RightsError>>
     where
@@ -248,19 +257,40 @@ impl<'n> Auth<'n> {
                     Credential::Key(id, key) => Some(super::key_object(*id, key)),
                     Credential::Proven { .. } => None,
                 }),
+                location,
             };
-            let reply = self.node.shards().call(shard, shards::Request::IsSuspended(suspect.into()), deadline).await?;
-            if reply == Reply::IsSuspended(false) {
-                Ok(())
-            } else {
-                Err(RightsError::Suspended(subject.clone(), tenant.clone()))
+            if self.ask_owner(suspect, deadline).await? {
+                return Err(RightsError::Suspended(subject.clone(), tenant.clone()));
             }
+            Ok(())
         })
     }
 
-    /// Answers the root's question about a holder of rights over a tenant of this shard.
+    async fn ask_owner(self, suspect: Suspect, deadline: Instant) -> Result<bool, RightsError> {
+        let shard = suspect.location.shard;
+        let reply = self.node.shards().call(shard, shards::Request::IsSuspended(suspect.into()), deadline).await?;
+        Ok(reply != Reply::IsSuspended(false))
+    }
+
+    /// Answers the root's question about a holder of rights over a tenant, or passes it on to the tenant's shard.
     pub(crate) async fn is_suspended(self, suspect: &Suspect, deadline: Instant) -> Result<bool, RightsError> {
-        let Suspect { tenant, subject, groups, needs, is_lockable, key } = suspect;
+        let (shards, tenant) = (self.node.shards(), &suspect.tenant);
+        loop {
+            let location = shards.locate(tenant, Some(suspect.location), false, deadline).await;
+            let location = location.map_err(DecideError::from)?;
+            if location.shard != self.node.group_id {
+                return self.ask_owner(Suspect { location, ..suspect.clone() }, deadline).await;
+            }
+            let residence = shards.residence(tenant);
+            let is_suspended = self.is_suspended_here(suspect, deadline).await;
+            if shards.residence(tenant) == residence {
+                return is_suspended;
+            }
+        }
+    }
+
+    async fn is_suspended_here(self, suspect: &Suspect, deadline: Instant) -> Result<bool, RightsError> {
+        let Suspect { tenant, subject, groups, needs, is_lockable, key, location: _ } = suspect;
         // A blocked caller could otherwise give its rights over the tenant to another.
         let source = self.node.reads().source(Freshness::Linearizable, deadline).await.map_err(DecideError::from)?;
         let blocks = self.node.shards().copy_status(&source).map_err(DecideError::from)?.blocks;
@@ -314,7 +344,12 @@ impl<'n> Auth<'n> {
             let value = match self.locked(read_context, tenant, holder, &|| Instant::now() >= deadline) {
                 Ok(locked) => locked.decided().ok_or(CheckError::Undecided)?,
                 Err(CheckError::TenantMissing(_) | CheckError::TenantImporting(_)) => false,
-                Err(error @ (CheckError::DeadlineExceeded | CheckError::Unreadable | CheckError::Undecided)) => {
+                Err(
+                    error @ (CheckError::DeadlineExceeded
+                    | CheckError::Unreadable
+                    | CheckError::Undecided
+                    | CheckError::TenantMoving(_)),
+                ) => {
                     return Err(error);
                 }
                 // Data that cannot be evaluated fails closed, but must not keep administrators from repairing it.

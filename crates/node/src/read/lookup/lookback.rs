@@ -245,7 +245,7 @@ impl Checks<'_> {
             When::Revision(token) => (token, None),
             When::Time(time) => (self.node.token_at(time, deadline).await?, Some(time)),
         };
-        let past = self.node.past(token, deadline).await?;
+        let past = self.node.past_of(tenant, token, time.is_some(), deadline).await?;
         let of = tenant.clone();
         let stamp = blocking(move || past.stamp(&of)).await?;
         let stamp = stamp.ok_or_else(|| CheckError::TenantMissing(tenant.clone()))?;
@@ -395,7 +395,7 @@ pub(super) fn matters(basis: &DependencySet, effect: &Effect) -> bool {
         Item::Role(..) | Item::Schema(_) | Item::Lock(..) => true,
         Item::Import(progress) => !progress.is_incomplete(),
         Item::Deactivation(subject, _) | Item::Risk(subject, _) => basis.is_about(subject),
-        Item::Request(_) | Item::ElevatedOnly | Item::Alert(_) | Item::TenantDeleted => false,
+        Item::Request(_) | Item::ElevatedOnly | Item::Alert(_) | Item::TenantDeleted | Item::Moved => false,
     })
 }
 

@@ -95,9 +95,23 @@ pub(super) async fn tail(client: &Client, global: &Global, tail: Tail) -> anyhow
     if !request.tenant.is_empty() && shard.shard.is_none() {
         mention_other_logs(client).await?;
     }
+    // The index of a leaf means nothing in another shard's log.
+    let may_move = follow && !request.tenant.is_empty() && shard.shard.is_none();
+    let group = async || if may_move { tenant_group(client).await } else { Ok(None) };
+    let first_group = group().await?;
     print_header(global.output, records, false);
     loop {
-        let next = read(client, request.clone(), |record| print(global.output, &record, None)).await?;
+        let next = read(client, request.clone(), |record| print(global.output, &record, None)).await;
+        if let (Some(first), Ok(Some(now))) = (first_group, group().await)
+            && first != now
+        {
+            bail!(
+                "tenant `{}` was moved to another shard: repeat the command with `--since TIME`, and once with `--shard` for \
+                 its last records in the earlier one",
+                request.tenant
+            );
+        }
+        let next = next?;
         if !follow {
             return Ok(());
         }

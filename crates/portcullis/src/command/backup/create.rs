@@ -7,6 +7,9 @@ use portcullis_cli::{Output, backup, output};
 use portcullis_client::Client;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::command::all_shards;
+use crate::command::shard::Selection;
+
 #[derive(Args, Debug)]
 pub(crate) struct Flags {
     /// The new file. In a folder, or under a prefix that ends with `/`, it is named after its cluster, time and revision.
@@ -16,9 +19,12 @@ pub(crate) struct Flags {
     /// secured cluster requires one.
     #[arg(long, value_name = "age1…", env = "PORTCULLIS_BACKUP_RECIPIENT", value_delimiter = ',')]
     pub recipient: Vec<String>,
+    #[command(flatten)]
+    selection: Selection,
 }
 
 pub(super) async fn run(client: &Client, output: Output, flags: Flags) -> anyhow::Result<()> {
+    let selected = flags.selection.client(client).await?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     // A signal drops the upload, which removes what was written.
@@ -26,8 +32,13 @@ pub(super) async fn run(client: &Client, output: Output, flags: Flags) -> anyhow
         biased;
         _ = interrupt.recv() => bail!("interrupted: no backup was written"),
         _ = terminate.recv() => bail!("terminated: no backup was written"),
-        done = backup::create(client, flags.destination, flags.recipient) => done?,
+        done = backup::create(&selected, flags.destination, flags.recipient) => done?,
     };
+    if flags.selection.shard.is_none() && all_shards::list(client, &[]).await.is_ok_and(|shards| shards.len() > 1) {
+        eprintln!(
+            "warning: the backup holds only the root: repeat the command with `--shard NAME` for each other shard"
+        );
+    }
     if !done.encrypted {
         eprintln!("warning: the backup is not encrypted, and holds all data and webhook secrets: see `--recipient`");
     }

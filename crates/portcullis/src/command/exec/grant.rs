@@ -41,6 +41,8 @@ pub(super) struct Lease {
     first_end: (Instant, Timestamp),
     /// The end in the newest version of the grant that was seen, and the revision of that version.
     end: Cell<(u64, Timestamp)>,
+    /// The revision that created the grant. It changes when the tenant moves, and revisions then start afresh.
+    created: Cell<u64>,
 }
 
 impl Lease {
@@ -58,7 +60,9 @@ impl Lease {
 
     fn see(&self, grant: &v1::Grant) {
         let before = self.end.get();
-        self.end.set(before.max((grant.modified_revision, end_of(grant))));
+        let seen = (grant.modified_revision, end_of(grant));
+        let has_moved = self.created.replace(grant.created_revision) != grant.created_revision;
+        self.end.set(if has_moved { seen } else { before.max(seen) });
         // An edit of the entitlement has shortened the time between keep-alives.
         if self.end.get().1 < before.1 && grant.end != grant.agreed_end {
             self.period.set(self.remaining());
@@ -116,6 +120,7 @@ impl Holder<'_> {
             period: Cell::new(period),
             first_end: (sent + period, end),
             end: Cell::new((grant.modified_revision, end)),
+            created: Cell::new(grant.created_revision),
         })
     }
 

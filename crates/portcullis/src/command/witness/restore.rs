@@ -100,7 +100,10 @@ impl Watching {
         let is_included = tree::is_included(&hashes(&proof.path)?, tree, index, tree::leaf_hash(bytes));
         ensure!(is_included && shown.head.size == size, "the proof of leaf {index} is invalid");
         let leaf = Leaf::from_bytes(bytes)?;
-        let is_restore = leaf.command == COMMAND && leaf.changes.contains(&format!("cluster {}", restore.cluster));
+        let records = |command: &str, text: &str| {
+            leaf.command == command && leaf.changes.contains(&format!("{text} {}", restore.cluster))
+        };
+        let is_restore = records(COMMAND, "cluster") || records("RecoverGroup", "recovered as");
         ensure!(is_restore, "leaf {index} is not that restore: see `audit tail --command {COMMAND}`");
 
         let Some(kept) = folder::newest_within(self.folder.path(), index)? else {

@@ -3,12 +3,12 @@
 //! Every shard is first searched for live references, so that a refusal changes nothing. The root is erased next, and its last
 //! step waits for the copies of `system`. A shard that was erased earlier could copy the name again.
 
-use portcullis_machine::shard::Phase;
-use portcullis_model::GroupId;
-use portcullis_node::ROOT_GROUP;
+use portcullis_machine::shard::{Phase, Refusal};
+use portcullis_model::{GroupId, Revision};
+use portcullis_node::{Directory, ROOT_GROUP};
 
-use crate::Error;
 use crate::call::Call;
+use crate::{Error, error};
 
 /// Begins the cursor of a cluster with shards. That of one replica begins with the version of its encoding.
 const MARK: &[u8] = b"shard";
@@ -18,6 +18,8 @@ pub(super) struct Stage {
     pub(super) shard: GroupId,
     /// Whether it erases, as opposed to searching for live references.
     pub(super) erases: bool,
+    /// The latest move when the erasure began. A later one may take the name to a shard that has been visited.
+    last_move: Revision,
 }
 
 impl Stage {
@@ -25,26 +27,44 @@ impl Stage {
     pub(super) fn of(cursor: &[u8]) -> Option<(Option<Self>, &[u8])> {
         let Some(rest) = cursor.strip_prefix(MARK) else { return Some((None, cursor)) };
         let (&[erases, ref shard @ ..], within) = rest.split_first_chunk::<5>()?;
-        Some((Some(Self { shard: GroupId(u32::from_be_bytes(*shard)), erases: erases == 1 }), within))
+        let (last_move, within) = within.split_first_chunk()?;
+        let last_move = Revision(u64::from_be_bytes(*last_move));
+        Some((Some(Self { shard: GroupId(u32::from_be_bytes(*shard)), erases: erases == 1, last_move }), within))
     }
 
     pub(super) async fn first<T>(root: &Call<T>) -> Result<Self, Error> {
-        let search = Self { shard: ROOT_GROUP, erases: false };
-        Ok(search.next(root).await?.unwrap_or(Self { erases: true, ..search }))
+        root.node.shards().refresh(root.deadline).await?;
+        Self::beginning(&root.node.process().directory())
+    }
+
+    fn beginning(directory: &Directory) -> Result<Self, Error> {
+        if let Some(tenant) = directory.moves.keys().next() {
+            return Err(error::refused(&Refusal::MoveUnfinished(tenant.clone()).into()));
+        }
+        let search = Self { shard: ROOT_GROUP, erases: false, last_move: directory.last_move };
+        Ok(search.following(directory).unwrap_or(Self { erases: true, ..search }))
     }
 
     pub(super) fn cursor(self, within: &[u8]) -> Vec<u8> {
-        [MARK, &[u8::from(self.erases)], &self.shard.0.to_be_bytes(), within].concat()
+        [MARK, &[u8::from(self.erases)], &self.shard.0.to_be_bytes(), &self.last_move.0.to_be_bytes(), within].concat()
     }
 
     pub(super) async fn next<T>(self, call: &Call<T>) -> Result<Option<Self>, Error> {
         // A stale directory would skip a new shard.
         call.node.shards().refresh(call.deadline).await?;
         let directory = call.node.process().directory();
-        let later = directory.shards().find(|shard| shard.id > self.shard && shard.state == Phase::Serving);
-        Ok(match later {
+        if directory.last_move == self.last_move {
+            Ok(self.following(&directory))
+        } else {
+            Self::beginning(&directory).map(Some)
+        }
+    }
+
+    fn following(self, directory: &Directory) -> Option<Self> {
+        let later = directory.shards().find(|shard| shard.id > self.shard && shard.state != Phase::Forming);
+        match later {
             Some(shard) => Some(Self { shard: shard.id, ..self }),
-            None => (!self.erases).then_some(Self { shard: ROOT_GROUP, erases: true }),
-        })
+            None => (!self.erases).then_some(Self { shard: ROOT_GROUP, erases: true, ..self }),
+        }
     }
 }

@@ -126,6 +126,7 @@ fn describe(effect: &Effect) -> Item {
         Effect::PutTenant(tenant) => (Some(tenant.id.to_string()), split(to_json(effect))),
         Effect::DropTenant(tenant) => (Some(tenant.to_string()), split(to_json(effect))),
         Effect::PutTuple { tenant, tuple } => (Some(tenant.to_string()), ("Relationship".to_owned(), to_json(tuple))),
+        Effect::Move { tenant, put } => (Some(tenant.to_string()), split(to_json(put))),
         Effect::Idp { tenant, put } => (Some(tenant.to_string()), split(to_json(put))),
         Effect::Elevation { tenant, put } => (Some(tenant.to_string()), split(to_json(put))),
         Effect::Webhook { tenant, effect: WebhookEffect::Put(webhook), .. } => {

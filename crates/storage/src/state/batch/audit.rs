@@ -130,6 +130,7 @@ fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreEr
         Effect::DeleteRoute { id, .. } => format!("route rule {id} deleted"),
         Effect::Leases(_) => "leases".to_owned(),
         Effect::Shard(put) => put.text(),
+        Effect::Move { tenant, put } => put.text(tenant),
         Effect::LeaderPreference(regions) => {
             format!("leader preference [{}]", regions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))
         }

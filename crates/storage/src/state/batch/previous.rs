@@ -103,6 +103,7 @@ impl Replaced {
             | Effect::HoldingsReduced(..)
             | Effect::Import { .. }
             | Effect::Shard(_)
+            | Effect::Move { .. }
             | Effect::PruneChanges { .. } => None,
         })
     }

@@ -71,12 +71,8 @@ impl Reads {
 
 impl Batch<'_> {
     pub(super) fn put_access_review(&mut self, tenant: &TenantId, review: &AccessReview) -> Result<(), StoreError> {
-        let is_new = review.created == review.modified;
-        // A review ends exactly once, and only an imported one is created after its end.
-        if is_new || !review.is_open() {
-            self.index(OPEN_ACCESS_REVIEW.key(self.keys, tenant, &review.id), review.is_open());
-            self.index(ACCESS_REVIEW_DUE.key(self.keys, Global, (review.due, tenant, &review.id)), review.is_open());
-        }
+        self.index(OPEN_ACCESS_REVIEW.key(self.keys, tenant, &review.id), review.is_open());
+        self.index(ACCESS_REVIEW_DUE.key(self.keys, Global, (review.due, tenant, &review.id)), review.is_open());
         self.put(&ACCESS_REVIEW, tenant, &review.id, review)
     }
 }

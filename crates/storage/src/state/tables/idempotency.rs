@@ -114,7 +114,11 @@ impl Batch<'_> {
 }
 
 /// Parses the caller and the idempotency key, which follow the first `skip` bytes of a key's suffix.
-fn record_key(tenant: &TenantId, key: &[u8], skip: usize) -> Result<IdempotencyRecordKey, StoreError> {
+pub(in crate::state) fn record_key(
+    tenant: &TenantId,
+    key: &[u8],
+    skip: usize,
+) -> Result<IdempotencyRecordKey, StoreError> {
     let [caller, name] = texts(suffix(key), skip)[..] else { return Err(StoreError::malformed(key)) };
     let (Ok(caller), Ok(name)) = (caller.parse(), name.parse()) else { return Err(StoreError::malformed(key)) };
     Ok(IdempotencyRecordKey { tenant: tenant.clone(), caller, key: name })

@@ -1,16 +1,21 @@
 //! The directory of shards, and the rows that the root supplies to their copies of `system`.
 
 use portcullis_machine::shard::copy::{Row, Rows};
-use portcullis_machine::shard::{Placement, Progress, Put, Records, Registration, Shard, Step};
-use portcullis_machine::{Command, Effect, Read, elevation};
-use portcullis_model::{GroupId, NodeId, Object, Revision, Tenant, TenantId, Trust, TupleFilter};
+use portcullis_machine::shard::moves::{Arrival, ListedMove, Transit};
+use portcullis_machine::shard::recovery::{Incarnation, RootRecovery};
+use portcullis_machine::shard::{Phase, Placement, Progress, Put, Records, Registration, Shard, Step, relayed_tenant};
+use portcullis_machine::{Change, Command, Effect, Read, elevation};
+use portcullis_model::{ClusterId, GroupId, NodeId, Revision, Tenant, TenantId, Trust, TupleFilter};
 use serde::{Deserialize, Serialize};
 
-use super::cluster::{ADMITTED_NODE, CHANGE, CLUSTER, NOT_BEFORE, RETIRED_NODE, RIGHTS_REDUCED, TRUST, VERSION};
+use super::cluster::{
+    ADMITTED_NODE, CHANGE, CLUSTER, LINEAGE, NOT_BEFORE, RETIRED_NODE, RIGHTS_REDUCED, TRUST, VERSION,
+};
 use super::constraints::TERMS;
 use super::deactivations::DEACTIVATION;
 use super::grants::GRANT;
 use super::locks::LOCK;
+use super::moves::{ARRIVAL, LISTED_MOVE, TRANSIT};
 use super::roles::ROLE;
 use crate::state::batch::Batch;
 use crate::state::keys::{suffix, texts};
@@ -32,17 +37,26 @@ tables! {
 
 pub(in crate::state) static HEAD: Single<Revision> = CLUSTER.single("shard-head");
 pub(in crate::state) static PROGRESS: Single<Progress> = CLUSTER.single("shard-progress");
+pub(in crate::state) static INCARNATION: Single<Incarnation> = CLUSTER.single("incarnation");
+pub(in crate::state) static RECOVERY: Single<RootRecovery> = CLUSTER.single("root-recovery");
 
 /// The root's rows that every node follows.
 #[derive(Clone, Debug)]
 pub struct Listing {
     pub shards: Vec<Shard>,
     pub placements: Vec<Placement>,
+    /// The last move of each tenant.
+    pub moves: Vec<ListedMove>,
     /// The nodes that joined without the root and have not been removed.
     pub registrations: Vec<Registration>,
     pub retired: Vec<NodeId>,
     pub trust: Trust,
     pub version: u32,
+    /// The number of the root's incarnation, or 0.
+    pub incarnation: Revision,
+    pub recovery: Option<RootRecovery>,
+    /// The clusters that this one was restored from, oldest first.
+    pub predecessors: Vec<ClusterId>,
 }
 
 /// What brings a shard's copy to the root's head.
@@ -63,12 +77,39 @@ impl Batch<'_> {
             Put::NoPlacement(tenant) => self.delete(&PLACEMENT, Global, tenant),
             Put::Node(registration) => self.put(&REGISTRATION, Global, registration.node, registration),
             Put::Head { revision, .. } => self.set(&HEAD, revision),
+            Put::Move(listed) => self.put(&LISTED_MOVE, Global, &listed.of.tenant, listed),
             Put::Progress(progress) => self.set(&PROGRESS, progress),
+            Put::Incarnation(incarnation) => self.set(&INCARNATION, incarnation),
+            Put::Recovery(recovery) => self.set(&RECOVERY, recovery),
         }
     }
 }
 
 impl Records for Reads {
+    fn root_recovery(&self) -> Read<Option<RootRecovery>> {
+        Ok(self.get(&RECOVERY, Global, ())?)
+    }
+
+    fn listed_move(&self, tenant: &TenantId) -> Read<Option<ListedMove>> {
+        Ok(self.get(&LISTED_MOVE, Global, tenant)?)
+    }
+
+    fn listed_moves(&self) -> Read<Vec<ListedMove>> {
+        Ok(self.all(&LISTED_MOVE, Global)?)
+    }
+
+    fn transit(&self, tenant: &TenantId) -> Read<Option<Transit>> {
+        Ok(self.get(&TRANSIT, Global, tenant)?)
+    }
+
+    fn transits(&self) -> Read<Vec<Transit>> {
+        Ok(self.all(&TRANSIT, Global)?)
+    }
+
+    fn arrival(&self, tenant: &TenantId) -> Read<Option<Arrival>> {
+        Ok(self.get(&ARRIVAL, tenant, ())?)
+    }
+
     fn shards(&self) -> Read<Vec<Shard>> {
         Ok(self.all(&SHARD, Global)?)
     }
@@ -156,17 +197,26 @@ impl LatestReader {
         Ok(Listing {
             shards: self.shards()?,
             placements: rows.all(&PLACEMENT, Global)?,
+            moves: rows.all(&LISTED_MOVE, Global)?,
             registrations,
             retired,
             trust: rows.get(&TRUST, Global, ())?.unwrap_or_default(),
             version: rows.get(&VERSION, Global, ())?.unwrap_or(1),
+            incarnation: rows.get(&INCARNATION, Global, ())?.map(|it| it.number).unwrap_or_default(),
+            recovery: rows.get(&RECOVERY, Global, ())?,
+            predecessors: rows.get(&LINEAGE, Global, ())?.unwrap_or_default().predecessors(),
         })
     }
 
     /// Returns what a shard at the position `after` lacks, if anything. Only for the root.
     pub fn supply(&self, shard: GroupId, after: Revision) -> Result<Option<Supply>, StoreError> {
         let Some(position) = self.rows.get(&HEAD, Global, ())?.filter(|head| *head > after) else { return Ok(None) };
-        let Some(effects) = self.followed(after, position)? else {
+        // After a recovery, the shard may have rows that no change removes.
+        let is_recovery = |effect: &Effect| {
+            matches!(effect, Effect::Shard(Put::Shard(it)) if it.id == shard && it.state == Phase::Recovering)
+                || matches!(effect, Effect::Shard(Put::Recovery(_)))
+        };
+        let Some(effects) = self.followed(after, position)?.filter(|effects| !effects.iter().any(is_recovery)) else {
             let rows = self.rows_for(shard, &self.whole(shard)?)?;
             return Ok(Some(Supply { position, is_dump: true, reduces_rights: true, rows }));
         };
@@ -202,11 +252,10 @@ impl LatestReader {
         let mut next = head;
         while next > after {
             let Some(change) = self.rows.get(&CHANGE, Global, next)? else { return Ok(None) };
-            let previous = change.effects.iter().find_map(|effect| {
-                if let Effect::Shard(Put::Head { previous, .. }) = effect { Some(*previous) } else { None }
-            });
             let erases = change.effects.iter().any(|effect| matches!(effect, Effect::EraseSubject { .. }));
-            let Some(previous) = previous.filter(|_| !erases && changes.len() < CHANGES_MAX) else { return Ok(None) };
+            let Some(previous) = previous_head(&change).filter(|_| !erases && changes.len() < CHANGES_MAX) else {
+                return Ok(None);
+            };
             next = previous;
             changes.push(change.effects);
         }
@@ -253,8 +302,9 @@ impl LatestReader {
     }
 }
 
-/// Returns the tenant of a scope `entitlement:TENANT/ID`.
-fn relayed_tenant(scope: &Object) -> Option<TenantId> {
-    let (tenant, _) = scope.key.as_str().split_once('/').filter(|_| scope.object_type.as_str() == "entitlement")?;
-    tenant.parse().ok()
+/// Returns the followed change before this one.
+pub(in crate::state) fn previous_head(change: &Change) -> Option<Revision> {
+    let previous =
+        |effect: &Effect| if let Effect::Shard(Put::Head { previous, .. }) = effect { Some(*previous) } else { None };
+    change.effects.iter().find_map(previous)
 }

@@ -10,14 +10,14 @@ use super::commands::{Commands, TENANTS};
 use super::*;
 use crate::state::ExportCursor;
 
-fn exported(bench: &Bench, tenant: &TenantId) -> Vec<Record> {
+pub(super) fn exported(bench: &Bench, tenant: &TenantId) -> Vec<Record> {
     let (rows, mut cursor) = (bench.store.reader().present().unwrap(), ExportCursor::default());
     std::iter::from_fn(|| Some(rows.export(tenant, &mut cursor).unwrap()).filter(|page| !page.is_empty()))
         .flatten()
         .collect()
 }
 
-fn without_revisions(records: &[Record]) -> String {
+pub(super) fn without_revisions(records: &[Record]) -> String {
     let text = format!("{records:#?}");
     text.split("Revision(")
         .map(|part| part.trim_start().trim_start_matches(|digit: char| digit.is_ascii_digit()))

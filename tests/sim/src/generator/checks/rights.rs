@@ -94,7 +94,8 @@ pub(super) fn keys_stay_revoked(applied: &Applied<'_>) -> Result<()> {
 pub(super) fn predecessor_gives_no_rights(applied: &Applied<'_>) -> Result<()> {
     let Applied { change, after, .. } = applied;
     // The rights over a shard's tenant end when the root releases its name.
-    for effect in change.effects.iter().filter(|_| after.progress.is_none()) {
+    let is_move = change.effects.iter().any(|effect| matches!(effect, Effect::Shard(shard::Put::Move(_))));
+    for effect in change.effects.iter().filter(|_| after.progress.is_none() && !is_move) {
         let (Effect::DropTenant(tenant) | Effect::Shard(shard::Put::NoPlacement(tenant))) = effect else { continue };
         let (scope, system, records) = (format!("tenant:{tenant}"), after.tenant(SYSTEM), after.records(SYSTEM));
         ensure!(!system.grants.values().any(|grant| grant.scope == scope), "a grant on {scope} remains");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use portcullis_machine::Change;
+use portcullis_machine::{Change, Effect};
 use portcullis_model::{GroupId, Revision, Verified};
 use portcullis_node::ROOT_GROUP;
 
@@ -31,7 +31,7 @@ impl Session {
         if let Some(written) = reply.revision().filter(|_| candidates == [ROOT_GROUP] && is_acknowledged(reply)) {
             let replicas = self.world.hosts[&1].node().map(|node| node.process().replicas()).unwrap_or_default();
             let live: BTreeSet<GroupId> = replicas.iter().map(|replica| replica.group_id()).collect();
-            let problem = shards::is_in_force_everywhere(&self.ledgers, written, last, &live).err();
+            let problem = shards::is_in_force_everywhere(&self.ledgers, &flight.call, written, last, &live).err();
             broken.extend(problem.map(|problem| ("a write to `system` waits for every shard", problem)));
         }
         for (rule, problem) in broken {
@@ -101,7 +101,10 @@ impl Session {
         let flight = change.reason.as_ref().and_then(|reason| self.by_reason.get(reason.as_str())).cloned();
         // Some commands copy the reason of an earlier call.
         let call = flight.as_ref().map(|flight| &flight.call).filter(|_| change.actor.verified != Verified::Internal);
-        let broken = if before.progress == after.progress {
+        let broken = if change.effects.iter().any(|effect| matches!(effect, Effect::Move { .. })) {
+            let problem = shards::arrives_whole(&self.ledgers, change, &after).err();
+            Vec::from_iter(problem.map(|problem| ("a tenant arrives as it was fenced", problem)))
+        } else if before.progress == after.progress {
             checks::of_change(&Applied { change, before: &before, after: &after, call })
         } else {
             let problem = shards::copy_matches(&self.ledgers[&ROOT_GROUP], &after).err();

@@ -110,7 +110,7 @@ impl Follower {
         let (ours, theirs) = (&self.bench.store.reads, &root.bench.store.reads);
         let is_serving = theirs.shards().unwrap().iter().any(|it| it.id == self.id && it.state == Phase::Serving);
         let position = theirs.shard_head().unwrap().unwrap();
-        assert_eq!(self.progress(), Progress { shard: self.id, position, is_serving });
+        assert_eq!(self.progress(), Progress { shard: self.id, position, is_serving, ..self.progress() });
         assert_same(&copied(ours, root.grants), &copied(theirs, root.grants));
         self.assert_decides_like(root);
         self.assert_tenants(theirs);

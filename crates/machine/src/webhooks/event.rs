@@ -1,18 +1,36 @@
 //! Defines which effects are webhook events. No other module does this.
 
-use portcullis_machine::elevation::is_elevated_only;
-use portcullis_machine::{Change, Command, Item, StoredSchema};
 use portcullis_model::{
-    AccessRequest, Alert, Deactivation, EventKind, Grant, GrantState, Lock, LockId, Object, RequestState, Role, RoleId,
-    TenantId, Terms,
+    AccessRequest, Actor, Alert, Deactivation, EventKind, EventPlace, Grant, GrantState, GroupId, Lock, LockId, Object,
+    Reason, RequestState, Role, RoleId, TenantId, Timestamp,
 };
-use portcullis_wire as wire;
-use portcullis_wire::v1::event_data;
+use serde::{Deserialize, Serialize};
+
+use crate::elevation::is_elevated_only;
+use crate::shard::moves::Put;
+use crate::{Change, Command, Effect, Item, StoredSchema};
 
 pub struct Event<'a> {
-    pub(super) tenant: &'a TenantId,
+    pub tenant: &'a TenantId,
     pub kind: EventKind,
     pub about: About<'a>,
+    /// Set if it happened in another shard, before its tenant moved.
+    pub carried: Option<&'a Carried>,
+}
+
+/// An event that has moved with its tenant. Its id and content stay the same.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Carried {
+    /// The shard in which it happened.
+    pub shard: GroupId,
+    /// Its position there.
+    pub place: EventPlace,
+    pub kind: EventKind,
+    pub at: Timestamp,
+    pub actor: Actor,
+    pub reason: Option<Reason>,
+    /// Its effect, followed by the mark of an elevated-only role.
+    pub effects: Vec<Effect>,
 }
 
 pub enum About<'a> {
@@ -31,12 +49,45 @@ pub enum About<'a> {
 
 /// Returns the event for the effect at index `effect`, or `None` if there is no such effect or it is not an event.
 pub fn event(change: &Change, effect: u32) -> Option<Event<'_>> {
-    let (tenant, item) = change.effects.get(usize::try_from(effect).ok()?)?.item()?;
+    let effect = change.effects.get(usize::try_from(effect).ok()?)?;
+    let Effect::Move { put: Put::Event(carried), .. } = effect else {
+        return classify(effect, &change.effects, &change.command);
+    };
+    let event = classify(carried.effects.first()?, &carried.effects, &change.command)?;
+    Some(Event { kind: carried.kind, carried: Some(carried), ..event })
+}
+
+/// Returns an event of a shard in the form that moves with its tenant.
+pub fn carry(change: &Change, effect: u32, shard: GroupId) -> Option<Carried> {
+    let Event { tenant, kind, about, carried } = event(change, effect)?;
+    if carried.is_some() {
+        return carried.cloned();
+    }
+    let mut effects = vec![change.effects.get(usize::try_from(effect).ok()?)?.clone()];
+    if let About::Role(role, true) = about {
+        effects.push(Effect::Elevation {
+            tenant: tenant.clone(),
+            put: crate::elevation::Put::ElevatedOnly(role.id.clone()),
+        });
+    }
+    let place = EventPlace { revision: change.revision, effect };
+    Some(Carried {
+        shard,
+        place,
+        kind,
+        at: change.at,
+        actor: change.actor.clone(),
+        reason: change.reason.clone(),
+        effects,
+    })
+}
+
+/// `all` has every effect of the command.
+fn classify<'a>(effect: &'a Effect, all: &[Effect], command: &Command) -> Option<Event<'a>> {
+    let (tenant, item) = effect.item()?;
     let (kind, about) = match item {
-        Item::Grant(grant) => (grant_kind(grant, &change.command), About::Grant(grant)),
-        Item::Role(id, Some(role)) => {
-            (EventKind::RoleChanged, About::Role(role, is_elevated_only(&change.effects, id)))
-        }
+        Item::Grant(grant) => (grant_kind(grant, command), About::Grant(grant)),
+        Item::Role(id, Some(role)) => (EventKind::RoleChanged, About::Role(role, is_elevated_only(all, id))),
         Item::Role(id, None) => (EventKind::RoleDeleted, About::RoleDeleted(id)),
         Item::Schema(schema) => (EventKind::SchemaChanged, About::Schema(schema)),
         Item::Request(request) => {
@@ -47,11 +98,16 @@ pub fn event(change: &Change, effect: u32) -> Option<Event<'_>> {
         Item::Deactivation(_, Some(deactivation)) => (EventKind::LockCreated, About::Deactivation(deactivation)),
         Item::Deactivation(subject, None) => (EventKind::LockDeleted, About::Reactivated(subject)),
         Item::Alert(alert) => (EventKind::AlertRaised, About::Alert(alert)),
-        Item::Relationship(..) | Item::Risk(..) | Item::ElevatedOnly | Item::Import(_) | Item::TenantDeleted => {
+        Item::Relationship(..)
+        | Item::Risk(..)
+        | Item::ElevatedOnly
+        | Item::Import(_)
+        | Item::TenantDeleted
+        | Item::Moved => {
             return None;
         }
     };
-    Some(Event { tenant, kind, about })
+    Some(Event { tenant, kind, about, carried: None })
 }
 
 /// Classifies a write of a grant, which happens on creation and on every state change.
@@ -84,24 +140,6 @@ fn request_kind(state: &RequestState, is_new: bool) -> EventKind {
     }
 }
 
-impl About<'_> {
-    /// Converts the object to its wire form. `terms` are the constraints of a grant.
-    pub(super) fn object(&self, terms: Option<&Terms>) -> event_data::Object {
-        match self {
-            Self::Grant(grant) => event_data::Object::Grant(Box::new(wire::wire_grant_under(grant, terms))),
-            Self::Role(role, elevated_only) => event_data::Object::Role(wire::wire_role(role, *elevated_only)),
-            Self::RoleDeleted(role) => event_data::Object::RoleDeleted(role.to_string()),
-            Self::Schema(schema) => event_data::Object::Schema(schema.text.clone()),
-            Self::Request(request) => event_data::Object::Request(Box::new(wire::wire_access_request(request))),
-            Self::Lock(lock) => event_data::Object::Lock(wire::wire_lock(lock)),
-            Self::LockDeleted(lock) => event_data::Object::LockDeleted(lock.to_string()),
-            Self::Deactivation(deactivation) => event_data::Object::Lock(wire::deactivation_as_lock(deactivation)),
-            Self::Reactivated(subject) => event_data::Object::LockDeleted(wire::deactivation_lock_id(subject)),
-            Self::Alert(alert) => event_data::Object::Alert(wire::wire_alert(alert)),
-        }
-    }
-}
-
 /// Returns a change's events for `tenant`, each with the index of its effect. The change may have been made in another
 /// tenant.
 pub fn events<'a>(change: &'a Change, tenant: &'a TenantId) -> impl Iterator<Item = (u32, Event<'a>)> {
@@ -111,7 +149,7 @@ pub fn events<'a>(change: &'a Change, tenant: &'a TenantId) -> impl Iterator<Ite
 
 #[cfg(test)]
 mod tests {
-    use portcullis_machine::command::{DeleteRole, StartGrants};
+    use crate::command::{DeleteRole, StartGrants};
     use portcullis_model::{Actor, Revision, Timestamp, Verdict, Verified, Window};
 
     use super::*;

@@ -1,0 +1,189 @@
+//! The rebuilds of a cluster with shards: one shard for the running cluster, or the root.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use portcullis_consensus::{Peer, offline};
+use portcullis_machine::shard::recovery::{AwaitShards, RecoverGroup};
+use portcullis_machine::shard::{InitialiseShard, Phase, Registration, Step};
+use portcullis_machine::{Command, since};
+use portcullis_model::{ClusterId, NodeId, Reason, Revision, TenantId};
+use portcullis_storage::log::{self, LogId};
+
+use super::staging::folder_error;
+use super::{Contents, Rebuild, RebuildError, failed};
+use crate::entropy::{Entropy, SystemEntropy};
+use crate::shards::{Directory, ShardIdentity};
+
+/// The place of a shard in a node of the running cluster.
+pub struct ShardPlace {
+    pub folder: PathBuf,
+    pub shard: ShardIdentity,
+    pub node: NodeId,
+    pub cluster: ClusterId,
+    directory: Directory,
+}
+
+/// The shards of a root that is being recovered, as the operator has confirmed them.
+#[derive(Clone, Debug, Default)]
+pub struct Confirmed {
+    pub running: BTreeSet<String>,
+    pub lost: BTreeSet<String>,
+    /// The peer addresses of running nodes that the state may not know.
+    pub nodes: BTreeMap<NodeId, String>,
+}
+
+impl ShardPlace {
+    /// Fails unless the node of a data folder may host a shard. `backed_up` is the shard that a backup is of.
+    pub fn find(data_dir: &Path, name: &str, backed_up: Option<ShardIdentity>) -> Result<Self, RebuildError> {
+        let member = log::member_of(&data_dir.join("log")).map_err(folder_error(data_dir))?;
+        let (owner, cluster) = member.ok_or_else(|| RebuildError::NoNode(data_dir.to_owned()))?;
+        let (node, cluster) = (NodeId(owner.node), ClusterId(cluster));
+        let directory = Directory::read(data_dir).map_err(folder_error(data_dir))?;
+        if crate::shards::superseded_by(data_dir).is_some() {
+            return Err(RebuildError::Superseded(data_dir.to_owned()));
+        }
+        let refuse = |why: String| Err(RebuildError::Shard(why));
+        let Some(peer) = directory.nodes.get(&node).filter(|_| directory.cluster == Some(cluster)) else {
+            return refuse(format!(
+                "node {node} has not heard of any shard: start it, and wait until `shard list` shows it"
+            ));
+        };
+        let listed = directory.named(name).map(ShardIdentity::from);
+        let shard = match (listed, backed_up) {
+            (Some(listed), None) => listed,
+            (Some(listed), Some(backed_up)) if listed.id == backed_up.id => listed,
+            (None, Some(it)) if it.name == name && directory.recovery.is_some() && !directory.has_listed(it.id) => it,
+            (_, Some(other)) if other.name != name => {
+                return refuse(format!("the backup is of shard `{}`, not `{name}`: check its location", other.name));
+            }
+            (_, Some(_)) => {
+                return refuse(format!("the backup is of a shard `{name}` that was deleted: see `shard list`"));
+            }
+            (None, None) => return refuse(format!("shard `{name}` does not exist: see `shard list`")),
+        };
+        if !shard.regions.is_empty() && !peer.region.as_ref().is_some_and(|region| shard.regions.contains(region)) {
+            return refuse(format!("node {node} is not in the regions of shard `{name}`: choose a node there"));
+        }
+        if directory.named(name).is_some_and(|listed| listed.removed.contains(&node)) {
+            return refuse(format!("node {node} was removed from shard `{name}`: choose another node"));
+        }
+        Ok(Self { folder: crate::shards::folder(data_dir, shard.id), shard, node, cluster, directory })
+    }
+
+    /// Returns the shard's other members, as this node last heard.
+    pub fn others(&self) -> BTreeMap<NodeId, Peer> {
+        let others = self.directory.hosts(self.shard.id).into_iter().filter(|id| *id != self.node);
+        others.filter_map(|id| Some((id, self.directory.nodes.get(&id)?.clone()))).collect()
+    }
+}
+
+impl Rebuild {
+    /// Begins with a shard that has no data.
+    pub fn of_nothing(place: &ShardPlace) -> Result<Self, RebuildError> {
+        let ShardPlace { folder, shard, node, cluster, directory } = place;
+        let mut rebuild = Self::empty(folder, shard.id, *node)?;
+        offline::make_sole_voter(&mut rebuild.store, LogId { term: 1, index: 1 }, *node).map_err(failed)?;
+        let (origin, version) = (directory.origin().unwrap_or(*cluster), directory.version);
+        let first = InitialiseShard { cluster: *cluster, origin, shard: shard.id, founder: *node, version };
+        rebuild.apply_step(Step::InitialiseShard(first), None)?;
+        Ok(rebuild)
+    }
+
+    /// Returns the names of the root's shards that may have served.
+    pub fn shards(&mut self) -> Result<BTreeSet<String>, RebuildError> {
+        self.store.publish().map_err(failed)?;
+        let listed = self.store.reader().present().and_then(|rows| rows.shards()).map_err(failed)?.into_iter();
+        Ok(listed.filter(|it| matches!(it.state, Phase::Serving | Phase::Recovering)).map(|it| it.name).collect())
+    }
+
+    /// Makes the state a new incarnation of a shard. Returns the id of its backups, and the index of the audit leaf.
+    pub fn recover_shard(&mut self, place: &ShardPlace, reason: Reason) -> Result<(ClusterId, u64), RebuildError> {
+        let before = self.contents()?.cluster;
+        if before != place.cluster && !place.directory.predecessors.contains(&before) {
+            return Err(RebuildError::Shard(format!(
+                "the state is of cluster {before}, and node {} belongs to cluster {}: check the location",
+                place.node, place.cluster
+            )));
+        }
+        let recovered = self.recover_group(place.cluster, place.directory.incarnation(place.shard.id), None, reason)?;
+        let log = self.staging.path().join("log");
+        std::fs::create_dir_all(&log)
+            .and_then(|()| place.shard.write(&self.staging.path()))
+            .map_err(folder_error(&log))?;
+        Ok(recovered)
+    }
+
+    /// Makes the state a new incarnation of the root, in a cluster that keeps its id. Returns the same as [`Self::recover_shard`].
+    pub fn recover_root(&mut self, shards: &Confirmed, reason: Reason) -> Result<(ClusterId, u64), RebuildError> {
+        let Contents { cluster, mut members, committed, .. } = self.contents()?;
+        let me = self.node;
+        let listing = self.store.reader().present().and_then(|rows| rows.listing()).map_err(failed)?;
+        let hosts = self.survivor.is_none() && listing.shards.iter().any(|shard| shard.members.contains_key(&me));
+        if hosts || listing.retired.contains(&me) || listing.registrations.iter().any(|it| it.node == me) {
+            return Err(RebuildError::Shard(format!(
+                "the cluster has used node id {me}: choose one that was never used"
+            )));
+        }
+        members.retain(|id, peer| *id != me && !listing.retired.contains(id) && !peer.peer.is_empty());
+        let former = members.keys().copied().collect();
+        for (id, address) in shards.nodes.iter().filter(|(id, _)| **id != me) {
+            members.insert(*id, Peer { peer: address.clone(), ..Peer::default() });
+        }
+        if members.keys().all(|id| !shards.nodes.contains_key(id))
+            && listing.registrations.is_empty()
+            && self.survivor.is_none()
+        {
+            let why =
+                "the backup knows no node outside the root: name one that runs with `--running-node ID=HOST:PORT`";
+            return Err(RebuildError::Shard(why.to_owned()));
+        }
+        let nodes = members.into_iter().map(|(node, Peer { peer, client, region })| Registration {
+            node,
+            peer,
+            client,
+            region,
+        });
+        let (running, lost) = (shards.running.clone(), shards.lost.clone());
+        let awaited = AwaitShards { known: committed, running, lost, nodes: Some(nodes.collect()), former };
+        self.recover_group(cluster, listing.incarnation, Some(awaited), reason)
+    }
+
+    /// Makes a root that is about to take a new cluster id wait for its shards to be restored.
+    pub(super) fn await_lost(&mut self, lost: &BTreeSet<String>, before: &Contents) -> Result<(), RebuildError> {
+        let listed = self.store.reader().present().and_then(|rows| rows.shards()).map_err(failed)?;
+        if lost.is_empty() && listed.iter().all(portcullis_machine::shard::Shard::is_deleted) {
+            return Ok(());
+        }
+        self.raise_to(since::SHARDS)?;
+        let (running, former) = Default::default();
+        let awaited = AwaitShards { known: before.committed, running, lost: lost.clone(), nodes: None, former };
+        self.apply_step(Step::AwaitShards(awaited), None)
+    }
+
+    fn recover_group(
+        &mut self,
+        cluster: ClusterId,
+        listed: Revision,
+        awaited: Option<AwaitShards>,
+        reason: Reason,
+    ) -> Result<(ClusterId, u64), RebuildError> {
+        let before = self.contents()?;
+        let succession = self.succeed(&before, listed)?;
+        self.raise_to(since::SHARDS)?;
+        if let Some(awaited) = awaited {
+            self.apply_step(Step::AwaitShards(awaited), None)?;
+        }
+        let (series, leaf) = (ClusterId(SystemEntropy.bytes()), self.next_leaf()?);
+        self.apply_step(
+            Step::RecoverGroup(RecoverGroup { cluster, node: self.node, succession, series }),
+            Some(reason),
+        )?;
+        Ok((series, leaf))
+    }
+
+    fn apply_step(&mut self, step: Step, reason: Option<Reason>) -> Result<(), RebuildError> {
+        let applied = self.apply(TenantId::system(), Command::Shard(Box::new(step)), reason)?;
+        applied.result.map(drop).map_err(|refusal| RebuildError::Shard(refusal.to_string()))
+    }
+}

@@ -1,0 +1,171 @@
+//! Finds the shard of a tenant, also while it moves.
+//!
+//! The directory, the local replicas and the node that redirected a call may each know more than the others. Each of them names the
+//! owner as of some revision of the root, and the latest wins.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use portcullis_machine::shard::moves::{Stage, Transit};
+use portcullis_model::{GroupId, Revision, TenantId, Timestamp, Token};
+use portcullis_storage::ROOT_GROUP;
+use portcullis_storage::resident::Resident;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::ShardError;
+use crate::facets::Shards;
+use crate::node::Node;
+use crate::read::view::ViewError;
+
+/// How long a call for an unknown tenant waits for a newer state, and then for a newer directory.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a source delays new calls for a fence that does not come.
+const PAUSE_MS_MAX: u64 = 300;
+
+/// The owner of a tenant as of a revision of the root.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Location {
+    pub epoch: Revision,
+    pub shard: GroupId,
+}
+
+/// Identifies one stay of a tenant in a shard. `None` while the shard does not own it.
+pub type Residence = Option<Revision>;
+
+impl Location {
+    pub(super) fn before(of: &portcullis_machine::shard::moves::Move) -> Self {
+        Self { epoch: Revision(of.id.0.saturating_sub(1)), shard: of.from }
+    }
+}
+
+impl Shards<'_> {
+    /// Returns the shard that a call for a tenant should go to. `known` is the location by which the call came here. If that shard is
+    /// hosted here, waits while it is about to get the tenant and, for a new call, while it is about to give it up.
+    pub async fn locate(
+        self,
+        tenant: &TenantId,
+        known: Option<Location>,
+        is_new: bool,
+        deadline: Instant,
+    ) -> Result<Location, ViewError> {
+        if tenant.as_str() == "system" {
+            return Ok(Location { epoch: Revision::default(), shard: ROOT_GROUP });
+        }
+        let mut refreshes = 0;
+        loop {
+            let location = self.latest_location(tenant, known);
+            let Some(replica) = self.node.process.replica(location.shard) else { return Ok(location) };
+            let (next, owns, transit) = {
+                let view = replica.reader.view();
+                (view.revision.0 + 1, view.resident.owns(tenant), view.resident.transit(tenant).cloned())
+            };
+            let soon = deadline.min(Instant::now() + REFRESH_TIMEOUT);
+            match transit.as_deref() {
+                Some(Transit { stage: Stage::Leaving { paused: Some(at), .. }, .. }) if is_new => {
+                    let left = PAUSE_MS_MAX.saturating_sub(replica.wall().reading.0.abs_diff(at.0));
+                    let until = deadline.min(Instant::now() + Duration::from_millis(left));
+                    if left == 0 || replica.group.wait_published(next, until).await.is_err() {
+                        return Ok(location);
+                    }
+                }
+                _ if owns => return Ok(location),
+                Some(Transit { of, stage: Stage::Arriving(_) }) if of.id <= location.epoch => {
+                    let published = replica.group.unless_cut_off(replica.group.wait_published(next, deadline)).await;
+                    published.map_err(|_| ViewError::Moving(tenant.clone()))?;
+                }
+                // If these fail, the replica gives its own answer, which is that it is not fresh or has no such tenant.
+                _ if refreshes == 0 => drop((refreshes += 1, replica.prove_fresh(soon).await)),
+                _ if refreshes == 1 => drop((refreshes += 1, self.refresh(soon).await)),
+                Some(transit) if transit.stage.is_held() => return Err(ViewError::Moving(tenant.clone())),
+                Some(_) | None => return Ok(location),
+            }
+        }
+    }
+
+    fn latest_location(self, tenant: &TenantId, known: Option<Location>) -> Location {
+        let process = &self.node.process;
+        let listed = process.directory().location(tenant);
+        let best = known.map_or(listed, |known| known.max(listed));
+        if process.replica(best.shard).is_some_and(|replica| replica.reader.view().resident.owns(tenant)) {
+            return best;
+        }
+        process.replicas().iter().filter_map(|replica| replica.location_of(tenant)).fold(best, Location::max)
+    }
+
+    pub fn residence(self, tenant: &TenantId) -> Residence {
+        let resident = &self.node.reader.view().resident;
+        resident.created(tenant).filter(|_| !resident.is_held(tenant))
+    }
+
+    /// Returns whether this replica has taken part in a move.
+    pub fn has_moved_tenants(self) -> bool {
+        self.node.reader.view().resident.transits().next().is_some()
+    }
+
+    /// Returns the revision from which this replica's records are about the present tenant of a name. The root has the changes to
+    /// the rights over the tenants of all shards.
+    pub fn records_begin(self, tenant: &TenantId) -> Result<Option<Revision>, ViewError> {
+        if !self.node.is_root() {
+            return Ok(self.node.reads().tenant_created(tenant));
+        }
+        let listed = self.node.reader.ownership(tenant).map_err(|error| ViewError::failed(&error))?;
+        Ok(listed.owner.map(|(_, generation)| generation))
+    }
+
+    /// Fails if a time is from before a tenant came to this shard.
+    pub fn require_after_arrival(self, tenant: &TenantId, time: Timestamp) -> Result<(), ViewError> {
+        if self.node.reader.view().resident.arrival(tenant).is_none_or(|arrival| time >= arrival.at) {
+            return Ok(());
+        }
+        self.require_since_arrival(tenant, Token { group: self.node.group_id, revision: Revision::default() }, true)
+    }
+
+    /// Makes a node that has just received its state route calls, if that state has shards. Otherwise it could answer for a tenant
+    /// that a recovered root must not serve yet.
+    pub async fn learn_of_shards(self, deadline: Instant) -> Result<(), ShardError> {
+        let node = self.node;
+        if node.cluster().is_none() || (node.incarnation().is_none() && node.prove_fresh(deadline).await.is_err()) {
+            return Ok(());
+        }
+        if self.root_recovery()?.is_pending() || node.reader.shard_head().is_ok_and(|head| head.is_some()) {
+            self.read_directory().await?;
+        }
+        if node.process.is_sharded() { Ok(()) } else { self.require_recovered(true) }
+    }
+
+    /// Returns whether [`Self::learn_of_shards`] has nothing to do.
+    pub fn has_learnt_of_shards(self) -> bool {
+        self.node.is_serving.load(Ordering::Acquire) || self.node.process.is_sharded()
+    }
+
+    /// Fails if a token is from before a tenant came to this shard, where its history begins.
+    pub fn require_since_arrival(self, tenant: &TenantId, token: Token, is_time: bool) -> Result<(), ViewError> {
+        match self.node.reader.view().resident.arrival(tenant) {
+            Some(arrival) if token.group != self.node.group_id || token.revision < arrival.revision => {
+                let from = self.node.process.directory().name_of(arrival.from).to_owned();
+                Err(ViewError::Moved { tenant: tenant.clone(), from, at: arrival.at, is_time })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+impl Node {
+    /// Returns what this replica knows about the owner of a tenant.
+    fn location_of(&self, tenant: &TenantId) -> Option<Location> {
+        let resident: &Resident = &self.reader.view().resident;
+        if resident.owns(tenant) {
+            let placed = self.reader.placement(tenant).ok()?.filter(|_| !self.is_root());
+            let created = placed.map(|placed| placed.generation).or(resident.created(tenant))?;
+            let epoch = resident.arrival(tenant).map_or(created, |arrival| arrival.id);
+            return Some(Location { epoch, shard: self.group_id });
+        }
+        let Transit { of, stage } = &**resident.transit(tenant)?;
+        match stage {
+            Stage::Fenced { .. } | Stage::Left => Some(Location { epoch: of.id, shard: of.to }),
+            Stage::Arriving(_) => Some(Location::before(of)),
+            Stage::Leaving { .. } | Stage::Arrived | Stage::Settled | Stage::Cancelled => None,
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! Runs the moves of tenants. The destination's leader [pulls](pull) the tenant from the source, so that its data passes through no
+//! other node. The root's leader [starts and ends](supervise) that. All progress is in the logs, so a new leader continues.
+
+mod pull;
+mod source;
+mod supervise;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Mutex, MutexGuard, Weak};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use portcullis_machine::event::Carried;
+use portcullis_machine::shard::moves::{Batch, Cursor, ListedMove, Move, MoveStep, MovedWebhook, Stage, StepMove};
+use portcullis_model::{EventPlace, GroupId, Object, Revision, TenantId};
+use serde::{Deserialize, Serialize};
+use tokio::task::{JoinError, JoinHandle};
+use tokio::time::Instant;
+
+use super::{Reply, Request, ShardError};
+use crate::facets::Shards;
+use crate::node::Node;
+use crate::read::view::ViewError;
+
+const POLL_EVERY: Duration = Duration::from_millis(200);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most bytes of undelivered events and dead letters at the fence. They go into one log entry while calls wait.
+const BACKLOG_BYTES_MAX: u64 = 8 * 1_024 * 1_024;
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// A request to the source or the destination of a move.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum MoveRequest {
+    /// Takes a step if it is due, and replies with the status.
+    Step(MoveStep),
+    /// Pauses the tenant and fences it, unless the source blocks other callers than these.
+    Fence(Vec<Object>),
+    /// Asks the source for the batch after a cursor, once it has published `at_least`.
+    Rows {
+        cursor: Option<Cursor>,
+        at_least: Revision,
+    },
+    /// Asks the source for the undelivered events after a revision, once it has published `at_least`.
+    Events {
+        after: Revision,
+        at_least: Revision,
+    },
+    Status,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum MoveReply {
+    Status(MoveStatus),
+    Rows(Supplied),
+    Events(Outbox),
+}
+
+/// A move as its source or destination sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveStatus {
+    /// `None` if the shard has not heard of the move, or knows a later one.
+    pub stage: Option<Stage>,
+    /// In the destination, what delays the move.
+    pub obstacle: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Supplied {
+    pub(crate) batch: Batch,
+    /// The source's last revision that the destination needs so far.
+    pub(crate) upto: Revision,
+    /// The root's last revision that the source has.
+    pub(crate) position: Revision,
+    pub(crate) stage: Stage,
+}
+
+/// The webhooks of a tenant, and events that they need.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Outbox {
+    pub(crate) webhooks: Vec<MovedWebhook>,
+    pub(crate) events: Vec<(EventPlace, Carried)>,
+    /// The revision up to which undelivered events were read.
+    pub(crate) reached: Revision,
+    /// Whether that is all so far. After the fence, the reply then has the dead letters too.
+    pub(crate) is_complete: bool,
+    /// Before the fence, the size of the dead letters, counted until it exceeds what can be handed over.
+    pub(crate) letters_bytes: u64,
+}
+
+/// What delays each move that this replica runs as the destination's leader.
+#[derive(Default)]
+pub(crate) struct Obstacles(Mutex<BTreeMap<TenantId, String>>);
+
+impl Obstacles {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TenantId, String>> {
+        self.0.lock().expect("INVARIANT: nothing panics while holding it")
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    Root,
+    Destination,
+}
+
+/// Runs on each replica until it is dropped.
+pub(crate) async fn run_moves(node: Weak<Node>) {
+    let mut running: BTreeMap<(Role, Revision), JoinHandle<()>> = BTreeMap::new();
+    loop {
+        tokio::time::sleep(POLL_EVERY).await;
+        for (_, task) in running.extract_if(.., |_, task| task.is_finished()) {
+            if let Some(Err(Ok(panic))) = task.now_or_never().map(|ended| ended.map_err(JoinError::try_into_panic)) {
+                std::panic::resume_unwind(panic);
+            }
+        }
+        let weak = || node.clone();
+        let Some(node) = node.upgrade() else { return };
+        if !leads(&node) {
+            continue;
+        }
+        for ListedMove { of, .. } in node.process.directory().moves.values().filter(|_| node.is_root()) {
+            running.entry((Role::Root, of.id)).or_insert_with(|| tokio::spawn(supervise::run(weak(), of.clone())));
+        }
+        for transit in node.reader.view().resident.transits().filter(|it| matches!(it.stage, Stage::Arriving(_))) {
+            let of = &transit.of;
+            running.entry((Role::Destination, of.id)).or_insert_with(|| tokio::spawn(pull::run(weak(), of.clone())));
+        }
+    }
+}
+
+fn leads(node: &Node) -> bool {
+    node.leader() == Some(node.id()) && !node.is_stopping.load(Ordering::Acquire)
+}
+
+impl<'n> Shards<'n> {
+    /// Returns a tenant's last move, in the root.
+    pub fn listed_move(self, tenant: &TenantId) -> Result<Option<ListedMove>, ViewError> {
+        self.node.reader.listed_move(tenant).map_err(|error| ViewError::failed(&error))
+    }
+
+    /// Asks the destination how far a move is.
+    pub fn move_status(self, of: &'n Move, deadline: Instant) -> BoxFuture<'n, Result<MoveStatus, ShardError>> {
+        async move { self.ask(of.to, of, MoveRequest::Status, deadline).await?.status() }.boxed()
+    }
+
+    async fn ask(
+        self,
+        shard: GroupId,
+        of: &Move,
+        request: MoveRequest,
+        deadline: Instant,
+    ) -> Result<MoveReply, ShardError> {
+        let reply = self.call(shard, Request::Move(Box::new((of.clone(), request))), deadline).await?;
+        if let Reply::Move(reply) = reply { Ok(*reply) } else { Err(ShardError::UnexpectedReply) }
+    }
+
+    /// Has a shard take a step, and returns its status afterwards.
+    async fn take_step(self, shard: GroupId, of: &Move, step: MoveStep) -> Result<MoveStatus, ShardError> {
+        self.ask(shard, of, MoveRequest::Step(step), Instant::now() + STEP_TIMEOUT).await?.status()
+    }
+
+    pub(super) async fn answer_move(
+        self,
+        of: Move,
+        request: MoveRequest,
+        deadline: Instant,
+    ) -> Result<MoveReply, ShardError> {
+        match request {
+            MoveRequest::Step(step) => self.step(&of, step, deadline).await?,
+            MoveRequest::Fence(blocked) => self.fence(&of, blocked, deadline).await?,
+            MoveRequest::Rows { cursor, at_least } => return self.supply_rows(of, cursor, at_least, deadline).await,
+            MoveRequest::Events { after, at_least } => return self.supply_events(of, after, at_least, deadline).await,
+            MoveRequest::Status => {
+                if let Some(leader) = self.node.leader().filter(|leader| *leader != self.node.id()) {
+                    let request = Request::Move(Box::new((of.clone(), MoveRequest::Status)));
+                    if let Reply::Move(reply) = self.call_host(leader, self.node.group_id, request, deadline).await? {
+                        return Ok(*reply);
+                    }
+                }
+            }
+        }
+        Ok(MoveReply::Status(self.own_status(&of)))
+    }
+
+    pub(super) async fn step(self, of: &Move, step: MoveStep, deadline: Instant) -> Result<(), ShardError> {
+        let node = self.node;
+        let step = StepMove { of: of.clone(), step };
+        let is_due = || {
+            let view = node.reader.view();
+            let known = view.resident.transit(&of.tenant);
+            step.is_due(known.map(|known| &**known))
+        };
+        // A replica that is behind would take a step for one that has yet to become due.
+        if !is_due() {
+            node.prove_fresh(deadline).await.map_err(|error| self.unreachable(node.group_id, &error))?;
+        }
+        if !is_due() {
+            return Ok(());
+        }
+        if !node.is_root() {
+            self.await_own_copy(step.position_needed(), deadline).await?;
+        }
+        let written = node.writes().write_internal(step, deadline).await.map_err(|error| ShardError::failed(&error))?;
+        node.group.wait_published(written.revision.0, deadline).await.map_err(|error| ShardError::failed(&error))
+    }
+
+    fn own_stage(self, of: &Move) -> Option<Stage> {
+        let view = self.node.reader.view();
+        view.resident.transit(&of.tenant).filter(|it| it.of.id == of.id).map(|it| it.stage.clone())
+    }
+
+    fn own_status(self, of: &Move) -> MoveStatus {
+        let mut stage = self.own_stage(of);
+        let obstacle = match &mut stage {
+            Some(Stage::Arriving(transfer)) => {
+                // The key is data of the tenant, and the root may be elsewhere.
+                transfer.cursor.iter_mut().for_each(|cursor| cursor.key.clear());
+                self.node.obstacles.lock().get(&of.tenant).cloned()
+            }
+            Some(Stage::Settled) if !self.is_backed_up(&of.tenant) => Some(format!(
+                "the backups of shard `{}` do not have the tenant yet: see `backup status`",
+                self.node.shard_name()
+            )),
+            Some(_) | None => None,
+        };
+        MoveStatus { stage, obstacle }
+    }
+
+    /// Returns whether a restore of this shard would have a tenant that has arrived, or the shard has no backups.
+    fn is_backed_up(self, tenant: &TenantId) -> bool {
+        let Some(arrival) = self.node.reader.view().resident.arrival(tenant) else { return true };
+        let backed_up = Revision(self.node.backed_up.load(Ordering::Acquire));
+        backed_up.max(self.node.history().archived().unwrap_or_default()) >= arrival.revision
+    }
+
+    /// Records the revision of this shard's newest backup. Until it is first called, the shard counts as having no backups.
+    pub fn set_backed_up(self, revision: Revision) {
+        self.node.backed_up.store(revision.0, Ordering::Release);
+    }
+
+    /// Returns whether a source keeps a tenant until this shard has made a backup.
+    pub fn awaits_backup(self) -> bool {
+        let directory = self.node.process.directory();
+        let mut arrived = directory.moves.values().filter(|listed| listed.of.to == self.node.group_id);
+        arrived.any(|listed| !self.is_backed_up(&listed.of.tenant))
+    }
+
+    /// Returns the root's last revision that this replica has.
+    fn position(self) -> Revision {
+        self.progress()
+            .map(|it| it.position)
+            .or_else(|| self.node.reader.shard_head().ok().flatten())
+            .unwrap_or_default()
+    }
+}
+
+impl MoveReply {
+    fn status(self) -> Result<MoveStatus, ShardError> {
+        if let Self::Status(status) = self { Ok(status) } else { Err(ShardError::UnexpectedReply) }
+    }
+}

@@ -1,0 +1,207 @@
+//! The destination's leader copies a tenant, has the source fence it, and takes it over.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use portcullis_fault::Fault;
+use portcullis_machine::Command;
+use portcullis_machine::event::Carried;
+use portcullis_machine::shard::Step;
+use portcullis_machine::shard::moves::{Fence, Move, MoveStep, MovedWebhook, ReceiveRows, Stage, TakeOver, Transfer};
+use portcullis_model::{EventPlace, Revision};
+use portcullis_storage::codec;
+use tokio::time::Instant;
+
+use super::source::awaits;
+use super::{
+    BACKLOG_BYTES_MAX, MoveReply, MoveRequest, MoveStatus, POLL_EVERY, RETRY_PAUSE, STEP_TIMEOUT, Supplied, leads,
+};
+use crate::node::Node;
+use crate::shards::ShardError;
+use crate::tasks::scheduler::propose_in;
+
+/// The most undelivered events at the fence. They are copied while calls wait.
+const BACKLOG_MAX: usize = 5_000;
+/// The source's revisions without a change of the tenant that are read again, to save a log entry.
+const REREAD_MAX: u64 = 1_000;
+/// How long the takeover waits for this node's clock to pass the time of the fence.
+const CLOCK_WAIT_MS_MAX: u64 = 200;
+/// The longest time between the last batch and the request for the fence.
+const PREPARATION_MAX: Duration = Duration::from_secs(2);
+/// The timeout for a batch doubles up to this, because one change may be large and the link slow.
+const BATCH_TIMEOUT_MAX: Duration = Duration::from_mins(5);
+
+/// What the leader knows besides the state. A new leader reads it again.
+struct Pull {
+    of: Move,
+    fence: Option<Fence>,
+    /// The undelivered events up to `reached`.
+    events: BTreeMap<EventPlace, Carried>,
+    reached: Revision,
+    timeout: Duration,
+}
+
+pub(super) async fn run(node: Weak<Node>, of: Move) {
+    let mut pull =
+        Pull { of, fence: None, events: BTreeMap::new(), reached: Revision::default(), timeout: STEP_TIMEOUT };
+    while let Some(node) = node.upgrade() {
+        let tenant = pull.of.tenant.clone();
+        let Some(Stage::Arriving(transfer)) = node.shards().own_stage(&pull.of).filter(|_| leads(&node)) else {
+            node.obstacles.lock().remove(&tenant);
+            return;
+        };
+        let begun = Instant::now();
+        let Err(obstacle) = pull.round(&node, transfer).await else {
+            node.obstacles.lock().remove(&tenant);
+            continue;
+        };
+        tracing::debug!(%obstacle, %tenant, "a move is delayed");
+        node.obstacles.lock().insert(tenant, obstacle.to_string());
+        drop(node);
+        if begun.elapsed() >= pull.timeout {
+            pull.timeout = (2 * pull.timeout).min(BATCH_TIMEOUT_MAX);
+        }
+        tokio::time::sleep(if pull.fence.is_some() { RETRY_PAUSE } else { POLL_EVERY }).await;
+    }
+}
+
+impl Pull {
+    /// Copies one batch, and takes the next step if that was the last.
+    async fn round(&mut self, node: &Arc<Node>, transfer: Transfer) -> Result<(), ShardError> {
+        if let Some(fence) = self.fence.filter(|fence| transfer.has_reached(*fence))
+            && transfer.fits_below(node.visible())
+        {
+            return self.take_over(node, fence).await;
+        }
+        if let Some(low) = node.monitor().low_disk().filter(|_| self.fence.is_none()) {
+            return Err(ShardError::Failed(format!("the disk of node {} is nearly full: free some space", low.node)));
+        }
+        let request = MoveRequest::Rows { cursor: transfer.cursor.clone(), at_least: self.at_least() };
+        let Supplied { mut batch, upto, position, stage } = match self.ask(node, request).await? {
+            MoveReply::Rows(supplied) => supplied,
+            MoveReply::Status(status) => return self.give_up(node, status).await,
+            MoveReply::Events(_) => return Err(ShardError::UnexpectedReply),
+        };
+        self.note(&stage);
+        if self.fence.is_some() && node.process.faults.has(Fault::MoveSkipsLastChanges) {
+            batch.rows.clear();
+        }
+        let is_last = batch.next.table.is_none() && batch.next.reached >= upto;
+        let is_idle = batch.rows.is_empty()
+            && batch.thresholds.is_empty()
+            && transfer.cursor.as_ref().is_some_and(|it| it.table.is_none() && it.reached.0 + REREAD_MAX > upto.0);
+        // Until the translated revisions fit, each entry makes room for one more.
+        let fits = transfer.fits_below(node.visible());
+        let has_thresholds = !batch.thresholds.is_empty();
+        if !(is_last && is_idle && fits && self.fence.is_none()) {
+            self.propose(node, Step::ReceiveRows(ReceiveRows { id: self.of.id, continues: transfer.batches, batch }))
+                .await?;
+        }
+        if is_last && fits && !has_thresholds && self.fence.is_none() {
+            self.request_fence(node, position).await?;
+        }
+        Ok(())
+    }
+
+    /// Asks for the fence once little would remain to be done after it.
+    async fn request_fence(&mut self, node: &Arc<Node>, position: Revision) -> Result<(), ShardError> {
+        let shards = node.shards();
+        let deadline = Instant::now() + STEP_TIMEOUT;
+        let begun = Instant::now();
+        self.read_events(node).await?;
+        if !node.is_root() {
+            shards.await_own_copy(position, deadline).await?;
+        }
+        let blocked = shards.blocked_callers(deadline).await?;
+        // The changes that were made meanwhile are copied first.
+        if begun.elapsed() > PREPARATION_MAX {
+            return Ok(());
+        }
+        let status = self.ask(node, MoveRequest::Fence(blocked)).await?.status()?;
+        status.stage.iter().for_each(|stage| self.note(stage));
+        Ok(())
+    }
+
+    async fn take_over(&mut self, node: &Arc<Node>, mut fence: Fence) -> Result<(), ShardError> {
+        let webhooks = self.read_events(node).await?;
+        if node.process.faults.has(Fault::MoveIgnoresPosition) {
+            fence.position = Revision::default();
+        } else if !node.is_root() {
+            node.shards().await_own_copy(fence.position, Instant::now() + STEP_TIMEOUT).await?;
+        }
+        let behind_ms = u64::try_from(fence.at.0 - node.reached_clock().reading.0).unwrap_or(0);
+        tokio::time::sleep(Duration::from_millis(behind_ms.min(CLOCK_WAIT_MS_MAX))).await;
+        let mut events: Vec<_> = self.events.clone().into_iter().collect();
+        events.retain(|_| !node.process.faults.has(Fault::MoveDropsEvents));
+        self.propose(node, Step::TakeOver(TakeOver { id: self.of.id, fence, webhooks, events })).await
+    }
+
+    /// Brings the undelivered events up to date, and returns the webhooks.
+    async fn read_events(&mut self, node: &Arc<Node>) -> Result<Vec<MovedWebhook>, ShardError> {
+        loop {
+            // With a full backlog, it asks only for the webhooks.
+            let after = if self.is_full(0) { Revision(u64::MAX) } else { self.reached };
+            let MoveReply::Events(outbox) =
+                self.ask(node, MoveRequest::Events { after, at_least: self.at_least() }).await?
+            else {
+                return Err(ShardError::failed(&"the source has ended the move"));
+            };
+            let was_full = self.is_full(0);
+            self.events.retain(|place, event| outbox.webhooks.iter().any(|moved| awaits(moved, *place, event.kind)));
+            if self.is_full(outbox.letters_bytes) {
+                let urgency = |moved: &&MovedWebhook| (Reverse(moved.letters.len()), moved.progress.upto);
+                let id = outbox.webhooks.iter().min_by_key(urgency).map(|moved| moved.webhook.id.to_string());
+                return Err(ShardError::Failed(format!(
+                    "webhooks such as `{}` have over {BACKLOG_MAX} undelivered events, or over 8 MiB of them and of dead \
+                     letters: repair their endpoints and redeliver, or delete them",
+                    id.unwrap_or_default()
+                )));
+            }
+            if was_full {
+                continue;
+            }
+            self.events.extend(outbox.events);
+            self.reached = outbox.reached;
+            if outbox.is_complete && !self.is_full(outbox.letters_bytes) {
+                return Ok(outbox.webhooks);
+            }
+        }
+    }
+
+    /// Returns whether too much would have to be handed over at a fence.
+    fn is_full(&self, letters_bytes: u64) -> bool {
+        let bytes = || self.events.values().map(|event| codec::encode(event).len() as u64).sum::<u64>();
+        self.fence.is_none() && (self.events.len() > BACKLOG_MAX || bytes() + letters_bytes > BACKLOG_BYTES_MAX)
+    }
+
+    /// Discards the copy if the source will never fence for this move.
+    async fn give_up(&self, node: &Node, source: MoveStatus) -> Result<(), ShardError> {
+        if !matches!(source.stage, None | Some(Stage::Cancelled | Stage::Left)) {
+            return Err(ShardError::failed(&"the source no longer has the rows that the copy needs"));
+        }
+        node.shards().step(&self.of, MoveStep::Discard, Instant::now() + STEP_TIMEOUT).await
+    }
+
+    fn note(&mut self, source: &Stage) {
+        if let Stage::Fenced { fence, .. } = source {
+            self.fence = Some(*fence);
+        }
+    }
+
+    fn at_least(&self) -> Revision {
+        self.fence.map(|fence| fence.revision).unwrap_or_default()
+    }
+
+    async fn ask(&self, node: &Node, request: MoveRequest) -> Result<MoveReply, ShardError> {
+        node.shards().ask(self.of.from, &self.of, request, Instant::now() + self.timeout).await
+    }
+
+    async fn propose(&self, node: &Arc<Node>, step: Step) -> Result<(), ShardError> {
+        let applied = propose_in(node, self.of.tenant.clone(), Command::Shard(Box::new(step))).await;
+        let revision = applied.ok_or_else(|| ShardError::failed(&"the destination has not applied a batch"))?;
+        let published = node.group.wait_published(revision.0, Instant::now() + STEP_TIMEOUT).await;
+        published.map_err(|error| ShardError::failed(&error))
+    }
+}

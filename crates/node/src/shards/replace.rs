@@ -1,0 +1,90 @@
+//! Replaces a node in each of its shards, before it is removed from the cluster.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::join_all;
+use portcullis_consensus::{NodeRole, NodeStatus};
+use portcullis_machine::shard::{ChangeShard, Membership, Shard, ShardChange};
+use portcullis_model::NodeId;
+use tokio::time::Instant;
+
+use super::{Directory, ShardError};
+use crate::facets::Shards;
+
+/// A replacement has to copy the shard before it can vote.
+const STEP_TIMEOUT: Duration = Duration::from_mins(1);
+
+impl Shards<'_> {
+    /// Runs at the root's leader, and may be repeated. It changes nothing unless every shard has a node to take the place.
+    pub(crate) async fn replace_everywhere(self, old: NodeId) -> Result<(), ShardError> {
+        if !self.node.is_root() || !self.node.process.is_sharded() {
+            return Ok(());
+        }
+        let deadline = || Instant::now() + STEP_TIMEOUT;
+        self.refresh(deadline()).await?;
+        let mut directory = Directory::clone(&self.node.process.directory());
+        let hosted: Vec<Shard> = directory.shards().filter(|it| it.members.contains_key(&old)).cloned().collect();
+        let running = if hosted.is_empty() { BTreeSet::new() } else { self.running_nodes(&directory).await };
+        let mut plan = Vec::new();
+        for shard in hosted {
+            shard.require_serving().map_err(|refusal| ShardError::failed(&refusal))?;
+            let new = match (shard.replacements.get(&old), shard.members[&old]) {
+                (Some(new), _) => Some(*new),
+                (None, Membership::Learner) => None,
+                (None, Membership::Voter) => Some(choose(&directory, &shard, old, &running)?),
+            };
+            if self.health(shard.id, deadline()).await.is_none_or(|health| health.leader.is_none()) {
+                return Err(self.unreachable(shard.id, &"it has no majority: recover it first"));
+            }
+            let planned = directory.shards.get_mut(&shard.id).into_iter();
+            planned.for_each(|planned| planned.members.extend(new.map(|new| (new, Membership::Voter))));
+            plan.push((shard, new));
+        }
+        for (Shard { id, name, .. }, new) in plan {
+            let change = |change| self.commit(ChangeShard { id, name: name.clone(), change }, deadline());
+            if let Some(new) = new {
+                change(ShardChange::Replace(old, new)).await?;
+                self.add_member(id, new, Membership::Voter, deadline()).await?;
+                change(ShardChange::AddNode(new, Membership::Voter)).await?;
+            }
+            self.remove_member(id, old, deadline()).await?;
+            change(ShardChange::RemoveNode(old)).await?;
+            tracing::info!(
+                shard = name,
+                node = old.0,
+                replacement = new.map(|new| new.0),
+                "replaced a node in a shard"
+            );
+        }
+        Ok(())
+    }
+
+    async fn running_nodes(self, directory: &Directory) -> BTreeSet<NodeId> {
+        let probes = directory.nodes.iter().map(async |(id, peer)| {
+            let node = NodeStatus { id: *id, peer: peer.clone(), role: NodeRole::Learner, matched: None };
+            (*id == self.node.id() || self.node.fetch_status(&node).await.is_some()).then_some(*id)
+        });
+        join_all(probes).await.into_iter().flatten().collect()
+    }
+}
+
+/// Prefers the region of the old node, then a learner of the shard, then the node with the fewest shards.
+fn choose(directory: &Directory, shard: &Shard, old: NodeId, running: &BTreeSet<NodeId>) -> Result<NodeId, ShardError> {
+    let region = |id: &NodeId| directory.nodes.get(id).and_then(|peer| peer.region.as_ref());
+    let may_join = |id: &&NodeId| {
+        shard.members.get(id) != Some(&Membership::Voter)
+            && !shard.removed.contains(id)
+            && !directory.retired.contains(id)
+            && !shard.replacements.values().any(|taken| taken == *id)
+            && (shard.regions.is_empty() || region(id).is_some_and(|it| shard.regions.contains(it)))
+    };
+    let rank = |id: &&NodeId| (region(id) != region(&old), !shard.members.contains_key(id), directory.load(**id));
+    running.iter().filter(may_join).min_by_key(rank).copied().ok_or_else(|| {
+        let name = &shard.name;
+        ShardError::Failed(format!(
+            "node {old} votes in shard `{name}`, and no running node can take its place: add a node in the shard's regions, or \
+             shrink the shard with `shard remove-node {name} {old}`"
+        ))
+    })
+}

@@ -1,0 +1,108 @@
+//! Starts, cancels and describes the moves of tenants. The nodes run them.
+
+use portcullis_machine::shard::moves::{AdvanceMove, ListedMove, MovePhase, Stage, StartMove};
+use portcullis_model::TenantId;
+use portcullis_wire::{self as wire, v1};
+use tokio::time::Instant;
+
+use super::with_reason;
+use crate::call::Call;
+use crate::{Code, Error, Request, Service, error};
+
+impl Service {
+    pub async fn move_tenant(&self, request: Request<v1::MoveTenantRequest>) -> Result<v1::MoveTenantResponse, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        let tenant: TenantId = wire::field("id", &message.id)?;
+        if message.shard.is_empty() {
+            return Err(error::invalid("shard", "a value is required: name a shard from `shard list`"));
+        }
+        call.node.require_shards().map_err(|problem| error::write(&problem))?;
+        call.require_unlocked(&tenant).await?;
+        let start = StartMove { tenant: tenant.clone(), to: message.shard.chars().take(100).collect() };
+        call.write(TenantId::system(), Some(&with_reason(message.reason)?), start).await?;
+        let listed = call.last_move(&tenant).await?.filter(|listed| !listed.phase.is_finished());
+        Ok(v1::MoveTenantResponse { r#move: listed.map(|listed| call.describe_move(&listed)) })
+    }
+
+    pub async fn cancel_tenant_move(
+        &self,
+        request: Request<v1::CancelTenantMoveRequest>,
+    ) -> Result<v1::CancelTenantMoveResponse, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        let tenant: TenantId = wire::field("id", &message.id)?;
+        let options = with_reason(message.reason)?;
+        let none = || {
+            let message = format!("tenant `{tenant}` has no move to cancel: see `tenant get {tenant}`");
+            Error::new(Code::FailedPrecondition, "MOVE_NOT_FOUND", message)
+        };
+        let listed =
+            call.last_move(&tenant).await?.filter(|listed| listed.phase != MovePhase::Done).ok_or_else(none)?;
+        let cancel = AdvanceMove { tenant: tenant.clone(), id: listed.of.id, phase: MovePhase::Cancelling };
+        call.write(TenantId::system(), Some(&options), cancel).await?;
+        let listed = call.last_move(&tenant).await?;
+        Ok(v1::CancelTenantMoveResponse { r#move: listed.map(|listed| call.describe_move(&listed)) })
+    }
+
+    pub async fn get_tenant_move(
+        &self,
+        request: Request<v1::GetTenantMoveRequest>,
+    ) -> Result<v1::GetTenantMoveResponse, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        let Some(listed) = call.last_move(&wire::field("id", &message.id)?).await? else {
+            return Ok(v1::GetTenantMoveResponse::default());
+        };
+        let mut described = call.describe_move(&listed);
+        if !listed.phase.is_finished() {
+            call.add_progress(&listed, &mut described).await;
+        }
+        Ok(v1::GetTenantMoveResponse { r#move: Some(described) })
+    }
+}
+
+impl Call<()> {
+    async fn last_move(&self, tenant: &TenantId) -> Result<Option<ListedMove>, Error> {
+        self.node.shards().refresh(self.deadline).await?;
+        Ok(self.node.shards().listed_move(tenant)?)
+    }
+
+    fn describe_move(&self, ListedMove { of, phase }: &ListedMove) -> v1::TenantMove {
+        let directory = self.node.process().directory();
+        let state = match phase {
+            MovePhase::Copying => v1::MoveState::Copying,
+            MovePhase::Cancelling => v1::MoveState::Cancelling,
+            MovePhase::Cancelled => v1::MoveState::Cancelled,
+            MovePhase::Releasing => v1::MoveState::Releasing,
+            MovePhase::Done => v1::MoveState::Done,
+        };
+        v1::TenantMove {
+            tenant: of.tenant.to_string(),
+            id: of.id.0,
+            source: directory.name_of(of.from).to_owned(),
+            destination: directory.name_of(of.to).to_owned(),
+            state: state.into(),
+            ..v1::TenantMove::default()
+        }
+    }
+
+    async fn add_progress(&self, ListedMove { of, phase }: &ListedMove, described: &mut v1::TenantMove) {
+        // The response must be sent in time although a shard is down.
+        let now = Instant::now();
+        let deadline = now + self.deadline.saturating_duration_since(now) / 3;
+        let shards = self.node.shards();
+        match shards.move_status(of, deadline).await {
+            Ok(status) => {
+                if let Some(Stage::Arriving(transfer)) = status.stage {
+                    described.copied_rows = transfer.rows;
+                }
+                described.obstacle = status.obstacle.unwrap_or_default();
+            }
+            Err(problem) => described.obstacle = problem.to_string(),
+        }
+        if described.obstacle.is_empty()
+            && *phase != MovePhase::Copying
+            && shards.health(of.from, deadline).await.is_none_or(|health| health.leader.is_none())
+        {
+            described.obstacle = shards.unreachable(of.from, &"it has no leader").to_string();
+        }
+    }
+}

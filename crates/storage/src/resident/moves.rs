@@ -1,0 +1,50 @@
+//! Which tenants this shard owns, while they move.
+
+use std::sync::Arc;
+
+use portcullis_machine::shard::moves::{Arrival, Stage, Transit};
+use portcullis_model::TenantId;
+
+use super::Resident;
+
+impl Resident {
+    /// Returns whether this shard answers for a tenant.
+    pub fn owns(&self, tenant: &TenantId) -> bool {
+        self.tenants.contains_key(tenant) && !self.is_held(tenant)
+    }
+
+    /// Returns whether this shard has rows of a tenant that it does not own.
+    pub fn is_held(&self, tenant: &TenantId) -> bool {
+        self.transit(tenant).is_some_and(|transit| transit.stage.is_held())
+    }
+
+    /// Returns whether a tenant of this name was here, or will be, and is now owned by another shard if it exists.
+    pub fn is_elsewhere(&self, tenant: &TenantId) -> bool {
+        self.transit(tenant).is_some() && !self.owns(tenant)
+    }
+
+    pub fn transit(&self, tenant: &TenantId) -> Option<&Arc<Transit>> {
+        if self.transits.is_empty() { None } else { self.transits.get(tenant) }
+    }
+
+    /// Returns the last move of each tenant that this shard took part in, in unspecified order.
+    pub fn transits(&self) -> impl Iterator<Item = &Transit> {
+        self.transits.values().map(|transit| &**transit)
+    }
+
+    pub fn arrival(&self, tenant: &TenantId) -> Option<Arrival> {
+        if self.arrivals.is_empty() { None } else { self.arrivals.get(tenant).copied() }
+    }
+
+    pub(crate) fn put_transit(&mut self, transit: &Transit) {
+        let tenant = &transit.of.tenant;
+        if matches!(transit.stage, Stage::Fenced { .. }) {
+            self.drop_webhooks(tenant);
+        }
+        self.transits.insert(tenant.clone(), Arc::new(transit.clone()));
+    }
+
+    pub(crate) fn put_arrival(&mut self, tenant: &TenantId, arrival: Arrival) {
+        self.arrivals.insert(tenant.clone(), arrival);
+    }
+}

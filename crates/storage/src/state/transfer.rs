@@ -1,0 +1,286 @@
+//! Reads a tenant for the shard that it moves to.
+//!
+//! Any replica can continue from a cursor. Tables with history are read as of the cursor's first revision. The others are read as they
+//! are now, which is safe because the changes that follow write each of their rows whole.
+
+use portcullis_machine::elevation::Put;
+use portcullis_machine::shard::moves::{Batch, Cursor, MovedWebhook};
+use portcullis_machine::{Effect, WebhookEffect, idp};
+use portcullis_model::{Revision, Role, TenantId};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::changes::ReadLimits;
+use super::export::in_order_of_inheritance;
+use super::historical::{HistoricalReader, HistoryError};
+use super::keys::{Key, suffix, texts};
+use super::latest::LatestReader;
+use super::reader::Reader;
+use super::reads::{StoreError, decode};
+use super::source::{Page, Source};
+use super::table::{KeyType, Table, TableInfo};
+use super::tables::access_reviews::{ACCESS_REVIEW, REVIEWED_GRANT};
+use super::tables::constraints::{ELEVATED_ONLY, SEPARATION, TERMS};
+use super::tables::deactivations::{DEACTIVATION, DEACTIVATION_OWNER};
+use super::tables::entitlements::ENTITLEMENT;
+use super::tables::externals::EXTERNAL;
+use super::tables::grants::GRANT;
+use super::tables::idempotency::{IDEMPOTENCY_RECORDS, IDEMPOTENCY_RECORDS_BY_AGE, record_key};
+use super::tables::idp::{RECEIVED_BY_AGE, SCIM_ALIAS, SCIM_ENTRY, SCIM_ORDER, SCIM_SETTINGS, TRANSMITTER};
+use super::tables::imports::IMPORT;
+use super::tables::locks::LOCK;
+use super::tables::relationships::{SCHEMA, TUPLE, whole_tuple};
+use super::tables::requests::{ACCESS_REQUEST, REQUEST_KEEP_ALIVE, REQUEST_TERMS};
+use super::tables::risk::RISK;
+use super::tables::roles::ROLE;
+use super::tables::routes::ROUTE;
+use super::tables::strict::{STRICT, STRICT_REQUEST};
+use super::tables::targets::{MIRROR, TARGET};
+use super::tables::tenants::QUOTAS;
+use super::tables::webhooks::{DEAD_LETTER, DISCARDED, WEBHOOK, WEBHOOK_PROGRESS};
+use crate::codec;
+
+/// The size of a batch, which bounds how long it delays other writes in the destination. One change is never split.
+const BATCH_ROWS: usize = 1_000;
+const BATCH_BYTES: usize = 256 * 1_024;
+const CHANGES: ReadLimits = ReadLimits { records: 4_000, bytes: 2 * 1_024 * 1_024 };
+
+/// Rows as effects, each with the key to continue after it.
+type Rows = Result<Page<(Vec<u8>, Effect)>, HistoryError>;
+type ReadTable = fn(&Reading<'_>) -> Rows;
+
+/// Lists the tables with the effect that writes a row, or with the function that reads them.
+macro_rules! moved {
+    ($($table:ident $(|$tenant:ident, $value:pat_param| $effect:expr)? $(=> $read:expr)?;)*) => {
+        static MOVED: &[(&TableInfo, ReadTable)] = &[$(
+            (&$table.info, $(|reading| reading.values(&$table, |$tenant, $value| $effect))? $($read)?),
+        )*];
+    };
+}
+
+// Each table follows those that its indexes refer to. Cursors have these positions, so a new table goes last.
+moved! {
+    SCHEMA |tenant, schema| Effect::PutSchema { tenant, schema: schema.into() };
+    ROLE => |reading| reading.roles();
+    ELEVATED_ONLY => |reading| reading.rows(&ELEVATED_ONLY.info, &|tenant, key, _| Ok(elevation(tenant, Put::ElevatedOnly(id(key)?))));
+    SEPARATION |tenant, it| elevation(tenant, Put::Separation(it.into()));
+    ENTITLEMENT |tenant, it| elevation(tenant, Put::Entitlement(it.into()));
+    STRICT |tenant, (id, role)| elevation(tenant, Put::Strict(id, role));
+    LOCK |tenant, lock| Effect::PutLock { tenant, lock: lock.into() };
+    DEACTIVATION |tenant, it| Effect::PutDeactivation { tenant, deactivation: it.into() };
+    DEACTIVATION_OWNER |tenant, it| idp::Put::DeactivationOwner(it).in_tenant(&tenant);
+    EXTERNAL |tenant, it| elevation(tenant, Put::External(it.into()));
+    RISK |tenant, risk| Effect::PutRisk { tenant, risk: risk.into() };
+    TUPLE => |reading| reading.rows(&TUPLE.info, &|tenant, key, value| Ok(Effect::put(tenant, whole_tuple(key, value)?)));
+    GRANT |tenant, grant| Effect::PutGrant { tenant, grant: grant.into() };
+    TERMS |tenant, it| elevation(tenant, Put::Terms(it.into()));
+    ACCESS_REQUEST |tenant, it| elevation(tenant, Put::Request(it.into()));
+    STRICT_REQUEST |tenant, it| elevation(tenant, Put::StrictRequest(it.into()));
+    REQUEST_TERMS |tenant, it| elevation(tenant, Put::RequestTerms(it.into()));
+    REQUEST_KEEP_ALIVE => |reading| {
+        reading.rows(&REQUEST_KEEP_ALIVE.info, &|tenant, key, value| {
+            Ok(elevation(tenant, Put::RequestKeepAlive(id(key)?, decode(key, value)?)))
+        })
+    };
+    REVIEWED_GRANT |tenant, it| elevation(tenant, Put::ReviewedGrant(it.into()));
+    ACCESS_REVIEW |tenant, it| elevation(tenant, Put::AccessReview(it.into()));
+    TARGET |tenant, it| elevation(tenant, Put::Target(it.into()));
+    MIRROR |tenant, it| elevation(tenant, Put::Mirror(it.into()));
+    ROUTE |tenant, route| Effect::PutRoute { tenant, route: route.into() };
+    SCIM_SETTINGS |tenant, it| idp::Put::ScimSettings(it.into()).in_tenant(&tenant);
+    // The first pass keeps the order of pages. A deletion during it can move an entry to a position that it has passed.
+    SCIM_ORDER => |reading| reading.scim_entries_in_order();
+    SCIM_ENTRY |tenant, it| idp::Put::ScimResource(it.into()).in_tenant(&tenant);
+    SCIM_ALIAS |tenant, it| idp::Put::ScimAlias(it).in_tenant(&tenant);
+    TRANSMITTER |tenant, it| idp::Put::Transmitter(it.into()).in_tenant(&tenant);
+    RECEIVED_BY_AGE |tenant, it| idp::Put::Signal(it).in_tenant(&tenant);
+    QUOTAS |tenant, quotas| Effect::PutQuotas { tenant, quotas };
+    IMPORT |tenant, it| Effect::Import { tenant, progress: it.into() };
+    IDEMPOTENCY_RECORDS => |reading| reading.idempotency_records();
+}
+
+impl Reader {
+    /// Returns the part of a tenant after a cursor, or else from its state at `since`. `upto` must be published.
+    pub fn transfer(
+        &self,
+        tenant: &TenantId,
+        (since, upto): (Revision, Revision),
+        cursor: Option<Cursor>,
+    ) -> Result<Batch, HistoryError> {
+        let reading = Reading { past: &self.past(since), latest: &self.present()?, tenant, after: None };
+        let first = Cursor { since, table: Some(0), key: Vec::new(), reached: since, last_watched: since };
+        let thresholds = if cursor.is_none() { reading.webhook_thresholds(since)? } else { Vec::new() };
+        let mut filling =
+            Filling { batch: Batch { rows: Vec::new(), thresholds, next: cursor.unwrap_or(first) }, bytes: 0 };
+        while let Some(table) = filling.batch.next.table.filter(|_| !filling.is_full()) {
+            let Some((_, read)) = MOVED.get(table as usize) else {
+                filling.batch.next.table = None;
+                break;
+            };
+            let after = std::mem::take(&mut filling.batch.next.key);
+            let page = read(&Reading { after: Some(&*after).filter(|key| !key.is_empty()), ..reading })?;
+            filling.add_page(page, table);
+        }
+        if filling.batch.next.table.is_none() && !filling.is_full() {
+            self.add_changes(&mut filling, tenant, upto)?;
+        }
+        Ok(filling.batch)
+    }
+
+    fn add_changes(&self, filling: &mut Filling, tenant: &TenantId, upto: Revision) -> Result<(), StoreError> {
+        if filling.batch.next.reached >= upto {
+            return Ok(());
+        }
+        let read = self.changes(filling.batch.next.reached, upto, CHANGES)?;
+        for change in read.records.into_iter().map(|record| record.change) {
+            if filling.is_full() {
+                return Ok(());
+            }
+            filling.batch.next.reached = change.revision;
+            for effect in change.effects.into_iter().filter(|effect| effect.describe().tenant == Some(tenant)) {
+                if !effect.moves_with(tenant) {
+                    filling.batch.thresholds.extend(effect.thresholds());
+                    continue;
+                }
+                if effect.item().is_some() {
+                    filling.batch.next.last_watched = change.revision;
+                }
+                filling.add(effect);
+            }
+        }
+        filling.batch.next.reached = read.reached;
+        Ok(())
+    }
+}
+
+impl LatestReader {
+    pub fn moved_webhooks(&self, tenant: &TenantId) -> Result<Vec<MovedWebhook>, StoreError> {
+        let webhooks = self.rows.all(&WEBHOOK, tenant)?.into_iter().map(|webhook| {
+            Ok(MovedWebhook {
+                progress: self.rows.require(&WEBHOOK_PROGRESS, tenant, &webhook.id)?,
+                letters: self.rows.page_under(&DEAD_LETTER, tenant, &webhook.id, None, usize::MAX)?.items,
+                discarded: self.rows.page_under(&DISCARDED, tenant, &webhook.id, None, usize::MAX)?.items,
+                webhook,
+            })
+        });
+        webhooks.collect()
+    }
+}
+
+struct Filling {
+    batch: Batch,
+    bytes: usize,
+}
+
+impl Filling {
+    fn is_full(&self) -> bool {
+        self.batch.rows.len() >= BATCH_ROWS || self.bytes >= BATCH_BYTES
+    }
+
+    fn add(&mut self, row: Effect) {
+        self.bytes += codec::encode(&row).len();
+        self.batch.thresholds.extend(row.thresholds());
+        self.batch.rows.push(row);
+    }
+
+    /// A row without a key is one after which reading cannot continue.
+    fn add_page(&mut self, Page { items, next }: Page<(Vec<u8>, Effect)>, table: u32) {
+        for (key, row) in items {
+            if self.is_full() && !self.batch.next.key.is_empty() {
+                return;
+            }
+            self.add(row);
+            self.batch.next.key = key;
+        }
+        self.batch.next.table = Some(table + u32::from(next.is_none()));
+        self.batch.next.key = next.unwrap_or_default();
+    }
+}
+
+/// A tenant's rows after a key.
+struct Reading<'a> {
+    past: &'a HistoricalReader,
+    latest: &'a LatestReader,
+    tenant: &'a TenantId,
+    after: Option<&'a [u8]>,
+}
+
+/// Receives the tenant, and a row's key and value.
+type Convert<'a> = &'a dyn Fn(TenantId, &[u8], &[u8]) -> Result<Effect, StoreError>;
+
+impl Reading<'_> {
+    fn values<K: KeyType, V: Serialize + DeserializeOwned>(
+        &self,
+        table: &Table<TenantId, K, V>,
+        effect: fn(TenantId, V) -> Effect,
+    ) -> Rows {
+        self.rows(&table.info, &|tenant, key, value| Ok(effect(tenant, decode(key, value)?)))
+    }
+
+    fn rows(&self, table: &TableInfo, effect: Convert<'_>) -> Rows {
+        let prefix = Key::new(self.latest.rows.keys().group, Some(self.tenant), table.tag);
+        let row = |key: &[u8], value: &[u8]| Ok(Some((suffix(key).to_vec(), effect(self.tenant.clone(), key, value)?)));
+        if table.keeps_history() {
+            self.past.rows.scan(&prefix, self.after, BATCH_ROWS, row)
+        } else {
+            Ok(self.latest.rows.scan(&prefix, self.after, BATCH_ROWS, row)?)
+        }
+    }
+
+    /// The in-memory index needs each role after those that it inherits, so they are read together.
+    fn roles(&self) -> Rows {
+        let malformed = || StoreError::malformed(ROLE.prefix(self.latest.rows.keys(), self.tenant).as_bytes());
+        let roles = in_order_of_inheritance(self.past.rows.all(&ROLE, self.tenant)?).ok_or_else(malformed)?;
+        let row = |role: Role| (Vec::new(), Effect::PutRole { tenant: self.tenant.clone(), role });
+        Ok(Page { items: roles.into_iter().map(row).collect(), next: None })
+    }
+
+    fn scim_entries_in_order(&self) -> Rows {
+        self.rows(&SCIM_ORDER.info, &|tenant, key, value| {
+            let is_user = suffix(key).starts_with(idp::Kind::User.as_str().as_bytes());
+            let kind = if is_user { idp::Kind::User } else { idp::Kind::Group };
+            let entry = self.latest.rows.require(&SCIM_ENTRY, &tenant, (kind, &decode(key, value)?))?;
+            Ok(idp::Put::ScimResource(entry.into()).in_tenant(&tenant))
+        })
+    }
+
+    /// Oldest first, which is the order of their eviction.
+    fn idempotency_records(&self) -> Rows {
+        self.rows(&IDEMPOTENCY_RECORDS_BY_AGE.info, &|tenant, key, _| {
+            let record = record_key(&tenant, key, size_of::<Revision>())?;
+            let stored = self.latest.rows.require(&IDEMPOTENCY_RECORDS, &tenant, (&record.caller, &record.key))?;
+            Ok(Effect::Remember { tenant, caller: record.caller, key: record.key, idempotency_record: stored.into() })
+        })
+    }
+
+    fn webhook_thresholds(&self, since: Revision) -> Result<Vec<Revision>, StoreError> {
+        let earlier = self.latest.webhooks(self.tenant)?.into_iter().filter(|webhook| webhook.created <= since);
+        let put = earlier.map(|it| Effect::webhook(self.tenant, &it.id.clone(), WebhookEffect::Put(it.into())));
+        Ok(put.flat_map(|effect| effect.thresholds()).collect())
+    }
+}
+
+fn elevation(tenant: TenantId, put: Put) -> Effect {
+    Effect::Elevation { tenant, put }
+}
+
+fn id<I: std::str::FromStr>(key: &[u8]) -> Result<I, StoreError> {
+    texts(suffix(key), 0).first().and_then(|text| text.parse().ok()).ok_or_else(|| StoreError::malformed(key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::tables::idp::{RECEIVED, SCIM_ALIAS_BY_USER, SCIM_COUNT, SCIM_POSITION};
+    use crate::state::tables::{self, moves::ARRIVAL};
+
+    #[test]
+    fn every_table_of_a_tenant_moves() {
+        let derived = [&RECEIVED.info, &SCIM_ALIAS_BY_USER.info, &SCIM_COUNT.info, &SCIM_POSITION.info];
+        let at_takeover = [&WEBHOOK.info, &WEBHOOK_PROGRESS.info, &DEAD_LETTER.info, &DISCARDED.info, &ARRIVAL.info];
+        let covered: Vec<u8> = MOVED.iter().map(|it| it.0).chain(derived).chain(at_takeover).map(|it| it.tag).collect();
+        for table in tables::all().filter(|table| table.is_per_tenant && table.is_hashed()) {
+            assert!(covered.contains(&table.tag), "add the table with the tag {:#x} to `MOVED`", table.tag);
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Tenants that move between shards while they are in use.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use portcullis_client::v1;
+use portcullis_tests::cluster::WAIT_TIMEOUT;
+use portcullis_tests::wait;
+use serde_json::json;
+
+use super::{HOST, ROOT, Sharded, views};
+use crate::endpoint::Endpoint;
+use crate::scim::Provider;
+
+/// The only node of the shard `other`.
+const OTHER: u64 = 3;
+
+async fn two_shards() -> anyhow::Result<Sharded> {
+    let sharded = Sharded::start(1, 1, &[]).await?;
+    sharded.must(ROOT, "shard create other --nodes 3 --timeout 25s").await?;
+    Ok(sharded)
+}
+
+impl Sharded {
+    pub(super) async fn until_move_says(&self, text: &str) -> anyhow::Result<()> {
+        let says = async || {
+            let shown = self.run(ROOT, "tenant get acme").await?;
+            Ok(shown.stdout.contains(text) || shown.stderr.contains(text))
+        };
+        wait::until_true(&format!("the move to show `{text}`"), WAIT_TIMEOUT, says).await
+    }
+
+    pub(super) async fn start_move(&self, shard: &str) -> anyhow::Result<()> {
+        let request = v1::MoveTenantRequest { id: "acme".into(), shard: shard.into(), reason: String::new() };
+        Ok(self.cluster.client(ROOT).move_tenant(request).await.map(drop)?)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_call_fails_and_no_event_is_skipped_while_a_tenant_goes_round() -> anyhow::Result<()> {
+    let sharded = two_shards().await?;
+    let is_done = AtomicBool::new(false);
+    let mut watch = sharded.acme(ROOT).watch(v1::WatchRequest::default());
+    watch.message().await?;
+    let moving = async {
+        for shard in ["other", "root", "eu"] {
+            let printed = sharded.must(HOST, &format!("tenant move acme --to {shard}")).await?;
+            assert!(printed.contains(&format!("to {shard}")), "{printed}");
+        }
+        is_done.store(true, Ordering::Release);
+        anyhow::Ok(())
+    };
+    let using = async {
+        let mut count = 0;
+        while !is_done.load(Ordering::Acquire) {
+            let (id, at) = (format!("g-{count}"), |nth: u64| sharded.acme(1 + (count + nth) % 3));
+            let (subject, role, scope) = ("user:bob".into(), "viewer".into(), "document:plan".into());
+            let grant = v1::CreateGrantRequest { id: id.clone(), subject, role, scope, ..<_>::default() };
+            let token = at(0).create_grant(grant).await?.position.unwrap_or_default().token;
+            let fresh = v1::Consistency { mode: Some(v1::consistency::Mode::AtLeastAsFresh(token)) };
+            let check = v1::CheckRequest { consistency: Some(fresh), ..views("bob") };
+            assert_eq!(at(1).check(check).await?.decision(), v1::Decision::Allow);
+            at(1).revoke_grants(v1::RevokeGrantsRequest { ids: vec![id], ..<_>::default() }).await?;
+            assert_eq!(at(2).check(views("bob")).await?.decision(), v1::Decision::Deny);
+            for _ in 0..2 {
+                let mut message = watch.message().await?;
+                while message.is_checkpoint {
+                    message = watch.message().await?;
+                }
+                let Some(v1::change::Change::Grant(grant)) = &message.changes[0].change else { panic!("{message:?}") };
+                assert_eq!(grant.id, format!("g-{count}"));
+            }
+            count += 1;
+        }
+        anyhow::Ok(count)
+    };
+    let ((), count) = futures::try_join!(moving, using)?;
+    assert_eq!(sharded.must(OTHER, "--tenant acme grants list -o json").await?.lines().count() as u64, count + 1);
+    assert!(sharded.must(OTHER, "tenant move acme --to eu").await?.contains("already"));
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_tenant_has_carries_on_and_its_history_names_the_move() -> anyhow::Result<()> {
+    let sharded = two_shards().await?;
+    let must = async |line: &str| sharded.must(ROOT, &format!("--tenant acme {line}")).await;
+    let reader = sharded.holder("service:app", "reader").await?;
+    let before = sharded.acme(ROOT).check(views("alice")).await?.evaluation.and_then(|it| it.position);
+    must("scim enable").await?;
+    let provider = Provider { cluster: &sharded.cluster, key: &sharded.admin, tenant: "acme" };
+    let user = provider.create("/Users", json!({"userName": "carol"})).await?;
+    for index in 0..8 {
+        provider.create("/Users", json!({"userName": format!("u{index}")})).await?;
+    }
+    let users = provider.get("/Users").await?;
+    let once = "grant user:dan viewer document:plan --id once --idempotency-key k";
+    must(once).await?;
+    must("revoke once").await?;
+    must("grant user:eve viewer document:plan --id short --for 5s").await?;
+
+    sharded.must(ROOT, "tenant move acme --to other").await?;
+    assert!(sharded.may_view(&reader.key, HOST, "alice").await??);
+    must(once).await?;
+    assert!(!sharded.may_view(&reader.key, OTHER, "dan").await??, "a retry gives nothing back");
+    assert_eq!(provider.get("/Users").await?["Resources"], users["Resources"]);
+    provider.delete(&user).await?;
+    let has_ended = async || Ok(!must("grants list --active").await?.contains("short"));
+    wait::until_true("the grant to expire", WAIT_TIMEOUT, has_ended).await?;
+
+    let token = before.unwrap_or_default().token;
+    let exact = v1::Consistency { mode: Some(v1::consistency::Mode::AtExact(token.clone())) };
+    let checked =
+        sharded.acme(HOST).check(v1::CheckRequest { consistency: Some(exact.clone()), ..views("alice") }).await;
+    let listed =
+        sharded.acme(HOST).list_grants(v1::ListGrantsRequest { consistency: Some(exact), ..<_>::default() }).await;
+    let watched = sharded.acme(HOST).watch(v1::WatchRequest { since: token, ..<_>::default() }).message().await;
+    for error in [checked.unwrap_err(), listed.unwrap_err(), watched.unwrap_err()] {
+        assert_eq!(error.reason(), "REVISION_NOT_RETAINED");
+        assert!(error.to_string().contains("was moved from shard `eu`"), "{error}");
+    }
+    sharded.must(ROOT, "shard delete eu").await?;
+    sharded.must(ROOT, "tenant delete acme").await?;
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_waits_for_blocks_can_be_cancelled_and_survives_restarts() -> anyhow::Result<()> {
+    let mut sharded = two_shards().await?;
+    for (line, refusal) in [
+        ("tenant move default --to eu", "always stays"),
+        ("tenant move absent --to eu", "does not exist"),
+        ("tenant move acme --to absent", "`absent`"),
+        ("tenant move acme --cancel", "no move"),
+    ] {
+        sharded.run(ROOT, line).await?.assert_refused(&[refusal]);
+    }
+    let leaked = sharded.holder("service:leaked", "reader").await?;
+    sharded.must(HOST, "shard block eu service:leaked").await?;
+    sharded.start_move("other").await?;
+    sharded.until_move_says("blocks a caller").await?;
+    for line in ["tenant move acme --to root", "tenant delete acme", "shard delete other", "audit erase user:gone"] {
+        sharded.run(ROOT, line).await?.assert_refused(&["being moved"]);
+    }
+    assert!(sharded.must(OTHER, "tenant move acme --cancel").await?.contains("stays in shard eu"));
+    assert!(sharded.may_view(&sharded.admin, OTHER, "alice").await??);
+
+    sharded.start_move("other").await?;
+    sharded.until_move_says("blocks a caller").await?;
+    for node in [ROOT, HOST, OTHER] {
+        sharded.cluster.kill(node)?;
+        sharded.cluster.restart(node).await?;
+    }
+    sharded.must(OTHER, "shard block other service:leaked --timeout 25s").await?;
+    sharded.must(ROOT, "tenant move acme --to other --timeout 25s").await?;
+    assert_eq!(sharded.refusal(&leaked.key, HOST).await?, "PERMISSION_DENIED");
+    assert!(sharded.may_view(&sharded.admin, HOST, "alice").await??);
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebalance_keeps_tenants_in_their_regions() -> anyhow::Result<()> {
+    let sharded = two_shards().await?;
+    sharded.must(ROOT, "shard create eu2 --regions eu-west --voters 1 --timeout 25s").await?;
+    for tenant in ["b", "c", "d"] {
+        sharded.must(ROOT, &format!("tenant create {tenant} --shard eu")).await?;
+    }
+    let plan = sharded.must(ROOT, "shard rebalance -o json").await?;
+    assert!(plan.lines().count() == 2 && plan.lines().all(|line| line.contains(r#""destination":"eu2""#)), "{plan}");
+    assert_eq!(sharded.must(ROOT, "shard rebalance --apply -o json").await?, plan);
+    assert_eq!(sharded.must(ROOT, "shard rebalance").await?, "");
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_webhook_keeps_its_secret_its_dead_letters_and_the_ids_of_its_events() -> anyhow::Result<()> {
+    let sharded = Sharded::start(1, 0, &["--webhook-allow", "127.0.0.0/8", "--webhook-attempts", "1"]).await?;
+    let must = async |line: &str| sharded.must(ROOT, &format!("--tenant acme {line}")).await;
+    let endpoint = Endpoint::open().await?;
+    let secret = must(&format!("webhook create hook --url {}", endpoint.url())).await?;
+    endpoint.answer(500);
+    must("revoke g1").await?;
+    let has_failed = async || Ok(must("webhook dead-letters hook").await?.contains("grant.revoked"));
+    wait::until_true("a dead letter", WAIT_TIMEOUT, has_failed).await?;
+    endpoint.answer(204);
+
+    sharded.must(ROOT, "tenant move acme --to root").await?;
+    must("webhook redeliver hook").await?;
+    must("grant user:bob viewer document:plan").await?;
+    wait::until_true("both events", WAIT_TIMEOUT, async || Ok(endpoint.taken().len() >= 3)).await?;
+    let taken = endpoint.taken();
+    assert!(taken.iter().all(|request| request.is_signed(secret.trim())));
+    assert_eq!(taken.iter().filter(|request| request.body == taken[0].body).count(), 2, "{taken:?}");
+    sharded.cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_dead_letters_delay_a_move_before_its_fence() -> anyhow::Result<()> {
+    let sharded = Sharded::start(1, 0, &["--webhook-allow", "127.0.0.0/8", "--webhook-attempts", "1"]).await?;
+    let mut endpoint = Endpoint::open().await?;
+    sharded.must(ROOT, &format!("--tenant acme webhook create hook --url {}", endpoint.url())).await?;
+    endpoint.close().await;
+    for index in 0..5 {
+        let comment = format!("// {index}{}\n", "x".repeat(2_000_000));
+        let schema = comment + "use grants\ndefinition user {} definition document { permission view = granted }";
+        sharded.acme(HOST).write_schema(v1::WriteSchemaRequest { schema, ..<_>::default() }).await?;
+    }
+    sharded.start_move("root").await?;
+    sharded.until_move_says("over 8 MiB").await?;
+    sharded.must(ROOT, "--tenant acme webhook delete hook").await?;
+    sharded.must(ROOT, "tenant move acme --to root --timeout 25s").await?;
+    assert!(sharded.may_view(&sharded.admin, HOST, "alice").await??);
+    sharded.cluster.finish()
+}
