@@ -26,6 +26,7 @@ mod leases;
 mod links;
 mod loss;
 mod membership;
+mod moves;
 mod ocean;
 mod operator;
 mod outage;
@@ -118,11 +119,13 @@ pub enum Nemesis {
     Lag,
     /// Cuts the root off from a shard.
     Ocean,
+    /// Moves the tenant between shards.
+    Move,
 }
 
 impl Nemesis {
     /// All nemeses.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 33] = [
         Self::Partition,
         Self::Kill,
         Self::Pause,
@@ -155,6 +158,7 @@ impl Nemesis {
         Self::Flap,
         Self::Lag,
         Self::Ocean,
+        Self::Move,
     ];
 
     /// Returns the nemesis's implementation.
@@ -192,6 +196,7 @@ impl Nemesis {
             Self::Flap => &links::Defect::Flap,
             Self::Lag => &links::Defect::Lag,
             Self::Ocean => &ocean::Ocean,
+            Self::Move => &moves::Mover,
         }
     }
 

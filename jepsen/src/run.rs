@@ -87,6 +87,9 @@ pub async fn run(plan: &Plan, network: Network) -> anyhow::Result<Assessment> {
     let callers = plan.workload.callers();
     let first = plan.upgrade_from.as_ref().unwrap_or(&plan.binary);
     let mut cluster = Cluster::start(network, rig, callers, plan.nodes, first, &plan.folder).await?;
+    if plan.nemeses.contains(&Nemesis::Move) {
+        cluster.create_spare_shard().await?;
+    }
     let recorder = Recorder::create(&plan.folder.join(HISTORY), described(plan, &cluster).await?)?;
     let desk = SharedState::new(Arc::clone(&recorder), connections(&cluster)?, plan.writes);
     let workload = (plan.workload.make)(Arc::clone(&desk));

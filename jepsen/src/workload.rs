@@ -58,8 +58,8 @@ impl Kind {
                  other violations",
             );
         }
-        if nemesis == Nemesis::Ocean && !self.has_shard() {
-            return Some("it cuts the root off from a shard, and this workload has none");
+        if matches!(nemesis, Nemesis::Ocean | Nemesis::Move) && !self.has_shard() {
+            return Some("it needs a shard besides the root, and this workload has none");
         }
         if self.has_shard() && matches!(nemesis, Nemesis::Leases | Nemesis::Operator | Nemesis::Snapshot) {
             return Some("it takes every node for a member of the root");

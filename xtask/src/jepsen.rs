@@ -50,6 +50,11 @@ pub(crate) const SHARD_KEYS: Plan = Plan {
     name: "shard-keys",
     args: "--nodes 4 --workload keys-shard --nemesis partition,pause,kill --seed 7 --time 40 --clients 12",
 };
+/// A move needs majorities in up to three shards, and this seed leaves time for that between the faults.
+pub(crate) const MOVES: Plan = Plan {
+    name: "moves",
+    args: "--nodes 4 --workload revocation-shard --nemesis move,partition,pause,kill --seed 2 --time 60 --clients 12",
+};
 pub(crate) const REGIONS: Plan =
     Plan { name: "regions", args: "--nodes 3 --workload locks --nemesis region --seed 1 --time 35 --clients 12" };
 /// With this seed, each operator mistake is injected once.

@@ -132,6 +132,7 @@ impl Run<'_> {
             steps.run("forwarding", || self.harness(&jepsen::SHARD, None));
             steps.run("ocean", || self.harness(&jepsen::OCEAN, None));
             steps.run("callers", || self.harness(&jepsen::SHARD_KEYS, None));
+            steps.run("moves", || self.harness(&jepsen::MOVES, None));
             steps.run("regions", || self.harness(&jepsen::REGIONS, None));
             steps.run("operator", || self.harness(&jepsen::OPERATOR, None));
             steps.run("clocks", || self.harness(&jepsen::CLOCKS, None));

@@ -8,6 +8,7 @@
 //! If a grant has a write with an unknown outcome, its versions are unknown and it is left to the search.
 
 use crate::history::{Action, Answer, History, Key, Operation};
+use crate::nemesis::Nemesis;
 
 use super::{Checker, Findings, Rule, Violation, wrong};
 
@@ -27,6 +28,10 @@ pub struct Passed {
 fn analyse(history: &History) -> Findings {
     if let Some(system) = &history.run.system {
         let facts = vec![format!("nothing checked by revision: the revisions of {system} are unknown")];
+        return Findings { facts, ..Findings::default() };
+    }
+    if history.run.nemeses.iter().any(|name| name == Nemesis::Move.name()) {
+        let facts = vec!["nothing checked by revision: the tenant moves, and each shard counts its own".to_owned()];
         return Findings { facts, ..Findings::default() };
     }
     let Passed { violations, unknown } = check(history);

@@ -91,8 +91,9 @@ fn periods(history: &History) -> Vec<Period> {
         return Vec::new();
     };
     let span = |strike: &FaultStart| strike.at_us..history.relief_us(strike.step).unwrap_or(end_us);
-    let faults: Vec<&FaultStart> =
-        history.strikes.iter().filter(|strike| strike.nemesis != Nemesis::Wan.name()).collect();
+    let is_harmless =
+        |strike: &FaultStart| matches!(Nemesis::named(&strike.nemesis), Some(Nemesis::Wan | Nemesis::Move));
+    let faults: Vec<&FaultStart> = history.strikes.iter().filter(|strike| !is_harmless(strike)).collect();
     let changes = faults.iter().flat_map(|strike| [span(strike).start, span(strike).end]).chain([start_us, end_us]);
     let changes: Vec<u64> =
         changes.filter(|at| (start_us..=end_us).contains(at)).collect::<BTreeSet<_>>().into_iter().collect();
@@ -116,7 +117,8 @@ fn has_majority(run: &Run, affected: &BTreeSet<u64>) -> bool {
     let last_voter = run.nodes.saturating_sub(run.learners);
     let has_no_vote = |node: u64| (last_voter + 1..=run.nodes).contains(&node) || (has_shard && node == ROOT_NODE);
     let lost = affected.iter().filter(|node| !has_no_vote(**node)).count() as u64;
-    let needs_root = run.workload == workload::keys::SHARD.name;
+    let needs_root =
+        run.workload == workload::keys::SHARD.name || run.nemeses.iter().any(|name| name == Nemesis::Move.name());
     lost * 2 < last_voter.saturating_sub(u64::from(has_shard)) && !(needs_root && affected.contains(&ROOT_NODE))
 }
 

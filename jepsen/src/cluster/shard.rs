@@ -10,6 +10,8 @@ use super::{Cluster, PATIENCE};
 pub const ROOT_NODE: u64 = 1;
 /// The name of the shard, and of its tenant.
 pub const PLACED: &str = "placed";
+/// The name of a further shard that the tenant can move to.
+pub const SPARE: &str = "spare";
 
 impl Cluster {
     /// Returns a client for the status of the Raft group that stores the workload's tenant.
@@ -22,6 +24,14 @@ impl Cluster {
     pub fn tenant_client(&self, id: u64, timeout: Duration) -> anyhow::Result<Client> {
         let client = self.client(id, timeout)?;
         Ok(if self.rig.has_shard { client.for_tenant(PLACED) } else { client })
+    }
+
+    /// Creates the spare shard on all nodes but the last, so that it shares only some of its nodes with each other shard.
+    pub async fn create_spare_shard(&self) -> anyhow::Result<()> {
+        let nodes = (ROOT_NODE..self.nodes.len() as u64).collect();
+        let request = v1::CreateShardRequest { name: SPARE.to_owned(), nodes, ..<_>::default() };
+        self.client(ROOT_NODE, PATIENCE)?.create_shard(request).await?;
+        Ok(())
     }
 
     pub(super) async fn create_shard(&self) -> anyhow::Result<()> {

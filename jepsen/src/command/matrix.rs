@@ -171,7 +171,7 @@ mod tests {
         impossible.extend(others.map(|kind| (kind.name, Nemesis::ClockWild)));
         for kind in workload::ALL {
             let with_shard = [Nemesis::Leases, Nemesis::Operator, Nemesis::Snapshot];
-            let nemeses: &[Nemesis] = if kind.has_shard() { &with_shard } else { &[Nemesis::Ocean] };
+            let nemeses: &[Nemesis] = if kind.has_shard() { &with_shard } else { &[Nemesis::Ocean, Nemesis::Move] };
             impossible.extend(nemeses.iter().map(|nemesis| (kind.name, *nemesis)));
         }
         assert_eq!(only(&[]).len() + impossible.len(), workload::ALL.len() * (Nemesis::ALL.len() + TOGETHER.len()));
