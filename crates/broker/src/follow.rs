@@ -248,3 +248,25 @@ async fn watch_changes(client: Client, messages: mpsc::Sender<Option<v1::WatchRe
         tokio::time::sleep(HEARTBEAT).await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use portcullis_client::Options;
+    use portcullis_model::{GroupId, Revision};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_message_is_ignored_only_if_a_list_of_the_same_shard_includes_it() {
+        let token = |group, revision| Token { group: GroupId(group), revision: Revision(revision) };
+        let timing = Timing { max_silence: Duration::from_mins(1), reconcile_every: Duration::from_mins(1) };
+        for (watched, lists_again) in [(token(1, 9), false), (token(1, 51), true), (token(2, 9), true)] {
+            let client = Client::new(Options::new(["127.0.0.1:1"])).unwrap();
+            let mut follower = Follower::new(client, BTreeSet::new(), timing, watch::Sender::new(Desired::unknown()));
+            (follower.listed, follower.watched) = (Some((Instant::now(), Some(token(1, 50)))), Some(Instant::now()));
+            let position = Some(v1::Position { revision: watched.revision.0, token: watched.to_string() });
+            follower.apply(Some(v1::WatchResponse { position, changes: vec![<_>::default()], ..<_>::default() }));
+            assert_eq!(follower.listed.is_none(), lists_again, "{watched}");
+        }
+    }
+}

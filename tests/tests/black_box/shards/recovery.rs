@@ -130,7 +130,7 @@ impl Drill {
     }
 }
 
-const ARCHIVED: &str = "--backup-to DIR/root --shard-backup-to eu=DIR/eu --archive-changes";
+const ARCHIVED: &str = "--backup-to DIR/main --shard-backup-to eu=DIR/eu --archive-changes";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_shard_is_restored_from_its_own_location_while_the_others_serve() -> anyhow::Result<()> {
@@ -140,9 +140,9 @@ async fn a_lost_shard_is_restored_from_its_own_location_while_the_others_serve()
     drill.must("--tenant acme revoke g1").await?;
     drill.until_archived().await?;
     let status = drill.must("backup status").await?;
-    assert!(["/root\n", "/eu\n", "/root/shards/us\n"].iter().all(|location| status.contains(location)), "{status}");
+    assert!(["/main\n", "/eu\n", "/main/shards/us\n"].iter().all(|location| status.contains(location)), "{status}");
     assert!(drill.must("backup verify DIR/eu --identity-file DIR/key").await?.contains("shard            eu"));
-    drill.must("backup verify DIR/root --identity-file DIR/key").await?;
+    drill.must("backup verify DIR/main --identity-file DIR/key").await?;
 
     let old = drill.lose("eu")?;
     drill.run(&format!("key revoke {} --timeout 2s", id_of(&leaked))).await?.assert_refused(&["not yet in force"]);
@@ -153,8 +153,8 @@ async fn a_lost_shard_is_restored_from_its_own_location_while_the_others_serve()
         ("DIR/eu --shard eu", "--confirm-others-stopped"),
         ("DIR/eu --shard eu --confirm-others-stopped", "not in the regions"),
         ("DIR/eu --shard us --confirm-others-stopped", "is of shard `eu`"),
-        ("DIR/root --shard us --confirm-others-stopped", "is of the root"),
-        ("DIR/root/shards/us --shard us --confirm-others-stopped", "has data of shard `us`"),
+        ("DIR/main --shard us --confirm-others-stopped", "is of the root"),
+        ("DIR/main/shards/us --shard us --confirm-others-stopped", "has data of shard `us`"),
         ("DIR/eu --node-id 9", "give `--shard eu`"),
     ] {
         drill.run(&format!("{restore} {flags}")).await?.assert_refused(&[refusal]);
@@ -299,12 +299,12 @@ async fn a_whole_cluster_is_restored_from_backups_of_different_times() -> anyhow
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_keeps_a_tenant_until_the_destination_has_backed_it_up() -> anyhow::Result<()> {
-    let mut drill = Drill::start("--backup-to DIR/root").await?;
+    let mut drill = Drill::start("--backup-to DIR/main").await?;
     let status = drill.run("backup status").await?;
     assert!(status.status == Some(2) && status.stderr.contains("--shard-backup-to eu="), "{status:?}");
     drill.must("tenant move acme --to us").await?;
     drill.lose("us")?;
-    drill.restore("us", "DIR/root/shards/us").await?;
+    drill.restore("us", "DIR/main/shards/us").await?;
     assert!(drill.allows("acme", "alice").await?);
 
     // `eu` has no location, so the move cannot finish, and the source still has the tenant when `eu` is lost.
@@ -363,7 +363,7 @@ async fn a_point_before_a_tenant_arrived_is_refused() -> anyhow::Result<()> {
     drill.must("--tenant beta revoke g1").await?;
     drill.until_archived().await?;
     drill.lose("us")?;
-    let source = format!("DIR/root/shards/us --to {before} --reapply all");
+    let source = format!("DIR/main/shards/us --to {before} --reapply all");
     let refused = drill.restore("us", &source).await.unwrap_err();
     assert!(refused.to_string().contains("tenant `acme` moved to this shard"), "{refused}");
     drill.restore("us", &format!("{source} --without-later-arrivals")).await?;

@@ -102,7 +102,7 @@ async fn take(drill: &mut Drill, step: Step, root_backup: &str) -> anyhow::Resul
                 drill.until_done("shard list").await?;
             }
             "eu" => drill.restore(shard, "DIR/eu").await?,
-            _ => drill.restore(shard, "DIR/root/shards/us").await?,
+            _ => drill.restore(shard, "DIR/main/shards/us").await?,
         }
     }
     Ok(())
