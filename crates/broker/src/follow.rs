@@ -264,7 +264,8 @@ mod tests {
             let client = Client::new(Options::new(["127.0.0.1:1"])).unwrap();
             let mut follower = Follower::new(client, BTreeSet::new(), timing, watch::Sender::new(Desired::unknown()));
             (follower.listed, follower.watched) = (Some((Instant::now(), Some(token(1, 50)))), Some(Instant::now()));
-            let position = Some(v1::Position { revision: watched.revision.0, token: watched.to_string() });
+            let position =
+                Some(v1::Position { revision: watched.revision.0, token: watched.to_string(), ..<_>::default() });
             follower.apply(Some(v1::WatchResponse { position, changes: vec![<_>::default()], ..<_>::default() }));
             assert_eq!(follower.listed.is_none(), lists_again, "{watched}");
         }

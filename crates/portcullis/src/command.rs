@@ -302,7 +302,7 @@ async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::
     match command {
         Command::Cluster(command) => cluster::run(&client, output, command).await?,
         Command::Shard(command) => shard::run(&client, output, command).await?,
-        Command::Tenant(command) => tenant::run(&client, output, command).await?,
+        Command::Tenant(command) => tenant::run(&client, global, command).await?,
         Command::Role(command) => role::run(&client, output, command).await?,
         Command::Grant(grant) => grants::create(&client, output, grant).await?,
         Command::Grants(command) => grants::run(&client, output, command).await?,

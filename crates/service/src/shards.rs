@@ -256,8 +256,10 @@ impl Call<()> {
         }
         let chosen = choice::nodes(&directory, &all, regions, count);
         if chosen.len() < count {
-            let problem =
-                format!("these regions have {} nodes, and {count} are needed: add nodes, or lower it", chosen.len());
+            let problem = format!(
+                "these regions have {} nodes, and {count} are needed: add nodes, or ask for fewer voters",
+                chosen.len()
+            );
             return Err(error::invalid("voters", &problem));
         }
         Ok(chosen)

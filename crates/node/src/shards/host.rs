@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -48,6 +48,8 @@ pub(crate) struct Host {
     pub(super) agrees_with_root: AtomicBool,
     /// The registered address that is known not to belong to another process.
     verified: Mutex<Option<String>>,
+    /// The last replica of each shard that has stopped. A call in progress keeps its database locked.
+    stopped: Mutex<BTreeMap<GroupId, Weak<Node>>>,
 }
 
 impl Host {
@@ -64,6 +66,7 @@ impl Host {
             copied: Mutex::default(),
             agrees_with_root: AtomicBool::new(false),
             verified: Mutex::default(),
+            stopped: Mutex::default(),
         }
     }
 
@@ -71,6 +74,10 @@ impl Host {
     pub(crate) fn load(&self, data_dir: &Path, cluster: Option<ClusterId>) -> std::io::Result<()> {
         self.set(Some(Directory::read(data_dir)?).filter(|saved| saved.cluster == cluster).unwrap_or_default());
         Ok(())
+    }
+
+    fn stopped(&self) -> MutexGuard<'_, BTreeMap<GroupId, Weak<Node>>> {
+        self.stopped.lock().expect("INVARIANT: nothing panics while holding it")
     }
 
     pub(crate) fn set(&self, directory: Directory) {
@@ -273,7 +280,8 @@ async fn owns_its_id(root: &Node, directory: &Directory) -> bool {
 async fn start(root: &Arc<Node>, shard: GroupId, name: &str) -> Option<Weak<Node>> {
     let process = &root.process;
     let (name, folder) = (name.to_owned(), process.folder_of(shard));
-    if root.is_stopping.load(Ordering::Acquire) {
+    let is_open = process.shards.stopped().get(&shard).is_some_and(|earlier| earlier.strong_count() > 0);
+    if is_open || root.is_stopping.load(Ordering::Acquire) {
         return None;
     }
     let Some(transport) = process.shards.transport.for_group(shard) else {
@@ -301,6 +309,7 @@ async fn start(root: &Arc<Node>, shard: GroupId, name: &str) -> Option<Weak<Node
     replica.learn_incarnation(process.directory().incarnation(shard));
     if replica.is_superseded() {
         replica.stop().await;
+        process.shards.stopped().insert(shard, Arc::downgrade(&replica));
         return None;
     }
     tracing::info!(shard = name, "hosting a shard");
@@ -325,6 +334,7 @@ async fn stop(root: &Node, shard: GroupId) {
         root.process.shards.replicas_changed.send_replace(());
         replica.stop().await;
         let open = Arc::downgrade(&replica);
+        root.process.shards.stopped().insert(shard, Weak::clone(&open));
         drop(replica);
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         while open.strong_count() > 0 && Instant::now() < deadline {

@@ -75,7 +75,9 @@ impl Shards<'_> {
             node.is_serving.store(true, Ordering::Release);
         } else if !(has_state && node.process.faults.has(Fault::ServesWhileForming)) {
             // S5.
-            return Err(self.unreachable(node.group_id, &"it has not copied `system` yet"));
+            return Err(
+                self.unreachable(node.group_id, &"it has not copied `system` yet, or waits for another lost shard")
+            );
         }
         Ok(())
     }

@@ -143,10 +143,12 @@ impl NewCluster {
             }
             Goal::Shard(place) => vec![
                 format!("node {node} is the only voter of shard `{}`", place.shard.name),
-                "start the node if it is stopped, wait until `shard list` shows the shard as healthy, and add voters with `shard add-node`".to_owned(),
+                "start the node if it is stopped, wait until `shard list` no longer shows `recovering`, and add voters with `shard add-node`".to_owned(),
             ],
         };
-        lines.push(format!("restart audit witnesses with: --accept-restore {leaf}:{id}"));
+        let shard =
+            if let Goal::Shard(place) = &self.goal { format!("--shard {} ", place.shard.name) } else { String::new() };
+        lines.push(format!("restart audit witnesses with: {shard}--accept-restore {leaf}:{id}"));
         lines.join("\n")
     }
 }

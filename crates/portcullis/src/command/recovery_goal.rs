@@ -53,7 +53,7 @@ impl ShardFlags {
         unnamed.retain(|shard| !running.contains(shard) && !lost.contains(shard));
         ensure!(
             unnamed.is_empty(),
-            "nothing was changed, because the cluster has the shards {}: name those that still run with `--running-shards`, and \
+            "nothing was changed, because you have not named the shards {}: name those that still run with `--running-shards`, and \
              the others with `--lost-shards`, including any that were created later",
             unnamed.into_iter().collect::<Vec<_>>().join(",")
         );

@@ -173,7 +173,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             output::one(output, &client.block_caller(request).await?, |_| done);
         }
         Command::Unblock(Block { name, caller, write }) => {
-            let done = format!("{} is not blocked in shard {name}", output::inline(&caller));
+            let done = format!("{} is no longer blocked in shard {name}", output::inline(&caller));
             let request = v1::UnblockCallerRequest { name, caller, options: Some(write_options(write)) };
             output::one(output, &client.unblock_caller(request).await?, |_| done);
         }

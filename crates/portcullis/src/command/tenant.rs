@@ -10,7 +10,7 @@ use std::array;
 
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
-use portcullis_cli::{Output, output};
+use portcullis_cli::{Global, Output, output};
 use portcullis_client::{Client, v1};
 use portcullis_model::{Quota as Name, Region, TenantId};
 use portcullis_wire::json::to_json;
@@ -100,7 +100,8 @@ enum Limit {
     Of(u64),
 }
 
-pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
+pub(crate) async fn run(client: &Client, global: &Global, command: Command) -> anyhow::Result<()> {
+    let output = global.output;
     match command {
         Command::Create { id, shard: None, region: None, write } => {
             let request = v1::CreateTenantRequest { id: id.to_string(), options: Some(write_options(write)) };
@@ -127,7 +128,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::Get { id } => listing::show(client, output, &id).await?,
         Command::Export(export) => export::run(client, output, export).await?,
         Command::Import(import) => import::run(client, output, import).await?,
-        Command::Move(command) => relocate::run(client, output, command).await?,
+        Command::Move(command) => relocate::run(client, global, command).await?,
         Command::Quota(quota) => {
             let id = quota.id.clone();
             let position = client.configure_tenant(quota.request()).await?.position.unwrap_or_default();

@@ -54,7 +54,7 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration)]
     silence: Duration,
     /// Restore to accept, as printed by `backup restore` or `cluster force-new`. It clears the alarm that it caused.
-    #[arg(long, value_name = "LEAF:CLUSTER", conflicts_with = "shard")]
+    #[arg(long, value_name = "LEAF:CLUSTER")]
     accept_restore: Option<restore::Restore>,
     #[command(flatten)]
     shard: Selection,

@@ -140,6 +140,7 @@ async fn a_move_waits_for_blocks_can_be_cancelled_and_survives_restarts() -> any
     for line in ["tenant move acme --to root", "tenant delete acme", "shard delete other", "audit erase user:gone"] {
         sharded.run(ROOT, line).await?.assert_refused(&["being moved"]);
     }
+    sharded.run(ROOT, "tenant move acme --to other --timeout 2s").await?.assert_refused(&["`--timeout` has passed"]);
     assert!(sharded.must(OTHER, "tenant move acme --cancel").await?.contains("stays in shard eu"));
     assert!(sharded.may_view(&sharded.admin, OTHER, "alice").await??);
 

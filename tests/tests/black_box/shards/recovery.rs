@@ -109,11 +109,11 @@ impl Drill {
         self.sharded.cluster.launch_restored(id, lost)
     }
 
-    async fn force(&mut self, shard: &str, flags: &str) -> anyhow::Result<()> {
+    async fn force(&mut self, shard: &str, flags: &str) -> anyhow::Result<String> {
         let node = self.lose(shard)?;
         let common = format!("--data-dir {} --identity-file DIR/key --confirm-others-stopped", self.data_dir(node));
-        self.must(&format!("cluster force-new {common} {flags}")).await?;
-        self.sharded.cluster.restart_unready(node)
+        let printed = self.must(&format!("cluster force-new {common} {flags}")).await?;
+        self.sharded.cluster.restart_unready(node).map(|()| printed)
     }
 
     async fn shard_of(&self, tenant: &str) -> anyhow::Result<String> {
@@ -169,7 +169,7 @@ async fn a_lost_shard_is_restored_from_its_own_location_while_the_others_serve()
     let has_stopped = async || Ok(drill.sharded.cluster.node(old).log().contains("recovered without this node"));
     wait::until_true("the old replica to stop", WAIT_TIMEOUT, has_stopped).await?;
     drill.until_refuses(&leaked.key, old).await?;
-    drill.must(&format!("shard add-node eu {old}")).await?;
+    drill.until_done(&format!("shard add-node eu {old}")).await?;
     assert!(drill.sharded.may_view(&drill.sharded.admin, old, "carol").await??);
     drill.until_archived().await?;
     drill.must("backup verify DIR/eu --identity-file DIR/key").await?;
@@ -180,12 +180,18 @@ async fn a_lost_shard_is_restored_from_its_own_location_while_the_others_serve()
 async fn a_shard_is_forced_from_a_survivor_or_given_up() -> anyhow::Result<()> {
     let mut drill = Drill::start("").await?;
     drill.create("beta", "us").await?;
+    let keys = drill.must("audit keys --shard eu").await?;
+    let key = keys.split_whitespace().find(|word| word.starts_with("portcullis/")).context("no key")?;
+    let witness = format!("audit witness --once --dir DIR/heads --key {key}");
+    drill.must(&format!("{witness} --shard eu")).await?;
     let lost = drill.add_node("eu").await?;
     drill.must(&format!("shard add-node eu {lost}")).await?;
     drill.lose("eu")?;
     drill.nodes.insert("eu", HOST);
-    drill.force("eu", "--shard eu").await?;
+    let printed = drill.force("eu", "--shard eu").await?;
     assert!(drill.allows("acme", "alice").await?);
+    let (_, accept) = printed.split_once("witnesses with:").context("no flags for witnesses")?;
+    drill.must(&format!("{witness} {accept}")).await?;
     drill.must("--tenant acme revoke g1").await?;
     drill.must(&format!("cluster remove-node {lost}")).await?;
 
@@ -226,7 +232,7 @@ async fn a_lost_root_takes_back_what_its_shards_have_seen() -> anyhow::Result<()
     let old = drill.lose("root")?;
     let restore = "backup restore DIR/root.pcb --identity-file DIR/key --data-dir DIR/refused";
     for (flags, refusal) in [
-        ("--node-id 9", "the shards eu,us"),
+        ("--node-id 9", "not named the shards eu,us"),
         ("--node-id 9 --running-shards eu --confirm-others-stopped", "the shards us"),
         ("--node-id 9 --running-shards eu,us", "--confirm-others-stopped"),
         ("--node-id 2 --running-shards eu,us --confirm-others-stopped", "has used node id 2"),

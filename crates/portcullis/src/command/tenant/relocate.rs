@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Args;
-use portcullis_cli::{Output, output};
+use portcullis_cli::{Global, Output, output};
 use portcullis_client::{Client, Kind, v1};
 use portcullis_model::TenantId;
 use tokio::time::Instant;
@@ -32,7 +32,18 @@ pub(crate) struct Move {
     reason: Option<String>,
 }
 
-pub(super) async fn run(client: &Client, output: Output, command: Move) -> anyhow::Result<()> {
+/// Waits without a limit, unless `--timeout` gives one.
+pub(super) async fn run(client: &Client, global: &Global, command: Move) -> anyhow::Result<()> {
+    let id = command.id.clone();
+    let done = move_or_cancel(client, global.output, command);
+    if !global.has_timeout_flag {
+        return done.await;
+    }
+    let late = || format!("`--timeout` has passed, and the move may continue: see `tenant get {id}`");
+    tokio::time::timeout(global.timeout, done).await.ok().with_context(late)?
+}
+
+async fn move_or_cancel(client: &Client, output: Output, command: Move) -> anyhow::Result<()> {
     let Move { id, to, cancel: _, reason } = command;
     let reason = reason.unwrap_or_default();
     if let Some(to) = to {

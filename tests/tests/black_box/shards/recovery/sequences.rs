@@ -81,8 +81,8 @@ async fn run(drill: &mut Drill, rng: &mut StdRng, taken: &mut Vec<Step>) -> anyh
 
 async fn take(drill: &mut Drill, step: Step, root_backup: &str) -> anyhow::Result<()> {
     let lost = match step {
-        Step::Force(shard) => return drill.force(shard, &format!("--shard {shard}")).await,
-        Step::ForceRoot => return drill.force("root", "--running-shards eu,us").await,
+        Step::Force(shard) => return drill.force(shard, &format!("--shard {shard}")).await.map(drop),
+        Step::ForceRoot => return drill.force("root", "--running-shards eu,us").await.map(drop),
         Step::RestoreRoot => vec!["root"],
         Step::Restore(shard) => vec![shard],
         Step::RootAnd(shard) => vec!["root", shard],
