@@ -10,7 +10,7 @@ use portcullis_node::{Confirmed, Rebuild, ShardPlace};
 use super::shard::name;
 
 #[derive(Args, Debug, Default)]
-#[command(next_help_heading = "With shards", group = clap::ArgGroup::new("beside").multiple(true))]
+#[command(group = clap::ArgGroup::new("beside").multiple(true))]
 pub(crate) struct ShardFlags {
     /// Recover this shard into the running cluster, at the node whose data folder is given.
     #[arg(long, value_name = "NAME", value_parser = other_than_root)]

@@ -44,7 +44,7 @@ pub(crate) struct Flags {
     without_webhooks: bool,
     #[command(flatten)]
     shards: ShardFlags,
-    /// With `--shard` or `--running-shards`: confirm that the other members of the lost shard or root are stopped.
+    /// With `--shard`, `--running-shards` or `--keep-nodes`: confirm that the other members of the lost shard or root are stopped.
     #[arg(long)]
     confirm_others_stopped: bool,
 }

@@ -123,7 +123,7 @@ async fn a_deleted_tenant_leaves_no_rights_and_its_name_is_free_in_any_shard() -
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_outside_the_root_follow_its_authorities_and_block_a_restore() -> anyhow::Result<()> {
+async fn nodes_outside_the_root_follow_its_authorities_and_a_recovery_must_name_their_shards() -> anyhow::Result<()> {
     let mut sharded = Sharded::start(1, 1, &[]).await?;
     let authorities = sharded.cluster.client(ROOT).list_authorities(v1::ListAuthoritiesRequest::default()).await?;
     let old = std::fs::read_to_string(sharded.cluster.authorities(ROOT))?;
@@ -147,7 +147,7 @@ async fn nodes_outside_the_root_follow_its_authorities_and_block_a_restore() -> 
     let folder = sharded.cluster.node(ROOT).data_dir.display().to_string();
     let forced =
         crate::shell::run_in(&[], &["cluster", "force-new", "--data-dir", &folder, "--confirm-others-stopped"]).await?;
-    assert!(forced.status == Some(2) && forced.stderr.contains("shard `eu`"), "{forced:?}");
+    assert!(forced.status == Some(2) && forced.stderr.contains("not named the shards eu"), "{forced:?}");
     sharded.cluster.restart(ROOT).await?;
     sharded.until_serves(ROOT).await?;
     sharded.cluster.finish()
