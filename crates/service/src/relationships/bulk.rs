@@ -204,7 +204,10 @@ pub(crate) async fn load(
         let progress = written.map(|(count, written)| {
             sum.written += count as u64;
             sum.created += written.outcome.created;
-            sum.position = Some(position(&node, &written));
+            // Writes finish in any order, and the token must cover all of them.
+            if sum.position.as_ref().is_none_or(|latest| latest.revision < written.revision.0) {
+                sum.position = Some(position(&node, &written));
+            }
             sum.clone()
         });
         std::future::ready(Some(progress))
