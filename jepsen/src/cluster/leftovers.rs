@@ -3,13 +3,18 @@
 //! INVARIANT: only resources that carry the mark of a dead harness are touched.
 
 use std::fmt;
+use std::fs::File;
 use std::path::PathBuf;
 
+use anyhow::Context;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, geteuid};
 
 use super::mark::{Mark, PROC, VARIABLE};
 use super::{cgroups, disks, namespaces, shell};
+
+/// Harnesses that start together find the same leftovers, and only one can remove each. They lock this file in turn.
+const LOCK: &str = "/run/jepsen-leftovers.lock";
 
 /// The resources that were removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,6 +49,8 @@ pub fn remove() -> anyhow::Result<Removed> {
     if !geteuid().is_root() {
         return Ok(removed);
     }
+    let lock = File::create(LOCK).with_context(|| format!("cannot create `{LOCK}`"))?;
+    lock.lock().with_context(|| format!("cannot lock `{LOCK}`"))?;
     removed.disks = disks::remove_left(Mark::lives)?;
     removed.groups = cgroups::remove_left(Mark::lives)?;
     for name in namespaces::all()? {
