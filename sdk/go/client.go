@@ -1,0 +1,109 @@
+// Package portcullis is the client for Portcullis, a strongly consistent authorization store.
+//
+// A [Client] fails over between the nodes of a cluster, hedges slow checks, and repeats writes under idempotency keys. It
+// has methods for the common calls, and serves as the connection of the stubs in [portcullisv1] for all others.
+//
+// Treat every error of a check as a denial, and do not cache an allow.
+package portcullis
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+)
+
+// Client calls a cluster. It is safe for concurrent use, and an application needs only one.
+type Client struct {
+	pool           *pool
+	hedges         *hedgeBudget
+	identity       *clusterIdentity
+	tenant         string
+	timeout        time.Duration
+	removalTimeout time.Duration
+	maxDecisionAge time.Duration
+	isSecure       bool
+	token          func(context.Context) (string, error)
+}
+
+// New returns a client, or an error that matches [ErrInvalid]. Connections are opened on first use, so an unreachable
+// node fails the first call instead.
+func New(options Options) (*Client, error) {
+	options, err := options.withDefaults()
+	if err != nil {
+		return nil, err
+	}
+	config, err := options.tlsConfig()
+	if err != nil {
+		return nil, err
+	}
+	token, err := options.tokenSource(config != nil)
+	if err != nil {
+		return nil, err
+	}
+	pool, err := newPool(options.Endpoints, dialer{tls: config, extra: options.DialOptions})
+	if err != nil {
+		return nil, err
+	}
+	return &Client{
+		pool:           pool,
+		hedges:         &hedgeBudget{},
+		identity:       &clusterIdentity{},
+		tenant:         options.Tenant,
+		timeout:        options.Timeout,
+		removalTimeout: options.RemovalTimeout,
+		maxDecisionAge: options.MaxDecisionAge,
+		isSecure:       config != nil,
+		token:          token,
+	}, nil
+}
+
+// ForTenant returns a client for another tenant that shares this client's connections. An empty name has the meaning
+// that it has in [Options].
+func (c *Client) ForTenant(tenant string) *Client {
+	other := *c
+	other.tenant = tenant
+	return &other
+}
+
+// Tenant returns the tenant of calls that name none.
+func (c *Client) Tenant() string {
+	return c.tenant
+}
+
+// Close ends all calls and connections, including those of the clients that share them.
+func (c *Client) Close() error {
+	c.pool.close()
+	return nil
+}
+
+// outgoingMetadata returns the caller's metadata with the client's credential.
+func (c *Client) outgoingMetadata(ctx context.Context) (metadata.MD, error) {
+	outgoing, ok := metadata.FromOutgoingContext(ctx)
+	if !ok {
+		outgoing = metadata.MD{}
+	}
+	if !c.isSecure && len(outgoing.Get("authorization")) > 0 {
+		return nil, invalid("the context has `authorization` metadata, which is sent over TLS only: set CAFile")
+	}
+	if c.token == nil {
+		return outgoing, nil
+	}
+	limited, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	token, err := c.token(limited)
+	if err != nil {
+		return nil, &Error{Code: codes.Unauthenticated, Message: "cannot get a token: " + err.Error(), cause: err}
+	}
+	if !isToken(token) {
+		return nil, invalid("the token is empty or has characters that are not valid in one")
+	}
+	outgoing.Set("authorization", "Bearer "+token)
+	return outgoing, nil
+}
+
+func isToken(text string) bool {
+	return text != "" && !strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' })
+}

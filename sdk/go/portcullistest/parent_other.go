@@ -1,0 +1,9 @@
+//go:build !linux
+
+package portcullistest
+
+import "syscall"
+
+func stopWithParent() *syscall.SysProcAttr {
+	return nil
+}

@@ -1,0 +1,100 @@
+package portcullis
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	pb "portcullis.invalid/portcullis/portcullisv1"
+)
+
+// WriteOption configures a write.
+type WriteOption func(*pb.WriteOptions)
+
+// WithIdempotencyKey makes a repeated write return the first one's outcome. Without it, the client generates a key, which
+// covers only its own retries within the call.
+func WithIdempotencyKey(key string) WriteOption {
+	return func(options *pb.WriteOptions) { options.IdempotencyKey = key }
+}
+
+// WithReason records why the write was made.
+func WithReason(reason string) WriteOption {
+	return func(options *pb.WriteOptions) { options.Reason = reason }
+}
+
+// WithPreconditions makes the write fail with `PRECONDITION_FAILED` unless all of them hold.
+func WithPreconditions(preconditions ...*pb.Precondition) WriteOption {
+	return func(options *pb.WriteOptions) {
+		options.Preconditions = append(options.Preconditions, preconditions...)
+	}
+}
+
+func writeOptions(options []WriteOption) *pb.WriteOptions {
+	combined := &pb.WriteOptions{}
+	for _, option := range options {
+		option(combined)
+	}
+	return combined
+}
+
+// Grant gives a subject a role on a scope and its descendants. Without a Duration or an End, it is permanent.
+type Grant struct {
+	Subject Ref
+	Role    string
+	Scope   Ref
+
+	// ID is generated if it is empty.
+	ID string
+	// Start is now if it is zero.
+	Start time.Time
+	// Duration counts from the start. It excludes End.
+	Duration time.Duration
+	End      time.Time
+	// Session and Tags group grants, for example to revoke them together.
+	Session string
+	Tags    []string
+}
+
+// Grant creates a grant, and returns it with its ID.
+func (c *Client) Grant(ctx context.Context, grant Grant, options ...WriteOption) (*pb.Grant, error) {
+	request := &pb.CreateGrantRequest{
+		Id: grant.ID, Subject: string(grant.Subject), Role: grant.Role, Scope: string(grant.Scope),
+		Session: grant.Session, Tags: grant.Tags, Options: writeOptions(options),
+	}
+	if !grant.Start.IsZero() {
+		request.Start = timestamppb.New(grant.Start)
+	}
+	switch {
+	case grant.Duration != 0 && !grant.End.IsZero():
+		return nil, invalid("a grant has a Duration or an End, not both")
+	case grant.Duration != 0:
+		request.Until = &pb.CreateGrantRequest_Duration{Duration: durationpb.New(grant.Duration)}
+	case !grant.End.IsZero():
+		request.Until = &pb.CreateGrantRequest_End{End: timestamppb.New(grant.End)}
+	}
+	response, err := pb.NewGrantsClient(c).CreateGrant(ctx, request)
+	if err == nil && response.Grant == nil {
+		return nil, malformedResponse("has no grant")
+	}
+	return response.GetGrant(), err
+}
+
+// Revoke ends a grant. Once it returns nil, no node allows access through that grant.
+func (c *Client) Revoke(ctx context.Context, grantID string, options ...WriteOption) error {
+	_, err := pb.NewGrantsClient(c).RevokeGrants(ctx, &pb.RevokeGrantsRequest{Ids: []string{grantID}, Options: writeOptions(options)})
+	return err
+}
+
+// WriteSchema replaces the tenant's schema.
+func (c *Client) WriteSchema(ctx context.Context, schema string, options ...WriteOption) error {
+	_, err := pb.NewSchemasClient(c).WriteSchema(ctx, &pb.WriteSchemaRequest{Schema: schema, Options: writeOptions(options)})
+	return err
+}
+
+// CreateRole creates a role with permissions such as `document#view`.
+func (c *Client) CreateRole(ctx context.Context, id string, permissions []string, options ...WriteOption) error {
+	_, err := pb.NewRolesClient(c).CreateRole(ctx, &pb.CreateRoleRequest{Id: id, Permissions: permissions, Options: writeOptions(options)})
+	return err
+}
