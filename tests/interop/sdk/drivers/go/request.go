@@ -1,0 +1,72 @@
+package main
+
+import (
+	"context"
+	"time"
+
+	"portcullis.invalid/portcullis"
+)
+
+// request has the fields of all operations.
+type request struct {
+	Op string
+
+	Endpoints        []string
+	Tenant           string
+	TimeoutMS        int    `json:"timeout_ms"`
+	MaxDecisionAgeMS int    `json:"max_decision_age_ms"`
+	CAFile           string `json:"ca_file"`
+	APIKey           string `json:"api_key"`
+	Token            *string
+	CertificateFile  string `json:"certificate_file"`
+	KeyFile          string `json:"key_file"`
+
+	portcullis.Check
+	Items []portcullis.Check
+
+	Type, ID, Role, Relation, Schema, Since string
+	Object, Within, Scope                   portcullis.Ref
+	ResourceType                            string `json:"resource_type"`
+	SubjectType                             string `json:"subject_type"`
+	Strict                                  *bool
+	DurationMS                              int    `json:"duration_ms"`
+	IdempotencyKey                          string `json:"idempotency_key"`
+	Subjects                                []portcullis.Ref
+	Permissions                             []string
+	Commits, Workers                        int
+
+	portcullis.Updates
+	Filter struct {
+		ResourceType string `json:"resource_type"`
+		ResourceID   string `json:"resource_id"`
+		Relation     string
+		Subject      portcullis.Ref
+	}
+}
+
+func (r request) options() portcullis.Options {
+	options := portcullis.Options{
+		Endpoints: r.Endpoints, Tenant: r.Tenant, Timeout: milliseconds(r.TimeoutMS), MaxDecisionAge: milliseconds(r.MaxDecisionAgeMS),
+		CAFile: r.CAFile, APIKey: r.APIKey, CertificateFile: r.CertificateFile, KeyFile: r.KeyFile,
+	}
+	if r.Token != nil {
+		options.Token = func(context.Context) (string, error) { return *r.Token, nil }
+	}
+	return options
+}
+
+func (r request) filter() portcullis.Filter {
+	filter := portcullis.Filter{ResourceType: r.Filter.ResourceType, Relation: r.Filter.Relation, Subject: r.Filter.Subject}
+	if r.Filter.ResourceID != "" {
+		filter.Resource, filter.ResourceType = portcullis.Ref(r.Filter.ResourceType+":"+r.Filter.ResourceID), ""
+	}
+	return filter
+}
+
+func (r request) isNotStrict() bool {
+	return r.Strict != nil && !*r.Strict
+}
+
+func milliseconds(count int) time.Duration {
+	return time.Duration(count) * time.Millisecond
+}
