@@ -1,0 +1,278 @@
+"""The blocking client."""
+
+import copy
+from collections.abc import Callable, Generator, Iterable
+from contextlib import closing
+from datetime import datetime
+from typing import Self, Unpack, cast
+
+import grpc
+
+from . import _requests as requests
+from . import _results as results
+from ._channel import Channel
+from ._requests import Check, Json, WriteOptions
+from ._results import Decision, FoundResource, FoundSubject
+from ._security import File
+from ._settings import Seconds, Settings
+from ._transport import Transport
+from .v1.common_pb2 import Consistency, Grant, Position, RelationshipFilter, Role
+from .v1.grants_pb2 import RevokeGrantsResponse
+from .v1.relationships_pb2 import (
+    DeleteObjectResponse,
+    DeleteRelationshipsResponse,
+    ReplaceSubjectsResponse,
+    WriteRelationshipsResponse,
+)
+from .v1.watch_pb2 import ChangeKind, WatchResponse
+
+
+class Client:
+    """A client for a cluster. Threads can share it. It connects on first use, so it can be created before a fork.
+
+    `endpoints` are `host:port`, nearest first, as a list or separated by commas. `ca_file` enables TLS, which `api_key`,
+    `token`, `server_name` and a client certificate require. `token` is called for every call, so it should cache.
+    `timeout` covers all attempts of a call, and defaults to 5 s. While it has that value, a removal is repeated for 20 s,
+    unless `removal_timeout` is set. Durations are seconds or a `timedelta`.
+
+    Subjects and resources are strings such as `user:alice`. Build them from an application's IDs with `object_ref`.
+    """
+
+    def __init__(
+        self,
+        endpoints: str | Iterable[str],
+        *,
+        tenant: str | None = None,
+        ca_file: File | None = None,
+        server_name: str | None = None,
+        certificate_file: File | None = None,
+        key_file: File | None = None,
+        api_key: str | None = None,
+        token: Callable[[], str] | None = None,
+        timeout: Seconds | None = None,
+        removal_timeout: Seconds | None = None,
+        max_decision_age: Seconds = 5.0,
+    ) -> None:
+        self._settings = Settings.parse(
+            endpoints,
+            tenant=tenant,
+            ca_file=ca_file,
+            server_name=server_name,
+            certificate_file=certificate_file,
+            key_file=key_file,
+            api_key=api_key,
+            token=token,
+            timeout=timeout,
+            removal_timeout=removal_timeout,
+            max_decision_age=max_decision_age,
+        )
+        self._transport = Transport()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes the connections, also for the clients that share them, and ends their calls with an error."""
+        self._transport.close()
+
+    def for_tenant(self, tenant: str) -> Self:
+        """Returns a client for another tenant that shares this client's connections."""
+        other = copy.copy(self)
+        other._settings = self._settings.for_tenant(tenant)
+        return other
+
+    @property
+    def channel(self) -> grpc.Channel:
+        """The channel for the stubs in `portcullis_client.v1`, with this client's tenant, credential, failover and errors.
+
+        Their calls take only a request, `timeout` and `metadata`.
+        """
+        return cast(grpc.Channel, Channel(self._transport, self._settings))
+
+    def is_allowed(self, subject: str, permission: str, resource: str, *, context: Json | None = None) -> bool:
+        """Returns whether the subject has the permission. A conditional decision is false, and a failure raises."""
+        return self.check(subject, permission, resource, context=context).allowed
+
+    def check(
+        self,
+        subject: str,
+        permission: str,
+        resource: str,
+        *,
+        context: Json | None = None,
+        consistency: Consistency | None = None,
+    ) -> Decision:
+        """Returns the full decision. `context` has the parameters of caveats."""
+        request = requests.check(Check(subject, permission, resource, context), consistency)
+        return results.decision(self._transport.unary(self._settings, *request))
+
+    def check_batch(self, checks: Iterable[Check], *, consistency: Consistency | None = None) -> list[Decision]:
+        """Evaluates up to 10,000 checks at one revision. One that fails has the outcome `ERROR`."""
+        method, request = requests.check_batch(checks, consistency)
+        return results.decisions(self._transport.unary(self._settings, method, request), len(request.items))
+
+    def lookup_resources(
+        self,
+        subject: str,
+        permission: str,
+        resource_type: str,
+        *,
+        within: str | None = None,
+        context: Json | None = None,
+        include_conditional: bool = False,
+        strict: bool = True,
+        consistency: Consistency | None = None,
+    ) -> Generator[FoundResource, None, None]:
+        """Yields the resources on which the subject has the permission, in ID order, and resumes if a node fails.
+
+        `within` limits them to an object and its descendants. With `strict`, a type that the schema lacks is an error, so
+        a tenant without a schema needs `strict=False`.
+        """
+        cursor = requests.lookup_resources(
+            self._settings.tenant,
+            within,
+            context,
+            subject=subject,
+            permission=permission,
+            resource_type=resource_type,
+            strict=strict,
+            consistency=consistency,
+        )
+        with closing(self._transport.stream(self._settings, cursor)) as messages:
+            for message in messages:
+                yield from results.resources(message, include_conditional)
+
+    def lookup_subjects(
+        self,
+        resource: str,
+        permission: str,
+        subject_type: str,
+        *,
+        context: Json | None = None,
+        include_conditional: bool = False,
+        strict: bool = True,
+        consistency: Consistency | None = None,
+    ) -> Generator[FoundSubject, None, None]:
+        """Like `lookup_resources`, for the subjects of a type such as `user` or `group#member`. A wildcard comes last."""
+        cursor = requests.lookup_subjects(
+            self._settings.tenant,
+            context,
+            resource=resource,
+            permission=permission,
+            subject_type=subject_type,
+            strict=strict,
+            consistency=consistency,
+        )
+        with closing(self._transport.stream(self._settings, cursor)) as messages:
+            for message in messages:
+                yield from results.subjects(message, include_conditional)
+
+    def grant(
+        self,
+        subject: str,
+        role: str,
+        scope: str,
+        *,
+        duration: Seconds | None = None,
+        start: datetime | None = None,
+        end: datetime | None = None,
+        id: str | None = None,
+        tags: Iterable[str] = (),
+        **options: Unpack[WriteOptions],
+    ) -> Grant:
+        """Grants a role on an object and its descendants. Without `duration` or `end`, the grant is permanent."""
+        request = requests.grant(duration, start, end, tags, options, subject=subject, role=role, scope=scope, id=id)
+        return cast(Grant, self._transport.unary(self._settings, *request).grant)
+
+    def revoke(self, *ids: str, **options: Unpack[WriteOptions]) -> RevokeGrantsResponse:
+        """Revokes grants. Once this returns, no node allows access through them."""
+        return cast(RevokeGrantsResponse, self._transport.unary(self._settings, *requests.revoke(ids, options)))
+
+    def write_relationships(
+        self,
+        *,
+        create: Iterable[str] = (),
+        touch: Iterable[str] = (),
+        delete: Iterable[str] = (),
+        **options: Unpack[WriteOptions],
+    ) -> WriteRelationshipsResponse:
+        """Atomically applies up to 1,000 updates such as `document:plan#viewer@user:alice`, in this order.
+
+        `create` fails if the relationship exists, and `touch` does not.
+        """
+        request = requests.write(create, touch, delete, options)
+        return cast(WriteRelationshipsResponse, self._transport.unary(self._settings, *request))
+
+    def read_relationships(
+        self,
+        *,
+        resource: str | None = None,
+        resource_type: str | None = None,
+        relation: str | None = None,
+        subject: str | None = None,
+        consistency: Consistency | None = None,
+    ) -> Generator[str, None, None]:
+        """Yields the relationships that match every given field, in order. Each page of 1,000 has its own revision."""
+        selected = requests.relationship_filter(resource, resource_type, relation, subject)
+        method, request = requests.read(selected, consistency)
+        while True:
+            page = self._transport.unary(self._settings, method, request)
+            yield from page.relationships
+            if not page.next_page_token:
+                return
+            request.page_token = page.next_page_token
+
+    def delete_relationships(
+        self,
+        *,
+        resource: str | None = None,
+        resource_type: str | None = None,
+        relation: str | None = None,
+        subject: str | None = None,
+        **options: Unpack[WriteOptions],
+    ) -> DeleteRelationshipsResponse:
+        """Atomically deletes the relationships that match every given field, or none if more than 100,000 do."""
+        request = requests.delete(requests.relationship_filter(resource, resource_type, relation, subject), options)
+        return cast(DeleteRelationshipsResponse, self._transport.unary(self._settings, *request))
+
+    def replace_subjects(
+        self, resource: str, relation: str, subjects: Iterable[str], **options: Unpack[WriteOptions]
+    ) -> ReplaceSubjectsResponse:
+        """Atomically makes these subjects the only ones in a relation, such as the `parent` of a moved document."""
+        request = requests.replace_subjects(resource, relation, subjects, options)
+        return cast(ReplaceSubjectsResponse, self._transport.unary(self._settings, *request))
+
+    def delete_object(self, object: str, **options: Unpack[WriteOptions]) -> DeleteObjectResponse:
+        """Atomically deletes the relationships, and revokes the grants, that name an object on either side."""
+        request = requests.delete_object(object, options)
+        return cast(DeleteObjectResponse, self._transport.unary(self._settings, *request))
+
+    def watch(
+        self,
+        since: str | None = None,
+        *,
+        kinds: Iterable[ChangeKind.ValueType] = (),
+        object_types: Iterable[str] = (),
+        relationships: Iterable[RelationshipFilter] = (),
+    ) -> Generator[WatchResponse, None, None]:
+        """Yields each commit after the token `since` once, and a checkpoint without changes first and every second.
+
+        Without `since`, it starts when the first message is requested. It resumes if a node fails, and raises if no node
+        responds within the timeout. To continue later, pass the last message's `position.token`.
+        """
+        cursor = requests.watch(self._settings.tenant, since, object_types, kinds=kinds, relationships=relationships)
+        return self._transport.stream(self._settings, cursor)
+
+    def write_schema(self, schema: str, **options: Unpack[WriteOptions]) -> Position:
+        """Replaces the tenant's schema."""
+        return cast(Position, self._transport.unary(self._settings, *requests.write_schema(schema, options)).position)
+
+    def create_role(
+        self, id: str, permissions: Iterable[str], *, inherits: Iterable[str] = (), **options: Unpack[WriteOptions]
+    ) -> Role:
+        """Creates a role with permissions such as `document#view`."""
+        request = requests.create_role(id, permissions, inherits, options)
+        return cast(Role, self._transport.unary(self._settings, *request).role)

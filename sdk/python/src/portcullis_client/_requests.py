@@ -1,0 +1,204 @@
+"""Builds the requests of the typed methods, for both clients."""
+
+import json
+from collections.abc import Iterable, Mapping
+from datetime import datetime, timedelta
+from typing import Any, NamedTuple, TypedDict
+
+from ._cursors import Cursor, LookupCursor, WatchCursor
+from ._errors import UsageError
+from ._methods import Method, method_at
+from ._objects import parse_object
+from ._settings import Seconds, unless_empty
+from .v1 import (
+    authorization_pb2,
+    common_pb2,
+    grants_pb2,
+    lookups_pb2,
+    relationships_pb2,
+    roles_pb2,
+    schemas_pb2,
+    watch_pb2,
+)
+from .v1.common_pb2 import Consistency, RelationshipFilter
+
+Json = Mapping[str, Any]
+Request = tuple[Method, Any]
+
+
+class Check(NamedTuple):
+    """One check of a batch. `context` has the parameters of caveats."""
+
+    subject: str
+    permission: str
+    resource: str
+    context: Json | None = None
+
+
+class WriteOptions(TypedDict, total=False):
+    """The keyword arguments of every write. Without `idempotency_key`, the client makes one for this call's retries."""
+
+    reason: str
+    idempotency_key: str
+    preconditions: Iterable[common_pb2.Precondition]
+    metadata: Json
+
+
+def check(item: Check, consistency: Consistency | None) -> Request:
+    return _method("Authorization/Check"), authorization_pb2.CheckRequest(item=_item(*item), consistency=consistency)
+
+
+def check_batch(checks: Iterable[Check], consistency: Consistency | None) -> Request:
+    request = authorization_pb2.BatchCheckRequest(items=[_item(*item) for item in checks], consistency=consistency)
+    return _method("Authorization/BatchCheck"), request
+
+
+def lookup_resources(tenant: str, within: str | None, context: Json | None, **fields: Any) -> Cursor:
+    scope = unless_empty("within", within)
+    request = lookups_pb2.ListResourcesRequest(tenant=tenant, within=scope, context=_json(context), **fields)
+    return LookupCursor(_method("Lookups/ListResources"), request)
+
+
+def lookup_subjects(tenant: str, context: Json | None, **fields: Any) -> Cursor:
+    request = lookups_pb2.ListSubjectsRequest(tenant=tenant, context=_json(context), **fields)
+    return LookupCursor(_method("Lookups/ListSubjects"), request)
+
+
+def grant(
+    duration: Seconds | None,
+    start: datetime | None,
+    end: datetime | None,
+    tags: Iterable[str],
+    options: WriteOptions,
+    **fields: Any,
+) -> Request:
+    request = grants_pb2.CreateGrantRequest(tags=_list("tags", tags), options=_options(**options), **fields)
+    if duration is not None and end is not None:
+        raise UsageError("give either `duration` or `end`")
+    if duration is not None:
+        request.duration.FromTimedelta(duration if isinstance(duration, timedelta) else timedelta(seconds=duration))
+    for name, moment in [("start", start), ("end", end)]:
+        if moment is not None:
+            if moment.utcoffset() is None:
+                raise UsageError(f"`{name}` has no time zone: give one, as in `datetime.now(UTC)`")
+            getattr(request, name).FromDatetime(moment)
+    return _method("Grants/CreateGrant"), request
+
+
+def revoke(ids: Iterable[str], options: WriteOptions) -> Request:
+    return _method("Grants/RevokeGrants"), grants_pb2.RevokeGrantsRequest(ids=ids, options=_options(**options))
+
+
+def write(create: Iterable[str], touch: Iterable[str], delete: Iterable[str], options: WriteOptions) -> Request:
+    request = relationships_pb2.WriteRelationshipsRequest(options=_options(**options))
+    for name, relationships in [("create", create), ("touch", touch), ("delete", delete)]:
+        for relationship in _list(name, relationships):
+            request.updates.add(operation=f"OPERATION_{name.upper()}", relationship=relationship)
+    return _method("Relationships/WriteRelationships"), request
+
+
+def relationship_filter(
+    resource: str | None, resource_type: str | None, relation: str | None, subject: str | None
+) -> RelationshipFilter:
+    selected = RelationshipFilter(
+        resource_type=unless_empty("resource_type", resource_type),
+        relation=unless_empty("relation", relation),
+        subject=unless_empty("subject", subject),
+    )
+    if resource is not None:
+        if resource_type is not None:
+            raise UsageError("give either `resource` or `resource_type`")
+        # An empty ID would select every resource of the type.
+        parse_object(resource)
+        selected.resource_type, _, selected.resource_id = resource.partition(":")
+    return selected
+
+
+def read(selected: RelationshipFilter, consistency: Consistency | None) -> Request:
+    request = relationships_pb2.ReadRelationshipsRequest(filter=selected, consistency=consistency)
+    return _method("Relationships/ReadRelationships"), request
+
+
+def delete(selected: RelationshipFilter, options: WriteOptions) -> Request:
+    request = relationships_pb2.DeleteRelationshipsRequest(filter=selected, options=_options(**options))
+    return _method("Relationships/DeleteRelationships"), request
+
+
+def replace_subjects(resource: str, relation: str, subjects: Iterable[str], options: WriteOptions) -> Request:
+    request = relationships_pb2.ReplaceSubjectsRequest(
+        resource=resource, relation=relation, subjects=_list("subjects", subjects), options=_options(**options)
+    )
+    return _method("Relationships/ReplaceSubjects"), request
+
+
+def delete_object(name: str, options: WriteOptions) -> Request:
+    request = relationships_pb2.DeleteObjectRequest(object=name, options=_options(**options))
+    return _method("Relationships/DeleteObject"), request
+
+
+def watch(tenant: str, since: str | None, object_types: Iterable[str], **fields: Any) -> Cursor:
+    types = _list("object_types", object_types)
+    request = watch_pb2.WatchRequest(tenant=tenant, since=unless_empty("since", since), object_types=types, **fields)
+    return WatchCursor(_method("Watch/WatchInParts"), request)
+
+
+def write_schema(schema: str, options: WriteOptions) -> Request:
+    return _method("Schemas/WriteSchema"), schemas_pb2.WriteSchemaRequest(schema=schema, options=_options(**options))
+
+
+def create_role(id: str, permissions: Iterable[str], inherits: Iterable[str], options: WriteOptions) -> Request:
+    request = roles_pb2.CreateRoleRequest(
+        id=id,
+        permissions=_list("permissions", permissions),
+        inherits=_list("inherits", inherits),
+        options=_options(**options),
+    )
+    return _method("Roles/CreateRole"), request
+
+
+def _method(name: str) -> Method:
+    return method_at(f"/portcullis.v1.{name}")
+
+
+def _item(subject: str, permission: str, resource: str, context: Json | None = None) -> authorization_pb2.CheckItem:
+    return authorization_pb2.CheckItem(
+        subject=subject, permission=permission, resource=resource, context=_json(context)
+    )
+
+
+def _options(
+    *,
+    reason: str = "",
+    idempotency_key: str | None = None,
+    preconditions: Iterable[common_pb2.Precondition] = (),
+    metadata: Json | None = None,
+) -> common_pb2.WriteOptions:
+    key = unless_empty("idempotency_key", idempotency_key)
+    return common_pb2.WriteOptions(
+        reason=reason, idempotency_key=key, preconditions=preconditions, metadata=_json(metadata)
+    )
+
+
+def _list(name: str, values: Iterable[str]) -> list[str]:
+    if isinstance(values, str):
+        raise UsageError(f"`{name}` must be a list of strings, not a string")
+    return list(values)
+
+
+def _json(value: Json | None) -> str:
+    if value is None:
+        return ""
+    try:
+        return json.dumps(dict(value), allow_nan=False, default=_json_time)
+    except (TypeError, ValueError) as error:
+        raise UsageError(f"a context or metadata must be a mapping that JSON can represent: {error}") from None
+
+
+def _json_time(value: object) -> str:
+    if isinstance(value, timedelta):
+        return f"{value.total_seconds():f}s"
+    if isinstance(value, datetime) and value.utcoffset() is not None:
+        return value.isoformat()
+    raise TypeError(
+        "a `datetime` needs a time zone" if isinstance(value, datetime) else f"found `{type(value).__name__}`"
+    )

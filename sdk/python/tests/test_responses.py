@@ -1,0 +1,69 @@
+"""Responses that a healthy node of this release never sends."""
+
+import grpc
+import pytest
+from portcullis_client import (
+    Check,
+    InternalError,
+    Outcome,
+    OutcomeUnknownError,
+    UnavailableError,
+)
+from portcullis_client.v1 import authorization_pb2 as pb
+from portcullis_client.v1 import credentials_pb2, credentials_pb2_grpc, lookups_pb2
+
+CHECK = Check("user:alice", "view", "document:a")
+
+
+def answer(message):
+    return lambda *_: message.SerializeToString()
+
+
+@pytest.mark.parametrize("decision", [0, 99])
+def test_an_unknown_decision_is_an_error(connect, fake_node, decision):
+    batch = pb.BatchCheckResponse(results=[{"decision": decision}])
+    client = connect(
+        fake_node("Authorization", Check=answer(pb.CheckResponse(decision=decision)), BatchCheck=answer(batch))
+    )
+    with pytest.raises(InternalError):
+        client.is_allowed(*CHECK[:3])
+    assert client.check_batch([CHECK])[0].outcome is Outcome.ERROR
+    with pytest.raises(InternalError, match="1 results for 2"):
+        client.check_batch([CHECK, CHECK])
+
+
+def test_a_write_without_a_key_is_not_repeated(connect, fake_node, dead_endpoint):
+    calls = []
+
+    def create(request, context):
+        calls.append(request)
+        context.abort(grpc.StatusCode.UNAVAILABLE, "the connection broke")
+
+    client = connect([dead_endpoint, fake_node("Credentials", CreateApiKey=create)], timeout=60)
+    with pytest.raises(OutcomeUnknownError):
+        client.stub(credentials_pb2_grpc.CredentialsStub).CreateApiKey(credentials_pb2.CreateApiKeyRequest())
+    assert len(calls) == 1
+
+
+def test_a_lookup_that_fails_after_its_last_message_does_not_start_again(connect, fake_node):
+    def one_at_a_time(request, context):
+        token = lookups_pb2.ListResourcesRequest.FromString(request).page_token
+        found = [{"resource": f"document:{len(token)}"}]
+        following = token + "x" if len(token) < 11 else ""
+        yield pb.LookupResourcesResponse(resources=found, next_page_token=following).SerializeToString()
+        context.abort(grpc.StatusCode.UNAVAILABLE, "the connection broke")
+
+    found = connect(fake_node("Lookups", ListResources=one_at_a_time), timeout=60).lookup_resources(
+        *CHECK[:2], "document"
+    )
+    assert [each.id for each in found] == [str(number) for number in range(12)]
+
+
+def test_a_lookup_without_progress_gives_up(connect, fake_node):
+    def headers_only(_, context):
+        context.send_initial_metadata([("a", "b")])
+        yield from ()
+        context.abort(grpc.StatusCode.UNAVAILABLE, "the connection broke")
+
+    with pytest.raises(UnavailableError):
+        connect(fake_node("Lookups", ListResources=headers_only)).lookup_resources(*CHECK[:2], "document")
