@@ -1,0 +1,27 @@
+#!/usr/bin/env bash
+# Builds and lints the SDK, its driver and its example, and tests the SDK against the node in PORTCULLIS_BIN.
+set -euo pipefail
+. "$(dirname "$0")/environment.sh"
+
+tools=$cache/tools
+pins=$(node --version && cat "$repository"/sdk/typescript/package{,-lock}.json | cksum)
+if [ "$(cat "$tools/pins" 2>/dev/null)" != "$pins" ]; then
+    rm -rf "$tools"
+    mkdir "$tools"
+    cp "$repository"/sdk/typescript/package{,-lock}.json "$tools"
+    (cd "$tools" && npm ci --ignore-scripts --loglevel error)
+    echo "$pins" >"$tools/pins"
+fi
+
+copy_sources "$cache/check"
+cd "$cache/check/sdk/typescript"
+ln -s "$tools/node_modules" node_modules
+# Inside the package, these import it by its name without being installed.
+mkdir example
+cp "$repository"/examples/typescript/{service.ts,tsconfig.json} example
+cp "$repository/tests/interop/sdk/drivers/typescript/driver.js" .
+
+npm run --silent prepare
+node_modules/.bin/tsc --project example --noEmit
+npm run --silent lint
+npm test --silent

@@ -1,0 +1,49 @@
+#!/usr/bin/env bash
+# Installs the SDK from a git URL and from its built package, and writes CACHE_FOLDER/driver, which uses the former.
+set -euo pipefail
+. "$(dirname "$0")/environment.sh"
+
+# npm 10, which comes with Node 20, cannot install a folder of a repository.
+npm_version=11.19.1
+if [ ! -e "$cache/npm-$npm_version/installed" ]; then
+    npm install --loglevel error --prefix "$cache/npm-$npm_version" "npm@$npm_version"
+    touch "$cache/npm-$npm_version/installed"
+fi
+PATH=$cache/npm-$npm_version/node_modules/.bin:$PATH
+
+install() {
+    rm -rf "$1"
+    mkdir "$1"
+    echo '{"private": true, "type": "module"}' >"$1/package.json"
+    (cd "$1" && npm install --prefer-offline --loglevel error "${@:2}")
+}
+
+rm -f "$cache/driver"
+copy_sources "$cache/repository"
+cd "$cache/repository"
+git init --quiet
+git add .
+git -c user.name=test -c user.email=test@example.invalid -c commit.gpgsign=false commit --quiet --message test
+install "$cache/from-git" "git+file://$PWD#$(git rev-parse HEAD)::path:sdk/typescript"
+
+cd sdk/typescript
+npm ci --ignore-scripts --prefer-offline --loglevel error
+npm pack --silent >/dev/null
+install "$cache/from-package" "$PWD"/*.tgz
+
+# Every entry point must load without Express, also through `require`, and the types must need nothing else.
+for folder in from-git from-package; do
+    (cd "$cache/$folder" && node --eval '
+        for (const entry of ["", "/express", "/testing", "/v1/grants"]) require(`Portcullis-SDK${entry}`)')
+done
+cat >"$cache/from-package/types.ts" <<'END'
+import { Client } from "Portcullis-SDK";
+import { Grants } from "Portcullis-SDK/v1/grants";
+export { startTestServer } from "Portcullis-SDK/testing";
+export const { grants } = await new Client({ endpoints: [] }).stub(Grants).listGrants({ activeOnly: true });
+END
+node_modules/.bin/tsc --noEmit --strict --module nodenext --typeRoots node_modules/@types --types node "$cache/from-package/types.ts"
+
+cp "$repository/tests/interop/sdk/drivers/typescript/driver.js" "$cache/from-git"
+printf '#!/usr/bin/env bash\nexec node %q\n' "$cache/from-git/driver.js" >"$cache/driver"
+chmod +x "$cache/driver"
