@@ -89,7 +89,7 @@ func errorOf[T any](_ T, err error) error { return err }
 
 func TestAGrantAllowsUntilItIsRevoked(t *testing.T) {
 	client, ctx := portcullistest.NewClient(t), t.Context()
-	request := portcullis.Grant{Subject: "user:alice", Role: "viewer", Scope: "document:plan", Duration: time.Hour}
+	request := portcullis.Grant{Subject: "user:alice", Role: "viewer", Scope: "document:plan", Duration: new(time.Hour)}
 	err := errorOf(client.Grant(ctx, request))
 	fails(t, err, portcullis.ErrNotFound, "ROLE_NOT_FOUND")
 	equal(t, status.Code(err), codes.NotFound)
@@ -160,6 +160,7 @@ func TestAnIDNeverChangesTheMeaningOfACall(t *testing.T) {
 
 func TestWrongInputIsInvalid(t *testing.T) {
 	client, ctx := withSchema(t), t.Context()
+	equal(t, client.CreateRole(ctx, "a", []string{"document#view"}), nil)
 	unencodable := map[string]any{"here": make(chan int)}
 	for i, err := range []error{
 		errorOf(client.IsAllowed(ctx, "alice", "view", "document:plan")),
@@ -170,8 +171,10 @@ func TestWrongInputIsInvalid(t *testing.T) {
 		errorOf(collect(client.Watch(ctx, portcullis.Watch{Since: "yesterday"}))),
 		errorOf(client.DeleteRelationships(ctx, portcullis.Filter{})),
 		errorOf(client.DeleteRelationships(ctx, portcullis.Filter{Resource: "document:plan", ResourceType: "folder"})),
-		errorOf(client.Grant(ctx, portcullis.Grant{Subject: "user:a", Role: "a", Scope: "folder:a", Duration: -time.Hour})),
-		errorOf(client.Grant(ctx, portcullis.Grant{Subject: "user:a", Role: "a", Scope: "folder:a", Duration: time.Hour, End: time.Now()})),
+		errorOf(client.Grant(ctx, portcullis.Grant{Subject: "user:a", Role: "a", Scope: "folder:a", Duration: new(-time.Hour)})),
+		errorOf(client.Grant(ctx, portcullis.Grant{Subject: "user:a", Role: "a", Scope: "folder:a", Duration: new(time.Duration(0))})),
+		errorOf(client.Grant(ctx, portcullis.Grant{Subject: "user:a", Role: "a", Scope: "folder:a", End: &time.Time{}})),
+		errorOf(client.Grant(ctx, portcullis.Grant{Subject: "user:a", Role: "a", Scope: "folder:a", Duration: new(time.Hour), End: new(time.Now())})),
 		errorOf(client.IsAllowed(metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer a"), "user:a", "view", "document:plan")),
 	} {
 		if !errors.Is(err, portcullis.ErrInvalid) {

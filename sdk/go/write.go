@@ -49,9 +49,10 @@ type Grant struct {
 	ID string
 	// Start is now if it is zero.
 	Start time.Time
-	// Duration counts from the start. It excludes End.
-	Duration time.Duration
-	End      time.Time
+	// Duration counts from the start, and excludes End. Write `new(time.Hour)`. Both are pointers so that a value that
+	// happens to be zero is an error, and not a permanent grant.
+	Duration *time.Duration
+	End      *time.Time
 	// Session and Tags group grants, for example to revoke them together.
 	Session string
 	Tags    []string
@@ -67,12 +68,12 @@ func (c *Client) Grant(ctx context.Context, grant Grant, options ...WriteOption)
 		request.Start = timestamppb.New(grant.Start)
 	}
 	switch {
-	case grant.Duration != 0 && !grant.End.IsZero():
+	case grant.Duration != nil && grant.End != nil:
 		return nil, invalid("a grant has a Duration or an End, not both")
-	case grant.Duration != 0:
-		request.Until = &pb.CreateGrantRequest_Duration{Duration: durationpb.New(grant.Duration)}
-	case !grant.End.IsZero():
-		request.Until = &pb.CreateGrantRequest_End{End: timestamppb.New(grant.End)}
+	case grant.Duration != nil:
+		request.Until = &pb.CreateGrantRequest_Duration{Duration: durationpb.New(*grant.Duration)}
+	case grant.End != nil:
+		request.Until = &pb.CreateGrantRequest_End{End: timestamppb.New(*grant.End)}
 	}
 	response, err := pb.NewGrantsClient(c).CreateGrant(ctx, request)
 	if err == nil && response.Grant == nil {

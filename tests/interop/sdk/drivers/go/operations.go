@@ -55,7 +55,7 @@ func (d *driver) execute(ctx context.Context, r request) (any, error) {
 			return object{"subject": f.Subject, "missing": list(f.Missing), "excluded": excluded}
 		}), err
 	case "grant":
-		grant, err := client.Grant(ctx, portcullis.Grant{Subject: r.Subject, Role: r.Role, Scope: r.Scope, Duration: milliseconds(r.DurationMS)}, key)
+		grant, err := client.Grant(ctx, portcullis.Grant{Subject: r.Subject, Role: r.Role, Scope: r.Scope, Duration: r.duration()}, key)
 		return grant.GetId(), err
 	case "revoke":
 		return nil, client.Revoke(ctx, r.ID)
@@ -118,7 +118,7 @@ func (d *driver) load(ctx context.Context, r request) any {
 	var workers sync.WaitGroup
 	var mu sync.Mutex
 	counts, messages := map[bool]int{}, []string{}
-	end := time.Now().Add(milliseconds(r.DurationMS))
+	end := time.Now().Add(*r.duration())
 	for range r.Workers {
 		workers.Go(func() {
 			for ; time.Now().Before(end); time.Sleep(10 * time.Millisecond) {

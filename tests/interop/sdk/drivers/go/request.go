@@ -29,7 +29,7 @@ type request struct {
 	ResourceType                            string `json:"resource_type"`
 	SubjectType                             string `json:"subject_type"`
 	Strict                                  *bool
-	DurationMS                              int    `json:"duration_ms"`
+	DurationMS                              *int   `json:"duration_ms"`
 	IdempotencyKey                          string `json:"idempotency_key"`
 	Subjects                                []portcullis.Ref
 	Permissions                             []string
@@ -61,6 +61,13 @@ func (r request) filter() portcullis.Filter {
 		filter.Resource, filter.ResourceType = portcullis.Ref(r.Filter.ResourceType+":"+r.Filter.ResourceID), ""
 	}
 	return filter
+}
+
+func (r request) duration() *time.Duration {
+	if r.DurationMS == nil {
+		return nil
+	}
+	return new(milliseconds(*r.DurationMS))
 }
 
 func (r request) isNotStrict() bool {
