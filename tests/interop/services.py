@@ -1,6 +1,8 @@
 """Runs the example services against a secured cluster, and fails its nodes.
 
-Usage: services.py PORTCULLIS RUST_SERVICE PYTHON NODE_MODULES
+Usage: services.py PORTCULLIS RUST_SERVICE PYTHON
+
+PYTHON is an interpreter with the packages of examples/python/requirements.txt.
 """
 
 import http.client
@@ -15,23 +17,27 @@ from pathlib import Path
 
 from local import TIMEOUT_S, Dev, free_ports, start, until
 
-PORTCULLIS, RUST_SERVICE, PYTHON, NODE_MODULES = map(os.path.abspath, sys.argv[1:5])
+PORTCULLIS, RUST_SERVICE, PYTHON = map(os.path.abspath, sys.argv[1:4])
 ROOT = Path(__file__).resolve().parents[2]
 
 
 def build(folder):
     """Builds copies of the examples, and returns the folder and the command of each."""
-    for name in ["examples", "proto"]:
-        shutil.copytree(ROOT / name, folder / name, ignore=shutil.ignore_patterns("node_modules"))
+    built = shutil.ignore_patterns("node_modules", "dist", "gen")
+    for name in ["examples", "proto", "sdk"]:
+        shutil.copytree(ROOT / name, folder / name, ignore=built)
     examples = folder / "examples"
-    (examples / "typescript/node_modules").symlink_to(NODE_MODULES)
-    for language, line in [
-        ("python", "../generate.sh python"),
-        ("go", "../generate.sh go"),
-        ("go", "go build -o service service.go channel.go"),
-        ("typescript", "npm run --silent build"),
+    quiet = {f"npm_config_{name}": "false" for name in ["audit", "fund", "update_notifier"]}
+    pip = [PYTHON, "-m", "pip", "--quiet", "--disable-pip-version-check"]
+    for language, command in [
+        # Beside the service, the package leaves the cached environment unchanged.
+        ("python", [*pip, "install", "--no-deps", "--target=.", "../../sdk/python"]),
+        ("go", ["go", "build", "-o", "service", "."]),
+        ("typescript", ["npm", "ci", "--silent", "--prefix", "../../sdk/typescript"]),
+        ("typescript", ["npm", "ci", "--silent", "--ignore-scripts"]),
+        ("typescript", ["npm", "run", "--silent", "build"]),
     ]:
-        subprocess.run(line.split(), cwd=examples / language, env=os.environ | {"PYTHON": PYTHON}, check=True)
+        subprocess.run(command, cwd=examples / language, env=os.environ | quiet, check=True)
     return {
         examples / "rust": [RUST_SERVICE],
         examples / "go": [examples / "go/service"],
@@ -70,7 +76,9 @@ def main(stack):
     grant = cluster.run("grant user:alice viewer document:plan").split()[0]
     expect("after the grant", 200)
     expect("for another user", 403, "bob")
-    expect("for a name that is no ID", 401, "alice#member")
+    expect("without a user", 401, "")
+    # A service may refuse such a name, or escape it.
+    assert all(status(port, user) in (401, 403) for port in ports.values() for user in ["alice#member", "*"])
     os.kill(cluster.nodes[0]["pid"], signal.SIGKILL)
     # A write returns once there is a leader and the dead node's lease has ended.
     cluster.run("role create other --permission document#edit")

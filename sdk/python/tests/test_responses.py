@@ -1,16 +1,25 @@
 """Responses that a healthy node of this release never sends."""
 
+import threading
+
 import grpc
 import pytest
 from portcullis_client import (
     Check,
     InternalError,
+    NotFoundError,
     Outcome,
     OutcomeUnknownError,
     UnavailableError,
 )
+from portcullis_client._cursors import WatchCursor
 from portcullis_client.v1 import authorization_pb2 as pb
-from portcullis_client.v1 import credentials_pb2, credentials_pb2_grpc, lookups_pb2
+from portcullis_client.v1 import (
+    credentials_pb2,
+    credentials_pb2_grpc,
+    lookups_pb2,
+    watch_pb2,
+)
 
 CHECK = Check("user:alice", "view", "document:a")
 
@@ -67,3 +76,17 @@ def test_a_lookup_without_progress_gives_up(connect, fake_node):
 
     with pytest.raises(UnavailableError):
         connect(fake_node("Lookups", ListResources=headers_only)).lookup_resources(*CHECK[:2], "document")
+
+
+def test_a_watch_leaves_a_node_that_answers_pings_but_sends_nothing(connect, fake_node, monkeypatch):
+    def one_checkpoint(request, context):
+        if watch_pb2.WatchRequest.FromString(request).since == "second":
+            context.abort(grpc.StatusCode.NOT_FOUND, "resumed")
+        yield watch_pb2.WatchPart(response={"position": {"token": "second"}}).SerializeToString()
+        cancelled = threading.Event()
+        if context.add_callback(cancelled.set):
+            cancelled.wait()
+
+    monkeypatch.setattr(WatchCursor, "silence_max", 0.05)
+    with pytest.raises(NotFoundError, match="resumed"):
+        connect(fake_node("Watch", WatchInParts=one_checkpoint), timeout=60).watch("first")

@@ -1,18 +1,18 @@
 #!/bin/sh
-# Builds the examples and the benchmark's clients into FOLDER/build. FOLDER/python is a Python environment with the
-# packages of examples/python/requirements.txt.
+# Builds into FOLDER/build the stock gRPC clients that test and measure examples/service-config.json. FOLDER/python is a Python
+# environment with the packages of python/requirements.txt.
 set -eu
 folder=$(cd "$1" && pwd)
-cd "$(dirname "$0")/../../.."
+here=$(cd "$(dirname "$0")" && pwd)
+repository=$here/../../..
 build=$folder/build
 rm -rf "$build"
-mkdir "$build"
-cp -R examples proto "$build"
-export PYTHON="$folder/python/bin/python"
-"$build/examples/generate.sh" python
-"$build/examples/generate.sh" go
-cp tests/interop/failover/load.py "$build/examples/python"
-cp tests/interop/failover/load.go "$build/examples/go"
-cd "$build/examples/go"
-go build -o "$build/go-example" main.go channel.go
-go build -o "$build/go-load" load.go channel.go
+mkdir -p "$build/examples"
+cd "$build/examples"
+cp -R "$here/go" "$here/python" "$repository/examples/service-config.json" .
+"$folder/python/bin/python" -m grpc_tools.protoc -I "$repository/proto" --python_out=python --grpc_python_out=python \
+    --plugin=protoc-gen-go="$(go -C go tool -n protoc-gen-go)" --go_out=module=portcullis:go \
+    --plugin=protoc-gen-go-grpc="$(go -C go tool -n protoc-gen-go-grpc)" --go-grpc_out=module=portcullis:go \
+    "$repository"/proto/portcullis/v1/*.proto
+go -C go build -o "$build/go-example" main.go channel.go
+go -C go build -o "$build/go-load" load.go channel.go

@@ -1,4 +1,4 @@
-// The Go client of the failover benchmark. It is compiled with the example's channel.go.
+// The Go client of the failover benchmark. It is compiled with channel.go.
 // tests/src/bin/failover/load.rs describes the protocol.
 package main
 

@@ -1,13 +1,17 @@
-"""Grants the role `viewer`, checks, revokes and checks again. See docs/integrate/clients.md."""
+"""Grants the role `viewer`, checks, revokes and checks again. It tests examples/service-config.json."""
 
 import argparse
 import os
 from pathlib import Path
 
 import grpc
-from portcullis.v1 import authorization_pb2, authorization_pb2_grpc, grants_pb2, grants_pb2_grpc
-
 from channel import connect
+from portcullis.v1 import (
+    authorization_pb2,
+    authorization_pb2_grpc,
+    grants_pb2,
+    grants_pb2_grpc,
+)
 
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("endpoints", help="IPv4 addresses with ports, separated by commas")
