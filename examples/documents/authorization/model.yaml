@@ -1,0 +1,4 @@
+schemaFile: schema.zed
+roles:
+  auditor:
+    permissions: [folder#view, document#view]

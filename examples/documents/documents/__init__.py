@@ -1,0 +1,1 @@
+"""Folders and documents in PostgreSQL, with their permissions in Portcullis."""

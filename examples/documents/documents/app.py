@@ -1,0 +1,56 @@
+"""Connects the routes to PostgreSQL and Portcullis, and runs the outbox's worker."""
+
+import logging
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from threading import Event, Thread
+
+from fastapi import FastAPI, Request
+from fastapi.responses import JSONResponse
+from portcullis_client import Client, Error
+from sqlalchemy import Engine, create_engine
+
+from .outbox import Outbox
+from .routes import Services, router
+from .tables import create_tables
+
+logger = logging.getLogger(__name__)
+
+
+def from_environment() -> FastAPI:
+    client = Client(
+        os.environ.get("PORTCULLIS_ENDPOINT", "127.0.0.1:8620"),
+        tenant=os.environ.get("PORTCULLIS_TENANT"),
+        ca_file=os.environ.get("PORTCULLIS_CA_FILE"),
+        api_key=os.environ.get("PORTCULLIS_API_KEY"),
+    )
+    return create_app(connect(os.environ["DATABASE_URL"]), client)
+
+
+def connect(url: str) -> Engine:
+    # A prepared statement's generic plan cannot tell ten IDs from 100,000.
+    return create_engine(url, pool_pre_ping=True, connect_args={"prepare_threshold": None})
+
+
+def create_app(engine: Engine, client: Client) -> FastAPI:
+    create_tables(engine)
+    outbox = Outbox(engine, client)
+
+    @asynccontextmanager
+    async def lifespan(_: FastAPI) -> AsyncIterator[None]:
+        stop = Event()
+        # Exiting in the middle of an attempt is as safe as a crash.
+        Thread(target=outbox.run, args=[stop], daemon=True).start()
+        yield
+        stop.set()
+
+    app = FastAPI(title="Documents", lifespan=lifespan, exception_handlers={Error: _unavailable})
+    app.state.services = Services(engine, client, outbox)
+    app.include_router(router)
+    return app
+
+
+async def _unavailable(_: Request, error: Exception) -> JSONResponse:
+    logger.error("a call to Portcullis failed: %s", error)
+    return JSONResponse({"detail": "try again later"}, 503)
