@@ -1,16 +1,20 @@
 """Responses that a healthy node of this release never sends."""
 
+import asyncio
 import threading
 
 import grpc
 import pytest
 from portcullis_client import (
+    AsyncClient,
     Check,
+    Client,
     InternalError,
     NotFoundError,
     Outcome,
     OutcomeUnknownError,
     UnavailableError,
+    UsageError,
 )
 from portcullis_client._cursors import WatchCursor
 from portcullis_client.v1 import authorization_pb2 as pb
@@ -90,3 +94,28 @@ def test_a_watch_leaves_a_node_that_answers_pings_but_sends_nothing(connect, fak
     monkeypatch.setattr(WatchCursor, "silence_max", 0.05)
     with pytest.raises(NotFoundError, match="resumed"):
         connect(fake_node("Watch", WatchInParts=one_checkpoint), timeout=60).watch("first")
+
+
+def test_closing_the_client_leaves_the_outcome_of_a_running_write_unknown(fake_node):
+    def close_client(*_):
+        client.close()
+        return b""
+
+    client = Client(fake_node("Grants", RevokeGrants=close_client))
+    with pytest.raises(OutcomeUnknownError, match="closed"):
+        client.revoke("g")
+    with pytest.raises(UsageError, match="closed"):
+        client.revoke("g")
+
+
+def test_closing_an_async_client_leaves_the_outcome_of_a_running_write_unknown(fake_node):
+    async def main():
+        def close_client(*_):
+            asyncio.run_coroutine_threadsafe(client.close(), loop).result()
+            return b""
+
+        loop, client = asyncio.get_running_loop(), AsyncClient(fake_node("Grants", RevokeGrants=close_client))
+        with pytest.raises(OutcomeUnknownError, match="closed"):
+            await client.revoke("g")
+
+    asyncio.run(main())

@@ -7,6 +7,8 @@ from uuid import UUID
 import pytest
 from portcullis_client import Client, UsageError, object_ref
 from portcullis_client._security import bearer
+from portcullis_client.v1 import relationships_pb2
+from portcullis_client.v1.relationships_pb2_grpc import RelationshipsStub
 
 
 @pytest.mark.parametrize(
@@ -52,7 +54,13 @@ def test_a_key_may_end_with_a_newline():
     [
         lambda client: client.delete_relationships(resource="document:"),
         lambda client: client.delete_relationships(resource_type="document", subject=""),
+        lambda client: client.delete_relationships(resource="document:a", subject=None),
+        lambda client: client.delete_relationships(resource="document:a", subject=0),
+        lambda client: client.delete_relationships(resource="document:a", relation=None),
+        lambda client: client.delete_relationships(resource=None, relation="viewer"),
+        lambda client: client.delete_relationships(resource_type=None, relation="viewer"),
         lambda client: client.delete_relationships(resource="document:a", resource_type="folder"),
+        lambda client: client.write_schema(None),
         lambda client: client.replace_subjects("document:a", "viewer", ""),
         lambda client: client.write_relationships(touch="document:a#viewer@user:alice"),
         lambda client: client.lookup_resources("user:alice", "view", "document", within=""),
@@ -67,6 +75,19 @@ def test_a_key_may_end_with_a_newline():
 def test_wrong_arguments(connect, dead_endpoint, call):
     with pytest.raises(UsageError):
         call(connect(dead_endpoint))
+
+
+@pytest.mark.parametrize(
+    ("method", "message"),
+    [
+        ("ReadRelationships", relationships_pb2.ReadRelationshipsRequest()),
+        ("ExportRelationships", relationships_pb2.ExportRelationshipsRequest()),
+        ("LoadRelationships", [relationships_pb2.LoadRelationshipsRequest()]),
+    ],
+)
+def test_a_credential_in_metadata_needs_tls(client, method, message):
+    with pytest.raises(UsageError, match="TLS"):
+        getattr(client.stub(RelationshipsStub), method)(message, metadata=[("authorization", "Bearer secret")])
 
 
 def test_a_misspelt_write_option(connect, dead_endpoint):

@@ -69,6 +69,8 @@ class AsyncTransport:
                         call.succeed(attempt, result[1], time.monotonic())
                         return result[0]
                     call.fail(attempt, result, time.monotonic())
+        except UsageError as error:
+            raise call.interrupted(error) from None
         finally:
             for task in running:
                 task.cancel()

@@ -6,6 +6,7 @@ from typing import Any
 
 from ._async_transport import AsyncTransport
 from ._cursors import Cursor
+from ._errors import UsageError
 from ._methods import method_at
 from ._settings import Settings, seconds
 from ._transport import Transport
@@ -48,4 +49,7 @@ class Channel:
         return call
 
     def _with(self, metadata: Pairs | None) -> Settings:
-        return replace(self._settings, metadata=(*self._settings.metadata, *(metadata or ())))
+        pairs = (*self._settings.metadata, *(metadata or ()))
+        if self._settings.tls is None and any(key == "authorization" for key, _ in pairs):
+            raise UsageError("`authorization` metadata is sent over TLS only: give `ca_file`")
+        return replace(self._settings, metadata=pairs)

@@ -4,6 +4,7 @@ import copy
 from collections.abc import Callable, Generator, Iterable
 from contextlib import closing
 from datetime import datetime
+from types import EllipsisType
 from typing import Self, Unpack, cast
 
 import grpc
@@ -228,14 +229,19 @@ class Client:
     def delete_relationships(
         self,
         *,
-        resource: str | None = None,
-        resource_type: str | None = None,
-        relation: str | None = None,
-        subject: str | None = None,
+        resource: str | EllipsisType = ...,
+        resource_type: str | EllipsisType = ...,
+        relation: str | EllipsisType = ...,
+        subject: str | EllipsisType = ...,
         **options: Unpack[WriteOptions],
     ) -> DeleteRelationshipsResponse:
-        """Atomically deletes the relationships that match every given field, or none if more than 100,000 do."""
-        request = requests.delete(requests.relationship_filter(resource, resource_type, relation, subject), options)
+        """Atomically deletes the relationships that match every given field, or none if more than 100,000 do.
+
+        A field that is `None` is an error, because a missing value would otherwise match everything.
+        """
+        request = requests.delete(
+            options, resource=resource, resource_type=resource_type, relation=relation, subject=subject
+        )
         return cast(DeleteRelationshipsResponse, self._transport.unary(self._settings, *request))
 
     def replace_subjects(

@@ -121,6 +121,10 @@ class Call:
         if self._due is None and not self._running:
             raise self._outcome(self._gave_up(failure))
 
+    def interrupted(self, error: errors.UsageError) -> Exception:
+        """Returns the error of a call whose client was closed. A `UsageError` would say that nothing was sent."""
+        return self._outcome(errors.UnavailableError(str(error))) if self._may_have_applied else error
+
     def _choose(self, now: float) -> Node | None:
         def rank(node: Node) -> tuple[int, bool, bool, bool, float]:
             is_follower = self._leader is None or str(node.address) != self._leader

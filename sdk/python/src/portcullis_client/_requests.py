@@ -3,6 +3,7 @@
 import json
 from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
+from types import EllipsisType
 from typing import Any, NamedTuple, TypedDict
 
 from ._cursors import Cursor, LookupCursor, WatchCursor
@@ -119,7 +120,11 @@ def read(selected: RelationshipFilter, consistency: Consistency | None) -> Reque
     return _method("Relationships/ReadRelationships"), request
 
 
-def delete(selected: RelationshipFilter, options: WriteOptions) -> Request:
+def delete(options: WriteOptions, **fields: str | EllipsisType) -> Request:
+    for name, value in fields.items():
+        if value is None:
+            raise UsageError(f"`{name}` is `None`: give a value, or leave it out to match any")
+    selected = relationship_filter(**{name: None if value is ... else value for name, value in fields.items()})
     request = relationships_pb2.DeleteRelationshipsRequest(filter=selected, options=_options(**options))
     return _method("Relationships/DeleteRelationships"), request
 
@@ -143,6 +148,9 @@ def watch(tenant: str, since: str | None, object_types: Iterable[str], **fields:
 
 
 def write_schema(schema: str, options: WriteOptions) -> Request:
+    # Protobuf would send an empty schema, which removes the stored one.
+    if schema is None:
+        raise UsageError("`schema` is `None`: give its text")
     return _method("Schemas/WriteSchema"), schemas_pb2.WriteSchemaRequest(schema=schema, options=_options(**options))
 
 

@@ -122,6 +122,6 @@ def seconds(name: str, value: Seconds) -> float:
 
 def unless_empty(name: str, value: str | None) -> str:
     """Returns the field for an optional argument. An empty one would silently mean the default, such as everything."""
-    if value == "":
+    if value is not None and not value:
         raise UsageError(f"`{name}` is empty: give a value, or leave it out")
     return value or ""

@@ -57,6 +57,8 @@ class Transport:
                     call.succeed(running.pop(rpc), headers_of(rpc.initial_metadata()), time.monotonic())
                     return rpc.result()
                 call.fail(running.pop(rpc), _failure(rpc), time.monotonic())
+        except UsageError as error:
+            raise call.interrupted(error) from None
         finally:
             for rpc in running:
                 rpc.cancel()
