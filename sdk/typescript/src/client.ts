@@ -317,7 +317,7 @@ export class Client {
     known(options, ["signal", "since", "kinds", "objectTypes", "relationships", "checkpointEveryMs"]);
     const { since, checkpointEveryMs } = options;
     const request = create(WatchRequestSchema, {
-      since,
+      since: since === undefined ? "" : text("since", since),
       kinds: list("kinds", options.kinds ?? []),
       objectTypes: list("objectTypes", options.objectTypes ?? []),
       relationships: list("relationships", options.relationships ?? []).map(toFilter),
@@ -359,6 +359,7 @@ function lookupFields({ consistency, context, strict = true }: LookupOptions): {
   context: string;
   strict: boolean;
 } {
+  if (typeof strict !== "boolean") throw usage("`strict` must be true or false");
   return { consistency: toConsistency(consistency), context: toJson("context", context), strict };
 }
 

@@ -21,7 +21,7 @@ export interface GuardOptions {
   /** Returns the parameters of caveats. */
   context?: FromRequest<Context>;
   /** Receives the cause of a 503. By default, it is written to the console. */
-  onUnavailable?: (error: PortcullisError, request: Request) => void;
+  onUnavailable?: (error: PortcullisError, request: Request) => unknown;
 }
 
 /**
@@ -49,7 +49,10 @@ export function guard(client: Client, options: GuardOptions): RequestHandler {
     } catch (error) {
       if (!(error instanceof PortcullisError) || !["unavailable", "too_old", "resource_exhausted"].includes(error.kind))
         throw error;
-      onUnavailable(error, request);
+      // An unhandled rejection would end the process, and waiting for the callback would delay the response.
+      Promise.resolve(onUnavailable(error, request)).catch((cause: unknown) => {
+        console.error("portcullis: `onUnavailable` failed:", cause);
+      });
       return 503;
     }
   }

@@ -55,7 +55,7 @@ export class ClusterTransport implements Transport {
     const request = this.#complete(method, input);
     const policy = { ...this.#policy(request, signal), isHedged: isDecision(method), isWrite: isWrite(method) };
     if (timeoutMs !== undefined) policy.timeoutMs = duration("timeoutMs", timeoutMs);
-    if (policy.isWrite && !writeOptionsOf(request)?.idempotencyKey) {
+    if (policy.isWrite && !takesGeneratedKey(method)) {
       policy.isRetryable = (failure) => isRetryable(failure) && changedNothing(failure);
     } else if (timeoutMs === undefined && isRemoval(method, request)) {
       policy.removalTimeoutMs = this.settings.removalTimeoutMs;

@@ -162,13 +162,15 @@ test("the guard passes on only an allow", async (t) => {
     resourceId: (request) => request.params.id,
     onUnavailable: (error) => causes.push(error.kind),
   };
+  const unreachable = clientFor(t, { endpoints: [down.endpoint], timeoutMs: 100 });
   const app = express().set("env", "test");
   for (const [name, itsClient, options] of [
     ["plain", client, {}],
     ["office", client, { context: async () => ({ ip: "office" }) }],
     ["misspelt", client, { permission: "veiw" }],
     ["throws", client, { user: () => Promise.reject(undefined) }],
-    ["down", clientFor(t, { endpoints: [down.endpoint], timeoutMs: 100 }), {}],
+    ["down", unreachable, {}],
+    ["unreported", unreachable, { onUnavailable: () => Promise.reject(new Error("the report failed")) }],
   ]) {
     app.get(`/${name}/:id`, guard(itsClient, { ...defaults, ...options }), (_, response) => response.send("secret"));
   }
@@ -189,6 +191,7 @@ test("the guard passes on only an allow", async (t) => {
     ["misspelt/plan", "alice", 500],
     ["throws/plan", "alice", 500],
     ["down/plan", "alice", 503],
+    ["unreported/plan", "alice", 503],
   ]) {
     const headers = user === undefined ? {} : { "X-User": user };
     const response = await fetch(`http://127.0.0.1:${http.address().port}/${path}`, { headers });

@@ -86,6 +86,20 @@ test("a write without a key is not repeated once it may have been applied", asyn
   assert.equal(calls, 1);
 });
 
+test("the caller's key does not make a write that returns a secret repeatable", async (t) => {
+  let calls = 0;
+  function loseFirst(...call) {
+    if (calls++ > 0) throw new ConnectError("the key was used for a different request", Code.InvalidArgument);
+    nodes[0].drop();
+    return never(...call);
+  }
+  const { client, nodes } = await serving(t, Credentials.method.createApiKey, [loseFirst]);
+  await assert.rejects(client.stub(Credentials).createApiKey({ options: { idempotencyKey: "mine" } }), {
+    reason: "OUTCOME_UNKNOWN",
+  });
+  assert.equal(calls, 1);
+});
+
 test("a removal outlasts the usual timeout", async (t) => {
   let firstAt;
   function revoke() {

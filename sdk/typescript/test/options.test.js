@@ -88,6 +88,9 @@ test("arguments that would default to everything or forever are rejected", async
     () => check({ consistency: "fast" }),
     () => check({ consistency: { atLeastAsFresh: undefined } }),
     () => all(client.lookupResources("user:a", "view", "document", { within: "" })),
+    () => all(client.lookupResources("user:a", "view", "document", { strict: null })),
+    () => all(client.watch({ since: "" })),
+    () => all(client.watch({ since: null })),
     () => client.stub(Schemas).readSchema({}, { headers: { authorization: "Bearer k" } }),
     async () => client.forTenant(undefined),
   ]) {
