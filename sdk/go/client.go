@@ -21,6 +21,7 @@ type Client struct {
 	hedges         *hedgeBudget
 	identity       *clusterIdentity
 	tenant         string
+	lacksTenant    bool
 	timeout        time.Duration
 	removalTimeout time.Duration
 	maxDecisionAge time.Duration
@@ -60,16 +61,24 @@ func New(options Options) (*Client, error) {
 	}, nil
 }
 
-// ForTenant returns a client for another tenant that shares this client's connections. An empty name has the meaning
-// that it has in [Options].
+// ForTenant returns a client for another tenant that shares this client's connections. If the name is empty, its
+// calls fail with [ErrInvalid], so that a missing name cannot select the default tenant.
 func (c *Client) ForTenant(tenant string) *Client {
 	other := *c
-	other.tenant = tenant
+	other.tenant, other.lacksTenant = tenant, tenant == ""
 	return &other
 }
 
 // Tenant returns the tenant of calls that name none.
 func (c *Client) Tenant() string {
+	return c.tenant
+}
+
+// tenantFor returns the tenant for a method's requests that name none. In the audit log, a tenant would be a filter.
+func (c *Client) tenantFor(method string) string {
+	if strings.HasPrefix(method, "/portcullis.v1.Audit/") {
+		return ""
+	}
 	return c.tenant
 }
 
@@ -79,16 +88,17 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// outgoingMetadata returns the caller's metadata with the client's credential.
+// outgoingMetadata returns the caller's metadata with the client's credential, unless it has its own.
 func (c *Client) outgoingMetadata(ctx context.Context) (metadata.MD, error) {
 	outgoing, ok := metadata.FromOutgoingContext(ctx)
 	if !ok {
 		outgoing = metadata.MD{}
 	}
-	if !c.isSecure && len(outgoing.Get("authorization")) > 0 {
+	hasCredential := len(outgoing.Get("authorization")) > 0
+	if hasCredential && !c.isSecure {
 		return nil, invalid("the context has `authorization` metadata, which is sent over TLS only: set CAFile")
 	}
-	if c.token == nil {
+	if hasCredential || c.token == nil {
 		return outgoing, nil
 	}
 	limited, cancel := context.WithTimeout(ctx, c.timeout)

@@ -271,6 +271,33 @@ func TestStubsUseTheTenantAndLeaveTheRequestUnchanged(t *testing.T) {
 	}
 }
 
+func TestAnEmptyNameDoesNotSelectTheDefaultTenant(t *testing.T) {
+	client, ctx := withSchema(t), t.Context()
+	unnamed := client.ForTenant("")
+	fails(t, errorOf(unnamed.IsAllowed(ctx, "user:alice", "view", "document:plan")), portcullis.ErrInvalid, "")
+	fails(t, errorOf(unnamed.DeleteObject(ctx, "document:plan")), portcullis.ErrInvalid, "")
+	fails(t, errorOf(collect(unnamed.ReadRelationships(ctx, portcullis.Filter{Relation: "viewer"}))), portcullis.ErrInvalid, "")
+	fails(t, errorOf(pb.NewRelationshipsClient(unnamed).LoadRelationships(ctx)), portcullis.ErrInvalid, "")
+	equal(t, errorOf(unnamed.ForTenant(client.Tenant()).IsAllowed(ctx, "user:alice", "view", "document:plan")), nil)
+}
+
+func TestTheTenantDoesNotFilterTheAuditLog(t *testing.T) {
+	client := withSchema(t)
+	other := portcullistest.NewClient(t)
+	equal(t, other.CreateRole(t.Context(), "elsewhere", []string{"document#view"}), nil)
+	mentions := func(request *pb.ReadRecordsRequest) bool {
+		records := must(pb.NewAuditClient(client).ReadRecords(t.Context(), request))(t)
+		for message, err := records.Recv(); err != io.EOF; message, err = records.Recv() {
+			if strings.Contains(must(message, err)(t).String(), other.Tenant()) {
+				return true
+			}
+		}
+		return false
+	}
+	equal(t, mentions(&pb.ReadRecordsRequest{Tenant: client.Tenant()}), false)
+	equal(t, mentions(&pb.ReadRecordsRequest{}), true)
+}
+
 func TestALateDecisionIsDiscarded(t *testing.T) {
 	tenant := withSchema(t, "document:plan#viewer@user:alice").Tenant()
 	options := portcullis.Options{Endpoints: []string{portcullistest.Shared(t).Endpoint}, Tenant: tenant, Timeout: time.Minute, MaxDecisionAge: 1}

@@ -116,6 +116,9 @@ type call struct {
 
 // run attempts a call until it succeeds, fails for good or times out, and returns the last attempt if a node answered it.
 func (c *Client) run(ctx context.Context, policy policy, tenant string, send sender) (*attempt, error) {
+	if c.lacksTenant {
+		return nil, invalid("ForTenant got an empty name: give the tenant's ID")
+	}
 	call := c.newCall(ctx, policy, tenant)
 	outgoing, err := c.outgoingMetadata(ctx)
 	if err != nil {

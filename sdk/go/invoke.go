@@ -23,7 +23,7 @@ var _ grpc.ClientConnInterface = (*Client)(nil)
 //
 // A write that takes no idempotency key, such as one that returns a secret, is not repeated once it may have been applied.
 func (c *Client) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
-	message, tenant, err := prepare(request, c.tenant)
+	message, tenant, err := prepare(request, c.tenantFor(method))
 	if err != nil {
 		return err
 	}

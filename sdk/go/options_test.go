@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc/metadata"
 )
 
 func TestInvalidOptionsAreRefused(t *testing.T) {
@@ -38,6 +40,23 @@ func TestInvalidOptionsAreRefused(t *testing.T) {
 		_, err := New(c.options)
 		if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), c.message) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("expected %q, got %v", c.message, err)
+		}
+	}
+}
+
+func TestTheCredentialOfACallReplacesThatOfTheClient(t *testing.T) {
+	client, err := New(Options{Endpoints: []string{"localhost:1"}, TLS: &tls.Config{}, APIKey: "service"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	for expected, ctx := range map[string]context.Context{
+		"Bearer service": t.Context(),
+		"Bearer user":    metadata.AppendToOutgoingContext(t.Context(), "authorization", "Bearer user"),
+	} {
+		outgoing, err := client.outgoingMetadata(ctx)
+		if sent := strings.Join(outgoing.Get("authorization"), ","); err != nil || sent != expected {
+			t.Errorf("sent %q instead of %q, with the error %v", sent, expected, err)
 		}
 	}
 }

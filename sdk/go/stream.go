@@ -66,7 +66,7 @@ func (s *responseStream) SendMsg(request any) (err error) {
 	if s.request != nil {
 		return invalid("`%s` takes one request", s.method)
 	}
-	if s.request, s.tenant, err = prepare(request, s.client.tenant); err == nil {
+	if s.request, s.tenant, err = prepare(request, s.client.tenantFor(s.method)); err == nil {
 		err = s.open()
 	}
 	if err != nil {
