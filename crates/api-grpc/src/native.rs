@@ -231,6 +231,8 @@ services! {
         fn export_relationships(v1::ExportRelationshipsRequest) -> Messages<v1::ExportRelationshipsResponse>;
         fn write_relationships(v1::WriteRelationshipsRequest) -> v1::WriteRelationshipsResponse;
         fn delete_relationships(v1::DeleteRelationshipsRequest) -> v1::DeleteRelationshipsResponse;
+        fn replace_subjects(v1::ReplaceSubjectsRequest) -> v1::ReplaceSubjectsResponse;
+        fn delete_object(v1::DeleteObjectRequest) -> v1::DeleteObjectResponse;
         fn read_relationships(v1::ReadRelationshipsRequest) -> v1::ReadRelationshipsResponse;
     }
     reports_server::{Reports, ReportsServer} {

@@ -53,6 +53,7 @@ mod macros;
 mod audit;
 mod contextual;
 mod lookups;
+mod objects;
 mod shards;
 
 impl Client {

@@ -9,7 +9,7 @@ use portcullis_schema::Edition;
 use crate::elevation::Elevation;
 use crate::import::Record;
 use crate::metadata::{Annotatable, Reserved};
-use crate::outcome::{Counts, Deleted, Imported, Redelivered, WrittenRole};
+use crate::outcome::{Counts, Deleted, DeletedObject, Imported, Redelivered, WrittenRole};
 use crate::{Effect, Refusal, State, Unreadable, WriteSet, idp};
 
 use declaration::commands;
@@ -56,9 +56,11 @@ pub(crate) use crate::rbac::revoke_grants::revoke;
 pub use crate::rbac::start_grants::{DueStart, StartGrants};
 pub(crate) use crate::rbac::subject::check_subject;
 pub use crate::rbac::update_role::UpdateRole;
+pub use crate::relationships::delete_object::DeleteObject;
 pub use crate::relationships::delete_relationships::DeleteRelationships;
 pub use crate::relationships::delete_tuples::DeleteTuples;
 pub use crate::relationships::expire_relationships::{DueRelationship, ExpireRelationships};
+pub use crate::relationships::replace_subjects::ReplaceSubjects;
 pub use crate::relationships::typed::{check_filter, check_relationship, check_storable, check_tuple};
 pub use crate::relationships::write_relationships::{Update, WriteRelationships};
 pub use crate::relationships::write_schema::WriteSchema;
@@ -151,6 +153,9 @@ commands! {
         RotateWebhookSecret(RotateWebhookSecret) -> () = tenant(WEBHOOK_ROTATION, AddsNot, Free, Stamps, Writes),
             blank { it.previous_sealed_secret.clear(); it.sealed_secret.clear(); };
         Shard(Box<crate::shard::Step>) = it.declaration(), blank { it.blank_secrets(); };
+        ReplaceSubjects(ReplaceSubjects) -> Counts =
+            tenant(OBJECT_WRITES, it.adds(), Quota::Replacement(it), Stamps, Removes);
+        DeleteObject(DeleteObject) -> DeletedObject = tenant(OBJECT_WRITES, AddsNot, Free, Stamps, RemovesAll);
     }
 }
 
@@ -240,6 +245,15 @@ impl Command {
     /// Refuses additions that may remove access. Explicit removals are not checked here.
     pub(crate) fn check_only_adds<S: State>(&self, state: &S, tenant: &TenantId) -> Result<(), Stop> {
         if let Self::WriteRelationships(command) = self { command.check_only_adds(state, tenant) } else { Ok(()) }
+    }
+
+    /// Returns the updates of relationships that the command spells out.
+    pub fn updates(&self) -> &[Update] {
+        if let Self::WriteRelationships(write) | Self::ReplaceSubjects(ReplaceSubjects { kept: write, .. }) = self {
+            &write.updates
+        } else {
+            &[]
+        }
     }
 
     /// Returns the command's name in the audit log. Names must never change.

@@ -37,6 +37,10 @@ impl Demand {
             QuotaClass::Grant => Self::GRANT,
             QuotaClass::Bytes | QuotaClass::Import(_) => Self::BYTES,
             QuotaClass::Updates(updates) => Self::of_updates(state, envelope, updates)?,
+            // One deletion more than there are additions shows that nothing is added on balance.
+            QuotaClass::Replacement(replace) => {
+                Self::of_updates(state, envelope, &replace.updates_in(state, tenant, replace.kept.updates.len() + 1)?)?
+            }
             QuotaClass::Schema(write) => Self::of_schema(state, tenant, write)?,
             // One rule can hide another, so only the first rules certainly do not narrow.
             QuotaClass::Routes if state.routes(tenant)?.is_empty() => Self::BYTES,

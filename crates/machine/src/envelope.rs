@@ -145,6 +145,8 @@ pub mod since {
     pub const DISCARDED_GRANTS: u32 = 10;
     /// Tenants can live in shards other than the root.
     pub const SHARDS: u32 = 10;
+    /// One command replaces the subjects of a relation, and one deletes an object.
+    pub const OBJECT_WRITES: u32 = 10;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

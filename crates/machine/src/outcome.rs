@@ -52,6 +52,10 @@ pub enum Outcome {
         records: u64,
         added: u64,
     },
+    DeletedObject {
+        deleted: u64,
+        revoked: u64,
+    },
 }
 
 /// The result of one kind of command. [`Outcome`] is its form on disk and between nodes.
@@ -94,6 +98,13 @@ pub struct Counts {
 pub struct Deleted {
     pub deleted: u64,
     pub more: bool,
+}
+
+/// The number of an object's relationships that were deleted, and of its grants that were revoked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DeletedObject {
+    pub deleted: u64,
+    pub revoked: u64,
 }
 
 /// The number of dead letters that were scheduled for redelivery.
@@ -139,6 +150,7 @@ outputs! {
     Box<Offboarded>: [ended] = [Offboarded(ended)];
     Counts: [Self { created, deleted }] = [Relationships { created, deleted }];
     Deleted: [Self { deleted, more }] = [Deleted { deleted, more }];
+    DeletedObject: [Self { deleted, revoked }] = [DeletedObject { deleted, revoked }];
     Redelivered: [Self { events }] = [Redelivered { events }];
     Imported: [Self { records, added }] = [Imported { records, added }];
     WrittenExternal: [Self { external, capped }] = [External { external, capped }];

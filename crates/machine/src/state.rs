@@ -86,6 +86,8 @@ pub trait State: crate::idp::Records + crate::shard::Records {
     fn grant(&self, tenant: &TenantId, grant: &GrantId) -> Read<Option<Grant>>;
     /// Up to `max` live grants that match, in the order of their ids.
     fn live_grants(&self, tenant: &TenantId, filter: &GrantFilter, max: usize) -> Read<Vec<Grant>>;
+    /// Up to `max` live grants to usersets of `object`, in no particular order.
+    fn userset_grants(&self, tenant: &TenantId, object: &Object, max: usize) -> Read<Vec<Grant>>;
     fn lock(&self, tenant: &TenantId, lock: &LockId) -> Read<Option<Lock>>;
     /// The locks of a tenant, in the order of their ids. There are few.
     fn locks(&self, tenant: &TenantId) -> Read<Vec<Lock>>;

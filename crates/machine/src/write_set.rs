@@ -59,6 +59,8 @@ pub enum Touch {
     StrictGrants(TenantId),
     /// The route rules: every decision for a gateway.
     Routes(TenantId),
+    /// Every grant to a userset of this object.
+    UsersetGrants(TenantId, Object),
 }
 
 /// The holders of grants under strict entitlements that a removal may affect.
@@ -83,6 +85,7 @@ impl Touch {
             | Self::Schema(tenant)
             | Self::Routes(tenant)
             | Self::StrictGrants(tenant)
+            | Self::UsersetGrants(tenant, _)
             | Self::Lock(tenant, _)
             | Self::Risk(tenant, _)
             | Self::Deactivation(tenant, _)
@@ -102,6 +105,7 @@ impl Touch {
             | Self::Grant(..)
             | Self::WholeGrant { .. }
             | Self::Grants(..)
+            | Self::UsersetGrants(..)
             | Self::Schema(_)
             | Self::Lock(..)
             | Self::WholeLock { .. }
@@ -123,6 +127,9 @@ impl Touch {
                     && *scope == grant.scope
             }
             Self::Grants(tenant, filter) => tenant == owner && filter.matches(grant),
+            Self::UsersetGrants(tenant, of) => {
+                tenant == owner && matches!(&grant.subject, Subject::Userset { object, .. } if object == of)
+            }
             Self::Role(..)
             | Self::Relationship(..)
             | Self::Relationships(..)

@@ -213,7 +213,15 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
             })
         }
         Some(Action::RotateWebhookSecret(_)) => Action::Shard(Box::new(shard::Step::StampTime(shard::StampTime))),
-        Some(Action::Shard(_)) => return None,
+        Some(Action::Shard(_)) => Action::ReplaceSubjects(command::ReplaceSubjects {
+            resource: "group:g".parse().unwrap(),
+            relation: "member".parse().unwrap(),
+            kept: command::WriteRelationships { updates: Vec::new() },
+        }),
+        Some(Action::ReplaceSubjects(_)) => {
+            Action::DeleteObject(command::DeleteObject { object: "user:a".parse().unwrap() })
+        }
+        Some(Action::DeleteObject(_)) => return None,
     })
 }
 

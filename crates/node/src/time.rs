@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use portcullis_consensus::{NodeRole, NodeStatus};
-use portcullis_machine::command::{TimeUse, Update, WriteRelationships};
+use portcullis_machine::command::{TimeUse, Update};
 use portcullis_machine::idp::SIGNAL_RETENTION_MS;
 use portcullis_machine::import::Record;
 use portcullis_machine::{Command, since};
@@ -267,13 +267,10 @@ fn first_expiry(command: &Command, after: Timestamp) -> Option<Timestamp> {
     };
     match command {
         Command::ImportRecords(import) => import.records.iter().filter_map(end).filter(|ends| *ends > after).min(),
-        Command::WriteRelationships(WriteRelationships { updates }) => {
-            updates.iter().filter_map(expiry).filter(|expires| *expires > after).min()
-        }
         Command::Idp(step) if let Some(signal) = step.signal() => {
             Some(signal.received.issued.plus_ms(SIGNAL_RETENTION_MS)).filter(|expires| *expires > after)
         }
-        _ => None,
+        _ => command.updates().iter().filter_map(expiry).filter(|expires| *expires > after).min(),
     }
 }
 

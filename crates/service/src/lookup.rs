@@ -189,8 +189,10 @@ impl ActiveLookup {
 
     fn require_known_types(&self) -> Result<(), Error> {
         let Some(schema) = self.lookup.served().schema(&self.tenant) else {
-            let message =
-                format!("tenant `{}` has no schema to validate types with: write one, or omit `strict`", self.tenant);
+            let message = format!(
+                "tenant `{}` has no schema to validate types with: write one, or turn `strict` off",
+                self.tenant
+            );
             return Err(Error::new(Code::FailedPrecondition, "TYPE_NOT_FOUND", message));
         };
         let require = |object_type: &TypeName, relation: Option<&RelationName>| {

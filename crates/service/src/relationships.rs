@@ -1,6 +1,7 @@
 //! Relationships: the writes that other APIs share, and `portcullis.v1.Relationships`.
 
 mod bulk;
+mod objects;
 pub(crate) mod reading;
 mod schema_check;
 

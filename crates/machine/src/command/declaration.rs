@@ -1,6 +1,6 @@
 //! The facts that each command declares, and the macro that derives everything else from them.
 
-use super::{ImportRecords, SetRisk, Update, WriteSchema};
+use super::{ImportRecords, ReplaceSubjects, SetRisk, Update, WriteSchema};
 use crate::elevation::ReviewRequest;
 use crate::idp::Provision;
 
@@ -55,6 +55,7 @@ pub enum QuotaClass<'a> {
     Approval,
     Review(&'a ReviewRequest),
     Updates(&'a [Update]),
+    Replacement(&'a ReplaceSubjects),
     Members(&'a Provision),
     Import(&'a ImportRecords),
     Schema(&'a WriteSchema),
@@ -120,6 +121,7 @@ impl QuotaClass<'_> {
     pub fn items(self) -> usize {
         match self {
             Self::Updates(updates) => updates.len(),
+            Self::Replacement(replace) => replace.kept.updates.len(),
             Self::Members(change) => change.add.len() + change.remove.len(),
             Self::Import(import) => import.records.len(),
             Self::Free

@@ -134,6 +134,12 @@ impl State for Memory {
         Ok(live.filter(|grant| filter.matches(grant)).take(max).cloned().collect())
     }
 
+    fn userset_grants(&self, tenant: &TenantId, of: &Object, max: usize) -> Read<Vec<Grant>> {
+        let live = self.live_grants(tenant, &GrantFilter::default(), usize::MAX)?.into_iter();
+        let is_of = |grant: &Grant| matches!(&grant.subject, Subject::Userset { object, .. } if object == of);
+        Ok(live.filter(is_of).take(max).collect())
+    }
+
     fn lock(&self, tenant: &TenantId, lock: &LockId) -> Read<Option<Lock>> {
         Ok(self.contents(tenant).and_then(|contents| contents.locks.get(lock).cloned()))
     }

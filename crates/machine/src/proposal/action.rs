@@ -108,6 +108,8 @@ actions! {
     Idp(Box<idp::Step>),
     RotateWebhookSecret(command::RotateWebhookSecret),
     Shard(Box<crate::shard::Step>),
+    ReplaceSubjects(command::ReplaceSubjects),
+    DeleteObject(command::DeleteObject),
     ; leader only:
     StartGrants, ExpireGrants, CompactHistory, ExpireRelationships, ExpireLocks, NoteDeliveries, RestoreCluster,
     PruneChanges, SkipEntry, SetHistoryRetention

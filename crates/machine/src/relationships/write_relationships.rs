@@ -56,7 +56,7 @@ impl Update {
     }
 
     /// Returns the relationship's qualifier after the update, or `None` for a deletion.
-    fn qualifier_after(&self) -> Option<Qualifier> {
+    pub(super) fn qualifier_after(&self) -> Option<Qualifier> {
         match self {
             Self::Create(_) | Self::Touch(_) => Some(Qualifier::default()),
             Self::CreateQualified(tuple) | Self::TouchQualified(tuple) | Self::CreateIfAbsent(tuple) => {

@@ -3,6 +3,7 @@
 //! After an accident has removed access, revoking that access changes nothing, or is refused. Undoing the accident must not undo
 //! the revocation too.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use portcullis_model::{GrantId, Relationship};
@@ -79,9 +80,13 @@ fn named<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect
     let delete = |relationship| Effect::DeleteRelationship { tenant: tenant.clone(), relationship };
     let mut effects = Vec::new();
     let mut grants = Vec::new();
-    if let Command::WriteRelationships(write) = &change.command {
+    if matches!(change.command, Command::WriteRelationships(_) | Command::ReplaceSubjects(_)) {
+        let updates = match &change.command {
+            Command::ReplaceSubjects(replace) => Cow::Owned(replace.updates_in(state, tenant, ALL)?),
+            command => Cow::Borrowed(command.updates()),
+        };
         let mut later = BTreeSet::new();
-        for update in write.updates.iter().rev().filter(|update| later.insert(update.relationship())) {
+        for update in updates.iter().rev().filter(|update| later.insert(update.relationship())) {
             let relationship = update.relationship();
             let restored = state.qualifier(tenant, update.relationship())?;
             let is_written = |effect: &Effect| effect.written().is_some_and(|(_, written)| written == relationship);
@@ -112,6 +117,7 @@ fn named<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect
             match touch {
                 Touch::Grant(_, id) => grants.extend(state.grant(tenant, &id)?.filter(|grant| grant.state.is_live())),
                 Touch::Grants(_, filter) => grants.extend(state.live_grants(tenant, &filter, ALL)?),
+                Touch::UsersetGrants(_, object) => grants.extend(state.userset_grants(tenant, &object, ALL)?),
                 Touch::Relationships(_, filter) => {
                     effects.extend(state.relationships(tenant, &filter, ALL)?.into_iter().map(delete));
                 }
@@ -139,7 +145,8 @@ fn is_partial(change: &Change) -> bool {
     reason = "only grants, relationships and deactivations need more than the general rule"
 )]
 fn decided_again<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect>> {
-    let is_named = matches!(change.command, Command::WriteRelationships(_) | Command::DeleteRole(_));
+    let is_named =
+        matches!(change.command, Command::WriteRelationships(_) | Command::ReplaceSubjects(_) | Command::DeleteRole(_));
     if is_named || is_partial(change) {
         return Ok(Vec::new());
     }

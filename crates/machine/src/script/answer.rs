@@ -51,6 +51,7 @@ fn outcome(outcome: &Outcome) -> String {
             listed(&ended.relationships, " "),
             if ended.more { "; more remain" } else { "" }
         ),
+        Outcome::DeletedObject { deleted, revoked } => format!("{deleted} deleted, {revoked} revoked"),
         Outcome::Imported { records, added } => format!("{added} added, {records} imported"),
         Outcome::Redelivered { events } => format!("{events} told again"),
     }

@@ -12,12 +12,12 @@ use super::arguments::{create_grant, end, grant_filter, milliseconds, parsed, ro
 use super::{LineError, Settings, access_review, alert, elevation, number, numbers, webhook};
 use crate::command::{
     AdmitByToken, AdmitNode, CompactHistory, ConfigureLeases, ConfigureTenant, CreateJoinToken, CreateLock,
-    CreateTenant, DeactivateSubject, DeleteLock, DeleteRelationships, DeleteRole, DeleteTenant, DeleteTuples,
-    DropAuthority, DueEnd, DueLock, DueRelationship, DueStart, EraseSubject, ExpireGrants, ExpireLocks,
-    ExpireRelationships, Initialise, InstallAuthority, OffboardSubject, RaiseVersion, ReactivateSubject, ResetTime,
-    RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetHistoryRetention,
-    SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases, SkipEntry, StartGrants, Update, WitnessHead,
-    WriteRelationships, WriteRoutes, WriteSchema,
+    CreateTenant, DeactivateSubject, DeleteLock, DeleteObject, DeleteRelationships, DeleteRole, DeleteTenant,
+    DeleteTuples, DropAuthority, DueEnd, DueLock, DueRelationship, DueStart, EraseSubject, ExpireGrants, ExpireLocks,
+    ExpireRelationships, Initialise, InstallAuthority, OffboardSubject, RaiseVersion, ReactivateSubject,
+    ReplaceSubjects, ResetTime, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey,
+    SetHistoryRetention, SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases, SkipEntry, StartGrants, Update,
+    WitnessHead, WriteRelationships, WriteRoutes, WriteSchema,
 };
 use crate::{Command, Envelope, Fact, Idempotency, Observed, Precondition, Target};
 
@@ -321,6 +321,12 @@ fn command(text: &str) -> Result<Command, LineError> {
             };
             Command::DeleteTuples(DeleteTuples { filter: filter.parse()?, max: number(max)?, partly })
         }
+        ["replace-subjects", resource, relation, subjects @ ..] => {
+            let touch = |subject| format!("{resource}#{relation}@{subject}").parse().map(Update::touch);
+            let kept = WriteRelationships { updates: subjects.iter().map(touch).collect::<Result<_, _>>()? };
+            Command::ReplaceSubjects(ReplaceSubjects { resource: resource.parse()?, relation: relation.parse()?, kept })
+        }
+        ["delete-object", object] => Command::DeleteObject(DeleteObject { object: object.parse()? }),
         ["raise-alert", words @ ..] => return alert::raise(words),
         _ => return webhook::command(&words),
     })

@@ -18,11 +18,12 @@ use proptest::test_runner::{Config, RngAlgorithm, RngSeed, TestRunner};
 
 use crate::command::{
     AdmitByToken, AdmitNode, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
-    CreateLock, CreateRole, CreateTenant, CreateWebhook, DeleteLock, DeleteRelationships, DeleteRole, DeleteTenant,
-    DeleteTuples, DeleteWebhook, Deliveries, DropAuthority, DueEnd, DueLock, DueRelationship, DueStart, End,
-    ExpireGrants, ExpireLocks, ExpireRelationships, Initialise, InstallAuthority, NoteDeliveries, RaiseAlert,
-    RaiseVersion, RedeliverEvents, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey,
-    SetNotBefore, SetRisk, SettleLeases, StartGrants, Update, UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
+    CreateLock, CreateRole, CreateTenant, CreateWebhook, DeleteLock, DeleteObject, DeleteRelationships, DeleteRole,
+    DeleteTenant, DeleteTuples, DeleteWebhook, Deliveries, DropAuthority, DueEnd, DueLock, DueRelationship, DueStart,
+    End, ExpireGrants, ExpireLocks, ExpireRelationships, Initialise, InstallAuthority, NoteDeliveries, RaiseAlert,
+    RaiseVersion, RedeliverEvents, ReplaceSubjects, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken,
+    RotateSigningKey, SetNotBefore, SetRisk, SettleLeases, StartGrants, Update, UpdateRole, WitnessHead,
+    WriteRelationships, WriteSchema,
 };
 use crate::elevation::{Elevation, RoleContents, WriteRole};
 use crate::memory::Memory;
@@ -377,6 +378,10 @@ fn plain() -> impl Strategy<Value = Command> {
             .prop_map(|filter| Command::DeleteRelationships(DeleteRelationships { filter })),
         1 => (named::<TupleFilter>(WIDE), 0..3_u64, any::<bool>())
             .prop_map(|(filter, max, partly)| Command::DeleteTuples(DeleteTuples { filter, max, partly })),
+        1 => (named::<Relationship>(RELATIONSHIPS), vec(update(), 0..3)).prop_map(|(Relationship { resource, relation, .. }, updates)| {
+            Command::ReplaceSubjects(ReplaceSubjects { resource, relation, kept: WriteRelationships { updates } })
+        }),
+        1 => named(&["group:a", "user:u0", "document:d0", "folder:f0"]).prop_map(|object| Command::DeleteObject(DeleteObject { object })),
         1 => named::<String>(SCHEMAS).prop_map(|text| Command::WriteSchema(WriteSchema { text })),
         1 => vec((tenant(), named(&RELATIONSHIPS[..5]), named(&["2027-01-15T08:00:30Z"])), 1..3).prop_map(|due| {
             let due = due.into_iter().map(|(tenant, relationship, expires)| DueRelationship { tenant, relationship, expires });

@@ -104,6 +104,10 @@ fn agree(outcome: &Outcome, effects: &[&Effect], tenant: &TenantId, after: &Memo
         Outcome::Entitlement(entitlement) => {
             prop_assert_eq!(after.entitlement(tenant, &entitlement.id).unwrap(), Some((**entitlement).clone()));
         }
+        Outcome::DeletedObject { deleted, .. } => {
+            let is_deletion = |effect: &&&Effect| matches!(effect, Effect::DeleteRelationship { .. });
+            prop_assert_eq!(effects.iter().filter(is_deletion).count() as u64, *deleted);
+        }
         Outcome::Imported { records, added } => prop_assert!(added <= records),
         Outcome::Deactivation(made) => prop_assert!(after.deactivation(tenant, &made.subject).unwrap().is_some()),
         Outcome::Offboarded(ended) => {

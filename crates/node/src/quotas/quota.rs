@@ -198,12 +198,14 @@ impl Metering<'_> {
         if declaration.adds == Adds::Not {
             return Ok(None);
         }
-        let (adds_grant, relationships) =
-            if matches!(declaration.quota, QuotaClass::Updates(_) | QuotaClass::Members(_)) {
-                (false, declaration.quota.items() as u64)
-            } else {
-                (true, 0)
-            };
+        let (adds_grant, relationships) = if matches!(
+            declaration.quota,
+            QuotaClass::Updates(_) | QuotaClass::Replacement(_) | QuotaClass::Members(_)
+        ) {
+            (false, declaration.quota.items() as u64)
+        } else {
+            (true, 0)
+        };
         if first_exceeded(Demand { adds_grant, relationships, adds_bytes: true, narrows: false }).is_none() {
             return Ok(None);
         }

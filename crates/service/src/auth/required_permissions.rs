@@ -36,6 +36,7 @@ pub(crate) fn needed<T: RequiresPermissions>(message: &T, headers: &HeaderMap) -
 pub(crate) fn over(rights: &'static [Right], tenant: &TenantId) -> &'static [Right] {
     match rights {
         [Right::Write] if tenant.as_str() == SYSTEM => &[Right::Write, Right::Escalate],
+        [Right::Revoke, Right::Write] if tenant.as_str() == SYSTEM => &[Right::Revoke, Right::Write, Right::Escalate],
         rights => rights,
     }
 }
@@ -98,6 +99,8 @@ needs! { |message, _| Cow::Borrowed(&message.tenant), |message| Some(&mut messag
 
     v1::WriteRelationshipsRequest: [Write];
     v1::DeleteRelationshipsRequest: [Write];
+    v1::ReplaceSubjectsRequest: [Write];
+    v1::DeleteObjectRequest: [Revoke, Write];
     v1::ReadRelationshipsRequest: [Read];
     v1::ExportRelationshipsRequest: [Read];
 

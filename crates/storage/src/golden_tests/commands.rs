@@ -6,13 +6,13 @@ use std::time::Duration;
 use portcullis_lease::Roster;
 use portcullis_machine::command::{
     AdmitByToken, AdmitNode, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
-    CreateLock, CreateRole, CreateTenant, CreateWebhook, DeactivateSubject, DeleteLock, DeleteRelationships,
-    DeleteRole, DeleteTenant, DeleteTuples, DeleteWebhook, Deliveries, DropAuthority, DueEnd, DueLock, DueRelationship,
-    DueStart, End, EraseSubject, ExpireGrants, ExpireLocks, ExpireRelationships, Initialise, InstallAuthority,
-    NoteDeliveries, OffboardSubject, RaiseAlert, RaiseVersion, ReactivateSubject, RedeliverEvents, ResetTime,
-    RestoreCluster, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, RotateSigningKey, SetLeaderPreference,
-    SetNotBefore, SetRisk, SettleLeases, StartGrants, Succession, Update, UpdateRole, WitnessHead, WriteRelationships,
-    WriteSchema,
+    CreateLock, CreateRole, CreateTenant, CreateWebhook, DeactivateSubject, DeleteLock, DeleteObject,
+    DeleteRelationships, DeleteRole, DeleteTenant, DeleteTuples, DeleteWebhook, Deliveries, DropAuthority, DueEnd,
+    DueLock, DueRelationship, DueStart, End, EraseSubject, ExpireGrants, ExpireLocks, ExpireRelationships, Initialise,
+    InstallAuthority, NoteDeliveries, OffboardSubject, RaiseAlert, RaiseVersion, ReactivateSubject, RedeliverEvents,
+    ReplaceSubjects, ResetTime, RestoreCluster, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken,
+    RotateSigningKey, SetLeaderPreference, SetNotBefore, SetRisk, SettleLeases, StartGrants, Succession, Update,
+    UpdateRole, WitnessHead, WriteRelationships, WriteSchema,
 };
 use portcullis_machine::{Command, Fact, Idempotency, Observed, Precondition, Target};
 use portcullis_model::{ClusterId, EventKind, GrantFilter, NodeId, Quota, Revision, Timestamp};
@@ -205,7 +205,18 @@ pub(super) fn after(previous: Option<&Command>) -> Option<Command> {
             })
         }
         Some(Command::RotateWebhookSecret(_)) => super::shards::command(),
-        Some(Command::Shard(_)) => return None,
+        Some(Command::Shard(_)) => replacement(),
+        Some(Command::ReplaceSubjects(_)) => Command::DeleteObject(DeleteObject { object: "user:a".parse().unwrap() }),
+        Some(Command::DeleteObject(_)) => return None,
+    })
+}
+
+fn replacement() -> Command {
+    let kept = WriteRelationships { updates: vec![Update::Touch("group:g#member@user:a".parse().unwrap())] };
+    Command::ReplaceSubjects(ReplaceSubjects {
+        resource: "group:g".parse().unwrap(),
+        relation: "member".parse().unwrap(),
+        kept,
     })
 }
 

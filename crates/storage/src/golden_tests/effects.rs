@@ -241,6 +241,7 @@ fn outcome_after(previous: Option<&Outcome>) -> Option<Outcome> {
         Some(Outcome::AccessReview(_)) => Outcome::Deactivation(Box::new(deactivation())),
         Some(Outcome::Deactivation(_)) => Outcome::Offboarded(Box::new(offboarded())),
         Some(Outcome::Offboarded(_)) => Outcome::Imported { records: 300, added: 7 },
-        Some(Outcome::Imported { .. }) => return None,
+        Some(Outcome::Imported { .. }) => Outcome::DeletedObject { deleted: 300, revoked: 7 },
+        Some(Outcome::DeletedObject { .. }) => return None,
     })
 }

@@ -70,6 +70,8 @@ struct Removed {
     relationships: Vec<TupleFilter>,
     grants: BTreeSet<GrantHandle>,
     filters: Vec<Selected>,
+    /// Objects whose usersets may lose their grants.
+    userset_owners: BTreeSet<ObjectKey>,
     /// Holders that may lose their eligibility for a strict entitlement.
     strict_holders: BTreeSet<NodeKey>,
     /// Whether any holder may.
@@ -221,6 +223,7 @@ impl TenantOverlay {
             // uncertain.
             Touch::Grant(_, id) | Touch::WholeGrant { id, .. } => self.removed.grants.extend(index.handle_of(id)),
             Touch::Grants(_, filter) => self.removed.filters.extend(selected(index, filter)),
+            Touch::UsersetGrants(_, object) => self.removed.userset_owners.extend(index.object(object)),
             // The row may be on disk although the index lacks its names. Looking them up, as the next arm does, would
             // lose the removal.
             Touch::Relationship(_, relationship) if index.is_spilled() => {
@@ -251,6 +254,7 @@ impl TenantOverlay {
             Touch::Schema(_)
             | Touch::Grant(..)
             | Touch::Grants(..)
+            | Touch::UsersetGrants(..)
             | Touch::StrictGrants(_)
             | Touch::Relationships(..) => self.unknown = true,
             Touch::Risk(_, subject) => drop(self.risks.insert(subject.clone())),

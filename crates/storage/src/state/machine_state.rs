@@ -134,6 +134,10 @@ impl State for Reads {
         Ok(self.grants_where(tenant, filter, max)?)
     }
 
+    fn userset_grants(&self, tenant: &TenantId, object: &Object, max: usize) -> Read<Vec<Grant>> {
+        Ok(self.grants_to_usersets(tenant, object, max)?)
+    }
+
     fn lock(&self, tenant: &TenantId, lock: &LockId) -> Read<Option<Lock>> {
         Ok(self.get(&LOCK, tenant, lock)?)
     }

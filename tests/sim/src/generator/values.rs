@@ -53,6 +53,21 @@ impl Draw<'_> {
                 let reviewed = records.reviewed.iter().filter(|(review, _)| records.reviews.get(review) == Some(&true));
                 self.existing(reviewed.map(|(_, grant)| (grant.clone(), String::new())).collect())
             }
+            ("DeleteObjectRequest", "object") => match self.rng.random_range(0..4) {
+                0 => self.user(),
+                1 => self.pick(&["group:eng", "group:ops"]),
+                _ => self.resource(),
+            },
+            ("ReplaceSubjectsRequest", "relation") if self.chance(0.9) => {
+                self.pick(if self.has_schema() { &["viewer"] } else { &["parent"] })
+            }
+            ("ReplaceSubjectsRequest", "subjects") => {
+                let other = self.relationship(true);
+                match other.split_once('@') {
+                    Some((_, subject)) if self.has_schema() => subject.to_owned(),
+                    _ => self.pick(&RESOURCES[2..]),
+                }
+            }
             (_, "grant" | "grants" | "grant_id") => self.grant(),
             (_, "who") if self.chance(0.3) => "user:*".to_owned(),
             (_, "who" | "reviewers") if self.chance(0.65) => GROUPS[0].to_owned(),

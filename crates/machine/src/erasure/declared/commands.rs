@@ -10,6 +10,7 @@ structs! {
     command::CreateGrant { id, subject, role, scope, start, end }
     command::CreateLock { id, target, end }
     command::DeactivateSubject { subject }
+    command::DeleteObject { object }
     command::DeleteRelationships { filter }
     command::DeleteTuples { filter, max, partly }
     command::DueRelationship { tenant, relationship, expires }
@@ -19,6 +20,7 @@ structs! {
     command::OffboardSubject { subject, max }
     command::RaiseAlert { alert }
     command::ReactivateSubject { subject }
+    command::ReplaceSubjects { resource, relation, kept }
     command::RevokeByFilter { filter }
     command::SetNotBefore { subject, time }
     command::SetRisk { subject, score }

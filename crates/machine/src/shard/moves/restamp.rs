@@ -161,6 +161,7 @@ fn of_outcome(outcome: &mut Outcome) -> Vec<&mut Revision> {
         | Outcome::Leases(_)
         | Outcome::Deleted { .. }
         | Outcome::Redelivered { .. }
+        | Outcome::DeletedObject { .. }
         | Outcome::Imported { .. } => Vec::new(),
     }
 }

@@ -255,6 +255,7 @@ pub(super) fn is_related(touch: &Touch, is_removed: bool, dependencies: &Depende
         | Touch::Schema(_)
         | Touch::Lock(..)
         | Touch::WholeLock { .. }
+        | Touch::UsersetGrants(..)
         | Touch::StrictGrants(_) => true,
     }
 }

@@ -56,6 +56,17 @@ impl Reads {
         Ok(grants)
     }
 
+    /// Returns up to `max` live grants to usersets of an object.
+    pub(crate) fn grants_to_usersets(
+        &self,
+        tenant: &TenantId,
+        object: &Object,
+        max: usize,
+    ) -> Result<Vec<Grant>, StoreError> {
+        let usersets = GRANT_BY_SUBJECT.prefix(self.keys, tenant).beginning(&format!("{object}#"));
+        self.last_texts(&usersets).take(max).map(|id| self.require(&GRANT, tenant, &id?)).collect()
+    }
+
     /// Returns up to `max` live grants that are due in `index` at or before `by`.
     pub(crate) fn due_grants(
         &self,

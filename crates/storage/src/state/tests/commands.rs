@@ -8,10 +8,10 @@ use std::time::Duration;
 use portcullis_lease::Roster;
 use portcullis_machine::command::{
     AdmitByToken, AdmitNode, CompactHistory, ConfigureLeases, ConfigureTenant, CreateGrant, CreateJoinToken,
-    CreateLock, CreateRole, DeactivateSubject, DeleteLock, DeleteRelationships, DeleteRole, DeleteTuples,
+    CreateLock, CreateRole, DeactivateSubject, DeleteLock, DeleteObject, DeleteRelationships, DeleteRole, DeleteTuples,
     DropAuthority, End, ExpireGrants, ExpireLocks, ExpireRelationships, InstallAuthority, OffboardSubject,
-    RaiseVersion, ReactivateSubject, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken, SetRisk, SettleLeases,
-    StartGrants, UpdateRole, WriteRoutes, WriteSchema,
+    RaiseVersion, ReactivateSubject, ReplaceSubjects, RetireNode, RevokeByFilter, RevokeGrants, RevokeJoinToken,
+    SetRisk, SettleLeases, StartGrants, UpdateRole, WriteRoutes, WriteSchema,
 };
 use portcullis_machine::elevation::{Elevation, RoleContents, WriteRole};
 use portcullis_machine::{Idempotency, IdempotencyRecordKey, Precondition, Target, VERSION_SUPPORTED};
@@ -152,7 +152,7 @@ impl Commands {
             }
             18 => Command::WriteSchema(WriteSchema { text: self.rng.one_of(&SCHEMAS).to_owned() }),
             19 => Command::ExpireRelationships(ExpireRelationships { due: due.relationships.clone() }),
-            20 => Command::DeleteRelationships(DeleteRelationships { filter: self.filter() }),
+            20 => self.deletion(),
             21 => {
                 // Partial deletes avoid subject filters, because which matches come first depends on the index that is
                 // scanned.
@@ -174,6 +174,21 @@ impl Commands {
                 let updates = (0..=self.rng.below(3)).map(|_| self.update()).collect();
                 Command::WriteRelationships(WriteRelationships { updates })
             }
+        }
+    }
+
+    fn deletion(&mut self) -> Command {
+        match self.rng.below(4) {
+            0 => {
+                let object = self.rng.one_of(&["group:g", "user:a", "document:a", "folder:f"]).parse().unwrap();
+                Command::DeleteObject(DeleteObject { object })
+            }
+            1 => {
+                let kept = WriteRelationships { updates: vec![self.update()] };
+                let portcullis_model::Relationship { resource, relation, .. } = kept.updates[0].relationship().clone();
+                Command::ReplaceSubjects(ReplaceSubjects { resource, relation, kept })
+            }
+            _ => Command::DeleteRelationships(DeleteRelationships { filter: self.filter() }),
         }
     }
 

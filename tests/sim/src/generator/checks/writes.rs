@@ -85,6 +85,21 @@ fn is_done(call: &Call, response: &Value, state: &State) -> bool {
                 || whole.contains("[expiration")
                 || times.count() > 1
         }),
+        "ReplaceSubjects" => {
+            let prefix = format!("{}#{}@", text(&request["resource"]), text(&request["relation"]));
+            let given: Vec<&str> = list(&request["subjects"]).iter().map(text).collect();
+            let bare = |subject: &str| subject.split('[').next().unwrap_or_default().to_owned();
+            let mut stored = tenant.relationships.keys().filter_map(|relationship| relationship.strip_prefix(&prefix));
+            let is_stored =
+                |subject: &&str| tenant.relationships.contains_key(format!("{prefix}{}", bare(subject)).as_str());
+            stored.all(|subject| given.iter().any(|given| bare(given) == subject))
+                && given.iter().all(|subject| is_stored(subject) || subject.contains("[expiration"))
+        }
+        "DeleteObject" => {
+            let names = |text: &str| text.split(['#', '@']).any(|part| request["object"] == part);
+            !tenant.relationships.keys().any(|relationship| names(relationship))
+                && !tenant.grants.values().any(|grant| names(&grant.subject) || names(&grant.scope))
+        }
         "CreateLock" => {
             tenant.locks.get(text(&response["lock"]["id"])).is_some_and(|lock| request["target"] == lock.target)
         }
@@ -143,6 +158,7 @@ pub(super) fn only_removes(call: &Call) -> bool {
         "WriteRelationships" => {
             list(&request["updates"]).iter().all(|update| update["operation"] == "OPERATION_DELETE")
         }
+        "ReplaceSubjects" => list(&request["subjects"]).is_empty(),
         "EditRole" => {
             ["update_mask", "add_permissions", "add_inherits"].iter().all(|field| request.get(field).is_none())
         }
