@@ -76,7 +76,7 @@ pub struct Flags {
     /// Load a small example company into the tenant `default`, unless it already has a schema or roles.
     #[arg(long)]
     sample: bool,
-    /// File to write the nodes' addresses to once all of them are ready.
+    /// File to write the nodes' addresses to once all of them are ready; removed when they stop.
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
 }
@@ -153,14 +153,23 @@ async fn run_cluster(output: Output, flags: &Flags) -> anyhow::Result<()> {
             .context("cannot create a temporary folder: set TMPDIR to a writable one, or give --data-dir")?;
         temporary.path()
     };
+    // A run that was killed could not remove its file.
+    remove_ready_file(flags)?;
     let mut cluster = Cluster::new(plan, folder);
     let ended = tokio::select! {
         ended = start_and_watch(&mut cluster, output, flags, hangup) => ended,
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
     };
+    let removed = remove_ready_file(flags);
     cluster.stop().await;
-    ended
+    ended.and(removed)
+}
+
+/// Removes the ready file, so that it never names nodes that do not run.
+fn remove_ready_file(flags: &Flags) -> anyhow::Result<()> {
+    let Some(file) = flags.ready_file.as_ref().filter(|file| file.is_file()) else { return Ok(()) };
+    std::fs::remove_file(file).with_context(|| format!("--ready-file: cannot remove `{}`", file.display()))
 }
 
 fn plan(flags: &Flags) -> anyhow::Result<Plan> {
