@@ -15,6 +15,8 @@ use serde_json::Value;
 pub const FAILED: u8 = 2;
 /// The exit status of a check that was denied.
 pub const DENIED: u8 = 1;
+/// The exit status of a dry run that found changes, as for `diff`.
+pub const DIFFERS: u8 = 1;
 /// The exit status of a check with a conditional decision.
 pub const CONDITIONAL: u8 = 3;
 

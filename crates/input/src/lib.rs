@@ -8,6 +8,7 @@
 //! This crate is internal: its API may change in any release.
 
 mod decoder;
+mod excerpt;
 
 use std::fs::File;
 use std::io::{self, BufRead, ErrorKind, Read};
@@ -15,6 +16,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use decoder::Decoder;
+pub use excerpt::{TomlError, abridged, toml};
 
 /// The size limit of a configuration file, a key, a token or a bundle of certificates.
 pub const SMALL_BYTES_MAX: usize = 4 * 1_024 * 1_024;
@@ -69,8 +71,8 @@ fn line(text: &mut impl BufRead, number: u64, bytes_max: usize) -> io::Result<Op
     Ok(Some(line.trim_start_matches('\u{feff}').trim_end_matches('\n').to_owned()))
 }
 
-/// Pipes and devices report no size, so the limit is also enforced while reading.
-fn read_from(source: impl Read, bytes_max: usize) -> io::Result<String> {
+/// Like [`read`], for a stream. Pipes and devices report no size, so the limit is enforced while reading.
+pub fn read_from(source: impl Read, bytes_max: usize) -> io::Result<String> {
     let mut limited = source.take(bytes_max as u64 + 1);
     let mut bytes = Vec::new();
     let decoded = Decoder::new(&mut limited).read_to_end(&mut bytes);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use clap::{Args, Subcommand, ValueEnum};
 use portcullis_cli::values::{self, duration};
+use portcullis_client::v1;
 use portcullis_model::{
     Label, Object, PermissionPattern, RoleId, Subject, Timestamp, Tuple, TupleError, TupleFilter, TypeName,
 };
@@ -24,6 +25,23 @@ pub(crate) struct Write {
     /// Acknowledgement level to wait for.
     #[arg(long, value_name = "WHEN", default_value = "everywhere")]
     pub ack: Ack,
+}
+
+/// Options of a command that makes several writes, and is always safe to repeat.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Annotations {
+    /// Reason for the changes, stored in their change records.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+    /// Metadata delivered to watchers with each change: a JSON object, or `@FILE`.
+    #[arg(long, value_name = "JSON", value_parser = values::json)]
+    metadata: Option<String>,
+}
+
+impl From<Annotations> for v1::WriteOptions {
+    fn from(Annotations { reason, metadata }: Annotations) -> Self {
+        Self { reason: reason.unwrap_or_default(), metadata: metadata.unwrap_or_default(), ..Self::default() }
+    }
 }
 
 /// The acknowledgement level of a write.

@@ -53,5 +53,5 @@ pub(crate) fn trusted(settings: &Settings) -> anyhow::Result<Option<Trusted>> {
 fn read(setting: &str, path: &Path) -> anyhow::Result<Trusted> {
     let text = portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX);
     let text = text.with_context(|| format!("{setting}: cannot read `{}`", path.display()))?;
-    toml::from_str(&text).with_context(|| format!("{setting}: `{}`", path.display()))
+    portcullis_input::toml(&text).with_context(|| format!("{setting}: `{}`", path.display()))
 }

@@ -8,9 +8,9 @@ mod authority;
 pub(crate) mod backup;
 mod bootstrap_files;
 pub(crate) mod broker;
-mod bypass;
 pub(crate) mod check;
 pub(crate) mod cluster;
+mod configuration;
 pub(crate) mod deactivation;
 pub(crate) mod decisions;
 pub(crate) mod entitlement;
@@ -45,6 +45,7 @@ mod reset_time;
 mod restore;
 pub(crate) mod risk;
 pub(crate) mod role;
+mod role_warnings;
 pub(crate) mod route;
 pub(crate) mod schema;
 mod schema_file;
@@ -52,6 +53,7 @@ pub(crate) mod scim;
 pub(crate) mod shard;
 mod skip_entry;
 pub(crate) mod sod;
+mod table;
 pub(crate) mod target;
 pub(crate) mod tenant;
 pub(crate) mod transmitter;
@@ -62,6 +64,7 @@ mod watch;
 pub(crate) mod webhook;
 pub(crate) mod who;
 mod witness;
+mod yaml;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -186,6 +189,11 @@ pub(crate) enum Command {
     /// Manage the schema: object types, relations and permissions.
     #[command(subcommand)]
     Schema(schema::Command),
+    /// Make a tenant's configuration match YAML files: its schema, roles, entitlements, separations and route rules. Exit status:
+    /// 0 done, 1 a dry run found changes, 2 error.
+    Apply(configuration::apply::Flags),
+    /// Write a tenant's configuration as the files that `apply` reads.
+    ConfigExport(configuration::export::Flags),
     /// Manage relationships between subjects and objects.
     #[command(subcommand)]
     Relationship(relationship::Command),
@@ -207,9 +215,9 @@ pub(crate) enum Command {
     /// Manage webhooks, which deliver change events to HTTP endpoints.
     #[command(subcommand)]
     Webhook(webhook::Command),
-    /// Run validation files without a server: schema, relationships, assertions and expected relations.
+    /// Run validation files without a server: schema, roles, relationships, grants, assertions and expected relations.
     Validate {
-        /// Validation files in SpiceDB's format, or schema files; `-` is standard input.
+        /// Validation files in SpiceDB's format, schema files, or configuration files or folders; `-` is standard input.
         #[arg(required = true)]
         files: Vec<PathBuf>,
     },
@@ -325,7 +333,9 @@ async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::
         Command::Risk(command) => risk::run(&client, output, command).await?,
         Command::Route(command) => return route::run(&client, output, command).await,
         Command::Schema(command) => schema::run(&client, output, command).await?,
-        Command::Relationship(command) => relationship::run(&client, output, command).await?,
+        Command::Apply(flags) => return configuration::apply::run(&client, global, flags).await,
+        Command::ConfigExport(flags) => configuration::export::run(&client, global, flags).await?,
+        Command::Relationship(command) => return relationship::run(&client, output, command).await,
         Command::Check(check) => return check::run(&client, output, check).await,
         Command::Lookup(lookup) => lookup::run(&client, output, lookup).await?,
         Command::Who(who) => who::run(&client, output, who).await?,

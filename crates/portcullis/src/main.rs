@@ -64,7 +64,7 @@ fn main() -> ExitCode {
     match unused_flags::refuse(&matches).and_then(|()| run(cli)) {
         Ok(code) => code,
         Err(error) => {
-            eprintln!("error: {}", output::block(&format!("{error:#}")));
+            eprintln!("error: {}", output::block(&portcullis_input::abridged(&format!("{error:#}"))));
             ExitCode::from(output::FAILED)
         }
     }

@@ -306,7 +306,7 @@ pub fn inherited_source(name: &str) -> Option<String> {
 fn read_file(path: &Path) -> anyhow::Result<Flags> {
     let text = portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX)
         .with_context(|| format!("cannot read `{}`", path.display()))?;
-    toml::from_str(&text).with_context(|| format!("`{}` is not a valid configuration", path.display()))
+    portcullis_input::toml(&text).with_context(|| format!("`{}` is not a valid configuration", path.display()))
 }
 
 /// A value that can be read from an environment variable.

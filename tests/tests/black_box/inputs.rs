@@ -1,16 +1,11 @@
 //! Files and values as people, spreadsheets and other programs write them.
 
-use std::process::Stdio;
-
 use anyhow::Context;
+use portcullis_tests::Cluster;
 use portcullis_tests::dev::Dev;
-use portcullis_tests::{Cluster, binary};
 use serde_json::Value;
-use tempfile::TempDir;
-use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
 
-use crate::shell::CommandOutput;
+use crate::folder::Folder;
 
 const SCHEMA: &str = r#"caveat before(now timestamp) { now < timestamp("2090-05-06T09:00:00Z") }
 definition user {}
@@ -23,51 +18,6 @@ definition note {
     permission read = reader - banned
 }
 "#;
-
-/// Runs commands in a temporary folder.
-struct Folder {
-    folder: TempDir,
-    endpoint: String,
-}
-
-impl Folder {
-    fn new(cluster: Option<&Cluster>) -> anyhow::Result<Self> {
-        let endpoint = cluster.map_or("127.0.0.1:1".to_owned(), |cluster| cluster.node(1).client_address.clone());
-        Ok(Self { folder: tempfile::tempdir()?, endpoint })
-    }
-
-    fn write(&self, name: &str, content: impl AsRef<[u8]>) -> anyhow::Result<()> {
-        let path = self.folder.path().join(name);
-        std::fs::create_dir_all(path.parent().context("the file has a folder")?)?;
-        Ok(std::fs::write(path, content)?)
-    }
-
-    async fn run(&self, line: &str) -> anyhow::Result<CommandOutput> {
-        self.pipe(line, b"").await
-    }
-
-    /// Runs a command with this standard input. `~` stands for a space within an argument.
-    async fn pipe(&self, line: &str, input: &[u8]) -> anyhow::Result<CommandOutput> {
-        let mut command = Command::new(binary::portcullis()?);
-        command.args(line.split(' ').map(|word| word.replace('~', " "))).current_dir(self.folder.path());
-        command.env_clear().env("PORTCULLIS_ENDPOINT", &self.endpoint).kill_on_drop(true);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
-        child.stdin.take().context("standard input is a pipe")?.write_all(input).await?;
-        let output = child.wait_with_output().await?;
-        let (stdout, stderr) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
-        Ok(CommandOutput { status: output.status.code(), stdout, stderr })
-    }
-
-    /// Runs a command that must succeed, and returns one field of each line of its JSON output.
-    async fn field(&self, line: &str, name: &str) -> anyhow::Result<Vec<String>> {
-        let ran = self.run(&format!("{line} -o json")).await?;
-        assert_eq!(ran.status, Some(0), "{ran:?}");
-        let field = |line: &str| -> anyhow::Result<String> {
-            Ok(serde_json::from_str::<Value>(line)?[name].as_str().unwrap_or("-").to_owned())
-        };
-        ran.stdout.lines().map(field).collect()
-    }
-}
 
 /// Encodes text as Windows PowerShell's `>` does.
 fn powershell(text: &str) -> Vec<u8> {
@@ -155,7 +105,7 @@ async fn validate_skips_empty_assertions_and_refuses_qualified_ones() -> anyhow:
     let folder = Folder::new(None)?;
     let start = "schema: 'definition user {} definition note { relation reader: user }'\nassertions:\n  assertFalse:\n";
     folder.write("test.yaml", format!("{start}    -\n    - note:n#reader@user:kim\n"))?;
-    let url = format!("file://{}", folder.folder.path().join("test.yaml").display());
+    let url = format!("file://{}", folder.path().join("test.yaml").display());
     assert!(folder.run(&format!("validate {url}")).await?.done().ends_with("ok, 1 assertions\n"));
     for qualifier in ["[on_site]", "[expiration:2090-01-01T00:00:00Z]"] {
         folder.write("test.yaml", format!("{start}    - note:n#reader@user:kim{qualifier}\n"))?;
@@ -177,7 +127,7 @@ async fn flags_take_relative_times_and_audit_exports_survive_powershell() -> any
     assert!(folder.run("audit tail --since 1d~ago").await?.done().contains("user:lee"));
     folder.write("head", powershell(&folder.run("audit head").await?.done()))?;
     folder.run("audit export --out export").await?.done();
-    let export = powershell(&(std::fs::read_to_string(folder.folder.path().join("export"))? + "\n"));
+    let export = powershell(&(std::fs::read_to_string(folder.path().join("export"))? + "\n"));
     let key = folder.run("audit keys").await?.done();
     let verified = folder.pipe(&format!("audit verify - --previous-head head --key {}", key.trim()), &export).await?;
     assert!(verified.done().starts_with("intact"));
@@ -283,5 +233,42 @@ async fn dev_prints_json() -> anyhow::Result<()> {
     folder.write("ca.crt", saved("caFile")?)?;
     let caller = folder.pipe("whoami --ca-file ca.crt --api-key-file -", &saved("apiKeyFile")?).await?.done();
     assert!(caller.contains("user:"), "{caller}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_error_in_a_long_line_stays_short() -> anyhow::Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let folder = Folder::new(Some(&cluster))?;
+    let long = "x".repeat(400_000);
+    for (line, input) in [
+        ("route apply -", format!("routes = [{{id = \"{long}\" oops}}]")),
+        ("route apply -", format!("{long} = 1")),
+        ("apply -f -", format!("roles: {{a: {{permissions: [{long}]}}}}")),
+        ("validate -", format!("definition a {{}} /* {long} */ oops")),
+        ("relationship import -", format!("[\"{long}\"]")),
+        ("grants import -", format!("subject,role,scope\n{long},r,a:b")),
+    ] {
+        let refused = folder.pipe(line, input.as_bytes()).await?;
+        assert!(refused.status == Some(2) && refused.stderr.len() < 5_000, "{line}: {}", refused.stderr.len());
+    }
+    cluster.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ready_file_never_names_a_stopped_cluster() -> anyhow::Result<()> {
+    let folder = Folder::new(None)?;
+    let ready = folder.path().join("ready.json");
+    folder.write("ready.json", "stale")?;
+    let mut command = tokio::process::Command::new(portcullis_tests::binary::portcullis()?);
+    command.args(["dev", "--nodes", "1", "--base-port", "0", "--ready-file"]).arg(&ready);
+    let mut dev = command.stdout(std::process::Stdio::null()).spawn()?;
+    let is_ready = || async { Ok(std::fs::read_to_string(&ready).ok().filter(|text| text != "stale")) };
+    let started =
+        portcullis_tests::wait::until("the ready file", portcullis_tests::cluster::WAIT_TIMEOUT, is_ready).await;
+    let pid = nix::unistd::Pid::from_raw(dev.id().and_then(|id| id.try_into().ok()).unwrap_or(i32::MAX));
+    nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM)?;
+    dev.wait().await?;
+    assert!(started?.contains("nodes") && !ready.exists());
     Ok(())
 }

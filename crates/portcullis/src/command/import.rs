@@ -4,7 +4,7 @@ mod parse;
 mod spool;
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, bail};
@@ -17,6 +17,7 @@ use portcullis_model::limit;
 use super::{revision, write_options};
 use crate::args::Write;
 use parse::Format;
+pub(super) use parse::TableOptions;
 use spool::Spool;
 
 /// Maximum bytes per batch, unless a single relationship is longer. A batch is one log entry, and a revocation may have
@@ -26,7 +27,8 @@ const BATCH_BYTES_MAX: usize = 32 * 1_024;
 /// `portcullis relationship import`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Import {
-    /// File with one relationship per line, also in zed's three columns, or a validation file; `-` is standard input.
+    /// File with one relationship per line, a table with the columns resource, relation and subject, a JSON array, or a
+    /// validation file; `-` is standard input.
     file: PathBuf,
     /// Action for relationships that already exist.
     #[arg(long, value_enum, default_value_t = OnConflict::Skip)]
@@ -34,6 +36,8 @@ pub(crate) struct Import {
     /// Validate the file against the schema without writing; conflicts are not detected.
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    table: TableOptions,
     #[command(flatten)]
     write: Write,
 }
@@ -50,29 +54,26 @@ enum OnConflict {
 
 /// Parses and validates the whole file before anything is written, so that an invalid line changes nothing.
 pub(crate) async fn run(client: &Client, output: Output, import: Import) -> anyhow::Result<()> {
-    let file = import.file.display();
-    let text = portcullis_input::open(&import.file).with_context(|| format!("cannot read `{file}`"))?;
-    let mut writer = spool::Writer::new().map_err(|error| in_spool(&error))?;
-    let format = parse::read(text, |line, tuple| writer.push(line, &tuple).map_err(|error| in_spool(&error)));
-    let format = format.with_context(|| format!("`{file}`; nothing was written"))?;
-    let spool = writer.finish().map_err(|error| in_spool(&error))?;
+    let (spool, format) = parse(&import.file, &import.table)?;
     if format == (Format::ValidationFile { has_schema: true }) {
+        let file = import.file.display();
         eprintln!("note: only the relationships are imported; `portcullis schema write {file}` writes the schema");
     }
-    let (mut last, failure) = load(client, &import, &spool, true).await?;
-    if let Some(error) = failure {
-        let is_of_line = last.position.is_some() && error.kind() != Kind::Unavailable;
-        let line = spool.relationships().nth(usize::try_from(last.written)?).filter(|_| is_of_line).transpose()?;
-        let location = line.map(|(number, tuple)| format!("{}: ", format.location(number, &tuple))).unwrap_or_default();
-        bail!("`{file}`; nothing was written: {location}{error}");
-    }
+    let on_conflict = match import.on_conflict {
+        OnConflict::Skip => v1::OnConflict::Skip,
+        OnConflict::Touch => v1::OnConflict::Touch,
+        OnConflict::Fail => v1::OnConflict::Fail,
+    };
+    let options = Some(write_options(import.write));
+    let template = v1::LoadRelationshipsRequest { options, on_conflict: on_conflict.into(), ..Default::default() };
+    let mut last = validate(client, &import.file, &spool, format, template.clone()).await?;
     if import.dry_run {
         output::one(output, &last, |last| format!("{} read, all valid; nothing was written", last.written));
         return Ok(());
     }
     let mut failure = None;
     if spool.count > 0 {
-        (last, failure) = load(client, &import, &spool, false).await?;
+        (last, failure) = load(client, &spool, template).await?;
     }
     if let Some(error) = failure {
         if last.written == 0 && error.kind() == Kind::Invalid {
@@ -96,38 +97,51 @@ pub(crate) async fn run(client: &Client, output: Output, import: Import) -> anyh
     Ok(())
 }
 
+/// Parses a whole file into a spool.
+pub(super) fn parse(path: &Path, table: &TableOptions) -> anyhow::Result<(Spool, Format)> {
+    let file = path.display();
+    let text = portcullis_input::open(path).with_context(|| format!("cannot read `{file}`"))?;
+    let mut writer = spool::Writer::new().map_err(|error| in_spool(&error))?;
+    let format = parse::read(text, table, |line, tuple| writer.push(line, &tuple).map_err(|error| in_spool(&error)));
+    let format = format.with_context(|| format!("`{file}`; nothing was written"))?;
+    Ok((writer.finish().map_err(|error| in_spool(&error))?, format))
+}
+
+/// Has the cluster check every relationship against the schema. An error names the line.
+pub(super) async fn validate(
+    client: &Client,
+    path: &Path,
+    spool: &Spool,
+    format: Format,
+    template: v1::LoadRelationshipsRequest,
+) -> anyhow::Result<v1::ImportRelationshipsResponse> {
+    let (last, failure) = load(client, spool, v1::LoadRelationshipsRequest { validate_only: true, ..template }).await?;
+    let Some(error) = failure else { return Ok(last) };
+    let is_of_line = last.position.is_some() && error.kind() != Kind::Unavailable;
+    let line = spool.relationships().nth(usize::try_from(last.written)?).filter(|_| is_of_line).transpose()?;
+    let location = line.map(|(number, tuple)| format!("{}: ", format.location(number, &tuple))).unwrap_or_default();
+    bail!("`{}`; nothing was written: {location}{error}", path.display());
+}
+
 fn in_spool(error: &io::Error) -> io::Error {
     let folder = std::env::temp_dir();
     io::Error::other(format!("cannot keep a copy in `{}`: {error}; set `TMPDIR` to another folder", folder.display()))
 }
 
-/// Sends all lines. Returns the last progress report, and the error that ended the stream, if any.
+/// Sends all lines, in messages like `template`. Returns the last progress report, and the error that ended the stream, if any.
 async fn load(
     client: &Client,
-    import: &Import,
     spool: &Spool,
-    validate_only: bool,
+    template: v1::LoadRelationshipsRequest,
 ) -> io::Result<(v1::ImportRelationshipsResponse, Option<Error>)> {
-    let on_conflict = match import.on_conflict {
-        OnConflict::Skip => v1::OnConflict::Skip,
-        OnConflict::Touch => v1::OnConflict::Touch,
-        OnConflict::Fail => v1::OnConflict::Fail,
-    };
-    let options = write_options(import.write.clone());
-    let message = move |relationships| v1::LoadRelationshipsRequest {
-        tenant: String::new(),
-        options: Some(options.clone()),
-        relationships,
-        on_conflict: on_conflict.into(),
-        validate_only,
-    };
+    let message = move |relationships| v1::LoadRelationshipsRequest { relationships, ..template.clone() };
     let unreadable = Arc::new(OnceLock::new());
     let relationships = spool.relationships().map_while({
         let unreadable = Arc::clone(&unreadable);
         move |record| record.map_err(|error| drop(unreadable.set(error))).ok().map(|(_, tuple)| tuple)
     });
     // An empty file still has its tenant and the caller's access checked.
-    let messages = batches(relationships.fuse()).chain((spool.count == 0).then(Vec::new)).map(message);
+    let messages = batches(relationships.fuse(), BATCH_BYTES_MAX).chain((spool.count == 0).then(Vec::new)).map(message);
     let progress = ProgressBar::new(spool.count);
     let mut last = v1::ImportRelationshipsResponse::default();
     let sent = async {
@@ -143,13 +157,17 @@ async fn load(
     unreadable.get().map_or(Ok((last, failure)), |error| Err(in_spool(error)))
 }
 
-fn batches(relationships: impl Iterator<Item = String>) -> impl Iterator<Item = Vec<String>> {
+/// Divides relationships into writes of at most `bytes_max` bytes, unless a single one is longer.
+pub(super) fn batches(
+    relationships: impl Iterator<Item = String>,
+    bytes_max: usize,
+) -> impl Iterator<Item = Vec<String>> {
     let mut relationships = relationships.peekable();
     std::iter::from_fn(move || {
         let mut batch = vec![relationships.next()?];
         let mut bytes = batch[0].len();
         while batch.len() < limit::UPDATES_MAX
-            && let Some(next) = relationships.next_if(|next| bytes + next.len() <= BATCH_BYTES_MAX)
+            && let Some(next) = relationships.next_if(|next| bytes + next.len() <= bytes_max)
         {
             bytes += next.len();
             batch.push(next);
@@ -165,7 +183,9 @@ mod tests {
     #[test]
     fn batches_are_bounded_by_count_and_by_bytes() {
         let sizes = |lengths: &[usize]| -> Vec<usize> {
-            batches(lengths.iter().map(|length| "x".repeat(*length))).map(|batch| batch.len()).collect()
+            batches(lengths.iter().map(|length| "x".repeat(*length)), BATCH_BYTES_MAX)
+                .map(|batch| batch.len())
+                .collect()
         };
         assert_eq!(sizes(&vec![10; 2_500]), [1_000, 1_000, 500]);
         assert_eq!(sizes(&[1_024; 70]), [32, 32, 6]);

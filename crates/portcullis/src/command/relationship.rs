@@ -1,12 +1,15 @@
 //! `portcullis relationship`.
 
+mod reconcile;
+
 use std::num::NonZeroU32;
+use std::process::ExitCode;
 
 use clap::Subcommand;
 use futures::TryStreamExt;
 use portcullis_cli::{Output, output, values};
 use portcullis_client::{Client, v1};
-use portcullis_model::{Tuple, TupleFilter};
+use portcullis_model::{Object, RelationName, Tuple, TupleFilter};
 use portcullis_wire::wire_tuple_filter;
 use v1::relationship_update::Operation;
 
@@ -58,6 +61,28 @@ pub(crate) enum Command {
         #[command(flatten)]
         write: Write,
     },
+    /// Make some subjects the only ones in a relation of a resource, in one step.
+    Replace {
+        /// Resource, such as `document:plan`.
+        resource: Object,
+        /// Relation, such as `parent`.
+        relation: RelationName,
+        /// Subjects such as `folder:q4`, each optionally followed by `[caveat:{"k":"v"}][expiration:TIME]`.
+        #[arg(required_unless_present = "none")]
+        subjects: Vec<String>,
+        /// Leave the relation without subjects.
+        #[arg(long, conflicts_with = "subjects")]
+        none: bool,
+        #[command(flatten)]
+        write: Write,
+    },
+    /// Delete all relationships, and revoke all grants, that name an object on either side, in one step.
+    DeleteObject {
+        /// Object, such as `document:plan`.
+        object: Object,
+        #[command(flatten)]
+        write: Write,
+    },
     /// List relationships that match a filter.
     Read {
         /// `type[:id][#relation][@subject]`. `*` is any type or relation, `doc:plan*` an id prefix, `@user:**` any user, and
@@ -67,8 +92,10 @@ pub(crate) enum Command {
         #[command(flatten)]
         as_of: AsOf,
     },
-    /// Create the relationships in a file, one per line. The whole file is checked against the schema first.
+    /// Create the relationships in a file. The whole file is checked against the schema first.
     Import(import::Import),
+    /// Make the relationships that match a filter equal to a file. Exit status: 0 done, 1 a dry run found changes, 2 error.
+    Reconcile(reconcile::Reconcile),
     /// Print all relationships, one per line, in the format that `import` reads.
     Export {
         #[command(flatten)]
@@ -76,8 +103,8 @@ pub(crate) enum Command {
     },
 }
 
-pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<()> {
-    match command {
+pub(crate) async fn run(client: &Client, output: Output, command: Command) -> anyhow::Result<ExitCode> {
+    let done = match command {
         Command::Create { relationships, write } => {
             update(client, output, Operation::Create, &relationships, write).await
         }
@@ -107,10 +134,30 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             });
             Ok(())
         }
+        Command::Replace { resource, relation, subjects, none: _, write } => {
+            let (resource, relation, options) =
+                (resource.to_string(), relation.to_string(), Some(write_options(write)));
+            let request = v1::ReplaceSubjectsRequest { tenant: String::new(), resource, relation, subjects, options };
+            output::one(output, &client.replace_subjects(request).await?, |answer| {
+                counts(answer.created, answer.deleted, answer.position.as_ref())
+            });
+            Ok(())
+        }
+        Command::DeleteObject { object, write } => {
+            let options = Some(write_options(write));
+            let request = v1::DeleteObjectRequest { tenant: String::new(), object: object.to_string(), options };
+            output::one(output, &client.delete_object(request).await?, |answer| {
+                let at = revision(answer.position.as_ref());
+                format!("{} relationships deleted, {} grants revoked at revision {at}", answer.deleted, answer.revoked)
+            });
+            Ok(())
+        }
+        Command::Reconcile(command) => return reconcile::run(client, output, command).await,
         Command::Read { filter, as_of } => read(client, output, &filter, &as_of).await,
         Command::Import(command) => import::run(client, output, command).await,
         Command::Export { as_of } => export(client, output, &as_of).await,
-    }
+    };
+    done.map(|()| ExitCode::SUCCESS)
 }
 
 async fn update(
@@ -130,11 +177,12 @@ async fn update(
         options: Some(write_options(write)),
     };
     let answer = client.write_relationships(request).await?;
-    output::one(output, &answer, |answer| {
-        let at = revision(answer.position.as_ref());
-        format!("{} created, {} deleted at revision {at}", answer.created, answer.deleted)
-    });
+    output::one(output, &answer, |answer| counts(answer.created, answer.deleted, answer.position.as_ref()));
     Ok(())
+}
+
+fn counts(created: u64, deleted: u64, position: Option<&v1::Position>) -> String {
+    format!("{created} created, {deleted} deleted at revision {}", revision(position))
 }
 
 /// Streams all relationships at a single revision.

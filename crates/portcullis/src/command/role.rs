@@ -6,8 +6,8 @@ use portcullis_client::{Client, v1};
 use portcullis_model::{PermissionPattern, RoleId};
 use portcullis_wire::FieldMask;
 
-use super::bypass::warn_about_role;
 use super::pages::all_pages;
+use super::role_warnings::warn_about_role;
 use super::write_options;
 use crate::args::{AsOf, RoleContents, Write};
 

@@ -154,8 +154,18 @@ async fn warn_of_mistakes(client: &Client, routes: &[Route]) {
     // The caller may lack the right to read the schema, and the write reports any other failure.
     let schema = client.read_schema(v1::ReadSchemaRequest::default()).await.ok();
     let schema = schema.and_then(|read| portcullis_schema::compile(&read.schema).ok());
+    print_mistakes(routes, schema.as_ref());
+}
+
+/// Prints every warning about a tenant's complete rules.
+pub(super) fn warn_about_all(routes: &[Route], schema: Option<&Schema>) {
+    print_mistakes(routes, schema);
+    output::warnings(&exposures(routes, &[]));
+}
+
+fn print_mistakes(routes: &[Route], schema: Option<&Schema>) {
     for route in routes {
-        let mistakes = mistakes(route.spec(), schema.as_ref().filter(|schema| schema.definitions().count() > 0));
+        let mistakes = mistakes(route.spec(), schema.filter(|schema| schema.definitions().count() > 0));
         output::warnings(
             &mistakes.iter().map(|text| format!("route rule `{}`: {text}", route.id())).collect::<Vec<_>>(),
         );
@@ -304,7 +314,7 @@ fn read(path: &Path) -> anyhow::Result<Vec<Route>> {
     let name = path.display();
     let text = portcullis_input::read(path, portcullis_input::SMALL_BYTES_MAX);
     let text = text.with_context(|| format!("cannot read `{name}`"))?;
-    let File { routes } = toml::from_str(&text).with_context(|| format!("`{name}`"))?;
+    let File { routes } = portcullis_input::toml(&text).with_context(|| format!("`{name}`"))?;
     ensure!(!routes.is_empty(), "`{name}` has no `[[routes]]` table: add one, or remove rules with `route delete`");
     let mut ids = BTreeSet::new();
     for route in &routes {

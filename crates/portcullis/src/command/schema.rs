@@ -74,7 +74,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
                 format!("written at revision {}", revision(answer.position.as_ref()))
             });
             if let Some(schema) = &parsed {
-                super::bypass::warn_about_schema(client, schema).await;
+                super::role_warnings::warn_about_schema(client, schema).await;
             }
         }
         Command::Read { as_of } => {
@@ -114,6 +114,15 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::Fmt { .. } | Command::Lint { .. } => unreachable!("INVARIANT: these need no client"),
     }
     Ok(())
+}
+
+/// Returns the text of the tenant's schema, if it has one.
+pub(super) async fn stored(client: &Client) -> anyhow::Result<Option<String>> {
+    match client.read_schema(v1::ReadSchemaRequest::default()).await {
+        Ok(read) => Ok(Some(read.schema)),
+        Err(error) if error.reason() == "SCHEMA_NOT_FOUND" => Ok(None),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Runs a command that needs no server.

@@ -2,19 +2,22 @@
 
 mod expansion;
 mod expected;
+mod grants;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use portcullis_cli::{Output, output};
 use portcullis_eval::memory::{Fact, Memory};
 use portcullis_eval::{Budget, EvaluationContext, Query, check};
-use portcullis_machine::command::check_tuple;
+use portcullis_machine::command::check_storable;
 use portcullis_model::{Clock, Context, Object, PermissionName, Relationship, Subject, Timestamp, Tuple};
-use portcullis_schema::Schema;
+use portcullis_schema::{Schema, compile};
 
+use super::configuration::Configuration;
+use super::configuration::load::Loader;
 use super::schema_file::Source;
 use super::validation_file::{self, ValidationFile};
 use expansion::Expander;
@@ -49,17 +52,12 @@ struct Found {
 }
 
 fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
-    let text = validation_file::read(path)?;
-    let (source, file) = if validation_file::is_one(path, &text) {
-        let file = ValidationFile::parse(&text)?;
-        (file.schema(path)?, file)
-    } else if text.trim().is_empty() {
-        bail!("the file is empty: give a schema or a validation file");
-    } else {
-        (Source::resolve(path, text)?, ValidationFile::default())
-    };
-    let schema = source.compile()?;
-    let dataset = Dataset::new(&schema, tuples(&file)?, now)?;
+    let (configuration, file) = read(path)?;
+    let schema = configuration.schema.as_deref().map(compile).transpose().map_err(|problems| anyhow!("{problems}"))?;
+    let mut dataset = Dataset::new(schema, tuples(&file)?, now)?;
+    for fact in grants::facts(&configuration, &file.grants, now)? {
+        dataset.memory.put(&fact);
+    }
     let mut found = Found { assertions: 0, differences: Vec::new() };
     let assertions = file.assertions.unwrap_or_default();
     for (expected, asserted) in [
@@ -72,12 +70,32 @@ fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
             found.differences.extend(dataset.assert(expected, &assertion)?);
         }
     }
-    let mut expander = Expander::new(&schema, &dataset.tuples);
-    for (relation, expected) in file.validation.unwrap_or_default() {
+    let Some(validation) = file.validation.filter(|validation| !validation.is_empty()) else { return Ok(found) };
+    ensure!(file.grants.is_empty(), "`validation` lists no access through `grants`: use `assertions`, or another file");
+    let schema = dataset.schema.as_ref().context("`validation` needs a schema: add one, or use `assertions`")?;
+    let mut expander = Expander::new(schema, &dataset.tuples);
+    for (relation, expected) in validation {
         found.assertions += 1;
         found.differences.extend(expected::compare(&dataset, &mut expander, &relation, &expected.unwrap_or_default())?);
     }
     Ok(found)
+}
+
+fn read(path: &Path) -> anyhow::Result<(Configuration, ValidationFile)> {
+    if path.is_dir() {
+        let mut loader = Loader::default();
+        loader.add_path(path)?;
+        return Ok((loader.finish(), ValidationFile::default()));
+    }
+    let text = validation_file::read(path)?;
+    if validation_file::is_one(path, &text) {
+        let mut file = ValidationFile::parse(&text)?;
+        return Ok((file.take_configuration(path)?, file));
+    }
+    ensure!(!text.trim().is_empty(), "the file is empty: give a schema or a validation file");
+    let source = Source::resolve(path, text)?;
+    source.compile()?;
+    Ok((Configuration { schema: Some(source.text), ..Configuration::default() }, ValidationFile::default()))
 }
 
 /// Parses the relationships. One that is repeated must have the same caveat and expiration each time.
@@ -103,24 +121,26 @@ enum Verdict {
 /// A schema and relationships.
 struct Dataset {
     memory: Memory,
-    schema: Schema,
+    schema: Option<Schema>,
     tuples: Vec<Tuple>,
     now: Timestamp,
 }
 
 impl Dataset {
     /// Builds the dataset, omitting relationships that have expired at `now`.
-    fn new(schema: &Schema, mut tuples: Vec<Tuple>, now: Timestamp) -> anyhow::Result<Self> {
+    fn new(schema: Option<Schema>, mut tuples: Vec<Tuple>, now: Timestamp) -> anyhow::Result<Self> {
         for tuple in &tuples {
-            check_tuple(schema, tuple).map_err(|refusal| anyhow!("{refusal}"))?;
+            check_storable(schema.as_ref(), tuple).map_err(|refusal| anyhow!("{refusal}"))?;
         }
         tuples.retain(|tuple| tuple.qualifier.expires.is_none_or(|expires| expires > now));
         let mut memory = Memory::default();
-        memory.put(&Fact::Schema(schema.clone()));
+        if let Some(schema) = &schema {
+            memory.put(&Fact::Schema(schema.clone()));
+        }
         for tuple in &tuples {
             memory.put(&Fact::Tuple(tuple.clone()));
         }
-        Ok(Self { memory, schema: schema.clone(), tuples, now })
+        Ok(Self { memory, schema, tuples, now })
     }
 
     fn check(
@@ -149,7 +169,8 @@ impl Dataset {
             Subject::Userset { object, relation } => (&object.object_type, Some(relation)),
             Subject::Wildcard(object_type) => (object_type, None),
         };
-        let Some(definition) = self.schema.definition(object_type) else {
+        let Some(schema) = &self.schema else { return Ok(()) };
+        let Some(definition) = schema.definition(object_type) else {
             bail!("the schema has no type `{object_type}`: correct the subject `{subject}`");
         };
         match relation.filter(|relation| definition.member(relation.as_str()).is_none()) {

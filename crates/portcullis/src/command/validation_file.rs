@@ -1,16 +1,23 @@
-//! SpiceDB's validation files: a schema, relationships and expectations in YAML.
+//! SpiceDB's validation files: a schema, relationships and expectations in YAML. Ours may also have configuration and grants.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail, ensure};
+use portcullis_model::{Object, RoleId, Subject};
 use serde::Deserialize;
 
+use super::configuration::Configuration;
+use super::configuration::format::{self, Document, Text};
+use super::configuration::load::Loader;
 use super::schema_file::Source;
 
 /// The size limit of a validation file, which is read whole.
 pub(super) const BYTES_MAX: usize = 64 * 1_024 * 1_024;
-const KEYS: [&str; 5] = ["schema", "schemaFile", "relationships", "assertions", "validation"];
+const NO_SCHEMA: &str = "the file has no schema: add `schema`, or `schemaFile` with a path relative to this file";
+const KEYS: [&str; 8] =
+    ["schema", "schemaFile", "config", "roles", "relationships", "grants", "assertions", "validation"];
 
 /// A validation file. A misspelt or misplaced key is an error, because its assertions would never run.
 #[derive(Debug, Default, Deserialize)]
@@ -20,10 +27,26 @@ pub(super) struct ValidationFile {
     /// The path of a schema file, relative to this file.
     #[serde(rename = "schemaFile")]
     schema_file: Option<String>,
+    /// The path of a configuration file or folder, relative to this file.
+    config: Option<String>,
+    roles: format::Roles,
+    entitlements: format::Entitlements,
+    separations: format::Separations,
+    routes: format::Routes,
     relationships: Option<String>,
+    pub(super) grants: Vec<Grant>,
     pub(super) assertions: Option<Assertions>,
     /// Expected relations: the subjects of each, and the relations that they come from.
     pub(super) validation: Option<BTreeMap<String, Option<Vec<String>>>>,
+}
+
+/// A grant without an end.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Grant {
+    pub(super) subject: Text<Subject>,
+    pub(super) role: Text<RoleId>,
+    pub(super) scope: Text<Object>,
 }
 
 /// The assertions by their expected result. An empty item is skipped, as `zed` does.
@@ -72,8 +95,7 @@ pub(super) fn read_schema(path: &Path) -> anyhow::Result<Source> {
 impl ValidationFile {
     /// Parses the one document of a file. Empty documents, such as the one after a closing `---`, are skipped.
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
-        let mut documents: Vec<Self> =
-            serde_saphyr::from_multiple(text).map_err(|error| anyhow!("not a validation file: {error}"))?;
+        let mut documents: Vec<Self> = super::yaml::documents(text).context("not a validation file")?;
         if documents.len() > 1 {
             bail!("the file has {} YAML documents: put each in a file of its own", documents.len());
         }
@@ -82,18 +104,27 @@ impl ValidationFile {
 
     /// Returns the schema. `path` is the location of this file.
     pub(super) fn schema(&self, path: &Path) -> anyhow::Result<Source> {
-        match (given(self.schema.as_deref()), given(self.schema_file.as_deref())) {
-            (Some(text), None) => Source::resolve(path, text.to_owned()),
-            (None, Some(name)) => {
-                let path: PathBuf = path.parent().unwrap_or(Path::new("")).join(name);
-                let text = portcullis_input::read_file(&path, BYTES_MAX);
-                Source::resolve(&path, text.with_context(|| format!("cannot read `{}`", path.display()))?)
-            }
-            (Some(_), Some(_)) => bail!("the file has both `schema` and `schemaFile`: remove one"),
-            (None, None) => {
-                bail!("the file has no schema: add `schema`, or `schemaFile` with a path relative to this file")
-            }
+        schema_source(path, self.schema.as_deref(), self.schema_file.as_deref())?.context(NO_SCHEMA)
+    }
+
+    /// Removes the file's own configuration, and returns it together with the one that the file refers to.
+    pub(super) fn take_configuration(&mut self, path: &Path) -> anyhow::Result<Configuration> {
+        let mut loader = Loader::default();
+        if let Some(name) = &self.config {
+            loader.add_path(&path.parent().unwrap_or(Path::new(".")).join(name))?;
         }
+        let document = Document {
+            schema: self.schema.take(),
+            schema_file: self.schema_file.take(),
+            roles: take(&mut self.roles),
+            entitlements: take(&mut self.entitlements),
+            separations: take(&mut self.separations),
+            routes: take(&mut self.routes),
+        };
+        loader.add(path, document)?;
+        let configuration = loader.finish();
+        ensure!(configuration != Configuration::default(), NO_SCHEMA);
+        Ok(configuration)
     }
 
     pub(super) fn has_schema(&self) -> bool {
@@ -104,6 +135,20 @@ impl ValidationFile {
     pub(super) fn relationships(&self) -> impl Iterator<Item = (u64, &str)> {
         let lines = self.relationships.as_deref().unwrap_or_default().lines().map(str::trim);
         (1_u64..).zip(lines).filter(|(_, line)| !line.is_empty() && !line.starts_with("//"))
+    }
+}
+
+/// Returns the schema that the file at `path` gives by its text or by the name of another file.
+pub(super) fn schema_source(path: &Path, text: Option<&str>, name: Option<&str>) -> anyhow::Result<Option<Source>> {
+    match (given(text), given(name)) {
+        (Some(text), None) => Source::resolve(path, text.to_owned()).map(Some),
+        (None, Some(name)) => {
+            let path: PathBuf = path.parent().unwrap_or(Path::new("")).join(name);
+            let text = portcullis_input::read_file(&path, BYTES_MAX);
+            Source::resolve(&path, text.with_context(|| format!("cannot read `{}`", path.display()))?).map(Some)
+        }
+        (Some(_), Some(_)) => bail!("the file has both `schema` and `schemaFile`: remove one"),
+        (None, None) => Ok(None),
     }
 }
 

@@ -1,43 +1,24 @@
 //! Parses an access list that a spreadsheet saved as CSV.
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, anyhow, ensure};
 use portcullis_cli::values::{self, Deadline};
 use portcullis_model::parse::{self, TimeDefaults};
 use portcullis_model::{GrantId, Label, Object, Reason, RoleId, Subject, Timestamp, TypeName, Window, limit};
 
-const SEPARATORS: [u8; 4] = *b",;\t|";
-/// Number of lines within which the header must be.
-const HEADER_LINES_MAX: usize = 50;
+use crate::command::table::{self, Layout};
 
-/// The headers of each column, in lower case and without spaces or punctuation.
-const HEADERS: [(Column, &[&str]); 10] = [
-    (Column::Subject, &["subject", "user", "who", "principal", "grantee"]),
-    (Column::Role, &["role"]),
-    (Column::Scope, &["scope", "resource", "object"]),
-    (Column::Start, &["start", "from", "startdate", "validfrom"]),
-    (Column::End, &["end", "until", "enddate", "validuntil", "expires", "expiresat", "expiry", "expiration"]),
-    (Column::Duration, &["duration", "for"]),
-    (Column::Id, &["id", "grantid"]),
-    (Column::Reason, &["reason"]),
-    (Column::Session, &["session"]),
-    (Column::Tags, &["tags", "tag"]),
+const HEADERS: &[&[&str]] = &[
+    &["subject", "user", "who", "principal", "grantee"],
+    &["role"],
+    &["scope", "resource", "object"],
+    &["start", "from", "startdate", "validfrom"],
+    &["end", "until", "enddate", "validuntil", "expires", "expiresat", "expiry", "expiration"],
+    &["duration", "for"],
+    &["id", "grantid"],
+    &["reason"],
+    &["session"],
+    &["tags", "tag"],
 ];
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Column {
-    Subject,
-    Role,
-    Scope,
-    Start,
-    End,
-    Duration,
-    Id,
-    Reason,
-    Session,
-    Tags,
-    Ignored,
-    Unnamed,
-}
 
 /// How to read what the file leaves open.
 #[derive(Debug, Default)]
@@ -62,142 +43,43 @@ pub(super) struct Row {
     pub(super) tags: Vec<Label>,
 }
 
-/// Parses all rows below the header. Empty rows, comments and repeated headers are skipped.
+/// Parses all rows below the header.
 pub(super) fn parse(text: &str, options: &Options) -> anyhow::Result<Vec<Row>> {
-    let (mut line, table, separator) = find_header(text, options)?;
-    let mut reader = reader(table, separator);
-    let mut record = csv::StringRecord::new();
-    let mut header = None;
+    let layout = Layout { columns: HEADERS, required: ["subject", "role", "scope"], ignored: &options.ignored_columns };
+    let table = layout.find(text).context(
+        "there is no header: add a row with the columns `subject`, `role` and `scope`, separated by `,`, `;`, `|` or tabs",
+    )?;
     let mut rows = Vec::new();
-    let mut consumed = 0;
-    while reader.read_record(&mut record)? {
-        let end = usize::try_from(reader.position().byte())?;
-        let raw = table[consumed..end].trim_start_matches('\n');
-        line += end - consumed - raw.len();
-        let first_line = line;
-        line += raw.matches('\n').count();
-        consumed = end;
-        // The parser would take all later rows as the text of one cell.
-        if record.iter().any(|cell| cell.contains('\n')) && raw.matches('"').count() % 2 == 1 {
-            bail!("line {first_line}: a quotation mark is not closed");
-        }
-        let cells: Vec<&str> = record.iter().map(str::trim).collect();
-        let filled: Vec<&str> = cells.iter().copied().filter(|cell| !cell.is_empty()).collect();
-        if filled.is_empty() || matches!(filled[..], [only] if only.starts_with('#')) {
-            continue;
-        }
-        if header.is_none() || is_header(cells.iter().copied(), options) {
-            header = Some(columns(&cells, options).with_context(|| format!("line {first_line}"))?);
-        } else if let Some(columns) = &header {
-            let lacks_end =
-                columns.iter().skip(cells.len()).any(|column| matches!(column, Column::End | Column::Duration));
-            ensure!(
-                !lacks_end || raw.ends_with('\n'),
-                "line {first_line}: the file stops before this row's end column, and may be truncated: if the grant is \
-                 permanent, add a line break"
-            );
-            rows.push(row(first_line, columns, &cells, options).with_context(|| format!("line {first_line}"))?);
-        }
-    }
+    table.read(|cells| row(cells, options).map(|row| rows.push(row)))?;
     Ok(rows)
 }
 
-fn reader(text: &str, separator: u8) -> csv::Reader<&[u8]> {
-    csv::ReaderBuilder::new().has_headers(false).flexible(true).delimiter(separator).from_reader(text.as_bytes())
-}
-
-/// Returns the number of the header's line, the text from that line on, and the separator.
-fn find_header<'t>(text: &'t str, options: &Options) -> anyhow::Result<(usize, &'t str, u8)> {
-    let mut offset = 0;
-    for (index, line) in text.split_inclusive('\n').take(HEADER_LINES_MAX).enumerate() {
-        for separator in SEPARATORS {
-            let cells = reader(line, separator).into_records().next().transpose()?;
-            if cells.is_some_and(|cells| is_header(cells.iter(), options)) {
-                return Ok((index + 1, &text[offset..], separator));
-            }
-        }
-        offset += line.len();
-    }
-    bail!(
-        "there is no header: add a row with the columns `subject`, `role` and `scope`, separated by `,`, `;`, `|` or tabs"
-    )
-}
-
-fn is_header<'c>(cells: impl Iterator<Item = &'c str>, options: &Options) -> bool {
-    let found: Vec<Column> = cells.filter_map(|cell| column(cell, options)).collect();
-    [Column::Subject, Column::Role, Column::Scope].iter().all(|required| found.contains(required))
-}
-
-fn column(header: &str, options: &Options) -> Option<Column> {
-    let plain = |name: &str| name.to_lowercase().replace(|letter: char| !letter.is_alphanumeric(), "");
-    let name = plain(header);
-    if header.trim().is_empty() {
-        Some(Column::Unnamed)
-    } else if options.ignored_columns.iter().any(|ignored| plain(ignored) == name) {
-        Some(Column::Ignored)
-    } else {
-        HEADERS.iter().find(|(_, names)| names.contains(&name.as_str())).map(|(column, _)| *column)
-    }
-}
-
-/// Refuses an unknown column, which could be a misspelt end and so make every grant permanent.
-fn columns(headers: &[&str], options: &Options) -> anyhow::Result<Vec<Column>> {
-    let mut columns = Vec::new();
-    for header in headers {
-        let Some(column) = column(header, options) else {
-            let known = HEADERS.map(|(_, names)| names[0]).join(", ");
-            bail!(
-                "the column `{header}` is unknown: rename it to one of {known}, or pass `--ignore-column '{header}'`"
-            );
-        };
-        if columns.contains(&column) && !matches!(column, Column::Ignored | Column::Unnamed) {
-            bail!("the column `{header}` means the same as an earlier one: remove one of them");
-        }
-        columns.push(column);
-    }
-    Ok(columns)
-}
-
-fn row(line: usize, columns: &[Column], cells: &[&str], options: &Options) -> anyhow::Result<Row> {
-    let filled = || cells.iter().copied().enumerate().filter(|(_, cell)| !matches!(*cell, "" | "-"));
-    let is_unnamed = |index: usize| columns.get(index).is_none_or(|column| *column == Column::Unnamed);
-    if let Some((_, stray)) = filled().find(|(index, _)| is_unnamed(*index)) {
-        bail!(
-            "`{stray}` is in a column without a header: name the column, or quote a cell that contains the separator"
-        );
-    }
-    let cell = |target: Column| filled().find(|(index, _)| columns[*index] == target).map(|(_, cell)| cell);
-    let required = |target: Column, name: &str| cell(target).ok_or_else(|| anyhow!("the {name} is empty"));
-    let read_time = |target: Column| cell(target).map(|text| time(text, options.times)).transpose();
-    let subject = subject(required(Column::Subject, "subject")?, options)?;
-    let start = read_time(Column::Start)?;
-    let end = read_time(Column::End)?;
+fn row(cells: &table::Row<'_>, options: &Options) -> anyhow::Result<Row> {
+    ensure!(
+        !cells.stops_before("end") && !cells.stops_before("duration"),
+        "the file stops before this row's end column, and may be truncated: if the grant is permanent, add a line break"
+    );
+    let read_time = |name| cells.cell(name).map(|text| time(text, options.times)).transpose();
+    let subject = cells.subject(options.subject_type.as_ref())?.parse()?;
+    let start = read_time("start")?;
+    let end = read_time("end")?;
     Window::new(start, end)?;
-    let duration = cell(Column::Duration).map(values::duration).transpose()?;
+    let duration = cells.cell("duration").map(values::duration).transpose()?;
     ensure!(end.is_none() || duration.is_none(), "there is both an end and a duration: keep one");
-    let tags = cell(Column::Tags).unwrap_or_default().split([',', ';', ' ', '\n']).filter(|tag| !tag.is_empty());
+    let tags = cells.cell("tags").unwrap_or_default().split([',', ';', ' ', '\n']).filter(|tag| !tag.is_empty());
     let tags: Vec<Label> = tags.map(str::parse).collect::<Result<_, _>>()?;
     ensure!(tags.len() <= limit::TAGS_MAX, "there are {} tags: keep at most {}", tags.len(), limit::TAGS_MAX);
     Ok(Row {
-        line,
+        line: cells.line,
         subject,
-        role: required(Column::Role, "role")?.parse()?,
-        scope: required(Column::Scope, "scope")?.parse()?,
+        role: cells.required("role")?.parse()?,
+        scope: cells.required("scope")?.parse()?,
         start,
         end: end.map(Deadline::At).or(duration.map(Deadline::After)),
-        id: cell(Column::Id).map(str::parse).transpose()?,
-        reason: cell(Column::Reason).map(str::parse).transpose()?,
-        session: cell(Column::Session).map(str::parse).transpose()?,
+        id: cells.cell("id").map(str::parse).transpose()?,
+        reason: cells.cell("reason").map(str::parse).transpose()?,
+        session: cells.cell("session").map(str::parse).transpose()?,
         tags,
-    })
-}
-
-fn subject(text: &str, options: &Options) -> anyhow::Result<Subject> {
-    Ok(match &options.subject_type {
-        _ if text.contains(':') => text.parse()?,
-        // A bare `*` may be a placeholder, and would become every subject.
-        Some(subject_type) if text != "*" => format!("{subject_type}:{text}").parse()?,
-        _ => bail!("the subject `{text}` has no type: write `user:{text}`, or pass `--subject-type user`"),
     })
 }
 

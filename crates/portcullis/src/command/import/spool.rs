@@ -20,7 +20,7 @@ pub(super) struct Writer {
 }
 
 /// The distinct relationships of an import, in the order of their last occurrences.
-pub(super) struct Spool {
+pub(in crate::command) struct Spool {
     file: Arc<File>,
     pub(super) count: u64,
 }
@@ -74,7 +74,7 @@ impl Writer {
 
 impl Spool {
     /// Returns each relationship with its line number.
-    pub(super) fn relationships(&self) -> impl Iterator<Item = io::Result<(u64, String)>> + Send + use<> {
+    pub(in crate::command) fn relationships(&self) -> impl Iterator<Item = io::Result<(u64, String)>> + Send + use<> {
         let current = records(&self.file).filter(|record| !record.as_ref().is_ok_and(|text| text.starts_with('-')));
         current.map(|record| split(&record?).map(|(line, tuple)| (line, tuple.to_owned())))
     }

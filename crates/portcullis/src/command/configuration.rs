@@ -1,0 +1,118 @@
+//! Configuration as code: a tenant's schema, roles, entitlements, separations and route rules as YAML files.
+
+mod access;
+pub(crate) mod apply;
+pub(crate) mod export;
+pub(super) mod format;
+pub(super) mod load;
+mod narrowing;
+pub(super) mod plan;
+mod report;
+pub(super) mod sandbox;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::ensure;
+use portcullis_cli::Global;
+use portcullis_client::{Client, v1};
+use portcullis_model::{
+    EntitlementId, PermissionPattern, Policy, Revision, RoleId, Route, RouteId, SeparationId, SeparationKind, TenantId,
+};
+use portcullis_wire as wire;
+
+use super::pages::all_pages;
+
+/// What files declare, or what a tenant has. Defaults are filled in, so equal values mean the same.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Configuration {
+    pub(super) schema: Option<String>,
+    pub(super) roles: BTreeMap<RoleId, Role>,
+    pub(super) entitlements: BTreeMap<EntitlementId, Entitlement>,
+    pub(super) separations: BTreeMap<SeparationId, Separation>,
+    pub(super) routes: BTreeMap<RouteId, Route>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Role {
+    permissions: BTreeSet<PermissionPattern>,
+    inherits: BTreeSet<RoleId>,
+    elevated_only: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Entitlement {
+    policy: Policy,
+    strict: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Separation {
+    roles: BTreeSet<RoleId>,
+    max: u32,
+    kind: SeparationKind,
+}
+
+/// A tenant's configuration, as it was read from the cluster.
+struct Stored {
+    tenant: TenantId,
+    configuration: Configuration,
+    /// The revision at which each role was last changed.
+    role_revisions: BTreeMap<RoleId, u64>,
+}
+
+impl Configuration {
+    /// Returns the roles as the evaluator takes them.
+    pub(super) fn model_roles(&self) -> impl Iterator<Item = portcullis_model::Role> {
+        self.roles.clone().into_iter().map(|(id, Role { permissions, inherits, .. })| portcullis_model::Role {
+            id,
+            permissions,
+            inherits,
+            created: Revision(0),
+            modified: Revision(0),
+        })
+    }
+}
+
+impl Stored {
+    async fn read(client: &Client, global: &Global) -> anyhow::Result<Self> {
+        let tenant = tenant(client, global).await?;
+        ensure!(
+            tenant != TenantId::system(),
+            "`system` holds the cluster's rights, and is not configured by files: give another --tenant"
+        );
+        let mut configuration = Configuration::default();
+        let mut role_revisions = BTreeMap::new();
+        // This is first because it needs the right `read`, without which the entitlements would be listed only in part.
+        for role in all_pages!(client.list_roles(v1::ListRolesRequest::default()).roles)? {
+            let id: RoleId = role.id.parse()?;
+            role_revisions.insert(id.clone(), role.modified_revision);
+            let permissions = wire::fields("permissions", &role.permissions)?;
+            let inherits = wire::fields("inherits", &role.inherits)?;
+            configuration.roles.insert(id, Role { permissions, inherits, elevated_only: role.elevated_only });
+        }
+        configuration.schema = super::schema::stored(client).await?;
+        for entitlement in all_pages!(client.list_entitlements(v1::ListEntitlementsRequest::default()).entitlements)? {
+            let (id, policy) = wire::entitlement(Some(&entitlement))?;
+            configuration.entitlements.insert(id, Entitlement { policy, strict: entitlement.strict() });
+        }
+        for separation in client.list_separations(v1::ListSeparationsRequest::default()).await?.separations {
+            let (id, roles, max, kind) = wire::separation(Some(&separation))?;
+            configuration.separations.insert(id, Separation { roles, max, kind });
+        }
+        for route in client.list_routes(v1::ListRoutesRequest::default()).await?.routes {
+            let route = wire::route(route)?;
+            configuration.routes.insert(route.id().clone(), route);
+        }
+        Ok(Self { tenant, configuration, role_revisions })
+    }
+}
+
+/// Returns the tenant of calls that name none.
+async fn tenant(client: &Client, global: &Global) -> anyhow::Result<TenantId> {
+    let mut name = global.tenant.clone();
+    if name.is_empty() {
+        let current = client.get_current_api_key(v1::GetCurrentApiKeyRequest::default()).await?;
+        name = current.api_key.map(|key| key.default_tenant).unwrap_or_default();
+    }
+    Ok(wire::tenant(&name)?)
+}

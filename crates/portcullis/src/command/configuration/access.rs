@@ -1,0 +1,200 @@
+//! Compares who has which permission in two versions of a tenant, with the evaluator that answers checks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use portcullis_eval::{
+    Budget, Error, EvaluationContext, SubjectQuery, Verdict, check_anyone, check_subjects, subject_candidates,
+};
+use portcullis_machine::import::Record;
+use portcullis_model::{
+    Clock, Object, ObjectKey, PermissionName, PermissionPattern, Subject, Timestamp, TypeName, limit,
+};
+use portcullis_schema::{Member, SubjectKind, compile};
+use portcullis_storage::resident::TenantIndex;
+use serde::Serialize;
+
+use super::Configuration;
+
+/// The most combinations of a subject, a permission and a resource that are compared.
+pub(super) const COMBINATIONS_MAX: usize = 2_000_000;
+/// A name that stands for every permission that only a wildcard in a role gives.
+const ANY_OTHER: &str = "any_other_permission";
+
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Comparison {
+    pub(super) changes: Vec<Change>,
+    /// The number of results that depend on a caveat's context in both versions, and so may differ unnoticed.
+    pub(super) conditional: usize,
+    /// Why some access was not compared.
+    pub(super) incomplete: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Change {
+    pub(super) subject: String,
+    pub(super) permission: String,
+    pub(super) resource: String,
+    pub(super) before: Access,
+    pub(super) after: Access,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Access {
+    /// The check fails, which a caller treats as a denial.
+    Error,
+    Deny,
+    Conditional,
+    Allow,
+}
+
+/// The objects and permissions that a comparison ranges over.
+#[derive(Default)]
+pub(super) struct Universe {
+    objects: BTreeSet<Object>,
+    subject_types: BTreeSet<TypeName>,
+    permissions: BTreeMap<TypeName, BTreeSet<String>>,
+}
+
+impl Universe {
+    pub(super) fn new(records: &[Record], configurations: [&Configuration; 2]) -> Self {
+        let mut universe = Self::default();
+        for record in records {
+            if let Record::Relationship(tuple) = record {
+                universe.add(&tuple.relationship.resource, &tuple.relationship.subject);
+            } else if let Record::Grant(record) = record {
+                universe.add(&record.grant.scope, &record.grant.subject);
+            }
+        }
+        for configuration in configurations {
+            universe.add_permissions(configuration);
+        }
+        universe
+    }
+
+    fn add(&mut self, resource: &Object, subject: &Subject) {
+        self.objects.insert(resource.clone());
+        match subject {
+            Subject::Wildcard(object_type) => _ = self.subject_types.insert(object_type.clone()),
+            Subject::Userset { object, .. } => _ = self.objects.insert(object.clone()),
+            Subject::Object(object) => {
+                self.subject_types.insert(object.object_type.clone());
+                self.objects.insert(object.clone());
+            }
+        }
+    }
+
+    fn add_permissions(&mut self, configuration: &Configuration) {
+        for pattern in configuration.roles.values().flat_map(|role| &role.permissions) {
+            let name = match pattern {
+                PermissionPattern::One(one) => one.name.as_str(),
+                PermissionPattern::All(_) => ANY_OTHER,
+            };
+            self.permissions.entry(pattern.object_type().clone()).or_default().insert(name.to_owned());
+        }
+        let Some(schema) = configuration.schema.as_ref().and_then(|text| compile(text).ok()) else { return };
+        // A relation without usersets and caveats is just its relationships, which no configuration changes.
+        let may_change = |member: &Member<'_>| match member {
+            Member::Permission(_) => true,
+            Member::Relation(relation) => {
+                relation.subjects.iter().any(|one| one.caveat.is_some() || matches!(one.kind, SubjectKind::Userset(_)))
+            }
+        };
+        for definition in schema.definitions() {
+            let names = definition.members().filter(may_change).map(|member| member.name().to_owned());
+            self.permissions.entry(definition.name().clone()).or_default().extend(names);
+        }
+    }
+
+    pub(super) fn compare(&self, versions: [&TenantIndex; 2], now: Timestamp) -> Comparison {
+        let context = EvaluationContext { clock: Some(Clock { reading: now, error_ms: 0 }), context: None };
+        let mut comparer = Comparer { versions, context, combinations: 0, comparison: Comparison::default() };
+        for resource in &self.objects {
+            let names = self.permissions.get(&resource.object_type).into_iter().flatten();
+            for permission in names.filter_map(|name| name.parse::<PermissionName>().ok()) {
+                // An object can be its own subject, through `self`.
+                let own = Some(&resource.object_type).filter(|own| !self.subject_types.contains(own));
+                for subject_type in self.subject_types.iter().chain(own) {
+                    comparer.add(SubjectQuery {
+                        permission: &permission,
+                        resource,
+                        subject_type,
+                        subject_relation: None,
+                    });
+                }
+                if comparer.combinations > COMBINATIONS_MAX {
+                    let reason = format!("it stopped at `{resource}`, after {COMBINATIONS_MAX} combinations");
+                    return Comparison { incomplete: Some(reason), ..comparer.comparison };
+                }
+            }
+        }
+        comparer.comparison
+    }
+}
+
+struct Comparer<'a> {
+    versions: [&'a TenantIndex; 2],
+    context: EvaluationContext<'a>,
+    combinations: usize,
+    comparison: Comparison,
+}
+
+impl Comparer<'_> {
+    /// Compares the subjects that either version may allow or exclude. All others are treated like the wildcard.
+    fn add(&mut self, query: SubjectQuery<'_>) {
+        let (context, budget) = (self.context, Budget::new(&|| false));
+        let listing = Budget { visited: limit::LOOKUP_VISITED_MAX, ..budget };
+        let mut ids: BTreeSet<ObjectKey> = BTreeSet::new();
+        let mut has_wildcard = false;
+        for version in self.versions {
+            match subject_candidates(version, query, context, &listing) {
+                Ok(found) => {
+                    ids.extend(found.ids.to_vec());
+                    has_wildcard |= found.wildcard;
+                }
+                Err(Error::PermissionUnknown { .. }) => {}
+                Err(error) => {
+                    let reason = || format!("`{}#{}` cannot be listed: {error}", query.resource, query.permission);
+                    self.comparison.incomplete.get_or_insert_with(reason);
+                }
+            }
+        }
+        self.combinations += ids.len() + usize::from(has_wildcard);
+        if has_wildcard {
+            let both = self.versions.map(|version| access(check_anyone(version, query, context, &budget).as_ref()));
+            self.record(query, || Subject::Wildcard(query.subject_type.clone()), both);
+        }
+        for id in ids {
+            let both = self.versions.map(|version| {
+                let verdicts = check_subjects(version, query, std::slice::from_ref(&id), context, &budget);
+                access(verdicts.as_ref().map(|verdicts| &verdicts[0]))
+            });
+            self.record(query, || query.subject(&id), both);
+        }
+    }
+
+    fn record(&mut self, query: SubjectQuery<'_>, subject: impl Fn() -> Subject, [before, after]: [Access; 2]) {
+        if before == after {
+            self.comparison.conditional += usize::from(before == Access::Conditional);
+            return;
+        }
+        let permission = if query.permission.as_str() == ANY_OTHER { "*" } else { query.permission.as_str() };
+        self.comparison.changes.push(Change {
+            subject: subject().to_string(),
+            permission: permission.to_owned(),
+            resource: query.resource.to_string(),
+            before,
+            after,
+        });
+    }
+}
+
+fn access(verdict: Result<&Verdict, &Error>) -> Access {
+    match verdict {
+        Ok(Verdict::Yes) => Access::Allow,
+        Ok(Verdict::Conditional(_)) => Access::Conditional,
+        Ok(Verdict::No) | Err(Error::PermissionUnknown { .. }) => Access::Deny,
+        Err(_) => Access::Error,
+    }
+}
