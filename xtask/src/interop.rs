@@ -25,7 +25,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::cargo::Cargo;
 use crate::tools::{install_python, installed, python};
-use crate::{differential, files, subprocess, test};
+use crate::{differential, files, sdk, subprocess, test};
 
 struct Suite {
     name: &'static str,
@@ -40,6 +40,8 @@ const SUITES: &[Suite] = &[
     Suite { name: "http", run: http::run },
     Suite { name: "spicedb-gateway", run: spicedb_gateway::run },
     Suite { name: "kubernetes", run: kubernetes::run },
+    Suite { name: "sdk", run: sdk::scenarios },
+    Suite { name: "application", run: sdk::application },
     Suite { name: "services", run: services::run },
     Suite { name: "proxies", run: proxies::run },
     Suite { name: "oidc-provider", run: oidc::oidc_provider },

@@ -22,6 +22,7 @@ mod mirror;
 mod model;
 mod previous_release;
 mod rocksdb;
+mod sdk;
 mod setup;
 mod sim;
 mod source;

@@ -18,7 +18,7 @@ use crate::files::Scratch;
 use crate::mirror::Mirror;
 use crate::tree::{Finding, Tree};
 use crate::{
-    build, cache, deny, dist, files, jepsen, layering, model, previous_release, sim, subprocess, tidy, toolchain,
+    build, cache, deny, dist, files, jepsen, layering, model, previous_release, sdk, sim, subprocess, tidy, toolchain,
     workspace,
 };
 use executables::{BLACK_BOX, Executables};
@@ -104,6 +104,9 @@ impl Run<'_> {
         if !filters.is_empty() {
             return;
         }
+        for package in &sdk::PACKAGES {
+            steps.run(package.name, || self.package(package));
+        }
         steps.run("model", || self.model(&built));
         steps.check("sim", || {
             subprocess::finish(sim::command(self.cargo, &["--seeds", if full { SEEDS_FULL } else { SEEDS }]))
@@ -155,6 +158,13 @@ impl Run<'_> {
         let mut command = self.cargo.workspace_command("test");
         command.args(["--doc", "--no-fail-fast", "--"]).args(&self.options.filters);
         subprocess::finish(command)
+    }
+
+    fn package(&self, package: &sdk::Package) -> Result<Outcome> {
+        if !package.has_toolchain() {
+            return Ok(Outcome::Skipped(format!("it needs {}", package.needs)));
+        }
+        package.run(self.cargo, self.checkout, "check.sh").map(|_| Outcome::Passed)
     }
 
     fn model(&self, built: &Executables) -> Result<Outcome> {

@@ -1,6 +1,6 @@
-//! The Python and Go examples, and the failover benchmark that uses them. The binary `failover` of `tests` runs both.
+//! Stock Python and Go clients with the example service config, and their failover benchmark. The binary `failover` of `tests` runs both.
 //!
-//! `examples/python/requirements.txt` and `examples/go/go.mod` pin the versions.
+//! `python/requirements.txt` and `go/go.mod` in `tests/interop/failover` pin the versions.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -34,7 +34,7 @@ fn failover(cargo: &Cargo, portcullis: &Path, mode: &str, args: &[&str]) -> Resu
 }
 
 fn build_clients(root: &Path) -> Result<PathBuf> {
-    let requirements = root.join("examples/python/requirements.txt");
+    let requirements = root.join("tests/interop/failover/python/requirements.txt");
     let folder =
         installed("stock-clients", &files::read(&requirements)?, |folder| install_python(folder, &requirements))?;
     let mut script = Command::new(root.join("tests/interop/failover/build.sh"));
