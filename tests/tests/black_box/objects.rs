@@ -103,7 +103,7 @@ async fn the_rules_of_deletion_apply() -> anyhow::Result<()> {
         secured.run(&locked, &format!("relationship {line}")).await?.assert_refused(&["lock"]);
     }
     let last = secured.run(&secured.root, "--tenant system relationship delete-object tenant:system").await?;
-    last.assert_refused(&["administrator"]);
+    last.assert_refused(&["last permanent grant"]);
     secured.cluster.finish()
 }
 
