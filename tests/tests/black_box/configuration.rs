@@ -266,9 +266,11 @@ assertions:
     folder.run("validate config").await?.done();
     let failed = folder.pipe("validate -", test.replace("role: editor", "role: viewer").as_bytes()).await?;
     assert!(failed.status == Some(2) && failed.stdout.contains("- Allow document:a#edit@user:ann"), "{failed:?}");
-    for (from, to, says) in
-        [("role: editor", "role: edtior", "edtior"), ("user:eve, role: viewer", "user:ann, role: auditor", "audit")]
-    {
+    for (from, to, says) in [
+        ("role: editor", "role: edtior", "edtior"),
+        ("viewer, scope: document", "viewer, scope: docment", "docment"),
+        ("user:eve, role: viewer", "user:ann, role: auditor", "audit"),
+    ] {
         folder.pipe("validate -", test.replace(from, to).as_bytes()).await?.assert_refused(&[says]);
     }
     let schemaless = "roles: {viewer: {permissions: [document#view]}}

@@ -47,6 +47,7 @@ async fn a_moved_document_has_one_parent_and_a_deleted_one_allows_nothing() -> a
         ("replace document:a parent user:ann", "user:ann"),
         ("replace document:a parent", "SUBJECTS"),
         ("replace document:a viewer user:a user:a[expiration:2090-01-01T00:00:00Z]", "given twice"),
+        (&format!("replace document:a viewer{}", " user:a".repeat(1_001)), "`relationship reconcile`"),
         ("delete-object documnet:a", "documnet"),
     ] {
         folder.run(&format!("relationship {line}")).await?.assert_refused(&[says]);
@@ -141,6 +142,10 @@ async fn reconcile_makes_a_filter_equal_to_a_file() -> anyhow::Result<()> {
     );
     let again = folder.pipe(&format!("{line} --dry-run -o json"), wanted.as_bytes()).await?.done();
     assert_eq!(serde_json::from_str::<Value>(&again)?["unchanged"], 4_000);
+    folder
+        .run("relationship reconcile - --filter document#veiwer --max-deletions 9")
+        .await?
+        .assert_refused(&["veiwer"]);
     folder.pipe(&format!("{line} --max-deletions 4000"), b"").await?.done();
     assert_eq!(folder.run("relationship export").await?.done(), "group:eng#member@user:ann\n");
     cluster.finish()

@@ -18,6 +18,7 @@ use portcullis_client::{Client, v1};
 use portcullis_model::{
     EntitlementId, PermissionPattern, Policy, Revision, RoleId, Route, RouteId, SeparationId, SeparationKind, TenantId,
 };
+use portcullis_schema::Schema;
 use portcullis_wire as wire;
 
 use super::pages::all_pages;
@@ -61,6 +62,13 @@ struct Stored {
 }
 
 impl Configuration {
+    /// Warns of roles that do not fit the schema.
+    pub(super) fn warn_about_roles(&self, schema: &Schema) {
+        for (id, role) in &self.roles {
+            super::role_warnings::warn(schema, id.as_str(), role.permissions.iter().cloned());
+        }
+    }
+
     /// Returns the roles as the evaluator takes them.
     pub(super) fn model_roles(&self) -> impl Iterator<Item = portcullis_model::Role> {
         self.roles.clone().into_iter().map(|(id, Role { permissions, inherits, .. })| portcullis_model::Role {

@@ -55,6 +55,16 @@ fn validate(path: &Path, now: Timestamp) -> anyhow::Result<Found> {
     let (configuration, file) = read(path)?;
     let schema = configuration.schema.as_deref().map(compile).transpose().map_err(|problems| anyhow!("{problems}"))?;
     let mut dataset = Dataset::new(schema, tuples(&file)?, now)?;
+    if let Some(schema) = &dataset.schema {
+        configuration.warn_about_roles(schema);
+    }
+    // A grant with a misspelt type gives nothing, so an `assertFalse` would pass without testing anything.
+    for grant in &file.grants {
+        dataset.check_known(&grant.subject.0)?;
+        let Object { object_type, .. } = &grant.scope.0;
+        let is_known = dataset.schema.as_ref().is_none_or(|schema| schema.definition(object_type).is_some());
+        ensure!(is_known, "the schema has no type `{object_type}`: correct the scope `{}`", grant.scope.0);
+    }
     for fact in grants::facts(&configuration, &file.grants, now)? {
         dataset.memory.put(&fact);
     }

@@ -8,7 +8,7 @@ use portcullis_model::{Object, RelationName, Tuple, limit};
 use portcullis_wire::{self as wire, v1};
 
 use crate::call::{Call, position};
-use crate::{Error, Request, Service, error};
+use crate::{Code, Error, Request, Service, error};
 
 impl Service {
     pub async fn replace_subjects(
@@ -43,7 +43,10 @@ fn replacement(message: &v1::ReplaceSubjectsRequest) -> Result<ReplaceSubjects, 
     let resource: Object = wire::field("resource", &message.resource)?;
     let relation: RelationName = wire::field("relation", &message.relation)?;
     if message.subjects.len() > limit::UPDATES_MAX {
-        return Err(error::too_many("subjects", message.subjects.len(), limit::UPDATES_MAX));
+        // The usual advice, to split the request, would make each part delete the others.
+        let (given, max) = (message.subjects.len(), limit::UPDATES_MAX);
+        let problem = format!("{given} subjects exceed the limit of {max}: use a group, or `relationship reconcile`");
+        return Err(Error::new(Code::ResourceExhausted, "TOO_MANY", problem));
     }
     let mut kept: BTreeMap<_, Tuple> = BTreeMap::new();
     for (index, subject) in message.subjects.iter().enumerate() {

@@ -22,7 +22,7 @@ use super::report::{Report, differences};
 use super::sandbox::Sandbox;
 use super::{Configuration, Entitlement, Separation, Stored};
 use crate::args::Annotations;
-use crate::command::{role_warnings, route};
+use crate::command::route;
 
 /// The most relationships, live grants and restrictions of a tenant that are copied.
 const COPIED_MAX: usize = 200_000;
@@ -108,9 +108,7 @@ async fn caller(client: &Client) -> anyhow::Result<Actor> {
 fn warn(new: &Configuration, pruned: &Configuration) -> anyhow::Result<()> {
     let schema = new.schema.as_ref().and_then(|text| portcullis_schema::compile(text).ok());
     if let Some(schema) = &schema {
-        for (id, role) in &new.roles {
-            role_warnings::warn(schema, id.as_str(), role.permissions.iter().cloned());
-        }
+        new.warn_about_roles(schema);
     }
     route::warn_about_all(&new.routes.values().cloned().collect::<Vec<_>>(), schema.as_ref());
     let kept: Vec<String> = differences(new, pruned)?.iter().map(|one| format!("{} `{}`", one.kind, one.id)).collect();

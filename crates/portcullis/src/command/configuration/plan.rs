@@ -74,6 +74,12 @@ pub(in crate::command) fn rehearse(
     new: &Configuration,
 ) -> anyhow::Result<Vec<Write>> {
     refuse_dangling_roles(old, new)?;
+    // Each role of a new cycle would be refused only because the next is missing.
+    for (id, role) in changed(&old.roles, &new.roles) {
+        if let Some(parent) = role.inherits.iter().find(|parent| ancestors(&new.roles, parent).contains(id)) {
+            bail!("role `{id}` inherits itself through `{parent}`: remove one role of the cycle from `inherits`");
+        }
+    }
     let mut waiting = steps(old, new);
     let mut done = Vec::new();
     while !waiting.is_empty() {

@@ -73,8 +73,8 @@ pub(super) fn read(
     }
     ensure!(
         options.ignored_columns.is_empty() && options.subject_type.is_none(),
-        "--ignore-column and --subject-type apply to a table, and there is no header: add a row with the columns \
-         `resource`, `relation` and `subject`"
+        "--ignore-column and --subject-type apply only to a table, which has a header with the columns \
+         `resource`, `relation` and `subject`: leave them out, or add the header"
     );
     if !beginning.trim_start().starts_with('[') {
         return read_lines(text, each);

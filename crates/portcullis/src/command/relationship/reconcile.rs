@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use futures::TryStreamExt;
 use portcullis_cli::{Output, output, values};
 use portcullis_client::{Client, v1};
+use portcullis_machine::command::check_filter;
 use portcullis_model::{Qualifier, Relationship, Timestamp, Tuple, TupleFilter, limit};
 use portcullis_schema::Schema;
 use portcullis_wire::wire_tuple_filter;
@@ -52,6 +53,10 @@ enum Action {
 }
 
 pub(super) async fn run(client: &Client, output: Output, command: Reconcile) -> anyhow::Result<ExitCode> {
+    let schema = crate::command::schema::stored(client).await?;
+    let schema = schema.and_then(|text| portcullis_schema::compile(&text).ok());
+    // A misspelt filter matches nothing, which would leave the access in place.
+    check_filter(schema.as_ref(), &command.filter).map_err(|refusal| anyhow!("--filter: {refusal}"))?;
     let wanted = read(client, &command).await?;
     let now = values::now();
     let is_empty = wanted.values().all(|qualifier| has_expired(qualifier, now));
@@ -71,8 +76,6 @@ pub(super) async fn run(client: &Client, output: Output, command: Reconcile) -> 
          the file is complete, and pass `--max-deletions {deleted}`"
     );
     if !command.dry_run && !changes.is_empty() {
-        let schema = crate::command::schema::stored(client).await?;
-        let schema = schema.and_then(|text| portcullis_schema::compile(&text).ok());
         changes.sort_by_key(|(action, tuple)| phase(schema.as_ref(), *action, &tuple.relationship));
         write(client, &changes, command.annotations.into()).await?;
     }

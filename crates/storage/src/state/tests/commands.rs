@@ -178,17 +178,19 @@ impl Commands {
     }
 
     fn deletion(&mut self) -> Command {
-        match self.rng.below(4) {
-            0 => {
-                let object = self.rng.one_of(&["group:g", "user:a", "document:a", "folder:f"]).parse().unwrap();
-                Command::DeleteObject(DeleteObject { object })
+        let (filter, all) = (self.filter(), relationships());
+        let turn = self.drawn.iter().sum::<u32>() as usize;
+        let relationship = all[turn / 4 % all.len()].clone();
+        match (turn % 4, &relationship.subject) {
+            (0, portcullis_model::Subject::Object(object) | portcullis_model::Subject::Userset { object, .. }) => {
+                Command::DeleteObject(DeleteObject { object: object.clone() })
             }
-            1 => {
-                let kept = WriteRelationships { updates: vec![self.update()] };
-                let portcullis_model::Relationship { resource, relation, .. } = kept.updates[0].relationship().clone();
+            (1, _) => {
+                let (resource, relation) = (relationship.resource.clone(), relationship.relation.clone());
+                let kept = WriteRelationships { updates: vec![Update::Touch(relationship)] };
                 Command::ReplaceSubjects(ReplaceSubjects { resource, relation, kept })
             }
-            _ => Command::DeleteRelationships(DeleteRelationships { filter: self.filter() }),
+            _ => Command::DeleteRelationships(DeleteRelationships { filter }),
         }
     }
 
