@@ -150,8 +150,7 @@ async fn is_allowed(client: &Client, request: &Request) -> Result<bool, Error> {
 
 async fn lookup_resources(client: &Client, request: &Request) -> Result<Value, Error> {
     let v1::CheckItem { subject, permission, context, .. } = request.item();
-    let (resource_type, within, strict) =
-        (request.text("resource_type"), request.text("within"), request.0["strict"] == true);
+    let (resource_type, within, strict) = (request.text("resource_type"), request.text("within"), request.is_strict());
     let message =
         v1::ListResourcesRequest { subject, permission, resource_type, context, within, strict, ..Default::default() };
     let found = client.list_resources(message).await?.map_ok(|part| part.resources).try_concat().await?;
@@ -160,7 +159,7 @@ async fn lookup_resources(client: &Client, request: &Request) -> Result<Value, E
 
 async fn lookup_subjects(client: &Client, request: &Request) -> Result<Value, Error> {
     let v1::CheckItem { resource, permission, context, .. } = request.item();
-    let (subject_type, strict) = (request.text("subject_type"), request.0["strict"] == true);
+    let (subject_type, strict) = (request.text("subject_type"), request.is_strict());
     let message = v1::ListSubjectsRequest { resource, permission, subject_type, context, strict, ..Default::default() };
     let found = client.list_subjects(message).await?.map_ok(|part| part.subjects).try_concat().await?;
     let describe = |one: &v1::FoundSubject| {
@@ -247,6 +246,11 @@ impl Request {
 
     fn duration(&self, name: &str) -> Option<Duration> {
         self.0[name].as_u64().map(Duration::from_millis)
+    }
+
+    /// A Rust caller fills in the request itself, so the default of the other clients is applied here.
+    fn is_strict(&self) -> bool {
+        self.0["strict"] != false
     }
 
     fn item(&self) -> v1::CheckItem {
