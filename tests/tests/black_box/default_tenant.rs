@@ -32,8 +32,8 @@ async fn calls_that_name_no_tenant_go_to_the_keys() -> anyhow::Result<()> {
     run(&cluster, &key, &format!("schema write {schema}")).await?;
     let tuples = write(folder.path(), "tuples.txt", "doc:a#reader@user:ann\n")?;
     assert_eq!(run_by(&cluster, &key, &["relationship", "import", &tuples]).await?.status, Some(0));
-    run(&cluster, &key, "role create viewer --permission page#view").await?;
-    run(&cluster, &key, "grant user:bob viewer page:a").await?;
+    run(&cluster, &key, "role create viewer --permission doc#reader").await?;
+    run(&cluster, &key, "grant user:bob viewer doc:b").await?;
     assert!(!run(&cluster, &key, "grants list --tag other").await?.contains("user:bob"));
     assert!(!run(&cluster, &key, "grants list --session other").await?.contains("user:bob"));
     assert!(run_by(&cluster, &key, &["revoke", "--role", "veiwer"]).await?.stderr.contains("no live grant matches"));

@@ -45,7 +45,8 @@ async fn run(drill: &mut Drill, rng: &mut StdRng, taken: &mut Vec<Step>) -> anyh
     for index in 0..STEPS {
         let [shard, other] = if rng.random() { ["eu", "us"] } else { ["us", "eu"] };
         let to = if rng.random() { shard } else { other };
-        drill.must(&format!("tenant move acme --to {to} --timeout 25s")).await?;
+        // A recovery may list the previous move again, until its restored source has released the tenant.
+        drill.until_done(&format!("tenant move acme --to {to} --timeout 25s")).await?;
         drill.must(&format!("--tenant acme revoke u{index}")).await?;
         drill.must(&format!("key revoke {}", id_of(&keys[index]))).await?;
         drill.until_archived().await?;
