@@ -2,6 +2,8 @@
 //! lacks the whole sequence, so everything that it knows afterwards comes from them.
 
 use anyhow::{Context, ensure};
+use portcullis_tests::cluster::WAIT_TIMEOUT;
+use portcullis_tests::wait;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -45,8 +47,7 @@ async fn run(drill: &mut Drill, rng: &mut StdRng, taken: &mut Vec<Step>) -> anyh
     for index in 0..STEPS {
         let [shard, other] = if rng.random() { ["eu", "us"] } else { ["us", "eu"] };
         let to = if rng.random() { shard } else { other };
-        // A recovery may list the previous move again, until its restored source has released the tenant.
-        drill.until_done(&format!("tenant move acme --to {to} --timeout 25s")).await?;
+        move_tenant(drill, to).await?;
         drill.must(&format!("--tenant acme revoke u{index}")).await?;
         drill.must(&format!("key revoke {}", id_of(&keys[index]))).await?;
         drill.until_archived().await?;
@@ -78,6 +79,16 @@ async fn run(drill: &mut Drill, rng: &mut StdRng, taken: &mut Vec<Step>) -> anyh
         }
     }
     Ok(())
+}
+
+/// Waits only while a recovery has the previous move listed again. Any other failure ends the test.
+async fn move_tenant(drill: &Drill, to: &str) -> anyhow::Result<()> {
+    wait::until_true("the previous move to finish", WAIT_TIMEOUT, async || {
+        let moved = drill.run(&format!("tenant move acme --to {to} --timeout 25s")).await?;
+        ensure!(moved.status == Some(0) || moved.stderr.contains("is being moved: wait"), "{moved:?}");
+        Ok(moved.status == Some(0))
+    })
+    .await
 }
 
 async fn take(drill: &mut Drill, step: Step, root_backup: &str) -> anyhow::Result<()> {
