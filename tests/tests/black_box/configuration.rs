@@ -201,6 +201,8 @@ async fn a_mistake_anywhere_changes_nothing() -> anyhow::Result<()> {
     for line in ["apply -f config", "grant user:ann viewer document:a", "grant user:ann auditor document:a"] {
         assert_eq!(folder.run(line).await?.status, Some(0));
     }
+    let imported = folder.pipe("relationship import -", b"roles: {unused: {}}").await?;
+    assert!(imported.stderr.contains("configuration are not used"), "{imported:?}");
     let before = folder.run("config-export").await?.done();
     let valid = CONFIGURATION.replace("[document#edit]", "[document#edit, document#view]");
     for (from, to, says) in [

@@ -138,7 +138,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
             let (resource, relation, options) =
                 (resource.to_string(), relation.to_string(), Some(write_options(write)));
             let request = v1::ReplaceSubjectsRequest { tenant: String::new(), resource, relation, subjects, options };
-            output::one(output, &client.replace_subjects(request).await?, |answer| {
+            output::one(output, &client.replace_subjects(request).await.map_err(in_steps)?, |answer| {
                 counts(answer.created, answer.deleted, answer.position.as_ref())
             });
             Ok(())
@@ -146,7 +146,7 @@ pub(crate) async fn run(client: &Client, output: Output, command: Command) -> an
         Command::DeleteObject { object, write } => {
             let options = Some(write_options(write));
             let request = v1::DeleteObjectRequest { tenant: String::new(), object: object.to_string(), options };
-            output::one(output, &client.delete_object(request).await?, |answer| {
+            output::one(output, &client.delete_object(request).await.map_err(in_steps)?, |answer| {
                 let at = revision(answer.position.as_ref());
                 format!("{} relationships deleted, {} grants revoked at revision {at}", answer.deleted, answer.revoked)
             });
@@ -179,6 +179,16 @@ async fn update(
     let answer = client.write_relationships(request).await?;
     output::one(output, &answer, |answer| counts(answer.created, answer.deleted, answer.position.as_ref()));
     Ok(())
+}
+
+/// The node's advice is to narrow a filter, which these commands do not have.
+fn in_steps(error: portcullis_client::Error) -> anyhow::Error {
+    if error.reason() == "FILTER_TOO_WIDE" {
+        anyhow::Error::new(error)
+            .context("nothing was deleted (remove some first, with `delete-by --partial` or `revoke`)")
+    } else {
+        error.into()
+    }
 }
 
 fn counts(created: u64, deleted: u64, position: Option<&v1::Position>) -> String {

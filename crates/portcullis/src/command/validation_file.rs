@@ -85,7 +85,7 @@ pub(super) fn begins_one(line: &str) -> bool {
 pub(super) fn read_schema(path: &Path) -> anyhow::Result<Source> {
     let text = read(path)?;
     let source = if is_one(path, &text) {
-        ValidationFile::parse(&text).and_then(|file| file.schema(path))
+        ValidationFile::parse(&text).inspect(ValidationFile::note_unused_keys).and_then(|file| file.schema(path))
     } else {
         Source::resolve(path, text)
     };
@@ -125,6 +125,17 @@ impl ValidationFile {
         let configuration = loader.finish();
         ensure!(configuration != Configuration::default(), NO_SCHEMA);
         Ok(configuration)
+    }
+
+    /// Tells the user of a command that reads only the schema or the relationships what it leaves out.
+    pub(super) fn note_unused_keys(&self) {
+        let counts =
+            [self.roles.len(), self.entitlements.len(), self.separations.len(), self.routes.len(), self.grants.len()];
+        if self.config.is_some() || counts.iter().any(|count| *count > 0) {
+            eprintln!(
+                "note: the file's roles, grants and other configuration are not used: see `apply` and `grants import`"
+            );
+        }
     }
 
     pub(super) fn has_schema(&self) -> bool {

@@ -131,6 +131,7 @@ fn read_lines(text: impl BufRead, mut each: impl FnMut(u64, Tuple) -> io::Result
         }
         if std::mem::take(&mut is_first) && validation_file::begins_one(line) {
             let file = ValidationFile::parse(&rest(number, &whole, lines)?)?;
+            file.note_unused_keys();
             let format = Format::ValidationFile { has_schema: file.has_schema() };
             for (number, line) in file.relationships() {
                 each(number, tuple(line).with_context(|| format.location(number, line))?)?;
