@@ -31,6 +31,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     config.boxed(".portcullis.v1.EventData.object.request");
     tonic_prost_build::configure().compile_fds_with_config(descriptors, config)?;
     envoy();
+    openfga(Path::new(&env::var("OUT_DIR")?))?;
     authzed(Path::new(&env::var("OUT_DIR")?))
 }
 
@@ -44,6 +45,19 @@ fn envoy() {
         .codec_path("tonic_prost::ProstCodec");
     let service = Service::builder().name("Authorization").package("envoy.service.auth.v3").method(check.build());
     tonic_build::manual::Builder::new().compile(&[service.build()]);
+}
+
+/// Writes the descriptors, the messages and the service of `openfga.v1`.
+fn openfga(out: &Path) -> Result<(), Box<dyn std::error::Error>> {
+    let mut descriptors = protox::compile(["openfga/v1/openfga_service.proto"], ["descriptors"])?;
+    for file in &mut descriptors.file {
+        file.source_code_info = None;
+    }
+    fs::write(out.join("openfga-descriptors.bin"), descriptors.encode_to_vec())?;
+    let mut config = tonic_prost_build::Config::new();
+    // A model's translation must not depend on the order of a hash map.
+    config.enable_type_names().btree_map(["."]);
+    Ok(tonic_prost_build::configure().compile_fds_with_config(descriptors, config)?)
 }
 
 /// Writes the descriptors, the servers and the method paths of `authzed.api.v1`.

@@ -38,6 +38,7 @@ const USES: &[(&str, &[&str])] = &[
     ("portcullis-consensus", &["portcullis-machine", "portcullis-lease", "portcullis-storage"]),
     ("portcullis-node", &["portcullis-eval", "portcullis-machine", "portcullis-storage", "portcullis-consensus"]),
     ("portcullis-wire", &["portcullis-model"]),
+    ("portcullis-openfga", &["portcullis-machine", "portcullis-wire"]),
     ("portcullis-pki", &["portcullis-model"]),
     ("portcullis-call", &["portcullis-model"]),
     (
@@ -58,7 +59,7 @@ const USES: &[(&str, &[&str])] = &[
             "portcullis-scim",
         ],
     ),
-    ("portcullis-api-grpc", &["portcullis-service", "portcullis-transport"]),
+    ("portcullis-api-grpc", &["portcullis-service", "portcullis-transport", "portcullis-openfga"]),
     ("portcullis-api-http", &["portcullis-api-grpc"]),
     ("portcullis-console", &["portcullis-api-grpc"]),
     ("portcullis-server", &["portcullis-api-http", "portcullis-console", "portcullis-detection", "portcullis-backup"]),

@@ -5,9 +5,10 @@ use tonic::service::Routes;
 use tonic_reflection::pb;
 use tonic_reflection::server::Builder;
 
-const DESCRIPTORS: [&[u8]; 5] = [
+const DESCRIPTORS: [&[u8]; 6] = [
     portcullis_wire::DESCRIPTORS,
     portcullis_wire::authzed::DESCRIPTORS,
+    portcullis_wire::openfga::DESCRIPTORS,
     tonic_health::pb::FILE_DESCRIPTOR_SET,
     pb::v1::FILE_DESCRIPTOR_SET,
     pb::v1alpha::FILE_DESCRIPTOR_SET,

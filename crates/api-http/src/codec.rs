@@ -33,6 +33,8 @@ impl Codec {
     /// Chooses the encoding by the request's content type.
     pub(crate) fn of(method: &'static MethodDescriptor, style: Style, headers: &HeaderMap) -> Result<Self, Failure> {
         let accepted: &[&str] = match style {
+            // OpenFGA ignores the media type.
+            Style::OpenFga => return Ok(Self { method, style, media_type: JSON, accepts_bytes: false }),
             Style::Gateway => &[JSON],
             Style::Connect if method.is_client_streaming() || method.is_server_streaming() => {
                 &[JSON, JSON_LINES, ENVELOPED_JSON, ENVELOPED_PROTO]
@@ -123,7 +125,7 @@ impl Codec {
 
     /// Returns the bytes that end a streamed response.
     pub(crate) fn end(self, failure: Option<&Failure>) -> Bytes {
-        let end = failure.map(|failure| json!({"error": failure.to_json(self.style)}));
+        let end = failure.map(|failure| failure.to_stream_end(self.style));
         if !self.is_enveloped() {
             return end.map(|end| format!("{end}\n").into()).unwrap_or_default();
         }
@@ -164,7 +166,7 @@ impl Codec {
         let mut text = Vec::new();
         let printed = match self.style {
             Style::Connect => message.serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options),
-            Style::Gateway => {
+            Style::Gateway | Style::OpenFga => {
                 message.serialize_with_options(serde_json::value::Serializer, &options).and_then(|mut value| {
                     add_nulls(&self.method.output(), &mut value);
                     if self.method.name() == "BulkCheckPermission" {

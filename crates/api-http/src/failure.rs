@@ -1,4 +1,4 @@
-//! Encodes a gRPC status as an HTTP error, in the form that Connect or SpiceDB's gateway uses.
+//! Encodes a gRPC status as an HTTP error, in the form that Connect, SpiceDB's gateway or OpenFGA uses.
 
 use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
@@ -20,6 +20,7 @@ use crate::methods::AUTHZED;
 pub(crate) enum Style {
     Connect,
     Gateway,
+    OpenFga,
 }
 
 #[derive(Debug)]
@@ -71,12 +72,25 @@ impl Failure {
         response
     }
 
+    /// Returns the last message of a stream that ends with this error.
+    pub(crate) fn to_stream_end(&self, style: Style) -> Value {
+        match style {
+            Style::OpenFga => {
+                json!({"error": {"code": self.status.code() as i32, "message": self.message(), "details": []}})
+            }
+            Style::Connect | Style::Gateway => json!({"error": self.to_json(style)}),
+        }
+    }
+
     pub(crate) fn to_json(&self, style: Style) -> Value {
+        if style == Style::OpenFga {
+            return json!({"code": crate::openfga::code_name(&self.status), "message": self.message()});
+        }
         let details = tonic_types::Status::decode(self.status.details()).unwrap_or_default().details;
         let details = details.iter().map(|detail| detail_json(&detail.type_url, &detail.value, style));
         let code = match style {
             Style::Connect => json!(described(self.status.code()).0),
-            Style::Gateway => json!(self.status.code() as i32),
+            Style::Gateway | Style::OpenFga => json!(self.status.code() as i32),
         };
         json!({"code": code, "message": self.message(), "details": details.collect::<Vec<_>>()})
     }
@@ -101,7 +115,7 @@ fn detail_json(url: &str, value: &[u8], style: Style) -> Value {
     let mut fields = decoded.and_then(|decoded| serde_json::to_value(decoded).ok()).unwrap_or_else(|| json!({}));
     match style {
         Style::Connect => json!({"type": name, "value": STANDARD_NO_PAD.encode(value), "debug": fields}),
-        Style::Gateway => {
+        Style::Gateway | Style::OpenFga => {
             fields["@type"] = url.into();
             fields
         }

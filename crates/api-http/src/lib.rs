@@ -1,6 +1,6 @@
-//! The HTTP adapters: the JSON API by the Connect protocol, SpiceDB's gateway routes, and AuthZEN.
+//! The HTTP adapters: the JSON API by the Connect protocol, the routes of SpiceDB's gateway and of OpenFGA, and AuthZEN.
 //!
-//! This crate is internal to Portcullis and has no stable API. The first two adapters are derived from the protobuf
+//! This crate is internal to Portcullis and has no stable API. The first three adapters are derived from the protobuf
 //! descriptors and call the gRPC services in process, so a new RPC needs no code here. AuthZEN calls the service layer.
 //!
 //! INVARIANT: a converted response keeps the extensions of the gRPC response, which hold its revalidation, and a
@@ -18,6 +18,7 @@ mod kubernetes;
 mod metadata;
 mod methods;
 mod openapi;
+mod openfga;
 mod route;
 mod tenant;
 mod transcode;
@@ -49,7 +50,7 @@ use route::{Route, Target};
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const JSON: &str = "application/json";
 /// The paths of checks, which skip the router. No other route begins with one of these.
-const API_PREFIXES: [&str; 4] = ["/t/", "/portcullis.v1.", "/access/", "/v1/"];
+const API_PREFIXES: [&str; 5] = ["/t/", "/portcullis.v1.", "/access/", "/v1/", "/stores/"];
 
 struct Api {
     service: Service,
@@ -99,6 +100,7 @@ async fn respond(api: &Api, request: Request) -> Response {
                 response.extensions_mut().insert(Replacement(match style {
                     Style::Connect => |status| Failure::from(status).respond(Style::Connect),
                     Style::Gateway => |status| Failure::from(status).respond(Style::Gateway),
+                    Style::OpenFga => |status| Failure::from(status).respond(Style::OpenFga),
                 }));
             }
             response
@@ -120,6 +122,9 @@ impl Api {
         let host = self.hosts.admit(request.headers())?;
         if matches!(route.target, Target::Idp) {
             return Ok(Box::pin(idp::call(self, &host, request)).await);
+        }
+        if matches!(route.target, Target::OpenFga) {
+            return Box::pin(openfga::call(self, request)).await;
         }
         let method = route.target.http_method();
         if request.method() != method {
@@ -148,7 +153,7 @@ impl Api {
                 Ok(answered.unwrap_or_else(|failure| kubernetes::failed(&failure)))
             }
             Target::ForwardAuth(_) => unreachable!("INVARIANT: it was answered above"),
-            Target::Idp => unreachable!("INVARIANT: these routes were served above"),
+            Target::Idp | Target::OpenFga => unreachable!("INVARIANT: these routes were served above"),
             Target::AuthzenDiscovery => Ok(authzen::discovery(&host, &request)),
             Target::OpenApi => Ok(json(body::blocking(openapi::document).await)),
         }

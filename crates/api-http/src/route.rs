@@ -31,6 +31,8 @@ pub(crate) enum Target {
     ForwardAuth(forward_auth::Endpoint),
     Kubernetes,
     OpenApi,
+    /// Every path below `/stores`.
+    OpenFga,
 }
 
 impl Route {
@@ -45,6 +47,7 @@ impl Route {
         let target = match path {
             DISCOVERY => Some(Target::AuthzenDiscovery),
             "/openapi.json" => Some(Target::OpenApi),
+            _ if tenant.is_none() && crate::openfga::serves(path) => Some(Target::OpenFga),
             _ if crate::idp::serves(path) => Some(Target::Idp),
             _ if path.starts_with("/kubernetes/") => kubernetes::cluster_in(path).map(|_| Target::Kubernetes),
             _ if path.starts_with("/forward-auth/") => forward_auth::Endpoint::of(path).map(Target::ForwardAuth),
@@ -99,6 +102,7 @@ impl Target {
     pub(crate) fn style(self) -> Style {
         match self {
             Self::Method(_, style) => style,
+            Self::OpenFga => Style::OpenFga,
             Self::Authzen(_)
             | Self::Idp
             | Self::AuthzenDiscovery
@@ -110,7 +114,7 @@ impl Target {
 
     pub(crate) fn http_method(self) -> http::Method {
         match self {
-            Self::Method(..) | Self::Authzen(_) | Self::Idp | Self::Kubernetes => http::Method::POST,
+            Self::Method(..) | Self::Authzen(_) | Self::Idp | Self::Kubernetes | Self::OpenFga => http::Method::POST,
             Self::AuthzenDiscovery | Self::ForwardAuth(_) | Self::OpenApi => http::Method::GET,
         }
     }

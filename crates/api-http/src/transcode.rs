@@ -36,17 +36,29 @@ pub(crate) async fn call(
     style: Style,
     request: Request,
 ) -> Result<Response, Failure> {
+    call_with(grpc, budget, method, style, None, request).await
+}
+
+/// Like [`call`]. With `fields`, the request is one of OpenFGA's, whose path and query have these fields.
+pub(crate) async fn call_with(
+    grpc: &Routes,
+    budget: &Budget,
+    method: &'static MethodDescriptor,
+    style: Style,
+    fields: Option<crate::openfga::Fields>,
+    request: Request,
+) -> Result<Response, Failure> {
     let codec = Codec::of(method, style, request.headers())?;
     let measured = MeasuredCall::begin(&methods::grpc_path(method), request.headers());
     let mut is_converted = false;
     let answered =
-        measured.run(pin!(converted(grpc, budget, codec, request, &mut is_converted)), Failure::code_of).await;
+        measured.run(pin!(converted(grpc, budget, codec, fields, request, &mut is_converted)), Failure::code_of).await;
     match answered {
         // Connect's streams report every error in their last envelope.
         Err(failure) if codec.is_enveloped() => Ok(response(codec, codec.end(Some(&failure)).into())),
         // SpiceDB's gateway refuses a malformed body before its stream begins.
-        Err(failure) if codec.is_streamed() && style == Style::Gateway && is_converted => {
-            Ok(failure.respond_with(&serde_json::json!({"error": failure.to_json(style)})))
+        Err(failure) if codec.is_streamed() && style != Style::Connect && is_converted => {
+            Ok(failure.respond_with(&failure.to_stream_end(style)))
         }
         other => other,
     }
@@ -70,6 +82,7 @@ async fn converted(
     grpc: &Routes,
     budget: &Budget,
     codec: Codec,
+    fields: Option<crate::openfga::Fields>,
     request: Request,
     is_converted: &mut bool,
 ) -> Result<Response, Failure> {
@@ -78,7 +91,10 @@ async fn converted(
     let (body, _charge) = budget.read(&head.headers, body).await?;
     let tenant = head.headers.get(TENANT_HEADER).cloned();
     let size = body.len();
-    let convert = move || codec.request(&body, tenant.as_ref().map_or(&[], HeaderValue::as_bytes));
+    let convert = move || match fields {
+        Some(fields) => crate::openfga::request(codec.method, &body, fields),
+        None => codec.request(&body, tenant.as_ref().map_or(&[], HeaderValue::as_bytes)),
+    };
     let framed = budget.convert(size, convert).await?;
     *is_converted = true;
 

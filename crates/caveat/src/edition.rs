@@ -15,6 +15,8 @@ impl Edition {
     /// The edition of cluster version 9. It adds optional values, `type`, named time zones and `use grants`, and corrects
     /// patterns, conversions and the ordering of NaN.
     pub const V9: Self = Self(9);
+    /// The edition of cluster version 10. It adds `ipaddress` and `use openfga`.
+    pub const V10: Self = Self(10);
     /// Everything that this build supports.
     pub const LATEST: Self = Self(u32::MAX);
 

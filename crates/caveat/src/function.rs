@@ -75,6 +75,7 @@ pub(crate) enum Target {
     Bytes,
     Duration,
     Timestamp,
+    Address,
     /// Leaves the value unchanged but makes its type dynamic.
     Any,
 }
@@ -215,6 +216,14 @@ static SIGNATURES: &[Signature] = &[
         takes: &[ArgumentType::Any],
         gives: Kind::Type,
         since: Edition::V9,
+    },
+    Signature {
+        name: "ipaddress",
+        function: Convert(Target::Address),
+        method: false,
+        takes: &[ArgumentType::Text],
+        gives: Kind::Address,
+        since: Edition::V10,
     },
     optional("optional.of", Optional::Of, &[ArgumentType::Any]),
     optional("optional.ofNonZeroValue", Optional::OfNonZero, &[ArgumentType::Any]),
@@ -362,6 +371,7 @@ impl Target {
             Self::Bytes => "bytes",
             Self::Duration => "duration",
             Self::Timestamp => "timestamp",
+            Self::Address => "ipaddress",
             Self::Any => "dyn",
         }
     }

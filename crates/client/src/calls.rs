@@ -54,6 +54,7 @@ mod audit;
 mod contextual;
 mod lookups;
 mod objects;
+pub(crate) mod openfga;
 mod shards;
 
 impl Client {

@@ -358,5 +358,6 @@ fn authorization_by(credential: &Credential) -> Result<MetadataValue<Ascii>, Opt
 pub(crate) fn is_retryable(status: &Status) -> bool {
     let may_pass =
         matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown);
-    may_pass || is_transport_error(status)
+    // OpenFGA's own codes arrive as `Unknown`, and are final.
+    (may_pass && !status.metadata().contains_key("portcullis-grpc-status")) || is_transport_error(status)
 }

@@ -47,6 +47,7 @@ mod tls;
 mod watch;
 mod write;
 
+pub use calls::openfga::OpenFga;
 pub use calls::{Messages, STREAM_TIMEOUT};
 pub use check_stream::CheckStream;
 pub use check_watch::CheckWatch;

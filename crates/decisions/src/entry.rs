@@ -84,6 +84,9 @@ pub struct Recorded {
     pub context: Option<serde_json::Value>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub relationships: Vec<String>,
+    /// The OpenFGA model that the check was pinned to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub model: Option<String>,
     pub decision: Answer,
     /// The missing parameters on which a conditional decision depends.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

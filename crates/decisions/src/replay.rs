@@ -18,6 +18,8 @@ pub struct ReplayPoint {
     pub as_of: Option<String>,
     /// The contextual relationships, which apply to a whole batch.
     pub relationships: Vec<String>,
+    /// The OpenFGA model that the checks were pinned to.
+    pub model: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +49,7 @@ impl Recorded {
     pub fn replay_point(&self) -> ReplayPoint {
         ReplayPoint {
             tenant: self.tenant.clone(),
+            model: self.model.clone(),
             revision: self.revision,
             as_of: self.as_of.clone(),
             relationships: self.relationships.clone(),

@@ -12,6 +12,8 @@ const FRAMES_MAX: u32 = 500;
 const EXPRESSIONS_PER_VISIT: u64 = 64;
 /// The number of expressions between checks of that limit and of the deadline.
 const EXPRESSIONS_PER_POLL: u64 = 1_024;
+/// The longest chain of objects that OpenFGA follows.
+const MODEL_DEPTH_MAX: u32 = 24;
 /// The default of [`Budget::wide`].
 const WIDE: usize = 16;
 /// The limit of the first attempt at the other side of a join, in visits.
@@ -72,7 +74,8 @@ pub(crate) type Trial<'t> = dyn FnMut(usize, &mut Meter<'_>) -> Result<bool, Err
 
 /// Tracks the cost of an evaluation against its budget.
 pub(crate) struct Meter<'a> {
-    budget: &'a Budget<'a>,
+    pub(crate) budget: &'a Budget<'a>,
+    depth_max: u32,
     pub(crate) visited: u64,
     /// The current limit of `visited`.
     max: u64,
@@ -86,12 +89,30 @@ pub(crate) struct Meter<'a> {
 
 impl<'a> Meter<'a> {
     pub(crate) fn new(budget: &'a Budget<'a>) -> Self {
-        Self { budget, visited: 0, max: budget.visited, attempted: 0, frames: 0, expressions: 0 }
+        Self {
+            budget,
+            depth_max: budget.depth,
+            visited: 0,
+            max: budget.visited,
+            attempted: 0,
+            frames: 0,
+            expressions: 0,
+        }
+    }
+
+    /// Returns a meter for an evaluation under an OpenFGA model.
+    pub(crate) fn for_model(budget: &'a Budget<'a>) -> Self {
+        Self { depth_max: budget.depth.min(MODEL_DEPTH_MAX), ..Self::new(budget) }
+    }
+
+    /// Applies the budget's own depth.
+    pub(crate) fn lift_model_depth(&mut self) {
+        self.depth_max = self.budget.depth;
     }
 
     /// Restores the full budget.
     pub(crate) fn reset(&mut self) {
-        *self = Self::new(self.budget);
+        *self = Self { depth_max: self.depth_max, ..Self::new(self.budget) };
     }
 
     /// Returns the number of visits, including those of attempts.
@@ -209,6 +230,6 @@ impl<'a> Meter<'a> {
     /// Checks the length of a chain.
     #[inline]
     pub(crate) fn descend(&self, depth: u32) -> Result<(), Error> {
-        if depth > self.budget.depth { Err(Error::DepthExceeded { max: self.budget.depth }) } else { Ok(()) }
+        if depth > self.depth_max { Err(Error::DepthExceeded { max: self.depth_max }) } else { Ok(()) }
     }
 }

@@ -1,7 +1,7 @@
 //! Evaluates the caveats and expiry of stored relationships.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use portcullis_caveat::{Program as Caveat, Verdict};
@@ -138,6 +138,15 @@ impl<'a> Conditions<'a> {
             None => Error::CaveatMissing { caveat: name.clone() },
             Some(caveat) => {
                 let Some(given) = self.given(snapshot, caveat) else { return Bounds::MAYBE.into() };
+                // OpenFGA requires every parameter, even if the others decide the result.
+                if snapshot.program().is_some_and(Program::is_model) {
+                    let is_given = |name: &Arc<str>| [stored, &given].iter().any(|it| it.fields().contains_key(name));
+                    let names = caveat.parameters().iter().map(|(name, _)| name);
+                    let missing: BTreeSet<_> = names.filter(|name| !is_given(name)).cloned().collect();
+                    if !missing.is_empty() {
+                        return Value::conditional(missing);
+                    }
+                }
                 match caveat.evaluate(stored, &given) {
                     Ok(Verdict::Holds) => return Value::YES,
                     Ok(Verdict::Fails) => return Value::NO,

@@ -122,7 +122,6 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         budget: &'b Budget<'b>,
         memory: &mut Option<Box<Memory>>,
     ) -> Self {
-        let meter = Meter::new(budget);
         Self {
             snapshot,
             subject,
@@ -131,8 +130,9 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
             checked,
             eval_context,
             side: match snapshot.program() {
-                None => Side::Plain(meter),
+                None => Side::Plain(Meter::new(budget)),
                 Some(program) => {
+                    let meter = if program.is_model() { Meter::for_model(budget) } else { Meter::new(budget) };
                     let conditions = Conditions::new(subject, eval_context);
                     let memory = memory.take();
                     let memory = memory.unwrap_or_default();
@@ -147,9 +147,10 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
         }
     }
 
-    /// Makes room to cache the results of `count` resources.
-    pub(crate) fn reserve(&mut self, count: usize) {
+    /// Prepares to list `count` resources. OpenFGA's limit on depth does not apply to such a list.
+    pub(crate) fn begin_list(&mut self, count: usize) {
         if let Side::BySchema(members) = &mut self.side {
+            members.meter.lift_model_depth();
             members.reserve(count);
         }
     }
@@ -204,7 +205,7 @@ impl<'a, 'b, S: Snapshot> Evaluator<'a, 'b, S> {
             let locked = self.locked(scratch)?;
             value = self.apply_locks(value, locked);
         }
-        Ok(value)
+        Ok(value.without_cycles())
     }
 
     /// Returns whether a permission of the resource has the term `granted`, so that grants count only through the schema.

@@ -36,6 +36,7 @@ mod lookup;
 mod members;
 mod memo;
 pub mod memory;
+mod model_filter;
 mod order;
 mod outcome;
 mod path;
@@ -65,6 +66,7 @@ pub use lookup::{
     DependencySet, IdList, ResourceCandidates, ResourceQuery, SubjectCandidates, SubjectQuery, Verdict, check_anyone,
     check_resources, check_subjects, resource_candidates, subject_candidates, wildcard_exceptions,
 };
+pub use model_filter::{Allowed, ModelFilter, SubjectShape};
 pub use outcome::Outcome;
 pub use path::Path;
 pub use permissions::{EffectivePermissions, permissions};

@@ -173,7 +173,7 @@ fn check_each_resource<S: Snapshot>(
     let mut scratch = Scratch::default();
     let subject = query.subject;
     let mut joined = Evaluator::new(snapshot, subject, first, eval_context, budget);
-    joined.reserve(resources.len());
+    joined.begin_list(resources.len());
     let item = joined.item(query.permission);
     let mut verdicts = Vec::with_capacity(resources.len());
     for (index, resource) in resources.iter().enumerate() {

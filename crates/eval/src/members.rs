@@ -145,11 +145,12 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             return Ok(value.clone());
         }
         if let Some(index) = self.memory.path.iter().position(|checked| *checked == question) {
-            if index < self.excluded_at {
-                return Err(Error::ExclusionCycle);
-            }
             self.depends_on = self.depends_on.min(index);
-            return Ok(Value::NO);
+            return match index < self.excluded_at {
+                true if self.program.is_model() => Ok(Value::cycle()),
+                true => Err(Error::ExclusionCycle),
+                false => Ok(Value::NO),
+            };
         }
         let index = self.memory.path.len();
         let others = std::mem::replace(&mut self.depends_on, usize::MAX);
@@ -390,11 +391,16 @@ impl<'a, 'b, S: Snapshot> Members<'a, 'b, S> {
             let max = meter.groups_max();
             let all = match self.program.groups() {
                 // Most schemas have one kind of group.
-                [one] => reached.walk(starts, max, meter, |node| snapshot.usersets_of(node, *one), evaluate)?,
+                [one] => reached.walk(starts, max, meter, |node| snapshot.usersets_of(node, *one), evaluate),
                 all => {
                     let next = |node| all.iter().flat_map(move |one| snapshot.usersets_of(node, *one));
-                    reached.walk(starts, max, meter, next, evaluate)?
+                    reached.walk(starts, max, meter, next, evaluate)
                 }
+            };
+            let all = match all {
+                // OpenFGA's limit is low, and applies only to the chains that the resource leads to.
+                Err(Error::DepthExceeded { .. }) if self.program.is_model() => false,
+                all => all?,
             };
             self.groups = if all { Groups::Collected } else { Groups::TooMany };
         }

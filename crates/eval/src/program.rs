@@ -7,6 +7,7 @@ use portcullis_model::{CaveatName, Permission, SUBJECT_RISK, TypeName};
 use portcullis_schema::{Expression, Member, Mode, Schema, SubjectKind};
 
 use crate::key::{RelationKey, TypeKey};
+use crate::model_filter::ModelFilter;
 
 /// Interns names as numeric keys. A name keeps its key as long as any snapshot refers to it.
 pub trait Keys {
@@ -31,6 +32,7 @@ pub struct Program {
     subjects: Vec<Vec<(TypeKey, RelationKey)>>,
     has_exclusions: bool,
     caveats: HashMap<CaveatName, portcullis_caveat::Program, FixedState>,
+    model_filter: Option<Box<ModelFilter>>,
 }
 
 /// The index of a relation or permission in the program.
@@ -117,6 +119,7 @@ impl Program {
             subjects: Vec::new(),
             has_exclusions: false,
             caveats: HashMap::default(),
+            model_filter: schema.is_model().then(|| Box::new(ModelFilter::new(schema, keys))),
         };
         for definition in schema.definitions() {
             let object_type = keys.type_key(definition.name());
@@ -159,6 +162,18 @@ impl Program {
 
     pub fn schema(&self) -> &Schema {
         &self.schema
+    }
+
+    /// Returns the filter that a snapshot must apply, if the schema is an OpenFGA model.
+    #[inline]
+    pub fn model_filter(&self) -> Option<&ModelFilter> {
+        self.model_filter.as_deref()
+    }
+
+    /// Returns whether OpenFGA's rules apply to missing parameters, depth and cycles.
+    #[inline]
+    pub(crate) fn is_model(&self) -> bool {
+        self.model_filter.is_some()
     }
 
     #[inline]

@@ -143,6 +143,14 @@ pub trait Snapshot {
     fn type_of(&self, object: ObjectKey) -> TypeKey;
     /// Returns the compiled schema, if there is one.
     fn program(&self) -> Option<&Program>;
+    /// Returns another view in which locks apply too, if a call has chosen an OpenFGA model or hidden a stored relationship.
+    /// Neither may take a subject out of a lock.
+    fn for_locks(&self) -> Option<Self>
+    where
+        Self: Sized,
+    {
+        None
+    }
     /// Returns the key of a subject, or `None` if no stored data mentions it.
     fn subject(&self, subject: &Subject) -> Option<NodeKey> {
         match subject {

@@ -29,6 +29,9 @@ impl Truth {
     }
 }
 
+/// Stands among the missing parameters for a cycle through an exclusion. No parameter can have this name.
+const CYCLE: &str = "#cycle";
+
 /// Parameter names, shared because values are cloned as they propagate upwards.
 pub(crate) type Names = Option<Arc<BTreeSet<Arc<str>>>>;
 
@@ -52,6 +55,24 @@ impl Value {
     /// Creates a result that depends on missing parameters.
     pub(crate) fn conditional(missing: BTreeSet<Arc<str>>) -> Self {
         Self { lower: Truth::Conditional, upper: Truth::Conditional, missing: Some(Arc::new(missing)), pending: false }
+    }
+
+    /// Creates the result of a cycle through an exclusion, for OpenFGA, where that is no error. It is unknown, so that it neither
+    /// gives access nor lifts an exclusion.
+    pub(crate) fn cycle() -> Self {
+        Self::conditional([Arc::from(CYCLE)].into())
+    }
+
+    /// Turns a final result that depends only on a [cycle](Value::cycle) into no.
+    #[inline]
+    pub(crate) fn without_cycles(self) -> Self {
+        match &self.missing {
+            Some(names) if self.is_conditional() && names.contains(CYCLE) => {
+                let others: BTreeSet<_> = names.iter().filter(|name| &***name != CYCLE).cloned().collect();
+                if others.is_empty() { Self::NO } else { Self::conditional(others) }
+            }
+            Some(_) | None => self,
+        }
     }
 
     #[inline]

@@ -46,6 +46,7 @@ pub use crate::locks::set_risk::SetRisk;
 pub use crate::offboarding::deactivate_subject::DeactivateSubject;
 pub use crate::offboarding::offboard_subject::{OffboardSubject, Offboarded};
 pub use crate::offboarding::reactivate_subject::ReactivateSubject;
+pub use crate::openfga::{CreateStore, WriteAssertions, WriteModel, WriteTuples};
 pub use crate::rbac::create_grant::{CreateGrant, End};
 pub use crate::rbac::create_role::CreateRole;
 pub use crate::rbac::delete_role::DeleteRole;
@@ -61,7 +62,7 @@ pub use crate::relationships::delete_relationships::DeleteRelationships;
 pub use crate::relationships::delete_tuples::DeleteTuples;
 pub use crate::relationships::expire_relationships::{DueRelationship, ExpireRelationships};
 pub use crate::relationships::replace_subjects::ReplaceSubjects;
-pub use crate::relationships::typed::{check_filter, check_relationship, check_storable, check_tuple};
+pub use crate::relationships::typed::{allows_subject, check_filter, check_relationship, check_storable, check_tuple};
 pub use crate::relationships::write_relationships::{Update, WriteRelationships};
 pub use crate::relationships::write_schema::WriteSchema;
 pub use crate::routes::WriteRoutes;
@@ -156,6 +157,11 @@ commands! {
         ReplaceSubjects(ReplaceSubjects) -> Counts =
             tenant(OBJECT_WRITES, it.adds(), Quota::Replacement(it), Stamps, Removes);
         DeleteObject(DeleteObject) -> DeletedObject = tenant(OBJECT_WRITES, AddsNot, Free, Stamps, RemovesAll);
+        CreateStore(CreateStore) -> () = cluster(OPENFGA, AddsOnly, Stamps, Writes);
+        WriteModel(WriteModel) -> () = tenant(OPENFGA, AddsAlso, Quota::Schema(&it.schema), Stamps, Writes);
+        WriteTuples(WriteTuples) -> Counts =
+            tenant(OPENFGA, it.write.adds(), Quota::Updates(&it.write.updates), Stamps, Removes);
+        WriteAssertions(WriteAssertions) -> () = tenant(OPENFGA, AddsOnly, Bytes, Stamps, Writes);
     }
 }
 
@@ -244,12 +250,19 @@ impl Command {
 
     /// Refuses additions that may remove access. Explicit removals are not checked here.
     pub(crate) fn check_only_adds<S: State>(&self, state: &S, tenant: &TenantId) -> Result<(), Stop> {
-        if let Self::WriteRelationships(command) = self { command.check_only_adds(state, tenant) } else { Ok(()) }
+        if let Self::WriteRelationships(command) | Self::WriteTuples(WriteTuples { write: command, .. }) = self {
+            command.check_only_adds(state, tenant)
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the updates of relationships that the command spells out.
     pub fn updates(&self) -> &[Update] {
-        if let Self::WriteRelationships(write) | Self::ReplaceSubjects(ReplaceSubjects { kept: write, .. }) = self {
+        if let Self::WriteRelationships(write)
+        | Self::ReplaceSubjects(ReplaceSubjects { kept: write, .. })
+        | Self::WriteTuples(WriteTuples { write, .. }) = self
+        {
             &write.updates
         } else {
             &[]

@@ -11,6 +11,7 @@ use portcullis_schema::{Edition, Shared, diff};
 use crate::command::{QuotaClass, Update, WriteSchema};
 use crate::idp::{Expected, Provision};
 use crate::membership::{Bound, Graph};
+use crate::openfga::Exclusions;
 use crate::{Effect, Envelope, Outcome, Read, State, dry_run};
 
 /// What a command would add to the data that quotas measure.
@@ -65,14 +66,13 @@ impl Demand {
 
     fn of_updates<S: State>(state: &S, envelope: &Envelope, updates: &[Update]) -> Read<Self> {
         let tenant = &envelope.tenant;
-        let schema = state.schema(tenant)?;
+        let exclusions = Exclusions::of(state, tenant)?;
         let locks = state.locks(tenant)?;
         let mut known = BTreeMap::new();
-        let mut only_restricts = |Relationship { resource, relation, .. }: &Relationship| {
+        let mut only_restricts = |relationship: &Relationship| {
+            let Relationship { resource, relation, .. } = relationship;
             let members = Subject::Userset { object: resource.clone(), relation: relation.clone() };
-            let is_exclusion = || {
-                schema.as_ref().is_some_and(|schema| schema.only_takes_away(&resource.object_type, relation.as_str()))
-            };
+            let is_exclusion = || exclusions.only_takes_away(relationship);
             locks.iter().any(|lock| *lock.target.as_subject() == members)
                 || *known.entry((resource.object_type.clone(), relation.clone())).or_insert_with(is_exclusion)
         };
@@ -101,8 +101,9 @@ impl Demand {
         let changes = diff(&old, &new);
         Ok(match (changes.iter().any(|change| change.takes_access), changes.is_empty()) {
             (true, _) => Self::NARROWS,
-            (false, true) => Self::default(),
-            (false, false) => Self::BYTES,
+            // A store keeps every model.
+            (false, true) if !new.is_model() => Self::default(),
+            (false, _) => Self::BYTES,
         })
     }
 

@@ -177,6 +177,11 @@ pub enum Effect {
         tenant: TenantId,
         put: crate::shard::moves::Put,
     },
+    /// Changes a record of an OpenFGA store. A new model comes with a [`Effect::PutSchema`].
+    OpenFga {
+        tenant: TenantId,
+        put: crate::openfga::Put,
+    },
 }
 
 impl Effect {

@@ -147,6 +147,8 @@ pub mod since {
     pub const SHARDS: u32 = 10;
     /// One command replaces the subjects of a relation, and one deletes an object.
     pub const OBJECT_WRITES: u32 = 10;
+    /// A tenant can be an OpenFGA store.
+    pub const OPENFGA: u32 = 10;
 }
 
 /// A command with its caller and reason, and the time and randomness that the leader chose for all nodes.

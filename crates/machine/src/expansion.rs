@@ -66,6 +66,7 @@ pub fn expansion<S: Holdings>(before: &S, after: &S, change: &Change) -> Read<Op
             | Effect::DeleteRoute { .. }
             | Effect::Idp { .. }
             | Effect::Move { .. }
+            | Effect::OpenFga { .. }
             | inert_effect!() => None,
         };
         if by.is_some() {

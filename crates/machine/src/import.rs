@@ -9,6 +9,7 @@
 mod begin;
 mod consistency;
 mod idp;
+mod openfga;
 mod record;
 mod records;
 mod refusal;

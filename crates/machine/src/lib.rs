@@ -36,6 +36,7 @@ pub mod memory;
 pub mod metadata;
 mod observed;
 mod offboarding;
+pub mod openfga;
 pub mod outcome;
 mod precondition;
 mod proposal;

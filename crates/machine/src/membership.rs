@@ -91,8 +91,10 @@ pub struct Graph<'a, S> {
 
 impl<'a, S: GraphSource> Graph<'a, S> {
     pub fn new(state: &'a S, tenant: &'a TenantId, clock: Clock) -> Read<Self> {
-        let relationships = Relationships { state, tenant, clock, changes: Changes::default() };
-        Ok(Self { relationships, schema: state.schema_of(tenant)?, has_new_schema: false })
+        let schema = state.schema_of(tenant)?;
+        let model = schema.clone().filter(Schema::is_model);
+        let relationships = Relationships { state, tenant, clock, changes: Changes::default(), model };
+        Ok(Self { relationships, schema, has_new_schema: false })
     }
 
     /// Returns the graph of a command's tenant before the command.
@@ -108,6 +110,7 @@ impl<'a, S: GraphSource> Graph<'a, S> {
                 && of == tenant
             {
                 self.schema = Shared::compile(Edition::LATEST, &schema.text).schema().ok();
+                self.relationships.model = self.schema.clone().filter(Schema::is_model);
                 self.has_new_schema = true;
             }
         }

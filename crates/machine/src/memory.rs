@@ -17,6 +17,7 @@ use portcullis_model::{
 use portcullis_schema::{Schema, compile};
 
 use crate::elevation::{Mirror, Put, RequestTerms, StrictRequest, Target};
+use crate::openfga::{self, Model, Store};
 use crate::{Change, Effect, IdempotencyRecord, IdempotencyRecordKey, StoredSchema, WebhookEffect};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,6 +54,8 @@ struct Contents {
     arrival: Option<crate::shard::moves::Arrival>,
     holdings_reduced: Revision,
     idp: idp::Idp,
+    store: Option<Store>,
+    models: BTreeMap<portcullis_model::Ulid, Model>,
     entitlements: BTreeMap<EntitlementId, Entitlement>,
     requests: BTreeMap<RequestId, AccessRequest>,
     terms: BTreeMap<GrantId, Terms>,
@@ -153,6 +156,14 @@ impl Memory {
             Effect::DeleteRoute { tenant, id } => drop(self.contents_mut(tenant).routes.remove(id)),
             Effect::PutQuotas { tenant, quotas } => self.contents_mut(tenant).quotas.clone_from(quotas),
             Effect::Idp { tenant, put } => self.contents_mut(tenant).idp.put(put),
+            Effect::OpenFga { tenant, put } => match put {
+                openfga::Put::Store(store) => self.contents_mut(tenant).store = Some(Store::clone(store)),
+                openfga::Put::Model(model) => {
+                    self.contents_mut(tenant).models.insert(model.id.clone(), Model::clone(model));
+                }
+                // No command reads them.
+                openfga::Put::Assertions(_) => {}
+            },
             Effect::Elevation { tenant, put } => self.contents_mut(tenant).put(put),
             Effect::Webhook { tenant, id, effect } => self.contents_mut(tenant).change_webhook(id, effect),
             Effect::Remember { tenant, caller, key, idempotency_record } => {
@@ -199,6 +210,8 @@ impl Contents {
             arrival: None,
             holdings_reduced: Revision::default(),
             idp: idp::Idp::default(),
+            store: None,
+            models: BTreeMap::new(),
             entitlements: BTreeMap::new(),
             requests: BTreeMap::new(),
             terms: BTreeMap::new(),

@@ -323,6 +323,8 @@ pub enum Refusal {
     EntrySkipped(Revision),
     #[error(transparent)]
     Shard(crate::shard::Refusal),
+    #[error(transparent)]
+    OpenFga(crate::openfga::Refusal),
 }
 
 impl From<elevation::Refusal> for Refusal {
@@ -417,6 +419,7 @@ impl Refusal {
             Self::Witnessed(refusal) => refusal.reason(),
             Self::Import(refusal) => refusal.reason(),
             Self::Idp(refusal) => refusal.reason(),
+            Self::OpenFga(refusal) => refusal.reason(),
             Self::Shard(refusal) => refusal.reason(),
         }
     }

@@ -21,6 +21,7 @@ use portcullis_schema::{Edition, Schema, Shared};
 
 use crate::command::declaration::Intent;
 use crate::elevation::{Elevation, Put};
+use crate::openfga::{self, Exclusions};
 use crate::{Change, Command, Effect, Read, State, WebhookEffect, inert_effect};
 use lock_reach::{Added, LockReach};
 pub use reapply::{Conflict, Reapplication};
@@ -179,7 +180,14 @@ impl Removals {
                 Some(format!("changed the conditions of {}", tuple.relationship))
             }
             Effect::PutTuple { tenant, tuple } => self.addition(state, tenant, &tuple.relationship)?,
+            // The model before it stands for both.
+            Effect::PutSchema { .. } if change.effects.iter().any(|it| matches!(it, Effect::OpenFga { .. })) => None,
             Effect::PutSchema { tenant, schema } => Some(replaced_schema(state.schema(tenant)?.as_ref(), &schema.text)),
+            Effect::OpenFga { tenant, put: openfga::Put::Model(model) } => Some(format!(
+                "wrote model {} and {}",
+                model.id,
+                replaced_schema(state.schema(tenant)?.as_ref(), &model.schema)
+            )),
             Effect::PutNotBefore { subject, time } => {
                 Some(format!("invalidated credentials of {subject} before {time}"))
             }
@@ -207,6 +215,7 @@ impl Removals {
             | Effect::DeleteDeactivation { .. }
             | Effect::Webhook { .. }
             | Effect::Move { .. }
+            | Effect::OpenFga { .. }
             | inert_effect!() => None,
         })
     }
@@ -216,10 +225,10 @@ impl Removals {
         let relation = &relationship.relation;
         let key = (tenant.clone(), object_type.clone(), relation.clone());
         if !self.exclusions.contains_key(&key) {
-            let restored = state.schema(tenant)?;
-            let mut schemas = restored.iter().chain(self.survey.schemas.get(tenant).into_iter().flatten());
-            self.exclusions
-                .insert(key.clone(), schemas.any(|schema| schema.takes_away(object_type, relation.as_str())));
+            let mut later = self.survey.schemas.get(tenant).into_iter().flatten();
+            let is_exclusion = Exclusions::of(state, tenant)?.contains(relationship)
+                || later.any(|schema| schema.takes_away(object_type, relation.as_str()));
+            self.exclusions.insert(key.clone(), is_exclusion);
         }
         Ok(self.exclusions[&key])
     }

@@ -123,6 +123,7 @@ fn weakened<S: State>(context: &Context<'_, S>, who: &Object, effect: &Effect) -
         | Effect::DeleteRoute { .. }
         | Effect::Idp { .. }
         | Effect::Move { .. }
+        | Effect::OpenFga { .. }
         | inert_effect!() => None,
     })
 }

@@ -9,6 +9,7 @@ use portcullis_model::{
 
 use crate::command::{Context, Stop};
 use crate::membership::{Graph, v9};
+use crate::openfga::Exclusions;
 use crate::{Direction, Effect, Read, Refusal, State, since};
 
 /// Returns the tenants in which the effects may reduce access. In `system`, that means callers' rights.
@@ -41,11 +42,11 @@ fn additions_reduce_access<S: State>(state: &S, tenant: &TenantId, effects: &[Ef
         return Ok(true);
     }
     // Without a schema there are no exclusions, caveats or expirations.
-    let Some(schema) = state.schema(tenant)?.filter(|_| !is_system(tenant)) else { return Ok(false) };
-    let is_excluded = |Relationship { resource, relation, .. }: &Relationship| {
-        schema.takes_away(&resource.object_type, relation.as_str())
-    };
-    if added(tenant, effects).any(is_excluded) {
+    let exclusions = Exclusions::of(state, tenant)?;
+    if !exclusions.has_schema() || is_system(tenant) {
+        return Ok(false);
+    }
+    if added(tenant, effects).any(|relationship| exclusions.takes_away(relationship)) {
         return Ok(true);
     }
     for effect in effects {

@@ -38,7 +38,7 @@ pub enum RoleUser {
 }
 
 /// Read access to the state as of the last applied command.
-pub trait State: crate::idp::Records + crate::shard::Records {
+pub trait State: crate::idp::Records + crate::openfga::Records + crate::shard::Records {
     /// The version that gates commands, records and rules; 1 before it was ever raised.
     fn active_version(&self) -> Read<u32>;
     /// The stamp of the last command. Stamps go back only when the time is reset.

@@ -9,6 +9,7 @@ use portcullis_model::{
     Grant, GrantFilter, GrantId, LockId, LockTarget, Object, Relationship, RoleId, Subject, TenantId, TupleFilter,
 };
 
+use crate::openfga::Put;
 use crate::{Effect, inert_effect};
 
 /// A command's declared write set. Locks are inverted: deleting a lock adds access, and creating one removes it.
@@ -234,6 +235,7 @@ fn is_declared<'a>(effect: &Effect, adds: &mut Declared<'a>, removes: &mut Decla
         Effect::PutSchema { tenant, .. } => {
             adds.any(|touch| touch.covers_schema(tenant)) && removes.any(|touch| touch.covers_schema(tenant))
         }
+        Effect::OpenFga { tenant, put: Put::Store(_) | Put::Model(_) } => adds.any(|touch| touch.covers_schema(tenant)),
         Effect::DeleteRelationship { tenant, relationship } => {
             removes.any(|touch| touch.covers_relationship(tenant, relationship))
         }
@@ -254,6 +256,7 @@ fn is_declared<'a>(effect: &Effect, adds: &mut Declared<'a>, removes: &mut Decla
         | Effect::Trust(_)
         | Effect::Import { .. }
         | Effect::Idp { .. }
+        | Effect::OpenFga { put: Put::Assertions(_), .. }
         | Effect::Move { .. }
         | Effect::PutQuotas { .. }
         | Effect::Elevation { .. }

@@ -2,16 +2,19 @@
 
 use std::sync::Arc;
 
-use crate::{Object, RelationName, Relationship, Subject};
+use crate::{Object, Qualifier, RelationName, Relationship, Subject, Tuple, Ulid};
 
-/// The contextual relationships of one call. The default is none, and clones share the list.
+/// The contextual relationships of one call, and the OpenFGA model that it is pinned to. The default is none, and clones share the list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contextual(Option<Arc<List>>);
 
 #[derive(Debug, PartialEq, Eq)]
 struct List {
-    /// INVARIANT: sorted, without duplicates, and not empty.
+    /// INVARIANT: sorted and without duplicates. It is empty only if there is a model.
     relationships: Vec<Relationship>,
+    /// The qualifier of each relationship, or none at all.
+    qualifiers: Vec<Qualifier>,
+    model: Option<Ulid>,
     is_derived: bool,
 }
 
@@ -40,9 +43,35 @@ impl Contextual {
         Self::derived(groups.into_iter().map(member_of))
     }
 
-    /// Returns whether there are no relationships.
+    /// Collects the tuples of a call to an OpenFGA store, which may have conditions. Of two with the same relationship, the
+    /// first applies. Without a model, the newest applies.
+    pub fn in_store(model: Option<Ulid>, mut tuples: Vec<Tuple>) -> Self {
+        if model.is_none() && tuples.is_empty() {
+            return Self::default();
+        }
+        tuples.sort_by(|one, other| one.relationship.cmp(&other.relationship));
+        tuples.dedup_by(|later, earlier| later.relationship == earlier.relationship);
+        let (relationships, qualifiers) = tuples.into_iter().map(|tuple| (tuple.relationship, tuple.qualifier)).unzip();
+        Self(Some(Arc::new(List { relationships, qualifiers, model, is_derived: false })))
+    }
+
+    /// Returns whether there are neither relationships nor a model.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
+    }
+
+    /// Returns the OpenFGA model that the call is pinned to.
+    pub fn model(&self) -> Option<&Ulid> {
+        self.0.as_ref()?.model.as_ref()
+    }
+
+    /// Returns the relationships with their conditions, sorted.
+    pub fn tuples(&self) -> impl Iterator<Item = Tuple> {
+        let qualifiers = self.0.as_ref().map_or(&[][..], |list| &list.qualifiers);
+        self.as_slice().iter().enumerate().map(|(index, relationship)| Tuple {
+            relationship: relationship.clone(),
+            qualifier: qualifiers.get(index).cloned().unwrap_or_default(),
+        })
     }
 
     /// Returns whether an adapter derived the relationships.
@@ -58,6 +87,7 @@ impl Contextual {
     fn of(mut relationships: Vec<Relationship>, is_derived: bool) -> Self {
         relationships.sort_unstable();
         relationships.dedup();
-        Self((!relationships.is_empty()).then(|| Arc::new(List { relationships, is_derived })))
+        let list = List { relationships, qualifiers: Vec::new(), model: None, is_derived };
+        Self((!list.relationships.is_empty()).then(|| Arc::new(list)))
     }
 }

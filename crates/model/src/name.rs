@@ -412,6 +412,17 @@ name! {
     }
 }
 
+name! {
+    /// The ID of an OpenFGA store or authorization model: `01ARZ3NDEKTSV4RRFFQ69G5FAV`.
+    Ulid,
+    Grammar {
+        kind: "ULID",
+        expected: "26 digits and upper-case letters other than I, L, O and U",
+        bytes_max: crate::ulid::LENGTH,
+        matches: crate::ulid::is_ulid,
+    }
+}
+
 /// A basic check only. The URL is fully parsed with `http::Uri` before connecting.
 fn is_url(value: &str) -> bool {
     let rest = value.strip_prefix("https://").or_else(|| value.strip_prefix("http://")).unwrap_or_default();

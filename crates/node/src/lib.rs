@@ -46,7 +46,7 @@ pub use entropy::{Entropy, SystemEntropy};
 pub use node::{Lease, MemberStatus, Node};
 pub use portcullis_model::Contextual;
 pub use portcullis_storage::ROOT_GROUP;
-pub use portcullis_storage::state::{AuditMark, Dump, Evidence, GrantSelection, LatestReader, StoreError};
+pub use portcullis_storage::state::{AuditMark, Dump, Evidence, GrantSelection, LatestReader, StoreError, TupleChange};
 pub use portcullis_storage::state::{Erased, ErasureCount, ErasureSubscription};
 pub use portcullis_storage::stats::Stats as DatabaseStats;
 pub use process::{Dependencies, Process};
@@ -63,6 +63,7 @@ pub use read::lookup::{
     Access, AccessInterval, Beginning, Cursor, CursorError, CursorKey, Found, Lookback, LookbackError, LookbackQuery,
     Lookup, LookupGuard, LookupQuery, Point, When, Who,
 };
+pub use read::stores::ListedStore;
 pub use read::trace::Traced;
 pub use read::view::{Freshness, Served, ServedBy, ViewError};
 pub use shards::{

@@ -17,6 +17,7 @@ pub(crate) mod over;
 pub(crate) mod past;
 pub(crate) mod present;
 pub(crate) mod routes;
+pub(crate) mod stores;
 pub(crate) mod suspended;
 pub(crate) mod targets;
 pub(crate) mod timestamp;

@@ -31,6 +31,7 @@ mod lookup;
 mod new_cluster;
 pub(crate) mod node;
 pub(crate) mod offboard;
+mod openfga;
 pub(crate) mod own_grant;
 mod pages;
 mod point_in_time;
@@ -154,6 +155,9 @@ pub(crate) enum Command {
     ExecGuard,
     /// Mirror grants to Postgres, Kubernetes and AWS; Ctrl-C stops it and leaves the access in place.
     Broker(broker::Flags),
+    /// Copy a store from an OpenFGA server.
+    #[command(subcommand)]
+    Openfga(openfga::Command),
     /// Inspect the outside systems to which brokers mirror grants.
     #[command(subcommand)]
     Target(target::Command),
@@ -320,6 +324,7 @@ async fn run_with(client: Client, global: &Global, command: Command) -> anyhow::
         Command::Sod(command) => sod::run(&client, output, command).await?,
         Command::Request(command) => return request::run(&client, output, command).await,
         Command::Review(review) => request::review(&client, output, review).await?,
+        Command::Openfga(command) => return openfga::run(&client, output, command).await,
         Command::Renew(renew) => own_grant::renew(&client, output, renew).await?,
         Command::Keepalive(grant) => own_grant::keep_alive(&client, output, grant).await?,
         Command::Relinquish(grant) => own_grant::relinquish(&client, output, grant).await?,

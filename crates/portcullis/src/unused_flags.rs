@@ -73,7 +73,7 @@ pub(crate) fn refuse(matches: &ArgMatches) -> anyhow::Result<()> {
         Some(("node", given)) => ("node status", given, UNUSED_BY_NODE_STATUS),
         Some(("health", given)) => ("health", given, UNUSED_BY_HEALTH),
         Some((name @ ("exec" | "broker"), given)) => (name, given, ["output"].as_slice()),
-        Some((name @ ("verify" | "shard"), given)) => (name, given, ["tenant"].as_slice()),
+        Some((name @ ("verify" | "shard" | "openfga"), given)) => (name, given, ["tenant"].as_slice()),
         Some(("aws-credentials", given)) => ("aws-credentials", given, UNUSED_BY_AWS_CREDENTIALS),
         Some(("serve", given)) => ("serve", given, ["tls_server_name"].as_slice()),
         Some(("bench", given)) if is(given, "revoke") => ("bench revoke", given, UNUSED_BY_BENCH_REVOKE),

@@ -45,7 +45,7 @@ pub(crate) fn check(edition: Edition, mut file: syntax::File, found: &mut Diagno
                 subjects::check(&symbols, definition, found);
                 expressions::check(&symbols, definition, found);
             }
-            Item::Caveat(caveat) => caveats::check(caveat, found),
+            Item::Caveat(caveat) => caveats::check(caveat, symbols.is_model(), found),
         }
         if found.is_full() {
             return None;
@@ -55,7 +55,8 @@ pub(crate) fn check(edition: Edition, mut file: syntax::File, found: &mut Diagno
     if symbols.features.contains("typechecking") {
         types::check(&symbols, found);
     }
-    let directives = [Directive::Expiration, Directive::Grants, Directive::SelfObject, Directive::Typechecking];
+    let directives =
+        [Directive::Expiration, Directive::Grants, Directive::OpenFga, Directive::SelfObject, Directive::Typechecking];
     let directives = directives.into_iter().filter(|directive| symbols.features.contains(directive.word())).collect();
     let schema = Schema::new(directives, items, graph);
     crate::granted::check(&schema, found);
@@ -65,12 +66,14 @@ pub(crate) fn check(edition: Edition, mut file: syntax::File, found: &mut Diagno
 /// Rejects duplicate names. Definitions, partials and caveats share one namespace, and the first use of a name is kept.
 fn names(file: &mut syntax::File, found: &mut Diagnostics) {
     let mut taken = BTreeSet::new();
+    // OpenFGA has a separate one for conditions.
+    let is_model = file.features.contains("openfga");
     file.items.retain(|item| {
         let (name, location) = match item {
             syntax::Item::Definition(block) | syntax::Item::Partial(block) => (block.name.as_str(), block.location),
             syntax::Item::Caveat(caveat) => (caveat.name.as_str(), caveat.location),
         };
-        let free = taken.insert(name.to_owned());
+        let free = taken.insert((name.to_owned(), is_model && matches!(item, syntax::Item::Caveat(_))));
         if !free {
             found.add(location, ProblemKind::DuplicateName { name: name.to_owned() });
         }
@@ -111,6 +114,10 @@ impl<'a> SymbolTable<'a> {
         let node = &self.graph.nodes[source];
         let wildcard = node.wildcard.as_ref()?.to_string();
         Some((wildcard, (source != id).then(|| format!("{}#{}", node.object_type, node.name))))
+    }
+
+    fn is_model(&self) -> bool {
+        self.features.contains("openfga")
     }
 
     fn unknown_type(&self, name: &TypeName) -> ProblemKind {

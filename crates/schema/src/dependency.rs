@@ -50,7 +50,7 @@ impl Schema {
     /// it is in effect on every node. Also true for permissions that are reached this way. False if there is no such
     /// member.
     pub fn takes_away(&self, object_type: &TypeName, name: &str) -> bool {
-        self.graph().id(object_type, name).is_some_and(|id| self.subtracted().contains(&id))
+        self.node_storing(object_type, name).is_some_and(|id| self.subtracted().contains(&id))
     }
 
     /// Returns whether a relation [takes away](Self::takes_away), and gives nothing to any permission that is not itself
@@ -58,7 +58,7 @@ impl Schema {
     pub fn only_takes_away(&self, object_type: &TypeName, name: &str) -> bool {
         let graph = self.graph();
         let subtracted = self.subtracted();
-        let Some(id) = graph.id(object_type, name).filter(|id| subtracted.contains(id)) else { return false };
+        let Some(id) = self.node_storing(object_type, name).filter(|id| subtracted.contains(id)) else { return false };
         let reversed = graph.reversed();
         let mut reached = BTreeSet::from([id]);
         let mut waiting = vec![id];

@@ -24,10 +24,11 @@ use crate::syntax::{Block, BlockMember, File, Item};
 use crate::token::{Token, TokenKind, Tokens};
 
 /// The features that `use` can enable, each with the first edition that has it.
-const FEATURES: [(&str, Edition); 6] = [
+const FEATURES: [(&str, Edition); 7] = [
     ("expiration", Edition::V8),
     ("grants", Edition::V9),
     ("import", Edition::V8),
+    ("openfga", Edition::V10),
     ("partial", Edition::V8),
     ("self", Edition::V8),
     ("typechecking", Edition::V8),
@@ -337,7 +338,7 @@ impl<'t> Parser<'t, '_> {
 
     fn is_reserved(&self, word: &str) -> bool {
         RESERVED.contains(&word)
-            || (word != "grants" && self.uses(word))
+            || (!matches!(word, "grants" | "openfga") && self.uses(word))
             || (word == "granted" && self.uses("grants"))
             || (word == "and" && self.uses("expiration"))
     }

@@ -64,7 +64,7 @@ pub enum ProblemKind {
         max: usize,
     },
 
-    #[error("`use {name}` is unknown: the features are {}", crate::parse::features(Edition::LATEST).collect::<Vec<_>>().join(", "))]
+    #[error("`use {name}` is unknown: the features are {}", crate::parse::features(Edition::LATEST).filter(|feature| *feature != "openfga").collect::<Vec<_>>().join(", "))]
     UnknownFeature {
         /// The word after `use`.
         name: String,

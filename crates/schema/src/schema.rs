@@ -50,6 +50,8 @@ pub enum Directive {
     Expiration,
     /// `use grants`: the word `granted` denotes the holders of grants.
     Grants,
+    /// `use openfga`: the schema is the translation of an OpenFGA [model](Schema::is_model).
+    OpenFga,
     /// `use self`: the word `self` denotes the object itself.
     SelfObject,
     /// `use typechecking`: the declared types of permissions are checked.
@@ -234,6 +236,7 @@ impl Directive {
         match self {
             Self::Expiration => "expiration",
             Self::Grants => "grants",
+            Self::OpenFga => "openfga",
             Self::SelfObject => "self",
             Self::Typechecking => "typechecking",
         }

@@ -44,7 +44,7 @@ pub(crate) const AS: &str = "portcullis-as";
 /// Metadata key for an API key or a token.
 pub(crate) const AUTHORIZATION: &str = "authorization";
 const DEFAULT: &str = "user:admin";
-const NO_CREDENTIAL: &str = "no credential was presented: send an API key or a token as a bearer token, or connect with a client \
+pub const NO_CREDENTIAL: &str = "no credential was presented: send an API key or a token as a bearer token, or connect with a client \
  certificate; on the command line, pass a key file with `--api-key-file`";
 
 /// The authentication configuration: TOML with the tables `issuers` and `certificates` and the key `client-ca-file`.

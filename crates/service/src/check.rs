@@ -42,7 +42,7 @@ impl<'a> Basis<'a> {
 }
 
 impl Service {
-    pub(crate) async fn decide<T, R>(
+    pub async fn decide<T, R>(
         &self,
         call: &Call<T>,
         tenant: TenantId,
@@ -258,6 +258,7 @@ fn check_error(node: &Node, tenant: &TenantId, error: &CheckError) -> Error {
         | CheckError::VisitedExceeded { .. }
         | CheckError::ExclusionCycle
         | CheckError::Contextual(_)
+        | CheckError::ModelMissing(_)
         | CheckError::DeadlineExceeded
         | CheckError::Undecided
         | CheckError::Overtaken

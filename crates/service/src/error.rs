@@ -330,7 +330,7 @@ pub(crate) fn check(error: &CheckError) -> Error {
 fn check_code(error: &CheckError) -> Code {
     match error {
         CheckError::Candidate { error, .. } => check_code(error),
-        CheckError::TenantMissing(_) => Code::NotFound,
+        CheckError::TenantMissing(_) | CheckError::ModelMissing(_) => Code::NotFound,
         CheckError::DepthExceeded { .. } | CheckError::VisitedExceeded { .. } | CheckError::NestingExceeded { .. } => {
             Code::ResourceExhausted
         }

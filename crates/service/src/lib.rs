@@ -47,6 +47,7 @@ mod separations;
 mod sessions;
 mod shards;
 mod signals;
+mod stores;
 mod targets;
 mod tenant_export;
 mod tenants;
@@ -62,7 +63,7 @@ use portcullis_pki::tls::Credentials;
 pub use audit::tls_migration::{TlsMigrationError, complete_tls_migration};
 pub use auth::gateway_users::UserCredential;
 pub use auth::required_permissions::{RequiresPermissions, TENANT_HEADER};
-pub use auth::{Callers, Trusted, TrustedError, bearer};
+pub use auth::{Callers, NO_CREDENTIAL, Trusted, TrustedError, bearer};
 pub use backups::job::{BackupJob, count as count_backup, in_background};
 pub use backups::location::{Finding as LocationFinding, Location as BackupLocation};
 pub use backups::{BackupSchedule, Backups};
@@ -74,11 +75,13 @@ pub use cluster::join_tokens::hosts;
 pub use error::{Code, Error};
 pub use gateway::{CheckRouteRequest, Forwarded, PREFLIGHT_HEADERS, Rejection, SUBJECT_HEADER, is_override};
 pub use lookup::ActiveLookup;
+pub use lookup::definite::context_missing;
 pub use portcullis_call::Guarded;
 pub use portcullis_call::routing::Redirect;
 pub use portcullis_node::{
     Alternatives, Answer, Beginning, ChangeKind, CheckError, CheckQuery, Commit, Contact, Contextual, Cursor,
-    CursorError, CursorKey, Decision, Found, Freshness, LookupQuery, Reach, WatchEvent, WatchFilter, Watched, Who,
+    CursorError, CursorKey, Decision, Found, Freshness, ListedStore, LookupQuery, Reach, WatchEvent, WatchFilter,
+    Watched, Who,
 };
 pub use relationships::Transaction;
 pub use relationships::reading::{Cursors, ReadStart, Reading};
@@ -87,6 +90,7 @@ pub use scim::{SCIM_TYPE, ScimOperation, ScimRequest, ScimResponse};
 pub use sessions::SessionUser;
 pub use shards::routing::{Home, Router};
 pub use signals::{SIGNAL_ERROR, SignalRequest};
+pub use stores::{ChangePosition, ChangeQuery, TimedChange};
 pub use tenant_export::RECORD_BYTES_MAX;
 pub use tenant_export::format::from_line as parse_record;
 pub use tenant_export::json::RecordError;

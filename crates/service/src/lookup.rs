@@ -1,5 +1,6 @@
 //! Lookups of resources and subjects: [`ActiveLookup`] for every API, and the messages of `portcullis.v1`.
 
+pub(crate) mod definite;
 mod each;
 pub(crate) mod lookback;
 
@@ -27,6 +28,8 @@ pub struct ActiveLookup {
     key: CursorKey,
     /// Results that have been evaluated but not sent, and their guard.
     rest: Option<(Vec<Found>, LookupGuard)>,
+    /// Whether a conditional result is an error.
+    is_definite: bool,
 }
 
 /// Whether the message with a lookup's last result has a page token.
@@ -233,7 +236,7 @@ impl ActiveLookup {
         let max = if max == 0 { usize::MAX } else { usize::try_from(max).unwrap_or(usize::MAX) };
         let begun = call.node.checks().lookup(beginning, &tenant, sought, max, call.deadline).await;
         let lookup = begun.map_err(|error| call.undecided(&tenant, &error))?;
-        Ok(Self { call: call.with(()), lookup, tenant, key, rest: None })
+        Ok(Self { call: call.with(()), lookup, tenant, key, rest: None, is_definite: false })
     }
 
     pub fn sought(&self) -> &LookupQuery {
@@ -246,17 +249,20 @@ impl ActiveLookup {
 
     /// Returns the next batch of results, which has just been revalidated, and its guard.
     async fn batch(&mut self) -> Result<Option<(Vec<Found>, LookupGuard)>, Error> {
-        self.call.node.checks().found(&mut self.lookup).await.map_err(|error| match error {
+        let batch = self.call.node.checks().found(&mut self.lookup).await.map_err(|error| match error {
             // A later schema lacks the permission, which adapters report as they would on a first page.
             DecideError::Check(CheckError::PermissionUnknown { .. }) => self.call.undecided(&self.tenant, &error),
             _ => error::decide(&error),
-        })
+        })?;
+        batch.iter().try_for_each(|(found, _)| self.require_definite(found))?;
+        Ok(batch)
     }
 
     /// Removes revoked access from a part of a batch, and returns the guard of what remains.
     async fn confirm(&mut self, mut guard: LookupGuard, found: &mut Vec<Found>) -> Result<LookupGuard, Error> {
         let confirmed = self.call.node.checks().confirm_lookup(&mut self.lookup, &mut guard, found).await;
         confirmed?;
+        self.require_definite(found)?;
         Ok(guard)
     }
 

@@ -71,15 +71,18 @@ impl Service {
         &self,
         request: Request<v1::DeleteTenantRequest>,
     ) -> Result<v1::DeleteTenantResponse, Error> {
-        let call = Call::new(self, request).await?;
-        let id: TenantId = wire::field("id", &call.message.id)?;
-        call.require_unlocked(&id).await?;
-        if !call.node.is_root() {
-            return delete_placed(&call, id).await;
-        }
-        let written = call.write(TenantId::system(), call.message.options.as_ref(), DeleteTenant { id }).await?;
-        Ok(v1::DeleteTenantResponse { position: Some(position(&self.node, &written)) })
+        delete(&Call::new(self, request).await?).await
     }
+}
+
+pub(crate) async fn delete(call: &Call<v1::DeleteTenantRequest>) -> Result<v1::DeleteTenantResponse, Error> {
+    let id: TenantId = wire::field("id", &call.message.id)?;
+    call.require_unlocked(&id).await?;
+    if !call.node.is_root() {
+        return delete_placed(call, id).await;
+    }
+    let written = call.write(TenantId::system(), call.message.options.as_ref(), DeleteTenant { id }).await?;
+    Ok(v1::DeleteTenantResponse { position: Some(position(&call.node, &written)) })
 }
 
 /// Deletes a tenant in its shard, which does not depend on the root, and then frees its name. A repetition finishes both.

@@ -83,6 +83,7 @@ pub use store::{ApplyError, InstallError, Store};
 pub use sum::Sum;
 pub use tables::InUse;
 pub use tables::grant_lists::GrantSelection;
+pub use tables::openfga::TupleChange;
 pub use tables::relationships::place;
 pub use tables::shards::{Listing, Supply};
 pub use time_position::{TimePosition, TimeResets};

@@ -37,3 +37,6 @@ pub use response_guard::{
 };
 pub use serving::{Encoded, HttpHandler, InlineMethod, InlineRequest, Services};
 pub use tls::TlsConfig;
+
+/// The metadata of an error whose gRPC status is a number that tonic cannot represent, as those of OpenFGA are.
+pub const STATUS_OVERRIDE: &str = "portcullis-grpc-status";

@@ -15,6 +15,7 @@ mod error;
 mod from_model;
 pub mod json;
 mod lookup;
+pub mod openfga;
 mod route;
 mod to_model;
 

@@ -38,6 +38,10 @@ pub(super) fn convert(edition: Edition, target: Target, value: &Value, meter: &m
             Value::Int(nanos) => Ok(Value::Duration(Span::new(*nanos))),
             other => wrong(target, other),
         },
+        Target::Address => match value {
+            Value::Text(text) => fitting(text.parse().ok().map(Value::Address), target, value),
+            other => wrong(target, other),
+        },
         Target::Timestamp => match value {
             Value::Timestamp(_) => Ok(value.clone()),
             Value::Text(text) => fitting(DateTime::parse(text).map(Value::Timestamp), target, value),
@@ -76,6 +80,7 @@ fn fitting(converted: Option<Value>, target: Target, given: &Value) -> Applied {
         Target::Bytes => Type::Bytes,
         Target::Duration => Type::Duration,
         Target::Timestamp => Type::Timestamp,
+        Target::Address => Type::IpAddress,
         Target::Any => Type::Any,
     };
     let form = match (&expected, given) {

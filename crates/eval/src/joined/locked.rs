@@ -55,12 +55,30 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
         }
         let mut locked = self.subject_locked(scratch)?;
         if !locked.is_yes() {
-            self.resource_locks(scratch, Order::AsStored, |_, covers| {
-                locked = std::mem::take(&mut locked).or(covers);
-                locked.is_yes()
-            })?;
+            locked = locked.or(self.resource_locked(scratch)?);
         }
         Ok(locked)
+    }
+
+    fn resource_locked(&mut self, scratch: &mut Scratch) -> Result<Value, Error> {
+        let mut locked = Value::NO;
+        self.resource_locks(scratch, Order::AsStored, |_, covers| {
+            locked = std::mem::take(&mut locked).or(covers);
+            locked.is_yes()
+        })?;
+        match self.snapshot.for_locks() {
+            Some(other) if !locked.is_yes() => Ok(locked.or(self.over(&other).resource_locked(scratch)?)),
+            Some(_) | None => Ok(locked),
+        }
+    }
+
+    /// Returns an evaluator of the same question in another view.
+    fn over<'s>(&'s self, snapshot: &'s S) -> Evaluator<'s, 's, S> {
+        let budget = match &self.side {
+            Side::Plain(meter) => meter.budget,
+            Side::BySchema(members) => members.meter.budget,
+        };
+        Evaluator::new(snapshot, self.subject, self.resource, self.eval_context, budget)
     }
 
     fn subject_locked(&mut self, scratch: &mut Scratch) -> Result<Value, Error> {
@@ -72,6 +90,9 @@ impl<S: Snapshot> Evaluator<'_, '_, S> {
                 locked = std::mem::take(&mut locked).or(covers);
                 locked.is_yes()
             })?;
+            if let Some(other) = self.snapshot.for_locks().filter(|_| !locked.is_yes()) {
+                locked = locked.or(self.over(&other).subject_locked(scratch)?);
+            }
             self.locked_subject = Some(locked.clone());
         }
         Ok(locked)

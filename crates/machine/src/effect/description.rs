@@ -142,6 +142,7 @@ impl Effect {
             Self::Elevation { tenant, .. }
             | Self::PutQuotas { tenant, .. }
             | Self::Idp { tenant, .. }
+            | Self::OpenFga { tenant, .. }
             | Self::Move { tenant, .. } => unwatched(tenant, Neutral),
             Self::Webhook { tenant, effect, .. } => {
                 Description { has_secrets: matches!(effect, WebhookEffect::Put(_)), ..unwatched(tenant, Neutral) }

@@ -37,7 +37,7 @@ pub(crate) fn end_ineligible<S: State>(
             if let Effect::DeleteRelationship { tenant, .. } | Effect::PutTuple { tenant, .. } = effect {
                 Some(tenant)
             } else {
-                None
+                with_new_model(effect)
             }
         })
         .collect();
@@ -47,6 +47,11 @@ pub(crate) fn end_ineligible<S: State>(
         }
     }
     Ok(ended)
+}
+
+/// Returns the store that an effect adds a model to. The model may ignore any membership.
+fn with_new_model(effect: &Effect) -> Option<&TenantId> {
+    if let Effect::OpenFga { tenant, put: crate::openfga::Put::Model(_) } = effect { Some(tenant) } else { None }
 }
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "only relationships make members")]
@@ -86,7 +91,12 @@ fn in_tenant<S: State>(context: &Context<'_, S>, write_set: &WriteSet, effects: 
     let subjects: BTreeSet<&Subject> = narrowed.into_iter().map(|relationship| &relationship.subject).collect();
     let mut ended = Vec::new();
     let after = After::new(context, effects, written)?;
-    for (id, grants) in candidates(context, &subjects)? {
+    let candidates = if effects.iter().any(|effect| with_new_model(effect) == Some(context.tenant)) {
+        strict_grants(context, &|_| true)?
+    } else {
+        candidates(context, &subjects)?
+    };
+    for (id, grants) in candidates {
         let Some(entitlement) = context.state.entitlement(context.tenant, &id)? else { continue };
         for grant in grants {
             let Subject::Object(holder) = &grant.subject else { continue };
@@ -142,16 +152,7 @@ fn candidates<S: State>(
     let mut found: BTreeMap<EntitlementId, Vec<Grant>> = BTreeMap::new();
     let Some(members) = members(context, subjects)? else {
         let has_group = subjects.iter().any(|subject| !matches!(subject, Subject::Object(_)));
-        for id in state.strict_entitlements(tenant)? {
-            for grant in state.grouped(tenant, &Group::Entitlement(id.clone()), usize::MAX)? {
-                if let Some(grant) =
-                    state.grant(tenant, &grant)?.filter(|grant| has_group || subjects.contains(&grant.subject))
-                {
-                    found.entry(id.clone()).or_default().push(grant);
-                }
-            }
-        }
-        return Ok(found);
+        return strict_grants(context, &|grant| has_group || subjects.contains(&grant.subject));
     };
     for member in members {
         let filter = GrantFilter { subject: Some(member), ..GrantFilter::default() };
@@ -160,6 +161,23 @@ fn candidates<S: State>(
                 && state.is_strict(tenant, &id)?
             {
                 found.entry(id).or_default().push(grant);
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the selected live grants, by strict entitlement.
+fn strict_grants<S: State>(
+    context: &Context<'_, S>,
+    is_selected: &dyn Fn(&Grant) -> bool,
+) -> Read<BTreeMap<EntitlementId, Vec<Grant>>> {
+    let Context { state, tenant, .. } = context;
+    let mut found: BTreeMap<EntitlementId, Vec<Grant>> = BTreeMap::new();
+    for id in state.strict_entitlements(tenant)? {
+        for grant in state.grouped(tenant, &Group::Entitlement(id.clone()), usize::MAX)? {
+            if let Some(grant) = state.grant(tenant, &grant)?.filter(is_selected) {
+                found.entry(id.clone()).or_default().push(grant);
             }
         }
     }

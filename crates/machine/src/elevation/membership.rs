@@ -91,10 +91,13 @@ pub fn memberships<S: State>(
     clock: Clock,
     named: &dyn Fn() -> Read<BTreeSet<Subject>>,
 ) -> Read<Memberships> {
-    match Memberships::of(state, tenant, who, clock) {
-        Ok(found) => return Ok(found),
-        Err(Stop::Unreadable(unreadable)) => return Err(unreadable),
-        Err(Stop::Refused(_)) => {}
+    // In a store, a relationship alone does not make a member.
+    if !state.schema(tenant)?.is_some_and(|schema| schema.is_model()) {
+        match Memberships::of(state, tenant, who, clock) {
+            Ok(found) => return Ok(found),
+            Err(Stop::Unreadable(unreadable)) => return Err(unreadable),
+            Err(Stop::Refused(_)) => {}
+        }
     }
     let graph = Graph::new(state, tenant, clock)?;
     let mut found = BTreeSet::from([Subject::Object(who.clone())]);

@@ -6,9 +6,10 @@ use portcullis_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::command::{CreateWebhook, WriteSchema};
+use crate::command::{CreateWebhook, WriteAssertions, WriteSchema};
 use crate::elevation::{RequestTerms, StrictRequest};
 use crate::idp::{Alias, Entry, Ownership, ScimSettings, Transmitter};
+use crate::openfga::{Model, Store};
 use crate::since;
 
 /// The maximum total [weight](Record::weight) of the records in one command.
@@ -55,6 +56,10 @@ pub enum Record {
     /// Another name of a provisioned user.
     ScimAlias(Box<Alias>),
     DeactivationOwner(Ownership),
+    /// An OpenFGA store. What it derives from its models is ignored.
+    Store(Box<Store>),
+    Model(Box<Model>),
+    Assertions(Box<WriteAssertions>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,7 +87,9 @@ impl Record {
     /// Returns what distinguishes the record from the others of its kind.
     pub fn key(&self) -> String {
         match self {
-            Self::Schema(_) | Self::Quotas(_) | Self::ScimSettings(_) => String::new(),
+            Self::Schema(_) | Self::Quotas(_) | Self::ScimSettings(_) | Self::Store(_) => String::new(),
+            Self::Model(model) => model.id.to_string(),
+            Self::Assertions(assertions) => assertions.model.to_string(),
             Self::ScimResource(entry) => entry.id.to_string(),
             Self::DeactivationOwner(ownership) => ownership.subject.to_string(),
             Self::ScimAlias(alias) => alias.object.to_string(),
@@ -129,6 +136,9 @@ impl Record {
             | Self::AccessReview(_)
             | Self::Quotas(_)
             | Self::ScimSettings(_)
+            | Self::Store(_)
+            | Self::Model(_)
+            | Self::Assertions(_)
             | Self::Transmitter(_) => WEIGHT_MAX,
         }
     }
@@ -138,6 +148,7 @@ impl Record {
         match self {
             Self::RequestTerms(_) => since::UNIFORM_ELEVATION,
             Self::DeactivationOwner(_) => since::DEACTIVATION_OWNERS,
+            Self::Store(_) | Self::Model(_) | Self::Assertions(_) => since::OPENFGA,
             Self::ScimAlias(_) => since::SCIM_ALIASES,
             Self::Transmitter(transmitter) => transmitter.since(),
             Self::Route(route) if route.has_extended_syntax() => since::EXTENDED_ROUTES,
@@ -180,7 +191,7 @@ impl RecordKind {
 /// The order of declaration, except that quotas and webhooks follow the kinds that were added after them.
 impl Ord for RecordKind {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        let rank = |kind: Self| (kind == Self::Webhook, kind == Self::Quotas, kind as u8);
+        let rank = |kind: Self| (kind != Self::Store, kind == Self::Webhook, kind == Self::Quotas, kind as u8);
         rank(*self).cmp(&rank(*other))
     }
 }

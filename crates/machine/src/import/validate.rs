@@ -14,7 +14,7 @@ use portcullis_schema::Schema;
 use super::{Defect, GrantRecord, Progress, Record, Refusal, RequestRecord};
 use crate::command::{Context, CreateRole, Stop, check_subject};
 use crate::elevation::{self, Put};
-use crate::relationships::{schemaless, typed};
+use crate::relationships::typed;
 use crate::{Effect, State};
 
 /// Collects the effects of one command's records.
@@ -55,8 +55,11 @@ impl<'a, S: State> Importer<'a, S> {
         match record {
             Record::Schema(schema) => {
                 self.require(self.schema.is_none(), Defect::Repeated)?;
-                self.effects.extend(schema.decide(self.context)?.1);
+                self.schema(schema)?;
             }
+            Record::Store(store) => self.store(store)?,
+            Record::Model(model) => self.model(model)?,
+            Record::Assertions(assertions) => self.effects.extend(assertions.decide(self.context)?.1),
             Record::Role(role, elevated_only) => self.role(role, *elevated_only)?,
             Record::Separation(separation) => self.separation(separation)?,
             Record::Entitlement(entitlement, is_strict) => self.entitlement(entitlement, *is_strict)?,
@@ -179,10 +182,7 @@ impl<'a, S: State> Importer<'a, S> {
 
     fn relationship(&mut self, tuple: &Tuple) -> Result<(), Stop> {
         let Context { state, tenant, .. } = *self.context;
-        match &self.schema {
-            Some(schema) => typed::check_tuple_in(self.context.edition(), schema, tuple)?,
-            None => schemaless::check_tuple(tuple)?,
-        }
+        typed::check_restorable(self.context.edition(), self.schema.as_ref(), tuple)?;
         self.require(!state.has_relationship(tenant, &tuple.relationship)?, Defect::Repeated)?;
         self.effects.push(Effect::put(tenant.clone(), tuple.clone()));
         Ok(())

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use portcullis_model::{Clock, Qualifier, Relationship, TenantId, Tuple, TupleFilter};
+use portcullis_model::{Clock, Qualifier, RelationName, Relationship, TenantId, Tuple, TupleFilter};
+use portcullis_schema::Schema;
 
 use super::{GraphSource, Truth};
+use crate::command::check_tuple;
 use crate::{Effect, Read, Stored};
 
 pub(super) struct Relationships<'a, S> {
@@ -12,6 +14,8 @@ pub(super) struct Relationships<'a, S> {
     pub(super) tenant: &'a TenantId,
     pub(super) clock: Clock,
     pub(super) changes: Changes<'a>,
+    /// The OpenFGA model, which ignores the relationships that it does not allow.
+    pub(super) model: Option<Schema>,
 }
 
 /// The relationships that a command writes and deletes.
@@ -35,6 +39,13 @@ pub(super) struct Edge {
     pub(super) holds: Truth,
     /// Whether the command writes or deletes it.
     pub(super) is_changed: bool,
+}
+
+impl Edge {
+    fn named(mut self, relation: &RelationName) -> Self {
+        self.relationship.relation = relation.clone();
+        self
+    }
 }
 
 impl<'a> Changes<'a> {
@@ -63,16 +74,39 @@ impl<'a> Changes<'a> {
 
 impl<S: GraphSource> Relationships<'_, S> {
     /// Returns one relationship, if it is stored or changed.
-    pub(super) fn get(&self, relationship: Relationship) -> Read<Option<Edge>> {
-        if let Some(change) = self.changes.all.get(&relationship) {
-            return Ok(Some(self.changed(relationship, *change)));
-        }
-        let qualifier = self.state.qualifier_of(self.tenant, &relationship)?;
-        Ok(qualifier.map(|qualifier| Edge { holds: self.holds(&qualifier), relationship, is_changed: false }))
+    pub(super) fn get(&self, mut relationship: Relationship) -> Read<Option<Edge>> {
+        let Some(stored) = self.stored_name(&relationship.relation) else { return self.get_stored(relationship) };
+        let relation = std::mem::replace(&mut relationship.relation, stored);
+        Ok(self.get_stored(relationship)?.map(|edge| edge.named(&relation)))
     }
 
     /// Returns the relationships that match, or `None` if more than `max` are stored.
     pub(super) fn matching(&self, filter: &TupleFilter, max: usize) -> Read<Option<Vec<Edge>>> {
+        let names = filter.relation.as_ref().and_then(|name| Some((name, self.stored_name(name)?)));
+        let Some((relation, stored)) = names else { return self.matching_stored(filter, max) };
+        let edges = self.matching_stored(&TupleFilter { relation: Some(stored), ..filter.clone() }, max)?;
+        Ok(edges.map(|edges| edges.into_iter().map(|edge| edge.named(relation)).collect()))
+    }
+
+    /// Returns the name that a relation's relationships are stored under, if that is not its own.
+    fn stored_name(&self, relation: &RelationName) -> Option<RelationName> {
+        let stored = self.model.as_ref()?.stored_name(relation.as_str());
+        stored.parse().ok().filter(|stored| stored != relation)
+    }
+
+    fn get_stored(&self, relationship: Relationship) -> Read<Option<Edge>> {
+        if let Some(change) = self.changes.all.get(&relationship) {
+            return Ok(Some(self.changed(relationship, *change)));
+        }
+        let qualifier = self.state.qualifier_of(self.tenant, &relationship)?;
+        Ok(qualifier.map(|qualifier| Edge {
+            holds: self.holds(&relationship, &qualifier),
+            relationship,
+            is_changed: false,
+        }))
+    }
+
+    fn matching_stored(&self, filter: &TupleFilter, max: usize) -> Read<Option<Vec<Edge>>> {
         let stored = self.state.tuples_of(self.tenant, filter, max + 1)?;
         if stored.len() > max {
             return Ok(None);
@@ -80,13 +114,15 @@ impl<S: GraphSource> Relationships<'_, S> {
         let mut edges = Vec::with_capacity(stored.len());
         for Tuple { relationship, qualifier } in stored {
             match self.changes.all.get(&relationship) {
-                None => edges.push(Edge { holds: self.holds(&qualifier), relationship, is_changed: false }),
+                None => {
+                    edges.push(Edge { holds: self.holds(&relationship, &qualifier), relationship, is_changed: false })
+                }
                 Some(Change::Deleted) => edges.push(self.changed(relationship, Change::Deleted)),
                 Some(Change::Plain | Change::Qualified(_)) => {}
             }
         }
         for relationship in self.changes.written.iter().filter(|one| filter.matches(one)) {
-            edges.extend(self.get((*relationship).clone())?);
+            edges.extend(self.get_stored((*relationship).clone())?);
         }
         // Implementations of `State` return different orders, and the order decides where a limit is reached.
         edges.sort_unstable_by(|a, b| a.relationship.cmp(&b.relationship));
@@ -96,14 +132,18 @@ impl<S: GraphSource> Relationships<'_, S> {
     fn changed(&self, relationship: Relationship, change: Change<'_>) -> Edge {
         let holds = match change {
             Change::Deleted => Truth::No,
-            Change::Plain => Truth::Yes,
-            Change::Qualified(qualifier) => self.holds(qualifier),
+            Change::Plain => self.holds(&relationship, &Qualifier::default()),
+            Change::Qualified(qualifier) => self.holds(&relationship, qualifier),
         };
         Edge { relationship, holds, is_changed: true }
     }
 
     /// An expired relationship stays uncertain until it is deleted, as it does for checks.
-    fn holds(&self, qualifier: &Qualifier) -> Truth {
+    fn holds(&self, relationship: &Relationship, qualifier: &Qualifier) -> Truth {
+        let tuple = || Tuple { relationship: relationship.clone(), qualifier: qualifier.clone() };
+        if self.model.as_ref().is_some_and(|model| check_tuple(model, &tuple()).is_err()) {
+            return Truth::No;
+        }
         let is_certain = qualifier.caveat.is_none() && qualifier.expires.is_none_or(|end| self.clock.latest() < end);
         if is_certain { Truth::Yes } else { Truth::Maybe }
     }

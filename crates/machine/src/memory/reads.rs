@@ -13,6 +13,16 @@ use super::{Contents, Memory};
 use crate::elevation::{Group, Mirror, RequestTerms, StrictRequest, Target};
 use crate::{IdempotencyRecord, IdempotencyRecordKey, Read, RoleUser, State};
 
+impl crate::openfga::Records for Memory {
+    fn store(&self, tenant: &TenantId) -> Read<Option<crate::openfga::Store>> {
+        Ok(self.contents(tenant).and_then(|contents| contents.store.clone()))
+    }
+
+    fn model(&self, tenant: &TenantId, id: &portcullis_model::Ulid) -> Read<Option<crate::openfga::Model>> {
+        Ok(self.contents(tenant).and_then(|contents| contents.models.get(id).cloned()))
+    }
+}
+
 impl State for Memory {
     fn active_version(&self) -> Read<u32> {
         Ok(self.active_version.unwrap_or(1))

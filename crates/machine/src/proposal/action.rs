@@ -110,6 +110,10 @@ actions! {
     Shard(Box<crate::shard::Step>),
     ReplaceSubjects(command::ReplaceSubjects),
     DeleteObject(command::DeleteObject),
+    CreateStore(command::CreateStore),
+    WriteModel(command::WriteModel),
+    WriteTuples(command::WriteTuples),
+    WriteAssertions(command::WriteAssertions),
     ; leader only:
     StartGrants, ExpireGrants, CompactHistory, ExpireRelationships, ExpireLocks, NoteDeliveries, RestoreCluster,
     PruneChanges, SkipEntry, SetHistoryRetention

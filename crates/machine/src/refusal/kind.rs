@@ -107,6 +107,7 @@ impl Refusal {
             Self::Witnessed(refusal) => refusal.kind(),
             Self::Import(refusal) => refusal.kind(),
             Self::Idp(refusal) => refusal.kind(),
+            Self::OpenFga(refusal) => refusal.kind(),
             Self::Shard(refusal) => refusal.kind(),
         }
     }

@@ -16,9 +16,22 @@ pub fn check_storable(schema: Option<&Schema>, tuple: &Tuple) -> Result<(), Refu
     schema.map_or_else(|| schemaless::check_tuple(tuple), |schema| check_tuple(schema, tuple))
 }
 
+/// Refuses a tuple that a tenant cannot have stored. A store may have any, because its older models may allow it.
+pub(crate) fn check_restorable(edition: Edition, schema: Option<&Schema>, tuple: &Tuple) -> Result<(), Refusal> {
+    match schema {
+        Some(schema) if schema.is_model() => Ok(()),
+        Some(schema) => check_tuple_in(edition, schema, tuple),
+        None => schemaless::check_tuple(tuple),
+    }
+}
+
 /// Refuses a filter that names a type or relation which no stored relationship can have, or a permission.
 pub fn check_filter(schema: Option<&Schema>, filter: &TupleFilter) -> Result<(), Refusal> {
     let Some(schema) = schema else { return schemaless::check_filter(filter) };
+    // A store keeps the tuples of its older models.
+    if schema.is_model() {
+        return Ok(());
+    }
     let definition = |object_type: &TypeName| {
         schema.definition(object_type).ok_or_else(|| Refusal::TypeUnknown(object_type.clone()))
     };
@@ -41,11 +54,16 @@ pub fn check_filter(schema: Option<&Schema>, filter: &TupleFilter) -> Result<(),
 pub fn check_relationship(schema: Option<&Schema>, relationship: &Relationship) -> Result<(), Refusal> {
     let tuple = Tuple { relationship: relationship.clone(), qualifier: Qualifier::default() };
     let Some(schema) = schema else { return schemaless::check_tuple(&tuple) };
-    let relation = relation(schema, &relationship.resource.object_type, &relationship.relation)?;
-    if relation.subjects.iter().any(|allowed| is_subject(allowed, &relationship.subject)) {
+    if schema.is_model() || allows_subject(schema, relationship) {
         return Ok(());
     }
     check_tuple(schema, &tuple)
+}
+
+/// Returns whether a relationship can be stored under some caveat or expiration.
+pub fn allows_subject(schema: &Schema, relationship: &Relationship) -> bool {
+    let relation = relation(schema, &relationship.resource.object_type, &relationship.relation);
+    relation.is_ok_and(|relation| relation.subjects.iter().any(|allowed| is_subject(allowed, &relationship.subject)))
 }
 
 /// Refuses a lock on a userset that grants can add to. Only schemas of cluster version 9 have such usersets.
@@ -91,13 +109,17 @@ pub(crate) fn check_subject(schema: &Schema, subject: &Subject) -> Result<(), Re
 }
 
 fn relation<'a>(schema: &'a Schema, object_type: &TypeName, name: &RelationName) -> Result<&'a Relation, Refusal> {
+    if let Some(relation) = schema.relation_storing(object_type, name.as_str()) {
+        return Ok(relation);
+    }
     let definition = schema.definition(object_type).ok_or_else(|| Refusal::TypeUnknown(object_type.clone()))?;
     match definition.member(name.as_str()) {
-        Some(Member::Relation(relation)) => Ok(relation),
         Some(Member::Permission(_)) => {
             Err(Refusal::NotARelation { object_type: object_type.clone(), permission: name.clone() })
         }
-        None => Err(Refusal::RelationUnknown { object_type: object_type.clone(), relation: name.clone() }),
+        Some(Member::Relation(_)) | None => {
+            Err(Refusal::RelationUnknown { object_type: object_type.clone(), relation: name.clone() })
+        }
     }
 }
 

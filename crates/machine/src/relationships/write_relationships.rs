@@ -2,10 +2,12 @@ use std::collections::HashMap;
 
 use foldhash::fast::FixedState;
 use portcullis_model::{Qualifier, Relationship, TenantId, Tuple, limit};
+use portcullis_schema::Schema;
 use serde::{Deserialize, Serialize};
 
 use super::{schemaless, typed};
 use crate::command::{Adds, Context, Decided, Stop};
+use crate::openfga::Exclusions;
 use crate::outcome::Counts;
 use crate::{Effect, Refusal, State, Touch, WriteSet, since};
 
@@ -56,7 +58,7 @@ impl Update {
     }
 
     /// Returns the relationship's qualifier after the update, or `None` for a deletion.
-    pub(super) fn qualifier_after(&self) -> Option<Qualifier> {
+    pub(crate) fn qualifier_after(&self) -> Option<Qualifier> {
         match self {
             Self::Create(_) | Self::Touch(_) => Some(Qualifier::default()),
             Self::CreateQualified(tuple) | Self::TouchQualified(tuple) | Self::CreateIfAbsent(tuple) => {
@@ -66,7 +68,7 @@ impl Update {
         }
     }
 
-    fn must_be_new(&self) -> bool {
+    pub(crate) fn must_be_new(&self) -> bool {
         match self {
             Self::Create(_) | Self::CreateQualified(_) => true,
             Self::Touch(_) | Self::TouchQualified(_) | Self::Delete(_) | Self::CreateIfAbsent(_) => false,
@@ -115,12 +117,20 @@ impl WriteRelationships {
     }
 
     pub(crate) fn decide<S: State>(&self, context: &Context<'_, S>) -> Result<Decided<Counts>, Stop> {
+        self.decide_under(context, context.state.schema(context.tenant)?.as_ref())
+    }
+
+    /// Decides the write with the schema that must allow what it adds.
+    pub(crate) fn decide_under<S: State>(
+        &self,
+        context: &Context<'_, S>,
+        schema: Option<&Schema>,
+    ) -> Result<Decided<Counts>, Stop> {
         if self.updates.len() > limit::UPDATES_MAX {
             let given = self.updates.len() as u64;
             let max = limit::UPDATES_MAX as u64;
             return Err(Refusal::TooMany { what: "updates".to_owned(), given, max }.into());
         }
-        let schema = context.state.schema(context.tenant)?;
         // Later updates of a write see earlier ones.
         let mut known: HashMap<&Relationship, Option<Qualifier>, FixedState> = HashMap::default();
         let mut created = 0;
@@ -142,7 +152,7 @@ impl WriteRelationships {
             let tenant = context.tenant.clone();
             if let Some(qualifier) = &after {
                 let tuple = Tuple { relationship: relationship.clone(), qualifier: qualifier.clone() };
-                match &schema {
+                match schema {
                     Some(schema) => typed::check_tuple_in(context.edition(), schema, &tuple)?,
                     None => schemaless::check_tuple(&tuple)?,
                 }
@@ -166,12 +176,12 @@ impl WriteRelationships {
 
     /// Refuses additions that may remove access.
     pub(crate) fn check_only_adds<S: State>(&self, state: &S, tenant: &TenantId) -> Result<(), Stop> {
-        let schema = state.schema(tenant)?;
+        let exclusions = Exclusions::of(state, tenant)?;
         let locks = state.locks(tenant)?;
         for update in &self.updates {
             let relationship = update.relationship();
             let Relationship { resource, relation, .. } = relationship;
-            if schema.as_ref().is_some_and(|schema| schema.takes_away(&resource.object_type, relation.as_str())) {
+            if exclusions.takes_away(relationship) {
                 let object_type = resource.object_type.clone();
                 let relation = relation.clone();
                 return Err(Refusal::MayTakeAway { object_type, relation }.into());

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::typed::{check_lock_ignores_grants, check_subject, check_tuple_in};
 use crate::command::{Context, Decided, Stop};
-use crate::{Effect, Read, Refusal, State, StoredSchema, Touch, VERSION_SUPPORTED, WriteSet, since};
+use crate::{Effect, Read, Refusal, State, StoredSchema, Touch, VERSION_SUPPORTED, WriteSet, openfga, since};
 
 /// Maximum number of conflicting relationships listed in a refusal.
 const NAMED_MAX: usize = 10;
@@ -38,20 +38,20 @@ impl WriteSchema {
         if context.version >= since::CALLERS && **tenant == TenantId::system() {
             return Err(Refusal::SchemaOfSystem.into());
         }
+        if context.version >= since::OPENFGA && state.store(tenant)?.is_some() {
+            return Err(openfga::Refusal::SchemaOfStore((*tenant).clone()).into());
+        }
         let compiled = Shared::compile(edition(context.version), &self.text);
         let schema =
             compiled.schema().map_err(|problems| Refusal::SchemaInvalid(problems.message(context.edition())))?;
+        if schema.is_model() {
+            return Err(openfga::Refusal::NotAStore((*tenant).clone()).into());
+        }
         let old = state.schema(tenant)?;
         if old.as_ref() == Some(&schema) {
             return Ok(((), Vec::new()));
         }
-        // A lock on a userset that the new schema lacks would cover no subject.
-        for lock in state.locks(tenant)? {
-            if check_subject(&schema, lock.target.as_subject()).is_err() {
-                return Err(Refusal::SchemaLocked { id: lock.id, target: lock.target }.into());
-            }
-            check_lock_ignores_grants(&schema, &lock.target)?;
-        }
+        check_locks(context, &schema)?;
         let mut in_the_way = disallowed(context, old.as_ref(), &schema)?;
         if !in_the_way.is_empty() {
             let more = in_the_way.len() > NAMED_MAX;
@@ -63,9 +63,20 @@ impl WriteSchema {
     }
 }
 
+/// Refuses a schema under which a lock on a userset would cover no subject.
+pub(crate) fn check_locks<S: State>(context: &Context<'_, S>, schema: &Schema) -> Result<(), Stop> {
+    for lock in context.state.locks(context.tenant)? {
+        if check_subject(schema, lock.target.as_subject()).is_err() {
+            return Err(Refusal::SchemaLocked { id: lock.id, target: lock.target }.into());
+        }
+        check_lock_ignores_grants(schema, &lock.target)?;
+    }
+    Ok(())
+}
+
 /// Returns the edition to compile a schema in. Stored schemas are compiled in the latest one, so entries of the newest
 /// version share that result.
-fn edition(version: u32) -> Edition {
+pub(crate) fn edition(version: u32) -> Edition {
     if version == VERSION_SUPPORTED { Edition::LATEST } else { Edition::of(version) }
 }
 

@@ -80,7 +80,8 @@ fn named<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect
     let delete = |relationship| Effect::DeleteRelationship { tenant: tenant.clone(), relationship };
     let mut effects = Vec::new();
     let mut grants = Vec::new();
-    if matches!(change.command, Command::WriteRelationships(_) | Command::ReplaceSubjects(_)) {
+    if matches!(change.command, Command::WriteRelationships(_) | Command::ReplaceSubjects(_) | Command::WriteTuples(_))
+    {
         let updates = match &change.command {
             Command::ReplaceSubjects(replace) => Cow::Owned(replace.updates_in(state, tenant, ALL)?),
             command => Cow::Borrowed(command.updates()),
@@ -145,8 +146,10 @@ fn is_partial(change: &Change) -> bool {
     reason = "only grants, relationships and deactivations need more than the general rule"
 )]
 fn decided_again<S: State>(context: &Context<'_, S>, change: &Change) -> Read<Vec<Effect>> {
-    let is_named =
-        matches!(change.command, Command::WriteRelationships(_) | Command::ReplaceSubjects(_) | Command::DeleteRole(_));
+    let is_named = matches!(
+        change.command,
+        Command::WriteRelationships(_) | Command::ReplaceSubjects(_) | Command::WriteTuples(_) | Command::DeleteRole(_)
+    );
     if is_named || is_partial(change) {
         return Ok(Vec::new());
     }

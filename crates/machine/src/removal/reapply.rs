@@ -12,9 +12,10 @@ use portcullis_model::{
 };
 
 use super::{Removal, Removals, is_earlier, tightened};
-use crate::command::{Context, DeleteRole, Stop, WriteSchema, check_storable};
+use crate::command::{Context, DeleteRole, Stop, WriteModel, WriteSchema};
 use crate::elevation::{Put, end_ineligible, keep_approval_rules, remove_reviews};
 use crate::idp::Owner;
+use crate::relationships::typed::check_restorable;
 use crate::{
     Change, Effect, Read, Refusal, State, Unreadable, VERSION_SUPPORTED, WebhookEffect, idp, inert_effect, since,
 };
@@ -181,6 +182,13 @@ impl Reapplication {
             Effect::PutSchema { tenant, schema } if state.has_tenant(tenant)? => {
                 WriteSchema { text: schema.text.clone() }.decide(&self.context(state, tenant))?.1
             }
+            Effect::OpenFga { tenant, put: crate::openfga::Put::Model(model) }
+                if state.has_tenant(tenant)? && state.model(tenant, &model.id)?.is_none() =>
+            {
+                let schema = WriteSchema { text: model.schema.clone() };
+                let write = WriteModel { id: model.id.clone(), schema, definition: model.definition.clone() };
+                write.decide(&self.context(state, tenant))?.1
+            }
             Effect::PutNotBefore { subject, time } => only_if(state.not_before(subject)?.is_none_or(|old| old < *time)),
             Effect::PutLock { tenant, lock } if state.has_tenant(tenant)? => {
                 let id = if state.lock(tenant, &lock.id)?.is_some() { self.unused_id() } else { lock.id.clone() };
@@ -221,6 +229,7 @@ impl Reapplication {
             Effect::PutTenant(_)
             | Effect::DeleteRole { .. }
             | Effect::PutSchema { .. }
+            | Effect::OpenFga { .. }
             | Effect::Trust(_)
             | Effect::PutQuotas { .. }
             | Effect::Elevation { .. }
@@ -384,6 +393,6 @@ fn is_new<S: State>(state: &S, tenant: &TenantId, tuple: &Tuple) -> Result<bool,
     if !state.has_tenant(tenant)? || state.qualifier(tenant, &tuple.relationship)?.as_ref() == Some(&tuple.qualifier) {
         return Ok(false);
     }
-    check_storable(state.schema(tenant)?.as_ref(), tuple)?;
+    check_restorable(portcullis_schema::Edition::LATEST, state.schema(tenant)?.as_ref(), tuple)?;
     Ok(true)
 }

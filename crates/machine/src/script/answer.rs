@@ -99,6 +99,7 @@ pub(super) fn effect(effect: &Effect) -> String {
         Effect::DeleteRoute { tenant, id } => format!("{tenant}: delete route {id}"),
         Effect::PutQuotas { tenant, quotas } => format!("{tenant}: put quotas {}", self::quotas(quotas)),
         Effect::Idp { tenant, put } => format!("{tenant}: {}", put.text()),
+        Effect::OpenFga { tenant, put } => format!("{tenant}: {}", put.text()),
         Effect::Elevation { tenant, put } => format!("{tenant}: {}", elevation::put(put)),
         Effect::Webhook { tenant, id, effect } => format!("{tenant}: webhook {id} {}", super::webhook::effect(effect)),
         Effect::Alert { tenant, alert } => format!("{tenant}: alert {}", super::alert::render(alert)),

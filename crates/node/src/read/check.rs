@@ -146,6 +146,8 @@ pub enum CheckError {
     /// The tenant could not store one of the contextual relationships.
     #[error("{0}")]
     Contextual(String),
+    #[error("{}", portcullis_machine::openfga::Refusal::ModelMissing(.0.clone()))]
+    ModelMissing(portcullis_model::Ulid),
     #[error("the deadline expired before the check completed")]
     DeadlineExceeded,
     /// The decision is changing: a grant is expiring, and its expiry is not visible yet.
@@ -193,6 +195,7 @@ impl CheckError {
             Self::PermissionUnknown { .. } => "PERMISSION_NOT_FOUND",
             Self::Caveat { .. } => "CAVEAT_EVALUATION_FAILED",
             Self::Contextual(_) => "CONTEXTUAL_RELATIONSHIP_INVALID",
+            Self::ModelMissing(_) => "MODEL_NOT_FOUND",
             Self::DeadlineExceeded => "DEADLINE_EXCEEDED",
             Self::Undecided | Self::Overtaken => "ANSWER_CHANGING",
             Self::Unreadable => "NODE_FAILED",

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use portcullis_eval::{Program, Snapshot};
 use portcullis_machine::command::check_storable;
-use portcullis_model::{Contextual, Qualifier, Relationship, Tuple};
+use portcullis_model::{Contextual, Relationship};
 use portcullis_schema::Schema;
 use portcullis_storage::resident::TenantOverlay;
 use portcullis_storage::state::Stored;
@@ -56,7 +56,9 @@ pub(crate) fn overlay(
     }
     let index = stored.index();
     let relationships = contextual.as_slice();
-    let schema = index.program().map(Program::schema);
+    let pinned = |id| index.model(Some(id)).map(|(_, model)| model).ok_or_else(|| CheckError::ModelMissing(id.clone()));
+    let pinned = contextual.model().map(pinned).transpose()?;
+    let schema = pinned.map(AsRef::as_ref).or(index.program()).map(Program::schema);
     if relationships.len() > Contextual::MAX
         && relationships.iter().map(|one| one.to_string().len()).sum::<usize>() > BYTES_MAX
     {
@@ -64,19 +66,22 @@ pub(crate) fn overlay(
         return Err(CheckError::Contextual(problem));
     }
     let mut overlay = pending.cloned().unwrap_or_default();
-    for relationship in relationships {
+    if let Some(model) = pinned {
+        overlay.pin(model);
+    }
+    for tuple in contextual.tuples() {
+        let relationship = &tuple.relationship;
         // No expression can refer to such a relationship, so it only places a resource in a scope.
         if contextual.is_derived() && schema.is_some_and(|schema| !defines(schema, relationship)) {
-            overlay.add_contextual(index, relationship, true);
+            overlay.add_contextual(index, &tuple, true);
             continue;
         }
-        let tuple = Tuple { relationship: relationship.clone(), qualifier: Qualifier::default() };
         match check_storable(schema, &tuple) {
             Err(refusal) if !contextual.is_derived() => {
                 let problem = format!("the contextual relationship `{relationship}` is invalid: {refusal}");
                 return Err(CheckError::Contextual(problem));
             }
-            checked => overlay.add_contextual(index, relationship, checked.is_ok()),
+            checked => overlay.add_contextual(index, &tuple, checked.is_ok()),
         }
     }
     Ok(Some(overlay))

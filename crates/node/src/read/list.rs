@@ -40,6 +40,12 @@ impl Source {
         self.revision
     }
 
+    /// Reads data that has no history. The source must not be of an exact revision or time.
+    pub fn read_latest<T>(&self, read: impl FnOnce(&LatestReader) -> Result<T, StoreError>) -> Result<T, ViewError> {
+        let Rows::Present(rows) = &*self.rows else { unreachable!("INVARIANT: the source is of the latest state") };
+        read(rows).map_err(|error| HistoryError::from(error).into())
+    }
+
     pub(crate) fn listed<T>(&self, found: T) -> Listed<T> {
         Listed { found, revision: self.revision }
     }

@@ -13,7 +13,7 @@ macro_rules! over {
             }
             portcullis_storage::state::Stored::Spilled(spilled) => {
                 let reading = spilled.read(overlay);
-                let value = $crate::read::over::with_overlay!(&reading, overlay, |$snapshot| $value);
+                let value = $crate::read::over::with_overlay!((&reading), overlay, |$snapshot| $value);
                 match reading.failure() {
                     None => value.map_err($crate::read::check::CheckError::from),
                     Some(error) => Err($crate::read::check::CheckError::unreadable(&error)),
@@ -27,7 +27,8 @@ macro_rules! over {
 /// Like `over!`, for one type of rows.
 macro_rules! with_overlay {
     ($rows:expr, $overlay:expr, |$snapshot:ident| $value:expr) => {
-        match $overlay {
+        // Only an overlay hides the relationships that an OpenFGA model ignores.
+        match $overlay.or_else(|| $rows.index().has_model().then(portcullis_storage::resident::TenantOverlay::empty)) {
             None => {
                 let $snapshot = $rows;
                 $value

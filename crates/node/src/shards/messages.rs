@@ -68,6 +68,8 @@ pub(crate) enum Request {
     },
     /// Asks a shard for its copy of `system`.
     Rights,
+    /// Which of these tenants are OpenFGA stores.
+    Stores(Vec<TenantId>),
 }
 
 /// A subject that uses rights over a tenant.
@@ -103,6 +105,7 @@ pub(crate) enum Reply {
     Claim(Box<Claim>),
     /// A copy of `system` and its position.
     Rights(Revision, Vec<Row>),
+    Stores(Vec<crate::ListedStore>),
 }
 
 impl Request {
@@ -144,6 +147,7 @@ impl<'n> Shards<'n> {
                 | Request::Claim { .. }
                 | Request::Rights
                 | Request::Move(_)
+                | Request::Stores(_)
                 | Request::IsRecorded(..) => self.node.process.replica(group),
             };
             let Some(replica) = replica else {
@@ -152,6 +156,19 @@ impl<'n> Shards<'n> {
             answer(&replica, request, deadline).await.unwrap_or_else(Reply::Failed)
         }
         .boxed()
+    }
+
+    /// Returns those of the tenants that are OpenFGA stores in a shard.
+    pub async fn stores(
+        self,
+        shard: GroupId,
+        tenants: Vec<TenantId>,
+        deadline: Instant,
+    ) -> Result<Vec<crate::ListedStore>, ShardError> {
+        let Reply::Stores(stores) = self.call(shard, Request::Stores(tenants), deadline).await? else {
+            return Err(ShardError::UnexpectedReply);
+        };
+        Ok(stores)
     }
 }
 
@@ -210,6 +227,10 @@ async fn answer(node: &Arc<Node>, request: Request, deadline: Instant) -> Result
         Request::AwaitAll => {
             node.prove_fresh(deadline).await.map_err(|error| shards.unreachable(node.group_id, &error))?;
             shards.await_copies(node.visible(), None, deadline).await?;
+        }
+        Request::Stores(tenants) => {
+            let stores = node.reads().stores(tenants, deadline).await;
+            return Ok(Reply::Stores(stores.map_err(|error| shards.unreachable(node.group_id, &error))?));
         }
         Request::IsRecorded(caller, key) => {
             node.prove_fresh(deadline).await.map_err(|error| shards.unreachable(node.group_id, &error))?;

@@ -162,7 +162,8 @@ impl Replay {
         made: Vec<LoggedDecision>,
     ) -> anyhow::Result<Vec<(LoggedDecision, ReplayResult)>> {
         let items: Vec<v1::CheckItem> = made.iter().map(|made| question(&made.recorded)).collect();
-        if point.relationships.len() > Contextual::MAX {
+        let needs_openfga = point.model.is_some() || point.relationships.iter().any(|tuple| tuple.ends_with(']'));
+        if needs_openfga || point.relationships.len() > Contextual::MAX {
             return Ok(made.into_iter().map(|made| (made, ReplayResult::Unasked(SkipReason::Contextual))).collect());
         }
         let answered = self.answers(&point, &items).await;

@@ -35,8 +35,8 @@ fn subject_type(symbols: &SymbolTable<'_>, definition: &Definition, subject: &Al
         return;
     }
     // As in SpiceDB, a definition may refer to its own usersets that have wildcards: `relation member: user:* |
-    // group#member`.
-    if other.name() == definition.name() {
+    // group#member`. OpenFGA allows any.
+    if other.name() == definition.name() || symbols.is_model() {
         return;
     }
     if let Some((wildcard, via)) = symbols.wildcard(other.name(), name.as_str()) {

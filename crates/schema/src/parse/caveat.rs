@@ -19,7 +19,7 @@ impl Parser<'_, '_> {
         let name = self.checked(location, CaveatName::new(&text));
         let problems_before = self.found.count();
         let parameters = if let Ok(parameters) = self.parameters() {
-            if parameters.is_empty() {
+            if parameters.is_empty() && !self.uses("openfga") {
                 self.found.add(location, ProblemKind::NoParameters { name: text.clone() });
             }
             parameters

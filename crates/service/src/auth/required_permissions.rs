@@ -1,5 +1,7 @@
 //! The table of permissions that each method requires. A method whose request type is missing here does not compile.
 
+mod openfga;
+
 use std::borrow::Cow;
 
 use http::HeaderMap;

@@ -2,9 +2,10 @@
 //!
 //! INVARIANT: the same record always gives the same line, and every name here is part of the released format.
 
-use portcullis_machine::command::{CreateWebhook, WriteSchema};
+use portcullis_machine::command::{CreateWebhook, WriteAssertions, WriteSchema};
 use portcullis_machine::elevation::{ApprovalRules, RequestTerms, StrictRequest};
 use portcullis_machine::import::{GrantRecord, Record, RecordKind, RequestRecord};
+use portcullis_machine::openfga::{Model, Store};
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewState, Actor, Alternative, Deactivation, Entitlement, External, Fate,
     Grant, GrantFilter, GrantId, GrantState, Justification, Lock, Narrowed, Policy, Quota, Quotas, Renewal,
@@ -49,6 +50,9 @@ pub(crate) fn to_line(record: &Record) -> String {
             Record::AccessReview(review) => review.write_fields(out),
             Record::Quotas(quotas) => quotas.iter().for_each(|(quota, max)| out.field(quota.name(), max)),
             Record::Webhook(webhook) => webhook.write_fields(out),
+            Record::Store(store) => store.write_fields(out),
+            Record::Model(model) => model.write_fields(out),
+            Record::Assertions(assertions) => assertions.write_fields(out),
         }
     });
     line
@@ -89,6 +93,9 @@ pub fn from_line(line: &str) -> Result<Record, RecordError> {
             Record::Quotas(quotas)
         }
         RecordKind::Webhook => Record::Webhook(boxed(fields)?),
+        RecordKind::Store => Record::Store(boxed(fields)?),
+        RecordKind::Model => Record::Model(boxed(fields)?),
+        RecordKind::Assertions => Record::Assertions(boxed(fields)?),
     };
     reader.finish().map(|()| record)
 }
@@ -99,6 +106,9 @@ fn boxed<T: Fields>(fields: &mut Reader) -> Result<Box<T>, RecordError> {
 
 objects! {
     WriteSchema { text: "text" };
+    Store { name: "name", created_at: "created_at", newest: "newest_model" } reset(exclusions, conditional);
+    Model { id: "id", previous: "previous", schema: "schema", definition: "definition" };
+    WriteAssertions { model: "model", definition: "definition" };
     RouteSpec { id: "id", host: "host", methods: "methods", path: "path", permission: "permission", resource: "resource" };
     Role { id: "id", permissions: "permissions", inherits: "inherits" } reset(created, modified);
     Separation { id: "id", roles: "roles", most: "max"; flat kind } reset(created);

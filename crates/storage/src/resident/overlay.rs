@@ -4,18 +4,22 @@
 //! [`IndexedSnapshot::with_overlay`]. Rows that may be removed or added contribute only to the upper bound of a decision. So the
 //! true decision lies between the bounds, whichever entries become visible and whatever their effects turn out to be.
 //!
-//! The overlay also carries the contextual relationships of a call. They are certain, and count towards both bounds.
+//! The overlay also carries the contextual relationships of a call, which are certain and count towards both bounds, and the
+//! OpenFGA model that the call is pinned to.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::num::NonZeroU32;
+use std::sync::{Arc, LazyLock};
 
 use foldhash::fast::FixedState;
 use portcullis_eval::{
-    Bounds, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, RelationKey, RoleKey, Snapshot, TypeKey,
+    Bounds, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, Program, QualifierKey, RelationKey,
+    RoleKey, Snapshot, TypeKey,
 };
 use portcullis_machine::{StrictHolders, Touch, WriteSet};
 use portcullis_model::{
-    GrantFilter, GrantId, Object, RelationName, Relationship, RoleId, Subject, TenantId, TupleFilter, TypeName,
+    GrantFilter, GrantId, Object, Qualifier, RelationName, Relationship, RoleId, Subject, TenantId, Tuple, TupleFilter,
+    TypeName,
 };
 
 use super::Resident;
@@ -52,15 +56,25 @@ pub struct TenantOverlay {
     removed: Removed,
     pub(crate) added: Added,
     given: Given,
+    /// The model that applies instead of the newest.
+    model: Option<Arc<Program>>,
 }
 
 /// Contextual relationships, indexed from subject to userset and from userset to subject. Their names are in [`Added`].
 #[derive(Clone, Debug, Default)]
 struct Given {
-    up: BTreeMap<(NodeKey, NodeKey), Bounds>,
-    down: BTreeMap<(NodeKey, NodeKey), Bounds>,
+    up: BTreeMap<(NodeKey, NodeKey), GivenEdge>,
+    down: BTreeMap<(NodeKey, NodeKey), GivenEdge>,
+    /// Their keys count down from the highest, so that they differ from those of stored qualifiers.
+    qualifiers: Vec<Qualifier>,
     /// Whether one is uncertain, because the schema does not allow it.
     has_disallowed: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct GivenEdge {
+    certainty: Bounds,
+    qualifier: Option<QualifierKey>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -155,13 +169,28 @@ impl PendingOverlay {
 impl TenantOverlay {
     /// Adds a relationship that holds whatever is stored or pending, or an uncertain one if the schema does not allow it.
     /// The overlay must be empty, or built for `index`.
-    pub fn add_contextual(&mut self, index: &TenantIndex, relationship: &Relationship, is_allowed: bool) {
+    pub fn add_contextual(&mut self, index: &TenantIndex, tuple: &Tuple, is_allowed: bool) {
+        let Tuple { relationship, qualifier } = tuple;
         // The names need keys even if nothing stored mentions them, or the evaluator could not reach the edge.
         let (subject, userset) = self.added.ends(index, relationship);
         let certainty = if is_allowed { Bounds::YES } else { Bounds::MAYBE };
-        self.given.up.insert((subject, userset), certainty);
-        self.given.down.insert((userset, subject), certainty);
+        let key = NonZeroU32::new(u32::MAX - number(self.given.qualifiers.len())).filter(|_| !qualifier.is_none());
+        self.given.qualifiers.extend(key.map(|_| qualifier.clone()));
+        let edge = GivenEdge { certainty, qualifier: key.map(QualifierKey) };
+        self.given.up.insert((subject, userset), edge);
+        self.given.down.insert((userset, subject), edge);
         self.given.has_disallowed |= !is_allowed;
+    }
+
+    /// Makes one of the index's [models](TenantIndex::model) apply.
+    pub fn pin(&mut self, model: &Arc<Program>) {
+        self.model = Some(Arc::clone(model));
+    }
+
+    /// Returns an overlay that changes nothing.
+    pub fn empty() -> &'static Self {
+        static EMPTY: LazyLock<TenantOverlay> = LazyLock::new(TenantOverlay::default);
+        &EMPTY
     }
 
     /// Whether a result may stay uncertain however long the reader waits, because of a relationship that the schema does

@@ -1,6 +1,7 @@
 //! The in-memory index of one tenant.
 
 mod bulk;
+mod models;
 mod release;
 mod routes;
 mod scan;
@@ -56,6 +57,7 @@ pub struct TenantIndex {
     links: Links,
     qualifiers: Qualifiers,
     program: Option<Arc<Program>>,
+    models: Option<Box<models::Models>>,
     grants_on: Map<ObjectKey, Set<GrantRow>>,
     grants_of: Map<NodeKey, Set<GrantRow>>,
     /// The number of grants with a userset subject, by type and relation.
@@ -94,7 +96,8 @@ impl TenantIndex {
         let qualifiers = self.qualifiers.len() * QUALIFIER_BYTES;
         let few = self.locks.len() as u64 * LOCK_BYTES
             + self.risks.len() as u64 * RISK_BYTES
-            + self.deactivations.bytes_estimate();
+            + self.deactivations.bytes_estimate()
+            + self.models.as_ref().map_or(0, |models| models.bytes);
         objects + qualifiers + few + self.roles.len() as u64 * ROLE_BYTES + self.grants() * GRANT_BYTES
     }
 
@@ -122,6 +125,7 @@ impl TenantIndex {
         let mut rest = Self {
             names: self.names.clone(),
             program: self.program.clone(),
+            models: self.models.clone(),
             roles: self.roles.clone(),
             routes: Arc::clone(&self.routes),
             strict: self.strict.clone(),
@@ -195,6 +199,7 @@ impl TenantIndex {
         let schema = self.program.as_ref().map(|program| program.schema());
         self.locks.iter().any(|lock| lock.widens_by(relation))
             || schema.is_some_and(|schema| schema.takes_away(&resource.object_type, relation.as_str()))
+            || self.models.iter().flat_map(|models| &models.store).any(|store| store.takes_away(relationship))
     }
 
     /// Whether removing a relationship may also end a grant, because the tenant has a strict entitlement.
@@ -302,7 +307,11 @@ impl TenantIndex {
     }
 
     pub(super) fn put_schema(&mut self, schema: &Schema) {
-        self.program = Some(Arc::new(Program::new(schema, &mut self.names)));
+        self.program = Some(if schema.is_model() {
+            self.shared_program(schema)
+        } else {
+            Arc::new(Program::new(schema, &mut self.names))
+        });
     }
 
     /// The row of a subject in the list of a userset.
@@ -402,6 +411,10 @@ impl TenantIndex {
     /// Returns the key of a type, or `None` if the type has not been interned.
     pub(crate) fn type_named(&self, object_type: &str) -> Option<TypeKey> {
         self.names.object_type(object_type)
+    }
+
+    pub(crate) fn is_wildcard(&self, object: ObjectKey) -> bool {
+        !self.wildcards.is_empty() && self.wildcards.get(&self.type_of(object)) == Some(&object)
     }
 
     /// Returns the first unused type key.

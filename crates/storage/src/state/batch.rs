@@ -78,6 +78,7 @@ impl<'a> Batch<'a> {
             self.effect(effect)?;
             self.note_previous(position, effect)?;
         }
+        self.note_store_changes(change)?;
         let is_reset = matches!(change.command, Command::ResetTime(_))
             && change.resets_time(Timestamp(self.reads.get(&STAMP, Global, ())?.unwrap_or_default()));
         self.set(&STAMP, &change.at.0)?;

@@ -21,6 +21,7 @@ use super::tables::externals::EXTERNAL;
 use super::tables::grants::GRANT;
 use super::tables::idp::{SCIM_ALIAS, SCIM_ENTRY, SCIM_SETTINGS, TRANSMITTER};
 use super::tables::locks::LOCK;
+use super::tables::openfga::{ASSERTIONS, MODEL, STORE};
 use super::tables::relationships::{SCHEMA, TUPLE};
 use super::tables::requests::{ACCESS_REQUEST, REQUEST_TERMS};
 use super::tables::risk::RISK;
@@ -54,6 +55,9 @@ static EXPORTED: &[&TableInfo] = &[
     &REVIEWED_GRANT.info,
     &ACCESS_REVIEW.info,
     &ROUTE.info,
+    &STORE.info,
+    &MODEL.info,
+    &ASSERTIONS.info,
     &SCIM_SETTINGS.info,
     &SCIM_ENTRY.info,
     &SCIM_ALIAS.info,
@@ -67,6 +71,7 @@ type ReadPage = fn(&Rows<'_>) -> Result<Page<Record>, StoreError>;
 
 /// The readers of each kind of record, in the order of the kinds.
 static KINDS: &[ReadPage] = &[
+    |rows| rows.page(&STORE, &|store| Ok(Record::Store(store.into()))),
     |rows| rows.page(&SCHEMA, &|schema| Ok(Record::Schema(WriteSchema { text: schema.text }))),
     |rows| rows.roles(),
     |rows| rows.page(&SEPARATION, &|separation| Ok(Record::Separation(separation.into()))),
@@ -103,6 +108,8 @@ static KINDS: &[ReadPage] = &[
     |rows| rows.page(&REQUEST_TERMS, &|terms| Ok(Record::RequestTerms(terms.into()))),
     |rows| rows.page(&SCIM_ALIAS, &|alias| Ok(Record::ScimAlias(alias.into()))),
     |rows| rows.page(&DEACTIVATION_OWNER, &|row| Ok(Record::DeactivationOwner(row))),
+    |rows| rows.page(&MODEL, &|model| Ok(Record::Model(model.into()))),
+    |rows| rows.page(&ASSERTIONS, &|assertions| Ok(Record::Assertions(assertions.into()))),
     |rows| {
         let quotas = rows.reader.rows.get(&QUOTAS, rows.tenant, ())?.filter(|quotas| !quotas.is_empty());
         Ok(Page { items: quotas.into_iter().map(Record::Quotas).collect(), next: None })
@@ -218,6 +225,7 @@ mod tests {
             &webhooks::DISCARDED.info,
             &imports::IMPORT.info,
             &tables::moves::ARRIVAL.info,
+            &tables::openfga::STORE_CHANGE.info,
             &idp::SCIM_ORDER.info,
             &idp::SCIM_POSITION.info,
             &idp::SCIM_COUNT.info,

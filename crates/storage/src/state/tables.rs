@@ -17,6 +17,7 @@ pub(super) mod idp;
 pub(super) mod imports;
 pub(super) mod locks;
 pub(super) mod moves;
+pub(super) mod openfga;
 pub(super) mod relationships;
 pub(super) mod requests;
 pub(super) mod risk;
@@ -55,6 +56,7 @@ static FEATURES: &[&[&TableInfo]] = &[
     imports::TABLES,
     locks::TABLES,
     moves::TABLES,
+    openfga::TABLES,
     relationships::TABLES,
     requests::TABLES,
     risk::TABLES,
@@ -168,6 +170,7 @@ impl Batch<'_> {
             Effect::PutRisk { tenant, risk } => self.put(&risk::RISK, tenant, &risk.subject, risk),
             Effect::DeleteRisk { tenant, subject } => self.delete(&risk::RISK, tenant, subject),
             Effect::Idp { tenant, put } => self.write_idp(tenant, put),
+            Effect::OpenFga { tenant, put } => self.write_openfga(tenant, put),
             Effect::Shard(put) => self.write_shards(put),
             Effect::Move { tenant, put } => self.write_move(tenant, put),
             Effect::Elevation { tenant, put } => self.elevation(tenant, put),
@@ -239,6 +242,7 @@ pub(super) fn replaced(keys: Keys, effect: &Effect) -> Option<Key> {
         Effect::PutRisk { tenant, risk } => risk::RISK.key(keys, tenant, &risk.subject),
         Effect::DeleteRisk { tenant, subject } => risk::RISK.key(keys, tenant, subject),
         Effect::Elevation { tenant, put } => elevation_key(keys, tenant, put),
+        Effect::OpenFga { tenant, put } => openfga::key(keys, tenant, put),
         Effect::PutRole { .. }
         | Effect::PutGrant { .. }
         // A new lock never replaces an existing row.
@@ -285,6 +289,7 @@ pub(super) fn update(resident: &mut Resident, effect: &Effect) {
         Effect::PutTenant(tenant) => resident.create_tenant(tenant),
         Effect::DropTenant(tenant) => resident.drop_tenant(tenant),
         Effect::Move { tenant, put } => moves::update(resident, tenant, put),
+        Effect::OpenFga { tenant, put } => openfga::update(resident, tenant, put),
         Effect::PutRole { tenant, role } => resident.put_role(tenant, role),
         Effect::DeleteRole { tenant, role } => resident.delete_role(tenant, role),
         Effect::PutRoute { tenant, route } => {

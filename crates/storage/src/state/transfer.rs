@@ -4,6 +4,7 @@
 //! are now, which is safe because the changes that follow write each of their rows whole.
 
 use portcullis_machine::elevation::Put;
+use portcullis_machine::openfga;
 use portcullis_machine::shard::moves::{Batch, Cursor, MovedWebhook};
 use portcullis_machine::{Effect, WebhookEffect, idp};
 use portcullis_model::{Revision, Role, TenantId};
@@ -29,6 +30,7 @@ use super::tables::idempotency::{IDEMPOTENCY_RECORDS, IDEMPOTENCY_RECORDS_BY_AGE
 use super::tables::idp::{RECEIVED_BY_AGE, SCIM_ALIAS, SCIM_ENTRY, SCIM_ORDER, SCIM_SETTINGS, TRANSMITTER};
 use super::tables::imports::IMPORT;
 use super::tables::locks::LOCK;
+use super::tables::openfga::{ASSERTIONS, MODEL, STORE};
 use super::tables::relationships::{SCHEMA, TUPLE, whole_tuple};
 use super::tables::requests::{ACCESS_REQUEST, REQUEST_KEEP_ALIVE, REQUEST_TERMS};
 use super::tables::risk::RISK;
@@ -60,6 +62,9 @@ macro_rules! moved {
 
 // Each table follows those that its indexes refer to. Cursors have these positions, so a new table goes last.
 moved! {
+    STORE |tenant, it| openfga::Put::Store(it.into()).in_tenant(&tenant);
+    MODEL |tenant, it| openfga::Put::Model(it.into()).in_tenant(&tenant);
+    ASSERTIONS |tenant, it| openfga::Put::Assertions(it.into()).in_tenant(&tenant);
     SCHEMA |tenant, schema| Effect::PutSchema { tenant, schema: schema.into() };
     ROLE => |reading| reading.roles();
     ELEVATED_ONLY => |reading| reading.rows(&ELEVATED_ONLY.info, &|tenant, key, _| Ok(elevation(tenant, Put::ElevatedOnly(id(key)?))));

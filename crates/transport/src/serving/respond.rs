@@ -17,7 +17,7 @@ use http_body::Body;
 use tonic::{Code, Status};
 
 use super::answer::{Answer, Chunk, trailers};
-use crate::{cluster_identity, response_guard};
+use crate::{STATUS_OVERRIDE, cluster_identity, response_guard};
 
 static STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
@@ -34,8 +34,9 @@ impl From<h2::Error> for Ended {
 
 /// Sends a response, and returns its status code.
 pub(super) async fn send(response: Response<Answer>, mut respond: SendResponse<Chunk>) -> Result<Code, Ended> {
-    let (head, mut body) = response.into_parts();
+    let (mut head, mut body) = response.into_parts();
     let early = code(&head.headers);
+    override_status(&mut head.headers);
     let is_empty = body.is_end_stream();
     let mut stream = respond.send_response(Response::from_parts(head, ()), is_empty)?;
     if is_empty {
@@ -57,8 +58,9 @@ pub(super) async fn send(response: Response<Answer>, mut respond: SendResponse<C
         match frame.into_data() {
             Ok(chunk) => send_chunk(chunk, &mut stream).await?,
             Err(frame) => {
-                let trailers = frame.into_trailers().unwrap_or_default();
+                let mut trailers = frame.into_trailers().unwrap_or_default();
                 let code = code(&trailers);
+                override_status(&mut trailers);
                 stream.send_trailers(trailers)?;
                 return Ok(code);
             }
@@ -77,7 +79,9 @@ pub(super) async fn send_unary(
         Ok(chunk) => (Response::new(()), Ok(chunk)),
         Err(status) => {
             let code = status.code();
-            (status.into_http(), Err(code))
+            let mut head = status.into_http();
+            override_status(head.headers_mut());
+            (head, Err(code))
         }
     };
     head.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
@@ -94,6 +98,13 @@ pub(super) async fn send_unary(
     trailers.insert(&STATUS, HeaderValue::from_static("0"));
     stream.send_trailers(trailers)?;
     Ok(Code::Ok)
+}
+
+/// Sends the status that an adapter has put in [`STATUS_OVERRIDE`]. The header stays, for a node that forwarded the call.
+fn override_status(headers: &mut HeaderMap) {
+    if let Some(status) = headers.get(STATUS_OVERRIDE).filter(|_| headers.contains_key(&STATUS)).cloned() {
+        headers.insert(&STATUS, status);
+    }
 }
 
 fn code(headers: &HeaderMap) -> Code {

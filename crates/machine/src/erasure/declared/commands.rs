@@ -21,6 +21,7 @@ structs! {
     command::RaiseAlert { alert }
     command::ReactivateSubject { subject }
     command::ReplaceSubjects { resource, relation, kept }
+    command::WriteTuples { model, write, ignores_missing }
     command::RevokeByFilter { filter }
     command::SetNotBefore { subject, time }
     command::SetRisk { subject, score }
@@ -73,7 +74,8 @@ enums! {
     import::Record {
         Schema(a), Role(a, b), Separation(a), Entitlement(a, b), Lock(a), Deactivation(a), External(a), Risk(a),
         Relationship(a), Grant(a), Request(a), ReviewedGrant(a), AccessReview(a), Quotas(a), Webhook(a), Route(a),
-        ScimSettings(a), ScimResource(a), Transmitter(a), RequestTerms(a), ScimAlias(a), DeactivationOwner(a)
+        ScimSettings(a), ScimResource(a), Transmitter(a), RequestTerms(a), ScimAlias(a), DeactivationOwner(a), Store(a), Model(a),
+        Assertions(a)
     }
     elevation::Setting {
         Role(a), Scope(a), Who(a), MinDuration(a), DefaultDuration(a), MaxDuration(a), MaxTotal(a), Steps(a),

@@ -22,6 +22,8 @@ impersonal! {
     command::RevokeJoinToken, command::RotateSigningKey, command::RotateWebhookSecret, command::SetHistoryRetention,
     command::SetLeaderPreference, command::SettleLeases, command::UpdateRole, command::WitnessHead,
     command::WriteRoutes, command::WriteSchema,
+    command::CreateStore, command::WriteAssertions, command::WriteModel,
+    crate::openfga::Model, crate::openfga::Put, crate::openfga::Store, model::Ulid,
     crate::Invariant, crate::Restriction, crate::StoredSchema, crate::metadata::Reserved, crate::precondition::Expected,
     crate::witnessed::Refusal,
     elevation::CloseRequest, elevation::CreateSeparation, elevation::DeleteEntitlement, elevation::DeleteSeparation,

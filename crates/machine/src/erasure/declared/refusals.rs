@@ -26,7 +26,10 @@ enums! {
         DeadLetterMissing { webhook, revision }, SigningKeysFull { max }, Witnessed(a), RiskMissing(a),
         OwnRestriction { who, restriction }, LastAdministratorKey, DeactivationMissing(a), Deactivated(a),
         LockOnGrants(a), Import(a), RouteMissing(a), RouteConflict { id, other }, RoutesFull { max }, Idp(a),
-        InvariantBroken(a), EntrySkipped(a), Shard(a)
+        InvariantBroken(a), EntrySkipped(a), Shard(a), OpenFga(a)
+    }
+    crate::openfga::Refusal {
+        NotAStore(a), SchemaOfStore(a), NoModel, ModelMissing(a), ModelExists(a), TupleMissing(a), ConditionDiffers(a)
     }
     elevation::Refusal {
         EntitlementMissing(a), EntitlementExists(a), EntitlementChanged(a), EntitlementInvalid(a as quoted),

@@ -90,6 +90,7 @@ fn of_effect(effect: &mut Effect) -> Vec<&mut Revision> {
         | Effect::DropTenant(_)
         | Effect::Webhook { .. }
         | Effect::Move { .. }
+        | Effect::OpenFga { .. }
         | Effect::Trust(_)
         | Effect::PutNotBefore { .. }
         | Effect::EraseSubject { .. }

@@ -120,8 +120,9 @@ pub(super) fn binding(tenant: &TenantId, sought: &LookupQuery) -> String {
             format!("subjects {permission} {resource} {subject_type}{relation} {context}")
         }
     };
-    let relationships = sought.contextual().as_slice().iter().map(ToString::to_string);
-    [tenant.to_string(), question].into_iter().chain(relationships).collect::<Vec<_>>().join("\0")
+    let relationships = sought.contextual().tuples().map(|tuple| tuple.to_string());
+    let model = sought.contextual().model().map(ToString::to_string);
+    [tenant.to_string(), question].into_iter().chain(relationships).chain(model).collect::<Vec<_>>().join("\0")
 }
 
 #[cfg(test)]

@@ -155,6 +155,9 @@ fn request_records(kind: RecordKind) -> usize {
         | RecordKind::AccessReview
         | RecordKind::ScimSettings
         | RecordKind::Transmitter
+        | RecordKind::Store
+        | RecordKind::Model
+        | RecordKind::Assertions
         | RecordKind::Quotas => 1,
         RecordKind::Role
         | RecordKind::ScimResource

@@ -1,5 +1,7 @@
 //! A view of a tenant with the pending-write overlay applied.
 
+mod model;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -12,16 +14,18 @@ use portcullis_model::{
     TypeName,
 };
 
-use super::TenantOverlay;
+use super::{GivenEdge, TenantOverlay};
 use crate::resident::tenant::TenantIndex;
 
 /// A tenant snapshot that uses an index's keys for the names that the index knows, so an overlay can be applied to it.
 pub trait IndexedSnapshot: Snapshot + Sized {
     fn index(&self) -> &TenantIndex;
 
+    fn is_wildcard(&self, object: ObjectKey) -> bool;
+
     /// Applies a pending-write overlay, which must have been built for this tenant's index.
     fn with_overlay<'a>(&'a self, overlay: &'a TenantOverlay) -> Overlaid<'a, Self> {
-        Overlaid { rows: self, overlay }
+        Overlaid { rows: self, overlay, program: overlay.model.as_deref().or(self.program()), is_for_locks: false }
     }
 }
 
@@ -29,12 +33,19 @@ impl IndexedSnapshot for TenantIndex {
     fn index(&self) -> &TenantIndex {
         self
     }
+
+    fn is_wildcard(&self, object: ObjectKey) -> bool {
+        Self::is_wildcard(self, object)
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct Overlaid<'a, S> {
     rows: &'a S,
     overlay: &'a TenantOverlay,
+    program: Option<&'a Program>,
+    /// Whether this is the [view for locks](Snapshot::for_locks), which has no contextual relationships with conditions.
+    is_for_locks: bool,
 }
 
 impl<S: IndexedSnapshot> Overlaid<'_, S> {
@@ -103,14 +114,17 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
     /// Adds the contextual relationships from `node` to the nodes between `first` and `last`. A certain one replaces a
     /// stored or pending edge with the same ends.
     fn with_given(
+        &self,
         edges: impl Iterator<Item = Edge>,
-        given: &BTreeMap<(NodeKey, NodeKey), Bounds>,
+        given: &BTreeMap<(NodeKey, NodeKey), GivenEdge>,
         node: NodeKey,
         [first, last]: [NodeKey; 2],
     ) -> impl Iterator<Item = Edge> {
-        let own = given.range((node, first)..=(node, last));
-        let own = own.map(|((_, other), certainty)| Edge { node: *other, certainty: *certainty, qualifier: None });
-        own.chain(edges.filter(move |edge| given.get(&(node, edge.node)) != Some(&Bounds::YES)))
+        let applies = move |edge: &GivenEdge| !self.is_for_locks || edge.qualifier.is_none();
+        let own = given.range((node, first)..=(node, last)).filter(move |(_, edge)| applies(edge));
+        let own = own.map(|(&(_, node), &GivenEdge { certainty, qualifier })| Edge { node, certainty, qualifier });
+        let replaces = move |edge: &GivenEdge| edge.certainty == Bounds::YES && applies(edge);
+        own.chain(edges.filter(move |edge| !given.get(&(node, edge.node)).is_some_and(replaces)))
     }
 
     /// Applies the overlay to `known`, which are the stored subjects of a userset within `ends`.
@@ -125,7 +139,7 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         let added = Self::added(&self.overlay.added.down, userset, ends);
         // An addition is kept beside a stored edge with a caveat or an expiration, because it may lift that condition.
         let edges = known.chain(added.filter(move |edge| !self.is_known(userset, edge.node)));
-        Self::with_given(edges, &self.overlay.given.down, userset, ends)
+        self.with_given(edges, &self.overlay.given.down, userset, ends)
     }
 
     /// Whether a role's permissions may change, because a pending write affects it or a role that it inherits.
@@ -196,37 +210,58 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn program(&self) -> Option<&Program> {
-        self.rows.program()
+        self.program
+    }
+
+    fn for_locks(&self) -> Option<Self> {
+        let newest = self.rows.program();
+        let is_older = self.program.map(std::ptr::from_ref) != newest.map(std::ptr::from_ref);
+        let differs = !self.is_for_locks && (is_older || !self.overlay.given.qualifiers.is_empty());
+        differs.then_some(Self { rows: self.rows, overlay: self.overlay, program: newest, is_for_locks: true })
     }
 
     fn usersets_of(&self, subject: NodeKey, relation: RelationKey) -> impl Iterator<Item = Edge> {
+        let asked = relation;
+        let relation = self.stored_relation(asked);
         let known = self.rows.usersets_of(subject, relation);
         let known =
             known.map(move |edge| Edge { certainty: self.certainty(subject, edge.node, edge.qualifier), ..edge });
         let added = Self::added(&self.overlay.added.up, subject, NodeKey::all_of(relation));
         let edges = known.chain(added.filter(move |edge| !self.is_known(edge.node, subject)));
-        Self::with_given(edges, &self.overlay.given.up, subject, NodeKey::all_of(relation))
+        self.allowed_usersets(
+            subject,
+            asked,
+            self.with_given(edges, &self.overlay.given.up, subject, NodeKey::all_of(relation)),
+        )
     }
 
     fn subjects_of(&self, userset: NodeKey) -> impl Iterator<Item = Edge> {
-        self.subjects(self.rows.subjects_of(userset), userset, [NodeKey::FIRST, NodeKey::LAST])
+        let stored = self.stored(userset);
+        self.allowed_subjects(
+            userset,
+            self.subjects(self.rows.subjects_of(stored), stored, [NodeKey::FIRST, NodeKey::LAST]),
+        )
     }
 
     fn usersets_in(&self, userset: NodeKey) -> impl Iterator<Item = Edge> {
-        self.subjects(self.rows.usersets_in(userset), userset, NodeKey::USERSETS)
+        let stored = self.stored(userset);
+        self.allowed_subjects(userset, self.subjects(self.rows.usersets_in(stored), stored, NodeKey::USERSETS))
     }
 
     fn between(&self, userset: NodeKey, subject: NodeKey) -> impl Iterator<Item = Edge> {
-        self.subjects(self.rows.between(userset, subject), userset, [subject, subject])
+        let stored = self.stored(userset);
+        self.allowed_subjects(userset, self.subjects(self.rows.between(stored, subject), stored, [subject, subject]))
     }
 
     fn is_disallowed(&self, userset: NodeKey, subject: NodeKey) -> bool {
         let given = &self.overlay.given;
-        given.has_disallowed && given.down.get(&(userset, subject)) == Some(&Bounds::MAYBE)
+        given.has_disallowed
+            && given.down.get(&(self.stored(userset), subject)).is_some_and(|edge| edge.certainty == Bounds::MAYBE)
     }
 
     fn qualifier(&self, qualifier: QualifierKey) -> &Qualifier {
-        self.rows.qualifier(qualifier)
+        let given = self.overlay.given.qualifiers.get((u32::MAX - qualifier.0.get()) as usize);
+        given.unwrap_or_else(|| self.rows.qualifier(qualifier))
     }
 
     fn has_grants(&self) -> bool {

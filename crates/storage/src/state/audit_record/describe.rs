@@ -128,6 +128,7 @@ fn describe(effect: &Effect) -> Item {
         Effect::PutTuple { tenant, tuple } => (Some(tenant.to_string()), ("Relationship".to_owned(), to_json(tuple))),
         Effect::Move { tenant, put } => (Some(tenant.to_string()), split(to_json(put))),
         Effect::Idp { tenant, put } => (Some(tenant.to_string()), split(to_json(put))),
+        Effect::OpenFga { tenant, put } => (Some(tenant.to_string()), split(to_json(put))),
         Effect::Elevation { tenant, put } => (Some(tenant.to_string()), split(to_json(put))),
         Effect::Webhook { tenant, effect: WebhookEffect::Put(webhook), .. } => {
             (Some(tenant.to_string()), ("Webhook".to_owned(), to_json(webhook)))

@@ -161,6 +161,7 @@ fn touched(effect: &Effect, names: &mut Names<'_, '_>) -> Result<String, StoreEr
             WebhookEffect::DeleteLetter(position) => format!("{} deleted", dead_letter(id, *position)),
         },
         Effect::Idp { put, .. } => put.text(),
+        Effect::OpenFga { put, .. } => put.text(),
         Effect::Elevation { put, .. } => elevated(put, names)?,
         Effect::EraseSubject { subject, last: true, .. } => format!("{} erased", names.somebody(subject)?),
         Effect::EraseSubject { subject, rows, last: false } => {

@@ -2,6 +2,7 @@
 
 use portcullis_machine::elevation::Put;
 use portcullis_machine::idp::Put as IdpPut;
+use portcullis_machine::openfga::Put as OpenFgaPut;
 use portcullis_machine::{Change, Effect, WebhookEffect};
 use portcullis_model::{Revision, TenantId};
 use serde::Serialize;
@@ -15,8 +16,8 @@ use crate::state::row;
 use crate::state::table::{Global, Table};
 use crate::state::tables::relationships::{SCHEMA, TUPLE, whole_tuple};
 use crate::state::tables::{
-    access_reviews, audit, cluster, constraints, deactivations, entitlements, externals, grants, idp, locks, requests,
-    risk, roles, routes, strict, targets, tenants, webhooks,
+    access_reviews, audit, cluster, constraints, deactivations, entitlements, externals, grants, idp, locks, openfga,
+    requests, risk, roles, routes, strict, targets, tenants, webhooks,
 };
 
 /// The rows that one effect replaced or deleted.
@@ -79,6 +80,11 @@ impl Replaced {
             }
             Effect::Elevation { tenant, put } => self.previous_elevation(tenant, put)?,
             Effect::Idp { tenant, .. } => self.previous_idp()?.map(|put| put.in_tenant(tenant)),
+            Effect::OpenFga { tenant, .. } => {
+                let store = self.of(&openfga::STORE)?.map(|old| OpenFgaPut::Store(old.into()));
+                let assertions = self.of(&openfga::ASSERTIONS)?.map(|old| OpenFgaPut::Assertions(old.into()));
+                store.or(assertions).map(|put| put.in_tenant(tenant))
+            }
             Effect::DropTenant(_) => self.of(&tenants::TENANT)?.map(Effect::PutTenant),
             Effect::ActiveVersion(_) => self.of(&cluster::VERSION)?.map(Effect::ActiveVersion),
             Effect::Leases(_) => self.of(&cluster::LEASES)?.map(|old| Effect::Leases(old.into())),

@@ -65,8 +65,9 @@ impl<'a> Reading<'a> {
         self.failure.into_inner()
     }
 
+    /// Returns the schema, if every stored relationship fits it.
     fn schema(&self) -> Option<&'a Schema> {
-        self.of.index.program().map(Program::schema)
+        self.of.index.program().filter(|_| !self.of.index.has_model()).map(Program::schema)
     }
 
     /// Which subjects a relation may have, if there is a schema.
@@ -147,7 +148,11 @@ impl<'a> Reading<'a> {
         let edge = |qualifier| Edge { node, certainty: Bounds::YES, qualifier };
         match row {
             Row::Gone(value) => Ok(Some(edge(self.qualifier_in(rest, value)?))),
-            Row::Now(_) if self.of.earlier.is_none() && !kinds::may_be_qualified(self.allowed(node)) => {
+            Row::Now(_)
+                if self.of.earlier.is_none()
+                    && !self.of.index.has_model()
+                    && !kinds::may_be_qualified(self.allowed(node)) =>
+            {
                 Ok(Some(edge(None)))
             }
             // Only the by-resource row holds the qualifier and the revision.
@@ -216,6 +221,10 @@ fn text(part: &[u8]) -> Option<&str> {
 impl IndexedSnapshot for Reading<'_> {
     fn index(&self) -> &TenantIndex {
         self.of.index
+    }
+
+    fn is_wildcard(&self, object: ObjectKey) -> bool {
+        self.interner.object_name(object).ends_with(":*")
     }
 }
 

@@ -1,0 +1,64 @@
+//! The methods of OpenFGA's API that copying a store needs.
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use portcullis_model::Ulid;
+use portcullis_wire::openfga::v1::open_fga_service_client::OpenFgaServiceClient;
+use portcullis_wire::openfga::{ID_HEADER, v1};
+
+use crate::client::Client;
+use crate::error::Error;
+
+/// Calls OpenFGA's API with a client's endpoints, credential and failover.
+///
+/// That API has no idempotency keys, so a write whose response was lost may be refused as a repetition.
+pub struct OpenFga<'a> {
+    client: &'a Client,
+    id: Option<Ulid>,
+}
+
+impl Client {
+    /// Returns the methods of OpenFGA's API.
+    pub fn openfga(&self) -> OpenFga<'_> {
+        OpenFga { client: self, id: None }
+    }
+}
+
+macro_rules! methods {
+    ($($name:ident: $request:ident => $response:ident;)+) => {$(
+        /// Calls OpenFGA's method of this name.
+        ///
+        /// # Errors
+        ///
+        /// OpenFGA's, and the [common errors](Error#common-errors).
+        pub fn $name(&self, message: v1::$request) -> BoxFuture<'a, Result<v1::$response, Error>> {
+            let id = self.id.as_ref().and_then(|id| id.as_str().parse::<tonic::metadata::AsciiMetadataValue>().ok());
+            let send = move |channel, mut request: tonic::Request<_>| {
+                if let Some(id) = &id {
+                    request.metadata_mut().insert(ID_HEADER, id.clone());
+                }
+                async move { stub!(OpenFgaServiceClient, channel).$name(request).await }
+            };
+            self.client.call(message, send).boxed()
+        }
+    )+};
+}
+
+impl<'a> OpenFga<'a> {
+    /// Chooses the ID of the store or model that is created.
+    #[must_use]
+    pub fn with_id(self, id: Ulid) -> Self {
+        Self { id: Some(id), ..self }
+    }
+
+    methods! {
+        create_store: CreateStoreRequest => CreateStoreResponse;
+        get_store: GetStoreRequest => GetStoreResponse;
+        write_authorization_model: WriteAuthorizationModelRequest => WriteAuthorizationModelResponse;
+        read_authorization_models: ReadAuthorizationModelsRequest => ReadAuthorizationModelsResponse;
+        write_assertions: WriteAssertionsRequest => WriteAssertionsResponse;
+        write: WriteRequest => WriteResponse;
+        read: ReadRequest => ReadResponse;
+        check: CheckRequest => CheckResponse;
+    }
+}

@@ -1,0 +1,163 @@
+//! OpenFGA's stores: tenants that have immutable models instead of one schema.
+//!
+//! The machine does not know OpenFGA's protocol. A model arrives as a [schema](portcullis_schema::Schema::is_model), with its
+//! original definition as opaque text. Tuples are ordinary relationships.
+//!
+//! INVARIANT: the schema of a store is its newest model, so every other feature sees that one.
+//!
+//! INVARIANT: a store's [`Store::exclusions`] and [`Store::conditional`] cover all of its models.
+
+mod create_store;
+mod refusal;
+mod write_assertions;
+mod write_model;
+mod write_tuples;
+
+use std::collections::BTreeSet;
+
+use portcullis_model::{RelationName, Relationship, TenantId, Timestamp, TypeName, Ulid};
+use portcullis_schema::{Edition, Schema, Shared};
+use serde::{Deserialize, Serialize};
+
+pub use create_store::CreateStore;
+pub use refusal::Refusal;
+pub use write_assertions::WriteAssertions;
+pub use write_model::WriteModel;
+pub(crate) use write_model::compile;
+pub use write_tuples::WriteTuples;
+
+use crate::command::{Context, Stop};
+use crate::{Effect, Read, State};
+
+/// What a store has beyond its tenant, whose ID is the store's.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Store {
+    /// A label, which need not be unique.
+    pub name: String,
+    pub created_at: Timestamp,
+    pub newest: Option<Ulid>,
+    /// The relations that some model subtracts.
+    pub exclusions: Relations,
+    /// The relations on which some model allows a condition.
+    pub conditional: Relations,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Relations(BTreeSet<(TypeName, RelationName)>);
+
+/// An authorization model.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Model {
+    pub id: Ulid,
+    /// The model that was the newest before. IDs come from the clocks of several nodes, so they do not give the order.
+    pub previous: Option<Ulid>,
+    pub schema: String,
+    /// The model as the caller wrote it, in JSON.
+    pub definition: String,
+}
+
+/// A change to the records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Put {
+    Store(Box<Store>),
+    Model(Box<Model>),
+    Assertions(Box<WriteAssertions>),
+}
+
+/// The reads of these records.
+pub trait Records {
+    fn store(&self, tenant: &TenantId) -> Read<Option<Store>>;
+    fn model(&self, tenant: &TenantId, id: &Ulid) -> Read<Option<Model>>;
+}
+
+/// The relations in which a tenant's schema, or any of its models, lets a relationship remove access.
+pub(crate) struct Exclusions {
+    schema: Option<Schema>,
+    store: Option<Store>,
+}
+
+impl Store {
+    /// Returns whether writing a relationship may remove access under some model. Besides being excluded, it may replace a
+    /// condition that a model requires, and then that model ignores it.
+    pub fn takes_away(&self, relationship: &Relationship) -> bool {
+        self.exclusions.contains(relationship) || self.conditional.contains(relationship)
+    }
+
+    pub(crate) fn include(&mut self, model: &Schema) {
+        for (object_type, name, relation) in model.stored_relations() {
+            if model.takes_away(object_type, name.as_str()) {
+                self.exclusions.0.insert((object_type.clone(), name.clone()));
+            }
+            if relation.subjects.iter().any(|subject| subject.caveat.is_some()) {
+                self.conditional.0.insert((object_type.clone(), name));
+            }
+        }
+    }
+}
+
+impl Relations {
+    fn contains(&self, Relationship { resource, relation, .. }: &Relationship) -> bool {
+        !self.0.is_empty() && self.0.contains(&(resource.object_type.clone(), relation.clone()))
+    }
+}
+
+impl Model {
+    pub fn compiled(&self) -> Schema {
+        Shared::compile(Edition::LATEST, &self.schema).schema().expect("INVARIANT: only valid models are stored")
+    }
+}
+
+impl Put {
+    pub fn in_tenant(self, tenant: &TenantId) -> Effect {
+        Effect::OpenFga { tenant: tenant.clone(), put: self }
+    }
+
+    /// Returns the text of the audit leaf, which must never change.
+    pub fn text(&self) -> String {
+        match self {
+            Self::Store(_) => "store".to_owned(),
+            Self::Model(model) => format!("model {}", model.id),
+            Self::Assertions(assertions) => format!("assertions of model {}", assertions.model),
+        }
+    }
+}
+
+impl Exclusions {
+    pub(crate) fn of<S: State>(state: &S, tenant: &TenantId) -> Read<Self> {
+        let schema = state.schema(tenant)?;
+        let store = if schema.as_ref().is_some_and(Schema::is_model) { state.store(tenant)? } else { None };
+        Ok(Self { schema, store })
+    }
+
+    pub(crate) fn has_schema(&self) -> bool {
+        self.schema.is_some()
+    }
+
+    /// Returns whether a permission subtracts the relationship.
+    pub(crate) fn contains(&self, relationship: &Relationship) -> bool {
+        let Relationship { resource, relation, .. } = relationship;
+        self.schema.as_ref().is_some_and(|schema| schema.takes_away(&resource.object_type, relation.as_str()))
+            || self.store.as_ref().is_some_and(|store| store.exclusions.contains(relationship))
+    }
+
+    /// Returns whether writing the relationship may remove access.
+    pub(crate) fn takes_away(&self, relationship: &Relationship) -> bool {
+        self.contains(relationship) || self.store.as_ref().is_some_and(|store| store.takes_away(relationship))
+    }
+
+    /// Returns whether the relationship is written only to remove access. If only older models subtract it, it is taken to be.
+    pub(crate) fn only_takes_away(&self, relationship: &Relationship) -> bool {
+        let Relationship { resource, relation, .. } = relationship;
+        self.schema.as_ref().is_some_and(|schema| {
+            if schema.takes_away(&resource.object_type, relation.as_str()) {
+                schema.only_takes_away(&resource.object_type, relation.as_str())
+            } else {
+                self.contains(relationship)
+            }
+        })
+    }
+}
+
+pub(crate) fn require_store<S: State>(context: &Context<'_, S>) -> Result<Store, Stop> {
+    Ok(context.state.store(context.tenant)?.ok_or_else(|| Refusal::NotAStore(context.tenant.clone()))?)
+}

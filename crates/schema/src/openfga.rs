@@ -1,0 +1,49 @@
+//! What sets the translation of an OpenFGA model apart from other schemas.
+//!
+//! A relation of OpenFGA can both have tuples and be computed: `define viewer: [user] or editor`. That becomes the relation
+//! `viewer__direct` and the permission `viewer = viewer__direct + editor`. The tuples belong to the store and outlive any model, so
+//! they are stored under `viewer` whichever form a model gives it.
+
+use portcullis_model::{RelationName, TypeName};
+
+use crate::schema::{Directive, Relation, Schema};
+
+/// The end of the name of a relation that stands for the tuples of a permission.
+pub const DIRECT_SUFFIX: &str = "__direct";
+
+impl Schema {
+    /// Returns whether this is the translation of a model. If so, the tenant may store relationships that it does not allow, and
+    /// every reader must ignore those.
+    pub fn is_model(&self) -> bool {
+        self.directives().contains(&Directive::OpenFga)
+    }
+
+    /// Returns the name that a relation's relationships are stored under.
+    pub fn stored_name<'a>(&self, relation: &'a str) -> &'a str {
+        relation.strip_suffix(DIRECT_SUFFIX).filter(|_| self.is_model()).unwrap_or(relation)
+    }
+
+    /// Returns the relation that has the relationships that are stored under a name.
+    pub fn relation_storing(&self, object_type: &TypeName, name: &str) -> Option<&Relation> {
+        let definition = self.definition(object_type)?;
+        match definition.relation(name) {
+            None if self.is_model() => definition.relation(&[name, DIRECT_SUFFIX].concat()),
+            found => found.filter(|_| self.stored_name(name) == name),
+        }
+    }
+
+    /// Returns every relation with its type and the name that its relationships are stored under.
+    pub fn stored_relations(&self) -> impl Iterator<Item = (&TypeName, RelationName, &Relation)> {
+        self.definitions().flat_map(move |definition| {
+            definition.relations().iter().filter_map(move |relation| {
+                Some((definition.name(), self.stored_name(relation.name.as_str()).parse().ok()?, relation))
+            })
+        })
+    }
+
+    /// Returns the graph's node for the relationships that are stored under a name, or else for the member of that name.
+    pub(crate) fn node_storing(&self, object_type: &TypeName, name: &str) -> Option<usize> {
+        let relation = self.is_model().then(|| self.relation_storing(object_type, name)).flatten();
+        self.graph().id(object_type, relation.map_or(name, |relation| relation.name.as_str()))
+    }
+}

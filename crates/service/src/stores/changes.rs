@@ -1,0 +1,86 @@
+//! The changes of a store's tuples, in log order.
+
+use portcullis_model::{GroupId, Revision, TenantId, Timestamp, TypeName};
+use portcullis_node::{TupleChange, ViewError};
+use tokio::time::Instant;
+
+use crate::Error;
+use crate::call::Call;
+
+/// How many revisions are read before other calls get a turn.
+const REVISIONS_PER_STEP: usize = 64;
+
+pub struct ChangeQuery {
+    pub after: Option<ChangePosition>,
+    /// The earliest time of a change.
+    pub start: Option<Timestamp>,
+    pub object_type: Option<TypeName>,
+    pub max: usize,
+}
+
+/// The position of a change among those of its store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ChangePosition {
+    pub group: GroupId,
+    pub revision: Revision,
+    /// Its index among the changes of the revision.
+    pub index: usize,
+}
+
+pub struct TimedChange {
+    pub change: TupleChange,
+    pub time: Timestamp,
+    pub position: ChangePosition,
+}
+
+impl<T> Call<T> {
+    /// Returns the next changes, or `None` if the position is not one of this store's. After a move or a restore it may no longer be,
+    /// and continuing would miss deletions.
+    pub async fn tuple_changes(
+        &self,
+        store: &TenantId,
+        query: &ChangeQuery,
+    ) -> Result<Option<Vec<TimedChange>>, Error> {
+        let source = self.source(None).await?;
+        let group = self.node.group_id();
+        let mut reached = Revision(0);
+        if let Some(after) = query.after {
+            if after.group != group
+                || source.read_latest(|rows| rows.store_change_time(store, after.revision))?.is_none()
+            {
+                return Ok(None);
+            }
+            reached = Revision(after.revision.0.saturating_sub(1));
+        }
+        let is_selected = |timed: &TimedChange| {
+            query
+                .after
+                .is_none_or(|after| after.revision < timed.position.revision || after.index < timed.position.index)
+                && query.object_type.iter().all(|of| *of == timed.change.tuple.relationship.resource.object_type)
+        };
+        let mut found = Vec::new();
+        loop {
+            let revisions = source.read_latest(|rows| rows.store_changes(store, reached, REVISIONS_PER_STEP))?;
+            let Some((last, _)) = revisions.last() else { return Ok(Some(found)) };
+            reached = *last;
+            for (revision, time) in
+                revisions.into_iter().filter(|(_, time)| query.start.is_none_or(|start| start <= *time))
+            {
+                let changes = source.read_latest(|rows| rows.tuple_changes(store, revision))?.into_iter().enumerate();
+                let timed = changes.map(|(index, change)| TimedChange {
+                    change,
+                    time,
+                    position: ChangePosition { group, revision, index },
+                });
+                found.extend(timed.filter(is_selected).take(query.max - found.len()));
+                if found.len() == query.max {
+                    return Ok(Some(found));
+                }
+            }
+            if Instant::now() >= self.deadline {
+                return Err(ViewError::Late.into());
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+}

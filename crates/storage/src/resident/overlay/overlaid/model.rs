@@ -1,0 +1,75 @@
+//! Hides the relationships that an OpenFGA model does not allow. In any other tenant, every edge passes unchanged.
+
+use portcullis_eval::{Allowed, Bounds, Edge, ModelFilter, NodeKey, RelationKey, Snapshot, SubjectShape};
+
+use super::{IndexedSnapshot, Overlaid};
+
+impl<'a, S: IndexedSnapshot> Overlaid<'a, S> {
+    #[inline]
+    fn filter(&self) -> Option<&'a ModelFilter> {
+        self.program?.model_filter()
+    }
+
+    /// Returns the name that a relation's relationships are stored under.
+    #[inline]
+    pub(super) fn stored_relation(&self, relation: RelationKey) -> RelationKey {
+        self.filter().map_or(relation, |filter| filter.stored(relation))
+    }
+
+    #[inline]
+    pub(super) fn stored(&self, userset: NodeKey) -> NodeKey {
+        NodeKey { relation: self.stored_relation(userset.relation), ..userset }
+    }
+
+    /// Filters the edges from a userset to its subjects.
+    pub(super) fn allowed_subjects(
+        &self,
+        userset: NodeKey,
+        edges: impl Iterator<Item = Edge>,
+    ) -> impl Iterator<Item = Edge> {
+        let allowed = self.filter().map(|filter| filter.allowed(self.type_of(userset.object), userset.relation));
+        // A relation that the model has dropped may have many tuples.
+        let edges = edges.take_while(move |_| allowed.is_none_or(|allowed| !allowed.is_empty()));
+        edges
+            .filter_map(move |edge| allowed.map_or(Some(edge), |allowed| self.admit(allowed, userset, edge.node, edge)))
+    }
+
+    /// Filters the edges from a subject to its usersets, and gives these the relation that was asked for.
+    pub(super) fn allowed_usersets(
+        &self,
+        subject: NodeKey,
+        relation: RelationKey,
+        edges: impl Iterator<Item = Edge>,
+    ) -> impl Iterator<Item = Edge> {
+        let filter = self.filter();
+        edges.filter_map(move |edge| {
+            let Some(filter) = filter else { return Some(edge) };
+            let userset = NodeKey { relation, ..edge.node };
+            let allowed = filter.allowed(self.type_of(userset.object), relation);
+            self.admit(allowed, userset, subject, Edge { node: userset, ..edge })
+        })
+    }
+
+    fn admit(&self, allowed: &[Allowed], userset: NodeKey, subject: NodeKey, edge: Edge) -> Option<Edge> {
+        let shape = SubjectShape {
+            object_type: self.type_of(subject.object),
+            relation: subject.relation,
+            is_wildcard: subject.relation == RelationKey::NONE && self.is_wildcard(subject),
+        };
+        let of_shape = || allowed.iter().filter(|allowed| allowed.subject == shape);
+        let qualifier = edge.qualifier.map(|key| self.qualifier(key));
+        if of_shape().any(|allowed| allowed.accepts(qualifier)) {
+            return Some(edge);
+        }
+        // A pending write may give the relationship any condition. One that an adapter derived still counts for exclusions.
+        let may_apply =
+            edge.certainty == Bounds::MAYBE && (of_shape().next().is_some() || self.is_disallowed(userset, subject));
+        may_apply.then_some(Edge { qualifier: None, ..edge })
+    }
+
+    fn is_wildcard(&self, node: NodeKey) -> bool {
+        let offset = node.object.0.checked_sub(self.index().objects_end());
+        let added = offset.and_then(|offset| self.overlay.added.objects.name(offset));
+        added.map_or_else(|| self.rows.is_wildcard(node.object), |name| name.ends_with(":*"))
+    }
+}
