@@ -417,7 +417,7 @@ impl SkipReason {
             Self::Erased => "cannot be compared: their subjects have been erased",
             Self::Contextual => {
                 "were not replayed: their contextual relationships need the right `contextualize`, exceed 100, are not allowed \
-                 by the schema, or are those of an anonymous Kubernetes request"
+                 by the schema, or are those of an anonymous Kubernetes request; or they used an OpenFGA model or condition"
             }
         }
     }
