@@ -10,6 +10,7 @@ mod deploy;
 mod http;
 mod kubernetes;
 mod oidc;
+mod openfga;
 mod prometheus;
 mod proxies;
 mod scim;
@@ -39,6 +40,7 @@ const SUITES: &[Suite] = &[
     Suite { name: "zed", run: zed::run },
     Suite { name: "http", run: http::run },
     Suite { name: "spicedb-gateway", run: spicedb_gateway::run },
+    Suite { name: "openfga", run: openfga::run },
     Suite { name: "kubernetes", run: kubernetes::run },
     Suite { name: "sdk", run: sdk::scenarios },
     Suite { name: "application", run: sdk::application },

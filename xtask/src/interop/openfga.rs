@@ -1,0 +1,39 @@
+//! Runs `OpenFGA`'s test packages and clients against a development cluster, and compares answers with its server.
+
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use crate::cargo::Cargo;
+use crate::{files, subprocess, tools};
+
+/// The files that determine what is installed. The Go programs are compiled during the installation.
+const INPUTS: &[&str] = &[
+    "install.sh",
+    "requirements.txt",
+    "package-lock.json",
+    "go/go.mod",
+    "go/bench/connection.go",
+    "go/bench/dataset.go",
+    "go/bench/main.go",
+    "go/sdk/main.go",
+    "go/suites/suites_test.go",
+];
+
+pub(super) fn run(cargo: &Cargo) -> Result<()> {
+    let suite = cargo.root().join("tests/interop/openfga");
+    let mut versions = Vec::new();
+    for input in INPUTS {
+        versions.extend(files::read(&suite.join(input))?);
+    }
+    let folder = tools::installed("openfga", &versions, |folder| {
+        let mut install = Command::new(suite.join("install.sh"));
+        install.arg(folder);
+        subprocess::finish(install)
+    })
+    .context("cannot install OpenFGA; it needs Go 1.26, Python 3.11 with `venv`, Node.js 20, and their registries")?;
+    cargo.build(&["--bin", "portcullis"])?;
+    let mut tests = Command::new("python3");
+    tests.arg(suite.join("run.py")).arg(cargo.binary("portcullis")).arg(folder);
+    subprocess::finish(tests)
+}
