@@ -85,7 +85,9 @@ impl OpenFgaService for Front {
         reply(stores::delete(&self.0, convert::request(request)).await)
     }
 
-    async fn update_store(&self, _: tonic::Request<v1::UpdateStoreRequest>) -> Reply<v1::UpdateStoreResponse> {
+    async fn update_store(&self, request: tonic::Request<v1::UpdateStoreRequest>) -> Reply<v1::UpdateStoreResponse> {
+        let v1::UpdateStoreRequest { store_id, name } = request.get_ref();
+        field::store_id(store_id).and_then(|_| field::store_name(name)).map_err(Failure::from)?;
         Err(Status::unimplemented("a store cannot be renamed, in OpenFGA either: create another"))
     }
 

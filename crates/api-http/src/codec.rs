@@ -169,6 +169,9 @@ impl Codec {
             Style::Gateway | Style::OpenFga => {
                 message.serialize_with_options(serde_json::value::Serializer, &options).and_then(|mut value| {
                     add_nulls(&self.method.output(), &mut value);
+                    if self.style == Style::OpenFga {
+                        drop_zero_fractions(&mut value);
+                    }
                     if self.method.name() == "BulkCheckPermission" {
                         remove_traces(&mut value);
                     }
@@ -183,14 +186,33 @@ impl Codec {
 /// Adds `null` for each absent message outside a `oneof`, as SpiceDB's gateway does.
 fn add_nulls(message: &MessageDescriptor, value: &mut Value) {
     let Some(object) = value.as_object_mut().filter(|_| message.package_name() != "google.protobuf") else { return };
-    for field in message.fields().filter(|field| !field.is_map()) {
+    for field in message.fields() {
         let Kind::Message(inner) = field.kind() else { continue };
         match object.get_mut(field.json_name()) {
+            entries if field.is_map() => {
+                let Kind::Message(inner) = inner.map_entry_value_field().kind() else { continue };
+                let values = entries.and_then(Value::as_object_mut).into_iter().flat_map(|map| map.values_mut());
+                values.for_each(|value| add_nulls(&inner, value));
+            }
             Some(Value::Array(items)) => items.iter_mut().for_each(|item| add_nulls(&inner, item)),
             Some(value) => add_nulls(&inner, value),
             None if field.containing_oneof().is_none() => drop(object.insert(field.json_name().into(), Value::Null)),
             None => {}
         }
+    }
+}
+
+/// Prints the whole numbers of a context as `7`, as OpenFGA does, so that a client does not read them as floats.
+fn drop_zero_fractions(value: &mut Value) {
+    match value {
+        Value::Number(number) if number.is_f64() => {
+            if let Some(whole) = number.to_string().strip_suffix(".0").and_then(|whole| whole.parse::<i64>().ok()) {
+                *number = whole.into();
+            }
+        }
+        Value::Array(items) => items.iter_mut().for_each(drop_zero_fractions),
+        Value::Object(fields) => fields.values_mut().for_each(drop_zero_fractions),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
     }
 }
 

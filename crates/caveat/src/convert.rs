@@ -61,7 +61,7 @@ fn read(edition: Edition, expected: &Type, given: &model::Value) -> Result<Value
                 timestamp(edition, text).map_err(|form| ConversionError::Type { given: display(given), form });
             Some(Value::Timestamp(date_time?))
         }
-        (Type::IpAddress, model::Value::Text(text)) => text.parse().ok().map(Value::Address),
+        (Type::IpAddress, model::Value::Text(text)) => edition.address(text).map(Value::Address),
         (Type::List(element), model::Value::List(items)) => {
             let items: Result<Vec<Value>, ConversionError> =
                 items.iter().map(|item| read(edition, element, item)).collect();
@@ -86,7 +86,7 @@ fn read(edition: Edition, expected: &Type, given: &model::Value) -> Result<Value
 /// Parses CEL's form of a duration or, after version 8, any form that a flag takes.
 fn duration(edition: Edition, text: &str) -> Option<Span> {
     Span::parse(text).or_else(|| {
-        let duration = model::parse::duration(text).ok().filter(|_| edition > Edition::V8)?;
+        let duration = model::parse::duration(text).ok().filter(|_| edition.has_flag_forms())?;
         i64::try_from(duration.as_nanos()).ok().map(Span::new)
     })
 }
@@ -97,7 +97,7 @@ fn timestamp(edition: Edition, text: &str) -> Result<DateTime, &'static str> {
         return Ok(date_time);
     }
     let form = Type::Timestamp.form();
-    if edition == Edition::V8 {
+    if !edition.has_flag_forms() {
         return Err(form);
     }
     match model::parse::time(text, model::parse::TimeDefaults::default()) {

@@ -146,6 +146,7 @@ impl Program {
 
     /// Like [`Program::check_context`], but accepts only the spellings of `edition`, whichever the caveat was compiled in.
     pub fn check_context_in(&self, edition: Edition, context: &Context) -> Result<(), Error> {
+        let edition = edition.with_openfga(self.0.edition.is_openfga());
         for (name, value) in context.fields() {
             let Some((parameter, expected)) = self.0.parameters.iter().find(|(parameter, _)| parameter == name) else {
                 let known = self.0.parameters.iter().map(|(parameter, _)| parameter.as_ref());

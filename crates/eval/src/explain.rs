@@ -116,7 +116,7 @@ fn explain_every_path<'a, S: Snapshot>(
     };
     steps.splice(0..0, lock_reasons);
     steps.splice(0..0, describe_deactivation(query.subject, &joined.deactivated()));
-    let value = joined.apply_locks(value, locked);
+    let value = joined.apply_locks(value, locked).without_cycles();
     let outcome = joined.outcome(&value)?;
     let outcome = Outcome { grant: path.as_ref().map(|path| path.grant.clone()).or(outcome.grant), ..outcome };
     truncated |= steps.len() > STEPS_MAX;

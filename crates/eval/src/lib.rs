@@ -74,7 +74,7 @@ pub use program::{Keys, Program};
 pub use scratch::Scratch;
 pub use snapshot::{
     Edge, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, PREFETCH, QualifierKey, RoleKey, Scored,
-    Snapshot,
+    Snapshot, UNKNOWN,
 };
 pub use trace::{CaveatStep, Step, StepAnswer, StepKind, Traced, trace};
 

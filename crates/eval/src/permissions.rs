@@ -58,8 +58,7 @@ pub fn permissions<'a, S: Snapshot>(
     let mut effective =
         EffectivePermissions { permissions: Vec::new(), conditional: Vec::new(), all: Bounds::NO, visited: 0 };
     let mut names: BTreeSet<PermissionName> = snapshot.named_permissions(object_type).into_iter().collect();
-    let definition = snapshot.program().and_then(|program| program.schema().definition(object_type));
-    names.extend(definition.iter().flat_map(|definition| definition.permissions()).map(|one| one.name.clone()));
+    names.extend(snapshot.program().into_iter().flat_map(|it| it.schema().reported_names(object_type)));
     for name in names {
         let mut value = joined.by_schema(&name)?;
         if joined.names_granted(&name) {
@@ -68,7 +67,7 @@ pub fn permissions<'a, S: Snapshot>(
         } else {
             value = any(&|role| snapshot.holds(role, object_type, &name)).or(value);
         }
-        let value = value.without(locked.clone());
+        let value = value.without(locked.clone()).without_cycles();
         if let Some(failure) = joined.failure(&value) {
             return Err(failure);
         }

@@ -30,7 +30,7 @@ use crate::{Bounds, Program};
 pub struct ObjectKey(pub u32);
 
 /// The key for an object that no relationship mentions.
-pub(crate) const UNKNOWN: ObjectKey = ObjectKey(u32::MAX);
+pub const UNKNOWN: ObjectKey = ObjectKey(u32::MAX);
 
 /// An object or a userset. Nodes with the same relation sort next to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -143,8 +143,8 @@ pub trait Snapshot {
     fn type_of(&self, object: ObjectKey) -> TypeKey;
     /// Returns the compiled schema, if there is one.
     fn program(&self) -> Option<&Program>;
-    /// Returns another view in which locks apply too, if a call has chosen an OpenFGA model or hidden a stored relationship.
-    /// Neither may take a subject out of a lock.
+    /// Returns the next view in which locks apply too, if a call has chosen an OpenFGA model or supplied tuples. Neither may
+    /// take a subject out of a lock.
     fn for_locks(&self) -> Option<Self>
     where
         Self: Sized,

@@ -144,6 +144,10 @@ pub fn trace<'a, S: Snapshot>(
         value = joined.apply_locks(value, locked);
         step.answer = step_answer(&value);
     }
+    if value.has_cycle() {
+        value = value.without_cycles();
+        step.answer = step_answer(&value);
+    }
     let outcome = joined.outcome(&value)?;
     let outcome = Outcome { grant: grant.filter(|_| value.is_yes()).or(outcome.grant), ..outcome };
     Ok(Traced { outcome, step, truncated })
@@ -252,7 +256,9 @@ impl<'m, 'a, 'b, S: Snapshot> Tracer<'m, 'a, 'b, S> {
             };
             self.depth -= 1;
             self.members.leave();
-            debug_assert!(again == value || self.truncated, "INVARIANT: {object_name} is {value:?}, made of {again:?}");
+            // In a model, the value of a cycle through an exclusion depends on where the cycle is entered.
+            let may_differ = self.truncated || value.has_cycle() || again.has_cycle();
+            debug_assert!(again == value || may_differ, "INVARIANT: {object_name} is {value:?}, made of {again:?}");
             self.known.insert(question, (value.clone(), so_far.expires));
         }
         let step = Step {

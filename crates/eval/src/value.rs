@@ -67,12 +67,16 @@ impl Value {
     #[inline]
     pub(crate) fn without_cycles(self) -> Self {
         match &self.missing {
-            Some(names) if self.is_conditional() && names.contains(CYCLE) => {
+            Some(names) if self.is_conditional() && self.has_cycle() => {
                 let others: BTreeSet<_> = names.iter().filter(|name| &***name != CYCLE).cloned().collect();
                 if others.is_empty() { Self::NO } else { Self::conditional(others) }
             }
             Some(_) | None => self,
         }
+    }
+
+    pub(crate) fn has_cycle(&self) -> bool {
+        self.missing.as_ref().is_some_and(|names| names.contains(CYCLE))
     }
 
     #[inline]

@@ -98,12 +98,15 @@ impl Demand {
         let Some(old) = state.schema(tenant)? else { return Ok(Self::BYTES) };
         // An invalid schema is refused with its own error.
         let Ok(new) = Shared::compile(Edition::LATEST, &write.text).schema() else { return Ok(Self::default()) };
+        // A store keeps every model, so none frees anything.
+        if new.is_model() {
+            return Ok(Self::BYTES);
+        }
         let changes = diff(&old, &new);
         Ok(match (changes.iter().any(|change| change.takes_access), changes.is_empty()) {
             (true, _) => Self::NARROWS,
-            // A store keeps every model.
-            (false, true) if !new.is_model() => Self::default(),
-            (false, _) => Self::BYTES,
+            (false, true) => Self::default(),
+            (false, false) => Self::BYTES,
         })
     }
 

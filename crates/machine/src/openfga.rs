@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 pub use create_store::CreateStore;
 pub use refusal::Refusal;
-pub use write_assertions::WriteAssertions;
+pub use write_assertions::{Assertion, WriteAssertions};
 pub use write_model::WriteModel;
 pub(crate) use write_model::compile;
 pub use write_tuples::WriteTuples;

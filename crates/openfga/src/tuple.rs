@@ -27,7 +27,9 @@ pub fn user(text: &str) -> Result<Subject, Error> {
     let parsed = match text.split_once('#') {
         None => match text.strip_suffix(":*") {
             Some(object_type) if !object_type.contains(':') => name::native(object_type).map(Subject::Wildcard),
-            _ => object(text).ok().map(Subject::Object),
+            // It may be well formed and too long, which has its own message.
+            _ if text.split(':').count() == 2 && !text.contains(' ') => Some(Subject::Object(object(text)?)),
+            _ => None,
         },
         Some(_) if text.split_once(':').is_some_and(|(_, rest)| rest.contains('*')) => None,
         Some((of, relation)) => {

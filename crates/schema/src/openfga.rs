@@ -4,9 +4,10 @@
 //! `viewer__direct` and the permission `viewer = viewer__direct + editor`. The tuples belong to the store and outlive any model, so
 //! they are stored under `viewer` whichever form a model gives it.
 
-use portcullis_model::{RelationName, TypeName};
+use portcullis_model::{PermissionName, RelationName, TypeName};
 
-use crate::schema::{Directive, Relation, Schema};
+use crate::expression::Expression;
+use crate::schema::{Definition, Directive, Member, Relation, Schema};
 
 /// The end of the name of a relation that stands for the tuples of a permission.
 pub const DIRECT_SUFFIX: &str = "__direct";
@@ -39,6 +40,26 @@ impl Schema {
                 Some((definition.name(), self.stored_name(relation.name.as_str()).parse().ok()?, relation))
             })
         })
+    }
+
+    /// Returns the operand of a permission that stands for its own tuples, if one of those is enough to have it.
+    pub fn sufficient_tuples(&self, object_type: &TypeName, name: &RelationName) -> Option<&Expression> {
+        let definition = self.definition(object_type).filter(|_| self.is_model())?;
+        let Member::Permission(permission) = definition.member(name.as_str())? else { return None };
+        let Expression::Union(operands) = &permission.expression else { return None };
+        let is_own = |direct: &RelationName| direct != name && self.stored_name(direct.as_str()) == name.as_str();
+        operands.iter().find(|operand| matches!(operand, Expression::Computed(direct) if is_own(direct)))
+    }
+
+    /// Returns the names that a report of all access lists for a type: its permissions, and in a model, where nothing
+    /// distinguishes them, its relations too.
+    pub fn reported_names(&self, object_type: &TypeName) -> impl Iterator<Item = PermissionName> + use<'_> {
+        let definition = self.definition(object_type).into_iter();
+        let permissions =
+            definition.clone().flat_map(Definition::permissions).map(|permission| permission.name.clone());
+        let relations = definition.flat_map(Definition::relations).map(|relation| relation.name.as_str());
+        let relations = relations.filter(|name| self.is_model() && !name.ends_with(DIRECT_SUFFIX));
+        permissions.chain(relations.filter_map(|name| name.parse().ok()))
     }
 
     /// Returns the graph's node for the relationships that are stored under a name, or else for the member of that name.

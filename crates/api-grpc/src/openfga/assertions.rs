@@ -1,12 +1,14 @@
 //! The methods on a model's assertions.
 
 use portcullis_machine::command::WriteAssertions;
-use portcullis_openfga::{Code, field, tuple};
+use portcullis_machine::openfga::Assertion;
+use portcullis_openfga::{Code, Error, field, tuple};
+use portcullis_schema::Schema;
 use portcullis_service::{Call, Request, Service};
-use portcullis_wire::Message;
 use portcullis_wire::openfga::v1;
+use portcullis_wire::{Message, authzed};
 
-use super::{Failure, Target, Under, models, too_many};
+use super::{Failure, Target, Under, too_many};
 
 const ASSERTIONS_MAX: usize = 100;
 const CONTEXTUAL_MAX: usize = 20;
@@ -29,13 +31,8 @@ pub(super) async fn write(
     let (call, v1::WriteAssertionsRequest { assertions, .. }) = Call::new(service, request).await?.split();
     let model = target.model(&call).await?;
     too_many("bytes of assertions", assertions.iter().map(Message::encoded_len).sum(), BYTES_MAX)?;
-    for assertion in &assertions {
-        let key = field::required_key(assertion.tuple_key.as_ref())?;
-        tuple::known(&model.schema, &key.user, &key.relation, &key.object)?;
-        target.contextual(&model, &assertion.contextual_tuples).map_err(|error| error.coded(Code::Validation))?;
-    }
-    let definition = models::json(&v1::Assertions { assertions })?;
-    call.write_assertions(target.store, WriteAssertions { model: model.id.clone(), definition }).await?;
+    let assertions = assertions.iter().map(|assertion| parsed(&model.schema, assertion)).collect::<Result<_, _>>()?;
+    call.write_assertions(target.store, WriteAssertions { model: model.id.clone(), assertions }).await?;
     Ok(Under(model.id, v1::WriteAssertionsResponse {}))
 }
 
@@ -47,9 +44,29 @@ pub(super) async fn read(
     let call = Call::new(service, request).await?;
     let model = target.model(&call).await?;
     let stored = call.assertions(&target.store, &model.id).await?;
-    let stored: Option<v1::Assertions> = stored.map(|stored| models::parsed(&stored.definition)).transpose()?;
-    let assertions = stored.unwrap_or_default().assertions;
+    let assertions = stored.into_iter().flat_map(|stored| stored.assertions).map(message).collect();
     Ok(Under(model.id.clone(), v1::ReadAssertionsResponse { authorization_model_id: model.id.into(), assertions }))
+}
+
+fn parsed(model: &Schema, assertion: &v1::Assertion) -> Result<Assertion, Error> {
+    let key = field::required_key(assertion.tuple_key.as_ref())?;
+    let contextual = assertion.contextual_tuples.iter().map(|key| tuple::allowed(model, key));
+    Ok(Assertion {
+        check: tuple::known(model, &key.user, &key.relation, &key.object)?,
+        is_allowed: assertion.expectation,
+        contextual: contextual.collect::<Result<_, _>>().map_err(|error| error.coded(Code::Validation))?,
+        context: assertion.context.as_ref().map(|context| tuple::context(Some(context))).transpose()?,
+    })
+}
+
+fn message(assertion: Assertion) -> v1::Assertion {
+    let v1::TupleKey { user, relation, object, .. } = tuple::key(&assertion.check.into());
+    v1::Assertion {
+        tuple_key: Some(v1::AssertionTupleKey { user, relation, object }),
+        expectation: assertion.is_allowed,
+        contextual_tuples: assertion.contextual.iter().map(tuple::key).collect(),
+        context: assertion.context.as_ref().map(authzed::struct_of),
+    }
 }
 
 fn pinned(store_id: &str, model_id: &str) -> Result<Target, Failure> {

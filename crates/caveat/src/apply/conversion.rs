@@ -39,7 +39,7 @@ pub(super) fn convert(edition: Edition, target: Target, value: &Value, meter: &m
             other => wrong(target, other),
         },
         Target::Address => match value {
-            Value::Text(text) => fitting(text.parse().ok().map(Value::Address), target, value),
+            Value::Text(text) => fitting(edition.address(text).map(Value::Address), target, value),
             other => wrong(target, other),
         },
         Target::Timestamp => match value {

@@ -115,7 +115,7 @@ impl<S: GraphSource> Relationships<'_, S> {
         for Tuple { relationship, qualifier } in stored {
             match self.changes.all.get(&relationship) {
                 None => {
-                    edges.push(Edge { holds: self.holds(&relationship, &qualifier), relationship, is_changed: false })
+                    edges.push(Edge { holds: self.holds(&relationship, &qualifier), relationship, is_changed: false });
                 }
                 Some(Change::Deleted) => edges.push(self.changed(relationship, Change::Deleted)),
                 Some(Change::Plain | Change::Qualified(_)) => {}

@@ -91,7 +91,11 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
             Some(Member::Permission(permission)) if self.bound == Bound::Upper => {
                 self.permission((object.clone(), name.clone()), &permission.expression)
             }
-            Some(Member::Permission(_)) | None => Ok(Truth::No),
+            Some(Member::Permission(_)) => match schema.sufficient_tuples(&object.object_type, name) {
+                Some(direct) => self.permission((object.clone(), name.clone()), direct),
+                None => Ok(Truth::No),
+            },
+            None => Ok(Truth::No),
         }
     }
 
@@ -117,7 +121,7 @@ impl<'g, 'a, S: super::GraphSource> Search<'g, 'a, S> {
         while let Some((object_type, relation)) = ahead.pop() {
             for (object_type, name) in usersets_allowed(schema, object_type, relation) {
                 if member_of(schema, object_type, name).is_some_and(Member::is_permission) {
-                    if self.bound == Bound::Upper {
+                    if self.bound == Bound::Upper || schema.sufficient_tuples(object_type, name).is_some() {
                         return None;
                     }
                 } else if kinds.insert((Some(object_type.clone()), name.clone())) {

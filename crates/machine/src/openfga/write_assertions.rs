@@ -1,4 +1,4 @@
-use portcullis_model::{TenantId, Ulid};
+use portcullis_model::{Relationship, TenantId, Tuple, Ulid};
 use serde::{Deserialize, Serialize};
 
 use super::{Put, Refusal};
@@ -9,8 +9,16 @@ use crate::{State, WriteSet};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteAssertions {
     pub model: Ulid,
-    /// The assertions, in JSON.
-    pub definition: String,
+    pub assertions: Vec<Assertion>,
+}
+
+/// A check and its expected result.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Assertion {
+    pub check: Relationship,
+    pub is_allowed: bool,
+    pub contextual: Vec<Tuple>,
+    pub context: Option<portcullis_model::Context>,
 }
 
 impl WriteAssertions {

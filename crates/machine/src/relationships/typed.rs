@@ -28,10 +28,6 @@ pub(crate) fn check_restorable(edition: Edition, schema: Option<&Schema>, tuple:
 /// Refuses a filter that names a type or relation which no stored relationship can have, or a permission.
 pub fn check_filter(schema: Option<&Schema>, filter: &TupleFilter) -> Result<(), Refusal> {
     let Some(schema) = schema else { return schemaless::check_filter(filter) };
-    // A store keeps the tuples of its older models.
-    if schema.is_model() {
-        return Ok(());
-    }
     let definition = |object_type: &TypeName| {
         schema.definition(object_type).ok_or_else(|| Refusal::TypeUnknown(object_type.clone()))
     };
@@ -54,7 +50,7 @@ pub fn check_filter(schema: Option<&Schema>, filter: &TupleFilter) -> Result<(),
 pub fn check_relationship(schema: Option<&Schema>, relationship: &Relationship) -> Result<(), Refusal> {
     let tuple = Tuple { relationship: relationship.clone(), qualifier: Qualifier::default() };
     let Some(schema) = schema else { return schemaless::check_tuple(&tuple) };
-    if schema.is_model() || allows_subject(schema, relationship) {
+    if allows_subject(schema, relationship) {
         return Ok(());
     }
     check_tuple(schema, &tuple)

@@ -69,6 +69,9 @@ pub(crate) fn overlay(
     if let Some(model) = pinned {
         overlay.pin(model);
     }
+    if contextual.is_derived() {
+        overlay.mark_derived();
+    }
     for tuple in contextual.tuples() {
         let relationship = &tuple.relationship;
         // No expression can refer to such a relationship, so it only places a resource in a scope.

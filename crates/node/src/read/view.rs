@@ -285,6 +285,12 @@ impl Node {
         self.newest(ServedBy::Nothing).schema(tenant).cloned()
     }
 
+    /// Like [`Self::published_schema`], followed by the models of a store.
+    pub fn published_schemas(&self, tenant: &TenantId) -> Vec<Schema> {
+        let view = self.reader.view();
+        view.resident.tenant(tenant).into_iter().flat_map(|index| index.schemas()).cloned().collect()
+    }
+
     fn newest(&self, by: ServedBy) -> Served {
         let view = Arc::clone(&self.reader.view());
         Served { token: view.revision, view, by, counted: None, then: None, age: None }

@@ -99,19 +99,42 @@ impl<'a> Types<'a> {
     /// Returns a relation that no tuples can give to a user.
     fn unsatisfiable(&self) -> Option<Relation<'a>> {
         let mut satisfiable = BTreeSet::new();
-        let mut open: Vec<_> = self.relations().collect();
-        loop {
-            let before = open.len();
-            open.retain(|&(definition, name, rewrite)| {
-                !(leads_to_user(&satisfiable, definition, name, rewrite)
-                    && satisfiable.insert((&definition.r#type, name)))
-            });
-            if open.len() == before {
-                return open.first().map(|&(definition, name, _)| (definition.r#type.as_str(), name));
+        let all: Vec<_> = self.relations().collect();
+        let mut referrers: BTreeMap<&str, BTreeSet<usize>> = BTreeMap::new();
+        for (position, &(definition, name, rewrite)) in all.iter().enumerate() {
+            for referred in referred_names(definition, name, rewrite) {
+                referrers.entry(referred).or_default().insert(position);
             }
-            // A chain that runs against the order would otherwise take one pass for each link.
-            open.reverse();
         }
+        let mut open: BTreeSet<usize> = (0..all.len()).collect();
+        while let Some(position) = open.pop_first() {
+            let (definition, name, rewrite) = all[position];
+            if leads_to_user(&satisfiable, definition, name, rewrite) && satisfiable.insert((&definition.r#type, name))
+            {
+                // Those that are satisfiable by now need no further look.
+                let waiting = referrers.entry(name).or_default();
+                waiting.retain(|&other| !satisfiable.contains(&(&all[other].0.r#type, all[other].1)));
+                open.extend(waiting.iter());
+            }
+        }
+        let mut relations = all.iter().map(|&(definition, name, _)| (definition.r#type.as_str(), name));
+        relations.find(|relation| !satisfiable.contains(relation))
+    }
+}
+
+/// Returns the names of the relations, of any type, that a rewrite depends on.
+fn referred_names<'a>(definition: &'a TypeDefinition, name: &str, rewrite: &'a v1::Userset) -> Vec<&'a str> {
+    match &rewrite.userset {
+        Some(Userset::This(_)) => {
+            let usersets = restrictions(definition, name).iter().filter_map(|it| match &it.relation_or_wildcard {
+                Some(RelationOrWildcard::Relation(relation)) => Some(relation.as_str()),
+                Some(RelationOrWildcard::Wildcard(_)) | None => None,
+            });
+            usersets.collect()
+        }
+        Some(Userset::ComputedUserset(computed)) => vec![&computed.relation],
+        Some(Userset::TupleToUserset(arrow)) => vec![ends(arrow).1],
+        _ => operands(rewrite).into_iter().flat_map(|operand| referred_names(definition, name, operand)).collect(),
     }
 }
 

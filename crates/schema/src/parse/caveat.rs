@@ -50,7 +50,7 @@ impl Parser<'_, '_> {
         }
         let parameters: Vec<(String, ParameterType)> =
             parameters.iter().map(|one| (one.name.clone(), one.parameter_type.clone())).collect();
-        match portcullis_caveat::compile_in(self.edition, &parameters, expression) {
+        match portcullis_caveat::compile_in(self.edition.with_openfga(self.uses("openfga")), &parameters, expression) {
             Ok(program) => Some(program),
             Err(problems) => {
                 let start = location.span().start;

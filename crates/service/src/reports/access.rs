@@ -97,9 +97,11 @@ fn shown(permission: &str) -> String {
 /// Returns the permissions of each type, from the schema and from roles.
 fn permissions(schema: Option<&Schema>, roles: &[v1::Role]) -> BTreeMap<String, BTreeSet<String>> {
     let mut of_types: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for definition in schema.iter().flat_map(|schema| schema.definitions()) {
-        let names = definition.permissions().iter().map(|permission| permission.name.to_string());
-        of_types.entry(definition.name().to_string()).or_default().extend(names);
+    if let Some(schema) = schema {
+        for definition in schema.definitions() {
+            let names = schema.reported_names(definition.name()).map(|name| name.to_string());
+            of_types.entry(definition.name().to_string()).or_default().extend(names);
+        }
     }
     let patterns = roles.iter().flat_map(|role| &role.permissions);
     for pattern in patterns.filter_map(|pattern| pattern.parse::<PermissionPattern>().ok()) {

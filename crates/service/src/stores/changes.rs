@@ -4,8 +4,8 @@ use portcullis_model::{GroupId, Revision, TenantId, Timestamp, TypeName};
 use portcullis_node::{TupleChange, ViewError};
 use tokio::time::Instant;
 
-use crate::Error;
 use crate::call::Call;
+use crate::{Error, error};
 
 /// How many revisions are read before other calls get a turn.
 const REVISIONS_PER_STEP: usize = 64;
@@ -23,9 +23,12 @@ pub struct ChangeQuery {
 pub struct ChangePosition {
     pub group: GroupId,
     pub revision: Revision,
-    /// Its index among the changes of the revision.
+    /// Its index among the changes of the revision, or [`LAST`] if the query selects none after it.
     pub index: usize,
 }
+
+/// A reader at this index does not need the revision again, so it can go on after the revision has been pruned.
+const LAST: usize = usize::MAX;
 
 pub struct TimedChange {
     pub change: TupleChange,
@@ -50,7 +53,13 @@ impl<T> Call<T> {
             {
                 return Ok(None);
             }
-            reached = Revision(after.revision.0.saturating_sub(1));
+            reached = Revision(after.revision.0.saturating_sub(u64::from(after.index != LAST)));
+        } else if query.start.is_none()
+            && source.read_latest(|rows| Ok(rows.store(store)?.is_some() && !rows.has_all_changes(store)?))?
+        {
+            let problem =
+                "the store has moved, and its earlier changes have not: use `Read`, and give the time of that call";
+            return Err(error::invalid("start_time", problem));
         }
         let is_selected = |timed: &TimedChange| {
             query
@@ -72,7 +81,11 @@ impl<T> Call<T> {
                     time,
                     position: ChangePosition { group, revision, index },
                 });
-                found.extend(timed.filter(is_selected).take(query.max - found.len()));
+                let mut selected: Vec<_> = timed.filter(is_selected).collect();
+                if let Some(last) = selected.last_mut() {
+                    last.position.index = LAST;
+                }
+                found.extend(selected.into_iter().take(query.max - found.len()));
                 if found.len() == query.max {
                     return Ok(Some(found));
                 }

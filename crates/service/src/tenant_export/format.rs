@@ -5,13 +5,14 @@
 use portcullis_machine::command::{CreateWebhook, WriteAssertions, WriteSchema};
 use portcullis_machine::elevation::{ApprovalRules, RequestTerms, StrictRequest};
 use portcullis_machine::import::{GrantRecord, Record, RecordKind, RequestRecord};
-use portcullis_machine::openfga::{Model, Store};
+use portcullis_machine::openfga::{Assertion, Model, Store};
 use portcullis_model::{
     AccessRequest, AccessReview, AccessReviewState, Actor, Alternative, Deactivation, Entitlement, External, Fate,
     Grant, GrantFilter, GrantId, GrantState, Justification, Lock, Narrowed, Policy, Quota, Quotas, Renewal,
     RequestState, Review, ReviewDecision, ReviewedGrant, Risk, Role, Route, RouteSpec, Separation, SeparationKind,
     Span, Step, Terms, Verdict, Verified, Window,
 };
+use portcullis_wire::openfga;
 use serde_json::Value;
 
 use super::json::{Fields, Json, Reader, RecordError, Writer, objects, unknown, variants, write_text};
@@ -94,10 +95,17 @@ pub fn from_line(line: &str) -> Result<Record, RecordError> {
         }
         RecordKind::Webhook => Record::Webhook(boxed(fields)?),
         RecordKind::Store => Record::Store(boxed(fields)?),
-        RecordKind::Model => Record::Model(boxed(fields)?),
+        RecordKind::Model => Record::Model(model(fields)?),
         RecordKind::Assertions => Record::Assertions(boxed(fields)?),
     };
     reader.finish().map(|()| record)
+}
+
+/// Reads a model. The state machine does not know the format of its definition, so that is checked here.
+fn model(fields: &mut Reader) -> Result<Box<Model>, RecordError> {
+    let model: Box<Model> = boxed(fields)?;
+    let parsed = openfga::from_json::<openfga::v1::AuthorizationModel>(&model.definition);
+    parsed.map(|_| model).map_err(RecordError::Syntax)
 }
 
 fn boxed<T: Fields>(fields: &mut Reader) -> Result<Box<T>, RecordError> {
@@ -108,7 +116,8 @@ objects! {
     WriteSchema { text: "text" };
     Store { name: "name", created_at: "created_at", newest: "newest_model" } reset(exclusions, conditional);
     Model { id: "id", previous: "previous", schema: "schema", definition: "definition" };
-    WriteAssertions { model: "model", definition: "definition" };
+    WriteAssertions { model: "model", assertions: "assertions" };
+    Assertion { check: "check", is_allowed: "allowed", contextual: "contextual", context: "context" };
     RouteSpec { id: "id", host: "host", methods: "methods", path: "path", permission: "permission", resource: "resource" };
     Role { id: "id", permissions: "permissions", inherits: "inherits" } reset(created, modified);
     Separation { id: "id", roles: "roles", most: "max"; flat kind } reset(created);

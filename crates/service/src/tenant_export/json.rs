@@ -138,7 +138,7 @@ macro_rules! texts {
 
 texts!(AccessReviewId, EntitlementId, EventKind, GrantId, Label, LockId, LockTarget, Object, PermissionPattern);
 texts!(Reason, RelationName, RoleId, Schedule, SeparationId, Subject, Timestamp, Tuple, WebhookId, WebhookUrl);
-texts!(portcullis_model::Ulid);
+texts!(portcullis_model::Relationship, portcullis_model::Ulid);
 
 /// Implements [`Json`] for types that convert to and from a whole number.
 macro_rules! numbers {

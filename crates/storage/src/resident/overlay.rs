@@ -69,6 +69,8 @@ struct Given {
     qualifiers: Vec<Qualifier>,
     /// Whether one is uncertain, because the schema does not allow it.
     has_disallowed: bool,
+    /// Whether an adapter derived them from the request, so that the caller did not choose them.
+    is_derived: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -180,6 +182,11 @@ impl TenantOverlay {
         self.given.up.insert((subject, userset), edge);
         self.given.down.insert((userset, subject), edge);
         self.given.has_disallowed |= !is_allowed;
+    }
+
+    /// Records that an adapter derived the contextual relationships.
+    pub fn mark_derived(&mut self) {
+        self.given.is_derived = true;
     }
 
     /// Makes one of the index's [models](TenantIndex::model) apply.

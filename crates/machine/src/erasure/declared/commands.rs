@@ -21,6 +21,7 @@ structs! {
     command::RaiseAlert { alert }
     command::ReactivateSubject { subject }
     command::ReplaceSubjects { resource, relation, kept }
+    command::WriteAssertions { model, assertions }
     command::WriteTuples { model, write, ignores_missing }
     command::RevokeByFilter { filter }
     command::SetNotBefore { subject, time }
@@ -29,6 +30,7 @@ structs! {
     command::StartGrants { due }
     command::WriteRelationships { updates }
     crate::Idempotency { key, digest as digest }
+    crate::openfga::Assertion { check, is_allowed, contextual, context as claims }
     elevation::ChangeContract { subject, sponsor, until }
     elevation::EditEntitlement { id, settings }
     elevation::ExtendGrant { grant, sight, how, identity as claims, by_right }
@@ -70,6 +72,7 @@ enums! {
         Directory { shards, nodes, retired, version }, Authorities(a), Rights { head, position, rows },
         Owners(a), Serve(a)
     }
+    crate::openfga::Put { Store(a), Model(a), Assertions(a) }
     command::Update { Create(a), Touch(a), Delete(a), CreateQualified(a), TouchQualified(a), CreateIfAbsent(a) }
     import::Record {
         Schema(a), Role(a, b), Separation(a), Entitlement(a, b), Lock(a), Deactivation(a), External(a), Risk(a),

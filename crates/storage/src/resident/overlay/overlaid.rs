@@ -25,7 +25,7 @@ pub trait IndexedSnapshot: Snapshot + Sized {
 
     /// Applies a pending-write overlay, which must have been built for this tenant's index.
     fn with_overlay<'a>(&'a self, overlay: &'a TenantOverlay) -> Overlaid<'a, Self> {
-        Overlaid { rows: self, overlay, program: overlay.model.as_deref().or(self.program()), is_for_locks: false }
+        Overlaid { rows: self, overlay, program: overlay.model.as_deref().or(self.program()), hides_given: false }
     }
 }
 
@@ -44,8 +44,8 @@ pub struct Overlaid<'a, S> {
     rows: &'a S,
     overlay: &'a TenantOverlay,
     program: Option<&'a Program>,
-    /// Whether this is the [view for locks](Snapshot::for_locks), which has no contextual relationships with conditions.
-    is_for_locks: bool,
+    /// Whether this is a [view for locks](Snapshot::for_locks) without the contextual relationships.
+    hides_given: bool,
 }
 
 impl<S: IndexedSnapshot> Overlaid<'_, S> {
@@ -120,10 +120,10 @@ impl<S: IndexedSnapshot> Overlaid<'_, S> {
         node: NodeKey,
         [first, last]: [NodeKey; 2],
     ) -> impl Iterator<Item = Edge> {
-        let applies = move |edge: &GivenEdge| !self.is_for_locks || edge.qualifier.is_none();
-        let own = given.range((node, first)..=(node, last)).filter(move |(_, edge)| applies(edge));
+        let applies = !self.hides_given;
+        let own = given.range((node, first)..=(node, last)).filter(move |_| applies);
         let own = own.map(|(&(_, node), &GivenEdge { certainty, qualifier })| Edge { node, certainty, qualifier });
-        let replaces = move |edge: &GivenEdge| edge.certainty == Bounds::YES && applies(edge);
+        let replaces = move |edge: &GivenEdge| applies && edge.certainty == Bounds::YES;
         own.chain(edges.filter(move |edge| !given.get(&(node, edge.node)).is_some_and(replaces)))
     }
 
@@ -214,10 +214,15 @@ impl<S: IndexedSnapshot> Snapshot for Overlaid<'_, S> {
     }
 
     fn for_locks(&self) -> Option<Self> {
-        let newest = self.rows.program();
-        let is_older = self.program.map(std::ptr::from_ref) != newest.map(std::ptr::from_ref);
-        let differs = !self.is_for_locks && (is_older || !self.overlay.given.qualifiers.is_empty());
-        differs.then_some(Self { rows: self.rows, overlay: self.overlay, program: newest, is_for_locks: true })
+        let Self { rows, overlay, program, hides_given } = *self;
+        program?.model_filter()?;
+        // The views are the chosen model and then the newest, each with and then without the caller's tuples.
+        if !hides_given && !overlay.given.is_derived && !overlay.given.down.is_empty() {
+            return Some(Self { rows, overlay, program, hides_given: true });
+        }
+        let newest = rows.program();
+        let is_older = program.map(std::ptr::from_ref) != newest.map(std::ptr::from_ref);
+        is_older.then_some(Self { rows, overlay, program: newest, hides_given: false })
     }
 
     fn usersets_of(&self, subject: NodeKey, relation: RelationKey) -> impl Iterator<Item = Edge> {

@@ -31,6 +31,12 @@ impl TenantIndex {
         Some((id, models.by_id.get(id)?))
     }
 
+    /// Returns the schema, and then a store's models.
+    pub fn schemas(&self) -> impl Iterator<Item = &Schema> {
+        let models = self.models.iter().flat_map(|models| &models.distinct);
+        self.program.iter().chain(models).map(|program| program.schema())
+    }
+
     /// Returns whether the schema is a model, so that the relationships may be evaluated only through an overlay, which filters them.
     #[inline]
     pub fn has_model(&self) -> bool {

@@ -34,8 +34,8 @@ fn is_one(allowed: &AllowedSubject, subject: &str) -> bool {
 }
 
 /// Returns the distinct types of the allowed subjects that are usersets.
-pub(super) fn userset_types(allowed: &[AllowedSubject]) -> Vec<&TypeName> {
-    let usersets = allowed.iter().filter(|subject| matches!(subject.kind, SubjectKind::Userset(_)));
+pub(super) fn userset_types<'a>(allowed: impl IntoIterator<Item = &'a AllowedSubject>) -> Vec<&'a TypeName> {
+    let usersets = allowed.into_iter().filter(|subject| matches!(subject.kind, SubjectKind::Userset(_)));
     let mut types: Vec<&TypeName> = usersets.map(|subject| &subject.object_type).collect();
     types.sort();
     types.dedup();

@@ -84,6 +84,17 @@ impl<'a> Reading<'a> {
         allowed
     }
 
+    /// Returns the types of the usersets that the schema, or any model, allows in a relation.
+    fn userset_types(&self, userset: NodeKey) -> Option<Vec<&'a TypeName>> {
+        if !self.of.index.has_model() {
+            return self.allowed(userset).map(kinds::userset_types);
+        }
+        let object_type: TypeName = self.interner.object_name(userset.object).split_once(':')?.0.parse().ok()?;
+        let name = self.interner.relation_name(userset.relation);
+        let relations = self.of.index.schemas().filter_map(|schema| schema.relation_storing(&object_type, &name));
+        Some(kinds::userset_types(relations.flat_map(|relation| &relation.subjects)))
+    }
+
     /// Returns the key prefix of a userset's relationships.
     fn prefix_of(&self, userset: NodeKey) -> Key {
         let object = self.interner.object_name(userset.object);
@@ -266,12 +277,9 @@ impl Snapshot for Reading<'_> {
 
     fn usersets_in(&self, userset: NodeKey) -> impl Iterator<Item = Edge> {
         let all = Range::by_resource(self.prefix_of(userset));
-        let ranges: Vec<Range> = match self.allowed(userset) {
+        let ranges: Vec<Range> = match self.userset_types(userset) {
             None => vec![all],
-            Some(allowed) => {
-                let types = kinds::userset_types(allowed).into_iter();
-                types.map(|object_type| all.narrowed(&format!("{object_type}:"))).collect()
-            }
+            Some(types) => types.into_iter().map(|object_type| all.narrowed(&format!("{object_type}:"))).collect(),
         };
         let rows = ranges.into_iter().flat_map(|range| self.scan(range, |rest, row| self.downward(rest, row)));
         rows.filter(|edge| edge.node.relation != RelationKey::NONE)

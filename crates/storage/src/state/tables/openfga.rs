@@ -1,12 +1,13 @@
 //! OpenFGA's stores, their models and their changes.
 
 use portcullis_machine::openfga::{Model, Put, Records, Store, WriteAssertions};
-use portcullis_machine::{Change, Item, Read, Stored};
+use portcullis_machine::{Change, Effect, Item, Read, Stored};
 use portcullis_model::{Relationship, Revision, TenantId, Timestamp, Tuple, Ulid};
 
 use super::relationships::TUPLE;
 use crate::resident::Resident;
 use crate::state::batch::Batch;
+use crate::state::erasure::rename_value;
 use crate::state::keys::{Key, Keys};
 use crate::state::latest::LatestReader;
 use crate::state::reads::{Reads, StoreError, decode};
@@ -18,13 +19,14 @@ tables! {
     STORE: Table<TenantId, (), Store> = Table::new(0xc0, Kind::Versioned, Erase::Skip).cached().loaded_by(load_store);
     MODEL: Table<TenantId, Ulid, Model> =
         Table::new(0xc1, Kind::Versioned, Erase::Skip).metered(Meter::Bytes).loaded_by(load_model);
-    /// Assertions by model. Like a schema, they are configuration, which an erasure does not rewrite.
     ASSERTIONS: Table<TenantId, Ulid, WriteAssertions> =
-        Table::new(0xc2, Kind::Versioned, Erase::Skip).metered(Meter::Bytes);
+        Table::new(0xc2, Kind::Versioned, Erase::With(rename_value::<WriteAssertions>)).metered(Meter::Bytes);
     /// The revisions that changed a store's tuples, with their times. Without it, each poll for changes would read those of
-    /// all tenants.
+    /// all tenants. The row of [`BEGINNING`] says that the list is complete: a store that moved here has none.
     STORE_CHANGE: Table<TenantId, Revision, (Revision, Timestamp)> = Table::opaque(0xc3, Kind::Unhashed, Erase::Skip);
 }
+
+const BEGINNING: Revision = Revision(0);
 
 key_type!(Ulid, &'a Self, |key, id| key.text(id.as_str()));
 
@@ -59,6 +61,11 @@ impl LatestReader {
     /// Returns the time of a revision, if it changed a store's tuples.
     pub fn store_change_time(&self, tenant: &TenantId, revision: Revision) -> Result<Option<Timestamp>, StoreError> {
         Ok(self.rows.get(&STORE_CHANGE, tenant, revision)?.map(|(_, time)| time))
+    }
+
+    /// Returns whether the store was created in this shard, so that its changes add up to its tuples.
+    pub fn has_all_changes(&self, tenant: &TenantId) -> Result<bool, StoreError> {
+        Ok(self.store_change_time(tenant, BEGINNING)?.is_some())
     }
 
     /// Returns up to `max` later revisions that changed a store's tuples, with their times.
@@ -105,6 +112,14 @@ impl Batch<'_> {
 
     /// Lists a change, whose effects have been written, in each store whose tuples it changed.
     pub(in crate::state) fn note_store_changes(&mut self, change: &Change) -> Result<(), StoreError> {
+        let mut puts = change
+            .effects
+            .iter()
+            .filter_map(|effect| if let Effect::OpenFga { tenant, put } = effect { Some((tenant, put)) } else { None });
+        // Only a creation or an import writes the store without a model.
+        if let (Some((tenant, Put::Store(_))), None) = (puts.next(), puts.next()) {
+            self.put(&STORE_CHANGE, tenant, BEGINNING, &(BEGINNING, change.at))?;
+        }
         let mut last = None;
         for (tenant, ..) in relationships(change) {
             // The API reaches only tenants with such an ID, so the others need no lookup.

@@ -1,6 +1,6 @@
 //! Hides the relationships that an OpenFGA model does not allow. In any other tenant, every edge passes unchanged.
 
-use portcullis_eval::{Allowed, Bounds, Edge, ModelFilter, NodeKey, RelationKey, Snapshot, SubjectShape};
+use portcullis_eval::{Allowed, Bounds, Edge, ModelFilter, NodeKey, RelationKey, Snapshot, SubjectShape, UNKNOWN};
 
 use super::{IndexedSnapshot, Overlaid};
 
@@ -27,9 +27,14 @@ impl<'a, S: IndexedSnapshot> Overlaid<'a, S> {
         userset: NodeKey,
         edges: impl Iterator<Item = Edge>,
     ) -> impl Iterator<Item = Edge> {
-        let allowed = self.filter().map(|filter| filter.allowed(self.type_of(userset.object), userset.relation));
-        // A relation that the model has dropped may have many tuples.
-        let edges = edges.take_while(move |_| allowed.is_none_or(|allowed| !allowed.is_empty()));
+        let allowed = self.filter().map(|filter| match userset.object {
+            UNKNOWN => &[],
+            object => filter.allowed(self.type_of(object), userset.relation),
+        });
+        // A relation that the model has dropped may have many tuples. Contextual edges come before them.
+        let edges = edges.take_while(move |edge| {
+            allowed.is_none_or(|allowed| !allowed.is_empty() || self.is_derived(userset, edge.node))
+        });
         edges
             .filter_map(move |edge| allowed.map_or(Some(edge), |allowed| self.admit(allowed, userset, edge.node, edge)))
     }
@@ -58,13 +63,18 @@ impl<'a, S: IndexedSnapshot> Overlaid<'a, S> {
         };
         let of_shape = || allowed.iter().filter(|allowed| allowed.subject == shape);
         let qualifier = edge.qualifier.map(|key| self.qualifier(key));
-        if of_shape().any(|allowed| allowed.accepts(qualifier)) {
+        if of_shape().any(|allowed| allowed.accepts(qualifier)) || self.is_derived(userset, subject) {
             return Some(edge);
         }
-        // A pending write may give the relationship any condition. One that an adapter derived still counts for exclusions.
-        let may_apply =
-            edge.certainty == Bounds::MAYBE && (of_shape().next().is_some() || self.is_disallowed(userset, subject));
+        // A pending write may give the relationship any condition.
+        let may_apply = edge.certainty == Bounds::MAYBE && of_shape().next().is_some();
         may_apply.then_some(Edge { qualifier: None, ..edge })
+    }
+
+    /// Returns whether an adapter derived the relationship. It then counts under any model, as in any tenant.
+    fn is_derived(&self, userset: NodeKey, subject: NodeKey) -> bool {
+        let given = &self.overlay.given;
+        given.is_derived && given.down.contains_key(&(self.stored(userset), subject))
     }
 
     fn is_wildcard(&self, node: NodeKey) -> bool {
