@@ -50,6 +50,7 @@ use access_review::{CompleteReview, CreateReview, DecideReview, EndReview};
 pub use approval::current_reviewers;
 pub(crate) use approval::is_undecided;
 pub use close::CloseRequest;
+pub(crate) use close::cancel;
 pub use condition::precompile_conditions;
 pub use edit_entitlement::{EditEntitlement, Setting};
 pub use edit_role::{EditRole, SetEdit};

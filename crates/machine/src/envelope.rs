@@ -117,6 +117,8 @@ pub mod since {
     pub const TARGETS: u32 = 9;
     /// Requests, approvals, renewals and narrowing follow one list of rules, and a request keeps its terms.
     pub const UNIFORM_ELEVATION: u32 = 10;
+    /// Changing or deleting an entitlement cancels its pending requests.
+    pub const OUTDATED_REQUESTS: u32 = 10;
     /// An import checks the reviews of requests, the constraints of grants and the counts of access reviews.
     pub const CONSISTENT_IMPORTS: u32 = 10;
     /// A request can ask that its grant lapse without keep-alives.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use portcullis_model::{
     Grant, GrantFilter, GrantId, GrantState, Label, LockId, Object, PARENT, PermissionPattern, Revision, Right,
-    RiskScore, Subject, TenantId, TupleFilter, limit,
+    RiskScore, RoleId, Subject, TenantId, TupleFilter, limit,
 };
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +38,8 @@ pub enum Fact {
     NoLock(LockId),
     /// A provisioned user is active, and no caller has deactivated any of these names itself.
     ActiveUser(Label, BTreeSet<Object>),
+    /// A role has exactly these permissions, including inherited ones.
+    Permissions(RoleId, BTreeSet<PermissionPattern>),
 }
 
 impl Observed {
@@ -50,6 +52,7 @@ impl Observed {
             Fact::Risk(subject, score) => state.risk(tenant, subject)?.map(|risk| risk.score) == *score,
             Fact::NoAdministrator(target) => !suspends_administrator(state, tenant, target)?,
             Fact::NoLock(id) => state.lock(tenant, id)?.is_none(),
+            Fact::Permissions(role, known) => effective_permissions(role, |role| state.role(tenant, role))? == *known,
             Fact::ActiveUser(id, names) => {
                 for name in names {
                     if Owner::of(state, tenant, name)? == Some(Owner::Caller) {

@@ -167,6 +167,8 @@ pub trait State: crate::idp::Records + crate::shard::Records {
     fn unreviewed_emergency(&self, tenant: &TenantId, who: &Object) -> Read<Option<RequestId>>;
     /// The unreviewed emergency accesses under an entitlement, in the order of their ids.
     fn unreviewed_emergencies(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Vec<RequestId>>;
+    /// The requests under an entitlement that await approval, in the order of their ids.
+    fn pending_requests_under(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Vec<AccessRequest>>;
     /// The registration of an external subject.
     fn external(&self, tenant: &TenantId, subject: &Object) -> Read<Option<External>>;
     fn is_sponsor(&self, tenant: &TenantId, who: &Object) -> Read<bool>;

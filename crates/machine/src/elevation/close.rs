@@ -1,11 +1,11 @@
-use portcullis_model::{AccessRequest, Close, RequestId, RequestState, Subject, TenantId};
+use portcullis_model::{AccessRequest, Close, EntitlementId, RequestId, RequestState, Subject, TenantId};
 use serde::{Deserialize, Serialize};
 
-use super::Refusal;
 use super::request::decided;
 use super::review::open;
+use super::{Put, Refusal};
 use crate::command::{Context, Decided, Stop};
-use crate::{State, WriteSet};
+use crate::{Effect, Read, State, WriteSet, since};
 
 /// Withdraws or cancels a pending request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,9 +38,29 @@ impl CloseRequest {
                 }
                 RequestState::Withdrawn { at }
             }
-            Close::Cancel => RequestState::Cancelled { at, by: context.actor.clone(), reason: context.reason.cloned() },
+            Close::Cancel => cancelled(context),
         };
         request.modified = context.revision;
         Ok(decided(context, request, Vec::new()))
     }
+}
+
+/// Cancels the pending requests under an entitlement that is being changed or deleted. A request is reviewed only under the version
+/// that it was made under, so its requester would otherwise wait for a decision that cannot come.
+pub(super) fn cancel_outdated<S: State>(context: &Context<'_, S>, entitlement: &EntitlementId) -> Read<Vec<Effect>> {
+    if context.version < since::OUTDATED_REQUESTS {
+        return Ok(Vec::new());
+    }
+    let pending = context.state.pending_requests_under(context.tenant, entitlement)?;
+    Ok(pending.into_iter().map(|request| cancel(context, request)).collect())
+}
+
+/// Returns the effect that cancels a pending request as a consequence of the command.
+pub(crate) fn cancel<S>(context: &Context<'_, S>, request: AccessRequest) -> Effect {
+    let request = AccessRequest { state: cancelled(context), modified: context.revision, ..request };
+    Effect::Elevation { tenant: context.tenant.clone(), put: Put::Request(Box::new(request)) }
+}
+
+fn cancelled<S>(context: &Context<'_, S>) -> RequestState {
+    RequestState::Cancelled { at: context.clock.reading, by: context.actor.clone(), reason: context.reason.cloned() }
 }

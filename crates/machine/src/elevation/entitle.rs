@@ -7,6 +7,7 @@ use portcullis_model::{
 use portcullis_schema::Member;
 use serde::{Deserialize, Serialize};
 
+use super::close::cancel_outdated;
 use super::narrowing::{holders, narrow};
 use super::{Put, Refusal, condition, eligibility, keep_approval_rules, weakening, wording};
 use crate::command::{Context, Decided, Stop, check_subject, revoke};
@@ -94,6 +95,7 @@ impl PutEntitlement {
         if let Some(old) = &old {
             effects.extend(narrow(context, old, &entitlement, is_strict)?);
             effects.extend(keep_approval_rules(context, old)?);
+            effects.extend(cancel_outdated(context, &self.id)?);
         }
         let mut put = |put| effects.push(Effect::Elevation { tenant: (*tenant).clone(), put });
         put(Put::Entitlement(entitlement.clone()));
@@ -125,6 +127,7 @@ impl DeleteEntitlement {
         let old = old.ok_or_else(|| Refusal::EntitlementMissing(self.id.clone()))?;
         let put = Put::NoEntitlement(self.id.clone());
         let mut effects = keep_approval_rules(context, &old)?;
+        effects.extend(cancel_outdated(context, &self.id)?);
         effects.push(Effect::Elevation { tenant: context.tenant.clone(), put });
         if old.policy.narrowed != Narrowed::Keep {
             effects.extend(revoke(context, holders(context, &old)?).1);

@@ -297,6 +297,12 @@ impl State for Memory {
         Ok(to_judge.map(|request| request.id.clone()).collect())
     }
 
+    fn pending_requests_under(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Vec<AccessRequest>> {
+        let requests = self.contents(tenant).into_iter().flat_map(|contents| contents.requests.values());
+        let under = requests.filter(|request| request.entitlement == *entitlement);
+        Ok(under.filter(|request| request.state == portcullis_model::RequestState::Pending).cloned().collect())
+    }
+
     fn access_review(&self, tenant: &TenantId, review: &AccessReviewId) -> Read<Option<AccessReview>> {
         Ok(self.contents(tenant).and_then(|contents| contents.access_reviews.get(review).cloned()))
     }

@@ -249,6 +249,9 @@ fn fact(words: &[&str]) -> Result<Fact, LineError> {
     Ok(match words {
         ["grant", id, "missing"] => Fact::Grant(id.parse()?, None),
         ["grant", id, "at", revision] => Fact::Grant(id.parse()?, Some(Revision(number(revision)?))),
+        ["role", id, "has", permissions @ ..] => {
+            Fact::Permissions(id.parse()?, permissions.iter().map(|one| one.parse()).collect::<Result<_, _>>()?)
+        }
         ["no-scim"] => Fact::ScimSettings(None),
         ["no-risk", subject] => Fact::Risk(subject.parse()?, None),
         ["no-administrator", target] => Fact::NoAdministrator(target.parse()?),

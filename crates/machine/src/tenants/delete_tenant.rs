@@ -1,8 +1,8 @@
 use std::collections::BTreeSet;
 
 use portcullis_model::{
-    AccessRequest, EventKind, GrantFilter, Object, RequestState, Right, Subject, SubjectFilter, Tenant, TenantId,
-    TupleFilter, Webhook, WebhookId, limit,
+    EventKind, GrantFilter, Object, Right, Subject, SubjectFilter, Tenant, TenantId, TupleFilter, Webhook, WebhookId,
+    limit,
 };
 use serde::{Deserialize, Serialize};
 
@@ -84,16 +84,11 @@ impl DeleteTenant {
     /// Removes the rows of `system` through which somebody could get rights over a later tenant of the same name, or its
     /// administrators over other tenants.
     fn remove_references<S: State>(&self, context: &Context<'_, S>) -> Result<Vec<Effect>, Stop> {
-        let Context { state, tenant: system, revision, .. } = *context;
+        let Context { state, tenant: system, .. } = *context;
         let scope = Right::scope(&self.id);
         let mut effects = Vec::new();
         for request in all(|max| state.pending_requests_on(system, &scope, max))? {
-            let at = context.clock.reading;
-            let by = context.actor.clone();
-            let reason = context.reason.cloned();
-            let request =
-                AccessRequest { state: RequestState::Cancelled { at, by, reason }, modified: revision, ..request };
-            effects.push(Effect::Elevation { tenant: system.clone(), put: Put::Request(Box::new(request)) });
+            effects.push(crate::elevation::cancel(context, request));
         }
         for id in state.entitlements_on(system, &scope)? {
             // Its grants on this tenant are revoked already. Those on tenants below it run out, because declaring them would
@@ -102,6 +97,10 @@ impl DeleteTenant {
             let is_strict = state.is_strict(system, &id)?;
             let ((), deleted) = DeleteEntitlement { id }.decide(context)?;
             effects.extend(deleted.into_iter().filter(|effect| {
+                if let Effect::Elevation { put: Put::Request(request), .. } = effect {
+                    // The requests for this tenant are cancelled above.
+                    return request.scope != scope;
+                }
                 if let Effect::PutGrant { grant, .. } = effect { is_strict && grant.scope != scope } else { true }
             }));
         }

@@ -295,6 +295,9 @@ fn fact_after(previous: Option<&Fact>) -> Option<Fact> {
         Some(Fact::Risk(..)) => Some(Fact::NoAdministrator("user:a".parse().unwrap())),
         Some(Fact::NoAdministrator(_)) => Some(Fact::NoLock("l".parse().unwrap())),
         Some(Fact::NoLock(_)) => Some(Fact::ActiveUser("u".parse().unwrap(), ["user:a".parse().unwrap()].into())),
-        Some(Fact::ActiveUser(..)) => None,
+        Some(Fact::ActiveUser(..)) => {
+            Some(Fact::Permissions("r".parse().unwrap(), ["doc#view".parse().unwrap()].into()))
+        }
+        Some(Fact::Permissions(..)) => None,
     }
 }

@@ -324,6 +324,12 @@ impl State for Reads {
         Ok(open.filter(AccessRequest::awaits_judgement).map(|request| request.id).collect())
     }
 
+    fn pending_requests_under(&self, tenant: &TenantId, entitlement: &EntitlementId) -> Read<Vec<AccessRequest>> {
+        let mut open = self.open_under(tenant, entitlement)?;
+        open.retain(|request| !request.awaits_judgement());
+        Ok(open)
+    }
+
     fn webhook(&self, tenant: &TenantId, webhook: &WebhookId) -> Read<Option<Webhook>> {
         Ok(self.get(&WEBHOOK, tenant, webhook)?)
     }

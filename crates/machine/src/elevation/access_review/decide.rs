@@ -1,4 +1,4 @@
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_model::{
     AccessReview, AccessReviewId, Actor, Clock, Fate, Grant, GrantId, Object, Relationship, ReviewDecision,
@@ -146,9 +146,7 @@ impl Party {
         Ok(match (&grant.subject, &self.who) {
             (Subject::Wildcard(_), _) => false,
             (holder, Subject::Object(who)) if context.version >= since::MEMBERSHIP_BOUNDS => {
-                // The grant of an API key has the key's owner as its scope.
-                let is_own_key = *context.tenant == TenantId::system() && is_key(holder) && grant.scope == *who;
-                is_own_key || Graph::of(context)?.is_member(who, holder, Bound::Upper)?
+                is_own_key(context.tenant, grant, who) || Graph::of(context)?.is_member(who, holder, Bound::Upper)?
             }
             (holder, who) => holder == who || self.groups.as_ref().is_some_and(|groups| groups.has(holder)),
         })
@@ -163,13 +161,7 @@ pub fn granted_through_token<'a, S: State>(
     (who, groups): (&Object, &[Object]),
     grants: &'a BTreeSet<GrantId>,
 ) -> Read<Option<&'a GrantId>> {
-    let membership = |group: &Object| {
-        let resource = group.clone();
-        let subject = Subject::Object(who.clone());
-        let relationship = Relationship { resource, relation: MEMBER.parse().ok()?, subject };
-        Some(Effect::PutRelationship { tenant: tenant.clone(), relationship })
-    };
-    let memberships: Vec<Effect> = groups.iter().filter_map(membership).collect();
+    let memberships = token_memberships(tenant, who, groups);
     let graph = Graph::new(state, tenant, clock)?.after(&memberships);
     let mut seen = BTreeSet::new();
     for id in grants {
@@ -181,4 +173,43 @@ pub fn granted_through_token<'a, S: State>(
         }
     }
     Ok(None)
+}
+
+/// Returns, for each grant, whether `who` may benefit from it and therefore cannot decide on it. `groups` are those in its token.
+pub fn own_grants<S: State>(
+    state: &S,
+    tenant: &TenantId,
+    clock: Clock,
+    (who, groups): (&Object, &[Object]),
+    grants: &[Grant],
+) -> Read<Vec<bool>> {
+    let memberships = token_memberships(tenant, who, groups);
+    let graph = Graph::new(state, tenant, clock)?.after(&memberships);
+    let mut known = BTreeMap::new();
+    let mut own = Vec::with_capacity(grants.len());
+    for grant in grants {
+        let holder = &grant.subject;
+        let is_member = match known.get(holder) {
+            Some(is_member) => *is_member,
+            None => !matches!(holder, Subject::Wildcard(_)) && graph.is_member(who, holder, Bound::Upper)?,
+        };
+        known.insert(holder, is_member);
+        own.push(is_member || is_own_key(tenant, grant, who));
+    }
+    Ok(own)
+}
+
+/// The grant of an API key has the key's owner as its scope.
+fn is_own_key(tenant: &TenantId, grant: &Grant, who: &Object) -> bool {
+    *tenant == TenantId::system() && is_key(&grant.subject) && grant.scope == *who
+}
+
+fn token_memberships(tenant: &TenantId, who: &Object, groups: &[Object]) -> Vec<Effect> {
+    let membership = |group: &Object| {
+        let resource = group.clone();
+        let subject = Subject::Object(who.clone());
+        let relationship = Relationship { resource, relation: MEMBER.parse().ok()?, subject };
+        Some(Effect::PutRelationship { tenant: tenant.clone(), relationship })
+    };
+    groups.iter().filter_map(membership).collect()
 }
