@@ -35,9 +35,14 @@ const GRANTS: [[&str; 4]; 6] = [
     ["user:erin", "viewer", "document:budget", "Cost report for the migration"],
     ["user:frank", "viewer", "folder:engineering", "Contract for the documentation"],
 ];
-/// The roles over the tenant, which apply when callers are authenticated.
-const RIGHTS: [(&str, &str); 4] =
-    [("user:bob", "reviewer"), ("user:carol", "reviewer"), ("user:dana", "reviewer"), ("user:dana", "auditor")];
+/// The subject, role, scope and reason of each right, which applies when callers are authenticated.
+const RIGHTS: [[&str; 4]; 4] = [
+    ["user:bob", "reviewer", "tenant:default", "Decides requests"],
+    ["user:carol", "reviewer", "tenant:default", "Decides requests"],
+    ["user:dana", "reviewer", "tenant:default", "Decides requests"],
+    // A verifiable export covers every tenant.
+    ["user:dana", "auditor", "tenant:system", "Audits the cluster"],
+];
 /// The id, requester, entitlement, scope, ticket and reason of each request.
 const REQUESTS: [[&str; 6]; 3] = [
     ["alice-orders", "user:alice", "production-read", "database:orders", "", "Find the orders that failed overnight"],
@@ -86,7 +91,7 @@ async fn define(client: &Client) -> anyhow::Result<()> {
             .create_role(v1::CreateRoleRequest { id: id.into(), permissions: words(permissions), ..Default::default() })
             .await?;
     }
-    let rights = RIGHTS.map(|(subject, role)| ("system", [subject, role, "tenant:default", "Decides requests"]));
+    let rights = RIGHTS.map(|right| ("system", right));
     for (tenant, [subject, role, scope, reason]) in GRANTS.map(|grant| ("default", grant)).into_iter().chain(rights) {
         let [tenant, subject, role, scope] = [tenant, subject, role, scope].map(str::to_owned);
         client

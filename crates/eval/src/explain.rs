@@ -15,10 +15,11 @@ use crate::joined::Evaluator;
 use crate::key::RelationKey;
 use crate::order::Order;
 use crate::outcome::Outcome;
-use crate::path::{Path, allow_steps, describe, path_over};
-use crate::reasons::{Reasons, answer};
+use crate::path::{Path, allow_steps, describe, membership_steps, path_over};
+use crate::reasons::Reasons;
 use crate::scratch::Scratch;
 use crate::snapshot::{GrantRow, LockRow, Snapshot};
+use crate::statement::{ExplainedStep, Flaw, Statement, Truth};
 use crate::subject::wildcard_of;
 use crate::value::Value;
 use crate::walk::Reached;
@@ -35,9 +36,9 @@ pub struct Explanation {
     pub outcome: Outcome,
     /// For an allow through a grant, the path from the subject to the resource.
     pub path: Option<Path>,
-    /// Human-readable steps. For an allow, the path from the subject to the resource. For a deny, the locks that cover
+    /// For an allow, the path from the subject to the resource. For a deny, the locks that cover
     /// either, and the paths that were tried if the check would be denied even without the locks.
-    pub steps: Vec<String>,
+    pub steps: Vec<ExplainedStep>,
     /// Whether steps, or names within a step, were omitted.
     pub truncated: bool,
 }
@@ -55,8 +56,7 @@ pub fn explain<'a, S: Snapshot>(
         // The check may not need the path that failed.
         Err(error @ (Error::DepthExceeded { .. } | Error::NestingExceeded { .. } | Error::ExclusionCycle)) => {
             let outcome = crate::check(snapshot, query, eval_context, budget)?;
-            let steps =
-                vec![format!("the steps are omitted, because on a path that the decision does not need, {error}")];
+            let steps = vec![Statement::Omitted(error.to_string()).at(0)];
             Ok(Explanation { outcome, path: None, steps, truncated: true })
         }
         explained => explained,
@@ -74,7 +74,8 @@ fn explain_every_path<'a, S: Snapshot>(
     let by_schema = joined.by_schema(query.permission)?;
     let mut value = by_schema.clone();
     let mut rows = Vec::new();
-    if !joined.names_granted(query.permission) {
+    let adds_grants = !joined.names_granted(query.permission);
+    if adds_grants {
         joined.by_grants(&mut scratch, Order::ByName, |row, joined| {
             let evaluated = EvaluatedGrant {
                 row,
@@ -97,25 +98,29 @@ fn explain_every_path<'a, S: Snapshot>(
             let subjects = joined.path_to(&scratch, winner.row.subject);
             let path = path_over(snapshot, &permission, &subjects, &scratch.scopes, &winner.row);
             let steps = allow_steps(&path, describe(snapshot, &winner.row));
-            (Some(path), steps, false)
+            (Some(path), flat(steps), false)
         }
         // If only a lock prevents the allow, no other reason is needed.
         _ if !locked.is_no() && !value.is_no() => (None, Vec::new(), false),
         _ => {
             let reasons = joined.schema_root(query.permission).map(|(members, object, item)| {
                 let name = format!("{}#{}", query.resource, query.permission);
-                Reasons::explain(members, query.subject.to_string(), object, &name, item, STEPS_MAX)
+                Reasons::explain(members, query.subject.to_string().into(), object, &name, item, STEPS_MAX)
             });
             let reasons = reasons.transpose()?;
-            // With a schema, grants are mentioned only if there are any.
-            let is_explained = by_schema.is_yes() || (reasons.is_some() && rows.is_empty());
+            // With a schema, grants are mentioned only if there are any, or if one could have overturned the denial.
+            let object_type = &query.resource.object_type;
+            let is_in_a_role =
+                snapshot.names_permission(object_type, query.permission) || snapshot.names_all(object_type);
+            let lacks_grant = adds_grants && by_schema.is_no() && is_in_a_role;
+            let is_explained = by_schema.is_yes() || (reasons.is_some() && rows.is_empty() && !lacks_grant);
             let (steps, truncated) =
                 if is_explained { (Vec::new(), false) } else { deny_steps(snapshot, query, &scratch, &rows) };
-            (None, reasons.into_iter().flatten().chain(steps).collect(), truncated)
+            (None, reasons.into_iter().flatten().chain(flat(steps)).collect(), truncated)
         }
     };
-    steps.splice(0..0, lock_reasons);
-    steps.splice(0..0, describe_deactivation(query.subject, &joined.deactivated()));
+    steps.splice(0..0, flat(lock_reasons));
+    steps.splice(0..0, flat(describe_deactivation(query.subject, &joined.deactivated())));
     let value = joined.apply_locks(value, locked);
     let outcome = joined.outcome(&value)?;
     let outcome = Outcome { grant: path.as_ref().map(|path| path.grant.clone()).or(outcome.grant), ..outcome };
@@ -124,9 +129,13 @@ fn explain_every_path<'a, S: Snapshot>(
     Ok(Explanation { outcome, path, steps, truncated })
 }
 
+fn flat(statements: impl IntoIterator<Item = Statement>) -> Vec<ExplainedStep> {
+    statements.into_iter().map(|statement| statement.at(0)).collect()
+}
+
 /// Returns whether locks cover the subject or the resource, and the steps that describe each lock and its path, in
 /// order of lock ID.
-fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S) -> Result<(Value, Vec<String>), Error> {
+fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S) -> Result<(Value, Vec<Statement>), Error> {
     let mut scratch = Scratch::default();
     let mut locked = joined.deactivated();
     let mut reasons = Vec::new();
@@ -139,7 +148,7 @@ fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S) -> Result
         // A lock on an object covers the object and its usersets directly, so there is no path.
         let is_group = row.target.relation != RelationKey::NONE;
         let way = if is_group { joined.path_to(&scratch, row.target) } else { Vec::new() };
-        let way = way.windows(2).map(|pair| format!("{} is in {}", snapshot.name(pair[0]), snapshot.name(pair[1])));
+        let way = membership_steps(snapshot, &way).into_iter();
         reasons.push((row, covers.clone(), way.chain([describe_lock(snapshot, &row, &covers)]).collect::<Vec<_>>()));
     }
     joined.resource_locks(&mut scratch, Order::ByName, |row, covers| {
@@ -149,7 +158,7 @@ fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S) -> Result
     for (row, covers) in found {
         let way = scratch.scopes.path_to(row.target);
         let way = way.windows(2).rev();
-        let way = way.map(|pair| format!("{} is the parent of {}", snapshot.name(pair[1]), snapshot.name(pair[0])));
+        let way = way.map(|pair| Statement::Parent { parent: snapshot.name(pair[1]), child: snapshot.name(pair[0]) });
         let steps = iter::once(describe_lock(snapshot, &row, &covers)).chain(way).collect();
         reasons.push((row, covers, steps));
     }
@@ -160,25 +169,23 @@ fn locks<S: Snapshot>(joined: &mut Evaluator<'_, '_, S>, snapshot: &S) -> Result
     Ok((locked, reasons.into_iter().flat_map(|(_, _, steps)| steps).collect()))
 }
 
-fn describe_deactivation(subject: &portcullis_model::Subject, deactivated: &Value) -> Option<String> {
-    let state = if deactivated.is_yes() { "is deactivated" } else { "has a pending change to its deactivation" };
-    (!deactivated.is_no()).then(|| format!("{subject} {state}"))
+fn describe_deactivation(subject: &Subject, deactivated: &Value) -> Option<Statement> {
+    (!deactivated.is_no())
+        .then(|| Statement::Deactivated { subject: subject.to_string().into(), is_certain: deactivated.is_yes() })
 }
 
-fn describe_lock<S: Snapshot>(snapshot: &S, row: &LockRow, covers: &Value) -> String {
-    let certainly = match covers {
-        _ if covers.is_yes() => "",
-        _ if covers.is_conditional() => ", which depends on a condition",
-        _ => ", which has a pending change",
-    };
-    let Some(lock) = snapshot.lock(row.handle) else {
-        return format!("a lock on {}{certainly}", snapshot.name(row.target));
-    };
-    let until = lock.end.map_or("until it is removed".to_owned(), |end| format!("until {end}"));
-    // A step is one line.
-    let because = lock.reason.as_ref().map(|reason| reason.as_str().split_whitespace().collect::<Vec<_>>().join(" "));
-    let because = because.map(|reason| format!(" because {reason}")).unwrap_or_default();
-    format!("lock {} on {} {until}{because}{certainly}", lock.id, lock.target)
+fn describe_lock<S: Snapshot>(snapshot: &S, row: &LockRow, covers: &Value) -> Statement {
+    let lock = snapshot.lock(row.handle);
+    let lock = lock.as_deref();
+    let reason = lock.and_then(|lock| lock.reason.as_ref());
+    Statement::Lock {
+        id: lock.map(|lock| lock.id.clone()),
+        target: snapshot.name(row.target),
+        end: lock.and_then(|lock| lock.end),
+        // A step is one line.
+        reason: reason.map(|reason| reason.as_str().split_whitespace().collect::<Vec<_>>().join(" ")),
+        truth: Truth::of(covers),
+    }
 }
 
 /// A grant that connects the subject to the resource, and the results of evaluating it.
@@ -200,7 +207,7 @@ fn deny_steps<S: Snapshot>(
     query: Query<'_>,
     scratch: &Scratch,
     rows: &[EvaluatedGrant],
-) -> (Vec<String>, bool) {
+) -> (Vec<Statement>, bool) {
     let mut truncated = false;
     // Always list the names from the request, because a snapshot may or may not still have them interned.
     let mut names = |reached: &Reached, own: Vec<String>| {
@@ -208,31 +215,30 @@ fn deny_steps<S: Snapshot>(
         let mut others: Vec<String> = others.filter(|name| !own.contains(name)).take(NAMES_MAX + 1).collect();
         truncated |= others.len() > NAMES_MAX || reached.is_partial;
         others.truncate(NAMES_MAX);
-        [own, others].concat().join(", ")
+        [own, others].concat()
     };
     let wildcard = wildcard_of(query.subject).map(|object_type| Subject::Wildcard(object_type.clone()));
     let subject = iter::once(query.subject.clone()).chain(wildcard);
     let subject = subject.map(|subject| subject.to_string()).collect();
     let mut steps = vec![
-        format!("the subject is {}", names(&scratch.subjects, subject)),
-        format!("the resource is in {}", names(&scratch.scopes, vec![query.resource.to_string()])),
+        Statement::Holders(names(&scratch.subjects, subject)),
+        Statement::Scopes(names(&scratch.scopes, vec![query.resource.to_string()])),
     ];
     if rows.is_empty() {
-        steps.push("no grant connects the subject to the resource".to_owned());
+        steps.push(Statement::NoGrant);
     }
     // One step over the limit is enough to detect truncation.
     steps.extend(rows.iter().take(STEPS_MAX).map(|evaluated| {
-        let grant = describe(snapshot, &evaluated.row);
-        let object_type = &query.resource.object_type;
-        let permission = query.permission;
-        match evaluated {
-            EvaluatedGrant { in_role: Bounds::NO, .. } => {
-                format!("{grant} does not include {object_type}#{permission}")
-            }
-            EvaluatedGrant { now: Bounds::MAYBE, .. } => format!("{grant} may have ended"),
-            EvaluatedGrant { joined, .. } if joined.is_conditional() => format!("{grant} {}", answer(joined)),
-            EvaluatedGrant { .. } => format!("{grant} depends on a pending change"),
-        }
+        let flaw = match evaluated {
+            EvaluatedGrant { in_role: Bounds::NO, .. } => Flaw::Lacks(Permission {
+                object_type: query.resource.object_type.clone(),
+                name: query.permission.clone(),
+            }),
+            EvaluatedGrant { now: Bounds::MAYBE, .. } => Flaw::MayHaveEnded,
+            EvaluatedGrant { joined, .. } if joined.is_conditional() => Flaw::Uncertain(Truth::of(joined)),
+            EvaluatedGrant { .. } => Flaw::Uncertain(Truth::Pending),
+        };
+        Statement::Grant { grant: describe(snapshot, &evaluated.row), flaw: Some(flaw) }
     }));
     (steps, truncated)
 }

@@ -46,6 +46,7 @@ mod scratch;
 #[cfg(any(test, feature = "test-support"))]
 pub mod script;
 mod snapshot;
+mod statement;
 mod subject;
 mod trace;
 mod value;
@@ -74,6 +75,7 @@ pub use snapshot::{
     Edge, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, PREFETCH, QualifierKey, RoleKey, Scored,
     Snapshot,
 };
+pub use statement::{ExplainedGrant, ExplainedStep, Flaw, Statement, Truth};
 pub use trace::{CaveatStep, Step, StepAnswer, StepKind, Traced, trace};
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use portcullis_model::{GrantId, Permission, PermissionPattern, RoleId};
 
 use crate::snapshot::{GrantRow, NodeKey, Snapshot};
+use crate::statement::{ExplainedGrant, Statement};
 use crate::walk::Reached;
 
 /// How a subject obtains a permission through a grant. No chain is longer than the budget's depth.
@@ -72,20 +73,26 @@ fn inheritance<S: Snapshot>(snapshot: &S, permission: &Permission, role: RoleId)
     chain
 }
 
-pub(crate) fn allow_steps(path: &Path, grant: String) -> Vec<String> {
-    let mut steps = Vec::new();
-    steps.extend(path.subjects.windows(2).map(|pair| format!("{} is in {}", pair[0], pair[1])));
-    steps.push(grant);
-    steps.extend(path.roles.windows(2).map(|pair| format!("{} inherits {}", pair[0], pair[1])));
-    steps.extend(path.scopes.windows(2).map(|pair| format!("{} is the parent of {}", pair[0], pair[1])));
-    steps
+pub(crate) fn allow_steps(path: &Path, grant: ExplainedGrant) -> Vec<Statement> {
+    let Path { subjects, roles, scopes, .. } = path;
+    let groups = subjects.windows(2).map(|pair| Statement::In { member: pair[0].clone(), group: pair[1].clone() });
+    let roles = roles.windows(2).map(|pair| Statement::Inherits { role: pair[0].clone(), inherited: pair[1].clone() });
+    let scopes = scopes.windows(2).map(|pair| Statement::Parent { parent: pair[0].clone(), child: pair[1].clone() });
+    groups.chain([Statement::Grant { grant, flaw: None }]).chain(roles).chain(scopes).collect()
 }
 
-pub(crate) fn describe<S: Snapshot>(snapshot: &S, row: &GrantRow) -> String {
-    let grant = snapshot.grant_id(row.handle);
-    let role = snapshot.role_id(row.role);
-    let subject = snapshot.name(row.subject);
-    let scope = snapshot.name(NodeKey::object(row.scope));
-    let until = row.end.map(|end| format!(" until {end}")).unwrap_or_default();
-    format!("grant {grant}: {subject} is {role} on {scope}{until}")
+/// Returns the steps for a chain of groups.
+pub(crate) fn membership_steps<S: Snapshot>(snapshot: &S, chain: &[NodeKey]) -> Vec<Statement> {
+    let link = |pair: &[NodeKey]| Statement::In { member: snapshot.name(pair[0]), group: snapshot.name(pair[1]) };
+    chain.windows(2).map(link).collect()
+}
+
+pub(crate) fn describe<S: Snapshot>(snapshot: &S, row: &GrantRow) -> ExplainedGrant {
+    ExplainedGrant {
+        id: snapshot.grant_id(row.handle),
+        subject: snapshot.name(row.subject),
+        role: snapshot.role_id(row.role),
+        scope: snapshot.name(NodeKey::object(row.scope)),
+        end: row.end,
+    }
 }

@@ -1,10 +1,11 @@
-//! Explains a schema's result in words.
+//! Explains a schema's result.
 //!
 //! The explanation goes downwards from the resource. Each relation and permission appears with its result, indented
 //! below its parent. For a result that holds, only the contributing branches are shown; for one that does not, every
 //! branch tried is shown. Each item is expanded once.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use portcullis_model::Permission;
 use portcullis_schema::Mode;
@@ -13,9 +14,10 @@ use crate::budget::Error;
 use crate::key::RelationKey;
 use crate::members::{List, Members};
 use crate::order::Order;
-use crate::path::{allow_steps, describe, path_over};
+use crate::path::{allow_steps, describe, membership_steps, path_over};
 use crate::program::{Arrow, Expr, ItemKey, Kind};
 use crate::snapshot::{Edge, NodeKey, ObjectKey, Snapshot, UNKNOWN};
+use crate::statement::{ExplainedStep, Statement, Truth};
 use crate::value::Value;
 use crate::walk::{Reached, Targets};
 
@@ -23,9 +25,9 @@ use crate::walk::{Reached, Targets};
 pub(crate) struct Reasons<'m, 'a, 'b, S> {
     members: &'m mut Members<'a, 'b, S>,
     /// The name of the subject.
-    subject: String,
+    subject: Arc<str>,
     max: usize,
-    steps: Vec<String>,
+    steps: Vec<ExplainedStep>,
     explained: BTreeSet<(ObjectKey, ItemKey)>,
 }
 
@@ -33,19 +35,19 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
     /// Returns at most `max` steps, plus one to signal truncation.
     pub(crate) fn explain(
         members: &'m mut Members<'a, 'b, S>,
-        subject: String,
+        subject: Arc<str>,
         object: ObjectKey,
         name: &str,
         item: ItemKey,
         max: usize,
-    ) -> Result<Vec<String>, Error> {
+    ) -> Result<Vec<ExplainedStep>, Error> {
         let mut reasons = Self { members, subject, max, steps: Vec::new(), explained: BTreeSet::new() };
         reasons.item(object, name, item, 0)?;
         Ok(reasons.steps)
     }
 
-    fn say(&mut self, depth: usize, step: &str) {
-        self.steps.push(format!("{:indent$}{step}", "", indent = depth * 2));
+    fn say(&mut self, depth: usize, statement: Statement) {
+        self.steps.push(statement.at(depth));
     }
 
     fn is_full(&self) -> bool {
@@ -54,7 +56,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
 
     fn item(&mut self, object: ObjectKey, name: &str, key: ItemKey, depth: usize) -> Result<(), Error> {
         let value = self.members.item(object, key)?;
-        self.say(depth, &format!("{name} {}", answer(&value)));
+        self.say(depth, Statement::Member { userset: name.into(), truth: Truth::of(&value) });
         if self.is_full() || !self.explained.insert((object, key)) {
             return Ok(());
         }
@@ -74,11 +76,8 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
         // Cached results can let an explanation go deeper than the check did.
         self.members.meter.enter()?;
         match expr {
-            Expr::Nil => self.say(depth, "nil has no subjects"),
-            Expr::Itself => {
-                let itself = format!("self is {}", name.split('#').next().unwrap_or(name));
-                self.say(depth, &itself);
-            }
+            Expr::Nil => self.say(depth, Statement::Nil),
+            Expr::Itself => self.say(depth, Statement::Itself(name.split('#').next().unwrap_or(name).into())),
             Expr::Granted(permission) => self.granted(object, permission, depth)?,
             Expr::Computed(item) => {
                 let relation = self.members.program.item(*item).name;
@@ -107,7 +106,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
                 let [base, taken] = &**operands;
                 self.expr(object, name, base, depth)?;
                 if !self.members.expr_value(object, base)?.is_no() {
-                    self.say(depth, "excluding");
+                    self.say(depth, Statement::Excluding);
                     self.expr(object, name, taken, depth + 1)?;
                 }
             }
@@ -119,10 +118,10 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
     fn granted(&mut self, object: ObjectKey, permission: &Permission, depth: usize) -> Result<(), Error> {
         let rows = self.members.grants(object, permission)?;
         let value = rows.iter().fold(Value::NO, |value, (_, by_grant)| value.or(by_grant.clone()));
-        self.say(depth, &format!("granted {}", answer(&value)));
+        self.say(depth, Statement::Granted(Truth::of(&value)));
         if rows.is_empty() {
-            let Permission { object_type, name } = permission;
-            self.say(depth + 1, &format!("no grant gives {} {object_type}#{name} here", self.subject));
+            let subject = Arc::clone(&self.subject);
+            self.say(depth + 1, Statement::NotGranted { subject, permission: permission.clone() });
             return Ok(());
         }
         let snapshot = self.members.snapshot;
@@ -144,7 +143,7 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
             }
             for step in allow_steps(&path_over(snapshot, permission, &groups, &scopes, &row), describe(snapshot, &row))
             {
-                self.say(depth + 1, &step);
+                self.say(depth + 1, step);
             }
         }
         Ok(())
@@ -164,17 +163,15 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
         let max = if *mode == Mode::Any { self.max } else { usize::MAX };
         let (edges, has_omitted) = self.members.shown(List::Arrow(from, arrow, index), max)?;
         if has_omitted {
-            let step =
-                format!("{} leads to over {max} objects; those that give no access are omitted", snapshot.name(from));
-            self.say(depth, &step);
+            self.say(depth, Statement::ArrowTooWide { from: snapshot.name(from), max });
         }
         for edge in edges {
             if self.is_full() {
                 break;
             }
             let to = snapshot.name(NodeKey::object(edge.node.object));
-            let step = format!("{} leads to {to}{}", snapshot.name(from), self.qualified(&edge));
-            self.say(depth, &step);
+            let step = Statement::Arrow { from: snapshot.name(from), to, qualifier: self.qualified(&edge) };
+            self.say(depth, step);
             self.arrow(edge.node.object, arrow, index + 1, depth + 1)?;
         }
         Ok(())
@@ -189,15 +186,15 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
             if self.is_full() || self.members.is_in(edge.node)?.is_no() {
                 continue;
             }
-            let step = format!("{} has {}{}", snapshot.name(node), snapshot.name(edge.node), self.qualified(&edge));
-            self.say(depth, &step);
+            let qualifier = self.qualified(&edge);
+            let step = Statement::Has { userset: snapshot.name(node), subject: snapshot.name(edge.node), qualifier };
+            self.say(depth, step);
             if edge.node.relation == RelationKey::NONE {
                 continue;
             }
             let way = self.members.path_to(edge.node);
-            for pair in way.windows(2) {
-                let step = format!("{} is in {}", snapshot.name(pair[0]), snapshot.name(pair[1]));
-                self.say(depth + 1, &step);
+            for step in membership_steps(snapshot, &way) {
+                self.say(depth + 1, step);
             }
             let item = self.members.program.item_of(snapshot.type_of(edge.node.object), edge.node.relation);
             if let (true, Some(item)) = (way.is_empty(), item) {
@@ -207,10 +204,10 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
         }
         if value.is_no() {
             let step = match snapshot.subjects_of(node).next() {
-                None => "it has no subjects".to_owned(),
-                Some(_) => format!("none of its subjects is or certainly contains {}", self.subject),
+                None => Statement::NoSubjects,
+                Some(_) => Statement::NotAmong(Arc::clone(&self.subject)),
             };
-            self.say(depth, &step);
+            self.say(depth, step);
         }
         Ok(())
     }
@@ -228,16 +225,5 @@ impl<'m, 'a, 'b, S: Snapshot> Reasons<'m, 'a, 'b, S> {
         let qualifier = edge.qualifier.map(|key| self.members.snapshot.qualifier(key));
         let qualifier = qualifier.map(ToString::to_string).unwrap_or_default();
         if edge.certainty.lower { qualifier } else { format!("{qualifier}, which has a pending change") }
-    }
-}
-
-pub(crate) fn answer(value: &Value) -> String {
-    let names = value.missing.iter().flat_map(|names| names.iter());
-    let names: Vec<&str> = names.map(AsRef::as_ref).collect();
-    match value {
-        _ if value.is_yes() => "holds".to_owned(),
-        _ if value.is_no() => "does not hold".to_owned(),
-        _ if value.is_conditional() => format!("depends on {}", names.join(", ")),
-        _ => "depends on a pending change".to_owned(),
     }
 }

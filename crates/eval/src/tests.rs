@@ -190,5 +190,6 @@ fn a_lock_is_explained_for_an_unknown_subject_that_is_its_own_resource() {
     let query = Query { subject: &subject, permission: &permission, resource: &resource };
     let explained = explain(&memory, query, Some(CLOCK), &Budget::new(&in_time)).unwrap();
     assert_eq!(explained.outcome.bounds, Bounds::NO);
-    assert_eq!(explained.steps, ["lock guests on org:acme#guest until it is removed"]);
+    let steps: Vec<String> = explained.steps.iter().map(ToString::to_string).collect();
+    assert_eq!(steps, ["lock guests on org:acme#guest until it is removed"]);
 }

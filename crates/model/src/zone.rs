@@ -32,6 +32,13 @@ impl TimeZone {
         self.0.to_offset(jiff::Timestamp::from_second(at_seconds).unwrap_or(nearest)).seconds().into()
     }
 
+    /// Returns the time at which the zone's clocks show what those of UTC show at `local`. Of a time that occurs twice, it is
+    /// the first.
+    pub fn instant(self, local: crate::Timestamp) -> Option<crate::Timestamp> {
+        let whole = self.instant_ms(DateTime::from_timestamp_millis(local.0)?.naive_utc())?;
+        Some(crate::Timestamp(whole + local.0.rem_euclid(1_000)))
+    }
+
     /// Returns the latest local time that the zone's clocks have shown. It is ahead of them just after they are set back.
     pub(crate) fn latest_local(self, at_ms: i64) -> Option<NaiveDateTime> {
         let at_seconds = at_ms.div_euclid(1_000);

@@ -58,11 +58,13 @@ pub use read::decide::DecideError;
 pub use read::delegated::{Alternatives, Contact, Reach};
 pub use read::elevation::{Concern, Origin, Reviewer};
 pub use read::export::TenantExport;
+pub use read::hypothetical::HeldAccess;
 pub use read::list::{Listed, Source};
 pub use read::lookup::{
     Access, AccessInterval, Beginning, Cursor, CursorError, CursorKey, Found, Lookback, LookbackError, LookbackQuery,
     Lookup, LookupGuard, LookupQuery, Point, When, Who,
 };
+pub use read::names::FoundNames;
 pub use read::trace::Traced;
 pub use read::view::{Freshness, Served, ServedBy, ViewError};
 pub use shards::{

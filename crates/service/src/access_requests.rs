@@ -1,6 +1,8 @@
 //! `portcullis.v1.AccessRequests`.
 
 mod details;
+pub(crate) mod queue;
+pub(crate) mod shown;
 
 use std::num::NonZeroU64;
 
@@ -11,13 +13,14 @@ use portcullis_machine::{IdempotencyRecordKey, Operation, PLACEHOLDER_ID};
 use portcullis_model::{
     AccessRequest, Close, EntitlementId, Object, RequestFilter, RequestId, RequestState, RoleId, Subject, TenantId,
 };
-use portcullis_node::{Concern, Right, Written};
+use portcullis_node::{Concern, Right, Source, Written};
 use portcullis_wire::{self as wire, v1};
 
 use crate::auth::hide_existence::LOCKED;
 use crate::call::{Call, check_dry_run, position};
 use crate::{Error, Request, Service, credentials, entitlements, error, paging};
 pub(crate) use details::detailed;
+use queue::Selection;
 
 /// The default of `CreateAccessRequestWithKeepAliveRequest.keep_alive`.
 const KEEP_ALIVE: wire::Duration = wire::Duration { seconds: 8, nanos: 0 };
@@ -75,20 +78,8 @@ impl Service {
     ) -> Result<v1::GetAccessRequestResponse, Error> {
         let call = Call::new(self, request).await?;
         let tenant = wire::tenant(&call.message.tenant)?;
-        let id: RequestId = wire::field("id", &call.message.id)?;
-        let sees_all = call.has(&[Right::Read], &tenant).await?;
-        let source = call.source(call.message.consistency.as_ref()).await?;
-        let read = call.node.reads().access_request(&source, &tenant, &id)?;
-        let own = RequestFilter { of: Some(call.admission.actor.person().clone()), ..RequestFilter::default() };
-        let is_reviewer = |request: &AccessRequest| {
-            call.node
-                .reads()
-                .reviewer(&tenant, call.admission.actor.person())
-                .is_ok_and(|reviewer| reviewer.may_read(request))
-        };
-        let found = read.found.filter(|request| sees_all || own.matches(request) || is_reviewer(request));
-        let found = found.ok_or_else(|| missing(&id))?;
-        let position = Some(wire::position(call.node.group_id(), read.revision));
+        let (source, found) = readable(&call, &tenant).await?;
+        let position = Some(wire::position(call.node.group_id(), source.revision()));
         Ok(v1::GetAccessRequestResponse { request: Some(detailed(&call.node, &source, &tenant, &found)?), position })
     }
 
@@ -99,25 +90,13 @@ impl Service {
         let call = Call::new(self, request).await?;
         let message = &call.message;
         let tenant = wire::tenant(&message.tenant)?;
-        let state = wire::wanted_state(message.state)?;
-        let only_own = message.mine || !message.to_review && !call.has(&[Right::Read], &tenant).await?;
-        let who = call.admission.actor.person();
-        let filter = RequestFilter {
-            entitlement: wire::optional("entitlement", &message.entitlement)?,
-            of: only_own.then(|| who.clone()),
-            open: message.to_review || state == Some(v1::access_request::State::Pending),
-        };
+        let selection = Selection::parse(&call, &tenant).await?;
         let flags = format!("{} {} {}", message.state, message.mine, message.to_review);
         let list = paging::list("access-requests", &[tenant.as_str(), &message.entitlement, &flags]);
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         call.require_tenant(&source, &tenant).await?;
-        let reviewer = message.to_review.then(|| call.node.reads().reviewer(&tenant, who)).transpose()?;
-        let is_selected =
-            |request: &AccessRequest| state.is_none_or(|state| wire::wire_access_request(request).state() == state);
-        let selection = (&filter, reviewer.as_ref());
-        let read =
-            call.node.reads().access_requests(&source, &tenant, selection, &is_selected, after.as_deref(), max)?;
+        let (requests, next) = selection.read(&call, &source, &tenant, after.as_deref(), max)?;
         let show = |request: &AccessRequest| {
             if message.to_review {
                 detailed(&call.node, &source, &tenant, request)
@@ -126,9 +105,9 @@ impl Service {
             }
         };
         Ok(v1::ListAccessRequestsResponse {
-            requests: read.found.items.iter().map(show).collect::<Result<_, _>>()?,
-            next_page_token: paging::token(&call, &list, read.found.next.as_deref()),
-            position: Some(wire::position(call.node.group_id(), read.revision)),
+            requests: requests.iter().map(show).collect::<Result<_, _>>()?,
+            next_page_token: paging::token(&call, &list, next.as_deref()),
+            position: Some(wire::position(call.node.group_id(), source.revision())),
         })
     }
 
@@ -136,29 +115,8 @@ impl Service {
         &self,
         request: Request<v1::ReviewAccessRequestRequest>,
     ) -> Result<v1::ReviewAccessRequestResponse, Error> {
-        let call = Call::new(self, request).await?;
-        let tenant = wire::tenant(&call.message.tenant)?;
-        let id: RequestId = wire::field("id", &call.message.id)?;
-        let verdict = wire::verdict(call.message.verdict)?;
-        let shorter_ms = wire::optional_ms("duration", call.message.duration.as_ref())?;
-        let source = call.source(None).await?;
-        let found = call.node.reads().access_request(&source, &tenant, &id)?.found;
-        let AccessRequest { id, beneficiary, role, scope, reviews, entitlement, modified, .. } =
-            found.ok_or_else(|| missing(&id))?;
-        let is_strict = call.node.reads().is_strict(&source, &tenant, &entitlement)?;
-        let renews = call.node.reads().renewed_by(&source, &tenant, &id)?;
-        let review = ReviewRequest { request: id, beneficiary, role, scope, verdict, shorter_ms };
-        let step = match renews {
-            None => review.proposal(),
-            Some(grant) => Box::new(ReviewRenewal { review, grant }).proposal(),
-        };
-        let written = call.write(tenant.clone(), call.message.options.as_ref(), step).await?;
-        let usable_for = usable_for(&call.with(()), &tenant, &written).await;
-        // A retry is answered with the first outcome, which may be older than the reviews that were read.
-        let is_newer = modified < written.outcome.modified;
-        let warnings = if is_strict && is_newer { details::discarded(&reviews, &written.outcome) } else { Vec::new() };
-        let (request, position) = decided(&call, &written);
-        Ok(v1::ReviewAccessRequestResponse { request, position, usable_for, warnings })
+        let (call, message) = Call::new(self, request).await?.split();
+        review(&call, &message).await
     }
 
     pub async fn retract_review(
@@ -209,6 +167,55 @@ impl Service {
         let request = if call.may_see(&tenant, &id).await { request } else { request.map(state_only) };
         Ok(v1::CancelAccessRequestResponse { request, position })
     }
+}
+
+/// Reads a request that the caller may see, and returns it with its source.
+async fn readable(
+    call: &Call<v1::GetAccessRequestRequest>,
+    tenant: &TenantId,
+) -> Result<(Source, AccessRequest), Error> {
+    let id: RequestId = wire::field("id", &call.message.id)?;
+    let sees_all = call.has(&[Right::Read], tenant).await?;
+    let source = call.source(call.message.consistency.as_ref()).await?;
+    let found = call.node.reads().access_request(&source, tenant, &id)?.found;
+    let who = call.admission.actor.person();
+    let own = RequestFilter { of: Some(who.clone()), ..RequestFilter::default() };
+    let is_reviewer = |request: &AccessRequest| {
+        call.node.reads().reviewer(tenant, who).is_ok_and(|reviewer| reviewer.may_read(request))
+    };
+    let found = found.filter(|request| sees_all || own.matches(request) || is_reviewer(request));
+    Ok((source, found.ok_or_else(|| missing(&id))?))
+}
+
+async fn review(
+    call: &Call<()>,
+    message: &v1::ReviewAccessRequestRequest,
+) -> Result<v1::ReviewAccessRequestResponse, Error> {
+    let tenant = wire::tenant(&message.tenant)?;
+    let id: RequestId = wire::field("id", &message.id)?;
+    let verdict = wire::verdict(message.verdict)?;
+    let shorter_ms = wire::optional_ms("duration", message.duration.as_ref())?;
+    let source = call.source(None).await?;
+    let found = call.node.reads().access_request(&source, &tenant, &id)?.found;
+    let AccessRequest { id, beneficiary, role, scope, reviews, entitlement, modified, duration_ms, .. } =
+        found.ok_or_else(|| missing(&id))?;
+    let is_strict = call.node.reads().is_strict(&source, &tenant, &entitlement)?;
+    let renews = call.node.reads().renewed_by(&source, &tenant, &id)?;
+    let review = ReviewRequest { request: id, beneficiary, role, scope, verdict, shorter_ms };
+    let step = match renews {
+        None => review.proposal(),
+        Some(grant) => Box::new(ReviewRenewal { review, grant }).proposal(),
+    };
+    let written = call.write(tenant.clone(), message.options.as_ref(), step).await?;
+    let usable_for = usable_for(call, &tenant, &written).await;
+    // A retry is answered with the first outcome, which may be older than the reviews that were read.
+    let is_newer = modified < written.outcome.modified;
+    let mut warnings = if is_strict && is_newer { details::discarded(&reviews, &written.outcome) } else { Vec::new() };
+    if let Some(problem) = details::not_shorter(shorter_ms, duration_ms) {
+        warnings.push(format!("{problem}, so it limits only renewals"));
+    }
+    let (request, position) = decided(call, &written);
+    Ok(v1::ReviewAccessRequestResponse { request, position, usable_for, warnings })
 }
 
 /// Creates an access request, or previews it if `validate_only` is set.

@@ -1,5 +1,7 @@
 //! `portcullis.v1.AccessReviews`.
 
+pub(crate) mod sheet;
+
 use std::collections::BTreeSet;
 
 use portcullis_machine::elevation::access_review::{CreateReview, DecideReview, Due, EndReview, Refusal, ReviewEnd};
@@ -39,10 +41,7 @@ impl Service {
         let (max, after) = paging::parse(&list, message.page_size, &message.page_token)?;
         let source = call.source(message.consistency.as_ref()).await?;
         let read = call.node.reads().access_review(&source, &tenant, &id)?;
-        let review = read.found.ok_or_else(|| {
-            let problem = format!("access review `{id}` does not exist: see `access-review list`");
-            error::not_found("ACCESS_REVIEW_NOT_FOUND", problem)
-        })?;
+        let review = read.found.ok_or_else(|| missing(&id))?;
         let page = call.node.reads().reviewed_grants(&source, &tenant, &id, after.as_deref(), max)?;
         let (items, grants): (Vec<_>, Vec<_>) = page.items.into_iter().unzip();
         let grants = grants::shown(&call, &source, &tenant, &grants).await?;
@@ -71,7 +70,10 @@ impl Service {
         let certifies = message.to_review.then(|| call.node.reads().certifies(&tenant, person)).transpose()?;
         let is_selected = |review: &AccessReview| {
             state.is_none_or(|state| wire::wire_access_review(review).state() == state)
-                && certifies.as_ref().is_none_or(|certifies| certifies(review))
+                && certifies.as_ref().is_none_or(|certifies| {
+                    // A review that cannot be examined stays listed, and reading it reports the error.
+                    certifies(review) && sheet::has_work(&call, &source, &tenant, &review.id).unwrap_or(true)
+                })
         };
         let read = call.node.reads().access_reviews(&source, &tenant, &is_selected, after.as_deref(), max)?;
         Ok(v1::ListAccessReviewsResponse {
@@ -175,6 +177,13 @@ async fn check_token_groups<T>(call: &Call<T>, tenant: &TenantId, grants: &BTree
         let own = Refusal::OwnGrant { who: caller.clone(), grant: grant.clone() };
         Err(error::refused(&elevation::Refusal::from(own).into()))
     })
+}
+
+fn missing(id: &AccessReviewId) -> Error {
+    error::not_found(
+        "ACCESS_REVIEW_NOT_FOUND",
+        format!("access review `{id}` does not exist: see `access-review list`"),
+    )
 }
 
 fn end(id: &str, how: ReviewEnd) -> Result<EndReview, Error> {

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use portcullis_eval::ExplainedStep;
 use portcullis_model::{Contextual, PermissionName, TenantId};
-use portcullis_node::{self as node, Answer, CheckError, CheckQuery, Node, Pair, Served, ServedBy};
+use portcullis_node::{self as node, Answer, CheckError, CheckQuery, ExplainedDecision, Node, Pair, Served, ServedBy};
 use portcullis_wire::v1::{self, Decision};
 use portcullis_wire::{self as wire, FieldError};
 
@@ -115,24 +116,43 @@ async fn explain(
     call: Call<v1::ExplainRequest>,
     contextual: Contextual,
 ) -> Result<Guarded<v1::ExplainResponse>, Error> {
+    Ok(explain_in_steps(&call, contextual).await?.map(|(response, _)| response))
+}
+
+/// Returns the explanation of a check, and its steps as values.
+pub(crate) async fn explain_in_steps(
+    call: &Call<v1::ExplainRequest>,
+    contextual: Contextual,
+) -> Result<Guarded<(v1::ExplainResponse, Vec<ExplainedStep>)>, Error> {
     let tenant = wire::tenant(&call.message.tenant)?;
     let question = CheckQuery { contextual, ..question(call.message.item.as_ref())? };
     let freshness = call::freshness(call.message.consistency.as_ref())?;
     let why = call.node.checks().explain(freshness, &tenant, &question, call.deadline).await;
-    let (mut why, served) = why.map_err(|error| call.record_failure(error::decide(&error)))?;
+    let (why, served) = why.map_err(|error| call.record_failure(error::decide(&error)))?;
     call.confirm_rights_at(served.view.revision).await?;
-    why.truncated |= size::truncate(&mut why.steps, size::PART_BYTES_MAX) > 0;
-    let response = v1::ExplainResponse {
+    let evaluation =
+        v1::Evaluation { lease: Some(lease_used(&call.node, &served)), ..evaluation(call.basis(&tenant, &served)) };
+    let response = v1::ExplainResponse { evaluation: Some(evaluation), ..explanation(&why) };
+    Ok(call.record_and_guard((response, why.steps), tenant, question, why.answer, served))
+}
+
+/// Converts an explanation to its wire form, without the evaluation.
+pub(crate) fn explanation(why: &ExplainedDecision) -> v1::ExplainResponse {
+    let (steps, is_cut) = step_texts(&why.steps);
+    v1::ExplainResponse {
         decision: decision(&why.answer).into(),
-        evaluation: Some(v1::Evaluation {
-            lease: Some(lease_used(&call.node, &served)),
-            ..evaluation(call.basis(&tenant, &served))
-        }),
-        steps: why.steps,
-        truncated: why.truncated,
+        evaluation: None,
+        steps,
+        truncated: why.truncated || is_cut,
         missing: missing(&why.answer),
-    };
-    Ok(call.record_and_guard(response, tenant, question, why.answer, served))
+    }
+}
+
+/// Returns the text of the steps that fit in a message, and whether any do not.
+pub(crate) fn step_texts(steps: &[ExplainedStep]) -> (Vec<String>, bool) {
+    let mut texts: Vec<String> = steps.iter().map(ToString::to_string).collect();
+    let is_cut = size::truncate(&mut texts, size::PART_BYTES_MAX) > 0;
+    (texts, is_cut)
 }
 
 async fn batch(

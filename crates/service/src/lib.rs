@@ -29,6 +29,7 @@ mod cluster;
 mod credentials;
 mod deactivations;
 mod entitlements;
+mod explanations;
 mod external_subjects;
 mod gateway;
 mod grants;
@@ -47,6 +48,7 @@ mod separations;
 mod sessions;
 mod shards;
 mod signals;
+mod subjects;
 mod targets;
 mod tenant_export;
 mod tenants;
@@ -59,6 +61,9 @@ use portcullis_decisions::Log;
 use portcullis_node::Node;
 use portcullis_pki::tls::Credentials;
 
+pub use access_requests::queue::{Obstacle, RequestOrder, RequestPage, RequestStanding};
+pub use access_requests::shown::permissions_digest;
+pub use access_reviews::sheet::{ReviewRow, ReviewSheet};
 pub use audit::tls_migration::{TlsMigrationError, complete_tls_migration};
 pub use auth::gateway_users::UserCredential;
 pub use auth::required_permissions::{RequiresPermissions, TENANT_HEADER};
@@ -72,21 +77,26 @@ pub use check::delegated::DelegatedCheck;
 pub use check::denials::{Denials, Denied};
 pub use cluster::join_tokens::hosts;
 pub use error::{Code, Error};
+pub use explanations::Explained;
 pub use gateway::{CheckRouteRequest, Forwarded, PREFLIGHT_HEADERS, Rejection, SUBJECT_HEADER, is_override};
 pub use lookup::ActiveLookup;
+pub use lookup::provenance::{GrantSource, PastAccess};
 pub use portcullis_call::Guarded;
 pub use portcullis_call::routing::Redirect;
+pub use portcullis_eval::{ExplainedGrant, ExplainedStep, Flaw, Statement, Truth};
 pub use portcullis_node::{
     Alternatives, Answer, Beginning, ChangeKind, CheckError, CheckQuery, Commit, Contact, Contextual, Cursor,
-    CursorError, CursorKey, Decision, Found, Freshness, LookupQuery, Reach, WatchEvent, WatchFilter, Watched, Who,
+    CursorError, CursorKey, Decision, Found, FoundNames, Freshness, HeldAccess, LookupQuery, Reach, WatchEvent,
+    WatchFilter, Watched, Who,
 };
 pub use relationships::Transaction;
 pub use relationships::reading::{Cursors, ReadStart, Reading};
 pub use request::{Request, Stream, Streamed};
 pub use scim::{SCIM_TYPE, ScimOperation, ScimRequest, ScimResponse};
-pub use sessions::SessionUser;
+pub use sessions::{SessionId, SessionUser};
 pub use shards::routing::{Home, Router};
 pub use signals::{SIGNAL_ERROR, SignalRequest};
+pub use subjects::Groups;
 pub use tenant_export::RECORD_BYTES_MAX;
 pub use tenant_export::format::from_line as parse_record;
 pub use tenant_export::json::RecordError;

@@ -2,6 +2,7 @@
 
 mod each;
 pub(crate) mod lookback;
+pub(crate) mod provenance;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

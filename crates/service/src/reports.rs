@@ -3,7 +3,7 @@
 //! A report is assembled from ordinary reads of one revision, each authorized as the caller. It is computed once its stream is
 //! polled, so that a long report does not look like a node that fails to respond.
 
-mod access;
+pub(crate) mod access;
 mod orphans;
 mod snapshot;
 mod unused;

@@ -91,8 +91,8 @@ settings! {
     /// Host name under which the HTTP APIs are served, besides `localhost` and IP addresses. Repeatable. By default, a node that
     /// authenticates callers accepts any name, and any other node serves these APIs only if it listens on loopback.
     http_api_host(value_name = "NAME"): Vec<String> => Vec<String> = host_names;
-    /// Address at which users open the console, such as `https://portcullis.example.com`, for the links in webhook events. By
-    /// default, the leader's own HTTP listener.
+    /// Address at which users open the console, such as `https://portcullis.example.com`, for the links in webhook events. It
+    /// may have the path under which a proxy serves the console. By default, the leader's own HTTP listener.
     console_url(value_name = "URL"): String => Option<String> = console_url;
     /// Host at which other machines reach this node, if different from the listen addresses. In `HOST:PORT`, the port is
     /// the one for clients.
@@ -401,15 +401,20 @@ fn rules(given: Option<String>) -> anyhow::Result<Rules> {
     Ok(given.map_or_else(|| Ok(Rules::default()), |text| text.parse())?)
 }
 
-/// Parses the setting into an origin. The console's own address, which ends in `/ui/`, is accepted too.
+/// Parses the setting into an origin and a path prefix. The console's own address, which ends in `/ui/`, is accepted too.
 fn console_url(given: Option<String>) -> anyhow::Result<Option<String>> {
     let Some(given) = given else { return Ok(None) };
     let (scheme, rest) = given.split_once("://").unwrap_or_default();
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
     let is_host =
         !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte));
-    if !matches!(scheme, "http" | "https") || !is_host || !matches!(path, "" | "ui" | "ui/") {
-        bail!("`{given}` is not the address of a console: give `https://HOST` or `https://HOST:PORT`");
+    let path = format!("/{path}");
+    let path = path.strip_suffix('/').unwrap_or(&path);
+    let prefix = path.strip_suffix("/ui").unwrap_or(path);
+    if !matches!(scheme, "http" | "https") || !is_host || !portcullis_model::is_path_prefix(prefix) {
+        bail!(
+            "`{given}` is not the address of a console: give `https://HOST`, `https://HOST:PORT` or `https://HOST/PATH`"
+        );
     }
-    Ok(Some(format!("{scheme}://{host}")))
+    Ok(Some(format!("{scheme}://{host}{prefix}")))
 }

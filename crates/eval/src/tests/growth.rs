@@ -146,7 +146,7 @@ fn explanations_and_traces_of_a_wide_list_show_the_row_that_matters() {
     let ((permission, resource), subject) = (shop(), "user:u999".parse().unwrap());
     let (query, budget) = (Query { subject: &subject, permission: &permission, resource: &resource }, budget(200));
     let steps = explain(&memory, query, NOW, &budget).unwrap().steps;
-    assert!(steps.iter().any(|step| step.ends_with("assignment:a999#holder has user:u999")), "{steps:?}");
+    assert!(steps.iter().any(|step| step.to_string().ends_with("assignment:a999#holder has user:u999")), "{steps:?}");
     let traced = trace(&memory, query, NOW, &budget).unwrap();
     assert!(traced.truncated && traced.step.steps.iter().map(|step| &*step.object).eq(["assignment:a999"]));
 }

@@ -67,7 +67,7 @@ fn explanations_and_traces_stop_at_the_nesting_limit() {
     }
     let explained = ask("both", |query| explain(&memory, query, Some(CLOCK), &Budget::new(&in_time))).unwrap();
     assert_eq!((explained.outcome.bounds, explained.truncated), (Bounds::NO, true));
-    assert!(explained.steps[0].contains("nested more than 500 levels"), "{explained:?}");
+    assert!(explained.steps[0].to_string().contains("nested more than 500 levels"), "{explained:?}");
     assert_eq!(ask("traced", |query| trace(&memory, query, Some(CLOCK), &Budget::new(&in_time)).map(drop)), too_deep);
 }
 

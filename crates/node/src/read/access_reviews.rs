@@ -67,6 +67,16 @@ impl Reads<'_> {
             .map_err(|error| ViewError::failed(&error))
     }
 
+    /// Returns, for each grant, whether a subject with these groups in its token may benefit from it. Blocks on disk I/O.
+    pub fn own_grants(
+        self,
+        tenant: &TenantId,
+        holder: (&Object, &[Object]),
+        grants: &[Grant],
+    ) -> Result<Vec<bool>, ViewError> {
+        self.node.reader.own_grants(tenant, self.node.wall(), holder, grants).map_err(|error| ViewError::failed(&error))
+    }
+
     /// Returns a predicate that matches open reviews with undecided grants that `who` can currently decide.
     pub fn certifies(
         self,

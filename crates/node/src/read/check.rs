@@ -111,8 +111,7 @@ pub struct Permissions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExplainedDecision {
     pub answer: Answer,
-    /// The evaluation steps, as text.
-    pub steps: Vec<String>,
+    pub steps: Vec<eval::ExplainedStep>,
     pub truncated: bool,
 }
 

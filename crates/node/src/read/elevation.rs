@@ -288,7 +288,8 @@ impl Reads<'_> {
         self.node.reader.preview(tenant, by, self.node.wall(), request).map_err(|error| ViewError::failed(&error))
     }
 
-    pub(crate) fn memberships(self, tenant: &TenantId, who: &Object) -> Result<Memberships, ViewError> {
+    /// Returns `who`, the wildcard of its type and the groups that it is certainly in, using the latest state.
+    pub fn memberships(self, tenant: &TenantId, who: &Object) -> Result<Memberships, ViewError> {
         self.node.reader.memberships(tenant, who, self.node.wall()).map_err(|error| ViewError::failed(&error))
     }
 }
@@ -300,7 +301,7 @@ impl Reviewer {
     }
 
     /// Returns whether a request awaits this reviewer.
-    fn is_awaited_by(&self, request: &AccessRequest) -> bool {
+    pub fn is_awaited_by(&self, request: &AccessRequest) -> bool {
         if self.is_deactivated || has_part_in(request, &self.who) {
             return false;
         }

@@ -34,9 +34,21 @@ pub(crate) struct Renew {
 pub(crate) async fn renew(client: &Client, output: Output, Renew { own_grant, duration }: Renew) -> anyhow::Result<()> {
     let (tenant, id, options) = parts(own_grant);
     let duration = duration.map(wire_duration).transpose()?;
+    // Only the warning needs this, and a caller may renew a grant that it cannot read.
+    let read = v1::GetGrantRequest { tenant: tenant.clone(), id: id.clone(), consistency: None };
+    let end = |grant: &v1::Grant| grant.agreed_end.or(grant.end);
+    let earlier_end = client.get_grant(read).await.ok().and_then(|answer| end(&answer.grant?));
     let answer = client.renew_grant(v1::RenewGrantRequest { tenant, id, options, duration }).await?;
     match &answer.request {
-        None => print(output, answer.grant),
+        None => {
+            let is_unchanged = earlier_end.is_some() && answer.grant.as_ref().and_then(end) == earlier_end;
+            print(output, answer.grant);
+            if is_unchanged {
+                output::warnings(&[
+                    "the end did not move: a renewal counts from now, and never shortens a grant".to_owned()
+                ]);
+            }
+        }
         Some(request) => output::one(output, request, |request| {
             let until = answer.grant.as_ref().and_then(|grant| grant.end.as_ref()).map(time).unwrap_or_default();
             format!(

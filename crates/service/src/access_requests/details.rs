@@ -70,3 +70,14 @@ pub(super) fn discarded(before: &[Review], after: &AccessRequest) -> Vec<String>
     };
     gone.map(warning).collect()
 }
+
+/// Describes a reviewer's duration that is longer than the one it was meant to shorten.
+pub(super) fn not_shorter(given_ms: Option<u64>, requested_ms: u64) -> Option<String> {
+    let text = |ms| humantime::format_duration(std::time::Duration::from_millis(ms));
+    let given_ms = given_ms.filter(|given_ms| *given_ms > requested_ms)?;
+    Some(format!(
+        "{} is longer than the {} of the request, which a review cannot extend",
+        text(given_ms),
+        text(requested_ms)
+    ))
+}

@@ -10,6 +10,7 @@ use portcullis_node::{Access, AccessInterval, Lookback, LookbackQuery, Point, Wh
 use portcullis_wire::{self as wire, Freshness, v1};
 
 use crate::auth::Handle;
+use crate::authorization::step_texts;
 use crate::call::Call;
 use crate::lookup::{names, subject_kind};
 use crate::{Code, Error, Stream, error, size};
@@ -17,6 +18,18 @@ use crate::{Code, Error, Stream, error, size};
 pub(crate) async fn past_subjects(
     call: Call<v1::LookupPastSubjectsRequest>,
 ) -> Result<Stream<v1::LookupPastSubjectsResponse>, Error> {
+    let group = call.node.group_id();
+    let parts = move |intervals: Vec<AccessInterval>| {
+        let parts = size::split(intervals.iter().map(|interval| past_subject(group, interval)).collect());
+        stream::iter(parts).map(|subjects| Ok::<_, Error>(v1::LookupPastSubjectsResponse { subjects }))
+    };
+    Ok(intervals(&call).await?.map_ok(parts).try_flatten().boxed())
+}
+
+/// Returns the access intervals in batches, ordered by their end.
+pub(super) async fn intervals(
+    call: &Call<v1::LookupPastSubjectsRequest>,
+) -> Result<Stream<Vec<AccessInterval>>, Error> {
     let message = &call.message;
     let tenant = wire::tenant(&message.tenant)?;
     let kind = (!message.subject_type.is_empty()).then(|| subject_kind(&message.subject_type));
@@ -38,13 +51,9 @@ pub(crate) async fn past_subjects(
         if let Some(unknown) = unknown.filter(|_| found.is_none()) {
             return Err(unknown);
         }
-        let subject = |interval| past_subject(node.group_id(), interval);
-        let parts = found.map(|intervals| size::split(intervals.into_iter().map(subject).collect()));
-        Ok::<_, Error>(parts.map(|parts| (parts, (node, lookback, None))))
+        Ok::<_, Error>(found.map(|intervals| (intervals, (node, lookback, None))))
     };
-    let response = |subjects| Ok::<_, Error>(v1::LookupPastSubjectsResponse { subjects });
-    let parts = stream::try_unfold((call.node.clone(), lookback, unknown), next);
-    Ok(parts.map_ok(move |parts| stream::iter(parts).map(response)).try_flatten().boxed())
+    Ok(stream::try_unfold((call.node.clone(), lookback, unknown), next).boxed())
 }
 
 /// Returns the error for a subject type or relation that the tenant's schema lacks.
@@ -70,24 +79,27 @@ fn when(field: &str, consistency: Option<&v1::Consistency>) -> Result<When, Erro
     }
 }
 
-fn past_subject(group: GroupId, AccessInterval { subject, access, since, until }: AccessInterval) -> v1::PastSubject {
+pub(super) fn past_subject(
+    group: GroupId,
+    AccessInterval { subject, access, since, until }: &AccessInterval,
+) -> v1::PastSubject {
     let found = |subject: &Subject, missing: &BTreeSet<Arc<str>>| v1::FoundSubject {
         subject: subject.to_string(),
         missing: names(missing.iter()),
         excluded: Vec::new(),
     };
-    let Access { missing, excluded, mut steps, mut truncated } = access;
-    truncated |= size::truncate(&mut steps, size::PART_BYTES_MAX) > 0;
+    let Access { missing, excluded, steps, truncated } = access;
+    let (steps, is_cut) = step_texts(steps);
     let excluded = excluded.iter().map(|(subject, missing)| found(subject, missing)).collect();
     let wire_point = |point: Point| v1::Moment {
         time: Some(wire::wire_timestamp(point.time)),
         position: Some(wire::position(group, point.revision)),
     };
     v1::PastSubject {
-        subject: Some(v1::FoundSubject { excluded, ..found(&subject, &missing) }),
+        subject: Some(v1::FoundSubject { excluded, ..found(subject, missing) }),
         since: since.map(wire_point),
         until: until.map(wire_point),
         steps,
-        truncated,
+        truncated: *truncated || is_cut,
     }
 }

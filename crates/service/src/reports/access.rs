@@ -90,12 +90,12 @@ async fn subjects(then: Arc<TenantSnapshot>, resource: String, permission: Strin
     Ok(responses.boxed())
 }
 
-fn shown(permission: &str) -> String {
+pub(crate) fn shown(permission: &str) -> String {
     if permission == UNNAMED { EVERYTHING } else { permission }.to_owned()
 }
 
 /// Returns the permissions of each type, from the schema and from roles.
-fn permissions(schema: Option<&Schema>, roles: &[v1::Role]) -> BTreeMap<String, BTreeSet<String>> {
+pub(crate) fn permissions(schema: Option<&Schema>, roles: &[v1::Role]) -> BTreeMap<String, BTreeSet<String>> {
     let mut of_types: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for definition in schema.iter().flat_map(|schema| schema.definitions()) {
         let names = definition.permissions().iter().map(|permission| permission.name.to_string());

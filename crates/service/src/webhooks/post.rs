@@ -48,7 +48,7 @@ impl Webhooks {
         Self { sender: Sender::with_proxy(allowed, proxy), attempts_max, console_url: None }
     }
 
-    /// Makes events about access requests link to the console at this origin.
+    /// Makes events about access requests link to the console at this address, which lacks the final `/ui/`.
     pub fn linking_to(self, console_url: Option<&str>) -> Self {
         Self { console_url: console_url.map(Arc::from), ..self }
     }
@@ -82,6 +82,10 @@ struct OutgoingEvent<'a> {
 }
 
 impl EventSender {
+    pub(crate) fn console_url(&self) -> Option<&str> {
+        self.webhooks.console_url.as_deref()
+    }
+
     /// Creates a sender. `credentials` hold the cluster key, with which webhook secrets are encrypted.
     pub fn new(node: &Arc<Node>, webhooks: Webhooks, credentials: Option<Credentials>) -> Self {
         Self { node: Arc::downgrade(node), shard: node.group_id(), webhooks, credentials }

@@ -214,6 +214,12 @@ impl TenantIndex {
         }
     }
 
+    /// Removes every lock and deactivation. Their names stay interned.
+    pub(crate) fn clear_locks(&mut self) {
+        self.locks = Locks::default();
+        self.deactivations = Deactivations::default();
+    }
+
     pub(crate) fn put_risk(&mut self, risk: &Risk) {
         self.risks.insert(risk.subject.clone(), risk.score);
     }

@@ -13,6 +13,7 @@ use portcullis_model::{
     Actor, Clock, ClusterId, Entitlement, Grant, GrantState, NodeId, Object, Reason, Region, Revision, TenantId,
     Timestamp, Trust,
 };
+use portcullis_schema::Schema;
 
 use super::compaction::{self, CompactionRange};
 use super::db_snapshot::DbSnapshot;
@@ -28,7 +29,7 @@ use super::tables::cluster::{CHANGE, HISTORY_RETENTION_S, LEADER_PREFERENCE};
 use super::tables::entitlements::ENTITLEMENT;
 use super::tables::grants::{END_DUE, START_DUE};
 use super::tables::update;
-use crate::resident::Resident;
+use crate::resident::{Resident, TenantIndex};
 use crate::stats::Stats;
 
 /// An immutable published version of the data that checks read.
@@ -70,6 +71,25 @@ impl View {
         let mut resident = self.resident.clone();
         effects.into_iter().for_each(|effect| update(&mut resident, effect));
         Some(Self::in_memory(resident, revision))
+    }
+
+    /// Returns this version as it would be if the tenant had another schema. The schema must allow the stored relationships.
+    pub fn with_schema(&self, tenant: &TenantId, schema: &Schema) -> Self {
+        self.supposing(tenant, |resident| resident.put_schema(tenant, schema))
+    }
+
+    /// Returns this version as it would be without the tenant's locks and deactivations.
+    pub fn without_locks(&self, tenant: &TenantId) -> Self {
+        self.supposing(tenant, |resident| resident.change(tenant, TenantIndex::clear_locks))
+    }
+
+    /// INVARIANT: the result keeps the revision but not its contents, so it must not reach a cache that is keyed by revisions.
+    fn supposing(&self, tenant: &TenantId, change: impl FnOnce(&mut Resident)) -> Self {
+        let mut resident = self.resident.clone();
+        if resident.tenant(tenant).is_some() {
+            change(&mut resident);
+        }
+        Self { resident, revision: self.revision, snapshot: self.snapshot.clone(), earlier: self.earlier.clone() }
     }
 
     /// A tenant, unless this shard does not own it or its import is incomplete. Every evaluation gets its data here.
@@ -292,6 +312,17 @@ impl Reader {
         grants: &'a std::collections::BTreeSet<portcullis_model::GrantId>,
     ) -> Read<Option<&'a portcullis_model::GrantId>> {
         elevation::access_review::granted_through_token(&**self.reads(), tenant, clock, holder, grants)
+    }
+
+    /// Returns, for each grant, whether a subject with these groups in its token may benefit from it.
+    pub fn own_grants(
+        &self,
+        tenant: &TenantId,
+        clock: Clock,
+        holder: (&Object, &[Object]),
+        grants: &[Grant],
+    ) -> Read<Vec<bool>> {
+        elevation::access_review::own_grants(&**self.reads(), tenant, clock, holder, grants)
     }
 
     /// Returns what a command would answer now, without applying it. Blocks on disk I/O.

@@ -76,6 +76,14 @@ impl<'n> Auth<'n> {
         holders(request, &admission.actor).map(condition).collect()
     }
 
+    /// Returns a not-before time, from the state that admitted a caller. Without one, it is from the latest state of this node.
+    pub fn not_before(self, admission: Option<&Admission>, subject: &Object) -> Option<Timestamp> {
+        match admission.and_then(|admission| admission.decided.as_ref()) {
+            Some(decided) => ReadContext::served(&decided.served).not_before(subject),
+            None => self.node.reader.view().resident.not_before(subject),
+        }
+    }
+
     /// Fails if a console session that began at `began` has ended although its credential is valid: the user has a later
     /// not-before time, or is locked or deactivated in `tenant` and not exempt.
     pub fn check_session(

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use portcullis_eval::ExplainedStep;
 use portcullis_model::{Revision, Subject, Timestamp};
 
 /// A point in history: a change, or an expiry after that change.
@@ -22,7 +23,7 @@ pub struct Access {
     /// For a wildcard, the excluded subjects with their missing parameters, sorted.
     pub excluded: Vec<(Subject, BTreeSet<Arc<str>>)>,
     /// The path, as explanation steps.
-    pub steps: Vec<String>,
+    pub steps: Vec<ExplainedStep>,
     pub truncated: bool,
 }
 
@@ -71,6 +72,8 @@ impl OpenIntervals {
 
 #[cfg(test)]
 mod tests {
+    use portcullis_eval::Statement;
+
     use super::*;
 
     /// Maps the holders at each point, as `user:alice=path`, to intervals, as `user:alice 1-3 path`.
@@ -82,7 +85,8 @@ mod tests {
         let holders = |text: &str| {
             let one = |word: &str| {
                 let (subject, step) = word.split_once('=').unwrap();
-                (subject.parse().unwrap(), Access { steps: vec![step.to_owned()], ..Access::default() })
+                let step = ExplainedStep { depth: 0, statement: Statement::Itself(step.into()) };
+                (subject.parse().unwrap(), Access { steps: vec![step], ..Access::default() })
             };
             text.split_whitespace().map(one).collect()
         };
@@ -97,7 +101,7 @@ mod tests {
                 interval.subject,
                 point(interval.since),
                 point(interval.until),
-                interval.access.steps.join(", ")
+                interval.access.steps[0].to_string().trim_start_matches("self is ")
             )
         };
         all.into_iter().map(render).collect()

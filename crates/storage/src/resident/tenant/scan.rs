@@ -1,4 +1,4 @@
-//! Searches all relationships in memory, for the filters that no index on disk answers.
+//! Searches all relationships or names in memory, for the filters that no index on disk answers.
 
 use std::collections::HashMap;
 
@@ -8,6 +8,7 @@ use portcullis_model::{RelationName, Relationship, SubjectFilter, Tuple, TupleFi
 
 use super::TenantIndex;
 use crate::resident::links::{Row, Side};
+use crate::resident::names::WILDCARD;
 
 /// A relationship without its IDs: the resource's type and relation, the subject's, and whether it is a wildcard.
 type Shape = (TypeKey, RelationKey, TypeKey, RelationKey, bool);
@@ -65,6 +66,18 @@ impl TenantIndex {
         }
         found.retain(|(_, id)| filter.resource_prefix.as_ref().is_none_or(|prefix| id.starts_with(prefix.as_str())));
         found
+    }
+
+    /// Returns the type and ID of each object that a relationship in memory, an active grant, a lock, a deactivation or a risk
+    /// score names, in unspecified order and possibly repeated.
+    pub fn named_objects(&self) -> impl Iterator<Item = (&str, &str)> {
+        // A vacant key has an empty ID.
+        let ids = (0..self.links.end()).map(|object| (object, self.ids.id(object)));
+        let interned = ids
+            .filter(|(_, id)| !id.is_empty() && *id != WILDCARD)
+            .map(|(object, id)| (&**self.names.type_name(self.links.type_of(ObjectKey(object))), id));
+        let others = self.deactivations.iter().chain(self.risks.keys());
+        interned.chain(others.map(|object| (object.object_type.as_str(), object.key.as_str())))
     }
 
     fn relationship(&self, userset: NodeKey, subject: NodeKey) -> Option<Relationship> {

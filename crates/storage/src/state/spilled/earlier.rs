@@ -8,7 +8,7 @@ use portcullis_model::Revision;
 use crate::state::tables::relationships::by_subject;
 
 /// The relationships that existed at a revision and have since been changed or deleted.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Earlier {
     pub(super) revision: Revision,
     /// Their old values, by the key suffix of the by-resource table.

@@ -1,0 +1,195 @@
+//! Selects access requests, orders them by age, and tells whether each can still be approved.
+
+use portcullis_model::{AccessRequest, Object, RequestFilter, RequestState, Subject, TenantId};
+use portcullis_node::{Concern, Node, Right, Source, ViewError};
+use portcullis_wire::{self as wire, v1};
+
+use super::{detailed, readable};
+use crate::{Call, Error, Request, Service, error};
+
+/// The maximum number of requests that are sorted for one page.
+const SORTED_MAX: usize = 100_000;
+
+/// A request with its details, as it stands for the caller.
+pub struct RequestStanding {
+    pub request: v1::AccessRequest,
+    /// Why a pending request cannot be approved now, or why a cancelled one could not have been.
+    pub obstacle: Option<Obstacle>,
+    /// Whether the request awaits the caller's review.
+    pub awaits_caller: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Its entitlement was changed or deleted.
+    EntitlementChanged,
+    /// It renews a grant that has ended.
+    GrantEnded,
+    /// Its deadline has passed, which the leader has not recorded yet.
+    Expired,
+    /// Its beneficiary has left the eligible groups, and may return.
+    NotEligible,
+    /// Its role was deleted, and may be created again.
+    RoleMissing,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum RequestOrder {
+    OldestFirst,
+    NewestFirst,
+}
+
+pub struct RequestPage {
+    pub requests: Vec<RequestStanding>,
+    /// The number of requests on all pages.
+    pub total: usize,
+}
+
+/// The requests that a `ListAccessRequestsRequest` asks for, among those that its caller may see.
+pub(super) struct Selection {
+    filter: RequestFilter,
+    state: Option<v1::access_request::State>,
+    to_review: bool,
+}
+
+impl Service {
+    /// Like [`Service::get_access_request`].
+    pub async fn get_request_standing(
+        &self,
+        request: Request<v1::GetAccessRequestRequest>,
+    ) -> Result<RequestStanding, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let (source, found) = readable(&call, &tenant).await?;
+        let awaits_caller = call.node.reads().reviewer(&tenant, call.admission.actor.person())?.is_awaited_by(&found);
+        standing(&call.node, &source, &tenant, &found, awaits_caller)
+    }
+
+    /// Like [`Service::list_access_requests`], but ordered by age across all pages. Returns `page_size` requests after the first
+    /// `skip`. With `of`, which requires `read`, only those of that requester or beneficiary that are open.
+    pub async fn list_requests_by_age(
+        &self,
+        request: Request<v1::ListAccessRequestsRequest>,
+        of: Option<Object>,
+        order: RequestOrder,
+        skip: usize,
+    ) -> Result<RequestPage, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let mut selection = Selection::parse(&call, &tenant).await?;
+        if let Some(of) = of {
+            call.require(&[Right::Read], &tenant).await?;
+            selection.filter = RequestFilter { of: Some(Subject::Object(of)), open: true, ..selection.filter };
+        }
+        let source = call.source(call.message.consistency.as_ref()).await?;
+        call.require_tenant(&source, &tenant).await?;
+        let (mut found, _) = selection.read(&call, &source, &tenant, None, SORTED_MAX + 1)?;
+        if found.len() > SORTED_MAX {
+            return Err(error::too_many("requests", found.len(), SORTED_MAX));
+        }
+        // The requests of one import share their revision.
+        found.sort_by_key(|request| (request.requested_at, request.created));
+        if order == RequestOrder::NewestFirst {
+            found.reverse();
+        }
+        let page = found.iter().skip(skip).take(call.message.page_size as usize);
+        let requests = page.map(|request| standing(&call.node, &source, &tenant, request, selection.to_review));
+        Ok(RequestPage { requests: requests.collect::<Result<_, _>>()?, total: found.len() })
+    }
+}
+
+impl Selection {
+    pub(super) async fn parse(call: &Call<v1::ListAccessRequestsRequest>, tenant: &TenantId) -> Result<Self, Error> {
+        let message = &call.message;
+        let state = wire::wanted_state(message.state)?;
+        let only_own = message.mine || !message.to_review && !call.has(&[Right::Read], tenant).await?;
+        let filter = RequestFilter {
+            entitlement: wire::optional("entitlement", &message.entitlement)?,
+            of: only_own.then(|| call.admission.actor.person().clone()),
+            open: message.to_review || state == Some(v1::access_request::State::Pending),
+        };
+        Ok(Self { filter, state, to_review: message.to_review })
+    }
+
+    /// Returns a page in the order of IDs, and the position of the next one.
+    pub(super) fn read<T>(
+        &self,
+        call: &Call<T>,
+        source: &Source,
+        tenant: &TenantId,
+        after: Option<&[u8]>,
+        max: usize,
+    ) -> Result<(Vec<AccessRequest>, Option<Vec<u8>>), Error> {
+        let reads = call.node.reads();
+        let reviewer = self.to_review.then(|| reads.reviewer(tenant, call.admission.actor.person())).transpose()?;
+        let is_selected = |request: &AccessRequest| {
+            self.state.is_none_or(|state| wire::wire_access_request(request).state() == state)
+                // A request that cannot be examined stays listed, and its review reports the error.
+                && !(self.to_review && renews_ended_grant(&call.node, source, tenant, request).unwrap_or(false))
+        };
+        let page =
+            reads.access_requests(source, tenant, (&self.filter, reviewer.as_ref()), &is_selected, after, max)?;
+        Ok((page.found.items, page.found.next))
+    }
+}
+
+impl Obstacle {
+    /// Returns whether the request can never be approved.
+    pub fn is_final(self) -> bool {
+        match self {
+            Self::EntitlementChanged | Self::GrantEnded | Self::Expired => true,
+            Self::NotEligible | Self::RoleMissing => false,
+        }
+    }
+}
+
+fn standing(
+    node: &Node,
+    source: &Source,
+    tenant: &TenantId,
+    request: &AccessRequest,
+    awaits_caller: bool,
+) -> Result<RequestStanding, Error> {
+    let obstacle = obstacle(node, source, tenant, request)?;
+    let awaits_caller = awaits_caller && !obstacle.is_some_and(Obstacle::is_final);
+    Ok(RequestStanding { request: detailed(node, source, tenant, request)?, obstacle, awaits_caller })
+}
+
+fn obstacle(
+    node: &Node,
+    source: &Source,
+    tenant: &TenantId,
+    request: &AccessRequest,
+) -> Result<Option<Obstacle>, ViewError> {
+    let is_pending = request.state == RequestState::Pending;
+    if !is_pending && !matches!(request.state, RequestState::Cancelled { .. }) {
+        return Ok(None);
+    }
+    let reads = node.reads();
+    let entitlement = reads.entitlement(source, tenant, &request.entitlement)?.found;
+    let beneficiary = Subject::Object(request.beneficiary.clone());
+    Ok(if entitlement.is_none_or(|entitlement| entitlement.modified != request.entitlement_version) {
+        Some(Obstacle::EntitlementChanged)
+    } else if !is_pending {
+        None
+    } else if renews_ended_grant(node, source, tenant, request)? {
+        Some(Obstacle::GrantEnded)
+    } else if node.wall().latest() >= request.expires {
+        Some(Obstacle::Expired)
+    } else if reads.role(source, tenant, &request.role)?.found.is_none() {
+        Some(Obstacle::RoleMissing)
+    } else {
+        let is_eligible = reads.concerns(source, tenant, Concern::Entitlement(&request.entitlement), &beneficiary)?;
+        (!is_eligible).then_some(Obstacle::NotEligible)
+    })
+}
+
+fn renews_ended_grant(
+    node: &Node,
+    source: &Source,
+    tenant: &TenantId,
+    request: &AccessRequest,
+) -> Result<bool, ViewError> {
+    let Some(grant) = node.reads().renewed_by(source, tenant, &request.id)? else { return Ok(false) };
+    Ok(node.reads().grant(source, tenant, &grant)?.found.is_none_or(|grant| !grant.state.is_live()))
+}

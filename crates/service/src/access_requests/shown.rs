@@ -1,0 +1,65 @@
+//! Approvals that apply only to the terms that their approver was shown.
+//!
+//! The beneficiary, role and scope of a request never change, its duration only shrinks, and a change of its entitlement ends it.
+//! Only the role's permissions can grow unseen.
+
+use portcullis_machine::elevation::effective_permissions;
+use portcullis_machine::{Fact, IdempotencyRecordKey};
+use portcullis_model::{RequestId, Verdict};
+use portcullis_wire::{self as wire, v1};
+use sha2::{Digest, Sha256};
+
+use super::{details, missing, review};
+use crate::{Call, Code, Error, Request, Service, error};
+
+/// Returns a short text that stands for the `role_permissions` of a request.
+pub fn permissions_digest(permissions: &[String]) -> String {
+    wire::page_token(Some(&Sha256::digest(permissions.join(" "))[..16]))
+}
+
+impl Service {
+    /// Like [`Service::review_access_request`], but an approval fails unless the role's permissions have the digest `shown` when it
+    /// is applied, and its duration, if any, is at most that of the request.
+    pub async fn review_shown_request(
+        &self,
+        request: Request<v1::ReviewAccessRequestRequest>,
+        shown: &str,
+    ) -> Result<v1::ReviewAccessRequestResponse, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        let message = &message;
+        call.replanning(|call| async move {
+            rely_on_shown(&call, message, shown).await?;
+            review(&call, message).await
+        })
+        .await
+    }
+}
+
+async fn rely_on_shown(call: &Call<()>, message: &v1::ReviewAccessRequestRequest, shown: &str) -> Result<(), Error> {
+    let tenant = wire::tenant(&message.tenant)?;
+    let id: RequestId = wire::field("id", &message.id)?;
+    let source = call.source(None).await?;
+    let reads = call.node.reads();
+    let request = reads.access_request(&source, &tenant, &id)?.found.ok_or_else(|| missing(&id))?;
+    let caller = call.admission.actor.caller.clone();
+    let key = wire::idempotency_key(message.options.as_ref())?;
+    let key = key.map(|key| IdempotencyRecordKey { tenant: tenant.clone(), caller, key });
+    // A retry gets its first outcome, whatever has changed since.
+    let is_retry = key.map(|key| reads.requested_with(&key)).transpose()?.flatten().is_some();
+    if is_retry || !request.is_open() || wire::verdict(message.verdict)? == Verdict::Deny {
+        return Ok(());
+    }
+    let permissions =
+        effective_permissions(&request.role, |role| reads.role(&source, &tenant, role).map(|role| role.found))?;
+    if permissions_digest(&permissions.iter().map(ToString::to_string).collect::<Vec<_>>()) != shown {
+        let problem = "the role's permissions have changed since this page was loaded, so nothing was approved: reload it, \
+                       and decide again";
+        return Err(Error::without_reason(Code::FailedPrecondition, problem));
+    }
+    let shorter_ms = wire::optional_ms("duration", message.duration.as_ref())?;
+    if let Some(problem) = details::not_shorter(shorter_ms, request.duration_ms) {
+        return Err(error::invalid("duration", &format!("{problem}: give a shorter time, or none")));
+    }
+    call.rely_on(&tenant, Fact::Permissions(request.role, permissions));
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! All grants of an access review, and which of them the caller can decide.
+
+use portcullis_model::{AccessReviewId, Grant, ReviewedGrant, TenantId, limit};
+use portcullis_node::{Source, ViewError};
+use portcullis_wire::{self as wire, v1};
+
+use super::missing;
+use crate::{Call, Error, Request, Service, grants};
+
+/// The number of grants that are read at a time in the search for one to decide.
+const SEARCH_PAGE: usize = 100;
+
+pub struct ReviewSheet {
+    pub review: v1::AccessReview,
+    /// In the order of the grants' IDs.
+    pub rows: Vec<ReviewRow>,
+    /// Whether the caller is a reviewer, and the review still takes decisions.
+    pub awaits_caller: bool,
+}
+
+pub struct ReviewRow {
+    pub item: v1::ReviewedGrant,
+    /// Whether the grant is live and has no decision.
+    pub is_undecided: bool,
+    /// Whether the caller may benefit from the grant, and therefore cannot decide on it.
+    pub is_own: bool,
+}
+
+impl Service {
+    /// Like [`Service::get_access_review`], without pages.
+    pub async fn get_review_sheet(&self, request: Request<v1::GetAccessReviewRequest>) -> Result<ReviewSheet, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        let tenant = wire::tenant(&message.tenant)?;
+        let id: AccessReviewId = wire::field("id", &message.id)?;
+        let source = call.source(message.consistency.as_ref()).await?;
+        let reads = call.node.reads();
+        let review = reads.access_review(&source, &tenant, &id)?.found.ok_or_else(|| missing(&id))?;
+        let awaits_caller = reads.certifies(&tenant, call.admission.actor.person())?(&review);
+        let page = reads.reviewed_grants(&source, &tenant, &id, None, limit::REVIEWED_GRANTS_MAX)?;
+        let (items, grants): (Vec<_>, Vec<_>) = page.items.into_iter().unzip();
+        let own = own(&call, &tenant, &grants)?;
+        let shown = grants::shown(&call, &source, &tenant, &grants).await?;
+        let rows = items.iter().zip(&grants).zip(shown).zip(own).map(|(((item, grant), shown), is_own)| ReviewRow {
+            item: wire::wire_reviewed_grant(item, shown),
+            is_undecided: is_undecided(&call, item, grant),
+            is_own,
+        });
+        Ok(ReviewSheet { review: wire::wire_access_review(&review), rows: rows.collect(), awaits_caller })
+    }
+}
+
+/// Returns whether a review has an undecided grant that is not the caller's own.
+pub(super) fn has_work<T>(
+    call: &Call<T>,
+    source: &Source,
+    tenant: &TenantId,
+    id: &AccessReviewId,
+) -> Result<bool, ViewError> {
+    let mut after = None;
+    loop {
+        let page = call.node.reads().reviewed_grants(source, tenant, id, after.as_deref(), SEARCH_PAGE)?;
+        let undecided = page.items.into_iter().filter(|(item, grant)| is_undecided(call, item, grant));
+        if own(call, tenant, &undecided.map(|(_, grant)| grant).collect::<Vec<_>>())?.contains(&false) {
+            return Ok(true);
+        }
+        after = page.next;
+        if after.is_none() {
+            return Ok(false);
+        }
+    }
+}
+
+fn is_undecided<T>(call: &Call<T>, item: &ReviewedGrant, grant: &Grant) -> bool {
+    item.decision.is_none()
+        && grant.state.is_live()
+        && grant.window.end.is_none_or(|end| call.node.wall().latest() < end)
+}
+
+fn own<T>(call: &Call<T>, tenant: &TenantId, grants: &[Grant]) -> Result<Vec<bool>, ViewError> {
+    match call.person() {
+        Some(who) => call.node.reads().own_grants(tenant, (&who, call.admission.groups()), grants),
+        None => Ok(vec![false; grants.len()]),
+    }
+}

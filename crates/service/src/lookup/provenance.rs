@@ -1,0 +1,125 @@
+//! Past access, together with who granted or approved it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use portcullis_eval::Statement;
+use portcullis_model::{AccessRequest, GrantId, RequestFilter, RequestState, Subject, TenantId, Timestamp, limit};
+use portcullis_node::{Origin, Source, ViewError};
+use portcullis_wire::{self as wire, v1};
+
+use super::lookback::{intervals, past_subject};
+use crate::{Call, Code, Error, Request, Service};
+
+/// The maximum number of intervals in one answer, which is held in memory.
+const INTERVALS_MAX: usize = 50_000;
+
+/// An interval in which a subject had access by one path.
+pub struct PastAccess {
+    pub interval: v1::PastSubject,
+    /// The grants on that path.
+    pub grants: Vec<Arc<GrantSource>>,
+}
+
+/// Where a grant came from.
+pub struct GrantSource {
+    pub grant: v1::Grant,
+    /// Its request and then the renewals that were approved before the interval ended, oldest first.
+    /// Empty if it was granted directly.
+    pub requests: Vec<v1::AccessRequest>,
+}
+
+impl Service {
+    /// Like [`Service::lookup_past_subjects`], as one list that is ordered by subject and then by time.
+    pub async fn lookup_past_access(
+        &self,
+        request: Request<v1::LookupPastSubjectsRequest>,
+    ) -> Result<Vec<PastAccess>, Error> {
+        let call = Call::streamed(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let mut batches = intervals(&call).await?;
+        let mut found = Vec::new();
+        while let Some(batch) = batches.try_next().await? {
+            found.extend(batch);
+            if found.len() > INTERVALS_MAX {
+                let message = format!(
+                    "the answer has more than {INTERVALS_MAX} intervals: choose a shorter period, or one subject type"
+                );
+                return Err(Error::new(Code::ResourceExhausted, "TOO_MANY", message));
+            }
+        }
+        found.sort_by_cached_key(|one| (one.subject.to_string(), one.since.map(|since| (since.time, since.revision))));
+        // Grants and requests outlive their history, and the latest state has the reviews of emergency access too.
+        let source = call.source(None).await?;
+        let period_end = match wire::freshness(call.message.last.as_ref())? {
+            wire::Freshness::ExactlyAt(last) => last.plus_ms(1),
+            _ => Timestamp::MAX,
+        };
+        let mut known = BTreeMap::new();
+        let mut answer = Vec::with_capacity(found.len());
+        for interval in &found {
+            let end = interval.until.map_or(period_end, |until| until.time);
+            let mut grants = Vec::new();
+            for step in &interval.access.steps {
+                let Statement::Grant { grant, .. } = &step.statement else { continue };
+                if !known.contains_key(&grant.id) {
+                    known.insert(&grant.id, grant_source(&call, &source, &tenant, &grant.id)?.map(Arc::new));
+                }
+                grants.extend(known[&grant.id].as_ref().map(|source| source.before(end)));
+            }
+            answer.push(PastAccess { interval: past_subject(call.node.group_id(), interval), grants });
+        }
+        Ok(answer)
+    }
+}
+
+impl GrantSource {
+    /// Leaves out the renewals that were approved at or after `end`.
+    fn before(self: &Arc<Self>, end: Timestamp) -> Arc<Self> {
+        let is_later = |request: &v1::AccessRequest| {
+            request.id != self.grant.id
+                && request.closed_at.and_then(|at| wire::timestamp("closed_at", &at).ok()) >= Some(end)
+        };
+        if !self.requests.iter().any(is_later) {
+            return Arc::clone(self);
+        }
+        let requests = self.requests.iter().filter(|request| !is_later(request)).cloned().collect();
+        Arc::new(Self { grant: self.grant.clone(), requests })
+    }
+}
+
+fn grant_source<T>(
+    call: &Call<T>,
+    source: &Source,
+    tenant: &TenantId,
+    id: &GrantId,
+) -> Result<Option<GrantSource>, ViewError> {
+    let reads = call.node.reads();
+    let Some(grant) = reads.grant(source, tenant, id)?.found else { return Ok(None) };
+    let mut requests = Vec::new();
+    if reads.origin(tenant, id)? != Origin::Given
+        && let Some(first) = reads.access_request(source, tenant, id)?.found
+    {
+        let of = Some(Subject::Object(first.beneficiary.clone()));
+        let filter = RequestFilter { entitlement: Some(first.entitlement.clone()), of, open: false };
+        let may_renew = |request: &AccessRequest| {
+            matches!(request.state, RequestState::Approved { .. })
+                && request.requested_at >= first.requested_at
+                && grant.window.end.is_none_or(|end| request.requested_at <= end)
+        };
+        for request in
+            reads.access_requests(source, tenant, (&filter, None), &may_renew, None, limit::PAGE_MAX)?.found.items
+        {
+            if reads.renewed_by(source, tenant, &request.id)?.as_ref() == Some(id) {
+                requests.push(request);
+            }
+        }
+        requests.sort_by_key(|request| request.requested_at);
+        requests.insert(0, first);
+    }
+    Ok(Some(GrantSource {
+        grant: wire::wire_grant(&grant),
+        requests: requests.iter().map(wire::wire_access_request).collect(),
+    }))
+}

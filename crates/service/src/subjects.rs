@@ -1,0 +1,86 @@
+//! What there is to know about one subject: its name, its groups and its access.
+
+use std::ops::Range;
+
+use portcullis_model::{GrantFilter, Object, Permission, Subject, limit};
+use portcullis_node::{FoundNames, HeldAccess};
+use portcullis_wire::v1::report_access_request::About;
+use portcullis_wire::{self as wire, v1};
+
+use crate::reports::access::{permissions, shown};
+use crate::{Call, Error, Request, Service, error, grants};
+
+/// The groups of a subject, and the grants that it has through them.
+pub struct Groups {
+    /// The usersets that it is in without a condition, directly or through others, and the wildcard of its type.
+    pub names: Vec<String>,
+    /// Their live grants, up to the page size.
+    pub grants: Vec<v1::Grant>,
+    pub has_more_grants: bool,
+}
+
+impl Service {
+    /// Returns up to `page_size` names in the tenant that contain `part`. It needs the rights to list roles.
+    pub async fn find_names(&self, request: Request<v1::ListRolesRequest>, part: &str) -> Result<FoundNames, Error> {
+        let call = Call::new(self, request).await?;
+        let tenant = wire::tenant(&call.message.tenant)?;
+        let found = call.node.checks().find_names(&tenant, part, call.message.page_size as usize, call.deadline).await;
+        found.map_err(|problem| call.record_failure(error::decide(&problem)))
+    }
+
+    /// Returns the groups of a subject. It needs the rights to list roles.
+    pub async fn groups_of(&self, request: Request<v1::ListRolesRequest>, who: &Object) -> Result<Groups, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        let tenant = wire::tenant(&message.tenant)?;
+        let source = call.source(message.consistency.as_ref()).await?;
+        let reads = call.node.reads();
+        let memberships = reads.memberships(&tenant, who)?;
+        let groups: Vec<&Subject> = memberships.iter().filter(|group| !matches!(group, Subject::Object(_))).collect();
+        let max = (message.page_size as usize).min(limit::PAGE_MAX);
+        let mut found = Vec::new();
+        for group in &groups {
+            if found.len() > max {
+                break;
+            }
+            let filter = GrantFilter { subject: Some((*group).clone()), ..GrantFilter::default() };
+            found.extend(reads.grants(&source, &tenant, (&filter, true), None, max + 1 - found.len())?.found.items);
+        }
+        let has_more_grants = found.len() > max;
+        found.truncate(max);
+        let names = groups.iter().map(ToString::to_string).collect();
+        Ok(Groups { names, grants: grants::shown(&call, &source, &tenant, &found).await?, has_more_grants })
+    }
+
+    /// Lists a range of what [`Service::report_access`] reports for a subject now, and of what it would report without locks and
+    /// deactivations. Each entry comes with its permission's name as the report shows it.
+    pub async fn held_access(
+        &self,
+        request: Request<v1::ReportAccessRequest>,
+        range: Range<usize>,
+    ) -> Result<Vec<(String, HeldAccess)>, Error> {
+        let (call, message) = Call::new(self, request).await?.split();
+        let tenant = wire::tenant(&message.tenant)?;
+        let (Some(About::Subject(subject)), None) = (&message.about, &message.consistency) else {
+            return Err(error::invalid(
+                "about",
+                "only the current access of a subject is listed: specify just a subject",
+            ));
+        };
+        let subject: Subject = wire::field("subject", subject)?;
+        let source = call.source(None).await?;
+        let roles = call.node.reads().roles(&source, &tenant, None, usize::MAX)?.found.items;
+        let roles: Vec<v1::Role> = roles.iter().map(|role| wire::wire_role(role, false)).collect();
+        let mut sought = Vec::new();
+        for (object_type, names) in permissions(call.published_schema(&tenant).as_ref(), &roles) {
+            for name in names {
+                sought.push(Permission {
+                    object_type: wire::field("type", &object_type)?,
+                    name: wire::field("permission", &name)?,
+                });
+            }
+        }
+        let found = call.node.checks().held_access(&tenant, subject, sought, range, call.deadline).await;
+        let found = found.map_err(|problem| call.record_failure(error::decide(&problem)))?;
+        Ok(found.into_iter().map(|access| (shown(access.permission.name.as_str()), access)).collect())
+    }
+}
