@@ -1,5 +1,6 @@
 // Submits forms in place, refreshes live regions, and shows times in the browser's zone. The server renders all markup.
 const REFRESH_MS = 2000;
+const NOTICES_MS = 15000;
 const REFRESH_TIMEOUT_MS = 15000;
 const SUBMIT_TIMEOUT_MS = 60000;
 
@@ -37,8 +38,8 @@ function enhance(root) {
   for (const time of all("time[datetime]", root)) {
     const date = new Date(time.dateTime);
     const year = date.getFullYear() === new Date().getFullYear() ? undefined : "numeric";
-    time.title = time.dateTime;
-    time.textContent = date.toLocaleString(undefined, { year, month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
+    time.textContent = date.toLocaleString(undefined, { year, month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23", timeZoneName: "short" });
+    time.title = time.hasAttribute("data-countdown") ? time.textContent : time.dateTime;
   }
   tick();
   document.dispatchEvent(new Event("portcullis:render"));
@@ -82,6 +83,9 @@ async function submit(form, button) {
   form.prepend(outcome);
   outcome.scrollIntoView({ block: "nearest" });
   const invalid = form.elements[outcome.dataset.field];
+  // The same field has different labels in different forms.
+  const label = invalid?.closest?.(".field")?.firstElementChild.textContent;
+  if (label) outcome.querySelector("[data-field-label]")?.replaceChildren(label);
   invalid?.setAttribute?.("aria-invalid", "true");
   invalid?.focus?.();
   form.removeAttribute("aria-busy");
@@ -107,7 +111,16 @@ function isInUse(element) {
   );
 }
 
+// An approver who is about to click must not have other permissions put under the button.
+function hasOtherTerms(element, fresh) {
+  const [shown, current] = [element, fresh].map((root) => root.querySelector("input[name=shown]"));
+  if (!shown || !current || shown.value === current.value) return false;
+  if (!element.querySelector(".outdated")) shown.form.before(notice("warn outdated", "The role's permissions have changed. Reload the page to see them."));
+  return true;
+}
+
 function replace(element, fresh) {
+  if (hasOtherTerms(element, fresh)) return;
   if (received.get(element) === received.get(fresh) || isInUse(element)) return;
   const focused = element.contains(document.activeElement) ? document.activeElement : null;
   const isSame = (other) => other.textContent === focused.textContent && other.href === focused.href;
@@ -150,7 +163,27 @@ async function refresh() {
     const fresh = answer.page.getElementById(region.id);
     if (fresh) (region.querySelector("[data-key]") ? merge : replace)(region, fresh);
   }
+  showNotices(answer.page);
   enhance(document);
+}
+
+function showNotices(page) {
+  if (!page.querySelector("#waiting:not([data-unknown])")) return;
+  for (const id of ["waiting", "ending"]) {
+    const [element, fresh] = [document, page].map((root) => root.getElementById(id));
+    if (element && fresh && !element.contains(document.activeElement)) element.replaceChildren(...fresh.childNodes);
+  }
+}
+
+// It ignores the end of the session, because leaving the page would lose what the user has typed.
+async function keepNoticing() {
+  const url = document.getElementById("waiting")?.dataset.from;
+  const answer = url && !document.hidden ? await send(url, REFRESH_TIMEOUT_MS).catch(() => null) : null;
+  if (answer) {
+    showNotices(answer.page);
+    enhance(document.getElementById("ending"));
+  }
+  setTimeout(keepNoticing, NOTICES_MS);
 }
 
 async function keepRefreshing() {
@@ -180,9 +213,12 @@ addEventListener("beforeunload", () => {
 // A page from the back-forward cache may belong to a session that has ended.
 addEventListener("pageshow", ({ persisted }) => persisted && location.reload());
 
+// The server reads typed times in this zone, and names it beside their fields.
+document.cookie = `portcullis-zone=${Intl.DateTimeFormat().resolvedOptions().timeZone}; Path=/; SameSite=Lax${location.protocol === "https:" ? "; Secure" : ""}`;
 remember(document);
 // The scripts of the pages follow this one in the same file, and have not added their listeners yet.
 queueMicrotask(() => enhance(document));
 for (const link of all("nav [aria-current]")) link.parentNode.scrollLeft = link.offsetLeft - link.parentNode.clientWidth / 2;
 setInterval(tick, 1000);
 setTimeout(keepRefreshing, REFRESH_MS);
+setTimeout(keepNoticing, document.querySelector("#waiting[data-unknown]") ? 0 : NOTICES_MS);

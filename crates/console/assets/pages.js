@@ -60,3 +60,11 @@ document.addEventListener("click", (event) => {
   editor.setSelectionRange(end, end);
   document.getElementById("marks").children[line - 1]?.scrollIntoView({ block: "center" });
 });
+
+addEventListener("beforeunload", (event) => {
+  const editor = document.getElementById("schema");
+  const isDraft = editor && (editor.value !== editor.defaultValue || document.getElementById("unsaved"));
+  if (!isDraft || document.querySelector('form[action*="/schema/write"][aria-busy]')) return;
+  event.preventDefault();
+  document.body.classList.remove("loading");
+});

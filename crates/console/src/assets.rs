@@ -9,7 +9,9 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{self, SHA256};
 
-const PREFIX: &str = "/ui/assets/";
+use crate::Prefix;
+
+const FOLDER: &str = "/ui/assets/";
 
 /// The name, the media type and the content of each asset.
 static ASSETS: [(&str, &str, &str); 3] = [
@@ -36,12 +38,12 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
     URL_SAFE_NO_PAD.encode(&digest::digest(&SHA256, content.as_bytes()).as_ref()[..9])
 });
 
-pub(crate) fn url(name: &str) -> String {
-    format!("{PREFIX}{name}?{}", *VERSION)
+pub(crate) fn url(prefix: &Prefix, name: &str) -> String {
+    prefix.before(&format!("{FOLDER}{name}?{}", *VERSION))
 }
 
 pub(crate) fn find(uri: &Uri) -> Option<Response> {
-    let requested = uri.path().strip_prefix(PREFIX)?;
+    let requested = uri.path().strip_prefix(FOLDER)?;
     let (_, media_type, content) = ASSETS.iter().find(|(name, ..)| *name == requested)?;
     // During a rolling upgrade, a page of one version may ask a node of another.
     let cache = if uri.query() == Some(VERSION.as_str()) { "max-age=31536000, immutable" } else { "no-store" };

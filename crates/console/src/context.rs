@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
-use portcullis_model::parse::{self, TimeDefaults};
+use portcullis_model::parse;
 use portcullis_service::{Error, Request, Service, SessionUser, error};
 use portcullis_wire::{self as wire, v1};
 
+use crate::Health;
+use crate::notices::Notices;
 use crate::session::Session;
 use crate::visit::Visit;
-use crate::{Health, params};
 
 /// The form field that holds the idempotency key.
 pub(crate) const KEY: &str = "_key";
@@ -26,6 +27,8 @@ pub(crate) struct Context {
     pub(crate) unavailable: Option<Error>,
     pub(crate) session: Session,
     pub(crate) visit: Visit,
+    /// `None` if they were not read for this page.
+    pub(crate) notices: Option<Notices>,
     rights: Vec<&'static str>,
 }
 
@@ -39,7 +42,16 @@ impl Context {
                 (SessionUser { subject: session.subject.clone(), tenant, rights: Vec::new() }, Some(error))
             }
         };
-        Self { service: visit.console.service.clone(), tenant, subject, unavailable, session, visit, rights }
+        Self {
+            service: visit.console.service.clone(),
+            tenant,
+            subject,
+            unavailable,
+            session,
+            visit,
+            notices: None,
+            rights,
+        }
     }
 
     /// Returns a request with the user's credential.
@@ -92,30 +104,19 @@ impl Context {
         wire::Duration::try_from(duration).map(Some).map_err(too_long)
     }
 
-    /// Parses a time. One without a zone is in UTC.
-    pub(crate) fn time(&self, name: &str) -> Result<Option<wire::Timestamp>, Error> {
-        let Ok(text) = self.required(name) else { return Ok(None) };
-        let time = parse::time(text, TimeDefaults { order: None, offset_s: Some(0) });
-        Ok(Some(wire::wire_timestamp(time.map_err(|problem| error::invalid(name, &problem.to_string()))?.into())))
-    }
-
-    pub(crate) fn now(&self) -> wire::Timestamp {
-        wire::wire_timestamp(self.service.wall_time())
-    }
-
     pub(crate) fn path(&self) -> &str {
         self.visit.head.uri.path()
     }
 
     /// Returns the URL of a page in this tenant. Empty fields are left out.
     pub(crate) fn url(&self, path: &str, fields: &[(&str, &str)]) -> String {
-        params::url(path, &[fields, &[("tenant", self.tenant_in_urls())]].concat())
+        self.visit.url(path, &[fields, &[("tenant", self.tenant_in_urls())]].concat())
     }
 
     /// Returns this page's URL with one field changed.
     pub(crate) fn url_with(&self, name: &str, value: &str) -> String {
         let others = self.visit.query.pairs().filter(|(given, _)| *given != name);
-        params::url(self.path(), &others.chain([(name, value)]).collect::<Vec<_>>())
+        self.visit.url(self.path(), &others.chain([(name, value)]).collect::<Vec<_>>())
     }
 
     /// Returns the tenant that links must name, or an empty string.

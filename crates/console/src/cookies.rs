@@ -47,11 +47,7 @@ impl Jar {
 
     /// Returns a cookie's fields, unless it is missing, forged or expired.
     pub(crate) fn read(&self, kind: &Kind, request: &HeaderMap) -> Option<Params> {
-        let find = |part| {
-            let lines = request.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-            let prefix = format!("{}=", self.name(kind, part));
-            lines.map(<[u8]>::trim_ascii).find_map(|cookie| cookie.strip_prefix(prefix.as_bytes()))
-        };
+        let find = |part| value(request, &self.name(kind, part));
         let mut sealed = URL_SAFE_NO_PAD.decode((0..kind.parts).map_while(find).collect::<Vec<_>>().concat()).ok()?;
         let (salt, sealed) = sealed.split_at_mut_checked(SALT_BYTES)?;
         let (cipher, nonce) = self.cipher(salt);
@@ -109,6 +105,12 @@ impl Jar {
         let key = key.expect("INVARIANT: a key is as long as a hash");
         (LessSafeKey::new(key), Nonce::assume_unique_for_key([0; NONCE_LEN]))
     }
+}
+
+/// Returns a cookie as the browser sent it.
+pub(crate) fn value<'a>(request: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
+    let cookies = request.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    cookies.map(<[u8]>::trim_ascii).find_map(|cookie| cookie.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
 }
 
 /// Returns 256 random bits as 43 characters that need no escaping.

@@ -9,7 +9,7 @@ use crate::context::KEY;
 use crate::cookies::random_token;
 use crate::ui::{self, Tone};
 use crate::visit::Visit;
-use crate::{Context, HOME, Page, layout};
+use crate::{Context, HOME, Page, Prefix, layout};
 
 /// Marks a response as a fragment. Its value is the form's next idempotency key, or empty to keep the present one.
 const FRAGMENT: &str = "portcullis-fragment";
@@ -28,17 +28,17 @@ pub(crate) fn signed_in(cx: &Context, error: &Error) -> Response {
         (shown)
         div.row {
             @if is_repeatable {
-                form method="post" action=(cx.visit.target()) {
+                form method="post" action=(cx.visit.url(cx.visit.target(), &[])) {
                     @for (name, value) in cx.visit.form.pairs() { (ui::hidden(name, value)) }
                     (ui::submit("Send again", Tone::Info))
                 }
             } @else if status.is_server_error() {
-                a.button.primary href=(cx.visit.target()) { "Try again" }
+                a.button.primary href=(cx.visit.url(cx.visit.target(), &[])) { "Try again" }
             }
             @if status == StatusCode::SERVICE_UNAVAILABLE {
                 a.button href=(cx.url("/ui/cluster", &[])) { "See the cluster" }
             } @else if error.details().reason.as_deref() == Some("TENANT_NOT_FOUND") {
-                a.button href="/ui/tenants" { "Switch tenant" }
+                a.button href=(cx.visit.url("/ui/tenants", &[])) { "Switch tenant" }
             } @else {
                 a.button href=(cx.url(HOME, &[])) { "Go to My access" }
             }
@@ -47,13 +47,13 @@ pub(crate) fn signed_in(cx: &Context, error: &Error) -> Response {
     layout::signed_in(cx, &Page::new(if is_unknown { "Outcome unknown" } else { title }, body).status(status))
 }
 
-pub(crate) fn signed_out(visit: Option<&Visit>, error: &Error) -> Response {
+pub(crate) fn signed_out(prefix: &Prefix, visit: Option<&Visit>, error: &Error) -> Response {
     let (status, title) = describe(error);
     if visit.is_some_and(Visit::is_scripted) {
         return fragment(status, ui::problem(error), "");
     }
-    let body = html! { (ui::problem(error)) a.button href=(HOME) { "Start again" } };
-    layout::signed_out(None, &Page::new(title, body).status(status))
+    let body = html! { (ui::problem(error)) a.button href=(prefix.before(HOME)) { "Start again" } };
+    layout::signed_out(prefix, None, &Page::new(title, body).status(status))
 }
 
 pub(crate) fn fragment(status: StatusCode, content: Markup, next_key: &str) -> Response {

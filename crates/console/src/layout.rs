@@ -7,18 +7,27 @@ use maud::{DOCTYPE, Markup, html};
 
 use crate::ui::{self, Tone};
 use crate::visit::Visit;
-use crate::{Context, HOME, Page, SIGN_OUT, assets};
+use crate::{Context, HOME, Page, Prefix, SIGN_OUT, assets, notices};
+
+const APPROVALS: &str = "/ui/approvals";
 
 /// Each section's label, path, icon, and the rights of which any one shows it.
 const SECTIONS: [(&str, &str, &str, &[&str]); 7] = [
     ("My access", HOME, "M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8M4 21c1-4 4-6 8-6s7 2 8 6", &[]),
-    ("Approvals", "/ui/approvals", "M3 13l3-8h12l3 8v6H3zM3 13h5l1 3h6l1-3h5", &[]),
+    ("Approvals", APPROVALS, "M3 13l3-8h12l3 8v6H3zM3 13h5l1 3h6l1-3h5", &[]),
     ("Access", "/ui/access", "M8 11a4.5 4.5 0 1 0 0 9 4.5 4.5 0 0 0 0-9M11.5 12.5L20 4M16 8l3 3", &["read"]),
     ("Explain", "/ui/explain", "M3 4h6v5H3zM15 15h6v5h-6zM6 9v5q0 3.5 3.5 3.5H15M9 6.5h9V15", &["read"]),
     ("Schema", "/ui/schema", "M8 7l-5 5 5 5M16 7l5 5-5 5M13.5 5l-3 14", &["read"]),
     ("Audit", "/ui/audit", "M5 3h10l4 4v14H5zM9 9h3M9 13h6M9 17h6", &["read", "audit"]),
     ("Cluster", "/ui/cluster", "M3 4h18v7H3zM3 13h18v7H3zM7 7.5h1M7 16.5h1", &["read"]),
 ];
+
+/// What surrounds a page, which depends on whether its user is signed in.
+struct Frame {
+    class: &'static str,
+    header: Markup,
+    notices: Markup,
+}
 
 pub(crate) fn signed_in(cx: &Context, page: &Page) -> Response {
     let section = SECTIONS.iter().rfind(|(_, path, ..)| cx.path().starts_with(*path)).map(|(_, path, ..)| *path);
@@ -27,7 +36,7 @@ pub(crate) fn signed_in(cx: &Context, page: &Page) -> Response {
     let navigation = html! {
         a.skip href="#main" { "Skip to content" }
         header.sidebar {
-            (brand(&cx.url(HOME, &[])))
+            (brand(&cx.visit.prefix, &cx.url(HOME, &[])))
             a.tenant href=(cx.url("/ui/tenants", &[])) title="Switch tenant" { span.muted { "Tenant " } strong { (cx.tenant) } }
             nav aria-label="Sections" {
                 @for (label, path, icon, rights) in SECTIONS {
@@ -35,6 +44,7 @@ pub(crate) fn signed_in(cx: &Context, page: &Page) -> Response {
                         a href=(cx.url(path, &[])) aria-current=[(section == Some(path)).then_some("page")] {
                             svg viewBox="0 0 24 24" aria-hidden="true" { path d=(icon) {} }
                             (label)
+                            @if path == APPROVALS { (notices::waiting(cx)) }
                         }
                     }
                 }
@@ -46,18 +56,20 @@ pub(crate) fn signed_in(cx: &Context, page: &Page) -> Response {
             }
         }
     };
-    document(Some(&cx.visit), page, "shell", &navigation)
+    let frame = Frame { class: "shell", header: navigation, notices: notices::ending(cx) };
+    document(&cx.visit.prefix, Some(&cx.visit), page, &frame)
 }
 
-pub(crate) fn signed_out(visit: Option<&Visit>, page: &Page) -> Response {
-    document(visit, page, "entry", &html! { header { (brand(HOME)) } })
+pub(crate) fn signed_out(prefix: &Prefix, visit: Option<&Visit>, page: &Page) -> Response {
+    let header = html! { header { (brand(prefix, &prefix.before(HOME))) } };
+    document(prefix, visit, page, &Frame { class: "entry", header, notices: Markup::default() })
 }
 
 pub(crate) fn respond(status: StatusCode, content: Markup) -> Response {
     (status, [(CONTENT_TYPE, "text/html; charset=utf-8")], content.into_string()).into_response()
 }
 
-fn document(visit: Option<&Visit>, page: &Page, class: &str, header: &Markup) -> Response {
+fn document(prefix: &Prefix, visit: Option<&Visit>, page: &Page, Frame { class, header, notices }: &Frame) -> Response {
     let mut headers = HeaderMap::new();
     let message = visit.and_then(|visit| visit.take_message(&mut headers));
     let content = html! {
@@ -68,13 +80,13 @@ fn document(visit: Option<&Visit>, page: &Page, class: &str, header: &Markup) ->
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
                 title { (page.title) " · Portcullis" }
-                link rel="icon" href=(assets::url("icon.svg"));
-                link rel="stylesheet" href=(assets::url("console.css"));
-                script type="module" src=(assets::url("console.js")) {}
+                link rel="icon" href=(assets::url(prefix, "icon.svg"));
+                link rel="stylesheet" href=(assets::url(prefix, "console.css"));
+                script type="module" src=(assets::url(prefix, "console.js")) {}
             }
             body class=(class) data-now=[visit.map(|visit| visit.console.service.wall_time().0)] {
                 (header)
-                (main(page, message))
+                (main(page, message, notices))
                 div #connection role="status" {}
                 template #unknown { (ui::unknown_outcome()) }
             }
@@ -85,7 +97,7 @@ fn document(visit: Option<&Visit>, page: &Page, class: &str, header: &Markup) ->
     response
 }
 
-fn main(page: &Page, message: Option<(Tone, String)>) -> Markup {
+fn main(page: &Page, message: Option<(Tone, String)>, notices: &Markup) -> Markup {
     html! {
         main #main tabindex="-1" {
             div.heading {
@@ -100,11 +112,12 @@ fn main(page: &Page, message: Option<(Tone, String)>) -> Markup {
             @if let Some((tone, text)) = message {
                 div #message class={ "notice " (tone.class()) } role="status" { (ui::prose(&text)) }
             }
+            (notices)
             (page.body)
         }
     }
 }
 
-fn brand(url: &str) -> Markup {
-    html! { a.brand href=(url) { img src=(assets::url("icon.svg")) alt="" width="28" height="28"; span { "Portcullis" } } }
+fn brand(prefix: &Prefix, url: &str) -> Markup {
+    html! { a.brand href=(url) { img src=(assets::url(prefix, "icon.svg")) alt="" width="28" height="28"; span { "Portcullis" } } }
 }

@@ -13,18 +13,23 @@ mod context;
 mod cookies;
 mod failure;
 mod layout;
+mod notices;
 mod pages;
 mod params;
+mod prefix;
 mod reply;
 mod serve;
 mod session;
 mod sign_in;
+mod times;
 mod ui;
 mod visit;
+mod wording;
 
 use std::sync::Arc;
 
 use axum::Router;
+use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Redirect;
 use axum::routing::{any, get};
@@ -36,6 +41,7 @@ use tokio::sync::Semaphore;
 
 use context::Context;
 use pages::Route;
+use prefix::Prefix;
 use reply::{Outcome, Page, Reply};
 
 const HOME: &str = "/ui/";
@@ -69,7 +75,9 @@ struct Console {
 /// Returns the routes under `/ui/`, and a redirect to them from `/`.
 pub fn router(service: Service, listener: Box<dyn Listener>) -> Router {
     let console = Console { service, listener, sign_ins: Arc::new(Semaphore::new(SIGN_INS_MAX)) };
-    let home = get(|| async { Redirect::temporary(HOME) });
+    let home = get(|State(console): State<Arc<Console>>, headers: HeaderMap| async move {
+        Redirect::temporary(&Prefix::of(&console, &headers).unwrap_or_default().before(HOME))
+    });
     let serve = any(serve::serve);
     Router::new()
         .route("/", home.clone())

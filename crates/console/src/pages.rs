@@ -4,6 +4,7 @@ mod access;
 mod approvals;
 mod audit;
 mod cluster;
+mod download;
 mod explain;
 mod my_access;
 mod parameters;
@@ -13,6 +14,7 @@ mod tenants;
 use futures::future::BoxFuture;
 
 use crate::{Context, Outcome};
+pub(crate) use access::setting_label;
 
 const ROUTES: &[&[Route]] = &[
     access::ROUTES,
@@ -23,6 +25,7 @@ const ROUTES: &[&[Route]] = &[
     my_access::ROUTES,
     approvals::ROUTES,
     tenants::ROUTES,
+    crate::notices::ROUTES,
 ];
 
 type Handler = for<'a> fn(&'a Context) -> BoxFuture<'a, Outcome>;

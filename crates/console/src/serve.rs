@@ -14,7 +14,7 @@ use portcullis_service::{Code, Error, error};
 
 use crate::session::{self, Session};
 use crate::visit::Visit;
-use crate::{Console, Context, Outcome, assets, failure, pages, sign_in};
+use crate::{Console, Context, Outcome, Prefix, assets, failure, notices, pages, sign_in};
 
 /// The largest form of a verified user: a message in which every byte is percent-encoded.
 const FORM_BYTES_MAX: usize = 3 * limit::MESSAGE_BYTES_MAX;
@@ -23,7 +23,7 @@ const UNVERIFIED_FORM_BYTES_MAX: usize = 32 * 1_024;
 /// The one page that is shown when the session cannot be verified.
 const CLUSTER: &str = "/ui/cluster";
 /// The pages that are about the whole cluster, whichever tenant is selected.
-const ROOT_PAGES: [&str; 3] = [CLUSTER, "/ui/cluster/backup", "/ui/tenants"];
+const ROOT_PAGES: [&str; 4] = [CLUSTER, "/ui/cluster/backup", "/ui/tenants", "/ui/access/keys"];
 
 const SECURITY_HEADERS: [(&str, &str); 6] = [
     (
@@ -42,7 +42,13 @@ const SECURITY_HEADERS: [(&str, &str); 6] = [
 pub(crate) async fn serve(State(console): State<Arc<Console>>, request: Request) -> Response {
     let (head, body) = request.into_parts();
     let mut response = if [Method::GET, Method::HEAD, Method::POST].contains(&head.method) {
-        Box::pin(answer(console, head, body)).await.unwrap_or_else(|error| failure::signed_out(None, &error))
+        match Prefix::of(&console, &head.headers) {
+            Ok(prefix) => {
+                let answered = Box::pin(answer(console, head, prefix.clone(), body)).await;
+                answered.unwrap_or_else(|error| failure::signed_out(&prefix, None, &error))
+            }
+            Err(error) => failure::signed_out(&Prefix::default(), None, &error),
+        }
     } else {
         (StatusCode::METHOD_NOT_ALLOWED, [(ALLOW, "GET, HEAD, POST")]).into_response()
     };
@@ -54,12 +60,12 @@ pub(crate) async fn serve(State(console): State<Arc<Console>>, request: Request)
     response
 }
 
-async fn answer(console: Arc<Console>, head: Parts, body: Body) -> Result<Response, Error> {
+async fn answer(console: Arc<Console>, head: Parts, prefix: Prefix, body: Body) -> Result<Response, Error> {
     if let Some(asset) = assets::find(&head.uri) {
         return Ok(asset);
     }
     check_origin(&console, &head)?;
-    let mut visit = Visit::new(console, head)?;
+    let mut visit = Visit::new(console, head, prefix)?;
     portcullis_wire::tenant(visit.query.get("tenant")).map_err(error::field)?;
     if let Some(step) = sign_in::Step::of(&visit) {
         visit.receive(body, UNVERIFIED_FORM_BYTES_MAX).await?;
@@ -75,6 +81,10 @@ async fn answer(console: Arc<Console>, head: Parts, body: Body) -> Result<Respon
         cx.visit.receive(body, if cx.unavailable.is_none() { FORM_BYTES_MAX } else { UNVERIFIED_FORM_BYTES_MAX }).await;
     if let Some(error) = cx.unavailable.as_ref().filter(|_| cx.path() != CLUSTER) {
         return Ok(failure::signed_in(&cx, error));
+    }
+    // Reading them would take a page of the root to the tenant's shard, and a download has no place for them.
+    if !cx.visit.is_post() && !ROOT_PAGES.contains(&cx.path()) && !cx.path().contains('.') {
+        cx.notices = Box::pin(notices::read(&cx)).await;
     }
     Ok(match run(&cx, received).await {
         Ok(reply) => reply.respond(&cx),

@@ -1,11 +1,11 @@
-//! Sessions. A node stores none: the cookie holds the credential, which the service verifies on every request.
+//! Sessions. The cookie holds the credential, which the service verifies on every request. The cluster stores only sign-outs.
 
 use std::time::Duration;
 
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use portcullis_model::Timestamp;
-use portcullis_service::{Code, Error, Request, SessionUser, error};
+use portcullis_service::{Code, Error, Request, SessionId, SessionUser, error};
 use portcullis_wire::v1;
 use subtle::ConstantTimeEq;
 
@@ -17,6 +17,7 @@ pub(crate) const CSRF: &str = "_csrf";
 const ACTING_AS: HeaderName = HeaderName::from_static("portcullis-as");
 /// Outlasts an election, and keeps a page from hanging without a majority.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(4);
+const END_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Session {
     /// The user, as of the sign-in.
@@ -62,7 +63,16 @@ impl Session {
 
     pub(crate) async fn verify(&self, visit: &Visit, tenant: &str) -> Result<SessionUser, Error> {
         let request = self.request(visit, v1::WhoAmIRequest { tenant: tenant.to_owned() }, VERIFY_TIMEOUT);
-        visit.console.service.verify_session(request, self.began).await
+        visit.console.service.verify_session(request, self.id()).await
+    }
+
+    /// Ends the session on every node.
+    pub(crate) async fn end(&self, visit: &Visit) -> Result<(), Error> {
+        Box::pin(visit.console.service.end_session(self.request(visit, (), END_TIMEOUT), self.id())).await
+    }
+
+    fn id(&self) -> SessionId<'_> {
+        SessionId { subject: &self.subject, began: self.began }
     }
 
     pub(crate) fn check_csrf(&self, visit: &Visit) -> Result<(), Error> {

@@ -13,7 +13,7 @@ use crate::params::{self, Params};
 use crate::session::Session;
 use crate::ui::{self, Tone};
 use crate::visit::Visit;
-use crate::{HOME, Page, SIGN_OUT, cookies, failure, layout};
+use crate::{HOME, Page, SIGN_OUT, cookies, failure, layout, wording};
 
 const SIGN_IN: &str = "/ui/sign-in";
 
@@ -45,9 +45,9 @@ impl Step {
             Self::Submit => submit(visit).await,
             Self::LeaveForProvider => oidc::start(visit).await,
             Self::ReturnFromProvider => oidc::finish(visit).await,
-            Self::SignOut => sign_out(visit),
+            Self::SignOut => sign_out(visit).await,
         };
-        result.unwrap_or_else(|error| failure::signed_out(Some(visit), &error))
+        result.unwrap_or_else(|error| failure::signed_out(&visit.prefix, Some(visit), &error))
     }
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn require(visit: &Visit, ended: Option<&Error>) -> Response {
     } else {
         visit.target().to_owned()
     };
-    let url = params::url(SIGN_IN, &[("next", if next == HOME { "" } else { next.as_str() })]);
+    let url = visit.url(SIGN_IN, &[("next", if next == HOME { "" } else { next.as_str() })]);
     let mut response = if visit.is_post() && visit.is_scripted() {
         // Leaving the page would lose what the user has typed.
         let text = html! { "Your session has ended. Copy what you typed, then " a href=(url) { "sign in again" } "." };
@@ -68,28 +68,32 @@ pub(crate) fn require(visit: &Visit, ended: Option<&Error>) -> Response {
     };
     if let Some(error) = ended {
         visit.jar.clear(&cookies::SESSION, response.headers_mut());
-        visit.leave_message(Tone::Warn, &format!("Your session has ended: {error}"), response.headers_mut());
+        visit.leave_message(
+            Tone::Warn,
+            &format!("Your session has ended: {}", wording::message(error)),
+            response.headers_mut(),
+        );
     }
     response
 }
 
 async fn choose(visit: &Visit) -> Response {
     let next = next_page(visit.query.get("next"));
-    let action = params::url(SIGN_IN, &[("next", next)]);
+    let action = visit.url(SIGN_IN, &[("next", next)]);
     let page = if visit.console.service.requires_credentials() {
         Page::new("Sign in", credentials(visit, &action, next))
     } else {
         let lead = "This cluster does not authenticate callers, so you can act as anyone.";
         Page::new("Choose a user", picker::render(visit, &action).await).lead(lead)
     };
-    layout::signed_out(Some(visit), &page)
+    layout::signed_out(&visit.prefix, Some(visit), &page)
 }
 
 fn credentials(visit: &Visit, action: &str, next: &str) -> Markup {
     let clients = visit.console.service.sign_in_clients();
     html! {
         @for client in &clients {
-            a.button.primary href=(params::url(oidc::START, &[("issuer", &client.issuer), ("next", next)])) {
+            a.button.primary href=(visit.url(oidc::START, &[("issuer", &client.issuer), ("next", next)])) {
                 "Continue with " (client.name)
             }
         }
@@ -122,16 +126,24 @@ async fn complete(visit: &Visit, credential: &str, next: &str) -> Result<Respons
     let query = next_query(next);
     let mut session = Session::begin(visit, credential)?;
     session.subject = session.verify(visit, query.get("tenant")).await?.subject;
-    let mut response = visit.redirect(next);
+    let mut response = visit.redirect(&visit.url(next, &[]));
     session.write(visit, response.headers_mut())?;
     tracing::info!(subject = session.subject, "signed in to the console");
     Ok(response)
 }
 
-fn sign_out(visit: &Visit) -> Result<Response, Error> {
-    let mut response = visit.redirect(SIGN_IN);
+async fn sign_out(visit: &Visit) -> Result<Response, Error> {
+    let mut response = visit.redirect(&visit.url(SIGN_IN, &[]));
     if let Some(session) = Session::read(visit) {
         session.check_csrf(visit)?;
+        // The cookie goes in any case, because the user may be about to leave a shared computer.
+        if let Err(error) = session.end(visit).await {
+            let text = format!(
+                "This browser is signed out, but the cluster did not confirm it, so a copy of the session may work until it expires: {}",
+                wording::message(&error)
+            );
+            visit.leave_message(Tone::Warn, &text, response.headers_mut());
+        }
         visit.jar.clear(&cookies::SESSION, response.headers_mut());
     }
     Ok(response)

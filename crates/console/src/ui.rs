@@ -3,12 +3,16 @@
 mod form;
 mod value;
 
+use std::ops::Range;
+
 use maud::{Markup, html};
 use portcullis_service::Error;
 
-use crate::Context;
-pub(crate) use form::{confirm, field, form, hidden, search, submit};
-pub(crate) use value::{actor, countdown, duration, grant_state, id, ids, in_force, time};
+use crate::{Context, wording};
+pub(crate) use form::{confirm, field, form, hidden, search, submit, time_label, zone};
+pub(crate) use value::{
+    actor, countdown, duration, grant_end, grant_state, id, ids, in_force, time, time_text, with_times,
+};
 
 /// The number of rows on a page of a list.
 pub(crate) const PAGE_SIZE: u32 = 25;
@@ -68,6 +72,23 @@ pub(crate) fn pager(cx: &Context, param: &str, next_token: &str) -> Markup {
     }
 }
 
+/// Returns the position in a list of `total` rows, and links to the pages around it. The query's field `param` is the offset.
+pub(crate) fn offset_pager(cx: &Context, param: &str, shown: Range<usize>, total: usize) -> Markup {
+    let link = |skip: usize| cx.url_with(param, &if skip == 0 { String::new() } else { skip.to_string() });
+    html! {
+        @if shown.start > 0 || shown.end < total {
+            div.pager {
+                span.muted.small {
+                    @if shown.start < total { (shown.start + 1) "–" (shown.end.min(total)) " of " (total) }
+                    @else { "This page is past the end of the list." }
+                }
+                @if shown.start > 0 { a.button.small rel="prev" href=(link(shown.start.min(total).saturating_sub(shown.len()))) { "Previous page" } }
+                @if shown.end < total { a.button.small rel="next" href=(link(shown.end)) { "Next page" } }
+            }
+        }
+    }
+}
+
 /// Returns labelled values, without those that are empty.
 pub(crate) fn facts(facts: &[(&str, Markup)]) -> Markup {
     html! { dl.facts { @for (label, value) in facts { @if !value.0.is_empty() { div { dt { (label) } dd { (value) } } } } } }
@@ -95,9 +116,12 @@ pub(crate) fn empty(title: &str, hint: &str) -> Markup {
 }
 
 pub(crate) fn problem(error: &Error) -> Markup {
-    let details = error.details();
-    let field = details.field.as_ref().and_then(|field| field.field.rsplit('.').next());
-    html! { div.notice.bad role="alert" data-field=[field] { (prose(&details.message)) } }
+    let (field, problem) = wording::parts(error);
+    html! {
+        div.notice.bad role="alert" data-field=[field.as_ref().map(|field| &field.name)] {
+            @if let Some(field) = &field { strong data-field-label { (field.label) } ": " (clause(&problem)) } @else { (prose(&problem)) }
+        }
+    }
 }
 
 /// Returns a message as a sentence, with the text between backticks as code.
@@ -106,10 +130,15 @@ pub(crate) fn prose(text: &str) -> Markup {
     if let Some(first) = text.get_mut(..1) {
         first.make_ascii_uppercase();
     }
-    if !text.ends_with(['.', '?', '…']) {
-        text.push('.');
+    clause(&text)
+}
+
+/// Like [`prose`], for the rest of a sentence.
+fn clause(text: &str) -> Markup {
+    html! {
+        @for (index, part) in text.split('`').enumerate() { @if index % 2 == 1 { code { (part) } } @else { (with_times(part)) } }
+        @if !text.ends_with(['.', '?', '…']) { "." }
     }
-    html! { @for (index, part) in text.split('`').enumerate() { @if index % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
 /// Returns the notice for a write that may or may not have been applied.

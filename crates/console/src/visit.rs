@@ -13,7 +13,8 @@ use portcullis_transport::ConnectionInfo;
 
 use crate::Console;
 use crate::cookies::{self, Jar};
-use crate::params::Params;
+use crate::params::{self, Params};
+use crate::prefix::Prefix;
 use crate::ui::Tone;
 
 /// The header with which the console's script marks its requests.
@@ -29,14 +30,15 @@ pub(crate) struct Visit {
     pub(crate) query: Params,
     pub(crate) form: Params,
     pub(crate) jar: Jar,
+    pub(crate) prefix: Prefix,
 }
 
 impl Visit {
-    pub(crate) fn new(console: Arc<Console>, head: Parts) -> Result<Self, Error> {
+    pub(crate) fn new(console: Arc<Console>, head: Parts, prefix: Prefix) -> Result<Self, Error> {
         let is_secure = head.extensions.get::<ConnectionInfo>().is_some();
         let jar = Jar::new(&console.service.cookie_key()?, is_secure, console.service.wall_time());
         let query = Params::parse(head.uri.query().unwrap_or_default().as_bytes());
-        Ok(Self { console, head, query, form: Params::default(), jar })
+        Ok(Self { console, head, query, form: Params::default(), jar, prefix })
     }
 
     pub(crate) fn is_post(&self) -> bool {
@@ -51,7 +53,12 @@ impl Visit {
         self.head.extensions.get()
     }
 
-    /// Returns the path and the query.
+    /// Returns the URL of a path of the console. Empty fields are left out.
+    pub(crate) fn url(&self, path: &str, fields: &[(&str, &str)]) -> String {
+        self.prefix.before(&params::url(path, fields))
+    }
+
+    /// Returns the path and the query, without the prefix.
     pub(crate) fn target(&self) -> &str {
         self.head.uri.path_and_query().map_or(crate::HOME, |target| target.as_str())
     }
@@ -86,9 +93,8 @@ impl Visit {
             (StatusCode::SEE_OTHER, "location")
         };
         let mut response = status.into_response();
-        response
-            .headers_mut()
-            .insert(name, HeaderValue::try_from(url).unwrap_or(HeaderValue::from_static(crate::HOME)));
+        let url = HeaderValue::try_from(url).or_else(|_| self.url(crate::HOME, &[]).try_into());
+        response.headers_mut().insert(name, url.expect("INVARIANT: a prefix is printable"));
         response
     }
 

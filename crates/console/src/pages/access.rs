@@ -3,6 +3,8 @@
 mod entitlement_form;
 mod entitlements;
 mod grants;
+mod held;
+mod keys;
 mod locks;
 mod offboard;
 mod related;
@@ -15,8 +17,10 @@ use portcullis_wire::v1;
 use tokio::time::Instant;
 
 use crate::{Context, Outcome, Page, Reply, Route, ui};
+pub(crate) use entitlement_form::setting_label;
 pub(super) use related::relationship_table;
 pub(super) use roles::changed_meanwhile;
+pub(super) use search::{groups, restrictions};
 
 const GRANTS: &str = "/ui/access";
 const ROLES: &str = "/ui/access/roles";
@@ -39,6 +43,7 @@ pub(super) const ROUTES: &[Route] = &[
     Route::get("/ui/access/entitlement", |cx| Box::pin(entitlements::show(cx))),
     Route::post("/ui/access/entitlement", |cx| Box::pin(entitlements::save(cx))),
     Route::post("/ui/access/entitlement/delete", |cx| Box::pin(entitlements::delete(cx))),
+    Route::get(keys::PATH, |cx| Box::pin(keys::show(cx))),
     Route::get(LOCKS, |cx| Box::pin(locks::list(cx))),
     Route::get("/ui/access/lock", |cx| Box::pin(locks::preview(cx))),
     Route::post("/ui/access/lock", |cx| Box::pin(locks::create(cx))),
@@ -72,7 +77,7 @@ fn listing(cx: &Context, body: &Markup) -> Page {
 
 fn search_field(cx: &Context, value: &str) -> Markup {
     let fields = html! {
-        (ui::field("Subject or resource", "q", value).placeholder("user:alice or document:plan").required())
+        (ui::field("Subject or resource", "q", value).placeholder("user:alice, document:plan, or part of a name").required())
         button { "Search" }
     };
     ui::search(cx, GRANTS, &fields)

@@ -1,15 +1,17 @@
 //! Approvals: the inbox of access requests, and the page of one request.
 
 pub(super) mod card;
+mod review;
 mod reviews;
 
 use maud::html;
-use portcullis_service::error;
+use portcullis_service::{RequestOrder, error};
 use portcullis_wire::v1::{self, access_request::State};
 
 use super::my_access;
+use super::parameters::page;
 use crate::ui::{self, Tone};
-use crate::{Context, HOME, Outcome, Page, Reply, Route};
+use crate::{Context, HOME, Outcome, Page, Reply, Route, wording};
 
 const INBOX: &str = "/ui/approvals";
 /// Webhooks link to this path.
@@ -27,8 +29,9 @@ pub(super) const ROUTES: &[Route] = &[
     Route::post(CANCEL, |cx| Box::pin(cancel(cx))),
     Route::post(WITHDRAW, |cx| Box::pin(withdraw(cx))),
     Route::get(reviews::LIST, |cx| Box::pin(reviews::list(cx))),
-    Route::get(reviews::REVIEW, |cx| Box::pin(reviews::show(cx))),
-    Route::post(reviews::REVIEW, |cx| Box::pin(reviews::decide(cx))),
+    Route::get(review::PATH, |cx| Box::pin(review::show(cx))),
+    Route::post(review::PATH, |cx| Box::pin(review::decide(cx))),
+    Route::get(review::CSV, |cx| Box::pin(review::csv(cx))),
 ];
 
 async fn inbox(cx: &Context) -> Outcome {
@@ -36,25 +39,26 @@ async fn inbox(cx: &Context) -> Outcome {
         tenant: cx.tenant.clone(),
         to_review: true,
         page_size: ui::PAGE_SIZE,
-        page_token: cx.param("page").into(),
         ..Default::default()
     };
-    let mut found = cx.service.list_access_requests(cx.request(message)).await?;
-    found.requests.sort_by_key(|request| request.created_revision);
+    let shown = page(cx, "page", ui::PAGE_SIZE)?;
+    let found =
+        cx.service.list_requests_by_age(cx.request(message), None, RequestOrder::OldestFirst, shown.start).await?;
     let mut cards = Vec::new();
-    for request in &found.requests {
-        let controls = card::decision(cx, request);
-        cards.push(card::render(cx, request, &controls).await?);
+    for standing in &found.requests {
+        let controls = card::decision(cx, &standing.request);
+        cards.push(card::render(cx, standing, &controls).await?);
     }
     let reviews = reviews::waiting(cx).await?;
     let body = html! {
         div #inbox.stack data-live data-gone="No longer waiting for you" {
             @for card in &cards { (card) }
-            @if cards.is_empty() { (ui::empty("No requests are waiting for you", "New requests appear here by themselves.")) }
+            @if found.total == 0 { (ui::empty("No requests are waiting for you", "New requests appear here by themselves.")) }
         }
-        div #more.stack data-live { (ui::pager(cx, "page", &found.next_page_token)) (reviews) }
+        div #more.stack data-live { (ui::offset_pager(cx, "page", shown, found.total)) (reviews) }
     };
-    let page = Page::new("Approvals", body).lead("Requests and access reviews that wait for your decision.");
+    let page = Page::new("Approvals", body)
+        .lead("Requests and access reviews that wait for your decision, oldest request first.");
     Ok(page
         .actions(html! { @if cx.may("read") { a.button href=(cx.url(reviews::LIST, &[])) { "All access reviews" } } })
         .into())
@@ -64,21 +68,25 @@ async fn details(cx: &Context) -> Outcome {
     let tenant = cx.tenant.clone();
     let id = cx.required("id")?.to_owned();
     let message = v1::GetAccessRequestRequest { tenant: tenant.clone(), id, consistency: None };
-    let request = cx.service.get_access_request(cx.request(message)).await?.request.unwrap_or_default();
+    let standing = cx.service.get_request_standing(cx.request(message)).await?;
+    let request = &standing.request;
     let mut grant = None;
     if request.state() == State::Approved && (cx.may("read") || request.beneficiary == cx.subject) {
         let id = if request.renews.is_empty() { &request.id } else { &request.renews };
         let message = v1::GetGrantRequest { tenant, id: id.clone(), consistency: None };
         grant = cx.service.get_grant(cx.request(message)).await?.grant;
     }
-    let is_own = card::is_own(cx, &request);
+    let is_own = card::is_own(cx, request);
     let has_reviewed = request.reviews.iter().any(|review| card::is_user(cx, review.by.as_ref()));
     let is_open = request.state() == State::Pending || request.r#use() == v1::access_request::Use::ToReview;
     let fields = html! { (ui::hidden("id", &request.id)) (ui::field("Reason", "reason", "")) };
     let may_cancel = request.state() == State::Pending && !is_own && cx.may("revoke");
+    // Emergency access may have no named reviewers left, and any other reviewer then decides.
+    let may_judge =
+        request.r#use() == v1::access_request::Use::ToReview && !is_own && !has_reviewed && cx.may("review");
     let controls = html! {
-        @if is_open && !is_own && !has_reviewed && cx.may("review") { (card::decision(cx, &request)) }
-        @if request.state() == State::Pending && is_own { div.row { (card::withdraw(cx, &request)) } }
+        @if standing.awaits_caller || may_judge { (card::decision(cx, request)) }
+        @if request.state() == State::Pending && is_own { div.row { (card::withdraw(cx, request)) } }
         @if is_open && has_reviewed || may_cancel {
             div.row {
                 @if has_reviewed { (ui::confirm(cx, RETRACT, "Retract my review", "Take your review back?", &fields, Tone::Info)) }
@@ -86,7 +94,7 @@ async fn details(cx: &Context) -> Outcome {
             }
         }
     };
-    let shown = card::render(cx, &request, &controls).await?;
+    let shown = card::render(cx, &standing, &controls).await?;
     let mut granted = maud::Markup::default();
     if let Some(grant) = &grant {
         let state = my_access::status(cx, grant).await?;
@@ -108,6 +116,12 @@ async fn details(cx: &Context) -> Outcome {
 async fn decide(cx: &Context) -> Outcome {
     let (verdict, duration) = match cx.param("verdict") {
         "approve" => (v1::Verdict::Approve, cx.duration("duration")?),
+        "deny" if !cx.param("duration").is_empty() => {
+            return Err(error::invalid(
+                "duration",
+                "a denial takes no duration: clear it, or approve the shorter time",
+            ));
+        }
         "deny" => (v1::Verdict::Deny, None),
         other => {
             return Err(error::invalid("verdict", &format!("`{other:.40}` is not a verdict: use `approve` or `deny`")));
@@ -117,17 +131,29 @@ async fn decide(cx: &Context) -> Outcome {
     let id = cx.required("id")?.to_owned();
     let message =
         v1::ReviewAccessRequestRequest { tenant, id, verdict: verdict.into(), duration, options: Some(cx.options()) };
-    let decided = cx.service.review_access_request(cx.request(message)).await?;
+    let decided = cx.service.review_shown_request(cx.request(message), cx.param(card::SHOWN)).await?;
     let request = decided.request.unwrap_or_default();
     let v1::AccessRequest { beneficiary, role, scope, .. } = &request;
     let text = match request.state() {
         _ if request.r#use() != v1::access_request::Use::Unspecified => {
             "Your review of the emergency access was recorded".to_owned()
         }
-        State::Approved => format!(
-            "Approved: `{beneficiary}` gets `{role}` on `{scope}` for {}",
-            ui::duration(request.duration.as_ref())
-        ),
+        State::Approved => {
+            // The answer to a review does not say which grant a renewal extends.
+            let message =
+                v1::GetAccessRequestRequest { tenant: cx.tenant.clone(), id: request.id.clone(), consistency: None };
+            let whole =
+                Box::pin(cx.service.get_access_request(cx.request(message))).await.ok().and_then(|found| found.request);
+            let period = my_access::period(cx, whole.as_ref().unwrap_or(&request)).await;
+            format!(
+                "Approved `{role}` on `{scope}` for {}{}",
+                ui::duration(request.duration.as_ref()),
+                period.map_or_else(
+                    || format!(", for `{beneficiary}`"),
+                    |period| format!(": `{beneficiary}` holds it {period}")
+                )
+            )
+        }
         State::Pending => "Your review was recorded. The request needs further reviews".to_owned(),
         _ => format!("The request of `{beneficiary}` was denied"),
     };
@@ -135,7 +161,7 @@ async fn decide(cx: &Context) -> Outcome {
     Ok(Reply::Redirect(
         cx.url(INBOX, &[]),
         tone,
-        decided.warnings.iter().fold(text, |text, warning| text + "; " + warning),
+        decided.warnings.iter().fold(text, |text, warning| text + "; " + &wording::reworded(warning)),
     ))
 }
 

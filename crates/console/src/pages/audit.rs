@@ -1,6 +1,5 @@
 //! The Audit page: records, alerts, refused calls, reports and exports.
 
-mod download;
 mod export;
 mod record;
 mod records;
@@ -52,7 +51,7 @@ async fn head(cx: &Context) -> Result<v1::TreeHead, Error> {
 
 /// Returns the tenant whose records are asked for, or an empty string for all.
 async fn tenant(cx: &Context) -> Result<String, Error> {
-    if cx.param("all").is_empty() {
+    if super::parameters::choice(cx, "all", &[("", ""), ("yes", "")])?.is_empty() {
         return Ok(cx.tenant.clone());
     }
     // Without the right to audit the cluster, the service would read one tenant instead of refusing.

@@ -1,58 +1,63 @@
 //! The Explain page: why a check has its decision, and who could have passed it.
 
 mod graph;
+mod missing;
 mod steps;
 mod timeline;
+mod who;
 
 use maud::{Markup, html};
-use portcullis_service::{Code, Error, Guarded};
+use portcullis_service::{Code, Error, Explained, Guarded};
 use portcullis_wire::v1::consistency::Mode;
 use portcullis_wire::v1::{self, Decision};
 use portcullis_wire::wire_timestamp;
 
-use super::parameters::timestamp;
 use crate::ui::{self, Tone};
-use crate::{Context, Outcome, Page, Reply, Route};
+use crate::{Context, Outcome, Page, Reply, Route, times};
 
 const CHECK: &str = "/ui/explain";
 const WHO: &str = "/ui/explain/who";
 
-pub(super) const ROUTES: &[Route] =
-    &[Route::get(CHECK, |cx| Box::pin(show(cx))), Route::get(WHO, |cx| Box::pin(timeline::show(cx)))];
+pub(super) const ROUTES: &[Route] = &[
+    Route::get(CHECK, |cx| Box::pin(show(cx))),
+    Route::get(WHO, |cx| Box::pin(who::show(cx))),
+    Route::get(who::CSV, |cx| Box::pin(who::csv(cx))),
+];
 
 async fn show(cx: &Context) -> Outcome {
-    let [subject, permission, resource, context] =
-        ["subject", "permission", "resource", "context"].map(|name| cx.param(name));
+    let item = item(cx);
+    let v1::CheckItem { subject, permission, resource, context } = &item;
     let fields = html! {
         (ui::field("Subject", "subject", subject).placeholder("user:alice").required())
         (ui::field("Permission", "permission", permission).placeholder("view").required())
         (ui::field("Resource", "resource", resource).placeholder("document:plan").required())
-        (ui::field("At", "at", cx.param("at")).placeholder("now, or 2h ago"))
+        (ui::field(&ui::time_label(cx, "At"), "at", cx.param("at")).placeholder("now, or 2h ago"))
+        (ui::zone(cx))
         (ui::field("Context (JSON)", "context", context))
         button.primary { "Explain" }
     };
     let form = ui::search(cx, CHECK, &fields);
-    if [subject, permission, resource].contains(&"") {
+    if [subject, permission, resource].iter().any(|value| value.is_empty()) {
         let hint = "You get the decision, and the path that allows it or everything that was tried.";
         return Ok(page(cx, &form, &ui::empty("Enter a subject, a permission and a resource", hint)).into());
     }
-    let item = v1::CheckItem {
-        subject: subject.to_owned(),
-        permission: permission.to_owned(),
-        resource: resource.to_owned(),
-        context: context.to_owned(),
-    };
     match explain(cx, item.clone()).await {
         Ok(found) => Ok(Reply::Guarded(found.map(|found| page(cx, &form, &result(cx, &item, &found))))),
         Err(error) => beside_form(error, |problem| page(cx, &form, problem)),
     }
 }
 
-async fn explain(cx: &Context, item: v1::CheckItem) -> Result<Guarded<v1::ExplainResponse>, Error> {
-    let consistency = timestamp(cx, "at")?.map(at);
-    cx.service
-        .explain(cx.request(v1::ExplainRequest { tenant: cx.tenant.clone(), item: Some(item), consistency }))
-        .await
+/// Returns the check that the form describes.
+pub(super) fn item(cx: &Context) -> v1::CheckItem {
+    let [subject, permission, resource, context] =
+        ["subject", "permission", "resource", "context"].map(|name| cx.param(name).to_owned());
+    v1::CheckItem { subject, permission, resource, context }
+}
+
+async fn explain(cx: &Context, item: v1::CheckItem) -> Result<Guarded<Explained>, Error> {
+    let consistency = times::field(cx, "at")?.map(|span| at(span.start));
+    let message = v1::ExplainRequest { tenant: cx.tenant.clone(), item: Some(item), consistency };
+    Box::pin(cx.service.explain_in_steps(cx.request(message))).await
 }
 
 fn at(time: portcullis_model::Timestamp) -> v1::Consistency {
@@ -77,16 +82,34 @@ fn page(cx: &Context, form: &Markup, body: &Markup) -> Page {
         .lead("See why access is allowed or denied, now or in the past.")
 }
 
-fn result(cx: &Context, item: &v1::CheckItem, found: &v1::ExplainResponse) -> Markup {
+fn result(cx: &Context, item: &v1::CheckItem, explained: &Explained) -> Markup {
+    let found = &explained.response;
     let evaluation = found.evaluation.clone().unwrap_or_default();
     let is_past = evaluation.as_of.is_some();
-    let (tone, word, verb) = match found.decision() {
-        Decision::Allow => (Tone::Good, "Allowed", if is_past { "had" } else { "has" }),
-        Decision::Conditional => (Tone::Warn, "Conditional", if is_past { "may have had" } else { "may have" }),
+    let verb = match found.decision() {
+        Decision::Allow => {
+            if is_past {
+                "had"
+            } else {
+                "has"
+            }
+        }
+        Decision::Conditional => {
+            if is_past {
+                "may have had"
+            } else {
+                "may have"
+            }
+        }
         Decision::Deny | Decision::Unspecified => {
-            (Tone::Bad, "Denied", if is_past { "did not have" } else { "does not have" })
+            if is_past {
+                "did not have"
+            } else {
+                "does not have"
+            }
         }
     };
+    let (tone, word) = verdict(found.decision());
     let verdict = html! {
         p.verdict { strong { (word) } }
         p {
@@ -96,10 +119,25 @@ fn result(cx: &Context, item: &v1::CheckItem, found: &v1::ExplainResponse) -> Ma
         }
         p.small { "Decided by node " (evaluation.node) " at revision " (evaluation.position.unwrap_or_default().revision) "." }
     };
+    html! { (ui::notice(tone, &verdict)) (reasons(cx, item, explained)) }
+}
+
+pub(super) fn verdict(decision: Decision) -> (Tone, &'static str) {
+    match decision {
+        Decision::Allow => (Tone::Good, "Allowed"),
+        Decision::Conditional => (Tone::Warn, "Conditional"),
+        Decision::Deny | Decision::Unspecified => (Tone::Bad, "Denied"),
+    }
+}
+
+/// Returns the path of a decision, or what is missing and what was tried.
+pub(super) fn reasons(cx: &Context, item: &v1::CheckItem, explained: &Explained) -> Markup {
+    let found = &explained.response;
+    let steps = steps::nest(&explained.steps);
     let title = if found.decision() == Decision::Allow { "Path" } else { "What was tried" };
     html! {
-        (ui::notice(tone, &verdict))
-        (ui::card(title, &graph::draw(cx, &steps::tree(item, found.decision(), &found.steps))))
+        @if found.decision() == Decision::Deny { (missing::card(cx, item, &steps, &explained.roles)) }
+        (ui::card(title, &graph::draw(cx, &steps::tree(item, found.decision(), &steps))))
         @if found.truncated { (ui::notice(Tone::Info, &html! { "The explanation is too long to show in full. The decision is exact." })) }
         details.card { summary { "Steps as text" } pre.code tabindex="0" { (found.steps.join("\n")) } }
     }

@@ -4,14 +4,15 @@ mod current;
 mod request;
 
 use maud::{Markup, html};
-use portcullis_service::Error;
+use portcullis_service::{Error, RequestOrder};
 use portcullis_wire::v1;
 
 use super::approvals::card;
+use super::parameters::page;
 use crate::ui::{self, Tone};
 use crate::{Context, HOME, Outcome, Page, Route};
 
-pub(super) use current::{controls, status};
+pub(super) use current::{controls, period, status};
 
 const HISTORY: &str = "/ui/requests";
 
@@ -54,31 +55,32 @@ async fn history(cx: &Context) -> Outcome {
     Ok(Page::new("My requests", body).back("My access", cx.url(HOME, &[])).into())
 }
 
-/// Returns a page of the user's requests, unless there are none.
+/// Returns a page of the user's requests, newest first, unless there are none.
 async fn requests(cx: &Context, state: v1::access_request::State, param: &str) -> Result<Option<Markup>, Error> {
     let message = v1::ListAccessRequestsRequest {
         tenant: cx.tenant.clone(),
         mine: true,
         state: state.into(),
         page_size: ui::PAGE_SIZE,
-        page_token: cx.param(param).into(),
         ..Default::default()
     };
-    let mut found = cx.service.list_access_requests(cx.request(message)).await?;
-    found.requests.sort_by_key(|request| std::cmp::Reverse(request.created_revision));
+    let shown = page(cx, param, ui::PAGE_SIZE)?;
+    let found =
+        cx.service.list_requests_by_age(cx.request(message), None, RequestOrder::NewestFirst, shown.start).await?;
     let rows = html! {
-        @for request in &found.requests {
+        @for standing in &found.requests {
+            @let request = &standing.request;
             tr {
                 td { a href=(card::url(cx, &request.id)) { strong { (request.role) } } }
                 td { (ui::id(&request.scope)) }
                 td.nowrap { (ui::duration(request.duration.as_ref())) }
                 td { (ui::time(request.requested_at.as_ref())) }
-                td { (card::state(request)) }
+                td { (card::state(standing)) }
                 td { (card::withdraw(cx, request)) }
             }
         }
     };
-    let pager = ui::pager(cx, param, &found.next_page_token);
+    let pager = ui::offset_pager(cx, param, shown, found.total);
     let headings = ["Role", "On", "Duration", "Requested", "State", ""];
     Ok((!rows.0.is_empty() || !pager.0.is_empty())
         .then(|| html! { (ui::table("My requests", &headings, &rows)) (pager) }))

@@ -1,8 +1,8 @@
 //! Parameters that several pages share.
 
-use portcullis_model::{Timestamp, parse};
+use std::ops::Range;
+
 use portcullis_service::{Error, error};
-use portcullis_wire as wire;
 
 use crate::Context;
 
@@ -15,18 +15,18 @@ pub(super) fn number(cx: &Context, name: &str) -> Result<Option<u64>, Error> {
 
 /// Returns how many results to skip, for lists that have no page tokens.
 pub(super) fn offset(cx: &Context) -> Result<usize, Error> {
-    Ok(usize::try_from(number(cx, "skip")?.unwrap_or_default()).unwrap_or(usize::MAX))
+    Ok(page(cx, "skip", 0)?.start)
 }
 
-/// Parses an absolute or relative time. Returns `None` for the present.
-pub(super) fn timestamp(cx: &Context, name: &str) -> Result<Option<Timestamp>, Error> {
-    let text = cx.param(name);
-    if text.is_empty() || text.eq_ignore_ascii_case("now") {
-        return Ok(None);
-    }
-    parse::relative_time(text, now(cx)).map(Some).map_err(|problem| error::invalid(name, &problem.to_string()))
+/// Returns the positions of a page of `size` rows, whose offset is in the field `name`.
+pub(super) fn page(cx: &Context, name: &str, size: u32) -> Result<Range<usize>, Error> {
+    let skip = usize::try_from(number(cx, name)?.unwrap_or_default()).unwrap_or(usize::MAX);
+    Ok(skip..skip.saturating_add(size as usize))
 }
 
-pub(super) fn now(cx: &Context) -> Timestamp {
-    wire::timestamp("now", &cx.now()).unwrap_or(Timestamp::MAX)
+/// Returns the value of a field that offers these choices.
+pub(super) fn choice<'a>(cx: &'a Context, name: &str, choices: &[(&str, &str)]) -> Result<&'a str, Error> {
+    let given = cx.param(name);
+    let is_offered = choices.iter().any(|(value, _)| *value == given);
+    if is_offered { Ok(given) } else { Err(error::invalid(name, &format!("`{given:.100}` is not one of the choices"))) }
 }

@@ -2,6 +2,7 @@
 
 mod editor;
 mod line_diff;
+mod trial;
 
 use axum::response::{Html, IntoResponse};
 use maud::{Markup, html};
@@ -53,7 +54,7 @@ async fn show(cx: &Context) -> Outcome {
     let stored = stored(cx).await?;
     let body = html! {
         @if stored.version == 0 { (ui::empty("This tenant has no schema", "Grants work without one. A schema adds relations, and permissions computed from them.")) }
-        @if cx.may("define") { (form(cx, &stored.schema, stored.version, &[])) }
+        @if cx.may("define") { (form(cx, &stored.schema, stored.version, &[], false)) }
         @else if stored.version > 0 { (editor::source(&stored.schema)) }
     };
     Ok(page(&body, stored.version).into())
@@ -66,11 +67,14 @@ fn page(body: &Markup, version: u64) -> Page {
         .actions(actions)
 }
 
-fn form(cx: &Context, text: &str, version: u64, findings: &[editor::Finding]) -> Markup {
+fn form(cx: &Context, text: &str, version: u64, findings: &[editor::Finding], is_draft: bool) -> Markup {
     let fields = html! {
+        // The script warns before the page is left with a text that is not stored.
+        @if is_draft { span #unsaved hidden {} }
         (ui::hidden("version", &version.to_string()))
         (editor::editor(text, findings, &cx.url(CHECK, &[])))
         div.row { (ui::submit("Review changes", Tone::Info)) span.muted.small { "Nothing is written before you confirm." } }
+        (trial::fields(cx))
     };
     ui::form(cx, PATH, &fields)
 }
@@ -98,8 +102,9 @@ async fn review(cx: &Context) -> Outcome {
     };
     // The editor keeps the version that it began with, so that every review warns of a change in the meantime.
     let edited = number(cx, "version")?.unwrap_or(stored.version);
-    let body = html! { div #review .stack { (summary) } (form(cx, text, edited, &editor::findings(text, &new))) };
-    Ok(page(&body, stored.version).into())
+    let form = form(cx, text, edited, &editor::findings(text, &new), text != stored.schema);
+    let page = |trial: Markup| page(&html! { div #review .stack { (trial) (summary) } (form) }, stored.version);
+    Ok(Reply::Guarded(Box::pin(trial::run(cx, text, new.is_ok() && refused.is_none())).await?.map(page)))
 }
 
 async fn summary(

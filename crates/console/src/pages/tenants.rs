@@ -4,7 +4,7 @@ use maud::html;
 use portcullis_wire::v1;
 
 use crate::ui::{self, Tone};
-use crate::{Context, HOME, Outcome, Page, Route, params};
+use crate::{Context, HOME, Outcome, Page, Route};
 
 pub(super) const ROUTES: &[Route] = &[Route::get("/ui/tenants", |cx| Box::pin(choose(cx)))];
 
@@ -15,7 +15,7 @@ async fn choose(cx: &Context) -> Outcome {
         v1::ListTenantsRequest { page_size: ui::PAGE_SIZE, page_token: cx.param("page").into(), ..Default::default() };
     let found = if may_list { Some(cx.service.list_tenants(cx.request(message)).await?) } else { None };
     let body = html! {
-        form.search.card action=(HOME) {
+        form.search.card action=(cx.visit.url(HOME, &[])) {
             (ui::field("Tenant", "tenant", &cx.tenant).required())
             (ui::submit("Switch", Tone::Info))
         }
@@ -23,7 +23,7 @@ async fn choose(cx: &Context) -> Outcome {
             (ui::card("All tenants", &html! {
                 div.choices {
                     @for tenant in &found.tenants {
-                        a.choice href=(params::url(HOME, &[("tenant", &tenant.id)])) {
+                        a.choice href=(cx.visit.url(HOME, &[("tenant", &tenant.id)])) {
                             strong { (tenant.id) }
                             @if tenant.id == cx.tenant { (ui::badge(Tone::Info, "Current")) }
                         }

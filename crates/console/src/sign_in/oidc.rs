@@ -21,7 +21,8 @@ type Exchange = fn(&SignInClient, &Attempt<'_>, &Params) -> Result<String, SignI
 pub(super) async fn start(visit: &Visit) -> Result<Response, Error> {
     // The provider accepts only the redirect URIs that were registered with it.
     let host = visit.head.headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let redirect_uri = format!("{}://{host}{CALLBACK}", if visit.connection().is_some() { "https" } else { "http" });
+    let scheme = if visit.connection().is_some() { "https" } else { "http" };
+    let redirect_uri = format!("{scheme}://{host}{}", visit.url(CALLBACK, &[]));
     let [state, nonce, verifier] = std::array::from_fn(|_| random_token());
     let fields = [
         ("issuer", visit.query.get("issuer")),

@@ -3,10 +3,10 @@
 use maud::{Markup, Render, html};
 
 use super::Tone;
-use crate::Context;
 use crate::context::KEY;
 use crate::cookies::random_token;
 use crate::session::CSRF;
+use crate::{Context, times};
 
 /// A labelled input.
 #[derive(Default)]
@@ -36,7 +36,7 @@ pub(crate) fn form(cx: &Context, action: &str, body: &Markup) -> Markup {
 /// Returns a form whose fields become the query of `path`.
 pub(crate) fn search(cx: &Context, path: &str, body: &Markup) -> Markup {
     let tenant = cx.tenant_in_urls();
-    html! { form.search action=(path) { @if !tenant.is_empty() { (hidden("tenant", tenant)) } (body) } }
+    html! { form.search action=(cx.visit.url(path, &[])) { @if !tenant.is_empty() { (hidden("tenant", tenant)) } (body) } }
 }
 
 /// Returns a button that opens a dialog with a question and a form.
@@ -54,6 +54,15 @@ pub(crate) fn confirm(cx: &Context, action: &str, label: &str, question: &str, f
 
 pub(crate) fn field<'a>(label: &'a str, name: &'a str, value: &'a str) -> Field<'a> {
     Field { label, name, value, ..Field::default() }
+}
+
+/// Returns the label of a field for a time, which names its zone. The form must also have [`zone`].
+pub(crate) fn time_label(cx: &Context, label: &str) -> String {
+    format!("{label} ({})", times::zone_name(cx))
+}
+
+pub(crate) fn zone(cx: &Context) -> Markup {
+    hidden(times::ZONE, times::zone_name(cx))
 }
 
 pub(crate) fn hidden(name: &str, value: &str) -> Markup {

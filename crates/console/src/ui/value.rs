@@ -33,6 +33,29 @@ pub(crate) fn countdown(end: Option<&wire::Timestamp>) -> Markup {
     element(end, true)
 }
 
+/// Formats a time as RFC 3339, for CSV files and for messages, in which [`with_times`] finds it.
+pub(crate) fn time_text(time: Option<&wire::Timestamp>) -> String {
+    time.and_then(|time| wire::timestamp("time", time).ok()).map(|time| time.to_string()).unwrap_or_default()
+}
+
+/// Returns a text in which each time in UTC is shown like [`time`], so that a page has one zone.
+pub(crate) fn with_times(text: &str) -> Markup {
+    html! {
+        @for word in text.split_inclusive(' ') {
+            @let bare = word.trim_end_matches([' ', ',', '.', ':', ';', ')']);
+            @let found = Some(bare).filter(|bare| bare.ends_with('Z')).and_then(|bare| bare.parse::<Timestamp>().ok());
+            @if let Some(found) = found.filter(|found| found.to_string() == bare) {
+                (time(Some(&wire::wire_timestamp(found)))) (word[bare.len()..])
+            } @else { (word) }
+        }
+    }
+}
+
+/// Returns when a grant ends if its holder sends the keep-alives that it needs.
+pub(crate) fn grant_end(grant: &v1::Grant) -> Option<wire::Timestamp> {
+    grant.agreed_end.or(grant.end)
+}
+
 /// Formats a duration so that it can be typed back in, such as `1h 30m`.
 pub(crate) fn duration(duration: Option<&wire::Duration>) -> String {
     let Some(&wire::Duration { mut seconds, nanos }) = duration else { return String::new() };

@@ -79,6 +79,10 @@ pub(super) fn settings() -> impl Iterator<Item = &'static Setting> {
     GROUPS.into_iter().flat_map(|(_, settings)| settings)
 }
 
+pub(crate) fn setting_label(name: &str) -> Option<&'static str> {
+    settings().find(|setting| setting.name == name).map(|setting| setting.label)
+}
+
 /// Parses the submitted fields. Those that are absent stay unset.
 pub(super) fn parse(cx: &Context) -> Result<v1::Entitlement, Error> {
     let text = |name: &str| cx.param(name).to_owned();

@@ -10,7 +10,7 @@ use super::roles::{changed_meanwhile, some, unchanged};
 use super::{ENTITLEMENTS, confirmation, listing, name_link, reason_field, record_link, record_url, written};
 use crate::pages::parameters::number;
 use crate::ui::{self, Tone};
-use crate::{Context, Outcome, Page};
+use crate::{Context, Outcome, Page, wording};
 
 const SAVE: &str = "/ui/access/entitlement";
 
@@ -65,8 +65,9 @@ pub(super) async fn show(cx: &Context) -> Outcome {
         Narrowed::Unspecified | Narrowed::Keep => "kept",
         Narrowed::Clamp | Narrowed::Revoke => "revoked",
     };
-    let question =
-        format!("Delete the entitlement {id}? It can no longer be requested, and its live grants are {grants}.");
+    let question = format!(
+        "Delete the entitlement {id}? It can no longer be requested, its pending requests end, and its live grants are {grants}."
+    );
     let fields = html! { (ui::hidden("id", id)) (reason_field()) };
     let actions = html! {
         @if cx.may("define") { (ui::confirm(cx, "/ui/access/entitlement/delete", "Delete", &question, &fields, Tone::Bad)) }
@@ -124,7 +125,8 @@ pub(super) async fn save(cx: &Context) -> Outcome {
         let done = Box::pin(cx.service.edit_entitlement(cx.request(message))).await?;
         ("Updated", done.position, done.warnings)
     };
-    let warnings: Vec<String> = warnings.iter().map(|warning| format!(" Warning: {warning}.")).collect();
+    let warnings: Vec<String> =
+        warnings.iter().map(|warning| format!(" Warning: {}.", wording::reworded(warning))).collect();
     Ok(written(url, &format!("{what} the entitlement.{}", warnings.concat()), position.as_ref()))
 }
 

@@ -2,13 +2,14 @@
 
 use maud::{Markup, html};
 use portcullis_service::{Error, error};
-use portcullis_wire::v1;
+use portcullis_wire::{v1, wire_timestamp};
 use v1::create_grant_request::Until;
 use v1::grant::State;
 
 use super::{GRANTS, listing, name_link, names, reason_field, record_link, record_url, written};
+use crate::pages::approvals::card;
 use crate::ui::{self, Tone};
-use crate::{Context, Outcome, Page};
+use crate::{Context, Outcome, Page, times};
 
 pub(super) async fn list(cx: &Context) -> Outcome {
     let role = cx.param("role");
@@ -22,7 +23,8 @@ pub(super) async fn list(cx: &Context) -> Outcome {
     let found = read(cx, filter, "page").await?;
     let body = html! {
         (ui::search(cx, GRANTS, &fields))
-        @if is_empty(&found) { (ui::empty("No grants", "A grant gives a subject a role on an object and its descendants.")) }
+        @if is_empty(&found) && !role.is_empty() { (ui::empty("No grants match", "The role must be named in full.")) }
+        @else if is_empty(&found) { (ui::empty(if state.is_empty() { "No live grants" } else { "No grants" }, "A grant gives a subject a role on an object and its descendants.")) }
         @else { (ui::card("", &table(cx, "Grants", &found.grants, true))) }
         (ui::pager(cx, "page", &found.next_page_token))
     };
@@ -122,6 +124,10 @@ pub(super) fn facts(cx: &Context, grant: &v1::Grant) -> Markup {
         ("Starts", html! { @if grant.start.is_some() { (ui::time(grant.start.as_ref())) } }),
         (if is_live(grant) { "Ends" } else { "Ended" }, end(grant)),
         ("Entitlement", record_link(cx, "entitlement", &grant.entitlement)),
+        (
+            "Request",
+            html! { @if !grant.entitlement.is_empty() { a href=(card::url(cx, &grant.id)) { "The request and its reviews" } } },
+        ),
         ("Uses left", html! { @if let Some(uses) = grant.uses_left { (uses) } }),
         ("Granted by", ui::actor(grant.granted_by.as_ref())),
         ("Granted at", ui::time(grant.granted_at.as_ref())),
@@ -151,7 +157,8 @@ pub(super) async fn form(cx: &Context) -> Outcome {
         }
         div.fields {
             (ui::field("Duration", "duration", "").placeholder("8h").hint("Empty means until it is revoked."))
-            (ui::field("Start (UTC)", "start", "").kind("datetime-local").hint("Empty means now."))
+            (ui::field(&ui::time_label(cx, "Start"), "start", "").kind("datetime-local").hint("Empty means now."))
+            (ui::zone(cx))
             (ui::field("Tags", "tags", "").hint("Separated by spaces."))
         }
         (reason_field())
@@ -168,7 +175,7 @@ pub(super) async fn create(cx: &Context) -> Outcome {
         subject: cx.required("subject")?.to_owned(),
         role: cx.required("role")?.to_owned(),
         scope: cx.required("scope")?.to_owned(),
-        start: cx.time("start")?,
+        start: times::field(cx, "start")?.map(|span| wire_timestamp(span.start)),
         until: cx.duration("duration")?.map(Until::Duration),
         tags: names(cx.param("tags")),
         options: Some(cx.options()),

@@ -45,10 +45,12 @@ async fn read(cx: &Context, page_size: u32, page_token: &str) -> Result<v1::List
     .await
 }
 
-/// Returns the locks that name `target` or one of its usersets. The default page holds all locks of a tenant.
-pub(super) async fn on(cx: &Context, target: &str) -> Result<Vec<v1::Lock>, Error> {
+/// Returns the locks that name `target`, one of its usersets or one of its `groups`. The default page holds all locks of a tenant.
+pub(super) async fn on(cx: &Context, target: &str, groups: &[String]) -> Result<Vec<v1::Lock>, Error> {
     let mut locks = read(cx, 0, "").await?.locks;
-    locks.retain(|lock| lock.target == target || lock.target.split('#').next() == Some(target));
+    locks.retain(|lock| {
+        lock.target == target || lock.target.split('#').next() == Some(target) || groups.contains(&lock.target)
+    });
     Ok(locks)
 }
 
@@ -72,7 +74,7 @@ fn end(lock: &v1::Lock) -> Markup {
 }
 
 fn unlock(cx: &Context, lock: &v1::Lock) -> Markup {
-    let question = format!("Remove the lock on {}? The access that it denies applies again.", lock.target);
+    let question = format!("Remove the lock on {}? The access that only this lock denies applies again.", lock.target);
     let fields = html! { (ui::hidden("id", &lock.id)) (reason_field()) };
     html! { @if cx.may("grant") { (ui::confirm(cx, "/ui/access/unlock", "Unlock", &question, &fields, Tone::Warn)) } }
 }
@@ -100,7 +102,7 @@ pub(super) async fn preview(cx: &Context) -> Outcome {
                 Ok(None) => {},
                 Ok(Some(subject)) => {
                     (ui::notice(Tone::Warn, &effect(&subject)))
-                    (related::sections(cx, &subject, false).await?)
+                    (related::cards(cx, &subject, false).await?.unwrap_or_else(related::nothing))
                     (confirmation(cx, "/ui/access/lock", &fields, "Lock", &about(cx, target)))
                 },
                 Err(error) => { (ui::problem(&error)) },

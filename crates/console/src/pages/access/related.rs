@@ -8,8 +8,8 @@ use portcullis_wire::{self as wire, v1};
 use super::{grants, name_link};
 use crate::{Context, ui};
 
-/// Lists the grants and relationships that name the subject. Each list is paged on its own.
-pub(super) async fn sections(cx: &Context, subject: &Subject, has_actions: bool) -> Result<Markup, Error> {
+/// Lists the grants and relationships that name the subject, unless there are none. Each list is paged on its own.
+pub(super) async fn cards(cx: &Context, subject: &Subject, has_actions: bool) -> Result<Option<Markup>, Error> {
     let name = subject.to_string();
     let none = v1::RelationshipFilter::default();
     let by_subject = v1::GrantFilter { subject: name.clone(), ..Default::default() };
@@ -40,12 +40,11 @@ pub(super) async fn sections(cx: &Context, subject: &Subject, has_actions: bool)
     if let Some(filter) = as_resource {
         cards.push(relationship_card(cx, "Relationships as a resource", filter, "has").await?);
     }
-    Ok(html! {
-        @if cards.iter().all(Option::is_none) {
-            (ui::empty("No grants or relationships", "Nothing live names this subject or resource. Check its type and spelling."))
-        }
-        @for card in cards.into_iter().flatten() { (card) }
-    })
+    Ok(cards.iter().any(Option::is_some).then(|| html! { @for card in cards.iter().flatten() { (card) } }))
+}
+
+pub(super) fn nothing() -> Markup {
+    ui::empty("No grants or relationships", "Nothing live names this subject or resource. Check its type and spelling.")
 }
 
 async fn grant_card(

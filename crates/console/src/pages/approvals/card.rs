@@ -1,23 +1,28 @@
 //! An access request, with everything that its reviewer needs to know.
 
 use maud::{Markup, html};
-use portcullis_service::{Code, Error};
+use portcullis_service::{Code, Error, Obstacle, RequestStanding, permissions_digest};
 use portcullis_wire::v1::access_request::{State, Use};
 use portcullis_wire::v1::{self, AccessRequest};
 
 use super::{DECIDE, INBOX, REQUEST, WITHDRAW};
-use crate::Context;
 use crate::ui::{self, Tone};
+use crate::{Context, HOME};
+
+/// The form field that stands for the permissions which the approver sees.
+pub(super) const SHOWN: &str = "shown";
 
 pub(crate) fn url(cx: &Context, id: &str) -> String {
     cx.url(REQUEST, &[("id", id)])
 }
 
-pub(crate) fn state(request: &AccessRequest) -> Markup {
+pub(crate) fn state(RequestStanding { request, obstacle, .. }: &RequestStanding) -> Markup {
     let (tone, text) = match (request.r#use(), request.state()) {
         (Use::ToReview, _) => (Tone::Bad, "Emergency access, to review"),
         (Use::Right, _) => (Tone::Good, "Emergency access, justified"),
         (Use::Wrong, _) => (Tone::Bad, "Emergency access, not justified"),
+        (_, State::Pending) if obstacle.is_some_and(Obstacle::is_final) => (Tone::Bad, "Can no longer be approved"),
+        (_, State::Pending) if obstacle.is_some() => (Tone::Bad, "Cannot be approved now"),
         (_, State::Pending) if request.renews.is_empty() => (Tone::Warn, "Pending"),
         (_, State::Pending) => (Tone::Warn, "Renewal pending"),
         (_, State::Approved) => (Tone::Good, "Approved"),
@@ -39,9 +44,10 @@ pub(crate) fn withdraw(cx: &Context, request: &AccessRequest) -> Markup {
     }
 }
 
-pub(super) async fn render(cx: &Context, request: &AccessRequest, controls: &Markup) -> Result<Markup, Error> {
+pub(super) async fn render(cx: &Context, standing: &RequestStanding, controls: &Markup) -> Result<Markup, Error> {
+    let request = &standing.request;
     let risk = risk(cx, &request.beneficiary).await?;
-    let is_pending = request.state() == State::Pending;
+    let is_pending = request.state() == State::Pending && !standing.obstacle.is_some_and(Obstacle::is_final);
     let is_for_self =
         request.requested_by.as_ref().is_some_and(|by| by.caller == request.beneficiary && by.on_behalf_of.is_empty());
     let facts = ui::facts(&[
@@ -72,13 +78,32 @@ pub(super) async fn render(cx: &Context, request: &AccessRequest, controls: &Mar
                         (request.beneficiary) span.muted { " as " } (request.role) span.muted { " on " } (request.scope)
                     }
                 }
-                span data-state { (state(request)) }
+                span data-state { (state(standing)) }
             }
+            @if let Some(obstacle) = standing.obstacle { (explain(cx, request, obstacle)) }
             @if !request.reason.is_empty() { p.quote { (request.reason) } }
             (facts)
             (controls)
         }
     })
+}
+
+fn explain(cx: &Context, request: &AccessRequest, obstacle: Obstacle) -> Markup {
+    let why = match obstacle {
+        Obstacle::EntitlementChanged => "Its entitlement has been changed or deleted since this request was made.",
+        Obstacle::GrantEnded => "The access that it would renew has ended.",
+        Obstacle::Expired => "Its time for a decision has passed.",
+        Obstacle::NotEligible => "Its beneficiary is no longer eligible for the entitlement.",
+        Obstacle::RoleMissing => "Its role no longer exists.",
+    };
+    let text = html! {
+        (why)
+        @if obstacle.is_final() {
+            " The access must be requested again. "
+            @if request.beneficiary == cx.subject { a href=(cx.url(HOME, &[])) { "See what you may request" } }
+        } @else { " It cannot be approved unless an administrator changes that." }
+    };
+    ui::notice(Tone::Warn, &text)
 }
 
 /// Returns the form with which the user decides.
@@ -93,6 +118,7 @@ pub(super) fn decision(cx: &Context, request: &AccessRequest) -> Markup {
     let (approve, deny) = if is_afterwards { ("Justified", "Not justified") } else { ("Approve", "Deny") };
     let fields = html! {
         (ui::hidden("id", &request.id))
+        (ui::hidden(SHOWN, &permissions_digest(&request.role_permissions)))
         div.fields {
             // In a single-line field, Enter would approve a request that the user is explaining a denial of.
             (ui::field("Comment", "reason", "").rows(1).placeholder("Optional"))

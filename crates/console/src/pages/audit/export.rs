@@ -8,10 +8,10 @@ use portcullis_service::audit_export::{self, Io, Pending};
 use portcullis_service::{Code, Error, Request, Service, Stream};
 use portcullis_wire::v1;
 
-use super::download::{self, DEADLINE, unguarded};
 use super::{failed, head, page};
+use crate::pages::download::{self, DEADLINE, unguarded};
 use crate::pages::parameters::number;
-use crate::{Context, Outcome, ui};
+use crate::{Context, Outcome, Page, ui};
 
 /// The size at which a chunk is sent.
 const CHUNK_BYTES: usize = 64 * 1_024;
@@ -27,6 +27,9 @@ struct ToBrowser {
 pub(super) async fn show(cx: &Context) -> Outcome {
     let head = match head(cx).await {
         Ok(head) => head,
+        Err(error) if error.details().code == Code::PermissionDenied && cx.may("audit") => {
+            return Ok(of_tenant(cx).into());
+        }
         Err(error) => return failed(cx, &Markup::default(), error),
     };
     let fields = html! {
@@ -45,6 +48,16 @@ pub(super) async fn show(cx: &Context) -> Outcome {
         pre.code.wrapped { (head.checkpoint) }
     };
     Ok(page(cx, &html! { (ui::card("Verifiable export", &export)) (ui::card("Signed head", &signed)) }).into())
+}
+
+/// Returns the page for an auditor of one tenant.
+fn of_tenant(cx: &Context) -> Page {
+    let body = html! {
+        p { "The file has every record of this tenant. To export fewer, filter them on the Records tab." }
+        a.button.primary href=(cx.url("/ui/audit/records.csv", &[])) download { "Download CSV" }
+        p.muted { (ui::prose("An export that can be verified offline covers all tenants, so it needs the right `audit` over the tenant `system`")) }
+    };
+    page(cx, &ui::card("Export", &body))
 }
 
 pub(super) async fn download(cx: &Context) -> Outcome {

@@ -18,11 +18,11 @@ use portcullis_wire::v1::read_records_request::From;
 use portcullis_wire::{v1, wire_timestamp};
 use tokio::time::Instant;
 
-use super::download::{self, DEADLINE, unguarded};
 use super::{ALERTS, failed, page, tenant, tenant_field};
-use crate::pages::parameters::{number, timestamp};
+use crate::pages::download::{self, DEADLINE, unguarded};
+use crate::pages::parameters::number;
 use crate::ui::{self, Tone};
-use crate::{Context, Outcome};
+use crate::{Context, Outcome, times};
 
 /// The number of records that a page reads at first.
 const FIRST_WINDOW: u64 = 32;
@@ -32,7 +32,7 @@ const WINDOW: u64 = 500;
 const BUDGET: Duration = Duration::from_secs(3);
 /// The number of changes that a row names.
 const CHANGES_SHOWN: usize = 3;
-const FILTERS: [&str; 6] = ["actor", "subject", "command", "since", "until", "all"];
+const FILTERS: [&str; 7] = ["actor", "subject", "command", "since", "until", "all", times::ZONE];
 
 struct Found {
     leaves: Vec<Leaf>,
@@ -52,8 +52,9 @@ pub(super) async fn list(cx: &Context) -> Outcome {
         @if !is_alerts { (ui::field("Actor", "actor", cx.param("actor")).placeholder("user:alice")) }
         (ui::field("Subject or resource", "subject", cx.param("subject")))
         @if !is_alerts { (ui::field("Command", "command", cx.param("command")).options(&commands)) }
-        (ui::field("Since", "since", cx.param("since")).placeholder("2h ago"))
-        (ui::field("Until", "until", cx.param("until")).placeholder("2026-12-01"))
+        (ui::field(&ui::time_label(cx, "Since"), "since", cx.param("since")).placeholder("last Tuesday"))
+        (ui::field(&ui::time_label(cx, "Until"), "until", cx.param("until")).placeholder("now"))
+        (ui::zone(cx))
         (tenant_field(cx))
         button { "Filter" }
     };
@@ -70,6 +71,18 @@ pub(super) async fn list(cx: &Context) -> Outcome {
 async fn filter(cx: &Context) -> Result<v1::ReadRecordsRequest, Error> {
     let [actor, subject, command] = ["actor", "subject", "command"].map(|name| cx.param(name).to_owned());
     Ok(v1::ReadRecordsRequest { tenant: tenant(cx).await?, actor, subject, command, ..Default::default() })
+}
+
+/// Returns the start of the period, and its exclusive end. A day is included at either end.
+fn period(cx: &Context) -> Result<(Option<Timestamp>, Option<Timestamp>), Error> {
+    let since = times::field(cx, "since")?.map(|span| span.start);
+    // An empty field and `now` are both `None`, but only the empty one starts at the beginning.
+    let since = since.or_else(|| (!cx.param("since").is_empty()).then(|| cx.service.wall_time()));
+    let until = times::field(cx, "until")?.map(|span| span.end);
+    if since.zip(until).is_some_and(|(since, until)| since > until) {
+        return Err(error::invalid("until", "the end is before the start: swap them"));
+    }
+    Ok((since, until))
 }
 
 pub(super) async fn whole(cx: &Context, tenant: &str, index: u64) -> Result<v1::AuditRecord, Error> {
@@ -99,11 +112,8 @@ async fn index_at(cx: &Context, filter: &v1::ReadRecordsRequest, time: Timestamp
 async fn search(cx: &Context, is_alerts: bool) -> Result<Found, Error> {
     let filter = filter(cx).await?;
     let size = ui::PAGE_SIZE as usize;
-    let since = timestamp(cx, "since")?;
-    let until = timestamp(cx, "until")?.unwrap_or(Timestamp::MAX);
-    if since.is_some_and(|since| since > until) {
-        return Err(error::invalid("until", "the end is before the start: swap them"));
-    }
+    let (since, until) = period(cx)?;
+    let until = until.unwrap_or(Timestamp::MAX);
     let first = if let Some(since) = since { index_at(cx, &filter, since).await? } else { 0 };
     let mut end = index_at(cx, &filter, until).await?.min(number(cx, "before")?.unwrap_or(u64::MAX));
     let (window, budget) = if cx.param("deep").is_empty() { (FIRST_WINDOW, Duration::ZERO) } else { (WINDOW, BUDGET) };
@@ -167,7 +177,8 @@ fn results(cx: &Context, found: &Found, is_alerts: bool) -> Markup {
     let rows = html! { @for leaf in &found.leaves { (row(cx, leaf)) } };
     html! {
         @if !found.leaves.is_empty() { (ui::card("", &ui::table("Records", &["Time", "Actor", "Command", "Changes", ""], &rows))) }
-        @else if found.older.is_none() && is_alerts { (ui::empty("No alerts", "Detection rules raise an alert on suspicious activity, such as emergency access.")) }
+        @else if found.older.is_none() && !cx.param("before").is_empty() { (ui::empty("No older records match", "")) }
+        @else if found.older.is_none() && is_alerts { (ui::empty("No alerts match", "Detection rules raise an alert on suspicious activity, such as emergency access.")) }
         @else if found.older.is_none() { (ui::empty("No records match", "Remove a filter, or choose a longer period.")) }
         @if let Some(error) = &found.stopped { (ui::problem(error)) }
         @if is_short && cx.param("deep").is_empty() {
@@ -195,7 +206,7 @@ fn row(cx: &Context, leaf: &Leaf) -> Markup {
                 @if leaf.tenant != cx.tenant { div.muted.small { "in " (leaf.tenant) } }
             }
             td.prose {
-                @for change in leaf.changes.iter().take(CHANGES_SHOWN) { div { (change) } }
+                @for change in leaf.changes.iter().take(CHANGES_SHOWN) { div { (ui::with_times(change)) } }
                 @if more > 0 { div.muted { "and " (more) " more" } }
                 @if let Some(reason) = &leaf.reason { div.muted { "Reason: " (reason) } }
             }
@@ -214,9 +225,9 @@ pub(super) fn actor(leaf: &Leaf) -> Markup {
 
 /// Downloads every match, oldest first.
 pub(super) async fn csv(cx: &Context) -> Outcome {
-    let from = timestamp(cx, "since")?.map(|since| From::Time(wire_timestamp(since)));
-    let message =
-        v1::ReadRecordsRequest { from, until: timestamp(cx, "until")?.map(wire_timestamp), ..filter(cx).await? };
+    let (since, until) = period(cx)?;
+    let from = since.map(|since| From::Time(wire_timestamp(since)));
+    let message = v1::ReadRecordsRequest { from, until: until.map(wire_timestamp), ..filter(cx).await? };
     let rows = read(cx, message).await?.map(|part| {
         let rows = part?.records.into_iter().map(|record| leaf(&record.leaf).map(|leaf| leaf_cells(&leaf).to_vec()));
         Ok::<_, Error>(unguarded(rows.collect::<Result<Vec<_>, _>>()?))

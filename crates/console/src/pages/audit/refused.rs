@@ -36,7 +36,7 @@ async fn results(cx: &Context) -> Result<Markup, Error> {
                 td.nowrap { (ui::time(call.time.as_ref())) }
                 td { (ui::id(&call.caller)) @if !call.on_behalf_of.is_empty() { " for " (ui::id(&call.on_behalf_of)) } }
                 td { (call.method) }
-                td.prose { (call.message) @if call.suppressed > 0 { div.muted { (call.suppressed) " later calls were not recorded." } } }
+                td.prose { (ui::with_times(&call.message)) @if call.suppressed > 0 { div.muted { (call.suppressed) " later calls were not recorded." } } }
             }
         }
     };

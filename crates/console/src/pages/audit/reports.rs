@@ -3,13 +3,15 @@
 use futures::{StreamExt, TryStreamExt};
 use maud::{Markup, html};
 use portcullis_service::{Error, Guarded, Stream, error};
-use portcullis_wire::{self as wire, v1};
+use portcullis_wire::v1;
 use v1::report_access_request::About;
 
-use super::download::{self, DEADLINE, Rows, unguarded};
 use super::{REPORTS, failed, page};
+use crate::pages::access::restrictions;
+use crate::pages::download::{self, DEADLINE, Rows, unguarded};
 use crate::pages::parameters::offset;
-use crate::{Context, Outcome, Reply, ui};
+use crate::ui::{self, time_text as time};
+use crate::{Context, Outcome, Reply};
 
 /// A report: its name in URLs, its title, its description, and the label and example of its argument.
 type Kind = (&'static str, &'static str, &'static str, Option<(&'static str, &'static str)>);
@@ -78,6 +80,12 @@ fn form(cx: &Context, (name, title, _, argument): &Kind, value: &str) -> Markup 
 
 async fn one_page(cx: &Context, kind: &Kind) -> Result<Guarded<Markup>, Error> {
     let Report { columns, mut rows } = Box::pin(run(cx, kind)).await?;
+    let about = cx.param("about");
+    let locked = if matches!(kind.0, "subject" | "resource") {
+        Box::pin(restrictions(cx, about)).await?
+    } else {
+        Markup::default()
+    };
     let skip = offset(cx)?;
     let end = skip.saturating_add(ui::PAGE_SIZE as usize);
     let mut seen = 0;
@@ -93,9 +101,16 @@ async fn one_page(cx: &Context, kind: &Kind) -> Result<Guarded<Markup>, Error> {
     }
     let next = if seen > end { end.to_string() } else { String::new() };
     Ok(Guarded::all(parts).map(|parts| {
-        let rows = html! { @for row in parts.iter().flatten() { tr { @for cell in row { td.prose { (cell) } } } } };
+        let rows = html! { @for row in parts.iter().flatten() { tr { @for cell in row { td.prose { (ui::with_times(cell)) } } } } };
         html! {
-            @if seen <= skip { (ui::empty("Nothing to report", "No record matches.")) } @else { (ui::card("", &ui::table(kind.1, columns, &rows))) }
+            (locked)
+            @if kind.0 == "subject" {
+                p.muted { "The report omits access that a lock denies. " a href=(cx.url("/ui/access", &[("q", about)])) { "See all access, with its source" } "." }
+            }
+            @if seen == 0 && !locked.0.is_empty() { (ui::empty("No access is in force", "A lock or a deactivation applies, as shown above.")) }
+            @else if seen == 0 { (ui::empty("Nothing to report", "No record matches.")) }
+            @else if seen <= skip { (ui::empty("This page is past the end of the report", "")) }
+            @else { (ui::card("", &ui::table(kind.1, columns, &rows))) }
             (ui::pager(cx, "skip", &next))
         }
     }))
@@ -116,17 +131,23 @@ async fn run(cx: &Context, kind: &Kind) -> Result<Report, Error> {
             return Ok(findings(service.report_orphans(cx.request_within(message, DEADLINE)).await?));
         }
         "unused" => {
-            let message = v1::ReportUnusedRequest { tenant, period: cx.duration("about")? };
+            let period = cx.duration("about").map_err(|error| about_is("period", error))?;
+            let message = v1::ReportUnusedRequest { tenant, period };
             return Ok(findings(service.report_unused(cx.request_within(message, DEADLINE)).await?));
         }
-        "subject" => About::Subject(cx.required("about")?.to_owned()),
-        _ => About::Resource(cx.required("about")?.to_owned()),
+        "subject" => About::Subject(cx.param("about").to_owned()),
+        _ => About::Resource(cx.param("about").to_owned()),
     };
     let columns: &[&str] =
         if kind.0 == "subject" { &["Resource", "Permission"] } else { &["Subject", "Permission", "Path"] };
     let message = v1::ReportAccessRequest { tenant, consistency: None, about: Some(about) };
     let parts = service.report_access(cx.request_within(message, DEADLINE)).await?;
     Ok(Report { columns, rows: parts.map_ok(|part| part.map(access_rows)).boxed() })
+}
+
+/// Attributes an error in the one argument of a report to the field that it stands for.
+fn about_is(name: &str, error: Error) -> Error {
+    error.details().field.as_ref().map(|field| error::invalid(name, &field.problem)).unwrap_or(error)
 }
 
 fn grant_row(grant: v1::Grant) -> Vec<String> {
@@ -155,8 +176,4 @@ fn access_rows(v1::ReportAccessResponse { permission, resources, subjects }: v1:
 
 fn conditional(name: &str, missing: &[String]) -> String {
     if missing.is_empty() { name.to_owned() } else { format!("{name} (depends on {})", missing.join(", ")) }
-}
-
-fn time(time: Option<&wire::Timestamp>) -> String {
-    time.and_then(|time| wire::timestamp("time", time).ok()).map(|time| time.to_string()).unwrap_or_default()
 }

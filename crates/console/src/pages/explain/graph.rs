@@ -3,8 +3,8 @@
 use maud::{Markup, html};
 
 use super::steps::{Effect, Vertex};
-use crate::Context;
 use crate::pages::access::record_link;
+use crate::{Context, ui};
 
 /// The number of branches that fit side by side. A wider tree is drawn indented.
 const COLUMNS_MAX: usize = 5;
@@ -33,7 +33,7 @@ fn branch(cx: &Context, vertex: &Vertex, is_root: bool) -> Markup {
             @if !is_root { span.edge { (vertex.edge) } }
             div.vertex {
                 strong { (vertex.name) }
-                @for note in &vertex.notes { span { (note) } }
+                @for note in &vertex.notes { span { (ui::with_times(note)) } }
                 @if let Some(id) = &vertex.grant { span { (record_link(cx, "grant", id)) } }
             }
             @if !vertex.children.is_empty() {

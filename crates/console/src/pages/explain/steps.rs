@@ -1,8 +1,7 @@
 //! Turns the steps of an explanation into a tree that leads from the resource to the subject.
-//!
-//! The API gives the steps as sentences, in which names never contain spaces. A sentence of an unknown form becomes a note.
 
 use portcullis_model::PARENT;
+use portcullis_service::{ExplainedGrant, ExplainedStep, Flaw, Statement, Truth};
 use portcullis_wire::v1::{self, Decision};
 
 /// A vertex of the graph, and the edge that leads to it.
@@ -26,95 +25,103 @@ pub(super) enum Effect {
     Blocks,
 }
 
-/// A step, with those that are indented below it.
-struct Step<'a> {
-    text: &'a str,
-    below: Vec<Step<'a>>,
+/// A step, with those that belong to it.
+pub(super) struct Step<'a> {
+    pub(super) statement: &'a Statement,
+    pub(super) below: Vec<Step<'a>>,
 }
 
-pub(super) fn tree(item: &v1::CheckItem, decision: Decision, steps: &[String]) -> Vertex {
-    let steps = nest(&mut steps.iter().map(String::as_str).peekable(), 0);
-    let name = format!("{}#{}", item.resource, item.permission);
-    let by_schema = steps.iter().filter_map(member).find(|found| found.name == name);
-    let mut root = Vertex { name, ..by_schema.unwrap_or_default() };
-    let texts = || steps.iter().map(|step| step.text);
-    let has_failed = texts().any(|text| text.starts_with("the subject is "));
-    if has_failed {
-        let children: Vec<Vertex> = texts().filter_map(grant).collect();
-        let notes = texts().filter(|text| text.starts_with("the ") || text.starts_with("no grant ")).map(str::to_owned);
-        let effect =
-            if children.iter().any(|one| one.effect == Effect::Depends) { Effect::Depends } else { Effect::Fails };
-        root.children.push(Vertex { notes: notes.collect(), effect, children, ..vertex("through", "grants") });
-    } else if let Some(mut found) = texts().find_map(grant) {
-        found.notes.extend(texts().filter(|text| pair(text, " inherits ").is_some()).map(str::to_owned));
-        if let Some(holder) = found.children.first_mut() {
-            holder.children = members(&steps);
-        }
-        let parents = texts().filter_map(|text| pair(text, " is the parent of "));
-        root.children
-            .push(parents.fold(found, |below, (parent, _)| Vertex { children: vec![below], ..vertex(PARENT, parent) }));
+pub(super) fn nest(mut steps: &[ExplainedStep]) -> Vec<Step<'_>> {
+    let mut nested = Vec::new();
+    while let [first, rest @ ..] = steps {
+        let below;
+        (below, steps) = rest.split_at(rest.iter().take_while(|step| step.depth > first.depth).count());
+        nested.push(Step { statement: &first.statement, below: nest(below) });
     }
-    root.children.splice(0..0, texts().filter_map(blocker));
+    nested
+}
+
+pub(super) fn tree(item: &v1::CheckItem, decision: Decision, steps: &[Step<'_>]) -> Vertex {
+    let by_schema = steps.iter().find_map(member);
+    let mut root = Vertex { name: format!("{}#{}", item.resource, item.permission), ..by_schema.unwrap_or_default() };
+    root.children.extend(tried_grants(steps).or_else(|| path(steps)));
+    root.children.splice(0..0, statements(steps).filter_map(blocker));
+    root.notes.extend(statements(steps).filter(|one| matches!(one, Statement::Omitted(_))).map(ToString::to_string));
     root.effect = match decision {
         Decision::Allow => Effect::Allows,
         Decision::Conditional => Effect::Depends,
         Decision::Deny | Decision::Unspecified => Effect::Blocks,
     };
-    if root.effect == Effect::Blocks {
-        root.notes.retain(|note| note != "holds");
-    }
+    // The schema's own result is not the decision if a grant or a lock overrides it.
+    let overridden = if root.effect == Effect::Blocks { Truth::Holds } else { Truth::Fails };
+    root.notes.retain(|note| *note != overridden.to_string());
     root
 }
 
-fn nest<'a>(lines: &mut std::iter::Peekable<impl Iterator<Item = &'a str>>, indent: usize) -> Vec<Step<'a>> {
-    let indent_of = |line: &str| line.len() - line.trim_start().len();
-    let mut steps = Vec::new();
-    while let Some(line) = lines.next_if(|line| indent_of(line) >= indent) {
-        steps.push(Step { text: line.trim_start(), below: nest(lines, indent_of(line) + 1) });
-    }
-    steps
+fn statements<'a>(steps: &[Step<'a>]) -> impl Iterator<Item = &'a Statement> {
+    steps.iter().map(|step| step.statement)
 }
 
 fn vertex(edge: &str, name: &str) -> Vertex {
     Vertex { edge: edge.to_owned(), name: name.to_owned(), ..Vertex::default() }
 }
 
-/// Splits a sentence that consists of a name, `verb` and a rest.
-fn pair<'a>(text: &'a str, verb: &str) -> Option<(&'a str, &'a str)> {
-    let end = text.find(' ')?;
-    Some((&text[..end], text[end..].strip_prefix(verb)?))
+/// Returns the search for a grant, if it found none that certainly applies.
+fn tried_grants(steps: &[Step<'_>]) -> Option<Vertex> {
+    let is_search = |one: &&Statement| matches!(one, Statement::Holders(_) | Statement::Scopes(_) | Statement::NoGrant);
+    let notes: Vec<String> = statements(steps).filter(is_search).map(ToString::to_string).collect();
+    let children: Vec<Vertex> = statements(steps).filter_map(grant).collect();
+    let effect = if children.iter().any(|one| one.effect == Effect::Depends) { Effect::Depends } else { Effect::Fails };
+    (!notes.is_empty()).then(|| Vertex { notes, effect, children, ..vertex("through", "grants") })
 }
 
-/// Parses a relation or permission with its result, and everything below it.
+/// Returns the path through the grant that allows the check.
+fn path(steps: &[Step<'_>]) -> Option<Vertex> {
+    let mut found = statements(steps).find_map(grant)?;
+    found
+        .notes
+        .extend(statements(steps).filter(|one| matches!(one, Statement::Inherits { .. })).map(ToString::to_string));
+    if let Some(holder) = found.children.first_mut() {
+        holder.children = members(steps);
+    }
+    Some(statements(steps).fold(found, |below, statement| match statement {
+        Statement::Parent { parent, .. } => Vertex { children: vec![below], ..vertex(PARENT, parent) },
+        _ => below,
+    }))
+}
+
+/// Returns a relation or permission with its result, and everything below it.
 fn member(step: &Step<'_>) -> Option<Vertex> {
-    let (name, result) = step.text.split_once(' ')?;
-    let effect = match result {
-        "holds" => Effect::Allows,
-        "does not hold" => Effect::Fails,
-        _ if result.starts_with("depends on ") => Effect::Depends,
+    let (name, truth) = match step.statement {
+        Statement::Member { userset, truth } => (&**userset, truth),
+        Statement::Granted(truth) => ("grants", truth),
         _ => return None,
     };
-    let name = if name == "granted" { "grants" } else { name };
-    let mut found = Vertex { effect, notes: vec![result.to_owned()], ..vertex("through", name) };
+    let effect = match truth {
+        Truth::Holds => Effect::Allows,
+        Truth::Fails => Effect::Fails,
+        Truth::Conditional(_) | Truth::Pending => Effect::Depends,
+    };
+    let mut found = Vertex { effect, notes: vec![truth.to_string()], ..vertex("through", name) };
     expand(&mut found, &step.below);
     Some(found)
 }
 
 fn expand(parent: &mut Vertex, steps: &[Step<'_>]) {
     for step in steps {
-        if step.text == "excluding" {
+        if *step.statement == Statement::Excluding {
             let mut excluded = Vertex::default();
             expand(&mut excluded, &step.below);
             for mut one in excluded.children {
                 invert(&mut one);
                 parent.children.push(Vertex { edge: "except".to_owned(), ..one });
             }
-        } else if let Some(child) = member(step).or_else(|| grant(step.text)).or_else(|| relationship(step)) {
+        } else if let Some(child) = member(step).or_else(|| grant(step.statement)).or_else(|| relationship(step)) {
             parent.children.push(child);
-        } else if let Some(subject) = step.text.strip_prefix("none of its subjects is or certainly contains ") {
+        } else if let Statement::NotAmong(subject) = step.statement {
             parent.notes.push(format!("no path to {subject}"));
         } else {
-            parent.notes.push(step.text.to_owned());
+            parent.notes.push(step.statement.to_string());
         }
     }
 }
@@ -129,24 +136,22 @@ fn invert(vertex: &mut Vertex) {
     vertex.children.iter_mut().for_each(invert);
 }
 
-/// Parses a stored relationship, which a relation has or an arrow follows.
+/// Returns a stored relationship, which a relation has or an arrow follows.
 fn relationship(step: &Step<'_>) -> Option<Vertex> {
-    let arrow = pair(step.text, " leads to ");
-    let (from, target) = arrow.or_else(|| pair(step.text, " has ")).filter(|(from, _)| from.contains('#'))?;
-    let (name, qualifier) = target.split_at(target.find(['[', ',']).unwrap_or(target.len()));
-    let edge = if arrow.is_some() { from.rsplit('#').next().unwrap_or(from) } else { "has" };
+    let (arrow, name, qualifier) = match step.statement {
+        Statement::Arrow { from, to, qualifier } => (from.rsplit('#').next(), to, qualifier),
+        Statement::Has { subject, qualifier, .. } => (None, subject, qualifier),
+        _ => return None,
+    };
+    let edge = arrow.unwrap_or("has");
     let only = if let [only] = &step.below[..] { member(only) } else { None };
     let mut found = if let Some(only) = only {
         Vertex { edge: edge.to_owned(), ..only }
     } else if arrow.is_some() {
         let mut found = vertex(edge, name);
         expand(&mut found, &step.below);
-        found.effect = found
-            .children
-            .iter()
-            .map(|child| child.effect)
-            .find(|effect| *effect != Effect::Fails)
-            .unwrap_or(Effect::Fails);
+        let mut effects = found.children.iter().map(|child| child.effect);
+        found.effect = effects.find(|effect| *effect != Effect::Fails).unwrap_or(Effect::Fails);
         found
     } else {
         Vertex { children: members(&step.below), ..vertex(edge, name) }
@@ -157,37 +162,39 @@ fn relationship(step: &Step<'_>) -> Option<Vertex> {
 
 /// Returns the chain from a group down to the subject. The steps list it upwards.
 fn members(steps: &[Step<'_>]) -> Vec<Vertex> {
-    let links = steps.iter().filter_map(|step| pair(step.text, " is in "));
-    links.fold(Vec::new(), |children, (name, _)| vec![Vertex { children, ..vertex("contains", name) }])
+    statements(steps).fold(Vec::new(), |children, statement| match statement {
+        Statement::In { member, .. } => vec![Vertex { children, ..vertex("contains", member) }],
+        _ => children,
+    })
 }
 
-/// Parses `grant ID: SUBJECT is ROLE on SCOPE`, and what may follow it.
-fn grant(text: &str) -> Option<Vertex> {
-    let (id, rest) = text.strip_prefix("grant ")?.split_once(": ")?;
-    let (subject, rest) = pair(rest, " is ")?;
-    let (role, rest) = pair(rest, " on ")?;
-    let effect = match rest {
-        _ if rest.contains(" does not include ") => Effect::Fails,
-        _ if rest.ends_with(" may have ended") || rest.contains(" depends on ") => Effect::Depends,
-        _ => Effect::Allows,
+fn grant(statement: &Statement) -> Option<Vertex> {
+    let Statement::Grant { grant: ExplainedGrant { id, subject, role, scope, end }, flaw } = statement else {
+        return None;
     };
+    let effect = match flaw {
+        None => Effect::Allows,
+        Some(Flaw::Lacks(_)) => Effect::Fails,
+        Some(Flaw::MayHaveEnded | Flaw::Uncertain(_)) => Effect::Depends,
+    };
+    let notes =
+        [Some(format!("on {scope}")), end.map(|end| format!("until {end}")), flaw.as_ref().map(ToString::to_string)];
     Some(Vertex {
-        notes: vec![format!("on {rest}")],
-        grant: Some(id.to_owned()),
+        notes: notes.into_iter().flatten().collect(),
+        grant: Some(id.to_string()),
         effect,
         children: vec![Vertex { effect, ..vertex("held by", subject) }],
         ..vertex("grant", &format!("role {role}"))
     })
 }
 
-/// Parses a lock or a deactivation.
-fn blocker(text: &str) -> Option<Vertex> {
-    let name = match text {
-        _ if text.starts_with("lock ") || text.starts_with("a lock on ") => "a lock",
-        _ if text.ends_with(" is deactivated") || text.ends_with(" to its deactivation") => "a deactivation",
+fn blocker(statement: &Statement) -> Option<Vertex> {
+    let name = match statement {
+        Statement::Lock { .. } => "a lock",
+        Statement::Deactivated { .. } => "a deactivation",
         _ => return None,
     };
-    Some(Vertex { notes: vec![text.to_owned()], effect: Effect::Blocks, ..vertex("overridden by", name) })
+    Some(Vertex { notes: vec![statement.to_string()], effect: Effect::Blocks, ..vertex("overridden by", name) })
 }
 
 #[cfg(test)]
@@ -209,33 +216,53 @@ mod tests {
     #[test]
     fn steps_become_a_tree_from_the_resource_to_the_subject() {
         let item = v1::CheckItem { resource: "doc:a".to_owned(), permission: "view".to_owned(), ..Default::default() };
+        let is_in = |member: &str, group: &str| Statement::In { member: member.into(), group: group.into() };
+        let above = |parent: &str, child: &str| Statement::Parent { parent: parent.into(), child: child.into() };
+        let result = |userset: &str, truth| Statement::Member { userset: userset.into(), truth };
+        let has =
+            |subject: &str| Statement::Has { userset: "".into(), subject: subject.into(), qualifier: String::new() };
+        let granted = |flaw| {
+            let (id, role) = ("g".parse().unwrap(), "editor".parse().unwrap());
+            let grant = ExplainedGrant { id, subject: "group:x#member".into(), role, scope: "org:o".into(), end: None };
+            Statement::Grant { grant, flaw }
+        };
+        // A reason that reads like other steps stays a reason.
+        let reason = Some("grant g: a is b on c".to_owned());
+        let lock = Statement::Lock { id: None, target: "user:u".into(), end: None, reason, truth: Truth::Holds };
         for (decision, steps, expected) in [
             (
                 Decision::Allow,
-                "user:u is in group:x#member\ngroup:x#member is in group:y#member\ngrant g: group:y#member is editor on org:o\n\
-                 editor inherits viewer\norg:o is the parent of dir:d\ndir:d is the parent of doc:a",
-                "doc:a#view(parent dir:d(parent org:o(grant role editor(held by group:y#member(contains group:x#member(contains user:u))))))",
+                vec![
+                    (0, is_in("user:u", "group:x#member")),
+                    (0, granted(None)),
+                    (0, above("org:o", "dir:d")),
+                    (0, above("dir:d", "doc:a")),
+                ],
+                "doc:a#view(parent dir:d(parent org:o(grant role editor(held by group:x#member(contains user:u)))))",
             ),
             (
                 Decision::Deny,
-                "doc:a#view does not hold\n  doc:a#parent leads to dir:d\n    dir:d#view holds\n      dir:d#view has user:u[c:{\"k\":\"a b\"}]\n  \
-                 excluding\n    doc:a#banned holds\n      doc:a#banned has group:x#member\n        user:u is in group:x#member",
+                vec![
+                    (0, result("doc:a#view", Truth::Fails)),
+                    (1, Statement::Arrow { from: "doc:a#parent".into(), to: "dir:d".into(), qualifier: String::new() }),
+                    (2, result("dir:d#view", Truth::Holds)),
+                    (3, has("user:u")),
+                    (1, Statement::Excluding),
+                    (2, result("doc:a#banned", Truth::Holds)),
+                    (3, has("group:x#member")),
+                    (4, is_in("user:u", "group:x#member")),
+                ],
                 "doc:a#view!(parent dir:d#view(has user:u), except doc:a#banned!(has group:x#member!(contains user:u!)))",
             ),
             (
-                Decision::Conditional,
-                "the subject is user:u\ngrant g: group:x#member is guest on doc:a depends on ip",
-                "doc:a#view?(through grants?(grant role guest?(held by group:x#member?)))",
-            ),
-            (
                 Decision::Deny,
-                "lock l on user:u until it is removed because grant g: a is b on c\nthe subject is user:u, user:*\n\
-                 the resource is in doc:a\ngrant g: user:u is guest on doc:a does not include doc#view",
-                "doc:a#view!(overridden by a lock!, through grants-(grant role guest-(held by user:u-)))",
+                vec![(0, lock), (0, Statement::Holders(Vec::new())), (0, granted(Some(Flaw::MayHaveEnded)))],
+                "doc:a#view!(overridden by a lock!, through grants?(grant role editor?(held by group:x#member?)))",
             ),
         ] {
-            let steps: Vec<String> = steps.lines().map(str::to_owned).collect();
-            assert_eq!(outline(&tree(&item, decision, &steps)), expected);
+            let steps: Vec<_> =
+                steps.into_iter().map(|(depth, statement)| ExplainedStep { depth, statement }).collect();
+            assert_eq!(outline(&tree(&item, decision, &nest(&steps))), expected);
         }
     }
 }

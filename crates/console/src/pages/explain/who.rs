@@ -1,169 +1,157 @@
-//! Draws who had a permission during a period, with one bar for each interval and path.
+//! Who had a permission during a period, by which path and with whose approval, as a page or a CSV file.
 
-use futures::{StreamExt, TryStreamExt, stream};
-use maud::{Markup, html};
+use maud::html;
 use portcullis_model::Timestamp;
-use portcullis_service::Error;
-use portcullis_service::error::Cause;
-use portcullis_wire::{self as wire, v1, wire_timestamp};
+use portcullis_service::error::{self, Cause};
+use portcullis_service::{Error, GrantSource, PastAccess};
+use portcullis_wire::{v1, wire_timestamp};
 
-use super::{CHECK, WHO, at, beside_form, page};
-use crate::pages::access::name_link;
-use crate::pages::parameters::{now, offset, timestamp};
+use super::timeline::{self, Period, name, time};
+use super::{WHO, at, beside_form, page};
+use crate::pages::{download, parameters};
 use crate::ui::{self, Tone};
-use crate::{Context, Outcome};
+use crate::{Context, Outcome, times, wording};
 
+pub(super) const CSV: &str = "/ui/explain/who.csv";
 const DEFAULT_PERIOD_MS: u64 = 3_600_000;
-/// The width of the timeline in the units of its drawing.
-const WIDTH: i64 = 1_000;
-/// The width of the shortest bar, so that a moment of access is visible.
-const BAR_MIN: i64 = 5;
 
-#[derive(Clone, Copy)]
-struct Period {
-    from: Timestamp,
-    until: Timestamp,
+struct Answer {
+    /// The start that was asked for. The period begins later if the history does.
+    asked_from: Timestamp,
+    period: Period,
+    found: Vec<PastAccess>,
 }
 
 pub(super) async fn show(cx: &Context) -> Outcome {
     let fields = html! {
         (ui::field("Permission", "permission", cx.param("permission")).placeholder("view").required())
         (ui::field("Resource", "resource", cx.param("resource")).placeholder("document:plan").required())
-        (ui::field("From", "from", cx.param("from")).placeholder("1h ago"))
-        (ui::field("Until", "until", cx.param("until")).placeholder("now"))
+        (ui::field(&ui::time_label(cx, "From"), "from", cx.param("from")).placeholder("1h ago"))
+        (ui::field(&ui::time_label(cx, "Until"), "until", cx.param("until")).placeholder("now"))
+        (ui::zone(cx))
         (ui::field("Subject type", "type", cx.param("type")).placeholder("all"))
         (ui::field("Context (JSON)", "context", cx.param("context")))
         button.primary { "Show" }
     };
     let form = ui::search(cx, WHO, &fields);
     if cx.param("permission").is_empty() || cx.param("resource").is_empty() {
-        let hint = "You get every subject that had the permission, when, and through which path.";
+        let hint = "You get every subject that had the permission, when, through which path, and who approved it. For one whole \
+                    day, enter it as both From and Until, such as `last Tuesday`.";
         return Ok(page(cx, &form, &ui::empty("Enter a permission and a resource", hint)).into());
     }
-    match result(cx).await {
-        Ok(body) => Ok(page(cx, &form, &body).into()),
-        Err(error) => beside_form(error, |problem| page(cx, &form, problem)),
-    }
-}
-
-async fn result(cx: &Context) -> Result<Markup, Error> {
-    let last = timestamp(cx, "until")?;
-    let skip = offset(cx)?;
-    let size = ui::PAGE_SIZE as usize;
-    let until = last.unwrap_or_else(|| now(cx));
-    let mut period = Period { from: timestamp(cx, "from")?.unwrap_or(until.minus_ms(DEFAULT_PERIOD_MS)), until };
-    let message = |from| v1::LookupPastSubjectsRequest {
-        tenant: cx.tenant.clone(),
-        permission: cx.param("permission").to_owned(),
-        resource: cx.param("resource").to_owned(),
-        subject_type: cx.param("type").to_owned(),
-        context: cx.param("context").to_owned(),
-        first: Some(at(from)),
-        last: last.map(at),
+    let shown = parameters::page(cx, "skip", ui::PAGE_SIZE)?;
+    let Answer { asked_from, period, found } = match ask(cx).await {
+        Ok(answer) => answer,
+        Err(error) => return beside_form(error, |problem| page(cx, &form, problem)),
     };
-    let mut parts = Box::pin(cx.service.lookup_past_subjects(cx.request(message(period.from)))).await;
-    let begins = parts.as_ref().err().and_then(history_start).filter(|begins| *begins <= until);
-    if let Some(begins) = begins {
-        period.from = begins;
-        parts = Box::pin(cx.service.lookup_past_subjects(cx.request(message(begins)))).await;
-    }
-    let parts = parts?;
-    let mut intervals = parts.map_ok(|part| stream::iter(part.subjects).map(Ok::<_, Error>)).try_flatten().boxed();
-    let mut found = Vec::new();
-    let mut seen = 0;
-    while found.len() <= size
-        && let Some(one) = intervals.try_next().await?
-    {
-        found.extend((seen >= skip).then_some(one));
-        seen += 1;
-    }
-    let has_more = found.len() > size;
-    found.truncate(size);
-    found.sort_by(|one, other| name(one).cmp(name(other)));
-    // Later pages keep the period, which would otherwise move with the clock.
-    let link = |skip: usize| {
-        let from = period.from.to_string();
-        let until = period.until.to_string();
-        let skip = skip.to_string();
-        let kept = ["permission", "resource", "type", "context"].map(|name| (name, cx.param(name)));
-        cx.url(WHO, &[&kept[..], &[("from", &*from), ("until", &*until), ("skip", &*skip)][..]].concat())
+    let subjects: Vec<&[PastAccess]> = found.chunk_by(|one, other| name(one) == name(other)).collect();
+    // Other pages and the file keep the period, which would otherwise move with the clock.
+    let link = |path: &str, skip: usize| {
+        let [from, until] = [asked_from, period.until].map(|time| time.to_string());
+        let skip = if skip == 0 { String::new() } else { skip.to_string() };
+        let kept = ["permission", "resource", "type", "context", times::ZONE].map(|name| (name, cx.param(name)));
+        cx.url(path, &[&kept[..], &[("from", &*from), ("until", &*until), ("skip", &*skip)][..]].concat())
     };
-    Ok(html! {
-        @if begins.is_some() {
-            (ui::notice(Tone::Info, &html! { "The retained history begins at " (ui::time(Some(&wire_timestamp(period.from)))) ", so this period does too." }))
-        }
-        @if found.is_empty() { (ui::empty("No subject had this permission", "Try a longer period, or check the resource's spelling.")) }
-        @else { (ui::card("Who could", &draw(cx, &found, period))) }
-        @if skip > 0 || has_more {
+    let [from, until] = [period.from, period.until].map(|time| ui::time(Some(&wire_timestamp(time))));
+    let body = html! {
+        @if period.from > asked_from { (ui::notice(Tone::Warn, &ui::prose(&wording::short_history(period.from)))) }
+        p { "Subjects with this permission from " (from) " until " (until) ": " strong { (subjects.len()) } }
+        @if subjects.is_empty() { (ui::empty("No subject had this permission", "Try a longer period, or check the resource's spelling.")) }
+        @else { (ui::card("Who could", &timeline::draw(cx, subjects.iter().skip(shown.start).take(shown.len()).copied(), period))) }
+        @if shown.start > 0 || shown.end < subjects.len() {
             nav.row aria-label="Pages" {
-                @if skip > 0 { a.button href=(link(skip.saturating_sub(size))) { "Previous" } }
-                @if has_more { a.button href=(link(skip + size)) { "Next" } }
+                @if shown.start > 0 { a.button href=(link(WHO, shown.start.saturating_sub(shown.len()))) { "Previous" } }
+                @if shown.end < subjects.len() { a.button href=(link(WHO, shown.end)) { "Next" } }
             }
         }
-    })
+    };
+    Ok(page(cx, &form, &body).actions(html! { a.button href=(link(CSV, 0)) download { "Download CSV" } }).into())
+}
+
+pub(super) async fn csv(cx: &Context) -> Outcome {
+    const HEADER: [&str; 14] = [
+        "subject",
+        "permission",
+        "resource",
+        "from",
+        "until",
+        "depends on",
+        "except",
+        "path",
+        "grants",
+        "granted by",
+        "requests",
+        "approvers",
+        "period from",
+        "period until",
+    ];
+    let Answer { period, found, .. } = ask(cx).await?;
+    let cells = |access: &PastAccess| {
+        let PastAccess { interval, grants } = access;
+        let subject = interval.subject.clone().unwrap_or_default();
+        let steps = interval.steps.iter().map(|step| step.trim()).chain(interval.truncated.then_some("…"));
+        let each = |cell: fn(&GrantSource) -> Vec<String>| {
+            grants.iter().flat_map(|source| cell(source)).collect::<Vec<_>>().join("; ")
+        };
+        vec![
+            subject.subject,
+            cx.param("permission").to_owned(),
+            cx.param("resource").to_owned(),
+            time(interval.since.as_ref()).unwrap_or(period.from).to_string(),
+            time(interval.until.as_ref()).unwrap_or(period.until).to_string(),
+            subject.missing.join("; "),
+            subject.excluded.into_iter().map(|one| one.subject).collect::<Vec<_>>().join("; "),
+            steps.collect::<Vec<_>>().join("; "),
+            each(|source| vec![source.grant.id.clone()]),
+            each(|source| vec![download::actor(source.grant.granted_by.as_ref())]),
+            each(|source| source.requests.iter().map(|request| request.id.clone()).collect()),
+            each(|source| {
+                source.requests.iter().flat_map(timeline::approvers).map(|by| download::actor(Some(by))).collect()
+            }),
+            period.from.to_string(),
+            period.until.to_string(),
+        ]
+    };
+    let rows = found.iter().map(cells).collect();
+    download::csv_of("who-could.csv", &HEADER, rows).await
+}
+
+async fn ask(cx: &Context) -> Result<Answer, Error> {
+    let now = cx.service.wall_time();
+    let typed_until = times::field(cx, "until")?;
+    // A day ends with its last millisecond, and today ends now.
+    let last = typed_until.map(|span| span.start.max(span.end.minus_ms(1))).filter(|last| *last < now);
+    let until = last.unwrap_or(now);
+    let asked_from = match (times::field(cx, "from")?, typed_until) {
+        (Some(span), _) => span.start,
+        (None, _) if !cx.param("from").is_empty() => now,
+        (None, Some(day)) if day.start < day.end => day.start,
+        (None, _) => until.minus_ms(DEFAULT_PERIOD_MS),
+    };
+    if asked_from > until {
+        return Err(error::invalid("from", "the start is after the end, or in the future: give an earlier time"));
+    }
+    let lookup = |from: Timestamp| {
+        let message = v1::LookupPastSubjectsRequest {
+            tenant: cx.tenant.clone(),
+            permission: cx.param("permission").to_owned(),
+            resource: cx.param("resource").to_owned(),
+            subject_type: cx.param("type").to_owned(),
+            context: cx.param("context").to_owned(),
+            first: (from < until).then(|| at(from)),
+            last: last.map(at),
+        };
+        Box::pin(cx.service.lookup_past_access(cx.request_within(message, download::DEADLINE)))
+    };
+    let mut from = asked_from;
+    let mut found = lookup(from).await;
+    if let Some(begins) = found.as_ref().err().and_then(history_start).filter(|begins| *begins <= until) {
+        from = begins;
+        found = lookup(from).await;
+    }
+    Ok(Answer { asked_from, period: Period { from, until }, found: found? })
 }
 
 fn history_start(error: &Error) -> Option<Timestamp> {
     if let Some(Cause::HistoryBegins(begins)) = error.details().cause { Some(begins) } else { None }
-}
-
-fn name(one: &v1::PastSubject) -> &str {
-    one.subject.as_ref().map_or("", |found| &found.subject)
-}
-
-fn draw(cx: &Context, found: &[v1::PastSubject], period: Period) -> Markup {
-    html! {
-        div.timeline {
-            div.axis { (ui::time(Some(&wire_timestamp(period.from)))) (ui::time(Some(&wire_timestamp(period.until)))) }
-            @for intervals in found.chunk_by(|one, other| name(one) == name(other)) {
-                details {
-                    summary {
-                        (ui::id(name(&intervals[0])))
-                        svg viewBox="0 0 1000 10" preserveAspectRatio="none" aria-hidden="true" {
-                            @for one in intervals { (bar(one, period)) }
-                        }
-                    }
-                    ul { @for one in intervals { li { (describe(cx, one, period)) } } }
-                }
-            }
-            p.muted.small { "Open a row for its times and paths. An amber bar depends on a caveat." }
-        }
-    }
-}
-
-fn time(timestamp: Option<&v1::Moment>) -> Option<Timestamp> {
-    wire::timestamp("time", timestamp?.time.as_ref()?).ok()
-}
-
-fn bar(one: &v1::PastSubject, Period { from, until }: Period) -> Markup {
-    let position =
-        |time: Timestamp| ((time.0 - from.0).saturating_mul(WIDTH) / (until.0 - from.0).max(1)).clamp(0, WIDTH);
-    let start = time(one.since.as_ref()).map_or(0, position).min(WIDTH - BAR_MIN);
-    let end = time(one.until.as_ref()).map_or(WIDTH, position);
-    let is_conditional = one.subject.as_ref().is_some_and(|found| !found.missing.is_empty());
-    html! { rect.depends[is_conditional] x=(start) width=((end - start).max(BAR_MIN)) height="10" {} }
-}
-
-fn describe(cx: &Context, one: &v1::PastSubject, period: Period) -> Markup {
-    let since = time(one.since.as_ref());
-    let until = time(one.until.as_ref());
-    let at = since.unwrap_or(period.from).to_string();
-    let subject = one.subject.clone().unwrap_or_default();
-    let check_params = ["permission", "resource", "context"].map(|name| (name, cx.param(name)));
-    let explain = cx.url(CHECK, &[&check_params[..], &[("subject", name(one)), ("at", &*at)][..]].concat());
-    html! {
-        p {
-            "From " @if let Some(since) = since { (ui::time(Some(&wire_timestamp(since)))) } @else { "before the period" }
-            " until " @if let Some(until) = until { (ui::time(Some(&wire_timestamp(until)))) } @else { "the end of the period" } ". "
-            @if !subject.missing.is_empty() { "Depends on " (subject.missing.join(", ")) ". " }
-            @if !name(one).ends_with(":*") { a href=(explain) { "Explain" } }
-        }
-        @if !subject.excluded.is_empty() {
-            p {
-                "Except " @for excluded in subject.excluded.iter().take(ui::PAGE_SIZE as usize) { (name_link(cx, &excluded.subject)) " " }
-                @if subject.excluded.len() > ui::PAGE_SIZE as usize { "and others" }
-            }
-        }
-        pre.code tabindex="0" { (one.steps.join("\n")) @if one.truncated { "\n…" } }
-    }
 }

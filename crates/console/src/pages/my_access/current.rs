@@ -5,17 +5,18 @@ use portcullis_service::Error;
 use portcullis_wire::v1;
 
 use super::card;
+use crate::pages::access;
+use crate::pages::parameters::page;
 use crate::ui::{self, Tone};
 use crate::{Context, HOME, Outcome, Reply};
 
 pub(super) const RENEW: &str = "/ui/grants/renew";
 pub(super) const RELINQUISH: &str = "/ui/grants/relinquish";
-/// The number of the user's groups whose grants are shown, and of the grants of each.
-const GROUPS_MAX: u32 = 16;
-const GROUP_GRANTS_MAX: u32 = 10;
+/// How much sooner than asked a renewal may end because of the clock's error and the time that the write takes, in seconds.
+const SLACK_S: i64 = 30;
 
 pub(super) async fn direct(cx: &Context) -> Result<Markup, Error> {
-    let found = grants(cx, &cx.subject, ui::PAGE_SIZE, cx.param("grants")).await?;
+    let found = grants(cx).await?;
     let mut rows = Vec::new();
     for grant in &found.grants {
         let status = status(cx, grant).await?;
@@ -33,7 +34,7 @@ pub(super) async fn direct(cx: &Context) -> Result<Markup, Error> {
         });
     }
     let body = html! {
-        @if rows.is_empty() {
+        @if rows.is_empty() && cx.param("grants").is_empty() {
             (ui::empty("You hold no grants of your own", "Access that you request appears here as soon as it is approved."))
         } @else {
             (ui::table("My grants", &["Role", "On", "State", "Expires", ""], &html! { @for row in &rows { (row) } }))
@@ -45,56 +46,31 @@ pub(super) async fn direct(cx: &Context) -> Result<Markup, Error> {
 
 /// Returns the grants of the user's groups. Only a user with `read` may see those.
 pub(super) async fn through_groups(cx: &Context) -> Result<Markup, Error> {
-    if !cx.may("read") {
-        return Ok(Markup::default());
-    }
-    let mut subjects = vec![cx.subject.clone()];
-    let mut shown = Vec::new();
-    let mut next = 0;
-    let mut is_partial = false;
-    while let Some(subject) = subjects.get(next).cloned() {
-        if next > 0 {
-            let found = grants(cx, &subject, GROUP_GRANTS_MAX, "").await?;
-            is_partial |= !found.next_page_token.is_empty();
-            shown.extend(found.grants);
-        }
-        next += 1;
-        let filter = v1::RelationshipFilter {
-            resource_type: "group".into(),
-            relation: "member".into(),
-            subject,
-            ..Default::default()
-        };
-        let message = v1::ReadRelationshipsRequest {
-            tenant: cx.tenant.clone(),
-            filter: Some(filter),
-            page_size: GROUPS_MAX,
-            ..Default::default()
-        };
-        let found = cx.service.read_relationships(cx.request(message)).await?;
-        is_partial |= !found.next_page_token.is_empty();
-        for group in found
-            .relationships
-            .iter()
-            .filter_map(|relationship| Some(format!("{}#member", relationship.split_once("#member@")?.0)))
-        {
-            if subjects.len() > GROUPS_MAX as usize {
-                is_partial = true;
-            } else if !subjects.contains(&group) {
-                subjects.push(group);
-            }
-        }
-    }
+    let (true, Ok(user)) = (cx.may("read"), cx.subject.parse()) else {
+        return Ok(html! { p.muted { "Access through groups is not listed, because you may not read this tenant." } });
+    };
+    let shown = page(cx, "groups", ui::PAGE_SIZE)?;
+    let groups = access::groups(cx, &user).await?;
     let rows = html! {
-        @for grant in &shown {
-            tr { td { strong { (grant.role) } } td { (ui::id(&grant.scope)) } td { (ui::id(&grant.subject)) } td { (end(grant)) } }
+        @for grant in groups.grants.iter().skip(shown.start).take(shown.len()) {
+            tr {
+                td { strong { (grant.role) } }
+                td { (ui::id(&grant.scope)) }
+                td { (ui::id(&grant.subject)) }
+                td { (ui::grant_state(grant)) }
+                td { (end(grant)) }
+            }
         }
     };
     let body = html! {
-        (ui::table("Grants of my groups", &["Role", "On", "Group", "Expires"], &rows))
-        @if is_partial { p.muted { "There may be more: see " a href=(cx.url("/ui/access", &[("q", &cx.subject)])) { "Access" } "." } }
+        (ui::table("Grants of my groups", &["Role", "On", "Group", "State", "Expires"], &rows))
+        (ui::offset_pager(cx, "groups", shown, groups.grants.len()))
+        p.muted {
+            @if groups.has_more_grants { "There are more. " }
+            a href=(cx.url("/ui/access", &[("q", &cx.subject)])) { "All your access, with its source" }
+        }
     };
-    Ok(html! { @if !shown.is_empty() || is_partial { (ui::card("Granted to your groups", &body)) } })
+    Ok(html! { @if !groups.grants.is_empty() { (ui::card("Granted to your groups", &body)) } })
 }
 
 /// Returns a grant's state, here and in the systems that it is mirrored to.
@@ -127,12 +103,12 @@ pub(crate) fn controls(cx: &Context, grant: &v1::Grant) -> Markup {
     let id = ui::hidden("id", &grant.id);
     let seconds = |time: Option<&portcullis_wire::Timestamp>| time.map(|time| time.seconds);
     let is_own = grant.subject == cx.subject;
-    let is_renewable = is_own && seconds(grant.renewable_until.as_ref()) > seconds(grant.end.as_ref());
+    let is_renewable = is_own && seconds(grant.renewable_until.as_ref()) > seconds(ui::grant_end(grant).as_ref());
     let renewal = html! {
         (id)
-        (ui::field("Duration from now", "duration", "").placeholder("The longest allowed"))
+        (ui::field("Duration from now", "duration", "").placeholder("The longest allowed").hint("It is not added to the time that is left."))
         (ui::field("Reason", "reason", ""))
-        p.muted { "It can last until " (ui::time(grant.renewable_until.as_ref())) " at the latest." }
+        p.muted { "It now ends at " (ui::time(ui::grant_end(grant).as_ref())) ", and can last until " (ui::time(grant.renewable_until.as_ref())) " at the latest." }
     };
     let ending =
         html! { (id) p.muted { "The access ends at once, on every node." } (ui::field("Reason", "reason", "")) };
@@ -151,13 +127,49 @@ pub(super) async fn renew(cx: &Context) -> Outcome {
     let tenant = cx.tenant.clone();
     let id = cx.required("id")?.to_owned();
     let duration = cx.duration("duration")?;
+    let before = grant(cx, &id).await.and_then(|grant| ui::grant_end(&grant));
     let message = v1::RenewGrantRequest { tenant, id, duration, options: Some(cx.options()) };
-    Ok(match cx.service.renew_grant(cx.request(message)).await?.request {
-        Some(request) => {
-            Reply::Redirect(card::url(cx, &request.id), Tone::Info, "The renewal needs another approval.".to_owned())
+    let renewed = cx.service.renew_grant(cx.request(message)).await?;
+    let after = renewed.grant.as_ref().and_then(ui::grant_end);
+    let end = ui::time_text(after.as_ref());
+    if let Some(request) = renewed.request {
+        let text = format!("The renewal needs another approval. Without it, your access ends at {end}.");
+        return Ok(Reply::Redirect(card::url(cx, &request.id), Tone::Info, text));
+    }
+    let asked_s = duration.map(|duration| (cx.service.wall_time().0 / 1_000).saturating_add(duration.seconds));
+    let is_cut = after.zip(asked_s).is_some_and(|(after, asked_s)| after.seconds + SLACK_S < asked_s);
+    let (tone, text) = match before {
+        None => (Tone::Info, format!("The access ends at {end}.")),
+        _ if before == after && is_cut => {
+            (Tone::Warn, format!("Your access still ends at {end}, because its entitlement allows no more now."))
         }
-        None => Reply::done(cx.url(HOME, &[]), "Your access was renewed."),
-    })
+        _ if before == after => {
+            let why = "A renewal counts from now, and never shortens access: ask for more than the time that is left.";
+            (Tone::Warn, format!("Your access still ends at {end}. {why}"))
+        }
+        Some(_) if is_cut => {
+            (Tone::Warn, format!("Your access was renewed, but only until {end}, the latest that is allowed now."))
+        }
+        Some(_) => (Tone::Good, format!("Your access was renewed. It now ends at {end}.")),
+    };
+    Ok(Reply::Redirect(cx.url(HOME, &[]), tone, text))
+}
+
+/// Returns the words that say when the grant of an approved request applies, such as `until TIME`.
+pub(crate) async fn period(cx: &Context, request: &v1::AccessRequest) -> Option<String> {
+    if !cx.may("read") && request.beneficiary != cx.subject {
+        return None;
+    }
+    let grant = grant(cx, if request.renews.is_empty() { &request.id } else { &request.renews }).await?;
+    let until = format!("until {}", ui::time_text(Some(&grant.ended_at.or(ui::grant_end(&grant))?)));
+    let is_scheduled = grant.state() == v1::grant::State::Scheduled;
+    Some(if is_scheduled { format!("from {} {until}", ui::time_text(grant.start.as_ref())) } else { until })
+}
+
+/// Reads a grant for a message about a write, which must not fail because of it.
+async fn grant(cx: &Context, id: &str) -> Option<v1::Grant> {
+    let message = v1::GetGrantRequest { tenant: cx.tenant.clone(), id: id.to_owned(), consistency: None };
+    Box::pin(cx.service.get_grant(cx.request(message))).await.ok()?.grant
 }
 
 pub(super) async fn relinquish(cx: &Context) -> Outcome {
@@ -170,18 +182,13 @@ pub(super) async fn relinquish(cx: &Context) -> Outcome {
     Ok(Reply::done(url, format!("The access has ended. {}", ui::in_force(ended.position.as_ref()))))
 }
 
-async fn grants(
-    cx: &Context,
-    subject: &str,
-    page_size: u32,
-    page_token: &str,
-) -> Result<v1::ListGrantsResponse, Error> {
+async fn grants(cx: &Context) -> Result<v1::ListGrantsResponse, Error> {
     let message = v1::ListGrantsRequest {
         tenant: cx.tenant.clone(),
-        filter: Some(v1::GrantFilter { subject: subject.to_owned(), ..Default::default() }),
+        filter: Some(v1::GrantFilter { subject: cx.subject.clone(), ..Default::default() }),
         active_only: true,
-        page_size,
-        page_token: page_token.to_owned(),
+        page_size: ui::PAGE_SIZE,
+        page_token: cx.param("grants").to_owned(),
         ..Default::default()
     };
     cx.service.list_grants(cx.request(message)).await

@@ -55,7 +55,8 @@ pub(super) async fn create(cx: &Context) -> Outcome {
     let details = card::url(cx, &request.id);
     Ok(match request.state() {
         State::Approved => {
-            Reply::done(cx.url(HOME, &[]), format!("You now hold `{}` on `{}`.", request.role, request.scope))
+            let period = super::period(cx, &request).await.map(|period| format!(" {period}")).unwrap_or_default();
+            Reply::done(cx.url(HOME, &[]), format!("You now hold `{}` on `{}`{period}.", request.role, request.scope))
         }
         State::Pending => {
             Reply::done(details, "Your request was sent. This page shows the decision as soon as it is made.")

@@ -1,0 +1,92 @@
+//! Sums up a denial: what stands in the way, and which relationships and grants were sought and not found.
+
+use maud::{Markup, html};
+use portcullis_model::RoleId;
+use portcullis_service::{Statement, Truth};
+use portcullis_wire::v1;
+
+use super::steps::Step;
+use crate::pages::access::{name_link, record_link};
+use crate::{Context, ui};
+
+/// The number of roles that are named.
+const ROLES_SHOWN: usize = 10;
+
+/// `roles` are those that include the permission.
+pub(super) fn card(cx: &Context, item: &v1::CheckItem, steps: &[Step<'_>], roles: &[RoleId]) -> Markup {
+    let mut findings = Findings { cx, item, roles, lines: Vec::new() };
+    findings.visit(steps, &item.resource);
+    let body = html! {
+        @if !findings.lines.is_empty() { ul.changes { @for line in &findings.lines { li { (line) } } } }
+        @else if roles.is_empty() { p { "No role includes this permission, and no relation leads to it from this resource." } }
+        @else { p { "No relation or grant leads to this permission from this resource." } }
+    };
+    ui::card("What is missing", &body)
+}
+
+struct Findings<'a> {
+    cx: &'a Context,
+    item: &'a v1::CheckItem,
+    roles: &'a [RoleId],
+    lines: Vec<Markup>,
+}
+
+impl Findings<'_> {
+    /// Visits the steps that belong to a userset or an object.
+    fn visit(&mut self, steps: &[Step<'_>], parent: &str) {
+        let cx = self.cx;
+        let subject = ui::id(&self.item.subject);
+        for step in steps {
+            match step.statement {
+                Statement::Lock { target, .. } => {
+                    self.add(html! { "A lock on " (name_link(cx, target)) " denies the access." });
+                }
+                Statement::Deactivated { .. } => self.add(html! { (subject) " is deactivated." }),
+                Statement::NoSubjects | Statement::NotAmong(_) => {
+                    self.add(html! { "A relationship: " (subject) " is not in " (name_link(cx, parent)) "." });
+                }
+                Statement::NotGranted { permission, .. } => {
+                    let object = parent.split('#').next().unwrap_or(parent);
+                    self.add(html! { "A grant of a role with " (ui::id(&permission.to_string())) " on " (name_link(cx, object)) " or above it." });
+                }
+                Statement::Scopes(scopes) if !self.roles.is_empty() => self.add(self.grant(scopes)),
+                Statement::Excluding => self.exclusions(&step.below),
+                Statement::Member { userset, truth: Truth::Fails } => self.visit(&step.below, userset),
+                Statement::Granted(Truth::Fails) | Statement::Arrow { .. } => self.visit(&step.below, parent),
+                _ => {}
+            }
+        }
+    }
+
+    fn exclusions(&mut self, steps: &[Step<'_>]) {
+        for step in steps {
+            match step.statement {
+                Statement::Member { userset, truth: Truth::Holds } => {
+                    self.add(html! { (ui::id(&self.item.subject)) " is excluded, because it is in " (name_link(self.cx, userset)) "." });
+                }
+                Statement::Arrow { .. } => self.exclusions(&step.below),
+                _ => {}
+            }
+        }
+    }
+
+    fn grant(&self, scopes: &[String]) -> Markup {
+        html! {
+            "A grant of "
+            @for (index, role) in self.roles.iter().take(ROLES_SHOWN).enumerate() {
+                @if index > 0 { " or " }
+                (record_link(self.cx, "role", role.as_str()))
+            }
+            @if self.roles.len() > ROLES_SHOWN { " or another role with the permission" }
+            " on "
+            @for (index, scope) in scopes.iter().enumerate() { @if index > 0 { " or " } (name_link(self.cx, scope)) }
+            ", to " (ui::id(&self.item.subject)) " or one of its groups."
+        }
+    }
+
+    fn add(&mut self, line: Markup) {
+        if self.lines.iter().all(|known| known.0 != line.0) {
+            self.lines.push(line);
+        }
+    }
+}
