@@ -27,9 +27,9 @@ export function launch() {
 }
 
 /** Returns a page with its own cookies. */
-export async function newPage(browser) {
+export async function newPage(browser, options) {
   // The test cluster has its own certificate authority.
-  const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: VIEWPORTS.desktop, locale: 'en-GB' });
+  const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: VIEWPORTS.desktop, locale: 'en-GB', ...options });
   context.setDefaultTimeout(60_000);
   for (const [name, parts] of Object.entries(CONSOLE_ASSETS ? ASSETS : {})) {
     const body = parts.map((part) => fs.readFileSync(path.join(CONSOLE_ASSETS, part), 'utf8')).join('');
@@ -38,7 +38,8 @@ export async function newPage(browser) {
   }
   const page = await context.newPage();
   page.on('pageerror', (error) => complaints.push(`${page.url()}: ${error}`));
-  page.on('dialog', (dialog) => complaints.push(`${page.url()}: a dialog opened`) && dialog.dismiss());
+  // A test that expects a dialog adds its own listener.
+  page.on('dialog', (dialog) => page.listenerCount('dialog') === 1 && complaints.push(`${page.url()}: a dialog opened`) && dialog.dismiss());
   page.on('console', (line) => /Content Security Policy/.test(line.text()) && complaints.push(`${page.url()}: ${line.text()}`));
   return page;
 }
@@ -60,3 +61,13 @@ export async function inspect(page, name) {
     }
   }
 }
+
+/** Clicks a control that starts a download, and returns the file. */
+export async function download(page, control) {
+  const [file] = await Promise.all([page.waitForEvent('download'), control.click()]);
+  return { path: await file.path(), text: (await (await file.createReadStream()).toArray()).join('') };
+}
+
+export const button = (scope, name) => scope.getByRole('button', { name, exact: true });
+export const link = (scope, name) => scope.getByRole('link', { name, exact: true });
+export const shows = (page, text, timeout = 60000) => page.locator('main').getByText(text).first().waitFor({ timeout });

@@ -4,6 +4,7 @@ import { execFile } from 'node:child_process';
 import { generateKeyPairSync } from 'node:crypto';
 import fs from 'node:fs';
 import http from 'node:http';
+import https from 'node:https';
 import path from 'node:path';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
@@ -51,6 +52,21 @@ export async function startProvider() {
   return { issuer, register, rotate };
 }
 
+/** Starts a proxy that serves a node under `/tools/portcullis`, and nothing elsewhere. Returns that address. */
+async function startProxy(node, tlsFolder) {
+  const prefix = '/tools/portcullis';
+  const [key, cert] = ['proxy.key', 'proxy.crt'].map((name) => path.join(folder, name));
+  await promisify(execFile)('openssl', ['req', '-x509', '-newkey', 'rsa:2048', '-nodes', '-subj', '/CN=proxy', '-keyout', key, '-out', cert]);
+  const ca = fs.readFileSync(path.join(tlsFolder, 'ca.crt'));
+  const server = https.createServer({ key: fs.readFileSync(key), cert: fs.readFileSync(cert) }, (request, response) => {
+    if (!request.url.startsWith(`${prefix}/`)) return response.writeHead(404).end();
+    const options = { ca, method: request.method, headers: { ...request.headers, 'x-forwarded-prefix': prefix } };
+    const relay = (answer) => answer.pipe(response.writeHead(answer.statusCode, answer.headers));
+    request.pipe(https.request(`https://${node.http}${request.url.slice(prefix.length)}`, options, relay).on('error', () => response.destroy()));
+  });
+  return `https://127.0.0.1:${await listen(server)}${prefix}`;
+}
+
 export async function startCluster(binary, provider) {
   const [data, callers, secret, ready] = ['cluster', 'callers.toml', 'secret', 'ready.json'].map((name) => path.join(folder, name));
   fs.writeFileSync(secret, `${SECRET}\n`);
@@ -67,7 +83,8 @@ export async function startCluster(binary, provider) {
   start('dev', binary, ['dev', '--secure', '--sample', '--base-port', '0', '--data-dir', data, '--ready-file', ready], settings);
   const { nodes } = await eventually(() => JSON.parse(fs.readFileSync(ready, 'utf8')), 180);
   const commands = nodes.map(({ pid }) => fs.readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0').slice(1, -1));
-  provider.register(nodes.map((node) => `https://${node.http}`));
+  const proxy = await startProxy(nodes[0], path.join(data, 'node-1/tls'));
+  provider.register([...nodes.map((node) => `https://${node.http}`), proxy]);
 
   const adminKey = fs.readFileSync(path.join(data, 'admin.key'), 'utf8').trim();
   const run = async (endpoints, args) => {
@@ -77,6 +94,7 @@ export async function startCluster(binary, provider) {
   return {
     adminKey,
     monitoringToken,
+    proxy,
     url: (target, node = 0) => `https://${nodes[node].http}${target}`,
     cli: (...args) => run(nodes, args),
     /** Returns ALLOW or DENY, as one node answers. */

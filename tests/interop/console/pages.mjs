@@ -1,14 +1,7 @@
 // The Access, Explain, Schema, Audit and Cluster pages, used as an administrator would.
 import assert from 'node:assert/strict';
 
-const button = (page, name) => page.getByRole('button', { name, exact: true });
-const link = (page, name) => page.getByRole('link', { name, exact: true });
-const shows = (page, text, timeout = 60000) => page.locator('main').getByText(text).first().waitFor({ timeout });
-
-async function download(page, control) {
-  const [file] = await Promise.all([page.waitForEvent('download'), control.click()]);
-  return { path: await file.path(), text: (await (await file.createReadStream()).toArray()).join('') };
-}
+import { button, download, link, shows } from './browser.mjs';
 
 async function access(t, page) {
   await page.goto(t.url('/ui/access'));

@@ -2,10 +2,11 @@
 
 import assert from 'node:assert/strict';
 
+import { button } from './browser.mjs';
+
 const MARKUP = '<img src=x onerror=alert(1)>"</textarea><b id=injected>';
 const QUESTION = ['user:erin', 'view', 'folder:finance'];
 
-const button = (scope, name) => scope.getByRole('button', { name, exact: true });
 const message = (page, text) => page.locator('#message', { hasText: text }).waitFor();
 
 /** Opens a confirmation dialog and submits it. */
@@ -109,6 +110,7 @@ export default async function (t) {
     await bob.getByRole('link', { name: 'quarterly-viewers' }).click();
     await bob.getByRole('checkbox', { name: 'user:erin' }).check();
     await button(bob, 'Revoke selected').click();
+    await button(bob, 'Revoke 1 grant').click();
     await message(bob, 'Revoked 1 grant');
     assert.equal(await t.check(one, 'user:erin', 'view', 'document:budget'), 'DENY');
     await t.inspect(bob, 'access-review');

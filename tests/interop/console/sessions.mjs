@@ -30,13 +30,19 @@ export default async function (t) {
     await page.goto(t.url('/ui/nothing'));
     await t.inspect(page, 'not-found');
   });
-  await t.step('cookies are out of reach of scripts, and signing out removes them', async () => {
+  await t.step('cookies are out of reach of scripts, and signing out ends the session on every node', async () => {
     const page = await t.signIn('zoe');
     const cookies = async () => (await page.context().cookies(t.url('/'))).filter(({ name }) => name.startsWith('__Host-portcullis-session'));
     assert.deepEqual((await cookies()).map(({ httpOnly, secure, sameSite }) => [httpOnly, secure, sameSite]), Array(2).fill([true, true, 'Lax']));
+    const stolen = await cookies();
     await page.getByRole('button', { name: 'Sign out' }).click();
     await page.waitForURL(/sign-in/);
     assert.deepEqual(await cookies(), []);
+    for (const node of [0, 1, 2]) {
+      await page.context().addCookies(stolen);
+      await page.goto(t.url('/ui/', node));
+      await assertEnded(page, /signed out/);
+    }
   });
   await t.step('another site can link to the console, but cannot post to it or frame it', async () => {
     const page = await t.signIn('alice');

@@ -9,13 +9,13 @@ import { complaints, inspect, launch, newPage } from './browser.mjs';
 import { startCluster, startProvider } from './cluster.mjs';
 
 const [binary, ...chosen] = process.argv.slice(2);
-const PARTS = ['requests', 'pages', 'sessions'];
+const PARTS = ['requests', 'pages', 'jobs', 'sessions'];
 
 await suite(async () => {
   const provider = await startProvider();
   const cluster = await startCluster(binary, provider);
   const browser = await launch();
-  const t = { ...cluster, provider, eventually, inspect, step, newPage: () => newPage(browser) };
+  const t = { ...cluster, provider, eventually, inspect, step, newPage: (options) => newPage(browser, options) };
   t.createKey = async (subject) => (await t.cli('key', 'create', subject)).match(/pcl_\S+/)[0];
   t.signInWithKey = async (key, node = 0) => {
     const page = await t.newPage();
@@ -25,8 +25,8 @@ await suite(async () => {
     await page.locator('#user').waitFor();
     return page;
   };
-  t.signIn = async (name, url = t.url('/ui/')) => {
-    const page = await t.newPage();
+  t.signIn = async (name, url = t.url('/ui/'), options = {}) => {
+    const page = await t.newPage(options);
     await page.goto(url);
     await page.getByRole('link', { name: 'Continue with Example ID' }).click();
     await page.getByLabel('Name').fill(name);

@@ -1,8 +1,11 @@
 //! The web console's handlers. `tests/interop/console` tests it in a browser.
 
 pub(crate) mod browser;
+mod jobs;
 mod pages;
+mod truth;
 
+use anyhow::Context;
 use portcullis_client::v1;
 use portcullis_tests::cluster::WAIT_TIMEOUT;
 use portcullis_tests::dev::Dev;
@@ -22,6 +25,23 @@ fn assert_shows(page: &Reply, texts: &[&str]) {
     for text in texts {
         assert!(page.body.contains(text), "no `{text}` in {page:?}");
     }
+}
+
+/// Returns the text between the first `before` and the next `after`.
+fn between<'a>(page: &'a Reply, before: &str, after: &str) -> anyhow::Result<&'a str> {
+    let (_, rest) = page.body.split_once(before).with_context(|| format!("no `{before}` in {page:?}"))?;
+    Ok(rest.split(after).next().unwrap_or_default())
+}
+
+/// Returns the value of the first hidden field with this name.
+fn hidden(page: &Reply, name: &str) -> anyhow::Result<String> {
+    between(page, &format!(r#"name="{name}" value=""#), "\"").map(str::to_owned)
+}
+
+/// Runs a command that must succeed.
+async fn run(dev: &Dev, args: &str) -> anyhow::Result<String> {
+    let args: Vec<&str> = args.split(' ').collect();
+    Ok(run_in(&[("PORTCULLIS_ENDPOINT", &dev.nodes[0].client)], &args).await?.done())
 }
 
 async fn cli(dev: &Dev, args: &str) -> anyhow::Result<String> {
@@ -71,7 +91,9 @@ async fn access_is_requested_approved_and_ended_and_markup_stays_text() -> anyho
         &bob.get("/ui/approvals").await?,
         &[ESCAPED, "document#view", "55 of 100", "I checked the migration", "quarterly-viewers"],
     );
-    let approval = [("id", id.as_str()), ("verdict", "approve"), ("duration", "20m"), ("reason", MARKUP)];
+    let shown = hidden(&bob.get(&page).await?, "shown")?;
+    let approval =
+        [("id", id.as_str()), ("shown", &shown), ("verdict", "approve"), ("duration", "20m"), ("reason", MARKUP)];
     erin.post("/ui/approvals/decide", &approval).await?.assert_refused(403, "cannot review");
     assert_shows(&bob.submit("/ui/approvals/decide", &approval).await?, &["for 20m"]);
     assert_eq!(erin.get(&page).await?.body.matches(ESCAPED).count(), 3);

@@ -36,6 +36,14 @@ impl Browser {
         Self::new(format!("https://{}", cluster.node(1).http_address), trust)
     }
 
+    /// Returns a browser with a copy of this one's cookies, at another node of the same host.
+    pub(crate) fn copy_to(&self, http_address: &str) -> anyhow::Result<Self> {
+        let (scheme, _) = self.origin.split_once("://").context("the origin has no scheme")?;
+        let copy = Self::new(format!("{scheme}://{http_address}"), self.args.clone())?;
+        std::fs::copy(self.jar.path(), copy.jar.path())?;
+        Ok(Self { csrf: self.csrf.clone(), ..copy })
+    }
+
     pub(crate) async fn get(&self, target: &str) -> anyhow::Result<Reply> {
         self.send(target, &[], None).await
     }

@@ -1,18 +1,19 @@
 //! The Access, Explain, Schema, Audit and Cluster pages.
 
-use anyhow::Context;
 use portcullis_client::v1;
 use portcullis_tests::dev::Dev;
 use portcullis_tests::{Cluster, requests};
 
 use super::browser::{Browser, escape};
-use super::{ESCAPED, MARKUP, assert_shows, cli};
-use crate::curl::Reply;
+use super::{ESCAPED, MARKUP, assert_shows, between, cli};
 
 /// Each view with valid parameters, and the parameters that it also reads.
-const VIEWS: [(&str, &str); 17] = [
+const VIEWS: [(&str, &str); 20] = [
     ("access?", "q role state page"),
-    ("access?q=user:zoe", "held in"),
+    ("access?q=user:zoe", "held in access requests inherited"),
+    ("access/keys?", "subject"),
+    ("approvals/review?id=quarterly-viewers", "subject role scope show sort page"),
+    ("explain/who.csv?permission=view&resource=document:budget", "until"),
     ("access/grant?", "id"),
     ("access/grant/new?", "subject scope"),
     ("access/revoke?", "id subject"),
@@ -21,7 +22,7 @@ const VIEWS: [(&str, &str); 17] = [
     ("access/lock?", "target"),
     ("access/offboard?", "subject"),
     ("explain?subject=user:zoe&permission=view&resource=document:budget", "subject at context"),
-    ("explain/who?permission=view&resource=document:budget", "resource from type skip"),
+    ("explain/who?permission=view&resource=document:budget", "resource from type skip zone"),
     ("audit?", "actor command since before all"),
     ("audit/record?", "index"),
     ("audit/refused?", "actor"),
@@ -29,12 +30,6 @@ const VIEWS: [(&str, &str); 17] = [
     ("audit/report.csv?", "report"),
     ("audit/export.jsonl?", "from"),
 ];
-
-/// Returns the text between the first `before` and the next `after`.
-fn between<'a>(page: &'a Reply, before: &str, after: &str) -> anyhow::Result<&'a str> {
-    let (_, rest) = page.body.split_once(before).with_context(|| format!("no `{before}` in {page:?}"))?;
-    Ok(rest.split(after).next().unwrap_or_default())
-}
 
 /// Returns the edges and vertices of the graph of a check.
 async fn graph(admin: &Browser, query: &str) -> anyhow::Result<String> {
