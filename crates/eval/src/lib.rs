@@ -47,6 +47,7 @@ mod scratch;
 #[cfg(any(test, feature = "test-support"))]
 pub mod script;
 mod snapshot;
+mod statement;
 mod subject;
 mod trace;
 mod value;
@@ -76,6 +77,7 @@ pub use snapshot::{
     Edge, GrantHandle, GrantRow, LockHandle, LockRow, NodeKey, ObjectKey, PREFETCH, QualifierKey, RoleKey, Scored,
     Snapshot, UNKNOWN,
 };
+pub use statement::{ExplainedGrant, ExplainedStep, Flaw, Statement, Truth};
 pub use trace::{CaveatStep, Step, StepAnswer, StepKind, Traced, trace};
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ mod cluster;
 mod credentials;
 mod deactivations;
 mod entitlements;
+mod explanations;
 mod external_subjects;
 mod gateway;
 mod grants;
@@ -48,6 +49,7 @@ mod sessions;
 mod shards;
 mod signals;
 mod stores;
+mod subjects;
 mod targets;
 mod tenant_export;
 mod tenants;
@@ -60,6 +62,9 @@ use portcullis_decisions::Log;
 use portcullis_node::Node;
 use portcullis_pki::tls::Credentials;
 
+pub use access_requests::queue::{Obstacle, RequestOrder, RequestPage, RequestStanding};
+pub use access_requests::shown::permissions_digest;
+pub use access_reviews::sheet::{ReviewRow, ReviewSheet};
 pub use audit::tls_migration::{TlsMigrationError, complete_tls_migration};
 pub use auth::gateway_users::UserCredential;
 pub use auth::required_permissions::{RequiresPermissions, TENANT_HEADER};
@@ -73,24 +78,28 @@ pub use check::delegated::DelegatedCheck;
 pub use check::denials::{Denials, Denied};
 pub use cluster::join_tokens::hosts;
 pub use error::{Code, Error};
+pub use explanations::Explained;
 pub use gateway::{CheckRouteRequest, Forwarded, PREFLIGHT_HEADERS, Rejection, SUBJECT_HEADER, is_override};
 pub use lookup::ActiveLookup;
 pub use lookup::definite::context_missing;
+pub use lookup::provenance::{GrantSource, PastAccess};
 pub use portcullis_call::Guarded;
 pub use portcullis_call::routing::Redirect;
+pub use portcullis_eval::{ExplainedGrant, ExplainedStep, Flaw, Statement, Truth};
 pub use portcullis_node::{
     Alternatives, Answer, Beginning, ChangeKind, CheckError, CheckQuery, Commit, Contact, Contextual, Cursor,
-    CursorError, CursorKey, Decision, Found, Freshness, ListedStore, LookupQuery, Reach, WatchEvent, WatchFilter,
-    Watched, Who,
+    CursorError, CursorKey, Decision, Found, FoundNames, Freshness, HeldAccess, ListedStore, LookupQuery, Reach,
+    WatchEvent, WatchFilter, Watched, Who,
 };
 pub use relationships::Transaction;
 pub use relationships::reading::{Cursors, ReadStart, Reading};
 pub use request::{Request, Stream, Streamed};
 pub use scim::{SCIM_TYPE, ScimOperation, ScimRequest, ScimResponse};
-pub use sessions::SessionUser;
+pub use sessions::{SessionId, SessionUser};
 pub use shards::routing::{Home, Router};
 pub use signals::{SIGNAL_ERROR, SignalRequest};
 pub use stores::{ChangePosition, ChangeQuery, TimedChange};
+pub use subjects::Groups;
 pub use tenant_export::RECORD_BYTES_MAX;
 pub use tenant_export::format::from_line as parse_record;
 pub use tenant_export::json::RecordError;

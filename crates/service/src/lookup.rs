@@ -3,6 +3,7 @@
 pub(crate) mod definite;
 mod each;
 pub(crate) mod lookback;
+pub(crate) mod provenance;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
