@@ -87,7 +87,7 @@ impl Source {
     pub(super) async fn post<R: Message + Name + Default>(
         &self,
         path: &str,
-        message: &(impl Name),
+        message: &impl Name,
     ) -> anyhow::Result<R> {
         self.send(path, Vec::new(), Some(to_json(message).context("a request cannot be written as JSON")?)).await
     }
