@@ -74,7 +74,7 @@ impl Kind {
 
     /// Returns whether the workload calls the HTTP APIs.
     pub fn uses_http(&self) -> bool {
-        [revocation::JSON.name, revocation::AUTHZEN.name].contains(&self.name)
+        [revocation::JSON.name, revocation::AUTHZEN.name, revocation::OPENFGA.name].contains(&self.name)
     }
 
     /// Returns whether the workload's tenant is in a [shard](crate::cluster::shard).
@@ -109,6 +109,7 @@ pub const ALL: &[Kind] = &[
     revocation::SHARD,
     revocation::LOCKS,
     keys::SHARD,
+    revocation::OPENFGA,
 ];
 
 /// A workload instance for one run.

@@ -29,6 +29,10 @@ pub(crate) const AUTHZEN: Plan = Plan {
     name: "authzen",
     args: "--nodes 3 --workload revocation-authzen --nemesis partition,pause,kill --seed 7 --time 40",
 };
+pub(crate) const OPENFGA: Plan = Plan {
+    name: "openfga",
+    args: "--nodes 3 --workload revocation-openfga --nemesis partition,pause,kill --seed 7 --time 40",
+};
 pub(crate) const BULK: Plan = Plan { name: "bulk", args: "--nodes 3 --workload bulk --nemesis wan --seed 1 --time 36" };
 pub(crate) const BACKUP: Plan = Plan {
     name: "backup",

@@ -129,6 +129,7 @@ impl Run<'_> {
             steps.run("jepsen-5", || self.harness(&jepsen::FIVE_NODES, None));
             steps.run("json", || self.harness(&jepsen::JSON, None));
             steps.run("authzen", || self.harness(&jepsen::AUTHZEN, None));
+            steps.run("openfga", || self.harness(&jepsen::OPENFGA, None));
             steps.run("bulk", || self.harness(&jepsen::BULK, None));
             steps.run("backup", || self.harness(&jepsen::BACKUP, None));
             steps.run("links", || self.harness(&jepsen::LINKS, None));

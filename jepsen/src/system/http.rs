@@ -1,22 +1,19 @@
 //! Portcullis as the system under test, accessed over HTTP/1.1.
 //!
-//! Grants and revocations use the JSON API. Checks use the JSON API or AuthZEN. Each call goes to one node.
+//! Grants and revocations use the JSON API, and checks use the JSON API or AuthZEN; or all use [OpenFGA's API](openfga). Each call
+//! goes to one node.
 
-use std::sync::{Mutex, MutexGuard};
+pub mod openfga;
+mod pool;
+
 use std::time::Duration;
 
 use anyhow::Context;
-use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use http::header::{CONTENT_TYPE, HOST};
 use http::{Request, StatusCode};
-use http_body_util::{BodyExt, Full};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
 use portcullis_client::Client;
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::portcullis::{self, MAY_LIST, VIEWER};
@@ -24,6 +21,8 @@ use super::{Change, NodeClient, NodeClients, System};
 use crate::history::{Answer, Outcome};
 use crate::traffic::{CHECK_TIMEOUT, Connections, FINAL_TIMEOUT, SHORT_TIMEOUT, WRITE_TIMEOUT};
 use crate::workload::revocation::{Access, Way};
+
+pub use pool::Pool;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -36,21 +35,21 @@ pub enum Protocol {
     Authzen,
 }
 
-/// A Portcullis cluster.
-pub struct Http(pub Protocol, pub Vec<Connections>);
+/// A Portcullis cluster, and how its nodes are called.
+pub struct Http(pub Vec<Connections>, pub Connect);
+
+/// Makes a client of a node from its HTTP connections and a gRPC client.
+pub type Connect = fn(Pool, Client) -> Box<dyn NodeClient>;
 
 impl System for Http {
     fn nodes(&self) -> Vec<u64> {
-        self.1.iter().map(|connections| connections.node).collect()
+        self.0.iter().map(|connections| connections.node).collect()
     }
 
     fn connect(&self, node: u64) -> anyhow::Result<NodeClients> {
-        let found = self.1.iter().find(|connections| connections.node == node);
+        let found = self.0.iter().find(|connections| connections.node == node);
         let at = found.with_context(|| format!("there is no node {node}"))?;
-        let client = |grpc: &Client, timeout| -> Box<dyn NodeClient> {
-            let (address, grpc) = (at.http_address.clone(), grpc.clone());
-            Box::new(HttpClient { protocol: self.0, address, timeout, idle: Mutex::default(), grpc })
-        };
+        let client = |grpc: &Client, timeout| self.1(Pool::new(at.http_address.clone(), timeout), grpc.clone());
         Ok(NodeClients {
             node,
             check: client(&at.check, CHECK_TIMEOUT),
@@ -61,13 +60,15 @@ impl System for Http {
     }
 }
 
-/// The connections to one node.
+/// Returns a client that sends its checks in this protocol.
+pub fn client(protocol: Protocol, pool: Pool, grpc: Client) -> Box<dyn NodeClient> {
+    Box::new(HttpClient { protocol, pool, grpc })
+}
+
+/// A client of one node.
 struct HttpClient {
     protocol: Protocol,
-    address: String,
-    timeout: Duration,
-    /// Connections whose last response was read completely.
-    idle: Mutex<Vec<SendRequest<Full<Bytes>>>>,
+    pool: Pool,
     /// For the preparations, which the history does not record.
     grpc: Client,
 }
@@ -99,18 +100,19 @@ impl NodeClient for HttpClient {
                 json!({"subject": entity(&subject), "action": {"name": "view"}, "resource": entity(&resource)}),
             ),
         };
-        async move { of_check(self.post(path, &body, self.timeout).await) }.boxed()
+        async move { of_check(self.pool.post(path, &body).await) }.boxed()
     }
 }
 
 impl HttpClient {
     /// Repeats a write under its idempotency key until it succeeds or the time is up, as the client library does.
     async fn write(&self, path: &str, body: &Value) -> Outcome {
-        let deadline = Instant::now() + self.timeout;
-        let first = of_write(self.post(path, body, self.timeout).await);
+        let deadline = Instant::now() + self.pool.timeout;
+        let first = of_write(self.pool.post(path, body).await);
         while matches!(first, Outcome::Unknown { .. }) && Instant::now() + 2 * RETRY_PAUSE < deadline {
             tokio::time::sleep(RETRY_PAUSE).await;
-            match of_write(self.post(path, body, deadline.saturating_duration_since(Instant::now())).await) {
+            let left = deadline.saturating_duration_since(Instant::now());
+            match of_write(self.pool.send(Request::post(path), body, left).await) {
                 done @ Outcome::Ok { .. } => return done,
                 // A refusal of this attempt does not prove that the first had no effect.
                 Outcome::Fail { .. } => break,
@@ -118,41 +120,6 @@ impl HttpClient {
             }
         }
         first
-    }
-
-    async fn post(&self, path: &str, body: &Value, timeout: Duration) -> anyhow::Result<(StatusCode, Value)> {
-        let request = Request::post(path)
-            .header(HOST, &self.address)
-            .header(CONTENT_TYPE, "application/json")
-            .header("connect-timeout-ms", timeout.as_millis().to_string())
-            .body(Full::from(body.to_string()))?;
-        tokio::time::timeout(timeout, self.exchange(request)).await?
-    }
-
-    async fn exchange(&self, request: Request<Full<Bytes>>) -> anyhow::Result<(StatusCode, Value)> {
-        let mut sender = self.connection().await?;
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = body.collect().await?.to_bytes();
-        self.idle().push(sender);
-        Ok((head.status, serde_json::from_slice(&body)?))
-    }
-
-    async fn connection(&self) -> anyhow::Result<SendRequest<Full<Bytes>>> {
-        loop {
-            let Some(mut sender) = self.idle().pop() else { break };
-            if sender.ready().await.is_ok() {
-                return Ok(sender);
-            }
-        }
-        let stream = TcpStream::connect(&self.address).await?;
-        stream.set_nodelay(true)?;
-        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        tokio::spawn(connection);
-        Ok(sender)
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<SendRequest<Full<Bytes>>>> {
-        self.idle.lock().expect("INVARIANT: nothing panics while holding the connections")
     }
 }
 

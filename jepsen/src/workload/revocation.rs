@@ -31,7 +31,7 @@ use super::{Kind, Workload};
 use crate::checker;
 use crate::history::{Action, Key, Outcome};
 use crate::recorder::Call;
-use crate::system::http::{Http, Protocol};
+use crate::system::http::{self, Connect, Http, Protocol, openfga};
 use crate::system::portcullis::{self, Portcullis};
 use crate::system::restrictions::Restricting;
 use crate::system::{Change, NodeClient, NodeClients, System};
@@ -50,7 +50,7 @@ pub const KIND: Kind = Kind {
 pub const JSON: Kind = Kind {
     name: "revocation-json",
     what: "`revocation` through the JSON API",
-    make: |desk| over_http(Protocol::Json, desk),
+    make: |desk| over_http(|pool, grpc| http::client(Protocol::Json, pool, grpc), desk),
     ..KIND
 };
 /// The workload with checks through AuthZEN, whose decisions have no revision to check.
@@ -58,8 +58,15 @@ pub const AUTHZEN: Kind = Kind {
     name: "revocation-authzen",
     what: "`revocation` with checks through AuthZEN, and writes through the JSON API",
     checkers: &[checker::revocation::CHECKER, checker::linearizable::CHECKER],
-    make: |desk| over_http(Protocol::Authzen, desk),
+    make: |desk| over_http(|pool, grpc| http::client(Protocol::Authzen, pool, grpc), desk),
     ..KIND
+};
+/// The workload through OpenFGA's API, which has no revisions.
+pub const OPENFGA: Kind = Kind {
+    name: "revocation-openfga",
+    what: "`revocation` in a store, through OpenFGA's API, with and without a pinned model",
+    make: |desk| over_http(|pool, _| Box::new(openfga::Store(pool)), desk),
+    ..AUTHZEN
 };
 /// The workload on a secured cluster, with checks over streams.
 pub const STREAM: Kind = Kind {
@@ -238,7 +245,7 @@ fn over_grpc(connect: fn(Client) -> Box<dyn NodeClient>, desk: Arc<SharedState>)
     Arc::new(Revocation::on(&system, desk).expect("INVARIANT: the Portcullis nodes are already connected"))
 }
 
-fn over_http(protocol: Protocol, desk: Arc<SharedState>) -> Arc<dyn Workload> {
-    let system = Http(protocol, desk.nodes.clone());
+fn over_http(connect: Connect, desk: Arc<SharedState>) -> Arc<dyn Workload> {
+    let system = Http(desk.nodes.clone(), connect);
     Arc::new(Revocation::on(&system, desk).expect("INVARIANT: every listed node has an HTTP address"))
 }
