@@ -20,7 +20,7 @@ const MARKUP: &str = "\"><script>alert(1)</script><!channel>&";
 const ESCAPED: &str = "&quot;&gt;&lt;script&gt;alert(1)&lt;/script&gt;&lt;!channel&gt;&amp;";
 
 #[track_caller]
-fn assert_shows(page: &Reply, texts: &[&str]) {
+pub(crate) fn assert_shows(page: &Reply, texts: &[&str]) {
     assert!(!page.body.contains("<script>"), "{page:?}");
     for text in texts {
         assert!(page.body.contains(text), "no `{text}` in {page:?}");

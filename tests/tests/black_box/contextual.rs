@@ -95,14 +95,14 @@ async fn they_count_for_one_call_in_memory_and_on_disk() -> anyhow::Result<()> {
     cluster.finish()
 }
 
-fn review(user: &str, groups: &[&str], verb: &str, namespace: &str) -> Value {
+pub(crate) fn review(user: &str, groups: &[&str], verb: &str, namespace: &str) -> Value {
     let attributes =
         json!({"verb": verb, "version": "v1", "resource": "secrets", "namespace": namespace, "name": "db"});
     let spec = json!({"user": user, "groups": groups, "resourceAttributes": attributes, "uid": "1"});
     json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec})
 }
 
-fn verdict(reply: &Reply) -> &'static str {
+pub(crate) fn verdict(reply: &Reply) -> &'static str {
     let status = &reply.ok()["status"];
     match (status["allowed"] == true, status["denied"] == true) {
         (true, false) => "allowed",

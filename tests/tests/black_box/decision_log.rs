@@ -37,7 +37,7 @@ async fn until_recorded(data_dir: &Path, count: u64) -> anyhow::Result<()> {
 }
 
 /// Exports and verifies the log, and returns its decisions.
-async fn exported(data_dir: &Path, out: &Path) -> anyhow::Result<Vec<Value>> {
+pub(crate) async fn exported(data_dir: &Path, out: &Path) -> anyhow::Result<Vec<Value>> {
     let [data_dir, file] = [data_dir, out].map(|path| path.display().to_string());
     decisions(&["export", "--data-dir", &data_dir, "--out", &file]).await?.done();
     decisions(&["verify", &file]).await?.done();

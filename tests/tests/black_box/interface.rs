@@ -110,9 +110,12 @@ async fn health_and_reflection_are_served() -> anyhow::Result<()> {
         Ok(answer.status() == ServingStatus::Serving)
     })
     .await?;
-    for (service, is_known) in
-        [("authzed.api.v1.WatchService", true), ("portcullis.v1.Grants", true), ("Grants", false)]
-    {
+    for (service, is_known) in [
+        ("authzed.api.v1.WatchService", true),
+        ("openfga.v1.OpenFGAService", true),
+        ("portcullis.v1.Grants", true),
+        ("Grants", false),
+    ] {
         let answer = health.clone().check(HealthCheckRequest { service: service.to_owned() }).await;
         assert_eq!(answer.is_ok(), is_known, "{service}");
     }
@@ -130,7 +133,12 @@ async fn health_and_reflection_are_served() -> anyhow::Result<()> {
         assert!(service.iter().any(|service| service.name == name), "{name} in {service:?}");
     }
     let names: Vec<&str> = service.iter().map(|service| service.name.as_str()).collect();
-    for name in ["authzed.api.v1.SchemaService", "grpc.health.v1.Health", "grpc.reflection.v1alpha.ServerReflection"] {
+    for name in [
+        "authzed.api.v1.SchemaService",
+        "openfga.v1.OpenFGAService",
+        "grpc.health.v1.Health",
+        "grpc.reflection.v1alpha.ServerReflection",
+    ] {
         assert!(names.contains(&name), "{name} in {names:?}");
     }
     assert!(!names.contains(&"portcullis.peer.v1.Peer"), "{names:?}");

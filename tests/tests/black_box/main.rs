@@ -69,6 +69,7 @@ mod monitoring;
 mod moving;
 mod objects;
 mod offboarding;
+mod openfga;
 mod pending_entries;
 mod placement;
 mod point_in_time;

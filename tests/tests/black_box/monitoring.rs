@@ -34,7 +34,9 @@ async fn calls_of_every_api_are_measured_and_every_metric_is_described() -> anyh
     }
     let mut schemas = SchemaServiceClient::connect(format!("http://{}", cluster.node(1).client_address)).await?;
     schemas.read_schema(ReadSchemaRequest::default()).await.unwrap_err();
-    for (path, body) in [("/portcullis.v1.Roles/GetRole", r#"{"id":"viewer"}"#), ("/access/v1/evaluation", "{}")] {
+    for (path, body) in
+        [("/portcullis.v1.Roles/GetRole", r#"{"id":"viewer"}"#), ("/access/v1/evaluation", "{}"), ("/stores", "{}")]
+    {
         let mut stream = TcpStream::connect(&cluster.node(1).http_address).await?;
         let head = format!("host: localhost\r\ncontent-type: application/json\r\ncontent-length: {}", body.len());
         stream.write_all(format!("POST {path} HTTP/1.0\r\n{head}\r\n\r\n{body}").as_bytes()).await?;
@@ -49,6 +51,7 @@ async fn calls_of_every_api_are_measured_and_every_metric_is_described() -> anyh
         r#"{service="authzed.api.v1.SchemaService",method="ReadSchema",type="unary",code="NOT_FOUND"} 1"#,
         r#"method="GetRole",type="unary",code="OK"} 1"#,
         r#"{service="access/v1",method="evaluation",type="unary",code="INVALID_ARGUMENT"} 1"#,
+        r#"{service="openfga.v1.OpenFGAService",method="CreateStore",type="unary",code="INVALID_ARGUMENT"} 1"#,
         r#"portcullis_alarm{group="1",alarm="MEMORY_BUDGET"} 1"#,
         r#"portcullis_ready{group="1"} 1"#,
     ];

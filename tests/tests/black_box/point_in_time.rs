@@ -44,7 +44,7 @@ fn children(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-async fn until_archived(cluster: &Cluster) -> anyhow::Result<()> {
+pub(crate) async fn until_archived(cluster: &Cluster) -> anyhow::Result<()> {
     let (leader, (revision, _)) = (cluster.node(cluster.leader().await?), cluster.agreed_hash().await?);
     let is_archived = async || Ok(leader.gauge("portcullis_archive_revision").await.is_ok_and(|upto| upto >= revision));
     wait::until_true("the archive", WAIT_TIMEOUT, is_archived).await
