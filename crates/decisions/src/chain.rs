@@ -82,6 +82,7 @@ mod tests {
             resource: "document:plan".to_owned(),
             context: Some(serde_json::json!({"ip": "10.0.0.1"})),
             relationships: Vec::new(),
+            model: None,
             decision: Answer::Allow,
             missing: vec!["day".into()],
             revision: 17,

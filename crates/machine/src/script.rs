@@ -45,7 +45,8 @@
 //! - `note-deliveries` takes a tenant, an id, the webhook's creation revision, `upto` and a position (revision and
 //!   effect index, such as `7.0`), then `told PLACE` or `gave-up PLACE KIND ATTEMPTS` for each relevant event.
 //! - `raise-alert` takes a rule, a subject, a count and an optional related object.
-//! - Elevation commands are documented in the `elevation` submodule, and those about shards in `shard`.
+//! - Elevation commands are documented in the `elevation` submodule, those about shards in `shard`, and those about
+//!   stores in `openfga`.
 //!
 //! **Settings** persist until they are set again: `in TENANT`, `as [internal|token] SUBJECT [for SUBJECT]`, `because
 //! REASON…` or `because nothing`, `clock TIME ERROR_MS`, `version N`, `effects on` or `off`. Settings for a single
@@ -68,6 +69,7 @@ mod arguments;
 mod elevation;
 mod idp;
 mod import;
+mod openfga;
 mod query;
 mod request;
 mod shard;

@@ -11,6 +11,7 @@ mod imports;
 mod previews;
 mod properties;
 pub(crate) mod scripts;
+mod stores;
 
 use portcullis_model::{Actor, Grant, GrantState, Revision, Tenant, TenantId, Timestamp, Verified, Window, limit};
 

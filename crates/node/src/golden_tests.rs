@@ -221,10 +221,28 @@ fn action_after(previous: Option<&Action>) -> Option<Action> {
         Some(Action::ReplaceSubjects(_)) => {
             Action::DeleteObject(command::DeleteObject { object: "user:a".parse().unwrap() })
         }
-        Some(Action::DeleteObject(_)) => return None,
+        Some(Action::DeleteObject(_)) => Action::CreateStore(command::CreateStore {
+            tenant: command::CreateTenant { id: "t".parse().unwrap() },
+            name: "n".to_owned(),
+        }),
+        Some(Action::CreateStore(_)) => Action::WriteModel(command::WriteModel {
+            id: MODEL.parse().unwrap(),
+            schema: command::WriteSchema { text: "use openfga".to_owned() },
+            definition: "{}".to_owned(),
+        }),
+        Some(Action::WriteModel(_)) => Action::WriteTuples(command::WriteTuples {
+            model: MODEL.parse().ok(),
+            write: command::WriteRelationships { updates: Vec::new() },
+            ignores_missing: true,
+        }),
+        Some(Action::WriteTuples(_)) => {
+            Action::WriteAssertions(command::WriteAssertions { model: MODEL.parse().unwrap(), assertions: Vec::new() })
+        }
+        Some(Action::WriteAssertions(_)) => return None,
     })
 }
 
+const MODEL: &str = "01ARZ3NDEKTSV4RRFFQ69G5FAV";
 const IMPORTED: import::Content = import::Content { checksum: [6; 32], records: 300 };
 
 fn change_after(previous: Option<&Change>) -> Option<Change> {

@@ -14,6 +14,7 @@ pub(crate) mod elevation;
 mod idp;
 mod imports;
 mod moves;
+pub(crate) mod openfga;
 mod refusals;
 mod routes;
 mod shards;
@@ -189,6 +190,7 @@ fn values_match_golden_bytes() {
     elevation::check(&mut frozen);
     idp::check(&mut frozen);
     shards::check(&mut frozen);
+    openfga::check(&mut frozen);
     let mut command = commands::after(None);
     frozen.value("Envelope", &envelope(command.clone().unwrap()));
     frozen.value("Change", &change(command.clone().unwrap()));

@@ -34,6 +34,7 @@ impl Writing {
                 resource: text("document:plan"),
                 context: None,
                 relationships: Vec::new(),
+                model: None,
                 decision: Answer::Deny,
                 missing: Vec::new(),
                 revision: 7,

@@ -265,7 +265,7 @@ fn command(text: &str) -> Result<Command, LineError> {
     if let Some(command) = about_trust(&words)?.or(about_locks(&words)?).or(role(&words)?) {
         return Ok(command);
     }
-    if let Some(command) = super::import::command(&words)? {
+    if let Some(command) = super::import::command(&words)?.or(super::openfga::command(&words)?) {
         return Ok(command);
     }
     if let Some(step) = elevation::step(&words)?.or(access_review::step(&words)?) {
@@ -422,7 +422,7 @@ fn expired(words: &[&str]) -> Result<Vec<DueRelationship>, LineError> {
     all.iter().map(due).collect()
 }
 
-fn updates(words: &[&str]) -> Result<Vec<Update>, LineError> {
+pub(super) fn updates(words: &[&str]) -> Result<Vec<Update>, LineError> {
     let mut updates = Vec::new();
     let mut verb = None;
     for word in words {

@@ -1,5 +1,7 @@
 //! Generates and runs random histories: commands of all kinds over a small set of names.
 
+mod stores;
+
 use std::fmt::Debug;
 use std::num::NonZeroU64;
 use std::str::FromStr;
@@ -30,7 +32,7 @@ use crate::memory::Memory;
 use crate::script::Machine;
 use crate::{Applied, Command, Envelope, Idempotency, Precondition, Stamp, State, Target, VERSION_SUPPORTED};
 
-pub(super) const TENANTS: &[&str] = &["default", "acme", "system", "nobody"];
+pub(super) const TENANTS: &[&str] = &["default", "acme", "system", "nobody", stores::STORE];
 pub(super) const ROLES: &[&str] = &["r0", "r1", "r2", "r3", "r4"];
 pub(super) const GRANTS: &[&str] =
     &["g0", "g1", "g2", "g3", "g4", "g5", "g6", "g7", "g8", "g9", "g10", "g11", "g12", "g13", "g14", "g15"];
@@ -271,6 +273,7 @@ pub(super) fn history() -> impl Strategy<Value = Vec<Step>> {
         let (id, permissions) = (id.parse().unwrap(), ["document#view".parse().unwrap()].into());
         Command::CreateRole(CreateRole { id, permissions, inherits: [].into() })
     };
+    let (store, [create_store, write_model]) = (TenantId::new(stores::STORE).unwrap(), stores::first());
     let first = [
         (TenantId::system(), Command::Initialise(Initialise { cluster: ClusterId([1; 16]), node: NodeId(1) })),
         (TenantId::system(), Command::CreateTenant(CreateTenant { id: acme.clone() })),
@@ -279,13 +282,16 @@ pub(super) fn history() -> impl Strategy<Value = Vec<Step>> {
         (default, role("r2")),
         (acme.clone(), role("r0")),
         (acme, role("r1")),
+        (TenantId::system(), create_store),
+        (store.clone(), write_model),
+        (store, role("r0")),
     ];
     // Some clusters authenticate their nodes.
     let token =
         CreateJoinToken { id: "t1".parse().unwrap(), proof: [1; 32], expires: "2027-01-18T08:00:00Z".parse().unwrap() };
     let trusting =
         [install(1), install(2), Command::CreateJoinToken(token)].map(|command| (TenantId::system(), command));
-    (weighted(0.3, Just(trusting)), vec(step(), 60..120)).prop_map(move |(trusting, steps)| {
+    (weighted(0.3, Just(trusting)), vec(step(), 70..135)).prop_map(move |(trusting, steps)| {
         let first = first.iter().cloned().chain(trusting.into_iter().flatten());
         first.map(|command| Step::plain(&command)).chain(steps).collect()
     })
@@ -306,13 +312,20 @@ fn step() -> impl Strategy<Value = Step> {
     let strays = prop_oneof![1 => Just(true), 5 => Just(false)];
     (version, strays, call, later, 0..500_u64, act()).prop_map(|(version, strays, call, later_ms, error_ms, act)| {
         let (tenant, caller, reason, idempotency, wishes) = call;
-        let tenant = if act.is_system_command() && !strays { TenantId::system() } else { tenant };
+        let tenant = match &act {
+            _ if strays => tenant,
+            Act::Plain(command) if stores::needs_store(command) => stores::STORE.parse().unwrap(),
+            _ if act.is_system_command() => TenantId::system(),
+            _ => tenant,
+        };
+        // A store exists only in a cluster that is upgraded.
+        let version = if tenant.as_str() == stores::STORE { VERSION_SUPPORTED } else { version };
         Step { version, tenant, caller, reason, idempotency, wishes, later_ms, error_ms, act }
     })
 }
 
 fn tenant() -> impl Strategy<Value = TenantId> {
-    prop_oneof![12 => named(&TENANTS[..1]), 5 => named(&TENANTS[1..2]), 1 => named(&TENANTS[2..])]
+    prop_oneof![12 => named(&TENANTS[..1]), 5 => named(&TENANTS[1..2]), 1 => named(&TENANTS[2..4]), 1 => named(&TENANTS[4..])]
 }
 
 fn wish() -> impl Strategy<Value = PreconditionTemplate> {
@@ -337,6 +350,7 @@ fn act() -> impl Strategy<Value = Act> {
         2 => vec(due(), 1..6).prop_map(Act::Expire),
         1 => vec((tenant(), named(LOCKS)), 1..4).prop_map(Act::Unlock),
         18 => plain().prop_map(Act::Plain),
+        2 => stores::command().prop_map(Act::Plain),
     ]
 }
 

@@ -6,10 +6,12 @@ use portcullis_model::{
     GrantFilter, GrantState, Object, PermissionPattern, Relationship, Role, RoleId, Subject, TenantId, Tuple,
     TupleFilter,
 };
+use portcullis_schema::Schema;
 use proptest::prelude::*;
 
 use super::coverage::Coverage;
 use super::histories::{SCOPES, TENANTS, history, runner, walk};
+use crate::command::check_tuple;
 use crate::memory::Memory;
 use crate::{Effect, State, since};
 
@@ -53,7 +55,9 @@ fn every_loss_of_access_is_recorded() {
 
 /// Returns all access that grants give with certainty.
 fn held(state: &Memory, tenant: &TenantId) -> Held {
-    let tuples = state.tuples_where(tenant, &TupleFilter::default(), usize::MAX, &|_| true).unwrap();
+    let model = state.schema(tenant).unwrap().filter(Schema::is_model);
+    let mut tuples = state.tuples_where(tenant, &TupleFilter::default(), usize::MAX, &|_| true).unwrap();
+    tuples.retain(|tuple| model.as_ref().is_none_or(|model| check_tuple(model, tuple).is_ok()));
     let locks = state.locks(tenant).unwrap();
     let grants = state.live_grants(tenant, &GrantFilter::default(), usize::MAX).unwrap();
     let mut held = Held::new();

@@ -60,6 +60,7 @@ fn scripts_show_every_command_and_every_refusal() {
     let mut reasons = between("refusal.rs", "=> \"", "\"");
     reasons.extend(between("elevation/refusal.rs", "=> \"", "\""));
     reasons.extend(between("witnessed.rs", "=> \"", "\""));
+    reasons.extend(between("openfga/refusal.rs", "=> \"", "\""));
     reasons.extend(between("shard/refusal.rs", "=> \"", "\""));
     reasons.extend(between("elevation/access_review/refusal.rs", "=> \"", "\""));
     assert!(reasons.len() > 20, "{reasons:?}");

@@ -11,6 +11,7 @@ use portcullis_storage::golden::GoldenFile;
 use portcullis_storage::state::{Claim, Stay, Supply};
 
 use super::write_request;
+use crate::ListedStore;
 use crate::shards::moves::{Outbox, Supplied};
 use crate::shards::{
     Directory, Location, MoveReply, MoveRequest, MoveStatus, Reply, Request, ShardError, ShardHealth, Suspect,
@@ -94,7 +95,8 @@ fn request_after(previous: Option<&Request>) -> Option<Request> {
         }
         Some(Request::Reclaim(_)) => Request::Claim { incarnation: Revision(300), restored: [GroupId(2)].into() },
         Some(Request::Claim { .. }) => Request::Rights,
-        Some(Request::Rights) => return None,
+        Some(Request::Rights) => Request::Stores(vec![of().tenant]),
+        Some(Request::Stores(_)) => return None,
     })
 }
 
@@ -124,7 +126,10 @@ fn reply_after(previous: Option<&Reply>) -> Option<Reply> {
             Reply::Claim(Box::new(Claim { position: Revision(300), stays, transits }))
         }
         Some(Reply::Claim(_)) => Reply::Rights(Revision(300), vec![Row::Serving]),
-        Some(Reply::Rights(..)) => return None,
+        Some(Reply::Rights(..)) => {
+            Reply::Stores(vec![ListedStore { id: of().tenant, name: "n".to_owned(), created_at: Timestamp(2_000) }])
+        }
+        Some(Reply::Stores(_)) => return None,
     })
 }
 

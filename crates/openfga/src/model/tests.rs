@@ -62,10 +62,11 @@ fn an_expression_cannot_declare_anything() {
 
 #[test]
 fn what_openfga_refuses_is_refused() {
+    type Relations<'a> = &'a [(&'a str, &'a str, &'a str)];
     let arrow = r#"{"tupleToUserset": {"tupleset": {"relation": "a"}, "computedUserset": {"relation": "a"}}}"#;
     let own = r#"{"type": "doc", "relation": "a"}"#;
     let long = "A".repeat(50);
-    let cases: [(&[(&str, &str, &str)], &str); 9] = [
+    let cases: [(Relations<'_>, &str); 9] = [
         (&[("a", THIS, "")], "allows no type"),
         (&[("a", THIS, own)], "no user can have `doc#a`"),
         (&[("a", &computed("b"), ""), ("b", &computed("a"), "")], "no user can have"),

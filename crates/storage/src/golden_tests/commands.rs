@@ -207,7 +207,11 @@ pub(super) fn after(previous: Option<&Command>) -> Option<Command> {
         Some(Command::RotateWebhookSecret(_)) => super::shards::command(),
         Some(Command::Shard(_)) => replacement(),
         Some(Command::ReplaceSubjects(_)) => Command::DeleteObject(DeleteObject { object: "user:a".parse().unwrap() }),
-        Some(Command::DeleteObject(_)) => return None,
+        Some(Command::DeleteObject(_)) => super::openfga::create_store(),
+        Some(Command::CreateStore(_)) => super::openfga::write_model(),
+        Some(Command::WriteModel(_)) => super::openfga::write_tuples(),
+        Some(Command::WriteTuples(_)) => Command::WriteAssertions(super::openfga::assertions()),
+        Some(Command::WriteAssertions(_)) => return None,
     })
 }
 

@@ -121,7 +121,8 @@ fn effect_after(previous: Option<&Effect>) -> Option<Effect> {
         Some(Effect::Idp { .. }) => Effect::HistoryRetention { seconds: 300 },
         Some(Effect::HistoryRetention { .. }) => Effect::Shard(portcullis_machine::shard::Put::NoPlacement(tenant)),
         Some(Effect::Shard(_)) => super::moves::effect(),
-        Some(Effect::Move { .. }) => return None,
+        Some(Effect::Move { .. }) => super::openfga::effect(),
+        Some(Effect::OpenFga { .. }) => return None,
     })
 }
 

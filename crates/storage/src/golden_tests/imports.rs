@@ -67,7 +67,10 @@ fn record_after(previous: Option<RecordKind>) -> Option<Record> {
             | RecordKind::Transmitter
             | RecordKind::RequestTerms
             | RecordKind::ScimAlias
-            | RecordKind::DeactivationOwner,
+            | RecordKind::DeactivationOwner
+            | RecordKind::Store
+            | RecordKind::Model
+            | RecordKind::Assertions,
         ) => return None,
     })
 }

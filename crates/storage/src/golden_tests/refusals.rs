@@ -175,7 +175,8 @@ fn refusal_after(previous: Option<&Refusal>) -> Option<Refusal> {
         Some(Refusal::Idp(_)) => Refusal::InvariantBroken(portcullis_machine::Invariant::UndeclaredEffect),
         Some(Refusal::InvariantBroken(_)) => Refusal::EntrySkipped(Revision(300)),
         Some(Refusal::EntrySkipped(_)) => Refusal::Shard(portcullis_machine::shard::Refusal::RootOnly),
-        Some(Refusal::Shard(_)) => return None,
+        Some(Refusal::Shard(_)) => Refusal::OpenFga(portcullis_machine::openfga::Refusal::NoModel),
+        Some(Refusal::OpenFga(_)) => return None,
     })
 }
 

@@ -12,10 +12,11 @@ use super::tables::grant_lists::{ENDED_GRANT, GrantList};
 use super::tables::requests::List;
 use super::tables::{
     self, access_reviews, audit, cluster, constraints, deactivations, entitlements, externals, grants, idempotency,
-    locks, moves, relationships, requests, risk, roles, shards, strict, tenants, webhooks,
+    locks, moves, openfga, relationships, requests, risk, roles, shards, strict, tenants, webhooks,
 };
 use super::{Sum, row};
 use crate::golden_tests::GoldenFile;
+use crate::golden_tests::openfga::model_id;
 
 const KEYS: Keys = Keys { group: GroupId(0x0102_0304) };
 const AT: Timestamp = Timestamp(0x0708);
@@ -112,6 +113,10 @@ fn tenant_keys() -> Vec<(&'static str, Key)> {
         ("WebhookProgress", webhooks::WEBHOOK_PROGRESS.key(KEYS, tenant, webhook)),
         ("DeadLetter", webhooks::DEAD_LETTER.key(KEYS, tenant, (webhook, place))),
         ("Discarded", webhooks::DISCARDED.key(KEYS, tenant, (webhook, Revision(0x0506)))),
+        ("Store", openfga::STORE.key(KEYS, tenant, ())),
+        ("Model", openfga::MODEL.key(KEYS, tenant, &model_id())),
+        ("Assertions", openfga::ASSERTIONS.key(KEYS, tenant, &model_id())),
+        ("StoreChange", openfga::STORE_CHANGE.key(KEYS, tenant, Revision(0x0506))),
     ]
 }
 
@@ -157,7 +162,7 @@ fn table_kinds_never_change() {
     let shards = [0x12, 0x13, 0x14, 0x15, 0x16, 0x45];
     let versioned = [
         0x10, 0x20, 0x24, 0x25, 0x26, 0x30, 0x32, 0x44, 0x5a, 0x5b, 0x5c, 0x60, 0x62, 0x65, 0x68, 0x69, 0x6a, 0x6c,
-        0x6e, 0x98, 0xb0, 0xb1, 0xb2,
+        0x6e, 0x98, 0xb0, 0xb1, 0xb2, 0xc0, 0xc1, 0xc2,
     ];
     assert_eq!(
         (tags(Kind::Hashed), tags(Kind::Versioned)),
@@ -220,6 +225,7 @@ fn keys_and_rows_match_golden_bytes() {
     frozen.bytes("row/membership", &row::encode(Revision(9), &vec![1_u8, 2]));
     frozen.bytes("row/sum", &row::encode(Revision(9), &[4_u8; 32]));
     frozen.bytes("row/stamp", &row::encode(Revision(9), &-5_i64));
+    frozen.bytes("row/StoreChange", &row::encode(Revision(9), &(Revision(9), AT)));
     frozen.bytes("row/nothing", &row::encode(Revision(9), &()));
     frozen.bytes("sum", &Sum::of_row(b"key", b"value").to_bytes());
     frozen.finish();

@@ -13,6 +13,7 @@ mod history;
 mod idp;
 mod lists;
 mod memberships;
+mod models;
 mod moments;
 mod moves;
 mod overlay;
@@ -232,6 +233,8 @@ fn judge(
     clock: Option<Clock>,
 ) -> Result<Outcome, eval::Error> {
     let budget = Budget::new(&in_time);
+    // Only an overlay hides the relationships that a model ignores.
+    let overlay = overlay.or(stored.index().has_model().then(TenantOverlay::empty));
     match (stored, overlay) {
         (Stored::Resident(index), None) => check(index, query, clock, &budget),
         (Stored::Resident(index), Some(overlay)) => {

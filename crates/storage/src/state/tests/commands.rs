@@ -2,6 +2,8 @@
 //!
 //! Some names are prefixes of others, to expose ambiguous key encodings.
 
+pub(super) mod stores;
+
 use std::num::NonZeroU64;
 use std::time::Duration;
 
@@ -54,11 +56,14 @@ pub(super) struct Commands {
     pub(super) now: Timestamp,
     /// How often each kind was drawn.
     pub(super) drawn: [u32; KINDS],
+    /// With every third seed, the tenant `t` is a store.
+    pub(super) stores: Option<stores::Stores>,
 }
 
 impl Commands {
     pub(super) fn new(seed: u64) -> Self {
-        Self { rng: TestRng(seed), deletes_tenants: true, now: NOW, drawn: [0; KINDS] }
+        let stores = seed.is_multiple_of(3).then_some(stores::Stores(TestRng(!seed)));
+        Self { rng: TestRng(seed), deletes_tenants: true, now: NOW, drawn: [0; KINDS], stores }
     }
 
     /// Generates the next command. `due` holds the items that the leader found to be due.
@@ -90,7 +95,15 @@ impl Commands {
         if self.rng.below(8) == 0 {
             envelope.preconditions.push(self.precondition());
         }
-        envelope
+        self.converted(envelope)
+    }
+
+    /// Returns the command for a store, if its tenant is one.
+    pub(super) fn converted(&mut self, envelope: Envelope) -> Envelope {
+        match &mut self.stores {
+            Some(stores) => stores.convert(envelope),
+            None => envelope,
+        }
     }
 
     /// Picks a command kind, favoring those that affect checks.

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use portcullis_eval::memory::{Fact, Memory as Plain};
+use portcullis_machine::command::check_tuple;
 use portcullis_machine::memory::Memory;
 use portcullis_machine::{State, apply};
-use portcullis_model::{GrantFilter, GrantState, LockId, TupleFilter};
+use portcullis_model::{GrantFilter, GrantState, LockId, Relationship, TupleFilter};
 
 use super::commands::*;
 use super::*;
@@ -13,6 +14,7 @@ use crate::resident::Usage;
 use crate::rng::{self, TestRng};
 use crate::state::Due;
 use crate::state::tables::grants::GRANT;
+use crate::state::tables::openfga::{ASSERTIONS, MODEL};
 use crate::state::tables::relationships::{SCHEMA, TUPLE};
 use crate::state::tables::risk::RISK;
 use crate::state::tables::roles::ROLE;
@@ -49,6 +51,10 @@ pub(super) fn compare(ours: &impl State, theirs: &impl State) {
 fn compare_tenant(ours: &impl State, theirs: &impl State, tenant: &TenantId) {
     same("tenant", ours.tenant(tenant).unwrap(), theirs.tenant(tenant).unwrap());
     same("quotas", ours.quotas(tenant).unwrap(), theirs.quotas(tenant).unwrap());
+    same("store", ours.store(tenant).unwrap(), theirs.store(tenant).unwrap());
+    for id in stores::model_ids() {
+        same("model", ours.model(tenant, &id).unwrap(), theirs.model(tenant, &id).unwrap());
+    }
     for role in ROLES.map(role) {
         same("role", ours.role(tenant, &role).unwrap(), theirs.role(tenant, &role).unwrap());
         same("heirs", ours.role_heirs(tenant, &role).unwrap(), theirs.role_heirs(tenant, &role).unwrap());
@@ -116,10 +122,18 @@ fn plain(state: &Memory, tenant: &TenantId) -> Plain {
             plain.put(&Fact::Risk(risk));
         }
     }
-    if let Some(schema) = state.schema(tenant).unwrap() {
-        plain.put(&Fact::Schema(schema));
+    let schema = state.schema(tenant).unwrap();
+    if let Some(schema) = &schema {
+        plain.put(&Fact::Schema(schema.clone()));
     }
-    for tuple in state.tuples_where(tenant, &TupleFilter::default(), ALL, &|_| true).unwrap() {
+    for mut tuple in state.tuples_where(tenant, &TupleFilter::default(), ALL, &|_| true).unwrap() {
+        if let Some(model) = schema.as_ref().filter(|schema| schema.is_model()) {
+            if check_tuple(model, &tuple).is_err() {
+                continue;
+            }
+            let Relationship { resource, relation, .. } = &mut tuple.relationship;
+            *relation = model.relation_storing(&resource.object_type, relation.as_str()).unwrap().name.clone();
+        }
         plain.put(&Fact::Tuple(tuple));
     }
     plain
@@ -141,7 +155,12 @@ fn compare_view(view: &View, state: &Memory) {
         for (subject, resource) in SUBJECTS.iter().flat_map(|subject| SCOPES.map(|scope| (*subject, scope))) {
             let (subject, resource): (Subject, Object) = (subject.parse().unwrap(), resource.parse().unwrap());
             let budget = Budget::new(&in_time);
-            let ours = portcullis_eval::permissions(index.as_ref(), &subject, &resource, clock, &budget).unwrap();
+            let ours = if index.has_model() {
+                let filtered = index.with_overlay(TenantOverlay::empty());
+                portcullis_eval::permissions(&filtered, &subject, &resource, clock, &budget).unwrap()
+            } else {
+                portcullis_eval::permissions(index.as_ref(), &subject, &resource, clock, &budget).unwrap()
+            };
             let theirs = portcullis_eval::permissions(&plain, &subject, &resource, clock, &budget).unwrap();
             assert_eq!(ours, theirs, "{tenant}: {subject} on {resource}");
         }
@@ -201,6 +220,8 @@ fn counted(store: &Store, tenant: &TenantId) -> Usage {
     let weighed = weighed.chain(SCORED.map(|subject| RISK.key(keys, tenant, &subject.parse().unwrap())));
     let weighed =
         weighed.chain([SCHEMA.key(keys, tenant, ())]).chain(ROLES.map(|name| ROLE.key(keys, tenant, &role(name))));
+    let weighed = weighed
+        .chain(stores::model_ids().flat_map(|id| [MODEL.key(keys, tenant, &id), ASSERTIONS.key(keys, tenant, &id)]));
     let bytes = weighed.filter_map(|key| Some(key.as_bytes().len() + store.reads.raw(&key).unwrap()?.len()));
     Usage { grants: grants.len() as u64, relationships: tuples.len() as u64, bytes: bytes.sum::<usize>() as u64 }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use portcullis_machine::VERSION_SUPPORTED;
 use portcullis_machine::command::{BeginImport, ImportRecords};
-use portcullis_machine::import::{Content, Record};
+use portcullis_machine::import::{Content, Record, RecordKind};
 
 use super::commands::{Commands, TENANTS};
 use super::*;
@@ -56,5 +56,5 @@ fn random_tenants_round_trip() {
             kinds.extend(records.iter().map(Record::kind));
         }
     }
-    assert!(kinds.len() >= 8, "{kinds:?}");
+    assert!(kinds.len() >= 11 && kinds.contains(&RecordKind::Assertions), "{kinds:?}");
 }

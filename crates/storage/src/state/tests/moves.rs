@@ -12,6 +12,7 @@ use crate::state::keys::{HISTORY_TAG, tenant_text};
 use crate::state::tables::cluster::CLUSTER;
 use crate::state::tables::idempotency::IDEMPOTENCY_RECORDS_BY_AGE;
 use crate::state::tables::moves::ARRIVAL;
+use crate::state::tables::openfga::STORE_CHANGE;
 use crate::state::tables::relationships::VERSION_BY_SUBJECT;
 
 /// Enough for several batches.
@@ -32,7 +33,7 @@ impl Moving {
         let mut moving = Self { of, source: Bench::new(), destination: Bench::new(), commands: Commands::new(seed) };
         moving.commands.deletes_tenants = false;
         moving.destination.apply(delete_tenant("t"));
-        moving.source.apply(create_tenant("t"));
+        moving.source.apply(moving.commands.converted(create_tenant("t")));
         for batch in 0..RELATIONSHIPS / 1_000 {
             let updates = (0..1_000).map(|nth| touch(&format!("group:big{batch}-{nth}#member@user:other"))).collect();
             moving.source.done(write(&moving.of.tenant, updates));
@@ -87,6 +88,7 @@ fn keys(bench: &Bench, tenant: &TenantId) -> Vec<String> {
         VERSION_BY_SUBJECT.info.tag,
         IDEMPOTENCY_RECORDS_BY_AGE.info.tag,
         ARRIVAL.info.tag,
+        STORE_CHANGE.info.tag,
         CLUSTER.info.tag,
     ];
     let deadlines = [0x06, 0x07, 0x09, 0x0b, 0x0e, 0x0f];
@@ -141,6 +143,8 @@ fn a_tenant_arrives_as_it_was_at_the_fence() {
         assert!(arrived == fenced, "{:?}", fenced.0.iter().find(|key| !arrived.0.contains(key)));
         let [source, destination] = [&moving.source.store, &moving.destination.store];
         assert_eq!(destination.sum, sum_of_all(destination));
+        let has_all_changes = |store: &Store| store.reader().present().unwrap().has_all_changes(&tenant).unwrap();
+        assert_eq!((has_all_changes(source), has_all_changes(destination)), (moving.commands.stores.is_some(), false));
         let records = |store: &Store| store.reads.idempotency_record_count(&tenant).unwrap();
         let usage = |store: &Store| store.reader().view().resident.tenant(&tenant).map(|it| it.usage().relationships);
         assert_eq!((records(destination), usage(destination)), (records(source), usage(source)));

@@ -63,6 +63,10 @@ fn decisions_of_every_pending_version_lie_between_the_bounds() {
             let (mut write_sets, mut visible): (Vec<WriteSet>, Vec<_>) = (Vec::new(), vec![base.clone()]);
             for _ in 0..=commands.rng.below(PENDING_MAX) {
                 let envelope = commands.next(&due(&bench, commands.now));
+                // These change the tenant's usage, and nothing that a check reads.
+                if matches!(envelope.command, Command::WriteAssertions(_)) {
+                    continue;
+                }
                 write_sets.push(envelope.command.write_set(&envelope.tenant));
                 bench.apply(envelope);
                 visible.push(bench.store.reader().view().clone());

@@ -128,6 +128,7 @@ fn cover(change: &Change, covered: &mut BTreeSet<Kind>) {
         Refusal::LeaseParameters(error) => covered.extend([kind("ParametersError", error)]),
         Refusal::Witnessed(refusal) => covered.extend([kind("Witnessed/Refusal", refusal)]),
         Refusal::Idp(refusal) => covered.extend([kind("IdpRefusal", refusal)]),
+        Refusal::OpenFga(refusal) => covered.extend([kind("OpenFgaRefusal", refusal)]),
         Refusal::Elevation(refusal) => {
             covered.insert(kind("Elevation/Refusal", refusal));
             if let elevation::Refusal::AccessReview(refusal) = &**refusal {

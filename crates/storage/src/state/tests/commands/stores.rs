@@ -1,0 +1,63 @@
+//! Turns the commands for one tenant into those of an OpenFGA store.
+
+use portcullis_machine::command::{CreateStore, CreateTenant, WriteAssertions, WriteModel, WriteSchema, WriteTuples};
+use portcullis_machine::{Command, Envelope, VERSION_SUPPORTED};
+use portcullis_model::Ulid;
+
+use super::SCHEMAS;
+use crate::rng::TestRng;
+
+const STORE: &str = "t";
+/// The number of IDs that models can have.
+const MODELS: usize = 6;
+/// A model that computes `member` too, and ignores many relationships that the others allow.
+const NARROW: &str = "caveat c(k int) { k == 1 } definition user {}
+    definition group { relation member__direct: user | user with c relation lead: user permission member = member__direct + lead }
+    definition folder { permission view = nil permission edit = nil permission burn = nil }
+    definition document { relation parent: folder permission view = parent->view permission edit = nil permission burn = nil }";
+
+/// Has its own random numbers, so that a seed draws the same commands with and without a store.
+pub(in crate::state::tests) struct Stores(pub(super) TestRng);
+
+impl Stores {
+    pub(super) fn convert(&mut self, envelope: Envelope) -> Envelope {
+        let command = match envelope.command {
+            Command::CreateTenant(tenant) if tenant.id.as_str() == STORE => create(tenant),
+            _ if envelope.tenant.as_str() != STORE => return envelope,
+            Command::WriteSchema(_) => self.write_model(),
+            Command::WriteRelationships(write) => match self.0.below(8) {
+                0 | 1 => self.write_model(),
+                2 => Command::WriteAssertions(WriteAssertions { model: self.id(), assertions: Vec::new() }),
+                3..6 => {
+                    let model = (self.0.below(3) == 0).then(|| self.id());
+                    Command::WriteTuples(WriteTuples { model, write, ignores_missing: self.0.below(4) > 0 })
+                }
+                _ => Command::WriteRelationships(write),
+            },
+            command => command,
+        };
+        // A store exists only in a cluster that is upgraded.
+        Envelope { version: VERSION_SUPPORTED, command, ..envelope }
+    }
+
+    fn write_model(&mut self) -> Command {
+        let text = format!("use openfga {}", self.0.one_of(&[SCHEMAS[0], SCHEMAS[1], NARROW]));
+        Command::WriteModel(WriteModel { id: self.id(), schema: WriteSchema { text }, definition: "{}".to_owned() })
+    }
+
+    fn id(&mut self) -> Ulid {
+        model_id(self.0.below(MODELS))
+    }
+}
+
+pub(in crate::state::tests) fn create(tenant: CreateTenant) -> Command {
+    Command::CreateStore(CreateStore { tenant, name: "n".to_owned() })
+}
+
+pub(in crate::state::tests) fn model_id(number: usize) -> Ulid {
+    format!("{number:026}").parse().unwrap()
+}
+
+pub(in crate::state::tests) fn model_ids() -> impl Iterator<Item = Ulid> {
+    (0..MODELS).map(model_id)
+}
