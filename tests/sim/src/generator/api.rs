@@ -8,7 +8,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, SerializeO
 use serde_json::Value;
 
 /// The methods that are never sent, each with the reason.
-const EXCLUDED: [(&str, &str); 8] = [
+const EXCLUDED: [(&str, &str); 9] = [
     ("Webhooks/TestWebhook", "connects to a real network"),
     ("Backups/CreateBackup", "runs on a thread of its own; every run restores a dump instead"),
     ("Cluster/Join", "the nemesis changes the members"),
@@ -17,16 +17,18 @@ const EXCLUDED: [(&str, &str); 8] = [
     ("Cluster/UpdateNode", "the nemesis changes the members"),
     ("Cluster/RemoveNode", "the nemesis changes the members"),
     ("Shards/JoinWithoutRoot", "a history with shards has one node"),
+    ("OpenFGAService/UpdateStore", "is not implemented, in OpenFGA either"),
 ];
 
 /// How the names of writes begin, if their requests have no write options.
-const WRITES: [&str; 10] = [
+const WRITES: [&str; 11] = [
     "Write",
     "Delete",
     "Import",
     "BulkImport",
     "Init",
     "CreateShard",
+    "CreateStore",
     "AddShard",
     "RemoveShard",
     "Move",
@@ -36,9 +38,11 @@ const WRITES: [&str; 10] = [
 /// All methods that are sent.
 pub(super) static METHODS: LazyLock<Vec<Method>> = LazyLock::new(|| {
     let mut methods = Vec::new();
-    for (descriptors, package) in
-        [(portcullis_wire::DESCRIPTORS, "portcullis.v1"), (portcullis_wire::authzed::DESCRIPTORS, "authzed.api.v1")]
-    {
+    for (descriptors, package) in [
+        (portcullis_wire::DESCRIPTORS, "portcullis.v1"),
+        (portcullis_wire::authzed::DESCRIPTORS, "authzed.api.v1"),
+        (portcullis_wire::openfga::DESCRIPTORS, "openfga.v1"),
+    ] {
         let pool = DescriptorPool::decode(descriptors).expect("INVARIANT: the build wrote these descriptors");
         for service in pool.services().filter(|service| service.package_name() == package) {
             methods.extend(service.methods().map(Method::new));
@@ -55,7 +59,7 @@ pub(super) struct Method {
     pub(super) path: String,
     pub(super) is_write: bool,
     pub(super) is_authzed: bool,
-    /// Whether the request names a tenant.
+    /// Whether the request names a tenant, and needs rights over it.
     pub(super) has_tenant: bool,
 }
 
@@ -68,7 +72,7 @@ impl Method {
             path: format!("{}/{}", service.name(), descriptor.name()),
             is_write: has("options") || WRITES.iter().any(|verb| descriptor.name().starts_with(verb)),
             is_authzed,
-            has_tenant: is_authzed || has("tenant"),
+            has_tenant: is_authzed || has("tenant") || (has("store_id") && descriptor.name() != "DeleteStore"),
             descriptor,
         }
     }
@@ -81,6 +85,10 @@ impl Method {
 
     pub(super) fn service(&self) -> &str {
         self.path.split_once('/').map_or("", |(service, _)| service)
+    }
+
+    pub(super) fn is_openfga(&self) -> bool {
+        self.service() == "OpenFGAService"
     }
 
     pub(super) fn name(&self) -> &str {

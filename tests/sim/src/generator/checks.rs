@@ -4,6 +4,7 @@ mod admission;
 mod decisions;
 mod elevation;
 mod rights;
+mod stores;
 mod writes;
 
 use anyhow::Result;
@@ -22,6 +23,7 @@ const OF_CALLS: &[CallRule] = &[
     ("only valid callers with rights are admitted", admission::admits_rightly),
     ("valid callers with rights are admitted", admission::refuses_rightly),
     ("a write does what it says", writes::does_what_it_says),
+    ("a store shows what was written, and only that", stores::shows_the_state),
     ("a retry changes no result", writes::retry_repeats),
     ("a removal is not refused for size or quota", writes::removal_is_not_limited),
     ("a quota refuses only what it counts", rights::quota_counts_additions),

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Debug, Write};
 
-use portcullis_machine::{Change, Command, Effect, Refusal, WebhookEffect, elevation, idp, import, witnessed};
+use portcullis_machine::{Change, Command, Effect, Refusal, WebhookEffect, elevation, idp, import, openfga, witnessed};
 use serde::de::{self, DeserializeOwned, Visitor};
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +16,7 @@ use super::call::Reply;
 /// What histories do not reach, or reach only in long runs.
 const UNREACHED: &str = include_str!("../../unreached.txt");
 /// The variants that only wrap another enum.
-const WRAPPERS: [&str; 6] = ["Elevation", "Elevation.AccessReview", "Witnessed", "Import", "Idp", "Webhook"];
+const WRAPPERS: [&str; 7] = ["Elevation", "Elevation.AccessReview", "Witnessed", "Import", "Idp", "Webhook", "OpenFga"];
 /// The length of the start of a value's debug text that holds the names of its variants.
 const NAME_BYTES_MAX: usize = 64;
 
@@ -116,12 +116,14 @@ fn expected() -> BTreeSet<String> {
         ("Witnessed.", variants::<witnessed::Refusal>()),
         ("Import.", variants::<import::Refusal>()),
         ("Idp.", variants::<idp::Refusal>()),
+        ("OpenFga.", variants::<openfga::Refusal>()),
     ];
     let effects = [
         ("", variants::<Effect>()),
         ("Elevation.", variants::<elevation::Put>()),
         ("Webhook.", variants::<WebhookEffect>()),
         ("Idp.", variants::<idp::Put>()),
+        ("OpenFga.", variants::<openfga::Put>()),
     ];
     let mut names = BTreeSet::from(["check Erasure", "check Restore"].map(str::to_owned));
     for (kind, enums) in [("refusal", &refusals[..]), ("effect", &effects[..])] {
@@ -141,6 +143,7 @@ fn effect_name(effect: &Effect) -> String {
         Effect::Elevation { put, .. } => format!("Elevation.{}", words(put)[0]),
         Effect::Webhook { effect, .. } => format!("Webhook.{}", words(effect)[0]),
         Effect::Idp { put, .. } => format!("Idp.{}", words(put)[0]),
+        Effect::OpenFga { put, .. } => format!("OpenFga.{}", words(put)[0]),
         effect => words(effect).swap_remove(0),
     }
 }

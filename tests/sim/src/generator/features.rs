@@ -13,8 +13,8 @@ use rand::seq::IndexedRandom;
 use super::api::{METHODS, Method};
 use super::model::SYSTEM;
 
-/// The tenant of most calls.
-pub(super) const TENANT: &str = "acme";
+/// The tenant of most calls. Its name is also valid for an OpenFGA store.
+pub(super) const TENANT: &str = "0000000000000000000000ACME";
 /// Another tenant, which may not exist.
 pub(super) const OTHER_TENANT: &str = "beta";
 /// The shard of both, in a history with shards.
@@ -24,6 +24,24 @@ pub(super) const SHARD: &str = "eu";
 const WRITE_WEIGHTS: [f64; 5] = [0.5, 2.0, 4.0, 6.0, 9.0];
 const READ_WEIGHT: f64 = 0.3;
 const DISABLED_WEIGHT: f64 = 0.015;
+/// The share of episodes in which the tenant is a store.
+const STORE_SHARE: f64 = 0.2;
+/// The least weights of methods in those episodes. OpenFGA's other methods have that of a read.
+const IN_STORE: [(&str, f64); 13] = [
+    ("OpenFGAService/Write", 9.0),
+    ("OpenFGAService/WriteAuthorizationModel", 2.5),
+    ("OpenFGAService/Check", 4.0),
+    ("OpenFGAService/BatchCheck", 1.5),
+    ("OpenFGAService/ListObjects", 1.5),
+    ("OpenFGAService/ListUsers", 1.5),
+    ("OpenFGAService/WriteAssertions", 0.7),
+    ("Relationships/WriteRelationships", 2.0),
+    ("Locks/CreateLock", 1.5),
+    ("Locks/DeleteLock", 1.0),
+    ("Offboarding/DeactivateSubject", 0.3),
+    ("Offboarding/ReactivateSubject", 0.5),
+    ("Tenants/ImportTenant", 0.5),
+];
 /// The probability that an enabled optional field is set is drawn from these.
 const DENSITIES: [f64; 2] = [0.3, 0.8];
 
@@ -42,6 +60,8 @@ pub(super) struct Features {
     pub(super) extremes: f64,
     /// Whether users have various roles over the tenant. Otherwise all administer it.
     pub(super) are_rights_limited: bool,
+    /// Whether the tenant is created as an OpenFGA store.
+    pub(super) has_store: bool,
     /// A subject that many calls name, and that is erased after the episode.
     pub(super) leaver: Option<&'static str>,
     /// How often in a row each method has failed.
@@ -57,8 +77,11 @@ impl Features {
     /// `always` names methods that are enabled in any case.
     pub(super) fn draw(rng: &mut StdRng, always: &[&str], has_shards: bool) -> Self {
         let is_possible = |method: &Method| has_shards || !method.is_write || method.service() != "Shards";
-        let services: BTreeSet<&str> =
-            METHODS.iter().filter(|it| it.is_write && is_possible(it)).map(Method::service).collect();
+        let services: BTreeSet<&str> = METHODS
+            .iter()
+            .filter(|it| it.is_write && is_possible(it) && !it.is_openfga())
+            .map(Method::service)
+            .collect();
         let (services, count) = (Vec::from_iter(services), rng.random_range(1..=2));
         let chosen = services.choose_multiple_weighted(rng, count, |service| complexity(service));
         let chosen: Vec<&str> = chosen.expect("INVARIANT: weights are positive").copied().collect();
@@ -73,13 +96,20 @@ impl Features {
                 (true, _) => pick(rng, &WRITE_WEIGHTS) * depth(method),
                 (false, true) => pick(rng, &WRITE_WEIGHTS) * depth(method) / 4.0,
             };
-        let weights = METHODS.iter().filter(|it| is_possible(it)).map(|method| (method, weight(method))).collect();
+        let mut weights: Vec<_> =
+            METHODS.iter().filter(|it| is_possible(it)).map(|method| (method, weight(method))).collect();
+        let has_store = rng.random_bool(STORE_SHARE);
+        for (method, weight) in weights.iter_mut().filter(|_| has_store) {
+            let least = IN_STORE.iter().find(|(path, _)| *path == method.path).map(|(_, least)| *least);
+            *weight = least.or(method.is_openfga().then_some(READ_WEIGHT)).map_or(*weight, |least| least.max(*weight));
+        }
         // Every tenant begins with roles and grants.
         referred.retain(|service| !["Roles", "Grants", "Shards"].contains(service));
         let creates = |service| METHODS.iter().find(|it| it.service() == service && it.name().starts_with("Create"));
         Self {
             prerequisites: referred.into_iter().filter_map(creates).collect(),
             are_rights_limited: rng.random_bool(0.15),
+            has_store,
             leaver: None,
             failures: BTreeMap::new(),
             enabled_share: pick(rng, &[30, 70, 140]),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use portcullis_machine::elevation::Put;
 use portcullis_machine::shard::{self, Progress, moves};
-use portcullis_machine::{Change, Effect};
+use portcullis_machine::{Change, Effect, openfga};
 use portcullis_model::{AccessRequest, Entitlement, Grant, GrantState, Qualifier, Relationship, TenantId, Terms};
 
 use super::model::{self, Edge, Facts, Moment, SYSTEM};
@@ -128,6 +128,10 @@ impl State {
             Effect::Leases(leases) => self.lease_length = Some(leases.parameters().length()),
             Effect::Shard(shard::Put::Progress(progress)) => self.progress = Some(*progress),
             Effect::PutSchema { tenant, schema } => self.edit(tenant).schema = Some(schema.text.as_str().into()),
+            Effect::OpenFga { tenant, put: openfga::Put::Store(_) } => self.edit(tenant).is_store = true,
+            Effect::OpenFga { tenant, put: openfga::Put::Model(model) } => {
+                self.edit(tenant).models.insert(model.id.to_string(), model.schema.as_str().into());
+            }
             Effect::PutRole { tenant, role } => {
                 let permissions = role.permissions.iter().map(ToString::to_string).collect();
                 let inherits = role.inherits.iter().map(ToString::to_string).collect();

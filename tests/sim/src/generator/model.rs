@@ -1,10 +1,10 @@
-//! A naive model of the manual: how a check is decided (`docs/start/concepts.md`, `docs/model/schema.md`, `docs/govern/locks.md`) and which
-//! rights a caller has (`docs/operate/authentication.md`).
+//! A naive model of the manual: how a check is decided (`docs/start/concepts.md`, `docs/model/schema.md`, `docs/govern/locks.md`,
+//! `docs/integrate/openfga.md`) and which rights a caller has (`docs/operate/authentication.md`).
 //!
 //! INVARIANT: this file uses only the standard library, so that it cannot share a mistake with the product. Names are
 //! text, every question is answered by plain recursion, and a schema is interpreted from its text. That text has one
-//! declaration on each line, no parentheses, and one caveat, which is true if its parameter is. It may also require a risk
-//! score below 50.
+//! declaration on each line, no parentheses that change the precedence, and one caveat, which is true if its parameter is. It
+//! may also require a risk score below 50.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,7 +25,11 @@ pub(super) struct Facts {
 pub(super) struct Tenant {
     pub(super) created: u64,
     pub(super) is_importing: bool,
+    /// In a store, the newest model.
     pub(super) schema: Option<Arc<str>>,
+    pub(super) is_store: bool,
+    /// The schemas of a store's models, by ID.
+    pub(super) models: BTreeMap<String, Arc<str>>,
     pub(super) roles: BTreeMap<String, Arc<Role>>,
     /// The grants that have not ended.
     pub(super) grants: BTreeMap<String, Arc<Grant>>,
@@ -69,11 +73,14 @@ pub(super) struct Lock {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Question {
     pub(super) tenant: String,
+    /// The model of a store that the check is pinned to.
+    pub(super) model: Option<String>,
     pub(super) subject: String,
     pub(super) permission: String,
     pub(super) resource: String,
     /// The caveat's parameter, if the check supplies it.
     pub(super) open: Option<bool>,
+    /// Only in a store can one end with `[flag]`, `[flag:true]` or `[flag:false]`.
     pub(super) contextual: Vec<String>,
 }
 
@@ -91,6 +98,11 @@ pub(super) type Answer = Result<Decision, &'static str>;
 /// The reasons of the errors that the model gives.
 pub(super) const ERRORS: [&str; 3] = ["TENANT_NOT_FOUND", "TENANT_IMPORTING", "PERMISSION_NOT_FOUND"];
 
+/// The reason of the error for a model that does not exist, which it also has if the store does not.
+pub(super) const MODEL_MISSING: &str = "AUTHORIZATION_MODEL_NOT_FOUND";
+/// Ends the name of a relation that stands for the stored part of a permission.
+const DIRECT: &str = "__direct";
+
 /// The facts at a time.
 #[derive(Clone, Copy)]
 pub(super) struct Moment<'a> {
@@ -104,28 +116,40 @@ pub(super) struct Moment<'a> {
 struct Walk<'a> {
     moment: Moment<'a>,
     tenant: &'a Tenant,
+    schema: &'a str,
     question: &'a Question,
+    contextual: &'a [String],
     /// The usersets that are being evaluated. Traversal stops where a cycle repeats.
     path: Vec<String>,
 }
 
 impl Moment<'_> {
     pub(super) fn answer(self, question: &Question) -> Answer {
-        let tenant = self.facts.tenants.get(&question.tenant).ok_or("TENANT_NOT_FOUND")?;
+        let tenant = self.facts.tenants.get(&question.tenant);
+        let pinned = question.model.as_ref().map(|id| tenant.and_then(|it| it.models.get(id)).ok_or(MODEL_MISSING));
+        let (pinned, tenant) = (pinned.transpose()?, tenant.ok_or("TENANT_NOT_FOUND")?);
         if tenant.is_importing {
             return Err("TENANT_IMPORTING");
         }
         let Question { resource, permission, .. } = question;
-        let declared = tenant.declaration(type_of(resource), permission);
+        let newest = Walk::new(self, tenant, question);
+        let mut walk = Walk { schema: pinned.map_or(newest.schema, |schema| schema), path: Vec::new(), ..newest };
+        let declared = walk.declaration(type_of(resource), permission);
         let is_in_role = tenant.roles.keys().any(|role| tenant.gives(role, type_of(resource), permission));
         if tenant.schema.is_some() && declared.is_none() && !is_in_role {
             return Err("PERMISSION_NOT_FOUND");
         }
-        let mut walk = Walk { moment: self, tenant, question, path: Vec::new() };
         let by_schema = if declared.is_some() { walk.has(resource, permission) } else { Decision::Deny };
         let names_grants = declared.is_some_and(|expression| expression.contains("granted"));
         let by_grant = if names_grants { Decision::Deny } else { walk.granted(resource, permission) };
-        Ok(by_schema.max(by_grant).min(not(walk.locked())))
+        let mut locked = walk.locked();
+        // In a store, neither an older model nor a contextual relationship takes a subject out of a lock.
+        for schema in [walk.schema, newest.schema].into_iter().filter(|_| tenant.is_store) {
+            for contextual in [newest.contextual, &[]] {
+                locked = locked.max(Walk { schema, contextual, path: Vec::new(), ..newest }.locked());
+            }
+        }
+        Ok(by_schema.max(by_grant).min(not(locked)))
     }
 
     /// Returns whether `subject` is `set` or one of its members.
@@ -164,7 +188,7 @@ impl Moment<'_> {
     fn walk(self, tenant: &str, subject: &str, resource: &str, ask: &dyn Fn(&mut Walk<'_>) -> Decision) -> Decision {
         let Some(tenant) = self.facts.tenants.get(tenant) else { return Decision::Deny };
         let question = Question { subject: subject.to_owned(), resource: resource.to_owned(), ..Question::default() };
-        ask(&mut Walk { moment: self, tenant, question: &question, path: Vec::new() })
+        ask(&mut Walk::new(self, tenant, &question))
     }
 }
 
@@ -187,21 +211,41 @@ impl Tenant {
         let (grants, locks) = (self.grants.values().map(|grant| grant.end), self.locks.values().map(|lock| lock.end));
         grants.chain(locks).chain(self.relationships.values().map(|edge| edge.end)).flatten().collect()
     }
+}
+
+impl<'a> Walk<'a> {
+    fn new(moment: Moment<'a>, tenant: &'a Tenant, question: &'a Question) -> Self {
+        let schema = tenant.schema.as_deref().unwrap_or_default();
+        Self { moment, tenant, schema, question, contextual: &question.contextual, path: Vec::new() }
+    }
 
     /// Returns the expression of a permission, or the empty text for a relation.
-    fn declaration(&self, object_type: &str, name: &str) -> Option<&str> {
-        let mut lines = self.schema.as_ref()?.lines();
+    fn declaration(&self, object_type: &str, name: &str) -> Option<&'a str> {
+        self.member(object_type, name, " = ").or(self.member(object_type, name, ": ").map(|_| ""))
+    }
+
+    /// Returns the rest of the line that has a name and a separator after its keyword.
+    fn member(&self, object_type: &str, name: &str, separator: &str) -> Option<&'a str> {
+        let mut lines = self.schema.lines();
         lines.find(|line| {
             line.strip_prefix("definition ").and_then(|rest| rest.strip_suffix(" {")) == Some(object_type)
         })?;
-        lines.take_while(|line| *line != "}").find_map(|line| {
-            let rest = line.trim_start().split_once(' ')?.1.strip_prefix(name)?;
-            rest.strip_prefix(" = ").or(rest.starts_with(':').then_some(""))
-        })
+        let rest = |line: &'a str| line.trim_start().split_once(' ')?.1.strip_prefix(name)?.strip_prefix(separator);
+        lines.take_while(|line| *line != "}").find_map(rest)
     }
-}
 
-impl Walk<'_> {
+    /// Returns `false` for a relationship that a store's model ignores.
+    fn allows(&self, object: &str, relation: &str, subject: &str, edge: &Edge) -> bool {
+        if !self.tenant.is_store || self.schema.is_empty() {
+            return true;
+        }
+        let form = subject.find('#').or(subject.find(":*")).map_or("", |at| &subject[at..]);
+        let kind = [type_of(subject), form, if edge.has_caveat { " with flag" } else { "" }].concat();
+        let kinds = |name: &str| self.member(type_of(object), name, ": ");
+        let kinds = kinds(relation).or_else(|| kinds(&[relation, DIRECT].concat()));
+        edge.end.is_none() && kinds.is_some_and(|kinds| kinds.split(" | ").any(|allowed| allowed == kind))
+    }
+
     /// Returns whether the subject has a relation or a permission on an object.
     fn has(&mut self, object: &str, name: &str) -> Decision {
         let userset = format!("{object}#{name}");
@@ -209,9 +253,12 @@ impl Walk<'_> {
             return Decision::Deny;
         }
         self.path.push(userset);
-        let decision = match self.tenant.declaration(type_of(object), name) {
-            None | Some("") => any(self.edges(object, name), |(subject, holds)| holds.min(self.is(&subject))),
-            Some(expression) => self.evaluate(object, name, expression),
+        let decision = match self.declaration(type_of(object), name) {
+            None | Some("") => {
+                let edges = self.edges(object, name.trim_end_matches(DIRECT));
+                any(edges, |(subject, holds)| holds.min(self.is(&subject)))
+            }
+            Some(expression) => self.evaluate(object, name, &expression.replace(['(', ')'], "")),
         };
         self.path.pop();
         decision
@@ -286,17 +333,28 @@ impl Walk<'_> {
             if !edge.has_caveat {
                 return Decision::Allow;
             }
-            let reads_risk = self.tenant.schema.as_ref().is_some_and(|schema| schema.contains("subject_risk"));
+            let reads_risk = self.schema.contains("subject_risk");
             let is_safe = self.tenant.risks.get(&self.question.subject).map(|score| *score < 50);
             truth(edge.open.or(self.question.open)).min(if reads_risk { truth(is_safe) } else { Decision::Allow })
         };
+        let contextual = self.contextual.iter().filter_map(|text| text.strip_prefix(&prefix)).map(|text| {
+            let (subject, caveat) = text.split_once('[').unwrap_or((text, ""));
+            let open = caveat.strip_prefix("flag:").map(|value| value == "true]");
+            (subject, Edge { has_caveat: !caveat.is_empty(), open, end: None })
+        });
+        // The first of several with one subject applies, and replaces what is stored.
+        let mut edges = BTreeMap::new();
+        for (subject, edge) in contextual {
+            edges.entry(subject).or_insert(edge);
+        }
+        edges.retain(|subject, edge| self.allows(object, relation, subject, edge));
         let stored = self.tenant.relationships.range(Arc::<str>::from(prefix.as_str())..);
-        let stored = stored.map_while(|(text, edge)| Some((text.strip_prefix(&prefix)?, edge)));
-        let stored =
-            stored.filter(|(_, edge)| self.moment.lasts(edge.end)).map(|(subject, edge)| (subject, holds(edge)));
-        let contextual = self.question.contextual.iter().filter_map(|text| text.strip_prefix(&prefix));
-        let all = stored.chain(contextual.map(|subject| (subject, Decision::Allow)));
-        all.map(|(subject, holds)| (subject.to_owned(), holds)).collect()
+        for (subject, edge) in stored.map_while(|(text, edge)| Some((text.strip_prefix(&prefix)?, edge))) {
+            if self.moment.lasts(edge.end) && self.allows(object, relation, subject, edge) {
+                edges.entry(subject).or_insert(*edge);
+            }
+        }
+        edges.into_iter().map(|(subject, edge)| (subject.to_owned(), holds(&edge))).collect()
     }
 }
 

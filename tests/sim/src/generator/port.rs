@@ -189,11 +189,26 @@ async fn exchange(connection: SendRequest<Bytes>, call: Outgoing, reply: &mut In
         }
         body.flow_control().release_capacity(data.len())?;
     }
-    let status = Status::from_header_map(&body.trailers().await?.unwrap_or(head.headers));
+    let mut trailers = body.trailers().await?.unwrap_or(head.headers);
+    standardize(&mut trailers);
+    let status = Status::from_header_map(&trailers);
     let status = status.unwrap_or_else(|| Status::internal("the response has no status"));
     reply.error = (status.code() != Code::Ok).then(|| failure(&status));
     reply.is_complete = true;
     Ok(())
+}
+
+/// Replaces one of OpenFGA's numeric codes with the standard code that it stands for.
+fn standardize(trailers: &mut HeaderMap) {
+    let Some(status) = trailers.get_mut("grpc-status") else { return };
+    let code = match status.to_str().unwrap_or_default().parse() {
+        Ok(1_010 | 1_500) => Code::Unauthenticated,
+        Ok(1_600) => Code::PermissionDenied,
+        Ok(2_000..3_000) => Code::InvalidArgument,
+        Ok(5_002) => Code::NotFound,
+        _ => return,
+    };
+    *status = i32::from(code).into();
 }
 
 fn failure(status: &Status) -> Failure {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use rand::Rng;
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::api::{METHODS, Method};
 use super::call::Call;
@@ -18,6 +18,7 @@ use super::features::{OTHER_TENANT, TENANT};
 use super::ledger::State;
 use super::model::{Question, SYSTEM, type_of};
 use super::session::Session;
+use super::values::stores;
 
 /// The number of questions that are tried on the model after a change.
 const SAMPLES: usize = 10;
@@ -97,7 +98,12 @@ impl Session {
     }
 
     fn check(&self, question: &Question) -> Call {
-        let Question { tenant, subject, permission, resource, open, contextual } = question;
+        let Question { tenant, model, subject, permission, resource, open, contextual } = question;
+        if model.is_some() {
+            let mut request = pinned(question);
+            request["tuple_key"] = json!({"user": subject, "relation": permission, "object": resource});
+            return self.by_root("OpenFGAService/Check", request);
+        }
         let context = open.map(|open| json!({"open": open}).to_string()).unwrap_or_default();
         let item = json!({"subject": subject, "permission": permission, "resource": resource, "context": context});
         if contextual.is_empty() {
@@ -109,7 +115,18 @@ impl Session {
 
     /// Returns the two lookups whose results include the answer to a question.
     fn lookups(&self, question: &Question) -> [Call; 2] {
-        let Question { tenant, subject, permission, resource, open, contextual } = question;
+        let Question { tenant, model, subject, permission, resource, open, contextual } = question;
+        if model.is_some() {
+            let mut objects = pinned(question);
+            objects["relation"] = json!(permission);
+            let mut users = objects.clone();
+            objects["user"] = json!(subject);
+            objects["type"] = json!(type_of(resource));
+            users["object"] = stores::object(resource);
+            users["user_filters"] = json!([{"type": type_of(subject)}]);
+            users["contextual_tuples"] = objects["contextual_tuples"]["tuple_keys"].clone();
+            return [self.by_root("ListObjects", objects), self.by_root("ListUsers", users)];
+        }
         let context = open.map(|open| json!({"open": open}).to_string()).unwrap_or_default();
         let mut resources =
             json!({"tenant": tenant, "permission": permission, "context": context, "relationships": contextual});
@@ -131,4 +148,11 @@ impl Session {
         let request = self.draw(method, tenant).request();
         Call { method, caller: Rc::clone(caller), on_behalf_of: None, tenant: tenant.to_owned(), request }
     }
+}
+
+/// Returns the fields that OpenFGA's checks and lists share.
+fn pinned(Question { tenant, model, open, contextual, .. }: &Question) -> Value {
+    let keys: Vec<Value> = contextual.iter().map(|tuple| stores::tuple_key(tuple)).collect();
+    let context = open.map_or_else(|| json!({}), |open| json!({"open": open}));
+    json!({"store_id": tenant, "authorization_model_id": model, "context": context, "contextual_tuples": {"tuple_keys": keys}})
 }

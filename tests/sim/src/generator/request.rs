@@ -13,6 +13,7 @@ use super::call::{Call, Reply, each_field, text};
 use super::callers::Callers;
 use super::features::{Features, pick};
 use super::ledger::State;
+use super::values::stores;
 
 /// The fields and oneofs that most requests need. Any other is set in some episodes, so a method with a new required field
 /// succeeds too, only less often.
@@ -48,7 +49,7 @@ const FIXED: [(&str, f64); 21] = [
     ("mode", 1.0),
 ];
 /// The fields of responses whose values later requests need.
-const REMEMBERED: [&str; 4] = ["token", "next_page_token", "public_key", "checkpoint"];
+const REMEMBERED: [&str; 5] = ["token", "next_page_token", "continuation_token", "public_key", "checkpoint"];
 /// The number of values that are remembered under one name.
 const MEMORY_MAX: usize = 4;
 
@@ -129,6 +130,9 @@ impl Draw<'_> {
     pub(super) fn request(&mut self) -> Value {
         let input = self.method.descriptor.input();
         let mut request = self.message(&input);
+        if self.method.is_openfga() {
+            self.complete_for_store(&mut request);
+        }
         if input.get_field_by_name("update_mask").is_some() {
             self.mask(&input, &mut request);
         }
@@ -164,6 +168,7 @@ impl Draw<'_> {
 
     fn presence(&self, message: &MessageDescriptor, field: &str) -> f64 {
         match (message.name(), field) {
+            _ if self.method.is_openfga() => stores::presence(self.method, field),
             (_, "tenant") => 1.0,
             (_, "name" | "shard" | "caller" | "node" | "nodes") if self.method.service() == "Shards" => 0.97,
             ("EraseSubjectRequest", "options") | (_, "elevated_only") => 0.1,
@@ -224,6 +229,11 @@ impl Draw<'_> {
             && let Some(extreme) = self.extreme(name, &field.kind())
         {
             return extreme;
+        }
+        if self.method.is_openfga()
+            && let Some(value) = self.store_value(field)
+        {
+            return value;
         }
         match field.kind() {
             Kind::Message(nested) => match nested.full_name() {

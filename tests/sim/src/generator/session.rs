@@ -13,6 +13,7 @@ use anyhow::Result;
 use portcullis_model::GroupId;
 use portcullis_node::ROOT_GROUP;
 use portcullis_storage::state::ArchivedChange;
+use portcullis_wire::openfga::ID_HEADER;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
@@ -20,7 +21,7 @@ use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 
 use super::api::Method;
-use super::call::{Call, Failure, Reply};
+use super::call::{Call, Failure, Reply, text};
 use super::callers::Callers;
 use super::coverage::Coverage;
 use super::features::Features;
@@ -250,6 +251,9 @@ impl Session {
             head = head.header("portcullis-tenant", tenant);
         }
         let mut request = request.clone();
+        if let Some(id) = request.as_object_mut().and_then(|fields| fields.remove(ID_HEADER)) {
+            head = head.header(ID_HEADER, text(&id));
+        }
         // An erasure refuses metadata, which could identify its subject.
         if self.mode.inverts_metadata
             && method.name() != "EraseSubject"
@@ -290,7 +294,7 @@ impl Session {
 
     /// Returns a call by the administrator.
     pub(super) fn by_root(&self, method: &str, request: Value) -> Call {
-        let tenant = request["tenant"].as_str().unwrap_or(SYSTEM).to_owned();
+        let tenant = request["tenant"].as_str().or(request["store_id"].as_str()).unwrap_or(SYSTEM).to_owned();
         Call {
             method: Method::named(method),
             caller: Rc::clone(&self.callers.root),

@@ -43,6 +43,7 @@ pub(super) fn candidates(
         return last.keys().copied().collect();
     }
     let tenant = if call.method.service() == "Tenants" { text(&call.request["id"]) } else { &call.tenant };
+    let tenant = call.request["store_id"].as_str().unwrap_or(tenant);
     let mut found = Vec::new();
     for (group, last) in last.iter().filter(|(group, _)| **group != ROOT_GROUP && tenant != SYSTEM) {
         let states = ledgers[group].between(first.get(group).copied().unwrap_or_default(), *last);

@@ -1,6 +1,8 @@
 //! The values of fields, by their names and types. Pools are small, so that calls collide. A field that is not named here
 //! gets a general value of its type.
 
+pub(super) mod stores;
+
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -25,7 +27,6 @@ pub(super) const ROLES: [&str; 3] = ["viewer", "editor", "owner"];
 const PERMISSIONS: [&str; 4] = ["view", "view", "edit", "share"];
 const GROUPS: [&str; 3] = ["group:eng#member", "group:eng#member", "group:ops#member"];
 const SYSTEM_ROLES: [&str; 8] = ["admin", "admin", "granter", "reader", "reviewer", "escalate", "viewer", "editor"];
-const SYSTEM_SCOPES: [&str; 5] = ["tenant:acme", "tenant:acme", "tenant:beta", "tenant:system", "folder:x"];
 /// The services whose objects are named by their subjects.
 const BY_SUBJECT: [&str; 3] = ["ExternalSubjects", "Offboarding", "RiskScores"];
 /// The value of every `metadata` field.
@@ -197,7 +198,8 @@ impl Draw<'_> {
             contextual.push(if self.has_schema() && self.chance(0.5) { direct } else { self.relationship(false) });
         }
         let open = pick(self.rng, &[None, None, Some(true), Some(false)]);
-        Question { tenant: self.tenant.to_owned(), subject, permission, resource, open, contextual }
+        let model = self.stored_model().filter(|_| self.chance(0.6));
+        Question { tenant: self.tenant.to_owned(), model, subject, permission, resource, open, contextual }
     }
 
     /// Returns the id of what the request is about: usually one that exists, unless the request creates it.
@@ -311,7 +313,12 @@ impl Draw<'_> {
     }
 
     fn resource(&mut self) -> String {
-        self.pick(if self.tenant == SYSTEM { &SYSTEM_SCOPES } else { &RESOURCES })
+        let tenant = self.tenant;
+        match tenant {
+            SYSTEM if self.chance(0.8) => format!("tenant:{}", self.pick(&[TENANT, TENANT, OTHER_TENANT, SYSTEM])),
+            SYSTEM => "folder:x".to_owned(),
+            _ => self.pick(&RESOURCES),
+        }
     }
 
     fn role(&mut self) -> String {
@@ -438,6 +445,7 @@ pub(super) fn schema(rng: &mut StdRng) -> String {
         1 | 2 => text.replace(" | group#staff", "").replace("permission staff", "permission crew"),
         3 => text.replace(" | user:* | user:* with flag", ""),
         4..12 => text.replace("bool) { open }", "bool, subject_risk int) { open && subject_risk < 50 }"),
+        12 => text.replace("use grants", "use grants\nuse openfga"),
         _ => text,
     }
 }

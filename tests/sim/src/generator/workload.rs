@@ -11,6 +11,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
 use futures::future::join_all;
+use portcullis_wire::openfga::ID_HEADER;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -23,7 +24,7 @@ use super::export_edit;
 use super::features::{Features, OTHER_TENANT, SHARD, TENANT, is_step, pick};
 use super::model::{Decision, SYSTEM};
 use super::session::{Flight, Session};
-use super::values::{ROLES, USERS, schema};
+use super::values::{ROLES, USERS, schema, stores};
 
 /// The number of calls that are drawn in an episode.
 const EPISODE_CALLS: usize = 120;
@@ -224,7 +225,8 @@ impl Workload<'_> {
         for subject in &system.deactivated {
             self.by_root("ReactivateSubject", json!({"tenant": SYSTEM, "subject": subject})).await;
         }
-        if state.tenant(TENANT).roles.is_empty() || self.chance(0.85) {
+        let is_other_kind = state.tenant(TENANT).is_store != self.session.borrow().features.has_store;
+        if state.tenant(TENANT).roles.is_empty() || is_other_kind || self.chance(0.85) {
             self.by_root("DeleteTenant", json!({"id": TENANT})).await;
             self.furnish(is_large).await;
         }
@@ -247,11 +249,15 @@ impl Workload<'_> {
 
     /// Creates the tenant with roles, a group and some grants.
     async fn furnish(self, is_large: bool) {
-        if !self.place(TENANT).await {
-            self.by_root("CreateTenant", json!({"id": TENANT})).await;
-        }
-        if is_large || self.chance(0.5) {
-            self.by_root("WriteSchema", json!({"tenant": TENANT, "schema": self.roll(schema)})).await;
+        if self.session.borrow().features.has_store && !is_large {
+            self.create_store().await;
+        } else {
+            if !self.place(TENANT).await {
+                self.by_root("CreateTenant", json!({"id": TENANT})).await;
+            }
+            if is_large || self.chance(0.5) {
+                self.by_root("WriteSchema", json!({"tenant": TENANT, "schema": self.roll(schema)})).await;
+            }
         }
         let permissions = [json!(["document#view", "folder#view"]), json!(["document#edit"]), json!(["folder#edit"])];
         for (id, permissions) in ROLES.into_iter().zip(permissions) {
@@ -268,6 +274,17 @@ impl Workload<'_> {
             self.call(call, None).await;
         }
         self.give_rights().await;
+    }
+
+    /// Creates the tenant as a store with two models. A store begins in the root, and reaches the shard by a move.
+    async fn create_store(self) {
+        self.by_root("CreateStore", json!({"name": "shop", ID_HEADER: TENANT})).await;
+        for _ in 0..2 {
+            self.by_root("WriteAuthorizationModel", self.roll(|rng| stores::model(TENANT, rng))).await;
+        }
+        if self.session.borrow().mode.has_shards {
+            self.by_root("CreateShard", json!({"name": SHARD, "nodes": [1]})).await;
+        }
     }
 
     /// Creates a tenant in the shard. Returns `false` in a history without shards.

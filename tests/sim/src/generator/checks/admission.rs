@@ -41,7 +41,8 @@ pub(super) fn refuses_rightly(answered: &Answered<'_>) -> Result<()> {
             |moment: Moment<'_>| !call.caller.is_valid(moment) || moment.is_blocked(&call.caller.subjects, SYSTEM);
         ensure!(answered.ever(&may_refuse), "the credential was valid");
     }
-    if reply.reason() == "PERMISSION_DENIED" && call.method.name() == "Check" && call.on_behalf_of.is_none() {
+    let is_plain_check = call.method.name() == "Check" && call.request.get("contextual_tuples").is_none();
+    if reply.reason() == "PERMISSION_DENIED" && is_plain_check && call.on_behalf_of.is_none() {
         let is_deactivated = |moment: Moment<'_>| {
             moment
                 .facts

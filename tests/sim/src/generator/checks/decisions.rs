@@ -7,7 +7,7 @@
 use anyhow::{Result, ensure};
 use serde_json::Value;
 
-use super::Answered;
+use super::{Answered, stores};
 use crate::generator::call::{Call, Reply, list, text};
 use crate::generator::ledger::parameter;
 use crate::generator::model::{Answer, Decision, ERRORS, Moment, Question, type_of};
@@ -15,7 +15,7 @@ use crate::generator::values::{RESOURCES, USERS};
 
 pub(super) fn match_the_model(answered: &Answered<'_>) -> Result<()> {
     let Answered { call, reply, .. } = answered;
-    let mut claims = claims(call, reply);
+    let mut claims = if call.method.is_openfga() { stores::claims(call, reply) } else { claims(call, reply) };
     claims.retain(|(question, _)| type_of(&question.subject) == "user" && !question.subject.contains(['*', '#']));
     let mode = call.request["consistency"].as_object().and_then(|mode| mode.keys().next());
     let (revisions, times) = match mode.map(String::as_str) {
@@ -35,7 +35,7 @@ pub(super) fn match_the_model(answered: &Answered<'_>) -> Result<()> {
         return Ok(());
     }
     // A lookup drops what is revoked while it runs, so each of its results may be right at another moment.
-    if ["resource_type", "subject_type"].iter().any(|field| call.request.get(field).is_some()) {
+    if ["resource_type", "subject_type", "type", "user_filters"].iter().any(|field| call.request.get(field).is_some()) {
         claims
             .retain(|(question, answer)| !answered.ever_within(revisions, times, &|at| at.answer(question) == *answer));
     }
@@ -52,6 +52,7 @@ fn claims(call: &Call, reply: &Reply) -> Vec<(Question, Answer)> {
     let (request, response) = (&call.request, reply.message());
     let ask = |item: &Value| Question {
         tenant: call.tenant.clone(),
+        model: None,
         subject: name(&item["subject"]),
         permission: text(&item["permission"]).to_owned(),
         resource: name(&item["resource"]),

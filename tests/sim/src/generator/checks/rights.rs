@@ -20,7 +20,9 @@ pub(super) fn quota_counts_additions(answered: &Answered<'_>) -> Result<()> {
     let name = call.method.name();
     let may_add = match reply.error.as_ref().map_or("", |error| &error.quota) {
         "grants" => ADD_GRANTS.contains(&name),
-        "relationships" => name.ends_with("Relationships") || ["ReplaceSubjects", "ImportTenant"].contains(&name),
+        "relationships" => {
+            name.ends_with("Relationships") || ["ReplaceSubjects", "ImportTenant", "Write"].contains(&name)
+        }
         _ => true,
     };
     ensure!(may_add, "{reply}");

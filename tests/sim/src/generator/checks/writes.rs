@@ -159,6 +159,7 @@ pub(super) fn only_removes(call: &Call) -> bool {
             list(&request["updates"]).iter().all(|update| update["operation"] == "OPERATION_DELETE")
         }
         "ReplaceSubjects" => list(&request["subjects"]).is_empty(),
+        "Write" => request.get("writes").is_none(),
         "EditRole" => {
             ["update_mask", "add_permissions", "add_inherits"].iter().all(|field| request.get(field).is_none())
         }
