@@ -170,8 +170,8 @@ def finish(process: subprocess.Popen, status: int = 0) -> tuple[dict[str, int], 
     """Returns the counts that an import printed, and its standard error."""
     output, errors = process.communicate(timeout=TIMEOUT_S)
     assert process.returncode == status, f"status {process.returncode}: {output}{errors}"
-    printed = json.loads(output or "{}")
-    return {name.lower(): int(count) for name, count in printed.items() if name != "STORE"}, errors
+    printed = json.loads(output.lower() or "{}")
+    return {name: int(count) for name, count in printed.items() if name != "store"}, errors
 
 
 def assert_refused(process: subprocess.Popen, *says: str) -> str:
