@@ -13,7 +13,7 @@ const EXPRESSIONS_PER_VISIT: u64 = 64;
 /// The number of expressions between checks of that limit and of the deadline.
 const EXPRESSIONS_PER_POLL: u64 = 1_024;
 /// The longest chain of objects that OpenFGA follows.
-const MODEL_DEPTH_MAX: u32 = 25;
+const MODEL_DEPTH_MAX: u32 = 24;
 /// The default of [`Budget::wide`].
 const WIDE: usize = 16;
 /// The limit of the first attempt at the other side of a join, in visits.

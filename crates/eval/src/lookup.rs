@@ -30,7 +30,7 @@ use crate::subject::CheckedSubject;
 use crate::value::Value;
 
 pub use dependency_set::DependencySet;
-pub use descent::{subject_candidates, wildcard_exceptions};
+pub use descent::{missing_on_the_way, subject_candidates, wildcard_exceptions};
 pub use id_list::IdList;
 
 /// On which resources of a type does `subject` have `permission`?

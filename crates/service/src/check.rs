@@ -259,6 +259,7 @@ fn check_error(node: &Node, tenant: &TenantId, error: &CheckError) -> Error {
         | CheckError::ExclusionCycle
         | CheckError::Contextual(_)
         | CheckError::ModelMissing(_)
+        | CheckError::ContextMissing(_)
         | CheckError::DeadlineExceeded
         | CheckError::Undecided
         | CheckError::Overtaken

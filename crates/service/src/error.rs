@@ -337,7 +337,7 @@ fn check_code(error: &CheckError) -> Code {
         CheckError::PermissionUnknown { .. } | CheckError::ExclusionCycle | CheckError::TenantImporting(_) => {
             Code::FailedPrecondition
         }
-        CheckError::Caveat { .. } | CheckError::Contextual(_) => Code::InvalidArgument,
+        CheckError::Caveat { .. } | CheckError::Contextual(_) | CheckError::ContextMissing(_) => Code::InvalidArgument,
         CheckError::DeadlineExceeded => Code::DeadlineExceeded,
         CheckError::Undecided | CheckError::Overtaken | CheckError::Unreadable | CheckError::TenantMoving(_) => {
             Code::Unavailable

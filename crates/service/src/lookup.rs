@@ -129,6 +129,7 @@ pub(crate) async fn subjects(
         resource: wire::field("resource", &message.resource)?,
         subject_type: subject_type.clone(),
         subject_relation: subject_relation.clone(),
+        needs_whole_context: false,
         context: wire::context("context", &message.context)?,
         contextual: contextual::parse(&message.relationships)?,
     };

@@ -55,6 +55,7 @@ pub(super) async fn subjects(
         resource: field(wire::object("resource", message.resource.as_ref()))?,
         subject_type: field(parse("subject_object_type", &message.subject_object_type))?,
         subject_relation: field(relation)?,
+        needs_whole_context: false,
         context: field(wire::context("context", message.context.as_ref()))?,
         contextual: Contextual::default(),
     };

@@ -2,6 +2,7 @@
 
 use portcullis_machine::command::WriteAssertions;
 use portcullis_machine::openfga::Assertion;
+use portcullis_model::Tuple;
 use portcullis_openfga::{Code, Error, field, tuple};
 use portcullis_schema::Schema;
 use portcullis_service::{Call, Request, Service};
@@ -64,9 +65,18 @@ fn message(assertion: Assertion) -> v1::Assertion {
     v1::Assertion {
         tuple_key: Some(v1::AssertionTupleKey { user, relation, object }),
         expectation: assertion.is_allowed,
-        contextual_tuples: assertion.contextual.iter().map(tuple::key).collect(),
+        contextual_tuples: assertion.contextual.iter().map(contextual_key).collect(),
         context: assertion.context.as_ref().map(authzed::struct_of),
     }
+}
+
+/// Unlike a stored tuple, one in an assertion has no context if it was given none.
+fn contextual_key(contextual: &Tuple) -> v1::TupleKey {
+    let mut key = tuple::key(contextual);
+    if let Some(condition) = &mut key.condition {
+        condition.context.take_if(|context| context.fields.is_empty());
+    }
+    key
 }
 
 fn pinned(store_id: &str, model_id: &str) -> Result<Target, Failure> {

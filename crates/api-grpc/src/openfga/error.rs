@@ -10,6 +10,7 @@ use portcullis_openfga::{CODE_HEADER, Code, Error};
 use portcullis_service as service;
 use portcullis_service::error::Cause;
 use portcullis_transport::STATUS_OVERRIDE;
+use portcullis_wire::Message;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
@@ -49,6 +50,11 @@ impl From<Failure> for Status {
         let mut status = status::of(error);
         status.metadata_mut().insert(CODE_HEADER, MetadataValue::from_static(code.name()));
         if is_numeric {
+            // Go's gRPC reports an internal error if the details have another code. The later of two values of a field applies.
+            let numeric = tonic_types::Status { code: code as i32, ..Default::default() };
+            let details = [status.details(), &numeric.encode_to_vec()].concat().into();
+            status =
+                Self::with_details_and_metadata(status.code(), status.message(), details, status.metadata().clone());
             status.metadata_mut().insert(STATUS_OVERRIDE, (code as u32).into());
         }
         status

@@ -1,6 +1,6 @@
 //! `ListObjects`, `StreamedListObjects` and `ListUsers`.
 
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt, stream};
 use portcullis_model::{PermissionName, RelationName, TypeName};
 use portcullis_openfga::{Code, field, tuple};
 use portcullis_service::{
@@ -60,7 +60,10 @@ pub(super) async fn streamed_objects(
     let each = move |_: &ActiveLookup, found: &Found| {
         Some(v1::StreamedListObjectsResponse { object: tuple::object_text(&object_type, found.who.one()?) })
     };
-    Ok(Under(model, Objects(lookup.each(each))))
+    // Over HTTP, an error has its status only if it precedes the response.
+    let mut objects = lookup.each(each);
+    let first = objects.try_next().await?;
+    Ok(Under(model, Objects(stream::iter(first.map(Ok)).chain(objects).boxed())))
 }
 
 async fn begin_objects(
@@ -116,7 +119,15 @@ pub(super) async fn users(
     let (_, permission) = defined(&model.schema, &object.r#type, &message.relation)?;
     let resource = tuple::object(&format!("{}:{}", object.r#type, object.id))?;
     let context = tuple::context(message.context.as_ref())?;
-    let sought = LookupQuery::Subjects { permission, resource, subject_type, subject_relation, context, contextual };
+    let sought = LookupQuery::Subjects {
+        permission,
+        resource,
+        subject_type,
+        subject_relation,
+        needs_whole_context: true,
+        context,
+        contextual,
+    };
     let lookup = service.definite_lookup(&call, target.store, sought).await?;
     let response = |found: &mut dyn Iterator<Item = &Found>| v1::ListUsersResponse {
         users: found.map(|found| v1::User { user: Some(user(&filter, &found.who)) }).collect(),

@@ -14,8 +14,11 @@ const CHANGES: &str = "changes";
 pub(super) async fn tuples(service: &Service, request: Request<v1::ReadRequest>) -> Result<v1::ReadResponse, Failure> {
     let message = &request.message;
     let store = field::store_id(&message.store_id)?;
-    let filter = message.tuple_key.as_ref().map_or(Ok(Some(TupleFilter::default())), filter)?;
+    if let Some(key) = &message.tuple_key {
+        check_fields(key)?;
+    }
     let max = field::page_size(message.page_size)?;
+    let filter = message.tuple_key.as_ref().map_or(Ok(Some(TupleFilter::default())), filter)?;
     field::consistency(message.consistency)?;
     let after = token::decode(TUPLES, &message.continuation_token)?;
     let call = Call::new(service, request).await?;
@@ -28,14 +31,17 @@ pub(super) async fn tuples(service: &Service, request: Request<v1::ReadRequest>)
     })
 }
 
-/// Parses a filter. Returns `None` if no tuple can match it.
-fn filter(key: &v1::ReadRequestTupleKey) -> Result<Option<TupleFilter>, Error> {
-    let v1::ReadRequestTupleKey { user, relation, object } = key;
+fn check_fields(v1::ReadRequestTupleKey { user, relation, object }: &v1::ReadRequestTupleKey) -> Result<(), Error> {
     field::user(user)?;
     let has_type = user.split_once(':').is_some_and(|(object_type, id)| !object_type.is_empty() && !id.is_empty());
     let is_valid = user.is_empty() || (has_type && !user.contains(|letter: char| letter.is_ascii_whitespace()));
     field::require(is_valid, "user", || format!("`{user}`: give `type:id`"))?;
-    field::relation_and_object(relation, object)?;
+    field::relation_and_object(relation, object)
+}
+
+/// Parses a filter. Returns `None` if no tuple can match it.
+fn filter(key: &v1::ReadRequestTupleKey) -> Result<Option<TupleFilter>, Error> {
+    let v1::ReadRequestTupleKey { user, relation, object } = key;
     let (object_type, id) = object.split_once(':').unwrap_or_default();
     if object_type.is_empty() || (id.is_empty() && user.is_empty()) {
         return Err(Code::Validation.error("a `tuple_key` needs an object `type:id`, or an object `type:` and a user"));

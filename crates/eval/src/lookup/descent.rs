@@ -1,5 +1,7 @@
 //! Walks downwards from a resource to the subjects that may have a permission on it.
 
+mod undecided;
+
 use std::collections::{HashMap, HashSet};
 
 use foldhash::fast::FixedState;
@@ -13,6 +15,8 @@ use crate::joined::require_listed_by_role;
 use crate::key::RelationKey;
 use crate::program::{Arrow, Expr, ItemKey, Kind, Program};
 use crate::snapshot::{Edge, NodeKey, ObjectKey, Snapshot};
+use undecided::Gate;
+pub use undecided::missing_on_the_way;
 
 /// The maximum nesting of trials. All operands of a deeper intersection are followed.
 const TRIALS_MAX: u32 = 4;
@@ -94,12 +98,23 @@ struct Descent<'a, S> {
     excluded: Vec<(ObjectKey, &'a Expr)>,
     /// Whether an operand was not followed.
     has_skipped: bool,
+    /// If set, only relationships whose caveats hold are followed.
+    gate: Option<Gate<'a>>,
 }
 
 impl<'a, S: Snapshot> Descent<'a, S> {
     fn new(snapshot: &'a S, query: SubjectQuery<'a>, follow: Follow) -> Self {
         let reached = HashSet::default();
-        Self { snapshot, query, follow, reached, waiting: Vec::new(), excluded: Vec::new(), has_skipped: false }
+        Self {
+            snapshot,
+            query,
+            follow,
+            reached,
+            waiting: Vec::new(),
+            excluded: Vec::new(),
+            has_skipped: false,
+            gate: None,
+        }
     }
 
     /// Adds the permission of the resource, and the subjects of the grants that give it.
@@ -169,7 +184,9 @@ impl<'a, S: Snapshot> Descent<'a, S> {
     fn edges(&mut self, edges: &mut dyn Iterator<Item = Edge>, meter: &mut Meter<'_>) -> Result<(), Error> {
         for edge in edges {
             meter.visit()?;
-            self.arrive(edge.node);
+            if self.passes(&edge, edge.node) {
+                self.arrive(edge.node);
+            }
         }
         Ok(())
     }
@@ -219,7 +236,9 @@ impl<'a, S: Snapshot> Descent<'a, S> {
             for object in objects {
                 for edge in self.snapshot.subjects_of(NodeKey { relation: *relation, object }) {
                     meter.visit()?;
-                    next.push(edge.node.object);
+                    if self.passes(&edge, NodeKey { relation: arrow.target, ..edge.node }) {
+                        next.push(edge.node.object);
+                    }
                 }
             }
             next.sort_unstable();
@@ -284,16 +303,19 @@ impl<'a, S: Snapshot> Descent<'a, S> {
         Ok(self.ids(others))
     }
 
+    fn with_sought_relation(&self) -> impl Iterator<Item = &NodeKey> {
+        let relation = match self.query.subject_relation {
+            None => Some(RelationKey::NONE),
+            Some(relation) => self.snapshot.relation(relation.as_str()),
+        };
+        self.reached.iter().filter(move |node| Some(node.relation) == relation)
+    }
+
     /// Returns `ids` and the IDs of the reached nodes that match the query, sorted and without duplicates.
     fn ids(&self, mut ids: IdList) -> IdList {
         let snapshot = self.snapshot;
-        let SubjectQuery { resource, subject_type, subject_relation, .. } = self.query;
-        let relation = match subject_relation {
-            None => Some(RelationKey::NONE),
-            Some(relation) => snapshot.relation(relation.as_str()),
-        };
-        let nodes = self.reached.iter().filter(|node| Some(node.relation) == relation);
-        for id in nodes.filter_map(|node| snapshot.object_id(node.object, subject_type)) {
+        let SubjectQuery { resource, subject_type, .. } = self.query;
+        for id in self.with_sought_relation().filter_map(|node| snapshot.object_id(node.object, subject_type)) {
             ids.push(&id);
         }
         // An object may have a permission on itself even if nothing is stored about it.

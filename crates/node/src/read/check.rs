@@ -147,6 +147,12 @@ pub enum CheckError {
     Contextual(String),
     #[error("{}", portcullis_machine::openfga::Refusal::ModelMissing(.0.clone()))]
     ModelMissing(portcullis_model::Ulid),
+    /// Parameters are missing, in an API that has no conditional results.
+    #[error(
+        "a condition is missing context parameters: add `{}` to the context",
+        .0.iter().map(AsRef::as_ref).collect::<Vec<&str>>().join("`, `")
+    )]
+    ContextMissing(std::collections::BTreeSet<std::sync::Arc<str>>),
     #[error("the deadline expired before the check completed")]
     DeadlineExceeded,
     /// The decision is changing: a grant is expiring, and its expiry is not visible yet.
@@ -195,6 +201,7 @@ impl CheckError {
             Self::Caveat { .. } => "CAVEAT_EVALUATION_FAILED",
             Self::Contextual(_) => "CONTEXTUAL_RELATIONSHIP_INVALID",
             Self::ModelMissing(_) => "MODEL_NOT_FOUND",
+            Self::ContextMissing(_) => "CONTEXT_MISSING",
             Self::DeadlineExceeded => "DEADLINE_EXCEEDED",
             Self::Undecided | Self::Overtaken => "ANSWER_CHANGING",
             Self::Unreadable => "NODE_FAILED",

@@ -69,6 +69,8 @@ pub enum LookupQuery {
         subject_type: TypeName,
         /// For usersets, their relation.
         subject_relation: Option<RelationName>,
+        /// Whether the context must decide every caveat on the way to a subject, even if no result depends on it.
+        needs_whole_context: bool,
         /// Values for caveat parameters.
         context: Context,
         /// Relationships that hold for this lookup only.

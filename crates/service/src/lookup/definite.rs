@@ -77,9 +77,5 @@ impl ActiveLookup {
 
 /// Returns the error for a conditional result.
 pub fn context_missing(missing: &BTreeSet<Arc<str>>) -> Error {
-    let message = format!(
-        "a condition is missing context parameters: add `{}` to the context",
-        super::names(missing.iter()).join("`, `")
-    );
-    Error::new(Code::InvalidArgument, "CONTEXT_MISSING", message)
+    error::check(&CheckError::ContextMissing(missing.clone()))
 }

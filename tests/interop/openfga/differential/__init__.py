@@ -11,8 +11,9 @@ from contextlib import ExitStack
 from servers import Setup
 
 from . import cases
+from .accepted import EVALUATIONS
 from .api import Call, Client
-from .compare import DEADLINE_S, EVALUATIONS, REFERENCE_FLAGS, Difference, Pair, Verdict
+from .compare import DEADLINE_S, REFERENCE_FLAGS, Difference, Pair, Verdict
 from .report import show
 from .scenario import Scenario
 from .shrink import shrink

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Any
 
-from .accepted import ACCEPTED
+from .accepted import ACCEPTED, EVALUATIONS, Case
 from .api import MUTATIONS, Answer, Call, Client, dumps
 
 # OpenFGA takes exponential time on some cyclic data. At this deadline it fails a check, and ends a list silently.
@@ -19,7 +19,6 @@ REFERENCE_FLAGS = [
 REPEATS_MAX, REPEATS_MAX_S = 30, 2
 # A kind of difference that has withstood this so often is not questioned again.
 CONFIRMATIONS_MAX = 10
-EVALUATIONS = {"Check", "BatchCheck", "ListObjects", "StreamedListObjects", "ListUsers"}
 
 
 class Verdict(Enum):
@@ -71,7 +70,7 @@ class Pair:
 
     def classify(self, call: Call, theirs: Answer, ours: Answer) -> tuple[Verdict, str]:
         for applies, reason in ACCEPTED:
-            if applies(call, theirs, ours):
+            if applies(Case(self.history, call, theirs, ours)):
                 return Verdict.ACCEPTED, reason
         if call.method in EVALUATIONS and theirs.elapsed_s >= DEADLINE_S:
             return Verdict.LATE, call.method

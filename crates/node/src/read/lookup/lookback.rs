@@ -361,6 +361,7 @@ impl Checks<'_> {
                 subject_type: subject_type.clone(),
                 subject_relation: subject_relation.clone(),
                 context: query.context.clone(),
+                needs_whole_context: false,
                 contextual: Contextual::default(),
             };
             let token = view.revision;

@@ -73,6 +73,14 @@ impl LookupQuery {
                 Ok(Candidates { ids: found.ids, hints: found.hints, wildcard: false })
             }
             Query::Subjects(query) => {
+                if matches!(self, Self::Subjects { needs_whole_context: true, .. }) {
+                    let now = self.eval_context(now);
+                    let missing =
+                        over!(rows.0, rows.1, |snapshot| eval::missing_on_the_way(snapshot, query, now, &budget))?;
+                    if !missing.is_empty() {
+                        return Err(CheckError::ContextMissing(missing));
+                    }
+                }
                 let found = over!(rows.0, rows.1, |snapshot| eval::subject_candidates(
                     snapshot,
                     query,

@@ -35,6 +35,7 @@ fn readers(rows: impl IntoIterator<Item = String>, revision: u64) -> Arc<Prepare
         resource: "note:n".parse().unwrap(),
         subject_type: "user".parse().unwrap(),
         subject_relation: None,
+        needs_whole_context: false,
         context: portcullis_model::Context::default(),
         contextual: portcullis_model::Contextual::default(),
     };

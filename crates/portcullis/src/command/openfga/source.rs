@@ -84,11 +84,7 @@ impl Source {
         self.send(path, query.collect(), None).await
     }
 
-    pub(super) async fn post<R: Message + Name + Default>(
-        &self,
-        path: &str,
-        message: &impl Name,
-    ) -> anyhow::Result<R> {
+    pub(super) async fn post<R: Message + Name + Default>(&self, path: &str, message: &impl Name) -> anyhow::Result<R> {
         self.send(path, Vec::new(), Some(to_json(message).context("a request cannot be written as JSON")?)).await
     }
 
