@@ -106,17 +106,17 @@ async fn no_quota_refuses_a_removal_under_any_model() -> anyhow::Result<()> {
         let request = v1::ConfigureTenantRequest { id: store.id.clone(), quotas: Some(quotas), ..<_>::default() };
         cluster.client(1).configure_tenant(request).await
     };
-    limit(v1::Quotas { relationships: Some(1), ..<_>::default() }).await?;
-    store.write("doc:b#viewer@user:ann").await?.assert_refused(429, "quota of 1 relationship");
-    older.write("doc:a#banned@user:ann").await?.ok();
-
+    // Each quota is added to the earlier ones.
     limit(v1::Quotas { storage_bytes: Some(1), ..<_>::default() }).await?;
     older.write("doc:b#viewer@user:ann").await?.assert_refused(429, "storage");
     // A store keeps every model, so even one that narrows access adds to its size.
     store.write_model("doc#owner: [user]").await?.assert_refused(429, "storage");
 
-    limit(v1::Quotas { relationships: Some(1), storage_bytes: Some(1), writes_per_second: Some(1), ..<_>::default() })
-        .await?;
+    limit(v1::Quotas { relationships: Some(1), ..<_>::default() }).await?;
+    store.write("doc:b#viewer@user:ann").await?.assert_refused(429, "quota of 1 relationship");
+    older.write("doc:a#banned@user:ann").await?.ok();
+
+    limit(v1::Quotas { writes_per_second: Some(1), ..<_>::default() }).await?;
     older.write("doc:a#banned@user:cat").await?.ok();
     for tuple in ["doc:a#viewer@group:eng#member", "doc:a#viewer@user:eve", "doc:a#viewer@user:dan"] {
         store.delete(tuple).await?.ok();
