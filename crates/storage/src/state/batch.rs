@@ -86,7 +86,7 @@ impl<'a> Batch<'a> {
             let resets = TimeResets::read(self.reads)?.with(change);
             self.set(&TIME_RESETS, &resets)?;
         }
-        let nameless = self.nameless(change);
+        let nameless = self.nameless(change)?;
         self.put(&CHANGE, Global, change.revision, nameless.as_ref().unwrap_or(change))
     }
 

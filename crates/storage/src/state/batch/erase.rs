@@ -14,7 +14,7 @@ use crate::state::source::Source;
 use crate::state::table::{Global, TableInfo};
 use crate::state::tables;
 use crate::state::tables::audit::{NAMED, SALT};
-use crate::state::tables::cluster::{ERASED, ERASING, NOT_BEFORE};
+use crate::state::tables::cluster::{ERASED, ERASING, NOT_BEFORE, VERSION};
 use crate::state::tables::idempotency::IDEMPOTENCY_RECORDS;
 
 impl Batch<'_> {
@@ -31,8 +31,16 @@ impl Batch<'_> {
     }
 
     /// Returns the record of an erasing change with the subject's name, and the row keys that contain it, removed.
-    pub(super) fn nameless(&self, change: &Change) -> Option<Change> {
-        let mut nameless = self.erasure.as_ref()?.of(change)?;
+    pub(super) fn nameless(&self, change: &Change) -> Result<Option<Change>, StoreError> {
+        let nameless = match &self.erasure {
+            Some(erasure) => erasure.of(change),
+            // The step was refused. A later one renames the subject in this record, but cannot look into row keys.
+            None if matches!(change.command, Command::EraseSubject(_)) => {
+                (self.reads.get(&VERSION, Global, ())? >= Some(since::DECLARED_ERASURE)).then(|| change.clone())
+            }
+            None => None,
+        };
+        let Some(mut nameless) = nameless else { return Ok(None) };
         if let Command::EraseSubject(EraseSubject { rows, .. }) = &mut nameless.command {
             rows.clear();
         }
@@ -41,7 +49,7 @@ impl Batch<'_> {
                 rows.clear();
             }
         }
-        Some(nameless)
+        Ok(Some(nameless))
     }
 
     /// Replaces the subject's name with its pseudonym in those of `rows` that still contain it.
